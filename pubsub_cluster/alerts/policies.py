@@ -67,12 +67,14 @@ class Policies:
     def is_matching(self, pairs: Pairs, slots: I8, now_us: int) -> Mask:
         """Return which pairs matched at their key's latest event, and have not been forgotten."""
         found: Mask = (pairs.seen > 0) & (pairs.seen + self.ttl_s[slots] >= seconds_of(now_us))
-        return found | (pairs.is_pending() & self.has_key[slots])
+        found |= pairs.is_pending() & self.has_key[slots]
+        return found
 
     def has_lasted(self, pairs: Pairs, slots: I8, now: Now) -> Mask:
         """Return which pairs have been pending for `hold_s`, or for an unknown time, as in `is_cooling`."""
         is_over: Mask = (pairs.since + self.hold_us[slots] <= now.at_us) | (pairs.since > now.latest_us)
-        return pairs.is_pending() & self.has_key[slots] & is_over
+        is_over &= pairs.is_pending() & self.has_key[slots]
+        return is_over
 
     def is_due(self, pairs: Pairs, slots: I8, now: Now) -> Mask:
         """Return which pending pairs are to be reported."""

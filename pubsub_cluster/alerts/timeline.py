@@ -108,7 +108,8 @@ class Timeline:
 
     def begins_pending(self) -> Mask:
         """Return which `gaps` come before any offer of a pending pair."""
-        return np.append(self.before.is_pending(), False).take(self.gap_idx, mode="clip")
+        found: Mask = np.append(self.before.is_pending(), False).take(self.gap_idx, mode="clip")
+        return found
 
     def _group(self, known: Pairs, key: U8, offers: Offers) -> None:
         if not (has_key := key != NO_KEY).all():

@@ -12,11 +12,11 @@ from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.base.recent_cache import RecentCache
 from pubsub_cluster.base.tenants import MARK
-from pubsub_cluster.language.compiler.normalise import NormalForm
 from pubsub_cluster.language.lint.clearing import IMPLIES_RULE, READ_AS_WORDS, implies, is_read_as_words
 from pubsub_cluster.language.lint.findings import COST_CODE, Finding
 from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.lint.rules import NEVER
+from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.record import DEFAULT_OWNER, IN_CLEAR_WHEN, about_clear_when
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.subscription import Form, compile_within_budget, owned_form

@@ -20,6 +20,7 @@ from pubsub_cluster.gateway.http.idempotency import IdempotencyKey
 from pubsub_cluster.gateway.http.preconditions import NOT_MODIFIED, Conditions, tagged_response
 from pubsub_cluster.gateway.http.responses import json_response
 from pubsub_cluster.gateway.http.rights import body_needs
+from pubsub_cluster.language.record import name_text
 from pubsub_cluster.protocol.batch.payload import DECODE_ERRORS, json_bytes
 from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.protocol.queues import (
@@ -165,7 +166,7 @@ async def discard(
 ) -> Response:
     """Delete the waiting notifications of one owner, or of all. Dead letters stay."""
     body = await _body(request, models.DiscardRequest)
-    count = await caller.client.queue_discard(name, owner=body.owner, all_owners=body.all_owners)
+    count = await caller.client.queue_discard(name, owner=name_text(body.owner), all_owners=body.all_owners)
     return json_response({"count": count})
 
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import re
 
-from pubsub_cluster.language.compiler.normalise import NormalForm
 from pubsub_cluster.language.dialects import filters_in
 from pubsub_cluster.language.dialects.search_box import read_search
 from pubsub_cluster.language.lint.findings import CLEAR_CODE, Finding
 from pubsub_cluster.language.lint.rules import span_of
+from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.language.subscription import decoded
 
