@@ -388,3 +388,18 @@ def test_a_bad_setting_is_named_and_changes_nothing(client, bad):
     with pytest.raises(CallerError, match=next(iter(bad))):
         put(client, **bad)
     assert client.queue_get("q")["hold_s"] == 5
+
+
+def test_a_restore_from_elsewhere_gives_no_pending_alarm_to_another_subscription(tmp_path):
+    pyarrow = pytest.importorskip("pyarrow")
+    with SimulatedCluster(has_tuner=False, workers=1) as cluster:
+        (client := cluster.client()).subscribe("price < 5", owner="bob")
+        client.backup(tmp_path / "backup")
+    with SimulatedCluster(seed=1, has_tuner=False, workers=1) as cluster:
+        (client := cluster.client()).subscribe("celsius > 8", owner="ann")
+        put(client, hold_s=60, notify_cleared=False)
+        # An event with a time column cannot be tested again.
+        client.publish(pyarrow.table({"room": [1], "celsius": [9], "t": np.array([1], "datetime64[us]")}))
+        client.restore(tmp_path / "backup")
+        cluster.advance(70)
+        assert [one.owner for one in drain(client, "q")] == []

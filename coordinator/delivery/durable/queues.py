@@ -107,8 +107,10 @@ class Definition(msgspec.Struct, frozen=True):
         return msgspec.structs.replace(self, order_token=token, has_indexed_alarms=is_indexed)
 
     def safe_to_clear(self) -> Definition:
-        """Forget foreign pairs if they could be cleared: their handles may now be other owners'."""
-        if not (self.has_foreign_pairs and self.settings.notify_cleared):
+        """Forget foreign pairs if they could be cleared or fall due: their handles may now be others'."""
+        if not (
+            self.has_foreign_pairs and (self.settings.notify_cleared or self.settings.hold_s is not None)
+        ):
             return self
         return msgspec.structs.replace(self, key_changes=self.key_changes + 1, has_foreign_pairs=False)
 
