@@ -403,3 +403,16 @@ def test_a_restore_from_elsewhere_gives_no_pending_alarm_to_another_subscription
         client.restore(tmp_path / "backup")
         cluster.advance(70)
         assert [one.owner for one in drain(client, "q")] == []
+
+
+def test_more_timers_than_a_queue_has_room_for_are_reported_in_parts(cluster, client):
+    put(client, hold_s=10, backlog_max=5, attempts_max=1)
+    read(client, 9, room=None)
+    client.queue_nack("q", client.queue_receive("q"))  # with a dead letter, the queue is never empty
+    client.publish([{"room": room, "celsius": room} for room in range(10, 22)])
+    cluster.advance(10)
+    found = []
+    for _ in range(3):
+        cluster.advance(3)
+        found += told(client)
+    assert sorted(found) == list(range(10, 22))

@@ -157,13 +157,25 @@ class Timers:
             while True:
                 matched, plan = yield from self._plan(tenant, page, pairs, due[:count], now)
                 routed = (yield from self.intake.route(matched, plan.news)) or Routed([], [])
-                if count <= 1 or sum([one.text_bytes for one in routed.chunks]) <= REPORTED_SIZE_BYTES_MAX:
+                if count <= 1 or self._fits(routed):
                     yield from self.keep(matched, routed, plan)
                     return count < len(due)
                 count //= 2
                 yield None
         finally:
             del self._reporting[tenant]
+
+    def _fits(self, routed: Routed) -> bool:
+        """A queue that is never empty would refuse more than its `backlog_max` for ever."""
+        for share in routed.shares:
+            queue = self.queues[share.queue]
+            if (
+                queue.refuses
+                and (held := queue.held_count)
+                and held + share.count > queue.defined.settings.backlog_max
+            ):
+                return False
+        return sum([one.text_bytes for one in routed.chunks]) <= REPORTED_SIZE_BYTES_MAX
 
     def _plan(
         self, tenant: str, page: Page, pairs: Pairs, due: I8, now: Now
