@@ -416,3 +416,14 @@ def test_more_timers_than_a_queue_has_room_for_are_reported_in_parts(cluster, cl
         cluster.advance(3)
         found += told(client)
     assert sorted(found) == list(range(10, 22))
+
+
+def test_copies_of_a_large_pending_event_do_not_multiply(cluster, client):
+    put(client, hold_s=60)
+    client.subscribe_many({"expr": "celsius > 8", "owner": "ann"} for _ in range(200))
+    for value in range(10, 15):
+        read(client, value, photo="x" * 400_000)
+    cluster.advance(1)
+    assert sql(cluster, "SELECT count(*) FROM alerts") == [(1,)]
+    cluster.advance(61)
+    assert told(client) == [14]

@@ -153,7 +153,7 @@ class Tally:
 
 @dataclass(slots=True)
 class Page:
-    """Rows by ascending number. `sizes` has the bytes of each key, including rows that did not fit."""
+    """Rows by ascending number. `sizes` bounds the bytes of each key's pairs, also in rows left out."""
 
     numbers: list[int] = field(default_factory=list)
     packs: Packs = field(default_factory=Packs)

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from pubsub_cluster.alerts.packing import pair_counts
+from pubsub_cluster.alerts.packing import PACK_PAIRS_MAX, PAIR_SIZE_BYTES, pair_counts
 from pubsub_cluster.alerts.pairs import OPEN
 from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.coordinator.delivery.durable.state import alarm_index, newest_rows
@@ -96,7 +96,7 @@ def _read_rows(connection: sqlite3.Connection, job: Read, totals: Totals) -> Pag
     if list(map(chosen.get, page.numbers)) != list(page.packs.keys):
         raise DamagedError("the index of the alert state leads to other keys")
     for _, key, size in rows:
-        page.sizes[key] = page.sizes.get(key, 0) + size
+        page.sizes[key] = page.sizes.get(key, 0) + min(size, PACK_PAIRS_MAX * PAIR_SIZE_BYTES)
     if count < len(rows) or len(rows) == job.row_count_max:
         page.following = max(chosen, default=job.after)
     return page

@@ -28,6 +28,7 @@ class KnownPairs:
         self._table, self._budget = table, budget
         self._pairs, self._changed_keys = NO_PAIRS, NO_PAIRS.key
         self._parts: buckets.Sorted | None = None
+        self._notes: dict[bytes, bytes] = {}
 
     def read(self, keys: U8, count_max: int, part_count: int) -> Steps[None]:
         """Read the pairs of some keys, and divide them by subscription as `Buckets` does."""
@@ -38,6 +39,8 @@ class KnownPairs:
         def add(page: Page) -> Steps[None]:
             nonlocal size
             pairs = unpack(page.packs)
+            if pairs.alarm.any():
+                self._share_notes(pairs)
             for column, values in zip(room.columns(), pairs.columns(), strict=True):
                 column[size : size + pairs.size] = values
             size += pairs.size
@@ -75,7 +78,14 @@ class KnownPairs:
             yield self._pairs.take(
                 at[~self._is_replaced[at] & is_among(self._pairs.key[at], self._changed_keys)]
             )
-        self._budget.release(PAIR_SIZE_BYTES * len(self._is_replaced))
+        self._budget.release(PAIR_SIZE_BYTES * len(self._is_replaced) + sum(map(len, self._notes)))
+
+    def _share_notes(self, pairs: Pairs) -> None:
+        """Keep and count one copy of each note, however many rows have it."""
+        copies = dict(zip(map(id, pairs.note), pairs.note, strict=True))  # comparing long texts is slow
+        self._budget.take(sum(map(len, set(copies.values()).difference(self._notes))))
+        shared = {at: self._notes.setdefault(note, note) for at, note in copies.items()}
+        pairs.note[:] = np.fromiter(map(shared.__getitem__, map(id, pairs.note)), np.object_, pairs.size)
 
     def _indices(self, part: int) -> I8:
         if self._parts is None:
