@@ -68,6 +68,8 @@ def positions_of(values: list[Any], now_us: int) -> Positions:
 def _time_us(value: str | datetime) -> int | None:
     if isinstance(value, datetime):
         return datetime_us(value)
+    if value[10:11] not in ("T", " ", "") and value[8:9] not in ("T", " "):
+        return local_timestamp_us(value)  # Python would take even a digit of the hour for the separator
     try:
         moment = datetime.fromisoformat(value)  # several times as fast
     except ValueError:

@@ -427,3 +427,11 @@ def test_copies_of_a_large_pending_event_do_not_multiply(cluster, client):
     assert sql(cluster, "SELECT count(*) FROM alerts") == [(1,)]
     cluster.advance(61)
     assert told(client) == [14]
+
+
+@pytest.mark.parametrize("form", ["20200301{}0000Z", "20200301{}0000123456", "20200301{}0000+0100"])
+def test_a_time_without_a_separator_is_not_misread(client, form):
+    put(client, order_by="t")
+    read(client, 1, t=form.format("02"))
+    read(client, 12, t=form.format("10"))
+    assert told(client) == [12]
