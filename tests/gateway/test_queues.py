@@ -270,3 +270,31 @@ def test_a_key_is_shown_as_text_that_can_be_put_back(served: Cluster, parts: lis
         second = http.put(QUEUE, json={"key": text})
         assert first.json()["key_parts"] == second.json()["key_parts"] == parts
         assert first.headers["etag"] == second.headers["etag"]
+
+
+def test_every_body_takes_integer_names(http: httpx.Client) -> None:
+    assert http.put(QUEUE, json={"owners": [BIG]}).json()["owners"] == [str(BIG)]
+    assert http.put(QUEUE, json={"owners": [True]}).status_code == 422
+    body = {"rules": [{"id": 0, "owner": 7, "expr": "n >= 0"}], "queues": {"q": {"owners": [7]}}}
+    assert http.put("/v1/sets/rules", json=body).json()["added"] == ["0"]
+    assert http.post("/v1/explain", json={"id": 0, "event": {"n": 1}}).json()["id"] == "0"
+    publish(http, 1)
+    assert post(http, "discard", owner=7) == {"count": 1}
+
+
+def test_rules_that_joined_a_set_are_unchanged_for_apply(http: httpx.Client) -> None:
+    forms = [
+        {"expr": "n > 1", "valid_from": "2020-01-01"},
+        {"expr": {"n": [1]}, "dialect": "eventbridge"},
+        {"expr": {"filter": {"n": [1]}, "dialect": "eventbridge"}},
+    ]
+    rules = [{"id": id, "owner": 7, **form} for id, form in enumerate(forms * 2)]
+    for rule in rules[:3]:
+        http.put(f"/v1/subscriptions/{rule['id']}?set=rules", json=rule).raise_for_status()
+    http.put("/v1/subscriptions/3", json=rules[3]).raise_for_status()
+    report = http.post("/v1/subscriptions?set=rules&replace=true", json=[*rules[3:], {"expr": "n >"}]).json()
+    assert (report["loaded"], report["replaced"], report["refused"]) == (3, 1, 1)
+    assert http.put("/v1/sets/rules", json={"rules": rules}).json()["unchanged_count"] == 6
+    assert http.post("/v1/subscriptions?set=no name", json=["n > 1"]).status_code == 422
+    http.post("/v1/subscriptions?set=rules", json=["n > 1"]).raise_for_status()
+    assert len(http.get("/v1/sets/rules").json()["ids"]) == 7

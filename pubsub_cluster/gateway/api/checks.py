@@ -14,7 +14,7 @@ from pydantic import Field
 from pubsub_cluster.api.changes import expression_json
 from pubsub_cluster.base.errors import BusyError, CallerError, EventError
 from pubsub_cluster.base.limits import Limits, check_limit
-from pubsub_cluster.gateway.api.models import Dialect, Expression, RequestBody
+from pubsub_cluster.gateway.api.models import Dialect, Expression, Name, RequestBody
 from pubsub_cluster.gateway.api.reply_models import Explanation, Preview
 from pubsub_cluster.gateway.api.subscriptions import describe
 from pubsub_cluster.gateway.http.callers import CurrentCaller
@@ -48,7 +48,7 @@ class ExplainRequest(RequestBody):
     """An event, and either a subscription's id or an expression."""
 
     event: dict[str, Any]
-    id: str | None = None
+    id: Name | None = None
     expr: Expression | None = None
     dialect: Dialect = None
 

@@ -44,7 +44,12 @@ def documents_of(body: bytes, malformed_status: int) -> Iterator[bytes]:
 
 
 def subscriptions_of(
-    body: bytes, owner: str | None, dialect: str | None, size_bytes_max: int, on_note: Callable[[str], None]
+    body: bytes,
+    owner: str | None,
+    dialect: str | None,
+    size_bytes_max: int,
+    on_note: Callable[[str], None],
+    as_it_is: bool = True,
 ) -> Iterator[tuple[bytes, dict[str, Any] | PubSubError | None]]:
     """Yield each document with its item, its error or None. A template or list of rules yields each rule."""
     collections: list[dict[str, Any]] = []
@@ -54,7 +59,7 @@ def subscriptions_of(
             check_limit(
                 "batch_size_bytes_max", len(document), size_bytes_max, "bytes in an item", "Split it."
             )
-            found = read_item(document, owner, True, dialect, on_note, on_collection=collections.append)
+            found = read_item(document, owner, as_it_is, dialect, on_note, on_collection=collections.append)
         except PubSubError as error:
             found = error
         if collections:

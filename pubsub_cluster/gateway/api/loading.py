@@ -9,6 +9,7 @@ from itertools import islice
 from typing import Any
 
 from pubsub_cluster.api.changes import ITEMS_PER_REQUEST, Subscription
+from pubsub_cluster.api.plans import joining
 from pubsub_cluster.base.errors import (
     CallerError,
     DuplicateIdError,
@@ -68,6 +69,7 @@ async def load_body(
     dialect: str | None,
     replace: bool,
     seed: str | None,
+    set_name: str | None = None,
 ) -> LoadReport:
     """Load the items of a body, a few thousand at a time; raise the first error if none is valid.
 
@@ -77,8 +79,9 @@ async def load_body(
     size_bytes_max = (await client.hello())["limits"]["batch_size_bytes_max"]
     if not json_bytes(body).strip():
         raise CallerError("the body is empty", remedy="Send a JSON array, or one subscription per line.")
+    as_it_is = set_name is None  # a member's digest must not depend on the layout of its JSON
     documents, duplicate_count = (
-        enumerate(subscriptions_of(body, owner, dialect, size_bytes_max, report.skip)),
+        enumerate(subscriptions_of(body, owner, dialect, size_bytes_max, report.skip, as_it_is)),
         0,
     )
     while part := list(islice(documents, ITEMS_PER_REQUEST)):
@@ -97,7 +100,7 @@ async def load_body(
                 replaceable.add(item["id"])
             elif replace and isinstance(item.get("id"), str):
                 replaceable.add(item["id"])
-            items[index] = item
+            items[index] = item if set_name is None else joining(item, set_name)
         for index, outcome in zip(items, await client.store(list(items.values()), replaceable), strict=True):
             report.add(index, *outcome, had_id=had_id[index])
             duplicate_count += isinstance(

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Annotated, Any, Literal
 
-from pydantic import BaseModel, ConfigDict, Field, SkipValidation, model_validator
+from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, SkipValidation, model_validator
 
 from pubsub_cluster.language.dialects import DIALECTS
-from pubsub_cluster.language.record import State
+from pubsub_cluster.language.record import State, name_text
 
 Expression = Annotated[
     str | dict[str, Any], Field(description="Text or JSON form.", examples=["price > 100"])
@@ -18,6 +18,8 @@ ClearWhen = Annotated[
     Field(description="For keyed queues: when a thing is back to normal. `dialect` applies to it too."),
 ]
 Time = Annotated[int | str | None, Field(description="RFC 3339, a date, or microseconds since the epoch.")]
+Name = Annotated[str, BeforeValidator(name_text)]
+"""An id or an owner. It takes an integer too, but is documented as text: generated types must not widen."""
 _IGNORED = Field(description="Ignored, so that the result of a GET can be sent back.")
 
 

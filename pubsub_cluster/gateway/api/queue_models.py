@@ -62,7 +62,7 @@ class SkipRequest(Struct, forbid_unknown_fields=True):
 class DiscardRequest(Struct, forbid_unknown_fields=True):
     """Whose waiting notifications to delete: give either `owner` or `all_owners`."""
 
-    owner: str | int | None = None
+    owner: str | None = None
     all_owners: bool = False
 
 
@@ -106,8 +106,8 @@ class QueueSummary(Struct, kw_only=True):
     cooldown_s: float
     repeat: bool
     notify_cleared: bool
-    hold_s: float | None
-    order_by: str | None
+    hold_s: float | None = None  # later fields are optional, so that typed programs that build one compile
+    order_by: str | None = None
     webhook: ShownWebhook | None
     suspended: Annotated[str | None, Meta(description="Why the webhook gets no requests.")]
     backlog: Annotated[int, Meta(description="Unsettled notifications, without dead letters.")]
@@ -126,8 +126,8 @@ class QueueSummary(Struct, kw_only=True):
     withdrawn: Annotated[int, Meta(description="Notifications that left a digest as out of date.")]
     without_key: Annotated[int, Meta(description="Matches of events that lack the key.")]
     not_remembered: Annotated[int, Meta(description="Matches beyond `remembered_max`, which will repeat.")]
-    late: Annotated[int, Meta(description="Events that `order_by` has ignored.")]
-    without_order: Annotated[int, Meta(description="Events without a usable value of `order_by`.")]
+    late: Annotated[int, Meta(description="Events that `order_by` has ignored.")] = 0
+    without_order: Annotated[int, Meta(description="Events without a usable value of `order_by`.")] = 0
     remembered: Annotated[int, Meta(description="Pairs of a key and a subscription.")]
     queued_per_s: float
     acknowledged_per_s: float

@@ -24,6 +24,7 @@ from pubsub_cluster.language.record import name_text
 from pubsub_cluster.protocol.batch.payload import DECODE_ERRORS, json_bytes
 from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.protocol.queues import (
+    OWNERS_MAX,
     RECEIVE_DEFAULT,
     RECEIVE_MAX,
     QueueSettings,
@@ -57,6 +58,8 @@ async def put_queue(
     if isinstance(settings, dict):  # null is the default, but only for a setting that exists
         names = QueueSettings.__struct_fields__
         settings = {key: value for key, value in settings.items() if value is not None or key not in names}
+        if isinstance(owners := settings.get("owners"), list) and len(owners) <= OWNERS_MAX:
+            settings["owners"] = list(map(name_text, owners))
     read_fields(settings, QueueSettings, "queue settings")
     stored, tag = await caller.client.change_queue(name, "put", conditions, settings=settings)
     return tagged_response(queue_with_times(stored), tag, 201 if stored["created"] else 200)
@@ -166,7 +169,7 @@ async def discard(
 ) -> Response:
     """Delete the waiting notifications of one owner, or of all. Dead letters stay."""
     body = await _body(request, models.DiscardRequest)
-    count = await caller.client.queue_discard(name, owner=name_text(body.owner), all_owners=body.all_owners)
+    count = await caller.client.queue_discard(name, owner=body.owner, all_owners=body.all_owners)
     return json_response({"count": count})
 
 
@@ -234,4 +237,7 @@ async def _json(request: Request) -> Any:
 
 
 async def _body(request: Request, kind: type[_Body]) -> _Body:
-    return read_fields(await _json(request), kind, "body")
+    given = await _json(request)
+    if isinstance(given, dict) and "owner" in given:
+        given["owner"] = name_text(given["owner"])
+    return read_fields(given, kind, "body")

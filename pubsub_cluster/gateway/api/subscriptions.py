@@ -42,7 +42,15 @@ from pubsub_cluster.gateway.http.responses import json_response, problem_of
 from pubsub_cluster.gateway.http.rights import body_needs
 from pubsub_cluster.language.dialects import item_fields, wrap_expressions
 from pubsub_cluster.language.lint.findings import findings_to_json
-from pubsub_cluster.language.record import ITEM_KEYS, WINDOW_KEYS, State, name_text, standard_update, state_of
+from pubsub_cluster.language.record import (
+    ITEM_KEYS,
+    WINDOW_KEYS,
+    State,
+    name_text,
+    standard_item,
+    standard_update,
+    state_of,
+)
 from pubsub_cluster.protocol.messages import LISTED_MAX, RETAINED_DEFAULT, RETAINED_PER_REPLY_MAX, Op
 
 T = TypeVar("T")
@@ -117,14 +125,16 @@ async def load_subscriptions(
     dialect: Annotated[str, Query(description="For items without one.")] = "",
     replace: Annotated[bool, Query(description="Replace subscriptions whose id exists.")] = False,
     idempotency_key: IdempotencyKey = "",
+    set: Annotated[str | None, Query(description="Put them into this set.")] = None,
 ) -> Response:
     """Create subscriptions from an array, or from lines as `load` reads them.
 
     Invalid items are listed in `errors` and do not affect the others. If none is valid, it fails.
     """
     seed = f"{caller.identity['account']}/{idempotency_key}" if idempotency_key else None
+    body = await request.body()
     return json_response(
-        await load_body(caller.client, await request.body(), owner or None, dialect or None, replace, seed)
+        await load_body(caller.client, body, owner or None, dialect or None, replace, seed, set)
     )
 
 
@@ -143,7 +153,9 @@ async def put_subscription(
     if name_text(item.id) not in (None, id):
         raise CallerError("the ids in the body and the path differ", seen=item.id, limit=id)
     fields = {name: value for name, value in item if value is not None and name in ITEM_KEYS}
-    rule = joining({**fields, "id": id}, set)
+    rule = {**fields, "id": id}
+    if set is not None:  # in the form in which `apply_set` reads it, so that it counts as unchanged there
+        rule = joining(standard_item(rule), set)
     [(made, existed)] = await caller.client.store([rule], {id}, retained, conditions)
     if isinstance(made, PubSubError):
         raise made

@@ -8,7 +8,7 @@ import msgspec
 
 from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.base.limits import Limits
-from pubsub_cluster.gateway.api.models import RequestBody
+from pubsub_cluster.gateway.api.models import Name, RequestBody
 from pubsub_cluster.gateway.api.subscriptions import present_state
 from pubsub_cluster.gateway.api.times import time_text
 from pubsub_cluster.gateway.console import expression_text
@@ -22,8 +22,8 @@ class Draft(RequestBody):
     text: str
     dialect: str = ""
     clear_when: str | None = None
-    id: str = ""
-    owner: str = ""
+    id: Name = ""
+    owner: Name = ""
     valid_from: str | None = None
     valid_until: str | None = None
     metadata: str | None = None
