@@ -261,6 +261,26 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/queues/{name}/active": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * List Active
+         * @description Return a page of the open alarms of a queue with `notify_cleared`.
+         */
+        get: operations["list_active"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/queues/{name}/dead": {
         parameters: {
             query?: never;
@@ -729,6 +749,27 @@ export interface components {
             receipts: string[];
         };
         /**
+         * Alarm
+         * @description A thing that has been reported for a subscription and not cleared. `since` is in microseconds.
+         */
+        Alarm: {
+            id: string;
+            key: unknown;
+            owner: string;
+            since: number | null;
+            /** @description The same instant in RFC 3339. */
+            since_time: string | null;
+        };
+        /**
+         * AlarmPage
+         * @description Open alarms, in no particular order. A page may be short or empty without being the last.
+         */
+        AlarmPage: {
+            items: components["schemas"]["Alarm"][];
+            /** @description Pass it as `after`; null on the last page. */
+            next: string | null;
+        };
+        /**
          * Assigned
          * @description The new id of an item that had none.
          */
@@ -1031,12 +1072,19 @@ export interface components {
             digest_s: number;
             dropped: number;
             failed: number;
+            /** @default null */
+            hold_s?: number | null;
             include: ("expr" | "metadata")[];
             /** @description Several parts are shown as the text of a JSON list. */
             key: string | null;
             key_parts: string[];
             key_ttl_s: number;
             last_error: components["schemas"]["LastError"] | null;
+            /**
+             * @description Events that `order_by` has ignored.
+             * @default 0
+             */
+            late?: number;
             leased: number;
             name: string;
             /** @description Matches beyond `remembered_max`, which will repeat. */
@@ -1045,6 +1093,8 @@ export interface components {
             oldest_age_s: number | null;
             /** @enum {unknown} */
             on_full: "drop_oldest" | "refuse";
+            /** @default null */
+            order_by?: string | null;
             owner_count: number | null;
             owner_prefix: string | null;
             queued: number;
@@ -1066,6 +1116,11 @@ export interface components {
             withdrawn: number;
             /** @description Matches of events that lack the key. */
             without_key: number;
+            /**
+             * @description Events without a usable value of `order_by`.
+             * @default 0
+             */
+            without_order?: number;
         };
         /**
          * Loaded
@@ -1464,12 +1519,19 @@ export interface components {
             digest_s: number;
             dropped: number;
             failed: number;
+            /** @default null */
+            hold_s?: number | null;
             include: ("expr" | "metadata")[];
             /** @description Several parts are shown as the text of a JSON list. */
             key: string | null;
             key_parts: string[];
             key_ttl_s: number;
             last_error: components["schemas"]["LastError"] | null;
+            /**
+             * @description Events that `order_by` has ignored.
+             * @default 0
+             */
+            late?: number;
             leased: number;
             name: string;
             /** @description Matches beyond `remembered_max`, which will repeat. */
@@ -1478,6 +1540,8 @@ export interface components {
             oldest_age_s: number | null;
             /** @enum {unknown} */
             on_full: "drop_oldest" | "refuse";
+            /** @default null */
+            order_by?: string | null;
             owner_prefix: string | null;
             owners: string[] | null;
             queued: number;
@@ -1499,6 +1563,11 @@ export interface components {
             withdrawn: number;
             /** @description Matches of events that lack the key. */
             without_key: number;
+            /**
+             * @description Events without a usable value of `order_by`.
+             * @default 0
+             */
+            without_order?: number;
         };
         /**
          * QueueChange
@@ -1568,6 +1637,8 @@ export interface components {
             digest_at?: string | null;
             /** @default 0 */
             digest_s?: number;
+            /** @default null */
+            hold_s?: number | null;
             /** @default [] */
             include?: ("expr" | "metadata")[];
             /** @default null */
@@ -1581,6 +1652,8 @@ export interface components {
              * @enum {unknown}
              */
             on_full?: "drop_oldest" | "refuse";
+            /** @default null */
+            order_by?: string | null;
             /** @default null */
             owner_prefix?: string | null;
             /** @default null */
@@ -1698,6 +1771,18 @@ export interface components {
          * @description The number of subscriptions that were removed.
          */
         Removed: {
+            /**
+             * Notifications
+             * @description With `erase`: how many were deleted.
+             * @default 0
+             */
+            notifications?: number;
+            /**
+             * Queues Kept
+             * @description With `erase`: the queues that still list the owner.
+             * @default []
+             */
+            queues_kept?: string[];
             /** Removed */
             removed: number;
         };
@@ -1880,12 +1965,19 @@ export interface components {
             digest_s: number;
             dropped: number;
             failed: number;
+            /** @default null */
+            hold_s?: number | null;
             include: ("expr" | "metadata")[];
             /** @description Several parts are shown as the text of a JSON list. */
             key: string | null;
             key_parts: string[];
             key_ttl_s: number;
             last_error: components["schemas"]["LastError"] | null;
+            /**
+             * @description Events that `order_by` has ignored.
+             * @default 0
+             */
+            late?: number;
             leased: number;
             name: string;
             /** @description Matches beyond `remembered_max`, which will repeat. */
@@ -1894,6 +1986,8 @@ export interface components {
             oldest_age_s: number | null;
             /** @enum {unknown} */
             on_full: "drop_oldest" | "refuse";
+            /** @default null */
+            order_by?: string | null;
             owner_prefix: string | null;
             owners: string[] | null;
             queued: number;
@@ -1920,6 +2014,11 @@ export interface components {
             withdrawn: number;
             /** @description Matches of events that lack the key. */
             without_key: number;
+            /**
+             * @description Events without a usable value of `order_by`.
+             * @default 0
+             */
+            without_order?: number;
         };
         /**
          * Subscription
@@ -3011,6 +3110,52 @@ export interface operations {
             };
         };
     };
+    list_active: {
+        parameters: {
+            query?: {
+                /** @description The `next` of the previous page. */
+                after?: string | null;
+                limit?: number;
+                /** @description Only this owner's. */
+                owner?: string | null;
+            };
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description An error. 429 and 503 come with Retry-After. */
+            "4XX": {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description An error. 429 and 503 come with Retry-After. */
+            "5XX": {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description Successful Response */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["AlarmPage"];
+                };
+            };
+        };
+    };
     list_dead_letters: {
         parameters: {
             query?: {
@@ -3930,6 +4075,8 @@ export interface operations {
                 owner?: string;
                 /** @description Replace subscriptions whose id exists. */
                 replace?: boolean;
+                /** @description Put them into this set. */
+                set?: string | null;
             };
             header?: {
                 /** @description A retry with the same key gets the first response. */
@@ -3979,6 +4126,8 @@ export interface operations {
             query?: {
                 /** @description Also delete the owner's waiting notifications. */
                 discard?: boolean;
+                /** @description Erase all else that the cluster has of the owner. */
+                erase?: boolean;
                 /** @description Only those whose `valid_until` has passed. */
                 expired?: boolean;
                 /** @description Required without `expired`. */
@@ -4078,6 +4227,8 @@ export interface operations {
         parameters: {
             query?: {
                 retained?: number;
+                /** @description Put it into this set. */
+                set?: string | null;
             };
             header?: {
                 /** @description A retry with the same key gets the first response. */

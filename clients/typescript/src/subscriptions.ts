@@ -80,9 +80,9 @@ export class Subscriptions {
   }
 
   /** Removes all that the cluster has of an owner, including dead letters and their own queues. */
-  async eraseOwner(owner: string, options: ChangeOptions = {}): Promise<Reply<"delete_subscriptions">> {
+  async eraseOwner(owner: string, options: ChangeOptions = {}) {
     const call = { ...options, query: { owner, erase: true } };
-    return (await this.#transport.change<Reply<"delete_subscriptions">>("DELETE", PATH, call)).body;
+    return (await this.#transport.change<Required<Reply<"delete_subscriptions">>>("DELETE", PATH, call)).body;
   }
 
   /** Removes all expired subscriptions, or those of one `owner`, and returns their number. */

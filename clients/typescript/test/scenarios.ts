@@ -291,6 +291,19 @@ export const scenarios: Record<string, (client: Client, options: ClientOptions) 
     same([taken, rest.map((one) => [one.event.n, one.attempt])], [[], [[2, 1]]]);
   },
 
+  async "rules join a set, raise alarms and are erased"(client) {
+    const [owner, set, expr] = ["leaver", "rooms", "celsius > 8"];
+    const timing = { hold_s: 0, order_by: "version" };
+    await client.queues.put("rooms", { owners: [owner], key: "room", notify_cleared: true, ...timing });
+    await client.subscriptions.put("warm", { expr, owner }, { set });
+    await client.subscriptions.load([{ id: 77, expr }], { owner, set });
+    same((await client.sets.get(set)).ids, ["77", "warm"]);
+    await client.publish(Array.from({ length: 60 }, (_, room) => ({ room, celsius: 9, version: 1 })));
+    same((await all(client.queues.active("rooms", { owner }))).length, 120); // more than a page
+    const erased = await client.subscriptions.eraseOwner(owner);
+    same([erased.removed, erased.notifications, erased.queues_kept.length], [2, 60, 0]);
+  },
+
   async "streams resume after connections break"(client, options) {
     const publish = await topic(client, "broken");
     const flaky = new Client({ ...options, fetch: breaking(700) });
