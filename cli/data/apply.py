@@ -155,10 +155,7 @@ def apply(
     if plan is None:
         _print_errors(files.bad, as_json)
         raise SystemExit(EXIT_ERROR)
-    findings = FindingLog()
-    for block, number, warning in files.located(plan.warnings):
-        findings.add(block.path, number, [(warning["code"], warning["message"])])
-    findings.show()
+    _print_warnings(files, plan)
     if as_json:
         emit_json(plan.to_json())
     else:
@@ -217,6 +214,19 @@ def _apply(
         if not files.bad:
             raise
         return None
+
+
+def _print_warnings(files: RuleFiles, plan: Plan) -> None:
+    findings = FindingLog()
+    for block, number, warning in files.located(plan.warnings):
+        findings.add(block.path, number, [(warning["code"], warning["message"])])
+    findings.show()
+    removed = set(plan.removed)  # these have no place in the files
+    others = [one for one in plan.warnings if one["id"] in removed]
+    for one in others[:IDS_SHOWN_MAX]:
+        note(printable(f"Warning: {one['id']}: {one['message']} [{one['code']}]"))
+    if len(others) > IDS_SHOWN_MAX:
+        note(f"Warning: {len(others) - IDS_SHOWN_MAX:,} more about removed rules; --json lists them.")
 
 
 def _print_errors(errors: list[BadLine], as_json: bool) -> None:

@@ -11,11 +11,10 @@ import msgspec
 
 from pubsub_cluster.cli.output.render import counted, fields, number, size, table, terminal_width
 from pubsub_cluster.cli.output.timestamps import format_timestamp
-from pubsub_cluster.client.queue_items import Alarm
 from pubsub_cluster.protocol.queues import RECEIVE_MAX
 
 if TYPE_CHECKING:
-    from pubsub_cluster.client import QueueItem
+    from pubsub_cluster.client import Alarm, QueueItem
 
 OWNERS_SHOWN = 10
 

@@ -143,3 +143,50 @@ def test_webhook_secret_is_shown_once_and_header_values_are_hidden(client, queue
         "HTTP 400, 422" in queue(*hook, "--dead-letter-status", "400", "--dead-letter-status", "422").output
     )
     assert "require --webhook" in queue("put", "q", "--batch-max", "5", exit_code=2).stderr
+
+
+@pytest.fixture
+def command(cluster):
+    def run(*arguments):
+        done = CliRunner().invoke(cli, [*arguments, "--data", str(cluster.data_dir)])
+        assert done.exit_code == 0, done.output
+        return done
+
+    return run
+
+
+def test_open_alarms_are_listed(client, queue):
+    queue("put", "q", "--key", "n", "--hold", "0", "--order-by", "v", "--notify-cleared")
+    assert "No alarm is open" in queue("active", "q").stderr
+    client.publish([{"n": 1, "v": 2}, {"n": 1, "v": 1}, {"n": 2}])
+    shown = " ".join(queue("show", "q").stdout.split())
+    assert "until the cooldown ends" in shown and "1 late, 1 without order" in shown
+    assert {row.split()[-1] for row in queue("active", "q").stdout.splitlines()[2:]} == {"1", "2"}
+    assert {one["key"] for one in lines(queue("active", "q", "--json"))} == {1, 2}
+    assert "There are more" in queue("active", "q", "--max", "1").stderr
+    assert not queue("active", "q", "--owner", "bob").stdout
+
+
+def test_apply_takes_timers_and_warns_of_a_removed_rules_alarms(client, command, tmp_path):
+    (tmp_path / "rules.yaml").write_text(
+        "- {queue: q, owners: [7], key: room, hold_s: 0, order_by: v, notify_cleared: true}\n"
+        "- {id: cold, owner: 7, expr: celsius < 0}\n"
+    )
+    apply = "apply", str(tmp_path), "--name", "rooms"
+    command(*apply)
+    assert [client.queue_get("q")[name] for name in ("owners", "hold_s", "order_by")] == [["7"], 0, "v"]
+    assert "up to date" in command(*apply).stdout
+    command("subscribe", "celsius > 8", "--id", "warm", "--owner", "7", "--set", "rooms")
+    client.publish([{"room": 1, "celsius": 9, "v": 1}])
+    for done in command(*apply, "--dry-run"), command(*apply):
+        assert "- warm" in done.stdout
+        assert "Warning: warm: " in done.stderr and "[open_alarms]" in done.stderr
+
+
+def test_owner_is_erased_and_scrubbed(client, command):
+    client.queue_put("q")
+    client.subscribe("gone = 1", owner="eve")
+    client.publish([{"gone": 1}])
+    assert command("erase", "eve").stdout == "Erased 1 subscription and 1 notification of eve.\n"
+    assert lines(command("erase", "eve", "--json"))[0]["subscriptions"] == 0
+    assert "Scrubbed" in command("scrub").stdout
