@@ -59,6 +59,7 @@ REQUESTS = {
         f"queue {action}": ("so", {"action": action, "name": "none"})
         for action in ("get", "list", "dead", "replay", "purge", "resume", "waiting", "skip", "discard")
     },
+    "queue active": ("so", {"action": "active", "name": "none"}),
     "queue watch": ("", {"action": "watch", "after": -1}),
     "queue suspend": ("", {"action": "suspend", "name": "none"}),
     "apply": ("s", {"name": "none", "size": 0, "checksum": 0}),
@@ -478,3 +479,25 @@ def test_accounts_secure_an_open_port_and_survive_a_crash_and_a_restore(tmp_path
     assert "requested queue discard action='discard' name='mail' owner='bob'" in log
     assert "denied account to an anonymous TCP client" in log and "denied a connection to 127.0.0.1" in log
     assert made["token"] not in log
+
+
+def test_bound_account_keeps_to_its_own_alarms_and_erasure_and_joins_no_set(login):
+    tenant = f"n{next(_numbers)}"
+    admin, ann = login(tenant), login(tenant, owner="ann")
+    for name, owners in {"own": ["ann"], "shared": ["ann", "bob"]}.items():
+        admin.queue_put(name, owners=owners, key="room", notify_cleared=True)
+    for name in ("ann", "bob"):
+        admin.subscribe("room > 0", id=name, owner=name)
+    admin.publish([{"room": 1}])
+    assert [alarm.id for alarm in ann.queue_active("own")] == ["ann"]
+    for refused in (
+        lambda: list(ann.queue_active("shared")),
+        lambda: list(ann.queue_active("shared", "bob")),
+        lambda: ann.erase_owner("bob"),
+        lambda: ann.subscribe("room > 1", set="rules"),
+        lambda: ann.subscribe("room > 1", id="ann", set="rules", replace=True),
+    ):
+        with pytest.raises(ForbiddenError):
+            refused()
+    assert ann.erase_owner("ann") == {"subscriptions": 1, "notifications": 2, "queues_kept": ["shared"]}
+    assert [alarm.id for alarm in admin.queue_active("shared")] == ["bob"]
