@@ -222,6 +222,31 @@ def test_dead_letters_are_paged_replayed_and_purged(page, visit, client, expect,
     expect(details.get_by_role("alert")).to_be_visible()
 
 
+def test_open_alarms_are_shown_and_an_edit_keeps_a_hold_of_zero(page, visit, client, expect, screenshot):
+    client.queue_put("alarms", key="room", hold_s=0, order_by="version", notify_cleared=True)
+    client.subscribe("celsius > 8", id="warm", owner=MARKUP)
+    client.publish([{"room": room, "celsius": 9, "version": 1} for room in (BIG, "cellar")])
+    visit("Queues")
+    page.get_by_text("alarms", exact=True).click()
+    expect(page.get_by_text("Until the cooldown ends")).to_be_visible()
+    page.get_by_text("Open alarms").click()
+    alarms = page.locator("details", has_text="Open alarms")
+    expect(alarms.locator("tbody tr", has_text=str(BIG))).to_contain_text(MARKUP)
+    alarms.scroll_into_view_if_needed()
+    screenshot("alarms")
+    alarms.get_by_label("Owner").fill("nobody")
+    alarms.get_by_role("button", name="Show").click()
+    expect(alarms).to_contain_text("No alarm is open.")
+
+    page.get_by_role("button", name="Edit").click()
+    page.get_by_label("Cooldown (s)").fill("60")
+    screenshot("alarms-editor")
+    page.get_by_role("button", name="Save").click()
+    expect(page.get_by_text("Saved alarms.")).to_be_visible()
+    stored = client.queue_get("alarms")
+    assert (stored["hold_s"], stored["order_by"], stored["cooldown_s"]) == (0, "version", 60)
+
+
 def test_a_queue_is_created_edited_and_deleted(page, visit, client, expect, screenshot):
     visit("Queues")
     page.get_by_role("button", name="New queue").click()
