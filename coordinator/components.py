@@ -49,6 +49,7 @@ from pubsub_cluster.coordinator.index_announcer import IndexAnnouncer
 from pubsub_cluster.coordinator.maintenance.backup import finish_restore
 from pubsub_cluster.coordinator.maintenance.jobs import Job, MaintenanceService, report_restore
 from pubsub_cluster.coordinator.maintenance.layout_import import open_store
+from pubsub_cluster.coordinator.maintenance.scrub import ScrubSchedule
 from pubsub_cluster.coordinator.notifications.match_counters import MatchCounters
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.runner import Runner
@@ -201,6 +202,7 @@ class Components:
             admin_log=self.admin_log,
             tuner=self.tuner,
             runner=self.runner,
+            scrubs=ScrubSchedule(self.resources.data_dir),
             scrub_outbox=self.durable.scrub,
             restart=self._restart,
             take_statistics=self.runtime_settings.take_statistics,

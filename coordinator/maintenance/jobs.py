@@ -140,6 +140,7 @@ class MaintenanceService:
     admin_log: AdminLog
     tuner: TunerState
     runner: Runner
+    scrubs: ScrubSchedule
     scrub_outbox: Callable[[], Steps[None]]
     restart: Callable[[], None]
     take_statistics: Callable[[dict[str, Any]], None]
@@ -154,7 +155,6 @@ class MaintenanceService:
         self._process: subprocess.Popen[bytes] | None = None
         self._started_s = 0.0
         self.restoring: Job | None = None
-        self.scrubs = ScrubSchedule(self.resources.data_dir)
         # While the catalogue has rows that a scrub has taken out of the files: its name, and that version.
         self._scrubbed: tuple[str, int] | None = None
         self.snapshot_version = 0

@@ -42,7 +42,7 @@ class Plan:
         Ids.
     unchanged_count : int
     warnings : list of dict
-        ``id``, ``code`` and ``message`` for added and changed rules; the first 1,000 of each code.
+        ``id``, ``code`` and ``message`` for the rules of the plan; the first 1,000 of each code.
     queues : list of dict
         ``name`` and ``change`` (``added`` or ``changed``), and the ``secret`` of a new webhook, which cannot
         be shown again.

@@ -49,7 +49,7 @@ STEPS = {
     memory: ["AT_ONCE_PAIRS_MAX"],
     expiry: ["PAGE_ROWS"],
     table: ["READ_KEYS"],
-    erasure: ["CHECKPOINT_CHUNKS"],
+    erasure: ["CHECKPOINT_CHUNKS", "STEP_ROWS"],
     timers: ["PAGE_ROWS"],
     open_alarms: ["STEP_ROWS"],
     news: ["STEP_WITHDRAWALS"],

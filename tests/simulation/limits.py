@@ -7,6 +7,7 @@ import sys
 TINY = {
     "delivery.durable.chunk_cache": {"CACHE_SIZE_BYTES_MAX": (4_000, 30_000), "READ_CHUNKS_MAX": (1, 4)},
     "delivery.durable.consumers": {"INDEXED_PER_TURN": (3, 20), "LOOKED_AHEAD": (2,)},
+    "delivery.durable.erasure": {"STEP_ROWS": (3,)},
     "delivery.durable.gathering": {"STEP_CHUNKS": (2,)},
     "delivery.durable.dead_letters": {"STEP_ITEMS": (1, 3)},
     "delivery.durable.intake": {

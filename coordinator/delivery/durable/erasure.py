@@ -16,6 +16,7 @@ from pubsub_cluster.coordinator.delivery.durable.queues import Queue
 from pubsub_cluster.coordinator.delivery.durable.shares import SETTLED, Share
 from pubsub_cluster.coordinator.steps import Steps, slices_of
 
+STEP_ROWS = 2_048
 CHECKPOINT_SIZE_BYTES, CHECKPOINT_CHUNKS = 8 << 20, 2_048  # thinned after one checkpoint
 
 
@@ -31,8 +32,10 @@ def erase_some(
     if (found := next(chunks, None)) is None:
         return 0, through
     share, index = found
-    own = share.sequences_in(index)
-    if not (unsettled := [one for one in own if one >= start and share.state(one) != SETTLED]):
+    first = share.position(max(start, share.first))
+    stop = min(bisect_left(share.rows(), share.record.chunk_ends[index]), first + STEP_ROWS)
+    own = list(map(share.sequence_at, range(first, stop)))
+    if not (unsettled := [one for one in own if share.state(one) != SETTLED]):
         return 0, own[-1]
     if (chunk := cache.get(share.record, index)) is None:
         following = ((one.record, at) for one, at in chunks)

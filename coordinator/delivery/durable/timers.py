@@ -6,6 +6,7 @@ of the alert state rather than whole keys, so its size is bounded however many p
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
@@ -17,7 +18,7 @@ from pubsub_cluster.alerts.packing import unpack
 from pubsub_cluster.alerts.pairs import COOLING, HELD, NO_PAIRS, Pairs
 from pubsub_cluster.alerts.policies import Now
 from pubsub_cluster.base.arrays import I4, I8, U8
-from pubsub_cluster.base.errors import PubSubError
+from pubsub_cluster.base.errors import BusyError, PubSubError
 from pubsub_cluster.base.grouping import distinct
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.base.tenants import tenant_of, unqualified
@@ -106,8 +107,9 @@ class Timers:
         if self.is_injected and self.waits:
             now = self.memory.now(matched.matched_at)
             for queue in self._due(now).get(tenant_of(matched.publisher), ()):
-                while (yield from self._report_page(queue, now)):
-                    pass
+                with contextlib.suppress(BusyError):  # a full queue holds back only its own keys
+                    while (yield from self._report_page(queue, now)):
+                        pass
 
     def report_before(self, matched: Matched) -> Steps[None]:
         """Do `report_keys` for all keys of a storm."""

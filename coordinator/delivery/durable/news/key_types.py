@@ -23,7 +23,7 @@ def check_key_types(source: KeySource, keys: U8, matched: Matched) -> str | None
     (event,) = matched.events_json([keyed.item(0)])
     for name, value in key_values(event, source.key).items():
         is_text = isinstance(value, str)
-        if (value.isdecimal() if is_text else type(value) in (int, float)) and (
+        if (value.removeprefix("-").isdecimal() if is_text else type(value) in (int, float)) and (
             name,
             is_text,
         ) not in source.types:
