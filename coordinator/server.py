@@ -247,7 +247,9 @@ class Coordinator:
         """Return the poll timeout: the time until background work is due."""
         parts = self.parts
         wait_s = min(TICK_MS / 1_000, parts.changes.wait_s(now_s), parts.runner.wait_s(now_s))
-        wait_ms = math.ceil(1_000 * min(wait_s, parts.durable.wait_s(now_s)))
+        wait_ms = math.ceil(
+            1_000 * min(wait_s, parts.durable.wait_s(now_s), parts.publishing.linger.wait_s(now_s))
+        )
         # A bulk load always has a commit under way, and waits by itself when too many are.
         is_committing = parts.durable.uses_thread or (parts.store.uses_thread and not parts.changes.busy)
         return max(wait_ms, YIELD_MS * is_committing)

@@ -28,6 +28,7 @@ from pubsub_cluster.coordinator.access.quotas import PublishQuotas
 from pubsub_cluster.coordinator.activity.ledger import STEP_MATCHES, Ledger
 from pubsub_cluster.coordinator.events.batches import BatchService, plan_of, replies_of
 from pubsub_cluster.coordinator.events.intake import Intake
+from pubsub_cluster.coordinator.events.linger import Linger
 from pubsub_cluster.coordinator.events.open_batch import Answered, OpenBatch
 from pubsub_cluster.coordinator.events.poison_batches import save_poison_batch
 from pubsub_cluster.coordinator.events.publish_queue import Publication, PublishQueue
@@ -100,6 +101,7 @@ class PublishHandler:
         limits = self.resources.config.limits
         self._intake = Intake(limits, self.batches.clock)
         self.publish_queue = PublishQueue(limits.batch_size_bytes_max)
+        self.linger = Linger()
         self._unanswered: dict[Key, Publication] = {}
         self._unsent: list[tuple[bytes, str, Reply]] = []
         self._order = PublisherOrder(lambda key: self.reply_cache.has_succeeded(key))
@@ -174,6 +176,7 @@ class PublishHandler:
                 self._order.add(publication, request.header.after)
             if publication.small:
                 self.publish_queue.add(publication)
+                self.linger.added(key[1], tenant, len(self.publish_queue), now_s)
             else:
                 # Its publisher's small batches count before it, so they must not see newer rules.
                 while publication in self._order and self.publish_queue.has(key[1]):
@@ -196,7 +199,8 @@ class PublishHandler:
     def place_waiting(self, now_s: float) -> None:
         """Schedule queued publications while there is capacity, and deliver those whose turn has come."""
         waiting, scheduler = self.publish_queue, self.scheduler
-        while waiting and self.resources.slab.free_count and scheduler.has_room(waiting.is_short):
+        may_go = self.linger.is_over(now_s)
+        while may_go and waiting and self.resources.slab.free_count and scheduler.has_room(waiting.is_short):
             if scheduler.slow_batches:  # their publishers wait for them, or they would take every chunk
                 slow = {self.batches.open[number].group[0].key[1] for number in scheduler.slow_batches}
                 group = waiting.take_except(slow)
@@ -384,6 +388,9 @@ class PublishHandler:
         """Send the replies that were waiting for an outbox commit."""
         failure = None if error is None else Reply({}, error=error)
         waiting = self._awaiting_commit.pop(record, [])  # a batch that failed later has its reply already
+        now_s = time.monotonic()
+        for publication, _ in waiting:
+            self.linger.committed(publication.key[1], now_s)
         self._answer(
             [(one, failure or msgspec.structs.replace(reply, waits_for=0)) for one, reply in waiting]
         )
