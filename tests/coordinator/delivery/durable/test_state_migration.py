@@ -89,12 +89,12 @@ def test_every_pair_is_kept_although_each_start_fails_a_statement_later(tmp_path
 
     monkeypatch.setattr(sqlite3, "connect", lambda *given, **named: connect(*given, **named, factory=Failing))
     for failures in itertools.count():
-        left[0] = failures % 14
+        left[0] = failures % 17
         try:
             store = OutboxStore(tmp_path, "normal")
             break
         except StoreError as error:
-            assert "Free disk space" in error.remedy and failures < 300
+            assert "Free disk space" in error.remedy and failures < 200
     with closing(store):
         assert failures > 10 and pairs_of(store) == expected and not store.health.damaged_records
         assert store.alerts()[:2] == ({1: len(expected)}, [1, 2, 3, 6, 7, 8, 9, 10, 12])
