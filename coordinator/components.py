@@ -132,7 +132,9 @@ class Components:
         self.registry.expression_of = partial(row_expression, self.registry, self.store)
         self.registry.linter.real_clock = not config.injected_clock
         self.turn = TurnTimer()
-        self.runner = Runner(self._is_publishing, self.turn.did)
+        self.runner = Runner(
+            self._is_publishing, self.turn.did, lambda busy: self.publishing.has_unanswered_except(busy)
+        )
         self.summaries = SummaryReader(self.registry, self.store)
         timeouts_s = config.task_timeout_s, config.worker_silence_s
         self.scheduler = Scheduler(config.shards, config.replicas, *timeouts_s, resources.catalogue.name)

@@ -23,6 +23,9 @@ from pubsub_cluster.coordinator.transport.reply_cache import defect_error
 WORK_S = 0.0025  # of a turn, for tasks that go on; a step that has begun is finished
 START_S = 0.02  # of a turn, for new tasks. Most have one step, and their clients are waiting
 SHARE = 2 / 3  # of the loop's time, while others publish
+# A publication needs several turns. So that it meets one slice and not three, the rest after a slice may last
+# so many times its length, and so long, while a tenant without tasks waits for a reply.
+PRIORITY_RATIO, PRIORITY_S_MAX = 2, 0.005
 WAITING_SIZE_BYTES_MAX = 32 << 20  # of one kind and tenant, behind the first of a line
 ENTRY_SIZE_BYTES = 4 << 10
 RETRY_AFTER_S = 0.05
@@ -85,13 +88,17 @@ class Runner:
         Says whether publications are being served; see `Throttle`.
     did : callable
         Is told the cause of each step; see `TurnTimer`.
+    others_publish : callable
+        Says whether any tenant but the given ones has an unanswered publication.
     """
 
     def __init__(
         self,
         is_in_use: Callable[[float], bool] = lambda _: False,
         did: Callable[[str], None] = lambda _: None,
+        others_publish: Callable[[set[str]], bool] = lambda _: False,
     ) -> None:
+        self._others_publish, self._priority_until_s = others_publish, -math.inf
         self._lines: dict[Line, deque[_Task]] = {}
         self._order: dict[
             tuple[Kind, str], dict[Line, None]
@@ -139,13 +146,11 @@ class Runner:
         """Return the seconds until `work` has something to do, unless a message comes first."""
         if not self._lines:
             return math.inf
-        return max(
-            min([tasks[0].wait_s(now_s) for tasks in self._lines.values()]), self._throttle.rest_s(now_s)
-        )
+        return max(min([tasks[0].wait_s(now_s) for tasks in self._lines.values()]), self._rest_s(now_s))
 
     def work(self) -> None:
         """Take steps until the turn's budget is spent; at least one, if any is due."""
-        if not self._lines or self._throttle.rest_s(time.monotonic()) or (line := self._next()) is None:
+        if not self._lines or self._rest_s(time.monotonic()) or (line := self._next()) is None:
             return
         self._throttle.begin()
         end_s = self._spent_s + WORK_S  # whatever new tasks have taken, or they could starve the others
@@ -153,7 +158,13 @@ class Runner:
             self._step(line)
             self._did(CAUSES[line.kind])
             line = self._next() if self._spent_s < end_s else None
-        self._throttle.end()
+        self._priority_until_s = min(PRIORITY_RATIO * self._throttle.end(), PRIORITY_S_MAX) + time.monotonic()
+
+    def _rest_s(self, now_s: float) -> float:
+        rest_s, longer_s = self._throttle.rest_s(now_s), self._priority_until_s - now_s
+        if longer_s > rest_s and (tenants := self.tenants()) and self._others_publish(tenants):
+            return longer_s
+        return rest_s
 
     def _next(self) -> Line | None:
         """Return a line that can go on. It goes to the back, with those that were passed over."""

@@ -136,6 +136,10 @@ class PublishHandler:
         """Return whether a publication is in flight or was accepted recently."""
         return bool(self.batches.open or self._awaiting_commit) or now_s - self._accepted_s < IN_USE_S
 
+    def has_unanswered_except(self, tenants: set[str]) -> bool:
+        """Return whether any other tenant waits for the reply to a publication."""
+        return any(one.tenant not in tenants for one in self._unanswered.values())
+
     def has_publishers(self, now_s: float) -> bool:
         """Return whether a publication may well arrive soon."""
         return now_s - self._accepted_s < QUIET_S

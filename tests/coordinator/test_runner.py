@@ -105,3 +105,21 @@ def test_neither_new_tasks_nor_many_lines_starve_another_tenant(clock):
     runner.start(B, (1.0 for _ in steps("b", module.START_S)))
     runner.work()
     assert counts["a"] >= 50
+
+
+def test_a_slice_is_followed_by_a_longer_rest_only_while_another_tenant_waits(monkeypatch):
+    now_s, waiting = [0.0], {"loud"}
+    for name in ("monotonic", "thread_time"):
+        monkeypatch.setattr(f"time.{name}", lambda: now_s[0])
+
+    def steps():
+        while True:
+            now_s[0] += 0.003
+            yield None
+
+    own = Runner(others_publish=lambda busy: bool(waiting - busy))
+    own.start(Line("delivery", "loud"), steps())
+    own.work()
+    assert own.wait_s(now_s[0]) == 0
+    waiting.add("quiet")
+    assert own.wait_s(now_s[0] + 0.004) > 0 == own.wait_s(now_s[0] + 0.006)
