@@ -261,6 +261,15 @@ BLOCKS: dict[str, Callable[[], str]] = {
         optional=("disk", "one starts to match"),
         is_part=True,
     ),
+    "timed-alarms": Table(
+        "timed_alarms",
+        _part("timed-alarms"),
+        {
+            "neither": "with neither, CPU µs per event",
+            "hold_s / neither": "with `hold_s` / neither",
+            "order_by / neither": "with `order_by` / neither",
+        },
+    ),
     "webhooks": Table(
         "webhooks",
         _part("webhooks"),
