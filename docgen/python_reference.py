@@ -42,6 +42,7 @@ CLASSES: dict[type, tuple[str, ...] | None] = {
     client.DurableListener: ("acknowledge",),
     client.QueueItem: (),
     client.QueueItems: ("by_owner",),
+    client.Alarm: (),
     Schema: ("from_json",),
     Attribute: (),
 }
