@@ -17,6 +17,7 @@ import pytest
 from standardwebhooks import Webhook
 
 from pubsub_cluster import Client
+from tests.simulation.cluster import SimulatedCluster
 from tests.support.webhook_server import WebhookServer
 
 ROOT = Path(__file__).parents[2]
@@ -84,3 +85,13 @@ def test_three_commands_lead_from_eventbridge_rules_to_a_signed_webhook(tmp_data
             psutil.wait_procs([psutil.Process(pid)], 60)
     [secret] = re.findall(r"whsec_\S+", output)
     assert Webhook(secret).verify(request.body, request.headers)["detail"] == {"total": 2500}
+
+
+@pytest.mark.parametrize(
+    ("page", "printed"), [("timed-alarms", "[1]\n[(1, 'warm')]\n"), ("sql-table", "['1'] 1\n")]
+)
+def test_guides_for_a_running_cluster_print_what_they_say(page, printed, capsys, monkeypatch):
+    with SimulatedCluster(has_tuner=False, workers=1) as cluster:
+        monkeypatch.setattr("pubsub_cluster.Client", cluster.client)
+        exec(code := blocks(f"docs/guides/{page}.md", "python"), {})
+    assert capsys.readouterr().out == printed and all(f"# {one}" in code for one in printed.splitlines())
