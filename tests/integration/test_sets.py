@@ -371,7 +371,7 @@ def test_a_description_can_be_sent_back(client):
         reply.header["results"][0]["ok"] and [described(client, id)["enabled"] for id in "bc"] == [False] * 2
     )
     client.subscribe_many([{"id": "d", "expr": "n = 1", "set": "s"}])
-    assert described(client, "d")["set"] is None  # only `apply` puts a subscription into a set
+    assert described(client, "d")["set"] == "s"  # this item is no description
 
 
 def test_a_conditional_change_needs_the_present_revision(client):
