@@ -17,6 +17,7 @@ def busy_coordinator():
         parts.changes,
         parts.runner,
         parts.durable,
+        parts.publishing.linger,
     ):
         one.wait_s.return_value = 0.0
     return coordinator

@@ -143,12 +143,14 @@ def test_every_command_sent_on_two_connections_has_one_effect_and_one_reply(tmp_
         twice(Op.RESIZE, shards=1, replicas=1)
         client.account_add("kim", roles=["publisher"])
         twice(Op.ACCOUNT, action="revoke", name="kim")
+        assert twice(Op.ERASE, owner="eve")["next"] is None
+        finish(twice(Op.SCRUB))
         finish(twice(Op.VERIFY))
         finish(twice(Op.BACKUP, path=str(tmp_path / "backup")))
         twice(Op.RESTORE, path=str(tmp_path / "backup"))
     assert tried >= COMMANDS
     assert {action for action in ACTIONS if (Op.QUEUE, action) not in tried} == {
-        "check", "get", "list", "dead", "waiting", "watch",
+        "check", "get", "list", "dead", "waiting", "watch", "active",
     }  # fmt: skip
 
 
