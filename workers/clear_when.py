@@ -22,6 +22,14 @@ BYTE_S = 1e-6  # to parse a condition
 _STEP = "\ud800"  # followed by the condition's number; no pattern has a lone surrogate
 
 
+def compile_condition(condition: bytes, schema: Schema, limits: Limits) -> Test:
+    """Return the test of a condition as it is stored."""
+    # Most workers never need the parsers.
+    from pubsub_cluster.language.syntax.json_form import expression_from_any
+
+    return compile_expression(expression_from_any(decode_json(condition), limits, schema), schema)
+
+
 class ClearTester:
     """Keeps the conditions that it has compiled."""
 
@@ -56,12 +64,8 @@ class ClearTester:
 
     def _compile(self, condition: bytes, step: str, schema: Schema) -> Test:
         if condition not in self._compiled:
-            # Most workers never need the parsers.
-            from pubsub_cluster.language.syntax.json_form import expression_from_any
-
             check_deadline(step, BYTE_S * len(condition))
-            tree = expression_from_any(decode_json(condition), self._limits, schema)
-            self._compiled[condition] = compile_expression(tree, schema)
+            self._compiled[condition] = compile_condition(condition, schema, self._limits)
             self._size_bytes += ENTRY_SIZE_BYTES + len(condition)
         return self._compiled[condition]
 

@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 import numpy as np
 
+from pubsub_cluster.alerts.keys import event_keys
 from pubsub_cluster.alerts.pairs import Mask
 from pubsub_cluster.base.arrays import I4, U4, U8
 from pubsub_cluster.base.errors import PubSubError
@@ -25,7 +26,6 @@ from pubsub_cluster.coordinator.events.clear_when import (
     ClearWhenService,
     PublishedConditions,
 )
-from pubsub_cluster.coordinator.events.event_keys import event_keys
 from pubsub_cluster.coordinator.notifications.notifications import Merged
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.steps import Steps, slices_of

@@ -6,7 +6,7 @@ import random
 import pytest
 
 from pubsub_cluster.alerts.attributes import _only_value
-from pubsub_cluster.coordinator.events.event_keys import event_keys
+from pubsub_cluster.alerts.keys import event_keys
 from pubsub_cluster.language.event_tree import tree_of_document, values_at
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.reference.naive import compile_expression

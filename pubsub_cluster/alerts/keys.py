@@ -1,0 +1,118 @@
+"""Reads the key of every event of a batch, which is one attribute or several, and hashes it.
+
+A value is a string, a number or a Boolean, alone or as the only value of an array. 7 and 7.0 are the same
+key, and "7" is another. A date or time is its ISO text. The hashes are stored, so they must not change.
+"""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Collection, Mapping, Sequence
+from datetime import datetime
+from typing import Any
+
+import numpy as np
+
+from pubsub_cluster.alerts.attributes import name_of, of_events, path_of, row_values
+from pubsub_cluster.base.arrays import I8, U8
+from pubsub_cluster.base.grouping import lengths_of, mixed
+from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
+from pubsub_cluster.language.expression import Path
+from pubsub_cluster.language.timestamps import iso_text
+from pubsub_cluster.language.values import encode_texts
+from pubsub_cluster.protocol.batch import Buffer, column_views
+from pubsub_cluster.protocol.batch.datetimes import iso_texts
+from pubsub_cluster.protocol.batch.validation import ColumnView
+from pubsub_cluster.protocol.queues import Key
+
+_INTEGER, _TEXT, _OTHER = map(np.uint64, (0x243F6A8885A308D3, 0x13198A2E03707344, 0xA4093822299F31D0))
+_WORD_MASKS = np.array([(1 << 8 * size) - 1 for size in range(9)], np.uint64)
+
+
+def event_keys(
+    header: Mapping[str, Any], buffers: Sequence[Buffer], refused: Collection[int], key: Key
+) -> U8:
+    """Return a hash of each event's key; 0 if it lacks any part, or was refused."""
+    if not isinstance(key, str):
+        return functools.reduce(_joined, (event_keys(header, buffers, refused, one) for one in key))
+    # An attribute may be called ``a[0]``, as a column of a file can.
+    keys = _of_path(header, buffers, refused, (key,))
+    if (path := path_of(key)) != (key,) and not keys.all():
+        keys = np.where(keys, keys, _of_path(header, buffers, refused, path))
+    return keys
+
+
+def _joined(first: U8, second: U8) -> U8:
+    keys: U8 = mixed(mixed(first) + second) * ((first != 0) & (second != 0))
+    return keys
+
+
+def _of_path(
+    header: Mapping[str, Any], buffers: Sequence[Buffer], refused: Collection[int], path: Path
+) -> U8:
+    attribute = name_of(path)
+    if header["format"] == "columns":
+        views = [view for view in column_views(header, buffers) if view.name == attribute]
+        keys = _of_column(views[0], path) if views else np.zeros(header["event_count"], np.uint64)
+        keys[list(refused)] = 0
+        return keys
+    values = row_values(header, buffers, refused, path)
+    return _of_values(values)
+
+
+def _of_column(view: ColumnView, path: Path) -> U8:
+    if view.text_offsets is not None:
+        keys = _of_texts(view.text_offsets, view.values.tobytes(), _TEXT)
+    elif view.time is not None:
+        keys = _of_texts(*encode_texts(iso_texts(view.values, view.time)), _TEXT)
+    elif view.type in ("bool", "float64"):
+        keys = _of_values(view.values.astype(np.bool_ if view.type == "bool" else np.float64).tolist())
+    else:
+        keys = _of_integers(view.values.astype(np.int64))
+    return of_events(view, path, keys)
+
+
+def _of_values(values: list[Any]) -> U8:
+    kinds = set(map(type, values))
+    if kinds == {str}:
+        return _of_texts(*encode_texts(values), _TEXT)
+    if kinds == {int} and min(values) >= INT64_MIN and max(values) <= INT64_MAX:
+        return _of_integers(np.array(values, np.int64))
+    integers: dict[int, int] = {}
+    texts: dict[int, str] = {}
+    others: dict[int, str] = {}
+    for at, value in enumerate(values):
+        if type(value) is float and value.is_integer():
+            value = int(value)
+        elif type(value) is datetime:
+            value = iso_text(value)
+        if type(value) is str:
+            texts[at] = value
+        elif type(value) is int and INT64_MIN <= value <= INT64_MAX:
+            integers[at] = value
+        elif type(value) in (int, float, bool):
+            others[at] = hex(value) if type(value) is int else repr(value)
+    keys = np.zeros(len(values), np.uint64)
+    keys[list(integers)] = _of_integers(np.array(list(integers.values()), np.int64))
+    for found, kind in ((texts, _TEXT), (others, _OTHER)):
+        keys[list(found)] = _of_texts(*encode_texts(list(found.values())), kind)
+    return keys
+
+
+def _of_integers(values: I8) -> U8:
+    return mixed(values.view(np.uint64) + _INTEGER)
+
+
+def _of_texts(offsets: I8, data: bytes, kind: np.uint64) -> U8:
+    """Hash texts as the sum of their scrambled 8-byte words, each with its position."""
+    sizes = lengths_of(offsets)
+    counts = (sizes + 7) >> 3
+    ends = np.zeros(len(counts) + 1, np.int64)
+    counts.cumsum(out=ends[1:])
+    position = np.arange(ends[-1]) - ends[:-1].repeat(counts)
+    start = offsets[:-1].repeat(counts) + 8 * position
+    words = np.ndarray(len(data) + 1, "<u8", data + bytes(8), strides=(1,))[start]
+    words &= _WORD_MASKS[np.minimum(offsets[1:].repeat(counts) - start, 8)]
+    sums = np.zeros(len(words) + 1, np.uint64)
+    mixed(mixed(words) + mixed(position.view(np.uint64) + kind)).cumsum(out=sums[1:])
+    return mixed(sums[ends[1:]] - sums[ends[:-1]] + mixed(sizes.view(np.uint64) + kind))
