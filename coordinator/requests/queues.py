@@ -89,6 +89,14 @@ class Queue(Request[replies.QueueReply], frozen=True):
         )
 
 
+@Declaration(Op.ORDERS, rules.PUBLISHER, Effect.REPEATABLE, needs_figures=False)
+class Orders(Request[replies.Result[list[str | None]]], frozen=True):
+    """Tells a publisher how the keyed queues that its events can reach order them."""
+
+    def handle(self, call: Call) -> replies.Result[list[str | None]]:
+        return {"result": call.parts.queue_handler.durable.outbox.queues.orders_of(call.who.scope.tenant)}
+
+
 @Declaration(Op.RECEIVE, rules.SUBSCRIBER, Effect.COMMAND, needs_figures=False)
 class Receive(Request[replies.Leased], frozen=True):
     """Leases notifications, now or when there are some."""

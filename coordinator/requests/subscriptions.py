@@ -7,6 +7,7 @@ from typing import Annotated, Any
 from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.base.tenants import check_label
 from pubsub_cluster.coordinator.access import rules
+from pubsub_cluster.coordinator.handlers.changed_ids import changes_page
 from pubsub_cluster.coordinator.handlers.describe import describe, list_page
 from pubsub_cluster.coordinator.handlers.search import search
 from pubsub_cluster.coordinator.handlers.sets import sets
@@ -134,3 +135,14 @@ class Search(Request[replies.Found], frozen=True):
     def handle(self, call: Call) -> replies.Found:
         parts = call.parts
         return search(parts.registry, parts.store, self.text, self.after, self.limit, call.who.scope)
+
+
+@Declaration(Op.CHANGES, rules.READER, Effect.REPEATABLE, needs_figures=False)
+class Changes(Request[replies.ChangedIds], frozen=True):
+    """Returns a page of the ids that have changed since a cursor."""
+
+    cursor: object = None
+
+    def handle(self, call: Call) -> replies.ChangedIds:
+        cursor = self.cursor if isinstance(self.cursor, str) else None
+        return changes_page(call.parts.store, call.parts.registry.version, cursor, call.who.scope)

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import contextlib
 import sqlite3
+import uuid
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator
 from pathlib import Path
@@ -150,6 +151,8 @@ class ChangeLog:
     ----------
     lineage : str
         Identifies this history of changes; a restore creates a new one.
+    opening : str
+        Differs each time that a log is opened.
     end : LogEnd
         The end of the log when it was opened.
     marks : Watermarks
@@ -164,6 +167,7 @@ class ChangeLog:
         self.path = data_dir / STORE_FILE
         self._file = check_change_log(data_dir, durability)
         self.was_interrupted = self._file.has_wal()
+        self.opening = uuid.uuid4().hex
         self.health = self._file.health
         self._connection: sqlite3.Connection | None = None  # owned by the commit thread
         self.passed_bytes = self._replayed_version = 0

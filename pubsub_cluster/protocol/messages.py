@@ -49,6 +49,8 @@ class Op(enum.StrEnum):
     FORGET = "forget"
     ERASE = "erase"
     SAMPLE = "sample"
+    CHANGES = "changes"
+    ORDERS = "orders"
     SEARCH = "search"
     HISTORY = "history"
     TAIL = "tail"

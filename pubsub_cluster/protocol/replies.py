@@ -84,6 +84,15 @@ class Listed(TypedDict):
     version: int
 
 
+class ChangedIds(TypedDict):
+    """A page of changed ids, up to the version `reached`; None if they cannot be known."""
+
+    ids: list[str] | None
+    cursor: str
+    reached: int
+    version: int
+
+
 class Found(TypedDict):
     """One step of a search through the subscriptions."""
 

@@ -43,6 +43,8 @@ VALID = [
     ("update", {"items": [{"id": "x", "expr": "n = 2"}]}),
     ("describe", {"ids": ["x"]}),
     ("list", {}),
+    ("changes", {}),
+    ("orders", {}),
     ("search", {"text": "n"}),
     (
         "publish",

@@ -10,6 +10,7 @@ from functools import partial
 import pytest
 
 from pubsub_cluster.client.client import run
+from pubsub_cluster.client.following import changed_ids
 from pubsub_cluster.coordinator import identities
 from pubsub_cluster.coordinator.delivery.durable import (
     chunk_cache,
@@ -97,10 +98,11 @@ def samples(cluster, size, is_one_batch, folder):
     yield "publish", partial(client.publish, {"one": 1, "id": 1})
 
     client.queue_release("deleted", client.queue_receive("deleted", max=size), delay_s=3_600)
-    for op in (Op.PING, Op.WHOAMI, Op.STATUS, Op.SAMPLE, Op.TAIL):
+    for op in (Op.PING, Op.WHOAMI, Op.STATUS, Op.SAMPLE, Op.TAIL, Op.ORDERS):
         yield op.value, ask(op)
     yield "history", ask(Op.HISTORY, since=int(time.time() * 1e6))
     yield "hello", ask(Op.HELLO, client="c", version=1)
+    _, cursor = changed_ids(client, None)
     yield "subscribe", partial(client.subscribe, "n = 1", id="new")
     yield "update", partial(client.update, "new", "n = 2")
     yield "describe", partial(client.describe, "new")
@@ -108,6 +110,7 @@ def samples(cluster, size, is_one_batch, folder):
     yield "apply", partial(client.apply, "s", rules[1:])
     yield "sets", partial(client.set_members, "s")
     yield "list", ask(Op.LIST, limit=STEP)
+    yield "changes", partial(changed_ids, client, cursor)
     yield "search", ask(Op.SEARCH, text="nowhere")
     for kind in ("subscription", "owner"):
         yield f"stats, {kind}", ask(Op.STATS, kind=kind, top=STEP)

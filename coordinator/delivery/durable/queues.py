@@ -286,6 +286,7 @@ class Queues:
         self._of_all: dict[str, dict[Queue, None]] = {}
         self._by_identity: dict[bytes, dict[Queue, None]] = {}
         self._filtering: dict[str, dict[Queue, None]] = {}
+        self._keyed: dict[str, dict[str | None, dict[Queue, None]]] = {}  # by tenant and `order_by`
         self.revision = self.filter_revision = self.named_count = 0
 
     def __len__(self) -> int:
@@ -359,6 +360,10 @@ class Queues:
         """Return how many of a tenant's queues take only news."""
         return len(self._filtering.get(tenant, ()))
 
+    def orders_of(self, tenant: str) -> list[str | None]:
+        """Return the distinct ``order_by`` of a tenant's queues that have a key."""
+        return list(self._keyed.get(tenant, ()))
+
     def taking(self, owner: str) -> tuple[Queue, ...]:
         """Return the queues that select a qualified owner by its name or a prefix."""
         found = tuple(self._by_owner.get(owner, ()))
@@ -415,6 +420,10 @@ class Queues:
         if settings.filters:
             change(self._filtering, queue.tenant, queue)
             self.filter_revision += 1
+        if settings.key is not None:
+            change(self._keyed.setdefault(queue.tenant, {}), settings.order_by, queue)
+            if not self._keyed[queue.tenant]:
+                del self._keyed[queue.tenant]
         if settings.owners is not None:
             for owner in set(settings.owners):
                 change(self._by_owner, prefix + owner, queue)

@@ -68,6 +68,8 @@ REQUESTS = {
     "list": ("so", {}),
     "stats": ("so", {"kind": "owner"}),
     "sample": ("so", {}),
+    "changes": ("so", {}),
+    "orders": ("p", {}),
     "search": ("so", {"text": ""}),
     "history": ("o", {}),
     "tail": ("o", {}),
