@@ -12,8 +12,10 @@ file with the output of ``account add --json``; writing reads it on each executo
 
 Writing publishes each row as an event, from its columns or from the column named by ``json``, and notifies
 matching owners. ``eventIdColumn`` identifies refused events in errors; it is also sent as an attribute unless
-``sendEventId`` is ``false``, which a closed schema may need. ``refused`` is ``raise`` or ``ignore``. See
-`pipeline.streaming.source_writer` for the guarantees on task retries.
+``sendEventId`` is ``false``, which a closed schema may need. ``refused`` is ``raise`` or ``ignore``.
+``ordered=false`` keeps several batches of a task in flight, at the risk of their order. ``writeId`` names a
+write inside ``foreachBatch``, so that its replay is recognised whatever else the driver runs. See
+`pipeline.streaming.publishing` for the guarantees on task retries.
 
 Reading yields an owner's live notifications (`NOTIFICATION_SCHEMA`). See `pipeline.streaming.source_reader`
 for how losses are reported.

@@ -19,12 +19,19 @@ from pubsub_cluster.language.schema import Schema
 
 pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
 
+import subprocess
+import sys
+from unittest.mock import MagicMock
+
 from pubsub_cluster.client.listener import NOTIFICATIONS_QUEUED_MAX
 from pubsub_cluster.client.notifications import Notification
+from pubsub_cluster.pipeline.matching.events import Events, json_payload
 from pubsub_cluster.pipeline.source import FORMAT, ClusterSource, register
 from pubsub_cluster.pipeline.streaming import source_reader
+from pubsub_cluster.pipeline.streaming.forwarding import Forwarder
+from pubsub_cluster.pipeline.streaming.publishing import WriteOptions, publish_rows
 from pubsub_cluster.pipeline.streaming.source_reader import NotificationReader
-from pubsub_cluster.pipeline.streaming.source_writer import ClusterWriter, WriteOptions, publish_rows
+from pubsub_cluster.pipeline.streaming.source_writer import ClusterWriter
 from tests.external.servers import free_ports
 
 if TYPE_CHECKING:
@@ -103,6 +110,34 @@ def test_batch_ids_are_stable_for_repeats_and_differ_otherwise() -> None:
     assert pickle.loads(pickle.dumps(writer)).job == writer.job != ClusterWriter(WriteOptions({})).job
 
 
+def test_a_split_batch_counts_before_later_ones() -> None:
+    client = FakeClient(late=True)
+    publish_rows(client, batches([*range(12)], 10), WriteOptions({}), "0")
+    assert [price for piece in client.taken.values() for price in piece] == [*range(12)]
+
+
+def test_a_retry_is_published_in_full_from_its_first_difference() -> None:
+    client = FakeClient(late=True)
+    for prices in ([9, 5, 12], [9, 4, 12]):
+        publish_rows(client, batches(prices, 1), WriteOptions({}), "0")
+    assert list(client.taken.values()) == [[9], [5], [12], [4], [12]]
+
+
+def test_forwarding_tells_equal_readings_from_a_replay() -> None:
+    cluster = MagicMock()
+    for event_id in (1, 2, 1):
+        with Forwarder(cluster, "job")(MagicMock()) as send:
+            send(Events(json_payload(pa.array(['{"price": 9}'])), pa.array([event_id]), None))
+    calls = cluster.client().__enter__().publish_soon.call_args_list
+    first, second, replayed = (call.kwargs["batch_id"] for call in calls)
+    assert first == replayed != second
+
+
+def test_forwarding_needs_no_data_source_api() -> None:
+    code = f"import sys, pyspark; sys.modules['pyspark.sql.datasource'] = None; import {Forwarder.__module__}"
+    subprocess.run([sys.executable, "-c", code], check=True)
+
+
 class ThrottledClient(FakeClient):
     """Its quota admits one batch at a time, or none once `accepted_max` are in."""
 
@@ -121,9 +156,10 @@ class ThrottledClient(FakeClient):
             raise QuotaError("over the quota", limit=5, limit_name="event_rate", retry_after_s=1.0)
 
 
-def test_a_quota_neither_splits_nor_refuses() -> None:
+@pytest.mark.parametrize("ordered", [False, True])
+def test_a_quota_neither_splits_nor_refuses(ordered: bool) -> None:
     client = ThrottledClient(accepted_max=100)
-    done = publish_rows(client, batches([*range(20, 60)], 4), WriteOptions({}), "0")
+    done = publish_rows(client, batches([*range(20, 60)], 4), WriteOptions({}, ordered=ordered), "0")
     assert (done.events, done.refused, client.sizes) == (40, 0, {4})
     assert sorted(price for piece in client.taken.values() for price in piece) == [*range(20, 60)]
     with pytest.raises(QuotaError, match="option `timeout`"):
@@ -261,3 +297,28 @@ def test_a_micro_batch_that_is_replayed_is_not_matched_again(spark: SparkSession
         notified.timeout_s = 0.2
         assert sorted(one.event["event_id"] for one in [*reported, *notified]) == [3, 4, 5]
         assert client.status()["counters"]["events_matched"] == 6
+
+
+def test_each_write_inside_foreach_batch_counts_once(spark: SparkSession, tmp_path: Path) -> None:
+    register(spark)
+    (tmp_path / "events").mkdir()
+    (tmp_path / "events" / "0.json").write_text('{"price": 9}')
+    counts: list[int] = []
+    with Cluster(workers=1, pin=False) as cluster, cluster.client() as client:
+
+        def publish(batch: Any, _: int) -> None:
+            writer = batch.write.format(FORMAT).option("dataDir", str(cluster.data_dir)).mode("append")
+            writer.save()
+            writer.save()
+            if counts:
+                batch.collect()  # shifts the next write's place in the replay
+            writer.option("writeId", "last").save()
+            counts.append(client.status()["counters"]["events_matched"])
+
+        events = spark.readStream.schema("price long").json(str(tmp_path / "events"))
+        sink = events.writeStream.foreachBatch(publish).trigger(availableNow=True)
+        for _ in range(2):
+            assert sink.start(checkpointLocation=str(tmp_path / "checkpoint")).awaitTermination(WAIT_S)
+            for commit in (tmp_path / "checkpoint" / "commits").iterdir():
+                commit.unlink()
+    assert counts == [3, 3]

@@ -8,13 +8,9 @@ from pyspark.sql.datasource import DataSource
 from pyspark.sql.types import StructType
 
 from pubsub_cluster.base.errors import CallerError
+from pubsub_cluster.pipeline.streaming.publishing import REFUSED, WriteOptions
 from pubsub_cluster.pipeline.streaming.source_reader import NotificationReader
-from pubsub_cluster.pipeline.streaming.source_writer import (
-    REFUSED,
-    ClusterWriter,
-    StreamClusterWriter,
-    WriteOptions,
-)
+from pubsub_cluster.pipeline.streaming.source_writer import ClusterWriter, StreamClusterWriter
 
 FORMAT = "pubsub_cluster"
 TIMEOUT_S = 60.0
@@ -86,4 +82,6 @@ class ClusterSource(DataSource):
         if refused not in REFUSED:
             raise CallerError("invalid value for the option `refused`", seen=refused, limit=list(REFUSED))
         send_event_id = self.options.get("sendEventId", "true").lower() != "false"
-        return WriteOptions(self._client_options(), json, event_id, refused, send_event_id)
+        ordered = self.options.get("ordered", "true").lower() != "false"
+        write_id = self.options.get("writeId")
+        return WriteOptions(self._client_options(), json, event_id, refused, send_event_id, ordered, write_id)
