@@ -12,6 +12,7 @@ import click
 import msgspec
 
 from pubsub_cluster.base.errors import CallerError, ReplyTimeoutError, UnknownQueueError
+from pubsub_cluster.cli.alert_options import ALERT_OPTIONS, SECONDS
 from pubsub_cluster.cli.common import cluster_options, emit_json, json_option, note
 from pubsub_cluster.cli.groups import CommandGroup
 from pubsub_cluster.cli.output import queue_text
@@ -32,7 +33,6 @@ if TYPE_CHECKING:
 SECRET_NOTE = "Keep the secret, to verify the webhook's signatures. It cannot be shown again."
 ITEMS_PER_PAGE = 1_000
 QUEUES_SHOWN = 200  # a table takes about a millisecond per row
-_SECONDS: dict[str, Any] = {"type": click.FloatRange(min=0.0), "metavar": "SECONDS"}
 _RECEIPTS = click.argument("receipts", nargs=-1, required=True)
 _PAGING = (
     click.option(
@@ -102,25 +102,13 @@ def _print_result(result: Any, text: str, as_json: bool) -> None:
         "--on-full", type=click.Choice(["refuse", "drop_oldest"]),
         help="Refuse publications or drop notifications [default: refuse; webhook: drop_oldest].",
     ),
-    click.option("--digest", "digest_s", **_SECONDS, help="Hold each owner's notifications this long."),
+    click.option("--digest", "digest_s", **SECONDS, help="Hold each owner's notifications this long."),
     click.option("--digest-at", metavar="HH:MM", help="Hand out digests daily at this time instead."),
     click.option("--time-zone", metavar="NAME", help="Of --digest-at, such as Europe/Berlin [default: UTC]."),
+    *ALERT_OPTIONS,
     click.option(
-        "--key", metavar="ATTRIBUTE", multiple=True,
-        help="Notify only when a thing starts to match. Repeat it for a key of several attributes.",
+        "--hold", "hold_s", **SECONDS, help="Report a thing once it has matched this long, after a cooldown."
     ),
-    click.option("--key-ttl", "key_ttl_s", **_SECONDS, help="Forget unseen keys [default: 30 days]."),
-    click.option(
-        "--cooldown", "cooldown_s", **_SECONDS, help="Notify once per subscription and key in this time."
-    ),
-    click.option("--repeat", is_flag=True, default=None, help="Report a thing again after each cooldown."),
-    click.option(
-        "--notify-cleared", is_flag=True, default=None, help="Also notify when a thing stops matching."
-    ),
-    click.option(
-        "--hold", "hold_s", **_SECONDS, help="Report a thing once it has matched this long, after a cooldown."
-    ),
-    click.option("--order-by", metavar="ATTRIBUTE", help="Ignore events older than their key's newest."),
     click.option("--webhook", "url", metavar="URL", help="Post the notifications to this URL."),
     click.option(
         "--body", type=click.Choice(["notification", "event"]), help="What to post [default: notification]."
@@ -131,7 +119,7 @@ def _print_result(result: Any, text: str, as_json: bool) -> None:
         "--header", "headers", multiple=True, metavar="'NAME: VALUE'|@FILE",
         help="Send this header, or those in a file; repeatable.",
     ),
-    click.option("--webhook-timeout", **_SECONDS, help="Time limit of a post [default: 15]."),
+    click.option("--webhook-timeout", **SECONDS, help="Time limit of a post [default: 15]."),
     click.option("--concurrency", type=int, metavar="N", help="Posts in flight [default: 8]."),
     click.option(
         "--dead-letter-status", "dead_letter_statuses", type=int, multiple=True, metavar="STATUS",
@@ -249,10 +237,10 @@ def delete(connect: Callable[[], Client], name: str, as_json: bool) -> None:
         metavar="N", help="Notifications to lease at a time.",
     ),
     click.option(
-        "--wait", "wait_s", **_SECONDS, help="Wait this long for the first; with --follow, for the next."
+        "--wait", "wait_s", **SECONDS, help="Wait this long for the first; with --follow, for the next."
     ),
     click.option(
-        "--lease", "lease_s", **_SECONDS, default=LEASE_S_DEFAULT, show_default=True,
+        "--lease", "lease_s", **SECONDS, default=LEASE_S_DEFAULT, show_default=True,
         help="Deliver again what is not acknowledged in this time.",
     ),
     click.option("--follow", is_flag=True, help="Keep receiving, until Ctrl-C or until --wait expires."),
@@ -348,7 +336,7 @@ def ack(connect: Callable[[], Client], name: str, receipts: tuple[str, ...], as_
 @_queue_command(
     _RECEIPTS,
     click.option(
-        "--delay", "delay_s", **_SECONDS, default=0.0, help="Wait this long before the next attempt."
+        "--delay", "delay_s", **SECONDS, default=0.0, help="Wait this long before the next attempt."
     ),
     click.option("--error", metavar="TEXT", help="What went wrong; a dead letter keeps it."),
 )

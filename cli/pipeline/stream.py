@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from pubsub_cluster.cli.alert_options import alert_options
 from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, json_option, note
 from pubsub_cluster.cli.inputs import csv_options
 from pubsub_cluster.cli.output.render import counted, printable
@@ -24,6 +25,7 @@ from pubsub_cluster.cli.pipeline.common import (
 )
 from pubsub_cluster.cli.pipeline.rule_options import connection_options, rule_name_options
 from pubsub_cluster.cli.pipeline.stages import Stages
+from pubsub_cluster.pipeline.keyed.settings import keyed_settings
 from pubsub_cluster.pipeline.spark.failures import root_cause
 from pubsub_cluster.pipeline.storage.files import locate_table
 from pubsub_cluster.pipeline.streaming.kafka import (
@@ -50,6 +52,9 @@ POLL_S = 0.2
               help="Follow a rule folder, a rule file, or a Parquet or Delta table.")  # fmt: skip
 @click.option("--rules-table", metavar="NAME", help="Follow a table of rules in Spark's catalog.")
 @click.option("--cluster", "follows_cluster", is_flag=True, help="Follow the rules of a running cluster.")
+@click.option(
+    "--skip-invalid-rules", is_flag=True, help="Leave out invalid rules, and apply the other changes."
+)
 @rule_name_options
 @connection_options
 @click.option("--output", type=PathOrUri(file_okay=False),
@@ -74,6 +79,7 @@ POLL_S = 0.2
               help="Add the subscriptions' text ids, or else the generation of the handles.")  # fmt: skip
 @click.option("--owners", is_flag=True, help="Add the subscriptions' owners.")
 @result_options
+@alert_options
 @click.option(
     "--files", "files_max", type=click.IntRange(1), help="Maximum files per micro-batch [default: all]."
 )
@@ -90,6 +96,7 @@ POLL_S = 0.2
 @click.pass_context
 def stream(
     ctx: click.Context,
+    /,
     events: str,
     layout_dir: str | None,
     rules_path: str | None,
@@ -115,6 +122,8 @@ def stream(
     read_options: ReadOptions,
     cores: int | None,
     as_json: bool,
+    skip_invalid_rules: bool,
+    **alerts: Any,
 ) -> None:
     """Match events as they arrive in a folder or a Kafka topic.
 
@@ -123,9 +132,11 @@ def stream(
     layout generation and prints one line. Runs until Ctrl-C. With --once, the exit code is 1 if anything is
     rejected.
 
-    With --rules, --rules-table or --cluster, the rules are built again before a micro-batch if they have
-    changed. If that fails, the last rules stay in use and a note says why. With --cluster and no --output,
-    the events that matched are published to that cluster, which delivers them.
+    With --rules, --rules-table or --cluster, each micro-batch first takes the changes of the rules. If that
+    fails, the last rules stay in use and a note says why. With --cluster and no --output, the events that
+    matched are published to that cluster, which delivers them; all events, if it has a keyed queue.
+
+    With --key, the output has only what a keyed queue would report. Files also need --order-by.
 
     A folder gets every match exactly once, even if the command is killed and restarted with the same
     checkpoint. A topic gets it at least once, and rejects go to TOPIC.rejects.
@@ -152,6 +163,8 @@ def stream(
         raise click.UsageError("--output is required unless --cluster is given.")
     if output is not None and output_format != "table":
         check_stream_outputs(output, checkpoint, [events, *filter(None, (layout_dir, rules_path))])
+    alerts["key"] = alerts["key"] or None
+    keyed_settings((), **alerts)  # before Spark starts
     logging.getLogger("pubsub_cluster.pipeline").addHandler(logging.NullHandler())  # reported here
     with Stages() as stages:
         session = stages.run("starting Spark", lambda: spark_session(cores))
@@ -175,6 +188,7 @@ def stream(
             )
         options |= {"ids": ids, "owners": owners, "once": once, "drop": drop, "csv": read_options, **shared}
         options |= {"output_format": output_format, "kafka_options": kafka_options, "strict": strict}
+        options |= {"skip_invalid_rules": skip_invalid_rules, **alerts}
         options["every"] = f"{round(every_s * 1_000)} milliseconds"
         rules: RuleSource = layout_dir or rules_path or (RuleTable(rules_table) if rules_table else cluster)
         if rules_path and (name or owner_from_id):

@@ -18,6 +18,7 @@ from typing import Any
 
 from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql import functions as F
+from pyspark.sql import types as T
 
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.base.user_warnings import PubSubWarning, warn
@@ -25,6 +26,7 @@ from pubsub_cluster.language.dialects.sns_messages import ENVELOPE
 from pubsub_cluster.pipeline.callable_module import call_through
 from pubsub_cluster.pipeline.io.frames import union_of
 from pubsub_cluster.pipeline.io.listing import list_input, skipping_bad_files
+from pubsub_cluster.pipeline.layers import UNUSED_CLEAR_WHEN, Indexed, layers_of
 from pubsub_cluster.pipeline.matching.columns import ID_COLUMN
 from pubsub_cluster.pipeline.matching.feeds import EventInput, frame_input, listed_input
 from pubsub_cluster.pipeline.matching.flattening import check_structure
@@ -32,18 +34,17 @@ from pubsub_cluster.pipeline.matching.kept import Keep, kept_names
 from pubsub_cluster.pipeline.matching.needs import Needs
 from pubsub_cluster.pipeline.matching.plan import MatchPlan, choose_plan
 from pubsub_cluster.pipeline.matching.reporting import reporter
-from pubsub_cluster.pipeline.matching.shape import Shape, opens_envelopes
-from pubsub_cluster.pipeline.matching.task import CLOCK, Forward, MatchOptions, match_batches
+from pubsub_cluster.pipeline.matching.result_rows import ResultRows
+from pubsub_cluster.pipeline.matching.shape import Shape, arrow_schema, opens_envelopes
+from pubsub_cluster.pipeline.matching.task import CLOCK, Describe, Forward, MatchOptions, match_batches
 from pubsub_cluster.pipeline.outputs import with_inputs
 from pubsub_cluster.pipeline.results import matches
 from pubsub_cluster.pipeline.rules import RuleSource, open_rules
-from pubsub_cluster.pipeline.storage.layouts import select_parts
+from pubsub_cluster.pipeline.storage.layouts import select_layers
 from pubsub_cluster.readers.envelopes.aws import LOG_CONTEXT
 from pubsub_cluster.readers.options import ReadOptions
 from pubsub_cluster.shm.files.layout_folder import (
     LayoutGeneration,
-    part_attributes,
-    part_tests_any_attribute,
 )
 
 log = logging.getLogger("pubsub_cluster.pipeline")
@@ -226,7 +227,7 @@ def id_column(events: DataFrame, event_id: str | None, keep: Collection[str]) ->
 
 
 def needs_of(
-    generation: LayoutGeneration,
+    generation: Indexed,
     event_id: str | None,
     drop: Collection[str] = (),
     id_kind: str | None = None,
@@ -235,14 +236,15 @@ def needs_of(
     everything: bool = False,
 ) -> Needs:
     """Return what a catalogue needs of each event; the other parameters are those of `Needs`."""
-    any_attribute = any(map(part_tests_any_attribute, generation.paths))
-    attributes, names = _attributes(generation), kept_names(keep)
+    parts, names = layers_of(generation).part_facts(), kept_names(keep)
+    attributes = {name for one in parts for name in one.attributes}
+    any_attribute = any(one.tests_any_attribute for one in parts)
     return Needs(attributes, generation.schema, everything, event_id, drop, id_kind, names, any_attribute)
 
 
 def match_input(
     events: EventInput,
-    generation: LayoutGeneration,
+    generation: Indexed,
     *,
     at_us: int | None = None,
     ids: bool = False,
@@ -256,12 +258,17 @@ def match_input(
     reports_rejects: bool = False,
     forward: Forward | None = None,
     left_out: tuple[int, ...] = (),
+    forwards_all: bool = False,
+    described: tuple[T.StructType, Describe] | None = None,
 ) -> DataFrame:
     """Match an input that was made for the `needs_of` a generation. The caller has checked its columns.
 
-    See `match_events`; for the last four parameters, see `Shape`, `Reporter` and `MatchOptions`. `left_out`
+    See `match_events`; from `tally` on, see `Shape`, `Reporter` and `MatchOptions`. `left_out`
     has the handles of all `affected_rules`, which otherwise fail the call.
     """
+    layers = layers_of(generation)
+    if not tally and layers.has_conditions:  # a stream says so itself
+        warn(UNUSED_CLEAR_WHEN, PubSubWarning, may_raise=False)
     if not left_out:
         check_structure(events.columns or [], generation)
     feeds, spark = events.feeds, events.feeds[0].frame.sparkSession
@@ -272,16 +279,17 @@ def match_input(
     elif at_us is None:
         at_us = time.time_ns() // 1_000
     shape = Shape(ids, owners, metadata, per_event, opens_envelopes(events, envelope), tally)
-    rows, result_type = shape.rows(events, generation), shape.result_type(events, generation)
+    result_type, describe = described or (shape.result_type(events, generation), None)
+    rows = ResultRows(arrow_schema(result_type)) if described else shape.rows(events, generation)
     report = reporter(spark, reports_rejects)
     drop = events.dropped_members
     if shape.entries:  # these envelopes move their own members
         drop |= {f"{place}.{name}" for place in (ENVELOPE, LOG_CONTEXT) for name in drop}
     options = MatchOptions(
         at_us, rows, events.needs.keep, envelope, strict, report, forward, events.values, drop,
-        events.needs.optional(events.columns or []), left_out,
+        events.needs.optional(events.columns or []), left_out, forwards_all, describe,
     )  # fmt: skip
-    bundles = choose_plan(generation, room_bytes, spark).bundles
+    bundles = choose_plan(layers.layouts[0], room_bytes, spark).bundles
     if forward is not None and len(bundles) > 1:
         raise CallerError(
             "a cluster cannot be the output, because the catalogue does not fit into a host's memory",
@@ -293,12 +301,12 @@ def match_input(
     work = partial(match_batches, options=options)
     result = union_of(
         frame.mapInArrow(partial(work, read=read, selection=selection, reports=bundle == 0), result_type)
-        for bundle, selection in enumerate(select_parts(spark, generation, bundles))
+        for bundle, selection in enumerate(select_layers(spark, layers, bundles))
         for frame, read in feeds
     )
     if per_event and len(bundles) > 1:
         result = shape.merged(result)
-    return with_inputs(result, [*events.places, generation.location])
+    return with_inputs(result, [*events.places, layers.layouts[0].location])
 
 
 def explain(layout: RuleSource, room_bytes: int | None = None) -> MatchPlan:
@@ -312,8 +320,3 @@ def _logged(events: EventInput) -> EventInput:
     for text in events.warnings:
         log.warning("%s", text)
     return events
-
-
-def _attributes(generation: LayoutGeneration) -> frozenset[str]:
-    """Return the attributes that the subscriptions use."""
-    return frozenset(name for path in generation.paths for name in part_attributes(path))

@@ -10,9 +10,7 @@ A table has the columns of `match_events` plus ``batch_id`` and ``outcome`` (``m
 from __future__ import annotations
 
 import logging
-import time
-from collections.abc import Collection, Iterator, Mapping
-from dataclasses import dataclass
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -25,22 +23,24 @@ from pyspark.sql.streaming.query import StreamingQuery
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.base.user_warnings import PubSubWarning, warn
 from pubsub_cluster.pipeline.io.dates import with_dates
-from pubsub_cluster.pipeline.io.listing import TABLE_FORMATS, skipping_bad_files
+from pubsub_cluster.pipeline.io.listing import TABLE_FORMATS
 from pubsub_cluster.pipeline.io.paths import absolute
-from pubsub_cluster.pipeline.match import id_column, match_input, needs_of
+from pubsub_cluster.pipeline.keyed.job import KeyedAlerts
+from pubsub_cluster.pipeline.keyed.settings import keyed_settings
+from pubsub_cluster.pipeline.layers import UNUSED_CLEAR_WHEN
+from pubsub_cluster.pipeline.match import id_column
 from pubsub_cluster.pipeline.matching.columns import ID_COLUMN
-from pubsub_cluster.pipeline.matching.feeds import EventInput, frame_input, listed_input
-from pubsub_cluster.pipeline.matching.flattening import affected_rules, check_structure
-from pubsub_cluster.pipeline.matching.kept import Keep, kept_names
-from pubsub_cluster.pipeline.matching.needs import Needs
-from pubsub_cluster.pipeline.matching.shape import Shape, opens_envelopes
-from pubsub_cluster.pipeline.matching.task import Forward
+from pubsub_cluster.pipeline.matching.feeds import frame_input
+from pubsub_cluster.pipeline.matching.kept import kept_names
+from pubsub_cluster.pipeline.micro_batch import BatchMatcher
 from pubsub_cluster.pipeline.outputs import check_outside, inputs_of, with_inputs
 from pubsub_cluster.pipeline.rules import RuleSource
-from pubsub_cluster.pipeline.rules.following import FollowedLayout, Follower, follow, rule_paths
+from pubsub_cluster.pipeline.rules.following import follow, rule_paths
 from pubsub_cluster.pipeline.running_cluster import RunningCluster
-from pubsub_cluster.pipeline.spark.features import require_connector
-from pubsub_cluster.pipeline.storage.files import Location, locate_table
+from pubsub_cluster.pipeline.spark.features import is_connect, require_connector
+from pubsub_cluster.pipeline.storage.files import locate_table
+from pubsub_cluster.pipeline.storage.sharing import check_shared
+from pubsub_cluster.pipeline.streaming.closing import ClosingQuery
 from pubsub_cluster.pipeline.streaming.files import (
     FILE_NAMES,
     JSON_COLUMN,
@@ -50,17 +50,10 @@ from pubsub_cluster.pipeline.streaming.files import (
 )
 from pubsub_cluster.pipeline.streaming.kafka import arriving_messages as arriving_messages
 from pubsub_cluster.pipeline.streaming.kafka import is_kafka
-from pubsub_cluster.pipeline.streaming.kept_columns import with_fixed_types
+from pubsub_cluster.pipeline.streaming.order import Order, order_of
 from pubsub_cluster.pipeline.streaming.ownership import query_id
-from pubsub_cluster.pipeline.streaming.records import (
-    REJECTS_RECORDED_MAX,
-    BatchRecord,
-    write_batch,
-)
-from pubsub_cluster.pipeline.streaming.sinks import Output, Sink, open_sink
-from pubsub_cluster.protocol.envelopes import check_envelope
+from pubsub_cluster.pipeline.streaming.sinks import Output, open_sink
 from pubsub_cluster.readers.options import ReadOptions
-from pubsub_cluster.shm.files.layout_folder import LayoutGeneration
 
 QueryFailed = StreamingQueryException
 """What `StreamingQuery.awaitTermination` raises when the stream has ended with an error."""
@@ -80,6 +73,13 @@ def match_stream(
     files: WatchedFolder | pa.Schema | None = None,
     output_format: str = "parquet",
     kafka_options: Mapping[str, str] | None = None,
+    skip_invalid_rules: bool = False,
+    key: str | Sequence[str] | None = None,
+    order_by: str | None = None,
+    cooldown_s: float | None = None,
+    repeat: bool = False,
+    notify_cleared: bool = False,
+    key_ttl_s: float | None = None,
     **options: Any,
 ) -> StreamingQuery:
     """Start matching a stream of events.
@@ -95,7 +95,7 @@ def match_stream(
         follows a cluster and publishes to one fails instead of using older rules.
     output : path, URI, callable or RunningCluster
         A folder or ``kafka://HOST:PORT/TOPIC``. A function is called with the matches and the id of each
-        micro-batch. A cluster is sent the events that matched, and delivers them to its owners.
+        micro-batch. A cluster is sent the events that it needs, and delivers them to its owners.
     checkpoint : path or URI
         Folder of Spark's checkpoint. It belongs to this output and this layout.
     every : str
@@ -108,6 +108,16 @@ def match_stream(
         Of an output folder. With ``table``, `output` is a name in Spark's catalog.
     kafka_options : mapping of str to str, optional
         For a Kafka output: the connector's options that start with ``kafka.``.
+    skip_invalid_rules : bool
+        Leave out the invalid rules of a table or of files, and name them in each micro-batch's notes. By
+        default, no change applies while one rule is invalid.
+    key : str or list of str, optional
+        The attribute that identifies a thing. The stream then reports only what a queue with this key would,
+        and honours `clear_when`. Rows also have ``owner``, ``key``, ``state`` and ``sequence``.
+    order_by : str, optional
+        A time or version attribute. With a `key`, it is required unless the events come from Kafka.
+    cooldown_s, repeat, notify_cleared, key_ttl_s
+        With a `key`: as for `Client.queue_put`.
     **options : object
         As for `match_events`, and `drop` and `csv` as for `match_files`. `at_us` defaults to the start of
         each micro-batch. Handles change from one build to the next, so the result has the column ``id``, or
@@ -131,7 +141,24 @@ def match_stream(
             remedy="Read them with spark.readStream, or use `match` for a table.",
         )
     spark, inputs = events.sparkSession, [*inputs_of(events), *rule_paths(layout)]
-    sink = open_sink(spark, output, checkpoint, inputs, output_format, kafka_options or {})
+    order, keyed = order_of(events) if files is None else Order.NONE, None
+    if settings := keyed_settings(
+        options,
+        key=key,
+        order_by=order_by,
+        cooldown_s=cooldown_s,
+        repeat=repeat,
+        notify_cleared=notify_cleared,
+        key_ttl_s=key_ttl_s,
+    ):
+        _check_keyed(spark, output, has_order=order is not Order.NONE or order_by is not None)
+        keyed = KeyedAlerts(
+            settings, order, isinstance(layout, RunningCluster), once, options.get("room_bytes")
+        )
+        options |= {"ids": True, "owners": True}
+        check_shared(checkpoint, spark)
+    sink = open_sink(spark, output, checkpoint, inputs, output_format, kafka_options or {}, keyed is not None)
+    numbers_by_id = not (options.get("ids", True) or isinstance(output, RunningCluster))
     options["keep"] = kept_names(options.get("keep", ()))
     if isinstance(output, RunningCluster):
         options |= {"forward_to": output, "ids": False}
@@ -139,13 +166,55 @@ def match_stream(
         [named], _ = with_dates([events], options.get("csv") or ReadOptions())
         options["event_id"] = id_column(named, options.get("event_id", ID_COLUMN), options["keep"])
     watched = UNKNOWN_FOLDER if isinstance(files, pa.Schema) else files
-    rules = follow(layout, checkpoint, spark, to_cluster=isinstance(output, RunningCluster))
-    matcher = _BatchMatcher(rules, absolute(checkpoint), sink, watched, **options)
+    rules = follow(
+        layout,
+        checkpoint,
+        spark,
+        to_cluster=isinstance(output, RunningCluster),
+        skips_invalid=skip_invalid_rules,
+        waits_for_merges=once,
+        numbers_by_id=numbers_by_id,
+    )
+    matcher = BatchMatcher(rules, absolute(checkpoint), sink, watched, order, keyed, **options)
     for text in _unused_options(output, inputs, bool(kafka_options), files is not None, options):
         warn(text, PubSubWarning, may_raise=False)
-    # Fail now, and not in the first micro-batch.
-    first = rules.start(spark, locate_table(checkpoint, spark))
+    try:
+        _check_start(matcher, events, files)
+        writer = events.writeStream.foreachBatch(matcher).option("checkpointLocation", matcher.checkpoint)
+        query = (writer.trigger(availableNow=True) if once else writer.trigger(processingTime=every)).start()
+    except BaseException:
+        matcher.close()
+        raise
+    return query if is_connect(spark) else ClosingQuery(query, matcher.close)
+
+
+def _check_keyed(spark: SparkSession, output: Output, has_order: bool) -> None:
+    if isinstance(output, RunningCluster):
+        raise CallerError(
+            "a stream with a `key` cannot publish to a cluster",
+            remedy="Give another output, or give the key to a queue of the cluster.",
+        )
+    if is_connect(spark):
+        raise CallerError(
+            "a stream with a `key` cannot run under Spark Connect", remedy="Run it with spark-submit."
+        )
+    if not has_order:
+        raise CallerError(
+            "these events have no order, so a stream with a `key` needs `order_by`",
+            remedy="Name a time or version attribute (--order-by). For your own DataFrame from Kafka, "
+            "you can keep the columns `partition` and `offset` instead.",
+        )
+
+
+def _check_start(matcher: BatchMatcher, events: DataFrame, files: WatchedFolder | pa.Schema | None) -> None:
+    """Fail now, and not in the first micro-batch."""
+    spark, checkpoint = events.sparkSession, matcher.checkpoint
+    first = matcher.rules.start(spark, locate_table(checkpoint, spark))
     is_new = not query_id(locate_table(checkpoint, spark))
+    if first is not None and matcher.keyed is not None:
+        matcher.keyed.check(spark, first)
+    if first is not None and matcher.is_plain and first.has_conditions:
+        warn(UNUSED_CLEAR_WHEN, PubSubWarning, may_raise=False)
     if files is None and first is not None:
         matcher.check(frame_input(events, matcher.needs(first), matcher.json, matcher.csv), first, is_new)
     elif isinstance(files, WatchedFolder):
@@ -153,9 +222,6 @@ def match_stream(
             check_outside(checkpoint, [files.path])
         elif first is not None and is_new and (existing := files.existing(spark)).files:
             matcher.check(sampled_input(spark, existing, matcher.needs(first)), first, is_new)
-    writer = events.writeStream.foreachBatch(matcher).option("checkpointLocation", matcher.checkpoint)
-    trigger = writer.trigger(availableNow=True) if once else writer.trigger(processingTime=every)
-    return trigger.start()
 
 
 def _unused_options(
@@ -230,107 +296,3 @@ def arriving_files(
         log.warning("%s", text)
     paths = watched.stream(session, files_max)
     return with_inputs(paths, [watched.path]), {"event_id": event_id, "files": watched}
-
-
-@dataclass(frozen=True)
-class _BatchMatcher:
-    """The ``foreachBatch`` function. Spark Connect sends it to the server, so it must be picklable there."""
-
-    rules: Follower
-    checkpoint: str
-    sink: Sink
-    files: WatchedFolder | None
-    event_id: str | None = ID_COLUMN
-    json: str | None = None
-    at_us: int | None = None
-    ids: bool = True
-    owners: bool = False
-    room_bytes: int | None = None
-    tasks: int | None = None
-    drop: Collection[str] = ()
-    csv: ReadOptions | None = None
-    strict: bool = False
-    keep: Keep = ()
-    metadata: bool = False
-    per_event: bool = False
-    envelope: str | None = None
-    forward_to: RunningCluster | None = None
-
-    def __post_init__(self) -> None:
-        check_envelope(self.envelope)
-
-    def needs(self, generation: LayoutGeneration, id_kind: str | None = None) -> Needs:
-        is_whole = self.forward_to is not None  # owners are notified of the whole event
-        return needs_of(generation, self.event_id, self.drop, id_kind, keep=self.keep, everything=is_whole)
-
-    def check(self, events: EventInput, generation: LayoutGeneration, is_new: bool) -> None:
-        # A restart that refused the last rules of a followed source would never get to read the next ones.
-        if is_new or isinstance(self.rules, FollowedLayout):
-            events.check_columns()
-        if is_new:
-            check_structure(events.columns or [], generation)
-        shape = Shape(
-            self.ids, self.owners, self.metadata, self.per_event, opens_envelopes(events, self.envelope)
-        )
-        shape.result_type(events, generation)
-
-    def _forwarder(self, checkpoint: Location, batch_id: int) -> Forward | None:
-        if self.forward_to is None:
-            return None
-        from pubsub_cluster.pipeline.streaming.forwarding import Forwarder  # it needs Spark 4.1
-
-        return Forwarder(self.forward_to, f"{query_id(checkpoint)}-{batch_id}")
-
-    def __call__(self, batch: DataFrame, batch_id: int) -> None:
-        begin_s, spark = time.perf_counter(), batch.sparkSession
-        at_us = time.time_ns() // 1_000 if self.at_us is None else self.at_us
-        checkpoint = locate_table(self.checkpoint, spark)
-        record, generation, notes = self.rules.begin(spark, checkpoint, batch_id, at_us)
-        record = self._match(batch, generation, record, checkpoint)
-        record = record._replace(notes=(*notes, *record.notes))
-        for reject in record.rejects:
-            log.warning("micro-batch %d, rejected: %s", batch_id, reject)
-        write_batch(
-            checkpoint, record._replace(seconds=round(time.perf_counter() - begin_s, 3), finished=True)
-        )
-
-    def _match(
-        self, batch: DataFrame, generation: LayoutGeneration, record: BatchRecord, checkpoint: Location
-    ) -> BatchRecord:
-        def write(events: EventInput) -> BatchRecord:
-            # Rules that users edit may name no column for a while. The batch's notes say so.
-            if isinstance(self.rules, FollowedLayout):
-                events.check_columns()
-            options: dict[str, Any] = {"ids": self.ids, "owners": self.owners, "room_bytes": self.room_bytes}
-            options |= {"metadata": self.metadata, "per_event": self.per_event, "envelope": self.envelope}
-            options["forward"] = self._forwarder(checkpoint, record.batch_id)
-            notes = events.warnings
-            # Failing would stop the other rules, and for good: a replay has the same rules and events.
-            if affected := affected_rules(events.columns or [], generation):
-                options["left_out"] = affected.handles
-                notes.append(affected.note())
-                log.warning("micro-batch %d: %s", record.batch_id, affected.note())
-            result = match_input(
-                events, generation, at_us=record.at_us, tally=True, strict=self.strict, **options
-            )
-            handles = "handles" if self.per_event else "handle"
-            result = result.withMetadata(handles, {})  # no one generation holds for the whole table
-            if not self.ids:
-                result = result.withColumn("generation", F.lit(generation.generation))
-            if self.files is not None and events.needs.keep:
-                types = {name: events.kept_types.get(source) for source, name in events.needs.keep.items()}
-                result, misfits = with_fixed_types(result, types, checkpoint)
-                notes += misfits
-            summary = self.sink(result, record.batch_id, checkpoint)
-            summary["rejects"] = tuple(summary["rejects"][:REJECTS_RECORDED_MAX])
-            return record._replace(**summary, notes=tuple(notes))
-
-        if self.files is None:
-            return write(frame_input(batch, self.needs(generation), self.json, self.csv))
-        spark, listing = batch.sparkSession, self.files.arrived(batch)
-        needs = self.needs(generation, self.files.id_kind(spark, listing, self.needs(generation), checkpoint))
-        return skipping_bad_files(
-            listing,
-            lambda good: write(listed_input(spark, good, needs, tasks=self.tasks, csv=self.csv)),
-            may_skip_all=True,
-        )

@@ -17,7 +17,7 @@ from __future__ import annotations
 import itertools
 import os
 import re
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -168,7 +168,12 @@ class MappedChanges(NamedTuple):
     details: Details
 
 
-def write_part(path: Path, catalogue: PackedCatalogue, layout: LayoutView) -> PartInfo:
+def write_part(
+    path: Path,
+    catalogue: PackedCatalogue,
+    layout: LayoutView,
+    further_columns: Mapping[str, Any] | None = None,
+) -> PartInfo:
     """Write a part; complete when this returns, absent when it raises.
 
     Parameters
@@ -185,6 +190,8 @@ def write_part(path: Path, catalogue: PackedCatalogue, layout: LayoutView) -> Pa
     """
     with PackedWriter(path, PART_KIND) as file:
         add_part(file, catalogue, layout)
+        for name, column in (further_columns or {}).items():
+            file.add(name, column)
         size_bytes = file.finish({"counts": list(catalogue.counts), "versions": part_versions()})
     return PartInfo(path.name, catalogue.counts.rows, size_bytes)
 

@@ -142,7 +142,11 @@ class Batches:
         """Return the generation, its number of rules, and whether a rebuild failed."""
         follower = pickle.loads(pickle.dumps(follow(self.source, self.checkpoint, self.spark)))
         _, self.rules, notes = follower.begin(self.spark, self.checkpoint, batch_id, 0)
-        return self.rules.generation, self.rules.subscriptions, any("not updated" in text for text in notes)
+        return (
+            self.rules.generation,
+            self.rules.layouts[0].subscriptions,
+            any("not updated" in text for text in notes),
+        )
 
 
 @pytest.mark.parametrize("kind", ["folder", "parquet", "catalog"])

@@ -16,6 +16,7 @@ from pubsub_cluster import Cluster, Engine, Schema
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.base.user_warnings import SubscriptionWarning
+from pubsub_cluster.pipeline import micro_batch
 
 pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
 
@@ -23,7 +24,7 @@ from pyspark.errors import StreamingQueryException
 from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql import functions as F
 
-from pubsub_cluster.pipeline import RuleTable, RunningCluster, arriving_files, match, match_stream, stream
+from pubsub_cluster.pipeline import RuleTable, RunningCluster, arriving_files, match, match_stream
 from pubsub_cluster.pipeline.build.job import build_on_driver
 from pubsub_cluster.pipeline.io.positions import FILE, ROW
 from pubsub_cluster.pipeline.matching.flattening import LOST_KEY, NESTING
@@ -91,7 +92,7 @@ def test_scale_out_does_not_replay_with_the_rules_of_0_2_0(spark: SparkSession, 
     begin_batch(checkpoint, 0, root, 1)
     for rules in (["price < 10", "price > 900"], ["price = 1"]):  # the second replay keeps its rules
         follower = FollowedSource(source_of(rules), must_be_current=True)
-        assert follower.begin(spark, checkpoint, 0, 2)[1].subscriptions == 2
+        assert follower.begin(spark, checkpoint, 0, 2)[1].layouts[0].subscriptions == 2
 
 
 def test_new_rules_take_no_match_from_an_old_one(spark: SparkSession) -> None:
@@ -125,7 +126,9 @@ def test_a_rule_on_flattened_structure_does_not_stop_the_others(
         run("new")
     arrive({"event_id": 2, "price": 5})
     with monkeypatch.context() as patch, pytest.raises(StreamingQueryException, match="has flattened"):
-        patch.setattr(stream, "affected_rules", lambda *_: None)  # leaves a checkpoint as stuck as 0.2.0 did
+        patch.setattr(
+            micro_batch, "affected_rules", lambda *_: None
+        )  # leaves a checkpoint as stuck as 0.2.0 did
         run()
     run()
     assert seen == [(1, "cheap"), (2, "cheap")]

@@ -26,6 +26,7 @@ from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.record import record_of, standard_item
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.subscription import PAUSED, ExpressionReader, Form
+from pubsub_cluster.pipeline.directory import TOMBSTONE, name_of
 from pubsub_cluster.pipeline.io.search_cells import marked_cell, search_of_cell
 from pubsub_cluster.registry.clear_conditions import ClearConditions
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader, CatalogueWriter, NewRows
@@ -59,6 +60,9 @@ COLUMNS = {
     "code": pa.string(),
 }
 """Input columns, in order: the subscription, an optional handle, its source file and any parse error."""
+REMOVED_CODE = "removed"
+"""The ``code`` of a row that only says that its id is gone."""
+_TOMBSTONE_HANDLE_MIN = 1 << 62
 REFUSED_SCHEMA = pa.schema(list(COLUMNS.items()))
 
 
@@ -125,6 +129,8 @@ class FragmentWriter:
     has_handles : bool
         Whether the input supplies handles.
     fragment_rows : int
+    is_delta : bool
+        Write a tombstone for each removed or refused id, so that no older layer's rule stays in use.
     """
 
     def __init__(
@@ -134,10 +140,13 @@ class FragmentWriter:
         limits: Limits = DEFAULT_LIMITS,
         has_handles: bool = False,
         fragment_rows: int = FRAGMENT_ROWS,
+        is_delta: bool = False,
     ) -> None:
         self._folder = folder
         self._limits = limits
         self._has_handles = has_handles
+        self._is_delta = is_delta
+        self._seen_id: str | None = None
         self._fragment_rows = fragment_rows
         self._name = uuid.uuid4().hex
         self._read = ExpressionReader(schema, limits)
@@ -167,6 +176,7 @@ class FragmentWriter:
 
     def finish(self) -> Iterator[WrittenFile]:
         """Write and yield the last fragment and the rejects file, if any."""
+        self._append(self._tombstone())
         if self._writer.counts().rows:
             yield self._write()
         refused = self._refused.finish()
@@ -177,14 +187,34 @@ class FragmentWriter:
         rows: list[tuple[Any, ...]] = []
         for given in zip(*(_values(batch.column(name)) for name in COLUMNS), strict=True):
             *fields, file, known_error, known_code = given
+            if self._is_delta and fields[0] != self._seen_id:
+                rows += self._tombstone()
+                self._seen_id = fields[0]
             if known_code is not None:
-                self._refused.add((*fields, file), known_error, known_code)
+                if known_code != REMOVED_CODE or not self._is_delta:
+                    self._refused.add((*fields, file), known_error, known_code)
                 continue
             try:
                 rows.append(self._validate_row(*fields))
             except Exception as error:  # reject only this row, even on an internal error
                 code = error.code if isinstance(error, PubSubError) else "defect"
                 self._refused.add((*fields, file), str(error) or repr(error), code)
+        self._append(rows)
+
+    def _tombstone(self) -> list[tuple[Any, ...]]:
+        """Return one for the latest id, unless a row with it was valid, or none ever could be."""
+        if (name := self._seen_id) is None or name == self._last_id:
+            return []
+        try:
+            record = record_of(standard_item({"id": name}), self._limits)
+        except PubSubError:
+            return []
+        self._details.paused[name] = None
+        return [
+            (name, record.owner, PAUSED, None, None, TOMBSTONE, _TOMBSTONE_HANDLE_MIN + (name_of(name) >> 3))
+        ]
+
+    def _append(self, rows: list[tuple[Any, ...]]) -> None:
         if not rows:
             return
         names, owners, forms, valid_from, valid_until, expressions, handles = zip(*rows, strict=True)

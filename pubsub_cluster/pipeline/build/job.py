@@ -13,6 +13,7 @@ them. Handles therefore do not depend on partitioning. Each part covers a range 
 
 from __future__ import annotations
 
+import dataclasses
 import math
 import uuid
 from collections import Counter
@@ -20,7 +21,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -45,6 +46,7 @@ from pubsub_cluster.pipeline.build.subscription_rows import SPARK_TYPES, standar
 from pubsub_cluster.pipeline.build.workspace import RemoteWorkspace, Report, SharedWorkspace, Task, Workspace
 from pubsub_cluster.pipeline.io.bad_files import LEAVE_OUT, bad_file
 from pubsub_cluster.pipeline.io.records import with_standard_names
+from pubsub_cluster.pipeline.layers import LAYER_FACT
 from pubsub_cluster.pipeline.outputs import check_output, inputs_of
 from pubsub_cluster.pipeline.rule_files import Rules
 from pubsub_cluster.pipeline.spark.failures import root_cause
@@ -71,6 +73,13 @@ PART_SHARE_OF_MEMORY = 0.25
 """Fraction of executor memory per part: a task holds the part, its layout and its fragments at once."""
 
 
+class LayerOptions(NamedTuple):
+    """How a stream builds one of its layers; for `is_delta`, see `FragmentWriter`."""
+
+    is_delta: bool = False
+    task_count_max: int | None = None
+
+
 def build(
     subscriptions: DataFrame,
     root: str | Path,
@@ -86,6 +95,7 @@ def build(
     strict: bool = False,
     tell: Callable[[str], None] = lambda _: None,
     on_warning: Callable[[str], None] = lambda summary: warn(summary, SubscriptionWarning),
+    _layer: LayerOptions | None = None,
 ) -> LayoutGeneration:
     """Build and activate the next generation of a layout folder.
 
@@ -150,8 +160,15 @@ def build(
             [] if events is None else workspace.map_partitions(events.drop(EVENT_ID), tasks.sample_events)
         )
         tell("reading subscriptions")
-        work = partial(tasks.write_fragments, schema=schema.to_json(), limits=limits, has_handles=has_handles)
-        with _sorted_by_id(rows, parts, part_bytes) as by_id:
+        is_delta, task_count_max = _layer or LayerOptions()
+        work = partial(
+            tasks.write_fragments,
+            schema=schema.to_json(),
+            limits=limits,
+            has_handles=has_handles,
+            is_delta=is_delta,
+        )
+        with _sorted_by_id(rows, parts, part_bytes, task_count_max) as by_id:
             written = workspace.map_partitions(by_id, work)
         refused = [one for one in written if one["kind"] == REFUSED_DIR]
         fragments = [
@@ -164,7 +181,7 @@ def build(
         if refused:
             workspace.collect(refused)
         refused_counts = _keep_refused(folder, refused)
-        if refused and (strict or not version):
+        if refused and (strict or not (version or is_delta)):
             raise _not_activated(folder, refused_counts, version)
         tell("building layouts")
         samples = [one["file"] for one in sampled]
@@ -175,6 +192,9 @@ def build(
         handles = [one.next_handle for one in fragments] if has_handles else [version + 1]
         facts: dict[str, Any] = {"version": version, "next_handle": max(handles, default=1)}
         facts["refused"] = refused_counts
+        facts |= _limits_fact(limits)
+        if _layer is not None:
+            facts[LAYER_FACT] = True
         facts["untuned"] = events is None and statistics is None and max_bytes is None
         origin = None if isinstance(target, Path) else str(target)
         begun = LayoutGeneration(folder, number, schema, (), facts, origin=origin)
@@ -183,7 +203,7 @@ def build(
     generations.publish(target.parent, made)
     for summary in _warning_summaries(fragments):
         on_warning(summary)
-    if refused:
+    if refused and _layer is None:
         on_warning(
             f"{sum(refused_counts.values()):,} of the rows were refused and match nothing. They are in "
             f"{made.location}/{REFUSED_DIR}, each with its error. [{REFUSED_CODE}]"
@@ -192,29 +212,40 @@ def build(
 
 
 def build_on_driver(
-    rules: Rules, root: Location, facts: dict[str, Any] | None = None
+    rules: Rules,
+    root: Location,
+    facts: dict[str, Any] | None = None,
+    strict: bool = True,
+    is_delta: bool = False,
 ) -> tuple[LayoutGeneration, list[str]]:
-    """Like `build` with ``strict=True``, in this process and as one part; also return the warnings."""
+    """Like `build`, in this process and as one part; also return the warnings."""
     has_handles = any("handle" in row for row in rules.rows)
     rows = sorted(rules.rows, key=lambda row: row.get("id") or "")
     number, target = generations.begin(root)
     with _undone_on_error(target), writing_into(target) as folder:
         work = folder / WORK_DIR
         work.mkdir()
-        writer = FragmentWriter(work, rules.schema, rules.limits, has_handles)
+        writer = FragmentWriter(work, rules.schema, rules.limits, has_handles, is_delta=is_delta)
         fragments = [*writer.add(pa.RecordBatch.from_pylist(rows, REFUSED_SCHEMA)), *writer.finish()]
-        if fragments and (refused := fragments[-1]).kind == REFUSED_DIR:
+        refused = fragments.pop() if fragments and fragments[-1].kind == REFUSED_DIR else None
+        if refused and (strict or not (fragments or is_delta)):
             first = pq.read_table(work / refused.file).slice(0, 1).to_pylist()[0]
             place_text = f" in {first['file']}" if first["file"] else ""
             raise CallerError(
-                f"{refused.rows:,} of {len(rows):,} rules cannot be used; the first is "
+                f"{refused.rows:,} of {len(rows):,} {'recently changed ' * is_delta}rules cannot be used; "
+                "the first is "
                 f"{(first['id'] or first['expr'])!r:.200}{place_text}: {first['error'].rstrip('.')}",
                 refused=refused.codes,
             )
-        inputs = tasks.LayoutInputs(len(rows), rules.schema.to_json(), [], None, None, None)
+        count, codes = (
+            sum(one.rows for one in fragments),
+            _keep_refused(folder, [refused._asdict()] if refused else []),
+        )
+        inputs = tasks.LayoutInputs(count, rules.schema.to_json(), [], None, None, None)
         reported = [report for task in _tasks(place(fragments, 1), inputs) for report in task.run(work)]
-        next_handle = max(one.next_handle for one in fragments) if has_handles else len(rows) + 1
-        facts = {"version": len(rows), "next_handle": next_handle, "refused": {}, **(facts or {})}
+        next_handle = max((one.next_handle for one in fragments), default=1) if has_handles else count + 1
+        facts = {"version": count, "next_handle": next_handle, "refused": codes, **(facts or {})}
+        facts |= _limits_fact(rules.limits)
         facts["untuned"] = True  # workers may fit the layout to their events
         origin = None if isinstance(target, Path) else str(target)
         begun = LayoutGeneration(folder, number, rules.schema, (), facts, origin=origin)
@@ -226,7 +257,9 @@ def build_on_driver(
 
 
 @contextmanager
-def _sorted_by_id(rows: DataFrame, parts: int | None, part_bytes: int | None) -> Iterator[DataFrame]:
+def _sorted_by_id(
+    rows: DataFrame, parts: int | None, part_bytes: int | None, count_max: int | None
+) -> Iterator[DataFrame]:
     """Yield the rows in as many ranges of ids as their size calls for, and at least one for each part."""
     rows.persist()  # they are measured, sampled for the ranges and sorted, and may be costly to compute
     try:
@@ -236,9 +269,14 @@ def _sorted_by_id(rows: DataFrame, parts: int | None, part_bytes: int | None) ->
         setting = rows.sparkSession.conf.get("spark.sql.shuffle.partitions") or ""
         slices = max(parts or 1, min(needed, int(setting)) if setting.isdigit() else needed)
         # Sort by every column so that the winner among duplicate ids is deterministic.
-        yield rows.repartitionByRange(slices, "id").sortWithinPartitions(*COLUMNS)
+        yield rows.repartitionByRange(min(slices, count_max or slices), "id").sortWithinPartitions(*COLUMNS)
     finally:
         rows.unpersist()
+
+
+def _limits_fact(limits: Limits) -> dict[str, Any]:
+    """A keyed stream compiles each `clear_when` again."""
+    return {} if limits == DEFAULT_LIMITS else {"limits": dataclasses.asdict(limits)}
 
 
 def _not_activated(folder: Path, refused: dict[str, int], valid_count: int) -> CallerError:

@@ -24,6 +24,7 @@ from pubsub_cluster.pipeline.build.fragments import (
     handles_of,
     map_fragment,
 )
+from pubsub_cluster.pipeline.directory import directory_columns
 from pubsub_cluster.protocol.batch import decode_payload
 from pubsub_cluster.protocol.batch.payload import payload_from_columns
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
@@ -132,7 +133,8 @@ def make_part(
         The catalogue does not fit.
     """
     begin_s, cpu_begin_s = time.perf_counter(), time.process_time()
-    packed = merge((map_fragment(work / one.file), one.first) for one in placed)
+    fragments = [(map_fragment(work / one.file), one.first) for one in placed]
+    packed = merge(fragments)
     reader = CatalogueReader.over(packed)
     layout = build_layout(
         reader,
@@ -152,7 +154,10 @@ def make_part(
         "build_ms": round((time.perf_counter() - begin_s) * 1_000),
         "build_cpu_ms": round((time.process_time() - cpu_begin_s) * 1_000),
     }
-    return write_part(path, packed, layout), summary
+    groups = (
+        group for one, first in fragments for group in changes_of(one, handles_of(one, first + 1), first + 1)
+    )
+    return write_part(path, packed, layout, directory_columns(groups, packed.columns["handle"])), summary
 
 
 def make_changes(work: Path, placed: PlacedFragment, path: Path) -> ChangesInfo:

@@ -23,8 +23,8 @@ from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql import functions as F
 
 from pubsub_cluster.base.errors import PubSubError, StoreError, error_from_dict
-from pubsub_cluster.pipeline.storage.files import scratch_folder
-from pubsub_cluster.pipeline.storage.remote import RemotePath, escape_glob
+from pubsub_cluster.pipeline.storage.files import read_own, scratch_folder
+from pubsub_cluster.pipeline.storage.remote import RemotePath
 
 CHUNK_BYTES = 4 << 10
 """Bytes of a file per row. Spark sizes its batches by rows: 10,000 by default."""
@@ -81,7 +81,7 @@ class RemoteWorkspace:
 
     def __init__(self, spark: SparkSession, folder: Path, tables: RemotePath) -> None:
         self._spark, self._folder, self._tables = spark, folder, tables
-        self._stored: list[str] = []
+        self._stored: list[RemotePath] = []
 
     def map_partitions(self, rows: DataFrame, work: PartitionWork) -> list[Report]:
         """Run `work` on each partition; return the reports in partition order."""
@@ -109,15 +109,11 @@ class RemoteWorkspace:
     def _store(self, rows: DataFrame) -> list[Report]:
         table = self._tables / uuid.uuid4().hex
         rows.write.option("parquet.block.size", COLLECT_BYTES).parquet(str(table))
-        self._stored.append(escape_glob(table))
-        return _reports(self._read(self._stored[-1:]))
+        self._stored.append(table)
+        return _reports(read_own(self._spark, _ROWS, table))
 
     def _chunks(self) -> DataFrame:
-        return self._read(self._stored).select("file", "position", "chunk")
-
-    def _read(self, tables: Sequence[str]) -> DataFrame:
-        strict = self._spark.read.options(ignoreCorruptFiles=False, ignoreMissingFiles=False)
-        return strict.schema(_ROWS).parquet(*tables)
+        return read_own(self._spark, _ROWS, *self._stored).select("file", "position", "chunk")
 
 
 Workspace = SharedWorkspace | RemoteWorkspace

@@ -6,8 +6,11 @@ task carries only a `Selection`.
 
 from __future__ import annotations
 
+import os
 import time
+import weakref
 from collections import OrderedDict
+from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -17,11 +20,15 @@ import pyarrow as pa
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.pipeline.directory import Directory, map_directory
+from pubsub_cluster.pipeline.layers import is_live
 from pubsub_cluster.pipeline.matching.fitting import FITTED_ITEMS_MAX, GENERATION, FittedLayout
+from pubsub_cluster.pipeline.storage.cache import HOLD_FILE
 from pubsub_cluster.pipeline.storage.shipping import Selection, received
 from pubsub_cluster.protocol.batch.payload import Payload
 from pubsub_cluster.protocol.batch.slicing import pieces_of
 from pubsub_cluster.shm.catalogue import CatalogueReader
+from pubsub_cluster.shm.files.holds import hold
 from pubsub_cluster.shm.files.layout_folder import LayoutGeneration, MappedPart, map_part
 from pubsub_cluster.tuner.builder import build_layout
 from pubsub_cluster.tuner.statistics.payload_sample import PayloadSample
@@ -79,6 +86,14 @@ def rows_using(catalogue: CatalogueReader, predicates: npt.ArrayLike) -> npt.NDA
     return np.unique(np.searchsorted(first_literals, literals, "right") - 1)
 
 
+class _Place(NamedTuple):
+    """Where a part is among the layers."""
+
+    layer: int = 0
+    handle_offset: int = 0
+    newer: Sequence[Directory | None] = ()
+
+
 class PartsEngine:
     """Matches batches against parts of one generation; one thread at a time.
 
@@ -101,8 +116,40 @@ class PartsEngine:
         item_count = sum(one.catalogue.capacity.literals + one.catalogue.capacity.constants for one in mapped)
         follows_events = bool(generation.facts.get("untuned")) and item_count <= FITTED_ITEMS_MAX
         self._is_on_trial = follows_events
-        self.parts = [_Part(one, self.schema, follows_events) for one in mapped]
-        self.attributes = frozenset().union(*(part.attributes for part in self.parts))
+        directories = (map_directory(paths[idx]) for idx in part_idx)
+        self.parts = [
+            _Part(*one, self.schema, follows_events) for one in zip(mapped, directories, strict=True)
+        ]
+        self.places, self._own_parts = [_Place()] * len(mapped), self.parts
+        self._deltas: dict[Selection, PartsEngine] = {}
+
+    def stack(self, selection: Selection) -> None:
+        """Put the newer layers of a selection above this engine's own parts, instead of any earlier ones."""
+        self._deltas = {one: self._deltas.get(one) or _opened(one) for one, _ in selection.deltas}
+        layers = [
+            (self._own_parts, 0),
+            *[(self._deltas[one].parts, offset) for one, offset in selection.deltas],
+        ]
+        self.parts, self.places = [], []
+        for at, (parts, offset) in enumerate(layers if selection.matches_deltas else layers[:1]):
+            self.parts += parts
+            self.places += [
+                _Place(at, offset, [one.directory for newer, _ in layers[at + 1 :] for one in newer])
+            ] * len(parts)
+
+    def live_handles(self, part: int, rows: npt.NDArray[Any]) -> npt.NDArray[np.int64]:
+        """Return the handle of each row of a part, or 0 if a newer layer has its id."""
+        own, place = self.parts[part], self.places[part]
+        handles: npt.NDArray[np.int64] = (
+            own.catalogue.columns.handle[rows].astype(np.int64) + place.handle_offset
+        )
+        return handles * is_live(rows, own.directory, place.newer) if place.newer else handles
+
+    def _live(self, part: int, found: BatchMatches) -> BatchMatches:
+        if not self._deltas:
+            return found
+        handles = self.live_handles(part, found.row)
+        return found._replace(handle=handles).where(handles != 0)
 
     def match(self, events: Payload, at_us: int) -> BatchMatches:
         """Match events.
@@ -118,7 +165,7 @@ class PartsEngine:
         if self._is_on_trial and events.header["event_count"] > TRIAL_EVENTS:
             self._is_on_trial, slices = False, list(pieces_of(events, TRIAL_EVENTS))
         pieces = [
-            part.match(some, first, at_us, number)
+            self._live(number, part.match(some, first, at_us, number))
             for number, part in enumerate(self.parts)
             for first, some in slices
         ]
@@ -134,9 +181,11 @@ class PartsEngine:
 
     def texts(self, found: BatchMatches, label: str) -> Any:
         """Return the ids (`label` is "id") or owners ("owner") of matches, as an Arrow array of text."""
-        pieces = [
-            part.texts(found.row[found.part == number], label) for number, part in enumerate(self.parts)
-        ]
+        return self.by_part(found, lambda number, rows: self.parts[number].texts(rows, label))
+
+    def by_part(self, found: BatchMatches, read: Callable[[int, npt.NDArray[np.int32]], pa.Array]) -> Any:
+        """Return a value for each match; `read` gets the number of each part, and its rows."""
+        pieces = [read(number, found.row[found.part == number]) for number in range(len(self.parts))]
         if len(pieces) == 1:
             return pieces[0]
         order = np.empty(len(found.row), np.int64)
@@ -153,8 +202,10 @@ class PartsEngine:
 class _Part:
     """A mapped part with its engine."""
 
-    def __init__(self, mapped: MappedPart, schema: Schema, follows_events: bool) -> None:
-        self.catalogue = mapped.catalogue
+    def __init__(
+        self, mapped: MappedPart, directory: Directory | None, schema: Schema, follows_events: bool
+    ) -> None:
+        self.catalogue, self.directory = mapped.catalogue, directory
         layout = mapped.layout
         if layout is None:
             layout = build_layout(self.catalogue, self.catalogue.capacity, 0, None, GENERATION)
@@ -167,8 +218,6 @@ class _Part:
         self.visibility = Visibility(mapped.catalogue)
         names = [self.catalogue.owner_name(idx) for idx in range(self.catalogue.capacity.owners)]
         self._owners = pa.array([*names, None], pa.string())
-        count = self.catalogue.capacity.attributes
-        self.attributes = {self.catalogue.attribute_name(idx) for idx in range(count)}
 
     def texts(self, rows: npt.NDArray[np.int32], label: str) -> Any:
         """Return the ids or owners of rows."""
@@ -203,13 +252,24 @@ _engines: OrderedDict[Selection, PartsEngine] = OrderedDict()
 
 def engine_of(selection: Selection) -> PartsEngine:
     """Return the engine of a selection in this process, mapped at its first use."""
-    if selection not in _engines:
+    base = selection._replace(deltas=(), matches_deltas=True)
+    if base not in _engines:
         # A bundle is sized to fill the memory, so other parts and generations of its folder must go first.
-        for known in [known for known in _engines if known.root == selection.root]:
+        for known in [known for known in _engines if known.root == base.root]:
             del _engines[known]
         if len(_engines) >= ENGINES_KEPT:
             _engines.popitem(last=False)
-        with received(selection) as generation:
-            _engines[selection] = PartsEngine(generation, selection.parts)
-    _engines.move_to_end(selection)
-    return _engines[selection]
+        _engines[base] = _opened(base)
+    _engines.move_to_end(base)
+    _engines[base].stack(selection)
+    return _engines[base]
+
+
+def _opened(selection: Selection) -> PartsEngine:
+    with received(selection) as generation:
+        engine = PartsEngine(generation, selection.parts)
+        if (
+            selection.shipment is not None
+        ):  # or a few small layers would push the base out of the host's cache
+            weakref.finalize(engine, os.close, hold(generation.folder.parent / HOLD_FILE))
+    return engine

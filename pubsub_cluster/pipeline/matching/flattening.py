@@ -25,10 +25,12 @@ from pubsub_cluster.language.expression import (
     predicates_of,
 )
 from pubsub_cluster.language.geometry import coordinate_paths
+from pubsub_cluster.pipeline.directory import map_directory
+from pubsub_cluster.pipeline.layers import Indexed, is_live, layers_of
 from pubsub_cluster.pipeline.matching.engine import rows_using
 from pubsub_cluster.pipeline.matching.needs import TableColumn
 from pubsub_cluster.shm.catalogue.codec import TEXT_OPERATOR_NAMES
-from pubsub_cluster.shm.files.layout_folder import LayoutGeneration, map_part
+from pubsub_cluster.shm.files.layout_folder import map_part
 
 LOST_KEY = "pubsub_cluster.lost"
 NESTING, NULLS = "nesting", "nulls"
@@ -71,13 +73,15 @@ class Affected(NamedTuple):
         )
 
 
-def affected_rules(columns: Iterable[TableColumn], generation: LayoutGeneration) -> Affected | None:
+def affected_rules(columns: Iterable[TableColumn], generation: Indexed) -> Affected | None:
     """Return the subscriptions that would give wrong matches on these columns, if there are any."""
     flattened = [column for column in columns if column.lost]
     handles: list[int] = []
     ids: list[str] = []
     causes: list[TableColumn] = []
-    for path in generation.paths if flattened else ():
+    layers = layers_of(generation)
+    paths = [(layer, path) for layer, one in enumerate(layers.layouts) for path in one.paths]
+    for layer, path in paths if flattened else ():
         catalogue, shapes = map_part(path).catalogue, []
         for at in np.flatnonzero(catalogue.columns.predicate_operator == TEXT_OPERATOR_NAMES.index(SHAPE)):
             tests = list(predicates_of(expression_of_shape(catalogue.predicate(int(at)), int)))
@@ -86,12 +90,15 @@ def affected_rules(columns: Iterable[TableColumn], generation: LayoutGeneration)
                 causes.append(hit[0])
         if shapes:
             rows = rows_using(catalogue, shapes)
-            handles += catalogue.columns.handle[rows].tolist()
+            rows = rows[is_live(rows, map_directory(path), layers.directories_above(layer))]
+            handles += (
+                catalogue.columns.handle[rows].astype(np.int64) + layers.handle_offsets[layer]
+            ).tolist()
             ids += map(catalogue.subscription_id, rows[: _IDS_SHOWN_MAX - len(ids)].tolist())
     return Affected(tuple(handles), tuple(ids), causes[0]) if handles else None
 
 
-def check_structure(columns: Iterable[TableColumn], generation: LayoutGeneration) -> None:
+def check_structure(columns: Iterable[TableColumn], generation: Indexed) -> None:
     """Raise `CallerError` if a subscription depends on something that a column has lost."""
     if (affected := affected_rules(columns, generation)) is not None:
         raise CallerError(

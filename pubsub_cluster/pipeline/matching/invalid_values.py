@@ -54,7 +54,7 @@ class LenientMatcher:
         if not events:
             return found
         repaired = payload_from_dicts(events)
-        repaired.header["times"] = _time_kinds(payload)
+        repaired.header["times"] = time_kinds(payload)
         again = engine.match(repaired, at_us)
         refused, is_kept = dict(found.refused), np.ones(len(again.event), np.bool_)
         bounds = np.searchsorted(again.event, np.arange(len(events) + 1)).tolist()
@@ -105,14 +105,14 @@ class LenientMatcher:
         """Return the handles of the rules that name a column, or something inside or around it."""
         if column not in self._naming:
             handles = [np.zeros(0, np.int64)]
-            for catalogue in (part.catalogue for part in engine.parts):
+            for number, catalogue in enumerate(part.catalogue for part in engine.parts):
                 names = map(catalogue.attribute_name, range(catalogue.capacity.attributes))
                 near = [at for at, name in enumerate(names) if _overlap(name, column)]
                 table = catalogue.columns
                 is_near = np.isin(table.predicate_attribute, near) | np.isin(table.predicate_other, near)
                 phrases, further = further_attributes(table, np.arange(len(is_near)))
                 is_near[phrases[np.isin(further, near)]] = True
-                handles.append(table.handle[rows_using(catalogue, np.flatnonzero(is_near))].astype(np.int64))
+                handles.append(engine.live_handles(number, rows_using(catalogue, np.flatnonzero(is_near))))
             self._naming[column] = np.concatenate(handles)
         return self._naming[column]
 
@@ -134,7 +134,8 @@ def _decoded(payload: Payload, positions: list[int]) -> Iterator[tuple[int, dict
                 yield at, event
 
 
-def _time_kinds(payload: Payload) -> dict[str, str]:
+def time_kinds(payload: Payload) -> dict[str, str]:
+    """Return ``times`` for the header of the same events as documents."""
     columns = payload.header.get("columns", ())
     return payload.header.get("times") or {one["name"]: one["time"] for one in columns if "time" in one}
 

@@ -8,11 +8,14 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import numpy as np
 import pyarrow as pa
 
+from pubsub_cluster.base.arrays import I4
+
 if TYPE_CHECKING:
     from pubsub_cluster.pipeline.matching.engine import BatchMatches, PartsEngine
     from pubsub_cluster.pipeline.matching.rule_metadata import RuleMetadata
 
 ID_COLUMN, ENTRY_COLUMN, REJECT_COLUMN = "event_id", "entry", "reject"
+KEY_COLUMN, STATE_COLUMN, SEQUENCE_COLUMN = "key", "state", "sequence"
 TALLY_COLUMN = "__psc_events"
 """In a stream's result, some rows only count events. They have the count here, and null in all else."""
 
@@ -30,13 +33,14 @@ class ResultRows(NamedTuple):
         The keys of `PLURALS` that the result has.
     per_event : bool
         A row for each event that has matches, instead of one for each match.
-    metadata : RuleMetadata, optional
+    metadata : tuple of RuleMetadata
+        Of each layer.
     """
 
     schema: pa.Schema
     details: tuple[str, ...] = ("handle",)
     per_event: bool = False
-    metadata: RuleMetadata | None = None
+    metadata: tuple[RuleMetadata, ...] = ()
 
     def of_matches(
         self, engine: PartsEngine, found: BatchMatches, event_columns: Mapping[str, pa.Array]
@@ -63,6 +67,11 @@ class ResultRows(NamedTuple):
     def _detail(self, engine: PartsEngine, found: BatchMatches, name: str) -> Any:
         if name == "handle":
             return pa.array(found.handle)
-        if name == "metadata" and self.metadata is not None:
-            return self.metadata.of(found.handle)
-        return engine.texts(found, name)
+        if name != "metadata":
+            return engine.texts(found, name)
+
+        def metadata(part: int, rows: I4) -> pa.Array:
+            handles = engine.parts[part].catalogue.columns.handle[rows].astype(np.int64)
+            return self.metadata[engine.places[part].layer].of(handles)
+
+        return engine.by_part(found, metadata)

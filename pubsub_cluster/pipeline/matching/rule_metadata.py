@@ -6,7 +6,7 @@ with the tasks.
 
 from __future__ import annotations
 
-import functools
+from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 import numpy as np
@@ -15,7 +15,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from pubsub_cluster.base.errors import StoreError
-from pubsub_cluster.pipeline.storage.files import Location, local_copy, locate
+from pubsub_cluster.pipeline.layers import Layers
+from pubsub_cluster.pipeline.storage.files import local_copy, locate
 from pubsub_cluster.shm.files.layout_folder import LayoutGeneration, map_changes, map_part
 
 if TYPE_CHECKING:
@@ -31,50 +32,40 @@ class RuleMetadata(NamedTuple):
     def of(self, handles: npt.NDArray[np.int64]) -> pa.Array:
         """Return the metadata of each handle, or null."""
         if not len(self.handles):
-            return pa.nulls(len(handles), pa.string())
+            return pa.nulls(len(handles), pa.large_string())
         at = np.searchsorted(self.handles, handles).clip(max=len(self.handles) - 1)
         return self.texts.take(pa.array(at, mask=self.handles[at] != handles))
 
 
-def read_metadata(generation: LayoutGeneration, spark: SparkSession) -> RuleMetadata:
-    """Return the metadata of a generation from `open_layout`; raises `StoreError`."""
+_latest: dict[
+    tuple[Path, str | None], RuleMetadata
+] = {}  # a stream asks for most layers in every micro-batch
+
+
+def read_metadata(rules: Layers, spark: SparkSession) -> tuple[RuleMetadata, ...]:
+    """Return the metadata of each layer; raises `StoreError`."""
+    wanted = {(one.folder, one.facts.get("build")): one for one in rules.layouts}
+    found = {key: _latest.get(key) or _read(one, spark) for key, one in wanted.items()}
+    _latest.clear()
+    _latest.update(found)
+    return tuple(found.values())
+
+
+def _read(generation: LayoutGeneration, spark: SparkSession) -> RuleMetadata:
     if generation.subscriptions and not generation.changes:
         raise StoreError(
             "the layout has no change files, which hold the metadata",
             seen=generation.location,
             remedy="Build it again: pubsub-cluster pipeline build",
         )
-    return _read(_Files(generation, spark))
-
-
-class _Files:
-    """A generation as a cache key: a stream asks for the same one in every micro-batch."""
-
-    def __init__(self, generation: LayoutGeneration, spark: SparkSession) -> None:
-        self.generation, self._spark = generation, spark
-        self._key = generation.folder, generation.facts.get("build")
-
-    def __hash__(self) -> int:
-        return hash(self._key)
-
-    def __eq__(self, other: object) -> bool:
-        return isinstance(other, _Files) and self._key == other._key
-
-    def place_of(self, name: str) -> Location:
-        """Return a file of the generation. A local copy of a remote one has only the parts."""
-        local = self.generation.folder / name
-        return local if local.exists() else locate(self.generation.location, self._spark) / name
-
-
-@functools.lru_cache(maxsize=1)
-def _read(files: _Files) -> RuleMetadata:
     by_id: dict[str, bytes] = {}
-    for one in files.generation.changes:
-        with local_copy(files.place_of(one.file)) as path:
+    for one in generation.changes:
+        local = generation.folder / one.file  # a copy of a remote generation has only the parts
+        with local_copy(local if local.exists() else locate(generation.location, spark) / one.file) as path:
             by_id |= map_changes(path).details.metadata.joined()
     names = pa.array(list(by_id), pa.large_string())
     handles, positions = [np.zeros(0, np.int64)], [np.zeros(0, np.int32)]
-    for path in files.generation.paths if by_id else ():
+    for path in generation.paths if by_id else ():
         catalogue = map_part(path).catalogue
         rows = np.arange(catalogue.capacity.rows, dtype=np.int32)
         offsets, text = catalogue.subscription_ids(rows)

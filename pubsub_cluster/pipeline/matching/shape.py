@@ -11,19 +11,22 @@ from pyspark.sql import types as T
 
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.pipeline.io.positions import column_named
+from pubsub_cluster.pipeline.layers import Indexed, layers_of
 from pubsub_cluster.pipeline.matching.feeds import EventInput
 from pubsub_cluster.pipeline.matching.result_rows import (
     ENTRY_COLUMN,
     ID_COLUMN,
+    KEY_COLUMN,
     PLURALS,
     REJECT_COLUMN,
+    SEQUENCE_COLUMN,
+    STATE_COLUMN,
     TALLY_COLUMN,
     ResultRows,
 )
 from pubsub_cluster.pipeline.matching.rule_metadata import read_metadata
 from pubsub_cluster.pipeline.spark.features import arrow_type
 from pubsub_cluster.protocol.envelopes import check_envelope
-from pubsub_cluster.shm.files.layout_folder import LayoutGeneration
 
 _ADDED_BY_WRITERS = ("outcome", "batch_id", "generation")
 
@@ -37,6 +40,7 @@ class Shape(NamedTuple):
     per_event: bool = False
     entries: bool = False
     tally: bool = False
+    is_keyed: bool = False
 
     @property
     def details(self) -> tuple[str, ...]:
@@ -44,7 +48,7 @@ class Shape(NamedTuple):
         wanted = {"handle": True, "id": self.ids, "owner": self.owners, "metadata": self.metadata}
         return tuple(name for name in PLURALS if wanted[name])
 
-    def result_type(self, events: EventInput, generation: LayoutGeneration) -> T.StructType:
+    def result_type(self, events: EventInput, generation: Indexed) -> T.StructType:
         """Return the result's columns; raises `CallerError` if a kept column has the name of another."""
         fields = [T.StructField(ID_COLUMN, events.id_type)]
         if self.entries:
@@ -57,6 +61,9 @@ class Shape(NamedTuple):
                 fields.append(T.StructField(PLURALS[name], T.ArrayType(kind), metadata=origin))
             else:
                 fields.append(T.StructField(name, kind, metadata=origin))
+        if self.is_keyed:
+            fields += [T.StructField(name, T.StringType()) for name in (KEY_COLUMN, STATE_COLUMN)]
+            fields.append(T.StructField(SEQUENCE_COLUMN, T.LongType()))
         for source, name in events.needs.keep.items():
             taken = {*(field.name.lower() for field in fields), REJECT_COLUMN, *_ADDED_BY_WRITERS}
             if name.lower() in taken:
@@ -69,11 +76,12 @@ class Shape(NamedTuple):
         fields.append(T.StructField(REJECT_COLUMN, T.StringType()))
         return T.StructType(fields + [T.StructField(TALLY_COLUMN, T.LongType())] * self.tally)
 
-    def rows(self, events: EventInput, generation: LayoutGeneration) -> ResultRows:
+    def rows(self, events: EventInput, generation: Indexed) -> ResultRows:
         """Return the object with which workers make rows of `result_type`."""
-        columns = self.result_type(events, generation)
-        schema = pa.schema([(field.name, arrow_type(field.dataType)) for field in columns])
-        metadata = read_metadata(generation, events.feeds[0].frame.sparkSession) if self.metadata else None
+        schema = arrow_schema(self.result_type(events, generation))
+        metadata = (
+            read_metadata(layers_of(generation), events.feeds[0].frame.sparkSession) if self.metadata else ()
+        )
         return ResultRows(schema, self.details, self.per_event, metadata)
 
     def merged(self, result: DataFrame) -> DataFrame:
@@ -100,6 +108,11 @@ class Shape(NamedTuple):
                 for field in result.schema
             ]
         )
+
+
+def arrow_schema(columns: T.StructType) -> pa.Schema:
+    """Return the schema in which a worker returns these columns."""
+    return pa.schema([(field.name, arrow_type(field.dataType)) for field in columns])
 
 
 def opens_envelopes(events: EventInput, envelope: str | None) -> bool:

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, NamedTuple, ParamSpec, TypeAlias
 import numpy as np
 import pyarrow as pa
 
+from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.pipeline.io.rejects import Rejects
 from pubsub_cluster.pipeline.matching.documents import converted
@@ -44,6 +45,8 @@ P = ParamSpec("P")
 Send: TypeAlias = Callable[[Events], None]
 Forward: TypeAlias = Callable[[Rejects], contextlib.AbstractContextManager[Send]]
 """Is called once in each task, and yields the function that takes the events that matched."""
+Describe: TypeAlias = Callable[[Events, BatchMatches, I8], Mapping[str, pa.Array]]
+"""Takes events, their matches and the positions of the valid ones; returns columns with a row for each."""
 
 
 class MatchOptions(NamedTuple):
@@ -70,6 +73,10 @@ class MatchOptions(NamedTuple):
         As from `Needs.optional`.
     left_out : tuple of int
         Handles of rules that are not to match.
+    forwards_all : bool
+        Also forward the events that match nothing.
+    describe : callable, optional
+        Makes the result instead of `ResultRows.of_matches`.
     """
 
     at_us: int | None
@@ -83,6 +90,8 @@ class MatchOptions(NamedTuple):
     drop: Collection[str] = ()
     optional: Mapping[str, bool] | None = None
     left_out: tuple[int, ...] = ()
+    forwards_all: bool = False
+    describe: Describe | None = None
 
 
 def _coalesce(work: Callable[P, Iterator[pa.RecordBatch]]) -> Callable[P, Iterator[pa.RecordBatch]]:
@@ -135,10 +144,14 @@ def match_batches(
                     found = found.where(~np.isin(found.handle, options.left_out))
                 if options.strict:
                     _raise_first(rejects)
-                if send is not None and len(found.event):
-                    matched = np.unique(found.event)
-                    send(Events(take_payload(piece.payload, matched), piece.ids.take(matched), piece.file))
-                yield rows.of_matches(engine, found, {ID_COLUMN: piece.ids, **piece.kept})
+                if send is not None:
+                    sent = _valid(piece, found) if options.forwards_all else np.unique(found.event)
+                    if len(sent):
+                        send(Events(take_payload(piece.payload, sent), piece.ids.take(sent), piece.file))
+                if options.describe is None:
+                    yield rows.of_matches(engine, found, {ID_COLUMN: piece.ids, **piece.kept})
+                elif len(valid := _valid(piece, found)):
+                    yield rows.of_columns(options.describe(piece, found, valid))
                 if reports and TALLY_COLUMN in rows.schema.names:
                     yield rows.of_columns({TALLY_COLUMN: pa.array([len(piece.ids)])})
     if options.strict:
@@ -170,6 +183,13 @@ def _with_ids(found: BatchMatches, events: Events, rejects: Rejects) -> BatchMat
     if count := ids.null_count - sum(not ids[at].is_valid for at in found.refused):
         rejects.add(events.file, NO_ID, count, None, f"null, absent or not convertible to {ids.type}")
     return found.where(ids.is_valid().to_numpy(zero_copy_only=False)[found.event])
+
+
+def _valid(events: Events, found: BatchMatches) -> I8:
+    """Return the positions of the events that were not rejected."""
+    is_valid = events.ids.is_valid().to_numpy(zero_copy_only=False)
+    is_valid[list(found.refused)] = False
+    return np.flatnonzero(is_valid)
 
 
 def _raise_first(rejects: Rejects) -> None:

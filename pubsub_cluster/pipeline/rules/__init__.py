@@ -1,4 +1,4 @@
-"""Rules that fit on the driver: their sources, the layouts built from them, and how a stream follows them."""
+"""The sources of rules, the layouts built from them, and how a stream follows them."""
 
 from __future__ import annotations
 

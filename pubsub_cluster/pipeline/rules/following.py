@@ -1,6 +1,6 @@
 """Keeps the rules of a stream up to date.
 
-Rules that are not a layout already are built into a layout folder inside the checkpoint. Each generation
+Rules that are not a layout already are built in layers inside the checkpoint. Each generation
 records the version of the source that it was built from. So a replay finds the rules of its first attempt,
 and a restart needs no rebuild, whatever has happened to the source.
 """
@@ -9,32 +9,42 @@ from __future__ import annotations
 
 import logging
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Any
 
 from pyspark.sql import SparkSession
 
-from pubsub_cluster.base.errors import ClusterError, PubSubError, StoreError
+from pubsub_cluster.base.errors import CallerError, ClusterError, PubSubError, StoreError
 from pubsub_cluster.base.user_warnings import PubSubWarning, warn
-from pubsub_cluster.pipeline.build.job import build_on_driver
 from pubsub_cluster.pipeline.io.paths import absolute
+from pubsub_cluster.pipeline.layers import LAYERS_MAX, Layers, layers_of
 from pubsub_cluster.pipeline.rule_files import RuleFiles, Rules
+from pubsub_cluster.pipeline.rules.changes import Form, reading
+from pubsub_cluster.pipeline.rules.generations import VERSION_FACT, Contents, Generations
+from pubsub_cluster.pipeline.rules.layer_store import LayerStore
+from pubsub_cluster.pipeline.rules.merging import Merges
 from pubsub_cluster.pipeline.rules.sources import (
     Followed,
     RuleSource,
     RuleTable,
     is_layout,
-    read_rules,
     source_of,
-    version_of,
 )
 from pubsub_cluster.pipeline.running_cluster import RunningCluster
-from pubsub_cluster.pipeline.spark.failures import root_cause
+from pubsub_cluster.pipeline.spark.failures import job_errors, root_cause
 from pubsub_cluster.pipeline.spark.features import is_connect
-from pubsub_cluster.pipeline.storage.files import Location, highest_number, locate, locate_table, remove
+from pubsub_cluster.pipeline.storage.files import (
+    Location,
+    highest_number,
+    locate,
+    locate_table,
+    remove,
+    spark_path,
+)
 from pubsub_cluster.pipeline.storage.layouts import open_generation
+from pubsub_cluster.pipeline.storage.sharing import check_shared
 from pubsub_cluster.pipeline.streaming.records import (
-    RECORDS_DIR,
     BatchRecord,
     batch_path,
     begin_batch,
@@ -42,9 +52,7 @@ from pubsub_cluster.pipeline.streaming.records import (
 )
 from pubsub_cluster.shm.files.layout_folder import CURRENT_FILE, LayoutGeneration
 
-VERSION_FACT = "source_version"
-READING = 2
-"""Raise it when an unchanged source comes to mean other rules, so that resumed streams build them again."""
+_SKIP_REMEDY = "Correct it, or leave such rules out with `skip_invalid_rules` (--skip-invalid-rules)."
 log = logging.getLogger("pubsub_cluster.pipeline")
 
 
@@ -55,18 +63,19 @@ class FollowedLayout:
     folder: str
     number: int | None = None
 
-    def start(self, spark: SparkSession, checkpoint: Location) -> LayoutGeneration | None:
+    def start(self, spark: SparkSession, checkpoint: Location) -> Layers | None:
         """Return the rules that the stream starts with."""
-        return open_generation(locate(self.folder, spark), self.number)
+        return layers_of(open_generation(locate(self.folder, spark), self.number))
 
     def begin(
         self, spark: SparkSession, checkpoint: Location, batch_id: int, at_us: int
-    ) -> tuple[BatchRecord, LayoutGeneration, tuple[str, ...]]:
+    ) -> tuple[BatchRecord, Layers, tuple[str, ...]]:
         """Return a micro-batch's record and rules, and notes about the rules."""
-        return *begin_batch(checkpoint, batch_id, locate(self.folder, spark), at_us, self.number), ()
+        record, generation = begin_batch(checkpoint, batch_id, locate(self.folder, spark), at_us, self.number)
+        return record, layers_of(generation), ()
 
 
-@dataclass(frozen=True)
+@dataclass
 class FollowedSource:
     """Rules that the stream builds itself. The methods are those of `FollowedLayout`.
 
@@ -78,41 +87,70 @@ class FollowedSource:
         old ones would withhold events from rules that the cluster has acknowledged.
     view_session : SparkSession, optional
         The session of a temporary view. That of a micro-batch has only a copy, from the stream's start.
+    skips_invalid : bool
+    waits_for_merges : bool
+        For a stream that would end before them.
+    numbers_by_id : bool
+        The result has no ids, so handles that the source does not give must follow the order of all ids.
     """
 
     source: Followed
     must_be_current: bool = False
     view_session: SparkSession | None = None
+    skips_invalid: bool = False
+    waits_for_merges: bool = False
+    numbers_by_id: bool = False
+    _stored: Generations | None = None
+    _merges: Merges = field(default_factory=Merges)
+    _is_shared: bool | None = None
+    _is_final: bool = False  # the source cannot change, and has been read
+    _refused: tuple[str, str] | None = None  # a version with an invalid rule, and the error
 
-    def start(self, spark: SparkSession, checkpoint: Location) -> LayoutGeneration | None:
+    def start(self, spark: SparkSession, checkpoint: Location) -> Layers | None:
         """Return the rules that the stream starts with; None if only a Connect server can build them."""
-        root = _layout_in(checkpoint)
         if is_connect(spark):  # the checkpoint and the source may be visible to the server alone
             return None
+        stored = self._stored = Generations(checkpoint)
         # Builds during repeated restarts must not prune the generation that a replay needs.
         begun, done = (highest_number(checkpoint / name, r"(\d+)") for name in ("offsets", "commits"))
-        if begun == done or not _has_rules(root):
-            self._refresh(spark, root)
-        return open_generation(root)
+        if begun == done or not stored.exist():
+            self._refresh(spark, stored)
+        return stored.open(open_generation(stored.root))[0]
 
     def begin(
         self, spark: SparkSession, checkpoint: Location, batch_id: int, at_us: int
-    ) -> tuple[BatchRecord, LayoutGeneration, tuple[str, ...]]:
-        """Rebuild if the source has changed, unless the micro-batch is a replay."""
-        root = _layout_in(checkpoint)
-        if self.must_be_current and _has_rules(root) and "-" not in open_generation(root).facts[VERSION_FACT]:
+    ) -> tuple[BatchRecord, Layers, tuple[str, ...]]:
+        """Take the source's changes, unless the micro-batch is a replay."""
+        stored = self._stored = self._stored or Generations(checkpoint)
+        if (
+            self.must_be_current
+            and stored.exist()
+            and "-" not in open_generation(stored.root).facts[VERSION_FACT]
+        ):
             # Without `READING`, these rules are from 0.2.0, which may have recorded them during an outage.
             remove(batch_path(checkpoint, batch_id))
         is_new = read_batch(checkpoint, batch_id) is None
-        notes = self._refresh(spark, root, self.must_be_current) if is_new else ()
-        return *begin_batch(checkpoint, batch_id, root, at_us), notes
+        notes = self._refresh(spark, stored, self.must_be_current) if is_new else []
+        record, generation = begin_batch(checkpoint, batch_id, stored.root, at_us)
+        rules, left_out = stored.open(generation)
+        for text in left_out:
+            log.warning("%s", text)
+        return record, rules, (*notes, *left_out)
 
-    def _refresh(self, spark: SparkSession, root: Location, must_succeed: bool = False) -> tuple[str, ...]:
-        active = open_generation(root) if _has_rules(root) else None
+    def close(self) -> None:
+        """End the work in the background, once the stream has ended."""
+        if self._stored is not None:
+            self._stored.close()
+        self._merges.cancel()
+
+    def _refresh(self, spark: SparkSession, stored: Generations, must_succeed: bool = False) -> list[str]:
+        spark, notes = self.view_session or spark, list[str]()
+        before = contents = stored.contents()
         try:
-            notes = self._rebuild(self.view_session or spark, root, active)
+            contents = self._updated(spark, stored, before, notes)
         except Exception as error:  # whatever is wrong with the source, the last rules still work
-            if active is None or isinstance(self.source, Rules):  # trying those again would not help
+            stored.prune(self._merges.names)
+            if not stored.exist() or isinstance(self.source, Rules):  # trying those again would not help
                 raise
             cause = str(error) if isinstance(error, PubSubError) else root_cause(error)
             if must_succeed:
@@ -121,59 +159,97 @@ class FollowedSource:
                     seen=cause,
                     remedy="When the cluster answers again, restart the stream with the same checkpoint.",
                 ) from error
-            notes = (f"the rules were not updated, and generation {active.generation} stays in use: {cause}",)
-        for text in notes:
-            log.warning("%s", text)
-        return notes
+            number = open_generation(stored.root).generation
+            return _logged([f"the rules were not updated, and generation {number} stays in use: {cause}"])
+        must_wait = self.waits_for_merges or len(contents.layers) > LAYERS_MAX
+        self._merges.start(self._store(spark, stored, contents.form, notes), contents.layers, must_wait)
+        contents = contents._replace(layers=self._merges.finish(contents.layers, notes))
+        if (contents.version, contents.layers) != (before.version, before.layers):
+            stored.add(contents)
+            stored.prune(self._merges.names)
+        self._is_final = isinstance(self.source, Rules)
+        return _logged(notes)
 
-    def _rebuild(
-        self, spark: SparkSession, root: Location, active: LayoutGeneration | None
-    ) -> tuple[str, ...]:
+    def _updated(
+        self, spark: SparkSession, stored: Generations, before: Contents, notes: list[str]
+    ) -> Contents:
+        if self._is_final:
+            return before
         try:
-            version = version_of(self.source, spark)
-            if active is not None and active.facts.get(VERSION_FACT) == f"{READING}-{version}":
-                return ()
-            rules = read_rules(self.source, spark)
-            # A cluster may never stop changing, but its listing has every rule that existed throughout.
-            if isinstance(self.source, RuleFiles) and version_of(self.source, spark) != version:
-                raise StoreError("the rules changed while they were read", seen=str(self.source.path))
+            with job_errors(), reading(self.source, spark, (self._refused or before)[0]) as found:
+                if found is None and self._refused is not None:
+                    raise CallerError(self._refused[1])
+                if found is None:
+                    return before
+                self._refused, store = None, self._store(spark, stored, found.form, notes)
+                may_add = found.form.has_handles or not self.numbers_by_id
+                is_same = not found.is_whole or found.form.digest == before.form.digest
+                layers = before.layers if may_add and is_same else ()
+                try:
+                    layers = store.updated(layers, found, self._merges.fixed_count(layers))
+                except CallerError as error:
+                    if "refused" in error.fields and not self.skips_invalid:
+                        error.remedy = _SKIP_REMEDY
+                        # A cluster's changes must be read from the version that was stored.
+                        if not isinstance(self.source, RunningCluster):
+                            self._refused = found.version, str(error).rstrip(".")
+                    raise
         except OSError as error:
             raise StoreError("the rules cannot be read", seen=str(error)) from error
-        _, findings = build_on_driver(rules, root, {VERSION_FACT: f"{READING}-{version}"})
-        return (*rules.notes, *findings)
+        notes[:0] = found.notes
+        return Contents(found.version, found.form, layers)
+
+    def _store(self, spark: SparkSession, stored: Generations, form: Form, notes: list[str]) -> LayerStore:
+        def is_shared() -> bool:
+            if self._is_shared is None:
+                try:
+                    check_shared(spark_path(stored.folder), spark)
+                except StoreError:
+                    self._is_shared = False
+                    log.warning(
+                        "Executors do not see the checkpoint, so the driver builds all rules. "
+                        "Mount it on every host, or give a URI."
+                    )
+                else:
+                    self._is_shared = True
+            return self._is_shared
+
+        return LayerStore(spark, stored.folder, form, is_shared, not self.skips_invalid, findings=notes)
 
 
 Follower = FollowedLayout | FollowedSource
 
 
 def follow(
-    rules: RuleSource, checkpoint: str | Path, spark: SparkSession, to_cluster: bool = False
+    rules: RuleSource, checkpoint: str | Path, spark: SparkSession, to_cluster: bool = False, **options: Any
 ) -> Follower:
     """Return the follower of a stream's rules; `to_cluster` says that a cluster is the output.
 
-    Under Spark Connect it can be pickled.
+    For `options`, see `FollowedSource`. Under Spark Connect it can be pickled.
     """
     if isinstance(rules, LayoutGeneration):
         return FollowedLayout(str(locate(rules.location, spark).parent), rules.generation)
     if isinstance(rules, str | Path):
-        if not _has_rules(_layout_in(locate_table(checkpoint, spark))):
+        if not Generations(locate_table(checkpoint, spark)).exist():
             if is_layout(rules, spark):
                 return FollowedLayout(absolute(rules))
         else:  # a path that has vanished or cannot be reached is the source of the last run
             with suppress(StoreError):
-                if is_layout(rules, spark) and _has_rules(locate(rules, spark)):
+                if is_layout(rules, spark) and (locate(rules, spark) / CURRENT_FILE).is_file():
                     return FollowedLayout(absolute(rules))
     source = source_of(rules)
     if isinstance(source, RuleTable) and _is_session_view(source.name, spark):
         if not is_connect(spark):
-            return FollowedSource(source, view_session=spark)
+            return FollowedSource(source, view_session=spark, **options)
         warn(
             f"Under Spark Connect, a stream may not notice that the temporary view {source.name!r} is "
             "replaced. Use a table or a global temporary view.",
             PubSubWarning,
             may_raise=False,
         )
-    return FollowedSource(source, must_be_current=to_cluster and isinstance(source, RunningCluster))
+    return FollowedSource(
+        source, must_be_current=to_cluster and isinstance(source, RunningCluster), **options
+    )
 
 
 def _is_session_view(name: str, spark: SparkSession) -> bool:
@@ -193,9 +269,7 @@ def rule_paths(rules: object) -> list[str | Path]:
     return [rules] if isinstance(rules, str | Path) else []
 
 
-def _layout_in(checkpoint: Location) -> Location:
-    return checkpoint / RECORDS_DIR / "rules"
-
-
-def _has_rules(root: Location) -> bool:
-    return (root / CURRENT_FILE).is_file()
+def _logged(notes: list[str]) -> list[str]:
+    for text in notes:
+        log.warning("%s", text)
+    return notes

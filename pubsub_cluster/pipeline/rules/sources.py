@@ -6,7 +6,7 @@ import dataclasses
 import hashlib
 import itertools
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, TypeAlias
@@ -15,10 +15,11 @@ import msgspec
 from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql import functions as F
 
-from pubsub_cluster.base.errors import CallerError, PubSubError, StoreError, UnknownIdError
-from pubsub_cluster.base.limits import DEFAULT_LIMITS
-from pubsub_cluster.client.client import catalogue_version
+from pubsub_cluster.base.errors import CallerError, ForbiddenError, PubSubError, StoreError, UnknownIdError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
+from pubsub_cluster.client.client import Client
 from pubsub_cluster.embedded.engine import PRIVATE_ROWS_MAX, Engine
+from pubsub_cluster.pipeline.build.fragments import REMOVED_CODE
 from pubsub_cluster.pipeline.build.job import standard_rows
 from pubsub_cluster.pipeline.build.subscription_rows import (
     DIGEST_BYTES,
@@ -106,16 +107,21 @@ def read_rules(source: Followed, spark: SparkSession | None) -> Rules:
     if isinstance(source, RunningCluster):
         return _cluster_rules(source)
     with job_errors():
-        table = _table(source, spark)
+        table = table_of(source, spark)
     if table is not None:
         rules = _frame_rules(table)
     else:
         assert isinstance(source, RuleFiles)
         rules = _file_rules(source, spark)
     if not rules.rows:  # Spark reads a table as empty if its files are gone, or are being replaced
-        name = source.name if isinstance(source, RuleTable) else str(source.path)
-        raise CallerError("no rules were found", seen=name, remedy="To match nothing, keep a paused rule.")
+        raise no_rules(source)
     return rules
+
+
+def no_rules(source: RuleFiles | RuleTable) -> CallerError:
+    """Return the error for an empty source."""
+    name = source.name if isinstance(source, RuleTable) else str(source.path)
+    return CallerError("no rules were found", seen=name, remedy="To match nothing, keep a paused rule.")
 
 
 def _file_rules(source: RuleFiles, spark: SparkSession | None) -> Rules:
@@ -126,20 +132,16 @@ def _file_rules(source: RuleFiles, spark: SparkSession | None) -> Rules:
     return Rules(rows_of_files(found), notes=tuple(map(str, found.notes)))
 
 
-def version_of(source: Followed, spark: SparkSession | None) -> str:
+def version_of(source: RuleFiles | RuleTable | Rules, spark: SparkSession | None) -> str:
     """Return a text that changes whenever the source's rules do."""
     state: Any
     if isinstance(source, Rules):
         state = source.rows, source.schema.to_json(), source.limits
-    elif isinstance(source, RunningCluster):
-        with source.client() as client:
-            hello, version = client.hello(), catalogue_version(client)
-            state = source, hello["cluster_id"], hello["life"], version, client.schema_show().to_json()
     elif isinstance(source, RuleFiles) and isinstance(place := locate(source.path, spark), Path):
         state = source, _listing(place)
     else:
         with job_errors():
-            if (table := _table(source, spark)) is None:
+            if (table := table_of(source, spark)) is None:
                 assert spark is not None and isinstance(source, RuleFiles)
                 files = spark.read.load(escape_glob(source.path), "binaryFile", recursiveFileLookup=True)
                 table = files.drop("content")
@@ -163,7 +165,7 @@ def _listing(path: Path) -> list[tuple[str, int, int, int]]:
     return found
 
 
-def _table(source: RuleFiles | RuleTable, spark: SparkSession | None) -> DataFrame | None:
+def table_of(source: RuleFiles | RuleTable, spark: SparkSession | None) -> DataFrame | None:
     """Return the present rows of a source that is a table."""
     if isinstance(source, RuleTable):
         spark = _required(spark)
@@ -197,19 +199,31 @@ def _frame_rules(table: DataFrame) -> Rules:
         raise CallerError(
             "the rules are a streaming DataFrame", remedy="Give `match_stream` a path or a RuleTable."
         )
+    frame, has_handles = standard_frame(table)
+    with job_errors():
+        rows = with_ids(collect_arrow(frame).to_pylist())
+    for row in () if has_handles else rows:
+        del row["handle"]
+    return Rules(rows)
+
+
+def standard_frame(table: DataFrame) -> tuple[DataFrame, bool]:
+    """Return the `standard_rows` of a table that may lack ids, and whether it has handles."""
     table = with_standard_names(table)
     if "id" not in table.columns:
         table = table.withColumn("id", F.lit(None).cast("string"))
     with job_errors():
-        rows = collect_arrow(standard_rows(table)).to_pylist()
+        return standard_rows(table), "handle" in table.columns
+
+
+def with_ids(rows: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    """Fill in the missing ids. A table has no order, so only the content gives a stable one."""
     for row in rows:
-        if row["id"] is None:  # a table has no order, so only the content gives a stable id
+        if row["id"] is None:
             # Earlier releases had no such column, and their ids must stay.
             content = {name: cell for name, cell in row.items() if name != "clear_when" or cell}
             row["id"] = hashlib.blake2b(msgspec.json.encode(content), digest_size=DIGEST_BYTES).hexdigest()
-        if "handle" not in table.columns:
-            del row["handle"]
-    return Rules(rows)
+    return rows
 
 
 def _engine_of(items: Sequence[Any]) -> Engine:
@@ -226,16 +240,33 @@ def _engine_of(items: Sequence[Any]) -> Engine:
 
 
 def _cluster_rules(cluster: RunningCluster) -> Rules:
-    rows = {}  # by id: a rule that is removed and added meanwhile is listed twice
     with cluster.client() as client:
-        listed = (one.id for one in client.subscriptions())
-        while ids := list(itertools.islice(listed, 1_000)):
-            for found in client.describe_many(ids, expressions=True):
-                if isinstance(found, UnknownIdError):  # removed since it was listed
-                    continue
-                if isinstance(found, PubSubError):
-                    raise found
-                rows[found["id"]] = row_of_line(msgspec.json.encode(found)) | {"handle": found["handle"]}
-        known = dataclasses.asdict(DEFAULT_LIMITS)
-        limits = {name: value for name, value in client.hello()["limits"].items() if name in known}
-        return Rules(list(rows.values()), client.schema_show(), dataclasses.replace(DEFAULT_LIMITS, **limits))
+        rows = {
+            row["id"]: row for row in listed_rows(client)
+        }  # one that is removed and added is listed twice
+        return Rules(list(rows.values()), client.schema_show(), limits_of(client))
+
+
+def limits_of(client: Client) -> Limits:
+    """Return the limits under which a cluster has accepted its rules."""
+    known = dataclasses.asdict(DEFAULT_LIMITS)
+    limits = {name: value for name, value in client.hello()["limits"].items() if name in known}
+    return dataclasses.replace(DEFAULT_LIMITS, **limits)
+
+
+def listed_rows(client: Client) -> Iterator[dict[str, Any]]:
+    """Yield a cluster's rules. It may never stop changing, but each that exists throughout is among them."""
+    rows = described_rows(client, (one.id for one in client.subscriptions()))
+    return (row for row in rows if row.get("code") != REMOVED_CODE)
+
+
+def described_rows(client: Client, ids: Iterator[str]) -> Iterator[dict[str, Any]]:
+    """Yield the present row of each id, which may say that it is removed."""
+    while page := list(itertools.islice(ids, 1_000)):
+        for name, found in zip(page, client.describe_many(page, expressions=True), strict=True):
+            if isinstance(found, UnknownIdError | ForbiddenError):  # another owner may have taken the id
+                yield {"id": name, "code": REMOVED_CODE}
+            elif isinstance(found, PubSubError):
+                raise found
+            else:
+                yield row_of_line(msgspec.json.encode(found)) | {"id": name, "handle": found["handle"]}

@@ -16,10 +16,11 @@ import orjson
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.pipeline.io.paths import absolute, has_scheme, local_path
 from pubsub_cluster.pipeline.spark.features import is_connect
-from pubsub_cluster.pipeline.storage.remote import ConnectPath, RemotePath
+from pubsub_cluster.pipeline.storage.remote import ConnectPath, RemotePath, escape_glob
 
 if TYPE_CHECKING:
-    from pyspark.sql import SparkSession
+    from pyspark.sql import DataFrame, SparkSession
+    from pyspark.sql.types import StructType
 
 Location = Path | RemotePath
 
@@ -49,6 +50,17 @@ def locate_table(path: str | Path, spark: SparkSession | None) -> Location:
         if not default.startswith("file:"):
             return locate(default.removesuffix("/") + absolute(path), spark)
     return locate(path, spark)
+
+
+def spark_path(place: Location) -> str:
+    """Return a location for Spark, whose default file system may not be the local one."""
+    return f"file:{place}" if isinstance(place, Path) else str(place)
+
+
+def read_own(spark: SparkSession, columns: StructType | str, *places: Location) -> DataFrame:
+    """Read Parquet tables that a job has written for itself. The session must not skip any of their files."""
+    reader = spark.read.options(ignoreCorruptFiles=False, ignoreMissingFiles=False).schema(columns)
+    return reader.parquet(*[escape_glob(spark_path(one)) for one in places])
 
 
 def names_in(folder: Location) -> list[str]:

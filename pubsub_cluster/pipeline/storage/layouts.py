@@ -20,6 +20,8 @@ from weakref import WeakKeyDictionary
 import orjson
 
 from pubsub_cluster.base.errors import StoreError
+from pubsub_cluster.pipeline.directory import directory_columns
+from pubsub_cluster.pipeline.layers import LAYER_FACT, Layers
 from pubsub_cluster.pipeline.spark.features import is_connect, is_local
 from pubsub_cluster.pipeline.storage.cache import HOLD_FILE, cache_entry, fetch
 from pubsub_cluster.pipeline.storage.files import Location, load_json, locate
@@ -42,6 +44,7 @@ GENERATIONS_HELD = 8
 class _Held(NamedTuple):
     descriptor: int
     shipments: WeakKeyDictionary[Any, Shipment]
+    layer: str | None  # its location; a stream holds its layers until it calls `release`
 
 
 _held: OrderedDict[str, _Held] = OrderedDict()
@@ -98,6 +101,22 @@ def select_parts(
     return tuple(Selection(root, generation.generation, made_ns, parts, shipment) for parts in bundles)
 
 
+def select_layers(spark: SparkSession, rules: Layers, bundles: Sequence[tuple[int, ...]]) -> list[Selection]:
+    """Do `select_parts` for the base. All bundles need the newer layers, but only one matches them."""
+    base, *newer = rules.layouts
+    wholes = [select_parts(spark, one, [tuple(range(len(one.parts)))])[0] for one in newer]
+    deltas = tuple(zip(wholes, rules.handle_offsets[1:], strict=True))
+    selections = enumerate(select_parts(spark, base, bundles))
+    return [one._replace(deltas=deltas, matches_deltas=not at) for at, one in selections]
+
+
+def release(layer: LayoutGeneration) -> None:
+    """Stop keeping a layer available to tasks."""
+    with _lock:
+        for key in [key for key, held in _held.items() if held.layer == layer.location]:
+            os.close(_held.pop(key).descriptor)
+
+
 def _executors_see(spark: SparkSession, generation: LayoutGeneration) -> bool:
     if is_local(spark):
         return True
@@ -126,10 +145,11 @@ def _hold(generation: LayoutGeneration) -> str:
     else:
         file, key = folder.parent / HOLD_FILE, folder.parent.name
     if key not in _held:
-        _held[key] = _Held(hold(file), WeakKeyDictionary())
+        layer = generation.location if LAYER_FACT in generation.facts else None
+        _held[key] = _Held(hold(file), WeakKeyDictionary(), layer)
     _held.move_to_end(key)
-    if len(_held) > GENERATIONS_HELD:
-        os.close(_held.popitem(last=False)[1].descriptor)
+    for old in [one for one, held in _held.items() if held.layer is None][:-GENERATIONS_HELD]:
+        os.close(_held.pop(old).descriptor)
     return key
 
 
@@ -144,7 +164,8 @@ def _fill(copy: LayoutGeneration, source: Location) -> None:
             fetch(file, layout_folder.CHANGES_KIND, partial(_copy, source / file.name))
         packed = layout_folder.recompile_part(copy, path)
         layout = build_layout(CatalogueReader.over(packed), packed.counts, copy.facts["version"], None, 1)
-        layout_folder.write_part(path, packed, layout)
+        groups = (group for file in changes for _, group in layout_folder.map_changes(file).groups)
+        layout_folder.write_part(path, packed, layout, directory_columns(groups, packed.columns["handle"]))
         for file in changes:
             file.unlink()
 

@@ -58,6 +58,10 @@ class Selection(NamedTuple):
     parts : tuple of int
     shipment : Shipment or None
         None if workers read `root` themselves.
+    deltas : tuple of (Selection, int)
+        Newer layers (`pipeline.layers`), each with the offset of its handles.
+    matches_deltas : bool
+        If not, they only hide the rules that they replace.
     """
 
     root: str
@@ -65,6 +69,8 @@ class Selection(NamedTuple):
     made_ns: int
     parts: tuple[int, ...]
     shipment: Shipment | None = None
+    deltas: tuple[tuple[Selection, int], ...] = ()
+    matches_deltas: bool = True
 
 
 def ship(spark: SparkSession, generation: LayoutGeneration, key: str) -> Shipment:

@@ -42,6 +42,7 @@ JSON_COLUMN = "_json"
 FILES_SAMPLED = 16
 """Files that are looked at for the type of the event ids."""
 _FILE = "path string, modificationTime timestamp, length long, content binary"
+_TIME = "modified_us"
 _HIVE = "[0-9]*_[0-9],[0-9]*_copy_*[0-9]"
 FILE_NAMES = {
     "parquet": f"{{*.parquet,*.parq,*.pq,{_HIVE}}}",
@@ -91,7 +92,8 @@ class WatchedFolder(NamedTuple):
 
     def stream(self, spark: SparkSession, files_max: int | None) -> DataFrame:
         """Return a stream of the files' paths."""
-        return self._reader(spark, files_max).load(self.path, "binaryFile", _FILE).select("path", "length")
+        files = self._reader(spark, files_max).load(self.path, "binaryFile", _FILE)
+        return files.select("path", "length", F.unix_micros("modificationTime").alias(_TIME))
 
     def documents(self, spark: SparkSession, files_max: int | None) -> DataFrame:
         """Return a stream of the JSON lines in `JSON_COLUMN`, with their partition columns as members."""
@@ -120,6 +122,11 @@ class WatchedFolder(NamedTuple):
     def arrived(self, batch: DataFrame) -> Listing:
         """Return the files of a micro-batch."""
         return listing_of([row["path"] for row in batch.collect()], self.format, self.path)
+
+    def one_by_one(self, batch: DataFrame) -> list[Listing]:
+        """Return each file of a micro-batch, by modification time and then by path."""
+        rows = sorted(batch.select(*{_TIME}.intersection(batch.columns), "path").collect())
+        return [listing_of([row["path"]], self.format, self.path) for row in rows]
 
     def id_kind(self, spark: SparkSession, batch: Listing, needs: Needs, checkpoint: Location) -> str:
         """Return the type of the stream's ids. The first micro-batch fixes it, so that all form one table."""

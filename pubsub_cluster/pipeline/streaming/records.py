@@ -61,6 +61,17 @@ class BatchRecord(NamedTuple):
     notes: tuple[str, ...] = ()
 
 
+def summed(record: BatchRecord, parts: list[BatchRecord]) -> BatchRecord:
+    """Return the record of a micro-batch that was matched in parts."""
+    return record._replace(
+        events=sum(one.events for one in parts),
+        matches=sum(one.matches for one in parts),
+        rejected_rows=sum(one.rejected_rows for one in parts),
+        rejects=tuple(reject for one in parts for reject in one.rejects)[:REJECTS_RECORDED_MAX],
+        notes=tuple(dict.fromkeys(text for one in parts for text in one.notes)),
+    )
+
+
 def begin_batch(
     checkpoint: Location, batch_id: int, layout: Location, at_us: int, number: int | None = None
 ) -> tuple[BatchRecord, LayoutGeneration]:

@@ -12,12 +12,17 @@ from pyspark.sql import functions as F
 
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.pipeline.io.paths import absolute
-from pubsub_cluster.pipeline.matching.result_rows import TALLY_COLUMN
+from pubsub_cluster.pipeline.matching.result_rows import (
+    KEY_COLUMN,
+    SEQUENCE_COLUMN,
+    STATE_COLUMN,
+    TALLY_COLUMN,
+)
 from pubsub_cluster.pipeline.output_kinds import CHECKPOINT, MATCHES
 from pubsub_cluster.pipeline.outputs import check_output, inputs_of
 from pubsub_cluster.pipeline.results import matches, replace_result, summarise, with_outcome
 from pubsub_cluster.pipeline.running_cluster import RunningCluster
-from pubsub_cluster.pipeline.spark.features import require_connector, require_version
+from pubsub_cluster.pipeline.spark.features import require_connector
 from pubsub_cluster.pipeline.storage.files import Location, locate_table, names_in
 from pubsub_cluster.pipeline.storage.remote import ConnectPath
 from pubsub_cluster.pipeline.storage.sharing import check_shared
@@ -41,6 +46,7 @@ def open_sink(
     inputs: list[str | Path],
     output_format: str,
     kafka_options: Mapping[str, str],
+    is_keyed: bool = False,
 ) -> Sink:
     """Check an output and return its sink; raises `CallerError` or `StoreError`."""
     is_folder = isinstance(output, str | Path) and not is_kafka(output)
@@ -50,12 +56,11 @@ def open_sink(
     if not is_folder or output_format == "table":
         check_output(checkpoint, CHECKPOINT, inputs, spark)
     if isinstance(output, RunningCluster):
-        require_version(4, 1, "a cluster as the output of a stream", "write to a function that publishes")
         return _summarise_only
     if callable(output):
         return partial(_call, output)
     if is_kafka(output):
-        return _kafka_sink(spark, str(output), inputs, kafka_options)
+        return _kafka_sink(spark, str(output), inputs, kafka_options, is_keyed)
     if output_format == "table":
         return partial(_append_to_table, str(output))
     check_stream_outputs(output, checkpoint, inputs, spark)
@@ -132,7 +137,7 @@ def _summarise_only(result: DataFrame, batch_id: int, _: Location) -> dict[str, 
 
 
 def _kafka_sink(
-    spark: SparkSession, address: str, inputs: list[str | Path], options: Mapping[str, str]
+    spark: SparkSession, address: str, inputs: list[str | Path], options: Mapping[str, str], is_keyed: bool
 ) -> Sink:
     servers, (topic, *others) = parse_topics(address)
     if others:
@@ -145,17 +150,19 @@ def _kafka_sink(
             )
     require_kafka(spark)
     client = {name: value for name, value in options.items() if name.startswith("kafka.")}
-    return partial(_produce, topic, {**client, "kafka.bootstrap.servers": servers})
+    return partial(_produce, topic, {**client, "kafka.bootstrap.servers": servers}, is_keyed=is_keyed)
 
 
 def _produce(
-    topic: str, options: dict[str, str], result: DataFrame, batch_id: int, _: Location
+    topic: str, options: dict[str, str], result: DataFrame, batch_id: int, _: Location, is_keyed: bool = False
 ) -> dict[str, Any]:
     def write(result: DataFrame) -> None:
+        if is_keyed:  # a consumer must see the alerts about one thing in order
+            result = result.repartition(KEY_COLUMN).sortWithinPartitions(SEQUENCE_COLUMN, STATE_COLUMN)
         match = F.to_json(F.struct("*", F.lit(batch_id).alias("batch_id")))
         messages = result.select(
             F.when(F.col("reject").isNull(), topic).otherwise(topic + REJECTS_TOPIC_SUFFIX).alias("topic"),
-            F.col("event_id").cast("string").alias("key"),
+            F.col(KEY_COLUMN if is_keyed else "event_id").cast("string").alias("key"),
             F.coalesce("reject", match).alias("value"),
         )
         messages.write.format("kafka").options(**options).save()

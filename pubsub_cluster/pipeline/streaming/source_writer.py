@@ -107,7 +107,7 @@ def _property(name: str) -> str | None:
 
 def _refusal_error(messages: Iterable[WriterCommitMessage | None]) -> EventError | None:
     """Return one error summarising all refused events, or None."""
-    published = [message for message in messages if isinstance(message, PublishSummary)]
+    published = [message for message in messages if isinstance(message, TaskSummary)]
     refused = sum(message.refused for message in published)
     if not refused:
         return None

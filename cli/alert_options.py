@@ -1,0 +1,34 @@
+"""The options that keyed queues and keyed streams have in common."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import click
+
+SECONDS: dict[str, Any] = {"type": click.FloatRange(min=0.0), "metavar": "SECONDS"}
+ALERT_OPTIONS = (
+    click.option(
+        "--key",
+        metavar="ATTRIBUTE",
+        multiple=True,
+        help="Notify only when a thing starts to match. Repeat it for a key of several attributes.",
+    ),
+    click.option("--key-ttl", "key_ttl_s", **SECONDS, help="Forget unseen keys [default: 30 days]."),
+    click.option(
+        "--cooldown", "cooldown_s", **SECONDS, help="Notify once per subscription and key in this time."
+    ),
+    click.option("--repeat", is_flag=True, default=None, help="Report a thing again after each cooldown."),
+    click.option(
+        "--notify-cleared", is_flag=True, default=None, help="Also notify when a thing stops matching."
+    ),
+    click.option("--order-by", metavar="ATTRIBUTE", help="Ignore events older than their key's newest."),
+)
+
+
+def alert_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add `ALERT_OPTIONS` to a command."""
+    for option in reversed(ALERT_OPTIONS):
+        command = option(command)
+    return command

@@ -1,0 +1,96 @@
+"""Finds the rules of a layout part by their ids, and has what a stream needs beside the catalogue.
+
+The columns are stored in the part, so they reach the executors with it. Parts of 0.3.0 and earlier lack them.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import zlib
+from array import array
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import numpy as np
+import numpy.typing as npt
+
+from pubsub_cluster.base.arrays import I4, I8, U1, U4, U8
+from pubsub_cluster.shm.files.change_groups import Change
+from pubsub_cluster.shm.files.layout_folder import PART_KIND
+from pubsub_cluster.shm.files.packed_file import opened
+
+NO_ROW = -1
+UNCONDITIONAL, PAUSED, REMOVED = -1, -2, -3
+TOMBSTONE = b'"FALSE"'
+"""A paused rule with this expression stands for a removed one."""
+_PREFIX = "directory."
+
+
+class Directory(NamedTuple):
+    """The directory of one part. Keyed streams store names and checksums, so those must not change.
+
+    Attributes
+    ----------
+    name, checksum : uint64[rows], uint32[rows]
+        The `name_of` each rule's id, and a checksum of its expression.
+    status : int32[rows]
+        The number of its `clear_when`; or `UNCONDITIONAL`, `PAUSED` or `REMOVED`.
+    """
+
+    name: U8
+    checksum: U4
+    status: I4
+    sorted_name: U8
+    sorted_row: I4
+    condition_start: I8
+    condition_text: U1
+
+    def rows_of(self, names: U8) -> I4:
+        """Return the row of each name, or `NO_ROW`."""
+        if not len(self.name):
+            return np.full(len(names), NO_ROW, np.int32)
+        at = self.sorted_name.searchsorted(names).clip(max=len(self.name) - 1)
+        return np.where(self.sorted_name[at] == names, self.sorted_row[at], NO_ROW)
+
+    def condition(self, number: int) -> bytes:
+        """Return a `clear_when` as it was written."""
+        return self.condition_text[self.condition_start[number] : self.condition_start[number + 1]].tobytes()
+
+
+def name_of(text: str) -> int:
+    """Return a 64-bit hash, which is never 0."""
+    return int.from_bytes(hashlib.blake2b(text.encode(), digest_size=8).digest()) or 1
+
+
+def directory_columns(groups: Iterable[list[Change]], handles: U8) -> dict[str, npt.NDArray[Any]]:
+    """Return the columns to store, given the changes that make a part, and the handle of each of its rows."""
+    given, names, checksums, statuses = array("Q"), array("Q"), array("I"), array("i")
+    conditions: dict[bytes, int] = {}
+
+    def status_of(one: Change) -> int:
+        if not one.enabled:
+            return REMOVED if one.expression == TOMBSTONE else PAUSED
+        return conditions.setdefault(one.clear_when, len(conditions)) if one.clear_when else UNCONDITIONAL
+
+    for group in groups:
+        given.extend([one.handle for one in group])
+        names.extend([name_of(one.subscription_id) for one in group])
+        checksums.extend([zlib.crc32(one.expression or b"") for one in group])
+        statuses.extend(map(status_of, group))
+    order = np.argsort(given)
+    at = order[np.asarray(given)[order].searchsorted(handles)]
+    name, checksum, status = (np.asarray(column)[at] for column in (names, checksums, statuses))
+    rows, starts = name.argsort().astype(np.int32), np.cumsum([0, *map(len, conditions)])
+    made = Directory(
+        name, checksum, status, name[rows], rows, starts, np.frombuffer(b"".join(conditions), np.uint8)
+    )
+    return {_PREFIX + field: column for field, column in made._asdict().items()}
+
+
+def map_directory(path: Path) -> Directory | None:
+    """Map a part's directory, if it has one; raises `StoreError`."""
+    with opened(path, PART_KIND) as file:
+        if not file.has_column(_PREFIX + "name"):
+            return None
+        return Directory._make(file.column(_PREFIX + field) for field in Directory._fields)

@@ -1,0 +1,122 @@
+"""The row in which a matched event travels to the task that decides for its key."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import datetime
+from itertools import compress, pairwise, repeat
+from typing import Any
+
+import msgspec
+import numpy as np
+import pyarrow as pa
+
+from pubsub_cluster.alerts.attributes import values_of
+from pubsub_cluster.alerts.keys import event_keys
+from pubsub_cluster.alerts.ordering import positions_of
+from pubsub_cluster.alerts.pairs import NO_KEY
+from pubsub_cluster.base.arrays import I8
+from pubsub_cluster.base.grouping import mixed
+from pubsub_cluster.language.timestamps import iso_text
+from pubsub_cluster.pipeline.directory import name_of
+from pubsub_cluster.pipeline.keyed.records import buckets_of, split
+from pubsub_cluster.pipeline.matching.engine import BatchMatches
+from pubsub_cluster.pipeline.matching.events import Events, documents_of
+from pubsub_cluster.pipeline.matching.invalid_values import time_kinds
+from pubsub_cluster.pipeline.matching.result_rows import ID_COLUMN, KEY_COLUMN
+from pubsub_cluster.protocol.batch import column_views
+from pubsub_cluster.protocol.batch.payload import Payload
+from pubsub_cluster.protocol.batch.slicing import take_payload
+from pubsub_cluster.protocol.batch.validation import ColumnView
+from pubsub_cluster.protocol.queues import QueueSettings
+
+BUCKET, HASH, SCALE, RANK = NUMBERS = "__psc_bucket", "__psc_hash", "__psc_scale", "__psc_rank"
+"""An event without a key needs no state, and has a negative bucket."""
+MATCHES, DOCUMENT, HEADER = BYTES = "__psc_matches", "__psc_document", "__psc_header"
+"""The last two make a payload of the event. They are null unless some rule has a `clear_when`."""
+LANE, PLACE = "__psc_lane", "__psc_place"
+"""The partition of the source, if that has an order, and the event's place in it."""
+MATCH = np.dtype([("part", "<i4"), ("row", "<i4")])
+
+
+@dataclass(frozen=True)
+class EventRows:
+    """A `Describe` function."""
+
+    settings: QueueSettings
+    at_us: int
+    has_conditions: bool
+
+    def __call__(self, events: Events, found: BatchMatches, valid: I8) -> dict[str, pa.Array]:
+        """Return the columns of the valid events."""
+        key, order_by = self.settings.key, self.settings.order_by
+        assert key is not None
+        payload = events.payload if len(valid) == len(events.ids) else take_payload(events.payload, valid)
+        batch, names = (payload.header, payload.buffers, ()), [key] if isinstance(key, str) else list(key)
+        hashes = event_keys(*batch, key)
+        has_key = hashes != NO_KEY
+        hashes = mixed(hashes ^ np.uint64(name_of("\0".join(names)))) * has_key
+        matches = np.empty(len(found.row), MATCH)
+        matches["part"], matches["row"] = found.part, found.row
+        columns = {
+            name: values.take(valid) for name, values in {ID_COLUMN: events.ids, **events.kept}.items()
+        }
+        columns |= {
+            KEY_COLUMN: pa.array(
+                _texts([values_of(*batch, name) for name in names]), pa.string(), mask=~has_key
+            ),
+            BUCKET: pa.array(np.where(has_key, buckets_of(hashes), -1 - valid)),
+            HASH: pa.array(hashes.view(np.int64)),
+            MATCHES: split(matches, found.event.searchsorted(valid)),
+        }
+        if order_by is not None:
+            scale, rank = positions_of(values_of(*batch, order_by), self.at_us)
+            columns |= {SCALE: pa.array(scale), RANK: pa.array(rank)}
+        return columns | _as_documents(payload) if self.has_conditions else columns
+
+
+def _texts(parts: list[list[Any]]) -> list[str]:
+    """Return each key as text: a string as it is, and anything else as JSON. Equal keys have equal texts."""
+    if len(parts) == 1 and set(map(type, parts[0])) in ({str}, {int}):
+        return list(map(str, parts[0]))
+    plain = [list(map(_plain, values)) for values in parts]
+    keys = plain[0] if len(parts) == 1 else zip(*plain, strict=True)
+    return [one if type(one) is str else msgspec.json.encode(one).decode() for one in keys]
+
+
+def _plain(value: Any) -> Any:
+    if type(value) is float and value.is_integer():
+        return int(value)
+    if type(value) is datetime:
+        return iso_text(value)
+    return value if type(value) in (str, int, float, bool) else None
+
+
+def _as_documents(payload: Payload) -> dict[str, pa.Array]:
+    header, count = (
+        {"format": payload.header["format"], "times": time_kinds(payload)},
+        payload.header["event_count"],
+    )
+    if header["format"] == "columns":
+        header["format"] = "msgpack"
+        events: list[dict[str, Any]] = [{} for _ in range(count)]
+        for view in column_views(payload.header, payload.buffers):
+            name, present = view.name, repeat(1) if view.valid is None else view.valid.tolist()
+            for event, value in compress(zip(events, _cells(view), strict=True), present):
+                event[name] = value
+        documents = list(map(msgspec.msgpack.Encoder().encode, events))
+    else:
+        documents = documents_of(payload)
+    return {DOCUMENT: pa.array(documents, pa.binary()), HEADER: pa.repeat(msgspec.json.encode(header), count)}
+
+
+def _cells(view: ColumnView) -> list[Any]:
+    values: list[Any]
+    if view.text_offsets is not None:
+        text = view.values.tobytes()
+        values = [text[start:stop].decode() for start, stop in pairwise(view.text_offsets.tolist())]
+    else:
+        values = (view.values != 0 if view.type == "bool" else view.values).tolist()
+    if view.list_offsets is None:
+        return values
+    return [values[start:stop] for start, stop in pairwise(view.list_offsets.tolist())]

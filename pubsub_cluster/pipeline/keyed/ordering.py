@@ -1,0 +1,58 @@
+"""Puts the events of each key into the order in which they count, and leaves out the late ones."""
+
+from __future__ import annotations
+
+import zlib
+from collections import Counter
+
+import numpy as np
+import pyarrow as pa
+
+from pubsub_cluster.alerts.ordering import NO_RANK, NO_SCALE, find_late
+from pubsub_cluster.alerts.pairs import NO_KEY
+from pubsub_cluster.base.arrays import I8, U8
+from pubsub_cluster.base.grouping import mixed
+from pubsub_cluster.pipeline.keyed.event_rows import HASH, LANE, RANK, SCALE
+from pubsub_cluster.pipeline.keyed.records import Records, records_of
+
+FIGURES = {
+    "late": "{:,} event(s) were older than the newest of their key, and changed nothing",
+    "without_key": "{:,} event(s) had no key, so each of their matches is news. Check the name of `key`",
+    "without_order": "{:,} event(s) had no usable value of `order_by`. Check its name and the clocks",
+    "unordered": "{:,} event(s) shared a key across partitions, which have no order. Give `order_by`",
+}
+
+
+def in_order(
+    events: pa.RecordBatch, newest: Records, order_by: str | None, now_s: int, figures: Counter[str]
+) -> tuple[I8, Records, Records]:
+    """Return the events that count, by key; the records of `newest` that stay; and its new ones.
+
+    A key's events come sorted by `LANE` and `PLACE`. Unless they are from one lane, `order_by` sorts them.
+    """
+    keys, lane = events[HASH].to_numpy().view(np.uint64), events[LANE].fill_null(0).to_numpy()
+    _, first, key_idx = np.unique(keys, return_index=True, return_inverse=True)
+    is_spread = np.isin(key_idx, key_idx[lane != lane[first][key_idx]]) | bool(events[LANE].null_count)
+    has_key = keys != NO_KEY
+    figures["without_key"] += int((~has_key).sum())
+    if order_by is None:
+        figures["unordered"] += int((is_spread & has_key).sum())
+        return key_idx.argsort(kind="stable"), newest, newest[:0]
+    scale, rank = events[SCALE].to_numpy(), events[RANK].to_numpy()
+    order = np.lexsort((rank * is_spread, scale * is_spread, (scale == NO_SCALE) & is_spread, key_idx))
+    usable = order[(has_key & (scale != NO_SCALE))[order]]
+    seen = records_of(keys[usable], birth=scale[usable], checksum=zlib.crc32(order_by.encode()), seen=now_s)
+    names, first, series = np.unique(_series(seen), return_index=True, return_inverse=True)
+    before, is_known = np.full(len(names), NO_RANK), np.isin(known := _series(newest), names)
+    before[names.searchsorted(known[is_known])] = newest["told"][is_known]
+    is_late, renewed = np.zeros(len(keys), np.bool_), seen[first]
+    is_late[usable], renewed["told"] = find_late(series, rank[usable], before)
+    counted = np.unique(series[~is_late[usable]])
+    figures.update(late=int(is_late.sum()), without_order=int(has_key.sum()) - len(usable))
+    return order[~is_late[order]], newest[~np.isin(known, names[counted])], renewed[counted]
+
+
+def _series(newest: Records) -> U8:
+    return mixed(
+        newest["key"] + mixed(newest["checksum"].astype(np.uint64) << np.uint64(32) | newest["birth"])
+    )

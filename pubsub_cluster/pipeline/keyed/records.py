@@ -1,0 +1,59 @@
+"""What a keyed stream remembers, as the values of Spark's state store. Their meaning must not change.
+
+A value has the records of all keys in one *bucket*. Spark can only expire state by reading all of it in every
+micro-batch. So the number of rows is bounded instead, and a bucket loses its expired records when it is used.
+"""
+
+from __future__ import annotations
+
+from typing import Any, TypeAlias
+
+import numpy as np
+import numpy.typing as npt
+import pyarrow as pa
+
+from pubsub_cluster.base.arrays import I8, U8
+
+BUCKET_BITS = 24
+RECORD = np.dtype(
+    [("key", "<u8"), ("name", "<u8"), ("birth", "<u4"), ("checksum", "<u4"), ("seen", "<u4"), ("told", "<i8")]
+)
+"""A pair, as in `Pairs`; `name` and `checksum` are from `Directory`.
+
+`birth` is the handle of a cluster's rule, which tells it from an earlier one with the same id, or else 0.
+A record with the name `NEWEST` has a key's newest value of `order_by` instead: its scale in `birth`, its rank
+in `told`, and the checksum of the attribute's name.
+"""
+NEWEST = 0
+Records: TypeAlias = npt.NDArray[Any]
+
+
+def buckets_of(keys: U8) -> I8:
+    """Return the bucket of each key."""
+    return (keys >> np.uint64(64 - BUCKET_BITS)).astype(np.int64)
+
+
+def records_of(key: U8, **fields: npt.ArrayLike) -> Records:
+    """Return records with these fields, and 0 in the others."""
+    records = np.zeros(len(key), RECORD)
+    for name, values in {"key": key, **fields}.items():
+        records[name] = values
+    return records
+
+
+def split(items: npt.NDArray[Any], starts: I8) -> pa.Array:
+    """Return the bytes of consecutive runs of items, one from each of the `starts`."""
+    offsets = np.append(starts, len(items)) * items.itemsize
+    buffers = [None, pa.py_buffer(offsets), pa.py_buffer(items.tobytes())]
+    return pa.Array.from_buffers(pa.large_binary(), len(starts), buffers)
+
+
+def joined(values: pa.Array, dtype: np.dtype[Any]) -> tuple[npt.NDArray[Any], I8]:
+    """Undo `split`; also return the number of items in each value."""
+    if not len(values):
+        return np.zeros(0, dtype), np.zeros(0, np.int64)
+    _, bounds, data = (values := values.cast(pa.large_binary())).buffers()
+    offsets = np.frombuffer(bounds, np.int64, len(values) + 1, 8 * values.offset)
+    return np.frombuffer(memoryview(data)[offsets[0] : offsets[-1]], dtype), np.diff(
+        offsets
+    ) // dtype.itemsize

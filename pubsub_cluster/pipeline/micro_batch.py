@@ -1,0 +1,236 @@
+"""Matches one micro-batch of a stream, and hands the result to its output."""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Collection
+from dataclasses import dataclass
+from functools import partial
+from typing import Any
+
+from pyspark.sql import DataFrame
+from pyspark.sql import functions as F
+
+from pubsub_cluster.pipeline.io.listing import Listing, skipping_bad_files
+from pubsub_cluster.pipeline.keyed.job import KeyedAlerts
+from pubsub_cluster.pipeline.layers import UNUSED_CLEAR_WHEN, Layers
+from pubsub_cluster.pipeline.match import match_input, needs_of
+from pubsub_cluster.pipeline.matching.columns import ID_COLUMN
+from pubsub_cluster.pipeline.matching.feeds import EventInput, frame_input, listed_input
+from pubsub_cluster.pipeline.matching.flattening import affected_rules, check_structure
+from pubsub_cluster.pipeline.matching.kept import Keep
+from pubsub_cluster.pipeline.matching.needs import Needs
+from pubsub_cluster.pipeline.matching.shape import Shape, opens_envelopes
+from pubsub_cluster.pipeline.rules.following import (
+    FollowedLayout,
+    FollowedSource,
+    Follower,
+)
+from pubsub_cluster.pipeline.running_cluster import RunningCluster
+from pubsub_cluster.pipeline.storage.files import Location, locate_table
+from pubsub_cluster.pipeline.streaming import scale_out
+from pubsub_cluster.pipeline.streaming.files import (
+    WatchedFolder,
+)
+from pubsub_cluster.pipeline.streaming.forwarding import Forwarder
+from pubsub_cluster.pipeline.streaming.kept_columns import with_fixed_types
+from pubsub_cluster.pipeline.streaming.order import Order
+from pubsub_cluster.pipeline.streaming.ownership import query_id
+from pubsub_cluster.pipeline.streaming.records import (
+    REJECTS_RECORDED_MAX,
+    BatchRecord,
+    summed,
+    write_batch,
+)
+from pubsub_cluster.pipeline.streaming.sinks import Sink
+from pubsub_cluster.protocol.envelopes import check_envelope
+from pubsub_cluster.readers.options import ReadOptions
+
+log = logging.getLogger("pubsub_cluster.pipeline")
+
+
+@dataclass(frozen=True)
+class BatchMatcher:
+    """The ``foreachBatch`` function. Spark Connect sends it to the server, so it must be picklable there."""
+
+    rules: Follower
+    checkpoint: str
+    sink: Sink
+    files: WatchedFolder | None
+    order: Order
+    keyed: KeyedAlerts | None
+    event_id: str | None = ID_COLUMN
+    json: str | None = None
+    at_us: int | None = None
+    ids: bool = True
+    owners: bool = False
+    room_bytes: int | None = None
+    tasks: int | None = None
+    drop: Collection[str] = ()
+    csv: ReadOptions | None = None
+    strict: bool = False
+    keep: Keep = ()
+    metadata: bool = False
+    per_event: bool = False
+    envelope: str | None = None
+    forward_to: RunningCluster | None = None
+
+    def __post_init__(self) -> None:
+        check_envelope(self.envelope)
+
+    @property
+    def is_plain(self) -> bool:
+        """Whether every match gives a row. Otherwise the whole event counts, as in a cluster."""
+        return self.forward_to is None and self.keyed is None
+
+    def needs(self, generation: Layers, id_kind: str | None = None) -> Needs:
+        """Return what to read of each event."""
+        return needs_of(
+            generation, self.event_id, self.drop, id_kind, keep=self.keep, everything=not self.is_plain
+        )
+
+    def check(self, events: EventInput, generation: Layers, is_new: bool) -> None:
+        """Raise `CallerError` if such events would fail every micro-batch."""
+        # A restart that refused the last rules of a followed source would never get to read the next ones.
+        if is_new or isinstance(self.rules, FollowedLayout):
+            events.check_columns()
+        if is_new:
+            check_structure(events.columns or [], generation)
+        self._shape(events).result_type(events, generation)
+
+    def close(self) -> None:
+        """End what runs beside the query."""
+        if self.keyed is not None:
+            self.keyed.close()
+        if isinstance(self.rules, FollowedSource):
+            self.rules.close()
+
+    def __call__(self, batch: DataFrame, batch_id: int) -> None:
+        """Match a micro-batch, and record its outcome."""
+        begin_s, spark = time.perf_counter(), batch.sparkSession
+        at_us = time.time_ns() // 1_000 if self.at_us is None else self.at_us
+        checkpoint = locate_table(self.checkpoint, spark)
+        record, generation, notes = self.rules.begin(spark, checkpoint, batch_id, at_us)
+        match = self._match if self.forward_to is None else self._forward
+        record = match(batch, generation, record, checkpoint)
+        if self.is_plain and generation.has_conditions:
+            notes += (UNUSED_CLEAR_WHEN,)
+        record = record._replace(notes=(*notes, *record.notes))
+        for reject in record.rejects:
+            log.warning("micro-batch %d, rejected: %s", batch_id, reject)
+        write_batch(
+            checkpoint, record._replace(seconds=round(time.perf_counter() - begin_s, 3), finished=True)
+        )
+
+    def _shape(self, events: EventInput) -> Shape:
+        entries = opens_envelopes(events, self.envelope)
+        return Shape(
+            self.ids, self.owners, self.metadata, self.per_event, entries, True, self.keyed is not None
+        )
+
+    def _forward(
+        self, batch: DataFrame, generation: Layers, record: BatchRecord, checkpoint: Location
+    ) -> BatchRecord:
+        """Publish the events that match, or all events if a keyed queue needs them."""
+        assert self.forward_to is not None
+        cluster, job = self.forward_to, f"{query_id(checkpoint)}-{record.batch_id}"
+        send = partial(
+            self._match,
+            generation=generation,
+            record=record,
+            checkpoint=checkpoint,
+            forward=Forwarder(cluster, job, ordered=False),
+        )
+        if not (isinstance(self.rules, FollowedSource) and self.rules.must_be_current):
+            return scale_out.with_filter_warning(send(batch), cluster)
+        if not (orders := scale_out.keyed_orders(cluster)):
+            done = send(batch)
+            if not (orders := scale_out.keyed_orders(cluster)):  # or one was created meanwhile
+                return done
+        notes = [scale_out.ALL_EVENTS]
+        ordered = batch if self.files else scale_out.in_order(batch, self.order, orders, notes)
+        done = send(ordered, forward=Forwarder(cluster, f"{job}-all"), forwards_all=True)
+        return scale_out.noted(done, *notes)
+
+    def _match(
+        self, batch: DataFrame, generation: Layers, record: BatchRecord, checkpoint: Location, **options: Any
+    ) -> BatchRecord:
+        def write(events: EventInput) -> BatchRecord:
+            return self._write(events, generation, record, checkpoint, **options)
+
+        needs = self.needs(generation)
+        if self.files is None:
+            if self.keyed is not None:
+                batch, helpers = self.keyed.with_order(batch)
+                needs.keep |= helpers
+            return write(frame_input(batch, needs, self.json, self.csv))
+        spark, listing = batch.sparkSession, self.files.arrived(batch)
+        needs = self.needs(generation, self.files.id_kind(spark, listing, needs, checkpoint))
+
+        def read(listing: Listing, tasks: int | None) -> BatchRecord:
+            return skipping_bad_files(
+                listing,
+                lambda good: write(listed_input(spark, good, needs, tasks=tasks, csv=self.csv)),
+                may_skip_all=True,
+            )
+
+        if options.get("forwards_all"):
+            return summed(record, [read(one, 1) for one in self.files.one_by_one(batch)])
+        return read(listing, self.tasks)
+
+    def _write(
+        self,
+        events: EventInput,
+        generation: Layers,
+        record: BatchRecord,
+        checkpoint: Location,
+        **options: Any,
+    ) -> BatchRecord:
+        # Rules that users edit may name no column for a while. The batch's notes say so.
+        if isinstance(self.rules, FollowedLayout):
+            events.check_columns()
+        if self.files is not None and options.get(
+            "forwards_all"
+        ):  # Spark would divide a large file among tasks
+            events = events._replace(
+                feeds=[one._replace(frame=one.frame.coalesce(1)) for one in events.feeds]
+            )
+        options |= {
+            "ids": self.ids,
+            "owners": self.owners,
+            "room_bytes": self.room_bytes,
+            "strict": self.strict,
+        }
+        options |= {
+            "metadata": self.metadata,
+            "per_event": self.per_event,
+            "envelope": self.envelope,
+            "tally": True,
+        }
+        notes = events.warnings
+        # Failing would stop the other rules, and for good: a replay has the same rules and events.
+        if affected := affected_rules(events.columns or [], generation):
+            options["left_out"] = affected.handles
+            notes.append(affected.note())
+            log.warning("micro-batch %d: %s", record.batch_id, affected.note())
+        if self.keyed is None:
+            result = match_input(events, generation, at_us=record.at_us, **options)
+        else:
+            result, figures = self.keyed.alerts(
+                events, generation, self._shape(events), record, checkpoint, **options
+            )
+            notes += figures
+            for text in figures:
+                log.warning("micro-batch %d: %s", record.batch_id, text)
+        handles = "handles" if self.per_event else "handle"
+        result = result.withMetadata(handles, {})  # no one generation holds for the whole table
+        if not self.ids:
+            result = result.withColumn("generation", F.lit(generation.generation))
+        if self.files is not None and events.needs.keep:
+            types = {name: events.kept_types.get(source) for source, name in events.needs.keep.items()}
+            result, misfits = with_fixed_types(result, types, checkpoint)
+            notes += misfits
+        summary = self.sink(result, record.batch_id, checkpoint)
+        summary["rejects"] = tuple(summary["rejects"][:REJECTS_RECORDED_MAX])
+        return record._replace(**summary, notes=tuple(notes))

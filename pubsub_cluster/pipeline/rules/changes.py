@@ -1,0 +1,121 @@
+"""Reads what a stream needs of a source that may have changed: a cluster's changes, or else all rules."""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+from collections.abc import Iterable, Iterator
+from typing import Any, NamedTuple, TypeAlias
+
+import pyarrow as pa
+from pyspark.sql import DataFrame, SparkSession
+from pyspark.sql import functions as F
+
+from pubsub_cluster.base.errors import StoreError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
+from pubsub_cluster.client.client import Client
+from pubsub_cluster.client.following import changed_ids
+from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
+from pubsub_cluster.pipeline.build.fragments import REFUSED_SCHEMA
+from pubsub_cluster.pipeline.rule_files import RuleFiles, Rules
+from pubsub_cluster.pipeline.rules import sources
+from pubsub_cluster.pipeline.rules.sources import Followed, RuleTable
+from pubsub_cluster.pipeline.running_cluster import RunningCluster
+from pubsub_cluster.pipeline.spark.features import collect_arrow
+
+DRIVER_ROWS_MAX = 2_000
+"""The driver compiles this many rules in the time that the jobs to compare or build them would take."""
+Row: TypeAlias = dict[str, Any]
+
+
+class Form(NamedTuple):
+    """What all layers of a generation have in common."""
+
+    has_handles: bool
+    schema: Schema = EMPTY_SCHEMA
+    limits: Limits = DEFAULT_LIMITS
+
+    @property
+    def digest(self) -> str:
+        """Equal for equal forms."""
+        return hashlib.sha256(
+            repr((self.has_handles, self.schema.to_json(), self.limits)).encode()
+        ).hexdigest()
+
+
+class Reading(NamedTuple):
+    """A source at a version. Its rows have `COLUMNS` and ids; unless `is_whole`, only the changed ones."""
+
+    version: str
+    form: Form
+    rows: Iterable[Row] | DataFrame
+    is_whole: bool = True
+    notes: tuple[str, ...] = ()
+
+
+@contextlib.contextmanager
+def reading(source: Followed, spark: SparkSession, known: str) -> Iterator[Reading | None]:
+    """Yield a reading, or None if the source still has the version `known`."""
+    with contextlib.ExitStack() as stack:
+        if isinstance(source, RunningCluster):
+            yield _of_cluster(stack.enter_context(source.client()), known)
+            return
+        if (version := sources.version_of(source, spark)) == known:
+            yield None
+            return
+        if isinstance(source, Rules) or (table := sources.table_of(source, spark)) is None:
+            found = _of_rules(sources.read_rules(source, spark), version)
+        else:
+            found = _of_table(source, table, version, stack)
+        if isinstance(source, RuleFiles) and sources.version_of(source, spark) != version:
+            raise StoreError("the rules changed while they were read", seen=str(source.path))
+        yield found
+
+
+def _of_cluster(client: Client, known: str) -> Reading | None:
+    form = Form(True, client.schema_show(), sources.limits_of(client))
+    digest, _, cursor = known.partition(" ")
+    ids, cursor = changed_ids(client, cursor if digest == form.digest else None)
+    version = f"{form.digest} {cursor}"
+    if ids is None:
+        return Reading(version, form, _distinct(sources.listed_rows(client)))
+    return (
+        None if version == known else Reading(version, form, sources.described_rows(client, iter(ids)), False)
+    )
+
+
+def _distinct(rows: Iterable[Row]) -> Iterator[Row]:
+    """A rule that is removed and added meanwhile is listed twice. The next changes have it again."""
+    seen = set[str]()
+    for row in rows:
+        if row["id"] not in seen:
+            seen.add(row["id"])
+            yield row
+
+
+def _of_rules(rules: Rules, version: str) -> Reading:
+    form = Form(any("handle" in row for row in rules.rows), rules.schema, rules.limits)
+    rows = (
+        row if row.get("id") is not None else row | {"id": row["expr"]} for row in rules.rows
+    )  # unreadable records
+    return Reading(version, form, rows, notes=rules.notes)
+
+
+def _of_table(
+    source: RuleFiles | RuleTable, table: DataFrame, version: str, stack: contextlib.ExitStack
+) -> Reading:
+    frame, has_handles = sources.standard_frame(table)
+    head = collect_arrow(frame.limit(DRIVER_ROWS_MAX + 1))
+    if 0 < len(head) <= DRIVER_ROWS_MAX:
+        return Reading(version, Form(has_handles), sources.with_ids(head.to_pylist()))
+    stack.callback(frame.persist().unpersist)  # all steps must see one state of the table
+    [(count, id_count)] = frame.agg(F.count(F.lit(1)), F.count("id")).collect()
+    if not count:
+        raise sources.no_rules(source)
+    return Reading(
+        version, Form(has_handles), frame if id_count == count else frame.mapInArrow(_with_ids, frame.schema)
+    )
+
+
+def _with_ids(batches: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
+    return (pa.RecordBatch.from_pylist(sources.with_ids(one.to_pylist()), REFUSED_SCHEMA) for one in batches)

@@ -1,0 +1,138 @@
+"""The generations of the rules that a stream builds itself, in a layout folder inside its checkpoint.
+
+A generation has no parts. Its manifest names its layers, and the version of the source that they hold.
+One of 0.3.0 or earlier has all rules in its own parts instead, and serves until the source has been read.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from pubsub_cluster.base.arrays import U8
+from pubsub_cluster.base.errors import StoreError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
+from pubsub_cluster.pipeline.build import generations
+from pubsub_cluster.pipeline.build.job import REFUSED_DIR
+from pubsub_cluster.pipeline.directory import name_of
+from pubsub_cluster.pipeline.layers import Layers, is_absent, layers_of
+from pubsub_cluster.pipeline.rules.changes import Form
+from pubsub_cluster.pipeline.rules.layer_store import LAYOUT_DIR, Layer
+from pubsub_cluster.pipeline.storage.files import Location, load_json, local_copy, names_in, remove
+from pubsub_cluster.pipeline.storage.layouts import open_generation, release
+from pubsub_cluster.pipeline.streaming.records import RECORDS_DIR
+from pubsub_cluster.shm.files.layout_folder import (
+    CURRENT_FILE,
+    MANIFEST_FILE,
+    LayoutGeneration,
+    generation_name,
+    generation_numbers,
+)
+
+VERSION_FACT, LAYERS_FACT = "source_version", "layers"
+READING = 2
+"""Raise it when an unchanged source comes to mean other rules, so that resumed streams build them again."""
+_SHOWN_MAX = 5
+
+
+class Contents(NamedTuple):
+    """What a generation consists of."""
+
+    version: str = ""
+    form: Form = Form(has_handles=False)
+    layers: Sequence[Layer] = ()
+
+
+class _Opened(NamedTuple):
+    layout: LayoutGeneration
+    refused: pa.Table | None
+    refused_names: U8
+
+
+class Generations:
+    """Keeps the layers that are in use open, since opening one takes longer for more rules."""
+
+    def __init__(self, checkpoint: Location) -> None:
+        self.root, self.folder = checkpoint / RECORDS_DIR / "rules", checkpoint / RECORDS_DIR / "layers"
+        self._opened: dict[str, _Opened] = {}
+
+    def exist(self) -> bool:
+        """Return whether any rules have been stored."""
+        return (self.root / CURRENT_FILE).is_file()
+
+    def contents(self) -> Contents:
+        """Return those of the active generation; none if changes cannot be added to it."""
+        if not self.exist():
+            return Contents()
+        facts = (active := open_generation(self.root)).facts
+        reading, _, version = facts[VERSION_FACT].partition("-")
+        if LAYERS_FACT not in facts or reading != str(READING):
+            return Contents()
+        form = Form(
+            facts["has_handles"], active.schema, dataclasses.replace(DEFAULT_LIMITS, **facts["limits"])
+        )
+        return Contents(version, form, list(map(Layer._make, facts[LAYERS_FACT])))
+
+    def add(self, contents: Contents) -> None:
+        """Activate a new generation."""
+        (number, target), form = generations.begin(self.root), contents.form
+        facts = {
+            VERSION_FACT: f"{READING}-{contents.version}",
+            LAYERS_FACT: list(map(list, contents.layers)),
+            "has_handles": form.has_handles,
+            "limits": dataclasses.asdict(form.limits),
+        }
+        generations.publish(self.root, LayoutGeneration(Path(str(target)), number, form.schema, (), facts))
+
+    def prune(self, busy: Collection[str]) -> None:
+        """Delete the layers that no generation has, except the `busy` ones."""
+        used = set(busy)
+        with suppress(OSError, StoreError, ValueError):  # the next change tries again
+            for name in map(generation_name, generation_numbers(names_in(self.root))):
+                with suppress(FileNotFoundError):  # it was never completed
+                    used.update(
+                        one[0]
+                        for one in load_json(self.root / name / MANIFEST_FILE)["facts"].get(LAYERS_FACT, ())
+                    )
+            for name in set(names_in(self.folder)) - used:
+                remove(self.folder / name)
+
+    def open(self, generation: LayoutGeneration) -> tuple[Layers, tuple[str, ...]]:
+        """Return a generation's rules, and a note if invalid ones are left out; raises `StoreError`."""
+        if LAYERS_FACT not in generation.facts:
+            return layers_of(generation), ()
+        self.close(kept=(names := [name for name, _ in generation.facts[LAYERS_FACT]]))
+        self._opened = {name: self._opened.get(name) or self._open(name) for name in names}
+        opened = list(self._opened.values())
+        rules = Layers(
+            tuple(one.layout for one in opened), generation.generation, generation.facts["has_handles"]
+        )
+        count, shown = 0, list[str]()
+        for at, (_, refused, refused_names) in reversed(list(enumerate(opened))):
+            if refused is not None:
+                live = np.flatnonzero(is_absent(refused_names, rules.directories_above(at)))
+                count += len(live)
+                for row in refused.take(live[: _SHOWN_MAX - len(shown)]).to_pylist():
+                    place = f" in {row['file']}" if row["file"] else ""
+                    shown.append(f"{row['id']!r:.200}{place}: {row['error']}")
+        return rules, (f"{count:,} invalid rule(s) are left out. {' '.join(shown)}",) if count else ()
+
+    def close(self, kept: Collection[str] = ()) -> None:
+        """Let go of the open layers."""
+        for name in self._opened.keys() - kept:
+            release(self._opened.pop(name).layout)
+
+    def _open(self, name: str) -> _Opened:
+        layout = open_generation(root := self.folder / name / LAYOUT_DIR)
+        if not layout.facts["refused"]:
+            return _Opened(layout, None, np.zeros(0, np.uint64))
+        with local_copy(root / generation_name(layout.generation) / REFUSED_DIR) as local:
+            refused = pq.read_table(local, columns=["id", "file", "error"], partitioning=None)
+        return _Opened(layout, refused, np.fromiter(map(name_of, refused["id"].to_pylist()), np.uint64))

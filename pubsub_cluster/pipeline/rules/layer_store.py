@@ -1,0 +1,162 @@
+"""Writes the layers of a stream's rules (`pipeline.layers`) into its checkpoint.
+
+    layers/NAME/rows/     the rules as the source had them, and removals, in Parquet
+    layers/NAME/layout/   a layout folder with one generation
+
+Executors compare and build, unless the rules are few or only the driver sees the checkpoint.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import itertools
+import os
+import uuid
+from collections.abc import Callable, Iterable, Sequence
+from typing import NamedTuple
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+from pyspark.sql import DataFrame, SparkSession
+from pyspark.sql import functions as F
+
+from pubsub_cluster.pipeline.build.fragments import COLUMNS, REFUSED_SCHEMA, REMOVED_CODE
+from pubsub_cluster.pipeline.build.job import LayerOptions, build, build_on_driver
+from pubsub_cluster.pipeline.build.subscription_rows import SPARK_TYPES
+from pubsub_cluster.pipeline.layers import LAYER_FACT
+from pubsub_cluster.pipeline.rule_files import Rules
+from pubsub_cluster.pipeline.rules import changes
+from pubsub_cluster.pipeline.rules.changes import Form, Reading, Row
+from pubsub_cluster.pipeline.spark.features import collect_arrow
+from pubsub_cluster.pipeline.storage.files import Location, local_copy, read_own, spark_path, writing_into
+
+ROWS_DIR, LAYOUT_DIR = "rows", "layout"
+OPEN_ROWS_MAX = 500
+"""Up to this size, the newest layer is rewritten with each change. Every further layer slows matching."""
+_GROUP_ROWS = 20_000
+_TYPES = ", ".join(f"{name} {SPARK_TYPES[kind]}" for name, kind in COLUMNS.items())
+
+
+class Layer(NamedTuple):
+    """The name of a layer's folder, and the number of its rows."""
+
+    name: str
+    size: int
+
+
+def new_name() -> str:
+    """Return a name that no other run of the stream can be writing to."""
+    return uuid.uuid4().hex
+
+
+@dataclasses.dataclass
+class LayerStore:
+    """Makes layers in `folder`, and collects the warnings about their rules in `findings`.
+
+    With `strict`, an invalid rule raises `CallerError`. The caller deletes the layers that it does not use.
+    """
+
+    spark: SparkSession
+    folder: Location
+    form: Form
+    is_shared: Callable[[], bool]
+    strict: bool = False
+    task_count_max: int | None = None
+    findings: list[str] = dataclasses.field(default_factory=list)
+
+    def updated(self, layers: Sequence[Layer], found: Reading, fixed_count: int) -> list[Layer]:
+        """Return the layers after a reading. Changes leave the first `fixed_count` as they are."""
+        rows = found.rows
+        if found.is_whole:
+            if isinstance(rows, Iterable) or not (layers and self.is_shared()):
+                whole = self._write(new_name(), rows)
+                if not layers or self._is_for_driver(whole.size):
+                    return [self._compile(whole, is_delta=False)]
+                rows = self._frame(whole)
+            rows = _differences(self._newest_frame(layers, is_delta=False), rows)
+        if not (delta := self._write(new_name(), rows)).size:
+            return list(layers)
+        if len(layers) > fixed_count and layers[-1].size + delta.size <= OPEN_ROWS_MAX:
+            return [*layers[:-1], self.merged(new_name(), [layers[-1], delta], len(layers) > 1)]
+        return [*layers, self._compile(delta, is_delta=True)]
+
+    def merged(self, name: str, layers: Sequence[Layer], is_delta: bool) -> Layer:
+        """Make one layer of adjacent ones. A base needs no removals."""
+        newest = (
+            self._newest_rows if self._is_for_driver(sum(one.size for one in layers)) else self._newest_frame
+        )
+        return self._compile(self._write(name, newest(layers, is_delta)), is_delta)
+
+    def _is_for_driver(self, row_count: int) -> bool:
+        return row_count <= changes.DRIVER_ROWS_MAX or not self.is_shared()
+
+    def _newest_rows(self, layers: Sequence[Layer], is_delta: bool) -> list[Row]:
+        rows: list[Row] = []
+        for layer in reversed(layers):
+            newer = {row["id"] for row in rows}
+            rows += [row for row in self._rows(layer) if row["id"] not in newer]
+        return [row for row in rows if is_delta or row["code"] != REMOVED_CODE]
+
+    def _newest_frame(self, layers: Sequence[Layer], is_delta: bool) -> DataFrame:
+        rows, *newer = map(self._frame, layers)
+        for frame in newer:
+            rows = rows.join(frame.select("id"), "id", "anti").unionByName(frame)
+        return rows if is_delta else rows.where(~F.col("code").eqNullSafe(REMOVED_CODE))
+
+    def _rows(self, layer: Layer) -> list[Row]:
+        with local_copy(self.folder / layer.name / ROWS_DIR) as local:
+            return list(pq.read_table(local, partitioning=None).to_pylist())
+
+    def _frame(self, layer: Layer) -> DataFrame:
+        return read_own(self.spark, _TYPES, self.folder / layer.name / ROWS_DIR)
+
+    def _write(self, name: str, rows: Iterable[Row] | DataFrame) -> Layer:
+        target, size = self.folder / name / ROWS_DIR, 0
+        if not isinstance(rows, Iterable):
+            if self.is_shared():
+                rows.write.parquet(spark_path(target))
+                return Layer(name, self._frame(Layer(name, 0)).count())
+            rows = list(collect_arrow(rows).to_pylist())
+        rest = iter(rows)
+        with writing_into(target) as local, (local / "part-0.parquet").open("wb") as file:
+            with pq.ParquetWriter(file, REFUSED_SCHEMA) as writer:
+                while group := list(itertools.islice(rest, _GROUP_ROWS)):
+                    writer.write_batch(pa.RecordBatch.from_pylist(group, REFUSED_SCHEMA))
+                    size += len(group)
+            file.flush()
+            os.fsync(file.fileno())
+        return Layer(name, size)
+
+    def _compile(self, layer: Layer, is_delta: bool) -> Layer:
+        root, (has_handles, schema, limits) = self.folder / layer.name / LAYOUT_DIR, self.form
+        if self._is_for_driver(layer.size):
+            rows = self._rows(layer)
+            for row in () if has_handles else rows:
+                del row["handle"]
+            self.findings += build_on_driver(
+                Rules(rows, schema, limits), root, {LAYER_FACT: True}, self.strict, is_delta
+            )[1]
+        else:
+            build(
+                self._frame(layer) if has_handles else self._frame(layer).drop("handle"),
+                str(root),
+                schema=schema,
+                limits=limits,
+                strict=self.strict,
+                on_warning=self.findings.append,
+                _layer=LayerOptions(is_delta, self.task_count_max),
+            )
+        return layer
+
+
+def _differences(known: DataFrame, present: DataFrame) -> DataFrame:
+    """Return the present rows of each id whose rows have changed, or a removal. Only hashes are compared."""
+    content = F.to_json(F.struct([name for name in COLUMNS if name != "file"]))
+    digest = F.xxhash64(content).alias("digest")
+    both = present.select("id", digest, F.lit(1).alias("side")).union(known.select("id", digest, F.lit(-1)))
+    balances = both.groupBy("id", "digest").agg(F.sum("side").alias("balance"))
+    changed = balances.where("balance != 0").select("id").distinct()
+    rows = changed.join(present.withColumn("exists", F.lit(True)), "id", "left")
+    return rows.withColumn("code", F.when(F.col("exists"), F.col("code")).otherwise(REMOVED_CODE)).drop(
+        "exists"
+    )

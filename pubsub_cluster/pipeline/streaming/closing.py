@@ -1,0 +1,47 @@
+"""Ends what runs beside a query when that ends, whether it is stopped, fails or has read everything."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any
+
+from pyspark.sql.streaming.query import StreamingQuery
+
+POLL_S = 1.0
+
+
+class ClosingQuery(StreamingQuery):
+    """A query that calls `close` once. A caller that has seen it end may delete its checkpoint at once."""
+
+    def __init__(self, query: StreamingQuery, close: Callable[[], None]) -> None:
+        vars(self).update(vars(query))
+        self._close, self._lock, self._closed = close, threading.Lock(), threading.Event()
+        threading.Thread(target=self._watch, name="pubsub-cluster-query", daemon=True).start()
+
+    def stop(self) -> None:
+        """Stop the query."""
+        try:
+            super().stop()
+        finally:
+            self._close_if_ended()
+
+    def awaitTermination(self, timeout: int | None = None) -> Any:
+        """Wait for the query's end, as Spark does."""
+        try:
+            return super().awaitTermination(timeout)
+        finally:
+            self._close_if_ended()
+
+    def _watch(self) -> None:
+        while not self._closed.wait(POLL_S):
+            self._close_if_ended()
+
+    def _close_if_ended(self) -> None:
+        with self._lock:
+            with suppress(Exception):  # the session has ended, and with it all of its work
+                if self._closed.is_set() or self.isActive:
+                    return
+                self._close()
+            self._closed.set()

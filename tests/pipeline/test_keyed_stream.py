@@ -1,0 +1,183 @@
+"""A stream with a key reports what a cluster's keyed queue does."""
+
+import os
+import random
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+
+pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
+
+from pubsub_cluster import Cluster
+from pubsub_cluster.base.errors import CallerError, StoreError
+from pubsub_cluster.base.user_warnings import PubSubWarning
+from pubsub_cluster.pipeline import RunningCluster, arriving_files, match, match_stream
+from pubsub_cluster.pipeline.keyed import records
+from pubsub_cluster.pipeline.keyed.event_rows import BUCKET, BYTES, LANE, NUMBERS, EventRows
+from pubsub_cluster.pipeline.keyed.task import COUNT, FIGURE, VALUE, Decider
+from pubsub_cluster.pipeline.layers import layers_of
+from pubsub_cluster.pipeline.matching.engine import engine_of
+from pubsub_cluster.pipeline.matching.events import Events
+from pubsub_cluster.pipeline.matching.result_rows import ResultRows
+from pubsub_cluster.pipeline.rules import layer_store, open_rules
+from pubsub_cluster.pipeline.rules.following import FollowedSource
+from pubsub_cluster.pipeline.storage.layouts import select_layers
+from pubsub_cluster.pipeline.streaming import scale_out
+from pubsub_cluster.pipeline.streaming.records import read_batch
+from pubsub_cluster.protocol.batch.inputs import payload_of
+from pubsub_cluster.protocol.queues import read_settings
+from tests.pipeline.alarm_history import QUEUE, History, told_in
+
+WARM = {"id": "warm", "owner": "duty", "expr": "celsius > 8", "clear_when": "celsius < 6"}
+TEXTS = dict.fromkeys(["id", "owner", "state", "key", FIGURE], pa.string())
+INTEGERS = dict.fromkeys(["event_id", "handle", "sequence", BUCKET, COUNT], pa.int64())
+RESULT = ResultRows(pa.schema(TEXTS | INTEGERS | {VALUE: pa.binary()}), ("handle", "id", "owner"))
+INPUT = pa.schema(
+    dict.fromkeys(["event_id", *NUMBERS, LANE], pa.int64()) | dict.fromkeys([*BYTES, VALUE], pa.binary())
+)
+DAY_US = 86_400 * 10**6
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Cluster(shards=1, replicas=1, pin=False, injected_clock=True) as running:
+        yield running
+
+
+class Tasks:
+    """The tasks of a keyed stream, with a dictionary for Spark's state store."""
+
+    def __init__(self, spark, **settings):
+        self.spark, self.settings, self.values, self.rows = spark, read_settings(settings), {}, []
+
+    def run(self, rules, events, at_us, lanes=None, has_answers=True):
+        [selection], table = select_layers(self.spark, rules, [(0,)]), pa.Table.from_pylist(events)
+        payload = payload_of(table if len(events) % 2 else events)
+        found, piece = engine_of(selection).match(payload, at_us), Events(payload, table["event_id"].chunk(0))
+        columns = EventRows(self.settings, at_us, rules.has_conditions)(piece, found, np.arange(len(events)))
+        rows = pa.table(columns | {LANE: lanes or [0] * len(events)}).to_pylist()
+        buckets = [row[BUCKET] for row in rows if row[BUCKET] >= 0 and has_answers]
+        rows += [{BUCKET: one, VALUE: self.values.get(one, b"")} for one in buckets]
+        batches = pa.Table.from_pylist(rows, INPUT).sort_by(BUCKET).to_batches(7)
+        decider = Decider(self.settings, selection, RESULT, rules.limits, at_us, rules.has_handles)
+        rows = [row for batch in decider(batches) for row in batch.to_pylist()]
+        self.values |= {row[BUCKET]: row[VALUE] for row in rows if row[BUCKET] is not None}
+        self.rows += [row for row in rows if row["id"]]
+        return {row[FIGURE]: row[COUNT] for row in rows if row[FIGURE]}
+
+
+@pytest.mark.parametrize("seed", range(int(os.environ.get("KEYED_SEEDS", "4"))))
+def test_tasks_equal_a_keyed_queue(spark, cluster, tmp_path, monkeypatch, seed):
+    monkeypatch.setattr(layer_store, "OPEN_ROWS_MAX", 3)
+    monkeypatch.setattr(records, "BUCKET_BITS", 2)
+    rng, at_us = random.Random(seed), (20_000 + seed) * DAY_US
+    settings = {"key": "room", "order_by": "time" if seed % 2 else None, "notify_cleared": seed % 4 != 2}
+    settings |= {"cooldown_s": 25 * (seed % 3), "repeat": seed % 3 == 1, "key_ttl_s": 45}
+    address, tasks = RunningCluster(cluster.data_dir, tenant=f"t{seed}"), Tasks(spark, **settings)
+    follower = FollowedSource(address, waits_for_merges=True)
+    with address.client() as client:
+        history = History(client, rng, **settings)
+        for batch_id in range(16):
+            history.edit(rng.choice([0, 0, 1, 4]))
+            at_us += rng.choice([10, 10, 30]) * 10**6
+            events = history.publish(history.readings(rng.randrange(1, 25)), at=at_us)
+            tasks.run(follower.begin(spark, tmp_path, batch_id, at_us)[1], events, at_us)
+            assert told_in(tasks.rows) == history.told
+    follower.close()
+    assert len(history.told) > 20
+
+
+def readings(*values, first=0, room=1):
+    return [{"event_id": n, "room": room, "celsius": one} for n, one in enumerate(values, first)]
+
+
+def test_state_is_level_once_keys_expire(spark, monkeypatch):
+    monkeypatch.setattr(records, "BUCKET_BITS", 1)
+    tasks, rules = (
+        Tasks(spark, key="room", order_by="event_id", key_ttl_s=100_000),
+        layers_of(open_rules([WARM], spark)),
+    )
+    for day in range(1, 6):
+        tasks.run(rules, [readings(9, room=20 * day + n)[0] for n in range(20)], day * DAY_US)
+    assert sum(map(len, tasks.values.values())) == 2 * 2 * 20 * records.RECORD.itemsize
+    with pytest.raises(StoreError, match="does not fit"):
+        tasks.run(rules, readings(9), 6 * DAY_US, has_answers=False)
+
+
+def test_a_key_in_two_partitions_is_sorted_or_reported(spark):
+    rules, events = layers_of(open_rules([WARM], spark)), readings(12, first=2) + readings(9, 5)
+    assert Tasks(spark, key="room").run(rules, events, DAY_US, [0, 1, 1]) == {"unordered": 3}
+    tasks = Tasks(spark, key="room", order_by="event_id", notify_cleared=True)
+    assert tasks.run(rules, events, DAY_US, [0, 1, 1]) == {}
+    assert [state for *_, state in told_in(tasks.rows)] == ["matched", "cleared", "matched"]
+    assert tasks.run(rules, readings(5) + readings(5, room=None), DAY_US) == {"late": 1, "without_key": 1}
+
+
+def arrive(folder, name, events):
+    (folder / "in").mkdir(exist_ok=True)
+    pq.write_table(pa.Table.from_pylist(events), folder / f"in/{name}.parquet")
+
+
+def test_state_survives_a_restart_and_a_replay(spark, tmp_path):
+    def run():
+        events, options = arriving_files(spark, tmp_path / "in", files_max=1)
+        options |= {"key": "room", "order_by": "event_id", "notify_cleared": True, "keep": ["celsius"]}
+        match_stream(
+            events, [WARM], tmp_path / "out", tmp_path / "state", once=True, **options
+        ).awaitTermination()
+
+    arrive(tmp_path, "a", readings(5, 9)[::-1])
+    arrive(tmp_path, "b", readings(10, 7, 5, 12, first=2)[::-1] + readings(3))
+    run()
+    for name in ("1", ".1.crc"):
+        (tmp_path / "state/commits" / name).unlink()
+    run()
+    rows = pq.read_table(tmp_path / "out").sort_by([("event_id", "ascending")]).to_pylist()
+    assert [(row["key"], row["owner"], row["state"], row["celsius"], row["sequence"]) for row in rows] == [
+        ("1", "duty", "matched", 9, 1),
+        ("1", "duty", "cleared", 5, 2),
+        ("1", "duty", "matched", 12, 3),
+    ]
+    record = read_batch(tmp_path / "state", 1)
+    assert (record.events, record.matches) == (5, 2) and "1 event(s) were older" in record.notes[0]
+    assert list(tmp_path.glob("state/pubsub_cluster/alerts-1/state/state/**/*.sst"))
+    assert "RocksDB" not in spark.conf.get("spark.sql.streaming.stateStore.providerClass")
+
+
+def test_options_that_cannot_work_are_refused(spark, tmp_path):
+    (tmp_path / "in").mkdir()
+    events, options = arriving_files(spark, tmp_path / "in")
+    for given, text in [
+        ({"key": "room"}, "needs `order_by`"),
+        ({"order_by": "time"}, "needs a `key`"),
+        ({"cooldown_s": 5}, "needs a `key`"),
+        ({"key": "room", "cooldown_s": -1}, "cooldown_s"),
+        ({"key": "room", "hold_s": 5}, "cluster's queue"),
+    ]:
+        with pytest.raises(CallerError, match=text):
+            match_stream(events, [WARM], tmp_path / "out", tmp_path / "state", **options, **given)
+    assert os.listdir(tmp_path) == ["in"]
+    with pytest.warns(PubSubWarning, match="`clear_when` of some rules has no effect"):
+        match(spark.sql("SELECT 1 event_id, 9 celsius"), [WARM])
+
+
+def test_scale_out_serves_a_keyed_queue_that_is_created_meanwhile(spark, cluster, tmp_path, monkeypatch):
+    address, keyed_orders = RunningCluster(cluster.data_dir, tenant="scaled"), scale_out.keyed_orders
+
+    def then_create(cluster):
+        found = keyed_orders(cluster)
+        client.queue_put(QUEUE, key="room", notify_cleared=True)
+        return found
+
+    monkeypatch.setattr(scale_out, "keyed_orders", then_create)
+    arrive(tmp_path, "z", readings(9, 10, 5))
+    os.utime(tmp_path / "in/z.parquet", (1e9, 1e9))
+    arrive(tmp_path, "a", readings(*[12] * 50, first=3))
+    events, options = arriving_files(spark, tmp_path / "in")
+    with address.client() as client, pytest.warns(PubSubWarning, match="needs every event"):
+        client.subscribe_many([WARM])
+        match_stream(events, address, address, tmp_path / "state", once=True, **options).awaitTermination()
+        told = [(one.state, one.event["celsius"]) for one in client.queue_receive(QUEUE)]
+    assert told[0][0] == "matched" and told[1:] == [("cleared", 5), ("matched", 12)]

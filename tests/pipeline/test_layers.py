@@ -1,0 +1,111 @@
+"""A stream's layers always equal its source, and only changed rules are compiled."""
+
+import json
+import random
+import threading
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+
+pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
+
+from pubsub_cluster import Cluster
+from pubsub_cluster.pipeline import RuleFiles, RunningCluster
+from pubsub_cluster.pipeline.matching.engine import engine_of
+from pubsub_cluster.pipeline.matching.result_rows import ResultRows
+from pubsub_cluster.pipeline.matching.rule_metadata import read_metadata
+from pubsub_cluster.pipeline.rules import changes, layer_store, merging
+from pubsub_cluster.pipeline.rules.following import FollowedSource
+from pubsub_cluster.pipeline.storage.layouts import select_layers
+from pubsub_cluster.protocol.batch.payload import payload_from_dicts
+
+VALUES = range(10)
+COLUMNS = pa.schema({"a": pa.int64(), "handle": pa.int64(), "id": pa.string(), "metadata": pa.string()})
+
+
+def rule(name, value):
+    return {"id": name, "expr": f"a = {value}", "metadata": {"a": value}}
+
+
+class Stream:
+    def __init__(self, spark, checkpoint, source, **options):
+        self.spark, self.checkpoint, self.batch_id = spark, checkpoint, -1
+        self.follower = FollowedSource(source, **options)
+
+    def next(self, step=1):
+        """Return the value that each rule matches in the next micro-batch."""
+        self.batch_id += step
+        _, rules, self.notes = self.follower.begin(self.spark, self.checkpoint, self.batch_id, 0)
+        self.folders, self.sizes = (
+            [one.folder for one in rules.layouts],
+            [one.subscriptions for one in rules.layouts],
+        )
+        engine = engine_of(*select_layers(self.spark, rules, [(0,)]))
+        found = engine.match(payload_from_dicts([{"a": one} for one in VALUES]), 0)
+        made = ResultRows(COLUMNS, ("handle", "id", "metadata"), metadata=read_metadata(rules, self.spark))
+        rows = made.of_matches(engine, found, {"a": pa.array(VALUES)}).to_pylist()
+        assert len({row["handle"] for row in rows}) == len({row["id"] for row in rows}) == len(rows)
+        assert all(json.loads(row["metadata"])["a"] in (row["a"], str(row["a"])) for row in rows)
+        return {row["id"]: row["a"] for row in rows}
+
+
+def test_layers_follow_a_cluster_through_merges_and_restarts(spark, tmp_path, monkeypatch):
+    may_merge, run = threading.Event(), merging._Merge.run
+    monkeypatch.setattr(merging._Merge, "run", lambda self: may_merge.wait(60) and run(self))
+    monkeypatch.setattr(layer_store, "OPEN_ROWS_MAX", 4)
+    monkeypatch.setattr(merging, "SIZE_RATIO", 3)
+    rng, values = random.Random(1), {f"r{n}": n % 10 for n in range(30)}
+    with Cluster(tmp_path / "data", shards=1, replicas=1, pin=False) as cluster, cluster.client() as client:
+        client.subscribe_many(rule(*one) for one in values.items())
+        stream = Stream(spark, tmp_path, address := RunningCluster(cluster.data_dir))
+        assert stream.next() == values
+        base = stream.folders[0]
+        for step in range(20):
+            before = dict(values)
+            for name in (f"r{n}" for n in rng.sample(range(40), 2)):
+                if values.pop(name, None) is not None and rng.random() < 0.5:
+                    client.unsubscribe(name)
+                else:
+                    values[name] = rng.choice(VALUES)
+                    client.subscribe_many([rule(name, values[name])], replace=True)
+            assert stream.next(0) == before and stream.next() == values
+            if step == 9:
+                assert stream.folders[0] == base and len(stream.folders) > 4
+                may_merge.set()
+                stream.follower.waits_for_merges = True
+        assert len(folders := stream.folders) <= 3 and not base.exists()
+        stream.follower.close()
+        cluster.kill()
+        cluster.start()
+        stream.follower = FollowedSource(address)
+        assert stream.next() == values and stream.folders == folders
+        stream.follower.close()
+
+
+def test_executors_find_and_merge_the_changes_of_a_table(spark, tmp_path, monkeypatch):
+    def store(rules):
+        rows = [rule(name, str(value)) for name, value in rules.items()]
+        pq.write_table(pa.Table.from_pylist(rows), tmp_path / "rules.parquet")
+        return {name: value for name, value in rules.items() if value != "("}
+
+    values = {f"r{n}": n % 10 for n in range(20)}
+    stream = Stream(
+        spark, tmp_path / "state", RuleFiles(str(tmp_path / "rules.parquet")), waits_for_merges=True
+    )
+    assert (first := store(values)) == stream.next()
+    monkeypatch.setattr(changes, "DRIVER_ROWS_MAX", 10)
+    monkeypatch.setattr(layer_store, "OPEN_ROWS_MAX", 5)
+    del values["r0"]
+    valid = store(values | {"r1": 7, "r2": "(", "new": 3})
+    for _ in range(2):
+        assert (
+            stream.next() == first and "'r2'" in stream.notes[0] and "skip_invalid_rules" in stream.notes[0]
+        )
+    stream.follower = FollowedSource(stream.follower.source, skips_invalid=True, waits_for_merges=True)
+    for open_rows_max, sizes in ((5, [20, 4]), (4, [19])):
+        monkeypatch.setattr(layer_store, "OPEN_ROWS_MAX", open_rows_max)
+        assert stream.next() == valid and stream.sizes == sizes
+        assert stream.notes[0].startswith("1 invalid rule(s) are left out. 'r2'")
+    assert store(values) == stream.next() and not stream.notes
+    stream.follower.close()
