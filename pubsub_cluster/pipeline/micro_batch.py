@@ -144,11 +144,12 @@ class BatchMatcher:
         )
         if not (isinstance(self.rules, FollowedSource) and self.rules.must_be_current):
             return scale_out.with_filter_warning(send(batch), cluster)
+        notes = [scale_out.ALL_EVENTS]
         if not (orders := scale_out.keyed_orders(cluster)):
             done = send(batch)
             if not (orders := scale_out.keyed_orders(cluster)):  # or one was created meanwhile
                 return done
-        notes = [scale_out.ALL_EVENTS]
+            notes.append(scale_out.CREATED_MEANWHILE)
         ordered = batch if self.files else scale_out.in_order(batch, self.order, orders, notes)
         done = send(ordered, forward=Forwarder(cluster, f"{job}-all"), forwards_all=True)
         return scale_out.noted(done, *notes)

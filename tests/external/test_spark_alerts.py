@@ -116,9 +116,8 @@ def test_spark_3_5_has_keyed_alerts_following_and_scale_out(tmp_path, kafka):
             )
             output = f"--output kafka://{kafka.servers}/told --checkpoint viewfs://store/mount/keyed"
             driver.pipeline(f"stream {topics} --rules rules.parquet {output} {FLAGS} --once")
-            shown = driver.pipeline(
-                f"stream {topics} --cluster --data {cluster.data_dir} --tenant scaled --checkpoint scaled --once"
-            )
+            options = "--tenant scaled --checkpoint scaled --once --kafka-option minPartitions=6"
+            shown = driver.pipeline(f"stream {topics} --cluster --data {cluster.data_dir} {options}")
             assert "needs every event" in shown
         twin.publish([{}])
         rows = [json.loads(one.value()) | {"message_key": one.key()} for one in kafka.messages("told")]
@@ -147,7 +146,7 @@ def test_the_example_and_the_guide_run(tmp_path, kafka):
         driver.python(f"""
 events = spark.readStream.load(format="kafka", subscribe="listings", startingOffsets="earliest",
     **{{"kafka.bootstrap.servers": "{kafka.servers}"}})
-events = events.selectExpr("partition", "offset", "from_json(string(value), 'id string, price long') thing")
+events = events.selectExpr("*", "from_json(string(value), 'id string, price long') thing")
 events = events.select("partition", "offset", "thing.*").repartition(3)
 match_stream(events, "searches.ndjson", "own", "own-state", event_id="offset", key="id", notify_cleared=True,
     per_event=True, metadata=True, once=True).awaitTermination()

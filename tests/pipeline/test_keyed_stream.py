@@ -8,6 +8,8 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
+from pubsub_cluster.pipeline.streaming.order import Order
+
 pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
 
 from pubsub_cluster import Cluster
@@ -111,7 +113,7 @@ def test_a_key_in_two_partitions_is_sorted_or_reported(spark):
     assert Tasks(spark, key="room").run(rules, events, DAY_US, [0, 1, 1]) == {"unordered": 3}
     tasks = Tasks(spark, key="room", order_by="event_id", notify_cleared=True)
     assert tasks.run(rules, events, DAY_US, [0, 1, 1]) == {}
-    assert [state for *_, state in told_in(tasks.rows)] == ["matched", "cleared", "matched"]
+    assert [row["state"] for row in tasks.rows] == ["matched", "cleared", "matched"]
     assert tasks.run(rules, readings(5) + readings(5, room=None), DAY_US) == {"late": 1, "without_key": 1}
 
 
@@ -121,9 +123,11 @@ def arrive(folder, name, events):
 
 
 def test_state_survives_a_restart_and_a_replay(spark, tmp_path):
+    (tmp_path := tmp_path / "no pattern[1]").mkdir()
+
     def run():
         events, options = arriving_files(spark, tmp_path / "in", files_max=1)
-        options |= {"key": "room", "order_by": "event_id", "notify_cleared": True, "keep": ["celsius"]}
+        options |= {"key": "room", "order_by": "event_id", "notify_cleared": True, "keep": {"celsius": "a.b"}}
         match_stream(
             events, [WARM], tmp_path / "out", tmp_path / "state", once=True, **options
         ).awaitTermination()
@@ -135,7 +139,7 @@ def test_state_survives_a_restart_and_a_replay(spark, tmp_path):
         (tmp_path / "state/commits" / name).unlink()
     run()
     rows = pq.read_table(tmp_path / "out").sort_by([("event_id", "ascending")]).to_pylist()
-    assert [(row["key"], row["owner"], row["state"], row["celsius"], row["sequence"]) for row in rows] == [
+    assert [(row["key"], row["owner"], row["state"], row["a.b"], row["sequence"]) for row in rows] == [
         ("1", "duty", "matched", 9, 1),
         ("1", "duty", "cleared", 5, 2),
         ("1", "duty", "matched", 12, 3),
@@ -181,3 +185,9 @@ def test_scale_out_serves_a_keyed_queue_that_is_created_meanwhile(spark, cluster
         match_stream(events, address, address, tmp_path / "state", once=True, **options).awaitTermination()
         told = [(one.state, one.event["celsius"]) for one in client.queue_receive(QUEUE)]
     assert told[0][0] == "matched" and told[1:] == [("cleared", 5), ("matched", 12)]
+
+
+def test_scale_out_sorts_text_as_a_queue_reads_it(spark):
+    times = ["9", "10", "2026-01-01T12:00:00+05:00", "2026-01-01T08:00:00Z"]
+    batch = spark.sql(f"SELECT explode(array{tuple(times[::-1])}) time")
+    assert [row.time for row in scale_out.in_order(batch, Order.NONE, ["time"], []).collect()] == times

@@ -106,6 +106,20 @@ def test_executors_find_and_merge_the_changes_of_a_table(spark, tmp_path, monkey
     for open_rows_max, sizes in ((5, [20, 4]), (4, [19])):
         monkeypatch.setattr(layer_store, "OPEN_ROWS_MAX", open_rows_max)
         assert stream.next() == valid and stream.sizes == sizes
-        assert stream.notes[0].startswith("1 invalid rule(s) are left out. 'r2'")
+        assert stream.notes[0].startswith("1 invalid rule(s) or file(s) are left out: 'r2'")
     assert store(values) == stream.next() and not stream.notes
     stream.follower.close()
+
+
+def test_two_streams_do_not_share_outdated_rows(spark, tmp_path, monkeypatch):
+    (folder := tmp_path / "rules[1]").mkdir()  # not a pattern
+
+    def read(count):
+        pq.write_table(
+            pa.table({"id": list("abc"[:count]), "expr": ["a = 1"] * count}), folder / "rules.parquet"
+        )
+        return changes.reading(RuleFiles(str(folder)), spark, "")
+
+    monkeypatch.setattr(changes, "DRIVER_ROWS_MAX", 1)
+    with read(2), read(3) as later:
+        assert later.rows.count() == 3

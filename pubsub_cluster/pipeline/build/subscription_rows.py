@@ -47,6 +47,7 @@ from pubsub_cluster.pipeline.rule_files import (
     visible_files,
 )
 from pubsub_cluster.pipeline.storage.files import local_copy, locate
+from pubsub_cluster.pipeline.storage.remote import escape_existing
 from pubsub_cluster.protocol.subscription_lines import read_item
 from pubsub_cluster.readers import BadLine, SubscriptionReader
 from pubsub_cluster.readers.blocks import Note, OnNote
@@ -192,7 +193,7 @@ def rows_of_files(found: FileContents) -> list[dict[str, Any]]:
 
 def _table(spark: SparkSession, path: str, on_note: OnNote | None) -> DataFrame:
     # By default Spark takes the columns from one file, and would ignore a window that only the others have.
-    stored = spark.read.option("mergeSchema", "true").parquet(path)
+    stored = spark.read.option("mergeSchema", "true").parquet(escape_existing(path))
     table = with_standard_names(stored.withColumn("file", F.col("_metadata.file_path")))
     return with_boolean_enabled(table, lambda text: _report(Note(path, text), on_note), SPARK_BOOLEANS)
 
@@ -237,7 +238,9 @@ def _has_documents(spark: SparkSession, path: str) -> bool:
     """Return whether a file is JSON that cannot be split into lines."""
     if ".json" not in PurePath(path).suffixes:
         return False
-    lines = spark.read.text(path).select(F.substring("value", 1, _HEAD_WIDTH)).take(_HEAD_LINES)
+    lines = (
+        spark.read.text(escape_existing(path)).select(F.substring("value", 1, _HEAD_WIDTH)).take(_HEAD_LINES)
+    )
     head = "\n".join(line[0] for line in lines).encode()
     is_utf16 = b"\0" in head  # as Windows PowerShell saves a command's output
     is_export = RULE_LIST.match(head) or (len(lines) == 1 and EXPORT_START.match(head))
@@ -253,7 +256,9 @@ def _documents(
     def on_bad(bad: BadLine) -> None:
         rows.append(_refused_row(f"record {bad.line}", bad.path, bad.error))
 
-    for name, content in spark.read.format("binaryFile").load(path).select("path", "content").collect():
+    for name, content in (
+        spark.read.format("binaryFile").load(escape_existing(path)).select("path", "content").collect()
+    ):
         file = io.BytesIO(content)
         file.name = name
         reader = SubscriptionReader(
@@ -265,7 +270,9 @@ def _documents(
 
 
 def _lines(spark: SparkSession, path: str, dialect: str | None) -> DataFrame:
-    lines = spark.read.text(path).select(F.encode("value", "utf-8"), F.col("_metadata.file_path"))
+    lines = spark.read.text(escape_existing(path)).select(
+        F.encode("value", "utf-8"), F.col("_metadata.file_path")
+    )
 
     def rows(batches: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
         return (rows_of_lines(batch, dialect) for batch in batches)

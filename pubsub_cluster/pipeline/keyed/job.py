@@ -8,9 +8,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import Any
 
+import pyarrow as pa
 from pyspark.sql import DataFrame, Observation, SparkSession
 from pyspark.sql import functions as F
 from pyspark.sql import types as T
@@ -125,7 +127,7 @@ class KeyedAlerts:
                 BUCKET, LANE, PLACE, *[ENTRY_COLUMN] * shape.entries
             )
             reports = matched.where(F.col(BUCKET).isNull()).select(REJECT_COLUMN, TALLY_COLUMN)
-            decided = by_key.mapInArrow(decider, stored_type).unionByName(reports, allowMissingColumns=True)
+            decided = _mapped(by_key, decider, stored_type).unionByName(reports, allowMissingColumns=True)
             sums = [F.sum(F.when(F.col(FIGURE) == name, F.col(COUNT))).alias(name) for name in FIGURES]
             target = folder / "decided" / str(record.batch_id)
             decided.observe(seen, *sums).write.parquet(spark_path(target), "overwrite")
@@ -169,6 +171,16 @@ class KeyedAlerts:
         for one in earlier:
             remove(decided / str(one))
         return values
+
+
+def _mapped(rows: DataFrame, decider: Decider, kind: T.StructType) -> DataFrame:
+    """``mapInArrow`` would take a kept column such as ``seller.name`` for a field."""
+    names = rows.columns
+
+    def decide(batches: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
+        return decider(pa.RecordBatch.from_arrays(one.columns, names) for one in batches)
+
+    return rows.toDF(*[f"c{at}" for at in range(len(names))]).mapInArrow(decide, kind)
 
 
 def _fields(kind: T.DataType, *names: str) -> list[T.StructField]:

@@ -107,13 +107,15 @@ class Decider:
             name: events[name] for name in {*events.schema.names} & {*self.rows.schema.names} - {BUCKET}
         }
         columns[SEQUENCE_COLUMN] = pa.array(np.arange(len(keys)) - keys.searchsorted(keys))
-        for state, found in (
-            ("cleared", _matches(gaps.events[ends[decision.cleared]], gaps.handle[decision.cleared], rules)),
-            ("matched", _matches(event[decision.is_news], offered[decision.is_news], rules)),
-        ):
-            yield self.rows.of_matches(
-                lookup.engine, found, columns | {STATE_COLUMN: pa.repeat(state, len(keys))}
-            )
+        told = {
+            "cleared": _matches(gaps.events[ends[decision.cleared]], gaps.handle[decision.cleared], rules),
+            "matched": _matches(event[decision.is_news], offered[decision.is_news], rules),
+        }
+        alerts = [
+            self.rows.of_matches(lookup.engine, found, columns | {STATE_COLUMN: pa.repeat(state, len(keys))})
+            for state, found in told.items()
+        ]
+        yield from pa.Table.from_batches(alerts).sort_by(SEQUENCE_COLUMN).to_batches()
 
         after = decision.after.take(~decision.after.is_blank())
         own = after.handles()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
+import uuid
 from collections.abc import Iterable, Iterator
 from typing import Any, NamedTuple, TypeAlias
 
@@ -108,6 +109,8 @@ def _of_table(
     head = collect_arrow(frame.limit(DRIVER_ROWS_MAX + 1))
     if 0 < len(head) <= DRIVER_ROWS_MAX:
         return Reading(version, Form(has_handles), sources.with_ids(head.to_pylist()))
+    # Spark's cache knows a table by its path, and would give another stream outdated rows.
+    frame = frame.where(F.lit(uuid.uuid4().hex) != "")
     stack.callback(frame.persist().unpersist)  # all steps must see one state of the table
     [(count, id_count)] = frame.agg(F.count(F.lit(1)), F.count("id")).collect()
     if not count:

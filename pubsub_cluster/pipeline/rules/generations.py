@@ -122,7 +122,9 @@ class Generations:
                 for row in refused.take(live[: _SHOWN_MAX - len(shown)]).to_pylist():
                     place = f" in {row['file']}" if row["file"] else ""
                     shown.append(f"{row['id']!r:.200}{place}: {row['error']}")
-        return rules, (f"{count:,} invalid rule(s) are left out. {' '.join(shown)}",) if count else ()
+        return rules, (
+            f"{count:,} invalid rule(s) or file(s) are left out: {' | '.join(shown)}",
+        ) if count else ()
 
     def close(self, kept: Collection[str] = ()) -> None:
         """Let go of the open layers."""

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar
 from urllib.parse import unquote, urlsplit
 
 from pubsub_cluster.base.errors import CallerError, StoreError
+from pubsub_cluster.pipeline.io.paths import local_path
 from pubsub_cluster.pipeline.spark.failures import root_cause
 from pubsub_cluster.pipeline.spark.features import error_condition
 
@@ -40,6 +41,11 @@ def _read_latest(read: Callable[[], T]) -> T:
 def escape_glob(path: object) -> str:
     """Return a path in a form that Spark's readers do not expand."""
     return re.sub(r"[\\*?\[\]{}]", r"\\\g<0>", str(path))
+
+
+def escape_existing(path: str) -> str:
+    """Return a path or pattern for Spark's readers. What exists locally under this name is no pattern."""
+    return escape_glob(path) if (local := local_path(path)) is not None and local.exists() else path
 
 
 @dataclass(frozen=True)

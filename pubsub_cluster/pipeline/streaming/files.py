@@ -35,6 +35,7 @@ from pubsub_cluster.pipeline.matching.documents import with_members
 from pubsub_cluster.pipeline.matching.feeds import EventInput, listed_input
 from pubsub_cluster.pipeline.matching.needs import Needs
 from pubsub_cluster.pipeline.storage.files import Location, load_json, store_json
+from pubsub_cluster.pipeline.storage.remote import escape_existing
 from pubsub_cluster.pipeline.streaming.records import RECORDS_DIR
 from pubsub_cluster.readers.partitions import partition_types, partition_value
 
@@ -60,10 +61,15 @@ class WatchedFolder(NamedTuple):
     format: str
     notes: tuple[str, ...] = ()
 
+    @property
+    def pattern(self) -> str:
+        """The path as Spark's readers take it."""
+        return escape_existing(self.path)
+
     def existing(self, spark: SparkSession) -> Listing:
         """Return the stream's files so far; raises `CallerError` if the folder is missing."""
         try:
-            listing = list_input(spark, [self.path], self.format)
+            listing = list_input(spark, [self.pattern], self.format)
         except CallerError as error:
             if error.condition != NO_FILES:
                 raise
@@ -92,19 +98,19 @@ class WatchedFolder(NamedTuple):
 
     def stream(self, spark: SparkSession, files_max: int | None) -> DataFrame:
         """Return a stream of the files' paths."""
-        files = self._reader(spark, files_max).load(self.path, "binaryFile", _FILE)
+        files = self._reader(spark, files_max).load(self.pattern, "binaryFile", _FILE)
         return files.select("path", "length", F.unix_micros("modificationTime").alias(_TIME))
 
     def documents(self, spark: SparkSession, files_max: int | None) -> DataFrame:
         """Return a stream of the JSON lines in `JSON_COLUMN`, with their partition columns as members."""
-        lines = self._reader(spark, files_max).text(self.path)
+        lines = self._reader(spark, files_max).text(self.pattern)
         lines = lines.select(F.col("value").cast("binary"), F.col("_metadata.file_path").alias(FILE))
         documents = lines.mapInArrow(self._with_partitions, "value binary")
         return documents.select(F.col("value").cast("string").alias(JSON_COLUMN))
 
     def _with_partitions(self, batches: Iterator[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
         for file, batch in by_file(batches):
-            (partition,) = listing_of([str(file)], self.format, self.path).files.values()
+            (partition,) = listing_of([str(file)], self.format, self.pattern).files.values()
             types = partition_types([partition], EMPTY_SCHEMA)
             members = {name: partition_value(text, types[name]) for name, text in partition.values.items()}
             lines = [line for line in batch.column("value").to_pylist() if line.strip()]
@@ -121,12 +127,12 @@ class WatchedFolder(NamedTuple):
 
     def arrived(self, batch: DataFrame) -> Listing:
         """Return the files of a micro-batch."""
-        return listing_of([row["path"] for row in batch.collect()], self.format, self.path)
+        return listing_of([row["path"] for row in batch.collect()], self.format, self.pattern)
 
     def one_by_one(self, batch: DataFrame) -> list[Listing]:
         """Return each file of a micro-batch, by modification time and then by path."""
         rows = sorted(batch.select(*{_TIME}.intersection(batch.columns), "path").collect())
-        return [listing_of([row["path"]], self.format, self.path) for row in rows]
+        return [listing_of([row["path"]], self.format, self.pattern) for row in rows]
 
     def id_kind(self, spark: SparkSession, batch: Listing, needs: Needs, checkpoint: Location) -> str:
         """Return the type of the stream's ids. The first micro-batch fixes it, so that all form one table."""

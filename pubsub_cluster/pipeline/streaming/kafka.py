@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
 
 REJECTS_TOPIC_SUFFIX = ".rejects"
+_SPLITTING = {"minpartitions", "maxrecordsperpartition"}  # these divide a partition among tasks
 _BROKER = r"[^/,@\s]+:\d+"
 _ADDRESS = re.compile(rf"kafka://({_BROKER}(?:,{_BROKER})*)/([\w.-]+(?:,[\w.-]+)*)", re.ASCII)
 _PACKAGE = "org.apache.spark:spark-sql-kafka-0-10_{scala}:{version}"
@@ -79,11 +80,12 @@ def arriving_messages(
     }
     options |= {"kafka.bootstrap.servers": servers, "subscribe": ",".join(names)}
     messages = session.readStream.format("kafka").options(**options).load()
-    return with_inputs(events_of_messages(messages, event_id), [address]), {"json": "value"}
+    is_split = bool(_SPLITTING & set(map(str.lower, options)))
+    return with_inputs(events_of_messages(messages, event_id, is_split), [address]), {"json": "value"}
 
 
-def events_of_messages(messages: DataFrame, event_id: str | None) -> DataFrame:
-    """Turn the connector's rows into the columns ``event_id`` and ``value``."""
+def events_of_messages(messages: DataFrame, event_id: str | None, with_offsets: bool = False) -> DataFrame:
+    """Turn the connector's rows into the columns ``event_id`` and ``value``, and maybe their order."""
     from pyspark.sql import functions as F
 
     from pubsub_cluster.pipeline.matching.feeds import TRANSPORT_KEY
@@ -96,5 +98,7 @@ def events_of_messages(messages: DataFrame, event_id: str | None) -> DataFrame:
         ids = F.coalesce(*(F.get_json_object(text, f"$['{path}']") for path in paths))
     # Marked, so that `keep` takes the members that have these names.
     columns = {"event_id": ids, "value": text}
+    if with_offsets:
+        columns |= {name: F.col(name) for name in ("topic", "partition", "offset")}
     marked = [column.alias(name, metadata={TRANSPORT_KEY: name}) for name, column in columns.items()]
     return messages.where(text.isNotNull()).select(marked)  # a message without a value is a deletion mark

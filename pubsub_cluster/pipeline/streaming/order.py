@@ -22,10 +22,10 @@ class Order(Enum):
 
 def order_of(events: DataFrame) -> Order:
     """Return the order of a streaming DataFrame."""
-    if any(map(is_kafka, inputs_of(events))):
-        return Order.OF_TASKS
     integers = {one.name for one in events.schema if isinstance(one.dataType, T.IntegralType)}
-    return Order.OF_OFFSETS if {"partition", "offset"} <= integers else Order.NONE
+    if {"partition", "offset"} <= integers:
+        return Order.OF_OFFSETS
+    return Order.OF_TASKS if any(map(is_kafka, inputs_of(events))) else Order.NONE
 
 
 def partition_of(events: DataFrame) -> Column:

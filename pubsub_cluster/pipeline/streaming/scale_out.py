@@ -5,7 +5,9 @@ from __future__ import annotations
 import dataclasses
 from contextlib import suppress
 
-from pyspark.sql import DataFrame
+from pyspark.sql import Column, DataFrame
+from pyspark.sql import functions as F
+from pyspark.sql import types as T
 
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.user_warnings import PubSubWarning, warn
@@ -16,8 +18,12 @@ from pubsub_cluster.pipeline.streaming.order import Order, partition_of
 from pubsub_cluster.pipeline.streaming.records import BatchRecord
 
 ALL_EVENTS = (
-    "A queue of the cluster has a key and needs every event, so Spark saves the cluster no work. "
-    "To keep the alerts on Spark, give the stream a `key` (--key) and another output."
+    "A keyed queue needs every event, and the cluster has one or is too old to say. So Spark saves it no "
+    "work. To keep the alerts on Spark, give the stream a `key` (--key) and another output."
+)
+CREATED_MEANWHILE = (
+    "A queue got its key during this micro-batch, which was therefore published again. Other queues may have "
+    "repeats, and one with `order_by` may lack an incident that ended within the micro-batch."
 )
 _UNORDERED = (
     "These events have no order within a micro-batch, so a keyed queue may end in the wrong state. Give all "
@@ -38,12 +44,20 @@ def keyed_orders(cluster: RunningCluster) -> list[str | None]:
 def in_order(batch: DataFrame, order: Order, orders: list[str | None], notes: list[str]) -> DataFrame:
     """Return a micro-batch whose tasks each have their events in order; if there is none, note that."""
     if order is Order.OF_OFFSETS:
-        return batch.repartition(partition_of(batch)).sortWithinPartitions("offset")
+        return batch.repartition(partition_of(batch)).sortWithinPartitions(partition_of(batch), "offset")
     if order is Order.NONE:
         if len(orders) == 1 and orders[0] is not None and orders[0] in batch.columns:
-            return batch.repartition(1).sortWithinPartitions(column_named(orders[0]).asc_nulls_last())
+            return batch.repartition(1).sortWithinPartitions(*_sort_keys(batch, orders[0]))
         notes.append(_UNORDERED)
     return batch
+
+
+def _sort_keys(batch: DataFrame, name: str) -> list[Column]:
+    """Read digits and times in text, as a queue does. Without ties, a replay has the same order."""
+    keys, quoted = [column_named(name)], name.replace("`", "``")
+    if isinstance(batch.schema[name].dataType, T.StringType):
+        keys = [F.expr(f"try_cast(`{quoted}` AS {kind})") for kind in ("long", "timestamp")]
+    return [*[one.asc_nulls_last() for one in keys], F.to_json(F.struct(*map(column_named, batch.columns)))]
 
 
 def with_filter_warning(done: BatchRecord, cluster: RunningCluster) -> BatchRecord:
