@@ -20,7 +20,7 @@ from pyspark.sql import types as T
 from pubsub_cluster.base.errors import CallerError, StoreError
 from pubsub_cluster.pipeline.keyed.event_rows import BUCKET, BYTES, LANE, NUMBERS, PLACE, EventRows
 from pubsub_cluster.pipeline.keyed.ordering import FIGURES
-from pubsub_cluster.pipeline.keyed.state_query import VALUES, StateQuery
+from pubsub_cluster.pipeline.keyed.state_query import PLAIN_ENCODING, VALUES, StateQuery
 from pubsub_cluster.pipeline.keyed.task import COUNT, FIGURE, VALUE, Decider
 from pubsub_cluster.pipeline.layers import Layers
 from pubsub_cluster.pipeline.match import match_input
@@ -93,6 +93,7 @@ class KeyedAlerts:
     ) -> tuple[DataFrame, list[str]]:
         """Return a micro-batch's tallied result, and notes about it. `options` are for `match_input`."""
         spark, folder = events.feeds[0].frame.sparkSession, checkpoint / RECORDS_DIR / ALERTS_DIR
+        spark.conf.set("spark.sql.inMemoryColumnarStorage.compressed", False)  # in the stream's own session
         [selection] = select_layers(spark, rules, self.check(spark, rules))
         result_type = T.StructType(
             [one for one in shape.result_type(events, rules) if one.name not in (LANE, PLACE)]
@@ -130,7 +131,9 @@ class KeyedAlerts:
             decided = _mapped(by_key, decider, stored_type).unionByName(reports, allowMissingColumns=True)
             sums = [F.sum(F.when(F.col(FIGURE) == name, F.col(COUNT))).alias(name) for name in FIGURES]
             target = folder / "decided" / str(record.batch_id)
-            decided.observe(seen, *sums).write.parquet(spark_path(target), "overwrite")
+            decided.observe(seen, *sums).write.options(**PLAIN_ENCODING).parquet(
+                spark_path(target), "overwrite"
+            )
         finally:
             matched.unpersist()
         result = read_own(spark, stored_type, target).where(F.col(BUCKET).isNull() & F.col(FIGURE).isNull())

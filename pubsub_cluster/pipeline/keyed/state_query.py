@@ -28,6 +28,7 @@ _REQUESTS = f"{VALUES}, written_by long, asked_by long"
 _STORE = "spark.sql.streaming.stateStore"
 ROCKSDB = "org.apache.spark.sql.execution.streaming.state.RocksDBStateStoreProvider"
 _NOBODY = -1
+PLAIN_ENCODING = {"parquet.enable.dictionary": "false"}  # it does not pay for hashes that are read once
 
 
 class StateQuery:
@@ -61,7 +62,7 @@ class StateQuery:
 
     def _answer(self, updated: DataFrame, _: int) -> None:
         answers = updated.select(BUCKET, "newest.*", "asked_by").where("asked_by > written_by")
-        answers.write.parquet(spark_path(self._answers), "append")
+        answers.write.options(**PLAIN_ENCODING).parquet(spark_path(self._answers), "append")
 
     def exchange(
         self, batch_id: int, buckets: DataFrame, changes: dict[int, DataFrame], row_count: int
@@ -76,7 +77,7 @@ class StateQuery:
             request = request.union(values.select(BUCKET, VALUE, *_origin(number, _NOBODY)))
         # The files may be read one by one, so a bucket's change must be in the same as the question for it.
         writer = request.repartition(1 + row_count // FILE_ROWS, BUCKET).write.option("maxRecordsPerFile", 0)
-        writer.parquet(spark_path(self._requests), "append")
+        writer.options(**PLAIN_ENCODING).parquet(spark_path(self._requests), "append")
         self._query.processAllAvailable()
         if not self._query.isActive:
             raise ClusterError(
