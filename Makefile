@@ -196,7 +196,7 @@ peers: $(VENV)/.installed-peers
 	$(BIN)/python -m benchmarks.figures; $(BIN)/python -m benchmarks.peers_chart; exit $$status
 
 # By default, the parts that have a table in the manual; tests/docs/test_generated.py checks that.
-PARTS ?= service cluster shared-index http spark spark-costs sigma changes loading queues keyed-queues timed-alarms webhooks bystander \
+PARTS ?= service cluster shared-index http spark spark-costs spark-streams sigma changes loading queues keyed-queues timed-alarms webhooks bystander \
 	faults durable-faults queue-faults overload systems delivery live-drift
 FIGURES_FLAGS ?= --keep
 SHARED_DATA = $(or $(PUBSUB_CLUSTER_SHARED),../shared)/data
@@ -211,6 +211,7 @@ FIGURES_searches = benchmarks.searches
 FIGURES_http = pubsub_cluster.benchmarks.http_gateway rate
 FIGURES_spark = pubsub_cluster.benchmarks.pipeline --work build/pipeline
 FIGURES_spark-costs = benchmarks.spark_costs --parts joins
+FIGURES_spark-streams = benchmarks.spark_streams
 FIGURES_small-spark = benchmarks.spark_costs --parts build command
 FIGURES_sigma = pubsub_cluster.benchmarks.sigma $(SHARED_DATA)/sigma/sigma-rules.zip $(SHARED_DATA)/windows-events --without naive sqlite growth
 FIGURES_changes = pubsub_cluster.benchmarks.backpressure --seconds 10

@@ -261,6 +261,21 @@ BLOCKS: dict[str, Callable[[], str]] = {
         optional=("disk", "one starts to match"),
         is_part=True,
     ),
+    "spark-streams": Table(
+        "spark_streams",
+        _part("spark-streams"),
+        {
+            "no edit": "a micro-batch of 2,000 listings, CPU s",
+            "20 edits / none": "after 20 edits / after none",
+            "20 edits / none, ten times the searches": "the same with ten times the searches",
+            "driver's Python, ten times the searches": "driver's Python then, ten times the searches / these",
+            "keyed": "a keyed micro-batch, CPU µs per listing",
+            "keyed / dropDuplicates": "relative to matching and `dropDuplicates`",
+            "keyed, ten times the keys": "with 5,000,000 remembered keys / 500,000",
+            "alerts": "alerts per listing",
+            "layout": "layout file, bytes per search",
+        },
+    ),
     "timed-alarms": Table(
         "timed_alarms",
         _part("timed-alarms"),

@@ -19,8 +19,11 @@ LINGER_S = 0.5
 """How long processes may go on after the call, to shut down or to clean up."""
 
 
-def cpu_s(call: Callable[[], object]) -> float:
-    """Return the CPU seconds of this process and its descendants during a call, without the sampling."""
+def cpu_s(call: Callable[[], object], on_own: Callable[[float], object] = lambda _: None) -> float:
+    """Return the CPU seconds of this process and its descendants during a call, without the sampling.
+
+    `on_own` gets the share of this process.
+    """
     before = {pid: usage.own_s for pid, usage in usage_of(tree_of(os.getpid())).items()}
     latest, is_done, sampling_s = dict(before), threading.Event(), 0.0
 
@@ -32,6 +35,7 @@ def cpu_s(call: Callable[[], object]) -> float:
             sampling_s = time.thread_time()
 
     sampler = threading.Thread(target=sample)
+    began_s = time.process_time()
     sampler.start()
     try:
         call()
@@ -39,4 +43,5 @@ def cpu_s(call: Callable[[], object]) -> float:
     finally:
         is_done.set()
         sampler.join()
+    on_own(time.process_time() - began_s - sampling_s)
     return sum(latest.values()) - sum(before.values()) - sampling_s
