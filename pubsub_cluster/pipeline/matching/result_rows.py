@@ -12,7 +12,7 @@ from pubsub_cluster.base.arrays import I4
 
 if TYPE_CHECKING:
     from pubsub_cluster.pipeline.matching.engine import BatchMatches, PartsEngine
-    from pubsub_cluster.pipeline.matching.rule_metadata import RuleMetadata
+    from pubsub_cluster.pipeline.matching.rule_metadata import RuleMetadata, SentMetadata
 
 ID_COLUMN, ENTRY_COLUMN, REJECT_COLUMN = "event_id", "entry", "reject"
 KEY_COLUMN, STATE_COLUMN, SEQUENCE_COLUMN = "key", "state", "sequence"
@@ -40,7 +40,7 @@ class ResultRows(NamedTuple):
     schema: pa.Schema
     details: tuple[str, ...] = ("handle",)
     per_event: bool = False
-    metadata: tuple[RuleMetadata, ...] = ()
+    metadata: tuple[RuleMetadata | SentMetadata, ...] = ()
 
     def of_matches(
         self, engine: PartsEngine, found: BatchMatches, event_columns: Mapping[str, pa.Array]

@@ -6,7 +6,6 @@ with the tasks.
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 import numpy as np
@@ -16,10 +15,12 @@ import pyarrow.compute as pc
 
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.pipeline.layers import Layers
+from pubsub_cluster.pipeline.spark.features import is_connect
 from pubsub_cluster.pipeline.storage.files import local_copy, locate
 from pubsub_cluster.shm.files.layout_folder import LayoutGeneration, map_changes, map_part
 
 if TYPE_CHECKING:
+    from pyspark import Broadcast
     from pyspark.sql import SparkSession
 
 
@@ -37,17 +38,29 @@ class RuleMetadata(NamedTuple):
         return self.texts.take(pa.array(at, mask=self.handles[at] != handles))
 
 
-_latest: dict[
-    tuple[Path, str | None], RuleMetadata
-] = {}  # a stream asks for most layers in every micro-batch
+class SentMetadata(NamedTuple):
+    """Metadata that a stream's driver does not pickle again for each micro-batch."""
+
+    broadcast: Broadcast[RuleMetadata]
+
+    def of(self, handles: npt.NDArray[np.int64]) -> pa.Array:
+        """See `RuleMetadata.of`."""
+        return self.broadcast.value.of(handles)
 
 
-def read_metadata(rules: Layers, spark: SparkSession) -> tuple[RuleMetadata, ...]:
+_latest: dict[object, RuleMetadata | SentMetadata] = {}  # a stream asks for most layers again
+
+
+def read_metadata(rules: Layers, spark: SparkSession) -> tuple[RuleMetadata | SentMetadata, ...]:
     """Return the metadata of each layer; raises `StoreError`."""
-    wanted = {(one.folder, one.facts.get("build")): one for one in rules.layouts}
-    found = {key: _latest.get(key) or _read(one, spark) for key, one in wanted.items()}
+    context, found = None if is_connect(spark) else spark.sparkContext, {}
+    for one in rules.layouts:
+        if (known := _latest.get(key := (one.folder, one.facts.get("build"), context))) is None:
+            read = _read(one, spark)
+            known = SentMetadata(context.broadcast(read)) if context else read
+        found[key] = known
     _latest.clear()
-    _latest.update(found)
+    _latest.update(found.items())
     return tuple(found.values())
 
 
