@@ -119,7 +119,8 @@ def test_a_key_in_two_partitions_is_sorted_or_reported(spark):
 
 def arrive(folder, name, events):
     (folder / "in").mkdir(exist_ok=True)
-    pq.write_table(pa.Table.from_pylist(events), folder / f"in/{name}.parquet")
+    pq.write_table(pa.Table.from_pylist(events), path := folder / f"in/{name}.parquet")
+    os.utime(path, (0, 1e9 + len(os.listdir(path.parent))))
 
 
 def test_state_survives_a_restart_and_a_replay(spark, tmp_path):
@@ -177,7 +178,6 @@ def test_scale_out_serves_a_keyed_queue_that_is_created_meanwhile(spark, cluster
 
     monkeypatch.setattr(scale_out, "keyed_orders", then_create)
     arrive(tmp_path, "z", readings(9, 10, 5))
-    os.utime(tmp_path / "in/z.parquet", (1e9, 1e9))
     arrive(tmp_path, "a", readings(*[12] * 50, first=3))
     events, options = arriving_files(spark, tmp_path / "in")
     with address.client() as client, pytest.warns(PubSubWarning, match="needs every event"):

@@ -15,6 +15,7 @@ from click.testing import CliRunner
 
 from pubsub_cluster.base.errors import CallerError, StoreError
 from pubsub_cluster.cli.pipeline.command import pipeline
+from pubsub_cluster.pipeline import micro_batch
 from pubsub_cluster.pipeline.streaming.records import (
     BatchRecord,
     FinishedBatches,
@@ -142,8 +143,6 @@ def test_stream_resumes_correctly_after_failing_before_its_commit(
 ) -> None:
     from pyspark.errors import StreamingQueryException
 
-    from pubsub_cluster.pipeline import stream
-
     def write_or_fail(checkpoint: Path, record: BatchRecord) -> None:
         if record.batch_id == 1:
             raise OSError("killed, say")
@@ -152,7 +151,7 @@ def test_stream_resumes_correctly_after_failing_before_its_commit(
     write_folder(tmp_path / "layout", OLD, parts=2)
     write_events(tmp_path / "events", 0)
     write_events(tmp_path / "events", 4)
-    monkeypatch.setattr(stream, "write_batch", write_or_fail)
+    monkeypatch.setattr(micro_batch, "write_batch", write_or_fail)
     with pytest.raises(StreamingQueryException, match="killed, say"):
         start(spark, tmp_path).awaitTermination(WAIT_S)
     before = table(spark, tmp_path)
@@ -302,7 +301,7 @@ def test_replay_gives_the_same_result_even_with_truncated_files(
     write_folder(tmp_path / "layout", NEW)
     write_events(tmp_path / "events", 0)
     (tmp_path / "events" / "torn.parquet").write_bytes(b"PAR1 and nothing else")
-    monkeypatch.setattr(stream, "write_batch", fail_when_finished)
+    monkeypatch.setattr(micro_batch, "write_batch", fail_when_finished)
     with pytest.raises(StreamingQueryException, match="killed, say"):
         run()
     before = written()
