@@ -12,7 +12,8 @@ import json
 import tempfile
 import time
 import uuid
-from collections.abc import Iterator
+import warnings
+from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 from random import Random
@@ -26,6 +27,7 @@ from pyspark.sql.streaming.query import StreamingQuery
 from benchmarks.marketplace import listing, saved_search
 from benchmarks.spark_costs.cpu import cpu_s
 from pubsub_cluster import Client, Cluster
+from pubsub_cluster.base.user_warnings import PubSubWarning
 from pubsub_cluster.benchmarks.runner import Options, Results, alternate, benchmark, note, option, positive
 from pubsub_cluster.pipeline import RunningCluster, arriving_files, match_stream
 from pubsub_cluster.pipeline.build.job import build
@@ -79,7 +81,8 @@ def streaming(spark: SparkSession, folder: Path, rules: Any, **options: Any) -> 
 
 def edits(spark: SparkSession, work: Path, size: int, rounds: int) -> Results:
     """Follow a cluster with `size` searches, and one with ten times as many."""
-    rng, events, calls = Random(1), listings(FEW_LISTINGS), {}
+    rng, events = Random(1), listings(FEW_LISTINGS)
+    calls: dict[tuple[int, int], Callable[[], tuple[float, float]]] = {}
 
     def micro_batch(client: Client, query: StreamingQuery, folder: Path, count: int) -> tuple[float, float]:
         if count:
@@ -129,7 +132,7 @@ def keys(spark: SparkSession, work: Path, size: int, key_count: int, rounds: int
         rules = [one | {"expr": json.dumps(one["expr"])} for one in map(partial(rule, rng), range(size))]
         build(spark.createDataFrame(rules), layout)
     remembered = {"dropDuplicates": key_count // 10, "keyed": key_count // 10, "large": key_count}
-    folders, counts = {name: work / f"{name}-{count}" for name, count in remembered.items()}, set()
+    folders, counts = {name: work / f"{name}-{count}" for name, count in remembered.items()}, set[int]()
 
     def row_count(folder: Path) -> int:
         return sum(pq.read_metadata(file).num_rows for file in folder.rglob("*.parquet"))
@@ -201,6 +204,7 @@ def deduplicating(spark: SparkSession, folder: Path, layout: Path, events: pa.Ta
 )
 def main(options: Options) -> Iterator[Results]:
     """Measure the chosen parts."""
+    warnings.simplefilter("ignore", PubSubWarning)  # some drawn searches exclude their own word
     with tempfile.TemporaryDirectory() as scratch, local_session(CORES, spark__driver__memory="4g") as spark:
         (work := Path(options.work or scratch).absolute()).mkdir(parents=True, exist_ok=True)
         if "edits" in options.parts:

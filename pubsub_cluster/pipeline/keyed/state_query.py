@@ -1,7 +1,7 @@
 """The second query of a keyed stream, which keeps the newest value of each bucket in Spark's state store.
 
-Spark's stateful Python functions are called once for each key, which costs many times as much as matching an
-event. An aggregation stays in the JVM, and in update mode it returns the value of each bucket that it is
+Spark's stateful Python functions are called once for each key, while the decision is fast only for many at
+once. An aggregation stays in the JVM, and in update mode it returns the value of each bucket that it is
 given. So a micro-batch sends it the changes of the one before, and the buckets that it needs itself.
 
 A micro-batch begins only after the one before is committed. The store therefore never has the changes of a
