@@ -8,6 +8,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
+from pubsub_cluster.pipeline.keyed import task
 from pubsub_cluster.pipeline.streaming.order import Order
 
 pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
@@ -74,6 +75,7 @@ class Tasks:
 def test_tasks_equal_a_keyed_queue(spark, cluster, tmp_path, monkeypatch, seed):
     monkeypatch.setattr(layer_store, "OPEN_ROWS_MAX", 3)
     monkeypatch.setattr(records, "BUCKET_BITS", 2)
+    monkeypatch.setattr(task, "PIECE_SIZE_BYTES", 300)
     rng, at_us = random.Random(seed), (20_000 + seed) * DAY_US
     settings = {"key": "room", "order_by": "time" if seed % 2 else None, "notify_cleared": seed % 4 != 2}
     settings |= {"cooldown_s": 25 * (seed % 3), "repeat": seed % 3 == 1, "key_ttl_s": 45}

@@ -37,6 +37,8 @@ from pubsub_cluster.protocol.queues import QueueSettings
 VALUE, FIGURE, COUNT = "__psc_value", "__psc_figure", "__psc_count"
 CLOCK_STEP_US_MAX = 60 * 10**6
 """A new driver's clock may be so far behind the last one's without ending the cooldowns."""
+PIECE_SIZE_BYTES = 4 << 20
+"""Spark counts the rows of a batch, but a decision takes memory for each match and pair."""
 _QUEUE = _SLOT = 0
 _HALF = np.uint64(32)
 
@@ -141,9 +143,15 @@ class Decider:
         return self.rows.of_columns({BUCKET: pa.array(buckets), VALUE: values})
 
 
+def _pieces(batches: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
+    for batch in filter(len, batches):
+        step = max(len(batch) * PIECE_SIZE_BYTES // batch.nbytes, 1)
+        yield from (batch.slice(first, step) for first in range(0, len(batch), step))
+
+
 def _whole_buckets(batches: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
     held: list[pa.RecordBatch] = []
-    for batch in filter(len, batches):
+    for batch in _pieces(batches):
         buckets = batch[BUCKET].to_numpy()
         cut = buckets.searchsorted(buckets[-1])
         if held and held[-1][BUCKET][-1].as_py() != buckets[-1]:
