@@ -114,6 +114,10 @@ class QueueLedger:
             len({one and one.expression for one in self._catalogue.since(notification.version, handle)}) > 1
         )
 
+    def _is_stale(self, notification, handle):
+        forms = self._catalogue.since(notification.version, handle)
+        return any(rule and notification.event["v"] <= rule.above for rule in forms)
+
     def _take(self, batch, fitting, notifications):
         new = {(one.event["room"], handle): one for one in notifications for handle in one.handles}
         for key, outcomes in fitting.items():
@@ -129,6 +133,9 @@ class QueueLedger:
                     earlier.withdrawn_by = batch
                 if key in new and any("report" not in one.actions for one in outcomes):
                     new[key].replaced.append(earlier)
+                    # A lease stops updates, even if it then leaves the notification out and never shows it.
+                    if self.is_receiving and self._is_stale(earlier, key[1]):
+                        new[key].excused.add(key[1])
         self._latest |= new
         for one in notifications:
             require(one.sequence not in self.stored, "sequences are unique", self, one)
@@ -195,6 +202,6 @@ class QueueLedger:
         if not (self.is_digest and self.model):
             return True
         forms = self._catalogue.since(one.version, handle)
-        if None in forms or (self.replaces and any(one.event["v"] <= rule.above for rule in forms)):
+        if None in forms or (self.replaces and self._is_stale(one, handle)):
             return False
         return not any(earlier.may_have_left for earlier in one.replaced)
