@@ -35,6 +35,12 @@ class Spent(NamedTuple):
         return cls(0, np.fromiter(ns, np.int64, len(ns)), np.fromiter(ns.values(), np.float64, len(ns)))
 
     @classmethod
+    def shared(cls, keys: I4, ns: int) -> Spent:
+        """Return a time divided equally among some keys."""
+        count = len(keys) if ns else 0
+        return cls(0, keys[:count].astype(np.int64), np.full(count, ns / max(count, 1)))
+
+    @classmethod
     def joined(cls, parts: Sequence[Spent]) -> Spent:
         """Return the sum of parts with the same kind of key; each key occurs once."""
         test_count, keys, ns = cls.chained(parts)

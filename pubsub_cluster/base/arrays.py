@@ -40,3 +40,10 @@ def bit_counts(sets: U8) -> I8:
         by_word = ((by_word + (by_word >> 4)) & 0x0F0F0F0F0F0F0F0F) * 0x0101010101010101 >> 56
     counts: I8 = by_word.sum(axis=-1, dtype=np.int64)
     return counts
+
+
+def with_room(column: npt.NDArray[Any], size: int) -> npt.NDArray[Any]:
+    """Return `column` if it has `size` items, and otherwise a copy with zeros up to twice as many."""
+    if size <= len(column):
+        return column
+    return np.concatenate((column, np.zeros(2 * size - len(column), column.dtype)))

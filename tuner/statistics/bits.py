@@ -43,6 +43,7 @@ NEW_TEXTS_MIN = 0.05
 # Nanoseconds. Only their ratios matter, so they are not calibrated.
 OUTPUT_NS, KERNEL_TEST_NS, KERNEL_BYTE_NS = 3.0, 25.0, 0.5
 PYTHON_TEST_NS, REWRITE_BYTE_NS = 2_000.0, 50.0
+WORDS_BYTE_NS, PROXIMITY_BYTE_NS = 150.0, 0.02
 
 
 class BitEstimates(NamedTuple):
@@ -146,7 +147,7 @@ def _estimate(
     kernel_ns = KERNEL_TEST_NS + KERNEL_BYTE_NS * texts.size_bytes
     python_ns = PYTHON_TEST_NS + KERNEL_BYTE_NS * texts.size_bytes
     if reading != AS_WRITTEN:
-        last_ns = python_ns + REWRITE_BYTE_NS * texts.size_bytes
+        last_ns = python_ns + (WORDS_BYTE_NS if reading.by_words else REWRITE_BYTE_NS) * texts.size_bytes
     elif operator == "like" or (needles.is_decided and len(needles.needles) <= 1):
         last_ns = kernel_ns
     else:
@@ -155,7 +156,9 @@ def _estimate(
         return UNKNOWN_PROBABILITY, False, -1, 0.0, last_ns
     if needles.is_decided:
         return rarest, False, -1, 0.0, last_ns
-    confirm_ns = kernel_ns if operator == "matches words" else python_ns
+    confirm_ns = (
+        KERNEL_TEST_NS + PROXIMITY_BYTE_NS * texts.size_bytes if operator == "matches words" else python_ns
+    )
     search_ns = (
         rarest * kernel_ns if operator == "like" else rarest * KERNEL_TEST_NS / 2 + all_found * confirm_ns
     )

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.base.arrays import I8, U1
+from pubsub_cluster.base.arrays import I8, U1, with_room
 from pubsub_cluster.base.deadline import check_deadline
 from pubsub_cluster.language.predicate import Predicate
 from pubsub_cluster.language.reference.normal_form import predicate_holds
@@ -144,8 +144,8 @@ class Answers:
             for constant, number in tests
         ]
         constants = [constant for constant, _ in tests]
-        first = _with_room(first, max(constants, default=0) + 1)
-        code, pattern = _with_room(code, len(self._code)), _with_room(pattern, len(self._pattern))
+        first = with_room(first, max(constants, default=0) + 1)
+        code, pattern = with_room(code, len(self._code)), with_room(pattern, len(self._pattern))
         code[code_size : len(self._code)] = self._code[code_size:]
         pattern[pattern_size : len(self._pattern)] = np.frombuffer(self._pattern[pattern_size:], np.uint8)
         self.arrays = op.Screens(first, code, pattern), questions
@@ -181,12 +181,4 @@ def _screen_of(predicate: Predicate) -> tuple[list[list[bytes]], bool]:
 def _no_questions(size: int) -> op.Questions:
     return op.Questions(
         np.full(size, -1, np.int32), np.empty((size, asked.QUESTION_WORDS), np.int64), np.zeros(1, np.int64)
-    )
-
-
-def _with_room(column: np.ndarray, size: int) -> np.ndarray:
-    return (
-        column
-        if size <= len(column)
-        else np.concatenate((column, np.zeros(2 * size - len(column), column.dtype)))
     )

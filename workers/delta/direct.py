@@ -16,7 +16,6 @@ from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE
 from pubsub_cluster.language.expression import WORD_OPERATORS
 from pubsub_cluster.language.predicate import Predicate
 from pubsub_cluster.language.strings.encoded import EncodedTest, compile_encoded
-from pubsub_cluster.language.strings.reading import Reading, reading_of
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.catalogue.codec import TEXT_OPERATOR_NAMES
 from pubsub_cluster.shm.index.layout import frozen
@@ -29,13 +28,12 @@ from pubsub_cluster.workers.kernels.delta import direct as kernels
 from pubsub_cluster.workers.kernels.delta.guards import MARKS, Rules
 from pubsub_cluster.workers.spent import Spent
 from pubsub_cluster.workers.strings.relevance import skipped
-from pubsub_cluster.workers.strings.words import rewritten_texts
+from pubsub_cluster.workers.words.unindexed import TextTerms, WordTest
 
 GAVE_UP = -1
 SCRATCH_ITEMS = 4_096
 """The most values of an event, operands of a program, and text tests of a batch."""
 
-_WORDS = frozenset(map(TEXT_OPERATOR_NAMES.index, WORD_OPERATORS))
 _GUARDS_MIN = 1_024
 _UNUSED = -2  # no predicate has this attribute
 _SUBSTRING_OPERATORS = sum(
@@ -172,41 +170,22 @@ class DirectRows:
         if is_unused := skipped.get():
             asked = {predicate for predicate, _, _ in questions}
             unused = {predicate for predicate in asked if is_unused(self._catalogue.predicate(predicate))}
-        rewritten: dict[Reading, dict[tuple[int, int], bytes]] = {}
-        span, text = (0, 0), b""
+        terms, span, text = TextTerms(data), (0, 0), b""
         for predicate, start, stop in questions:
             if predicate in unused:
                 answers.append(False)
                 continue
-            (test, reading), started_ns = self._text_test(predicate), perf_counter_ns()
-            if reading is None:
+            test, started_ns = self._text_test(predicate), perf_counter_ns()
+            if isinstance(test, WordTest):
+                answers.append(test.holds(terms, start, stop))
+            else:
                 if (start, stop) != span:
                     span, text = (start, stop), data[start:stop].tobytes()
                 answers.append(test(text))
-            else:
-                if reading not in rewritten:
-                    rewritten[reading] = self._rewritten(questions, data, reading)
-                answers.append(test(rewritten[reading][start, stop]))
             self._tests_ns[predicate] += perf_counter_ns() - started_ns
         self._test_count += question_count
         self._scratch.answer[:question_count] = answers
 
-    def _rewritten(
-        self, questions: list[list[int]], data: U1, reading: Reading
-    ) -> dict[tuple[int, int], bytes]:
-        """Return the texts of the questions for words that have one reading, by start and stop."""
-        operator_of = self._rules.predicate_operator.item
-        spans = list(
-            {
-                (start, stop)
-                for one, start, stop in questions
-                if operator_of(one) in _WORDS and self._text_test(one)[1] == reading
-            }
-        )
-        return dict(zip(spans, rewritten_texts(data, spans, reading), strict=True))
 
-
-def _test_of(predicate: Predicate) -> tuple[EncodedTest, Reading | None]:
-    """Return a predicate's test, and how to rewrite texts for it if it looks for words."""
-    reading = reading_of(predicate)
-    return compile_encoded(predicate, reading.by_words), reading if reading.by_words else None
+def _test_of(predicate: Predicate) -> EncodedTest | WordTest:
+    return WordTest(predicate) if predicate.text_operator in WORD_OPERATORS else compile_encoded(predicate)

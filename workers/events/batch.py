@@ -62,8 +62,6 @@ class EventBatch:
         The scanner's output, before event types and tenants are applied.
     layout_labels : EncodedBatch or None
         Set by a caller that knows the labels for the one layout that the batch will be matched against.
-    rewritten : dict or None
-        Texts of `flat` as searches have rewritten them. The layout and the parts of the delta share them.
     tenant_set : frozenset of int
         The keys of the tenants that have an event.
     """
@@ -71,7 +69,7 @@ class EventBatch:
     flat: FlatBatch | None = None
     scanned: FlatBatch | None = None
     layout_labels: Any = None  # the encoder imports this module
-    rewritten: dict[Any, Any] | None = None
+    _texts: dict[Any, Any] | None = None
     dense: DenseColumns | None = None
     _has_unread_times = False
     fallback_count = 0
@@ -192,7 +190,13 @@ class EventBatch:
 
     def forget_derived(self) -> None:
         """Drop what was computed from `flat`, after the scanner has refilled its arrays."""
-        self._raw = self.rewritten = None
+        self._raw = self._texts = None
+
+    def shared_texts(self) -> dict[Any, Any]:
+        """Return what searches have made of the texts of `flat`, which the layout and the delta share."""
+        if self._texts is None:
+            self._texts = {}
+        return self._texts
 
     def named_texts(self, names: Container[str] | None) -> Iterable[tuple[str, TextEntries]]:
         """Return the texts of some attributes, or of all, with their names."""

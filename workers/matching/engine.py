@@ -41,7 +41,7 @@ from pubsub_cluster.workers.matching.layout_index import LayoutIndex, Observatio
 from pubsub_cluster.workers.matching.single_event import SingleEventMatcher, delta_share
 from pubsub_cluster.workers.matching.warm_up import one_event, warm_up_encoder
 from pubsub_cluster.workers.spent import Spent
-from pubsub_cluster.workers.strings.words import warm_up_words
+from pubsub_cluster.workers.words.search import warm_up_words
 
 EMPTY_GENERATION = 0
 
@@ -382,7 +382,6 @@ class MatchEngine:
             ComputedAttributes(self._catalogue, _NONE, base.lookup.numbers).added_to(
                 base.encode(batch), batch
             )
-            warm_up_words()
 
         def test_deferred() -> None:
             Confirmer(Checker(self._catalogue), base.deferred, 0).deferred.warm_up(batch, base.layout.counts)
@@ -393,6 +392,7 @@ class MatchEngine:
                 "encode": warm_up_encoder,
                 "delta": match_delta,
                 "check": check,
+                "words": warm_up_words,
                 "deferred": test_deferred,
             }
         )

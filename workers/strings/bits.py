@@ -1,6 +1,7 @@
 """Evaluates the predicates that labels cannot decide, giving one *bit* per predicate and event.
 
-String predicates are searched together and cached (see `search`); `comparisons` compares two attributes.
+String predicates are searched together (see `search` and `workers.words`); `comparisons` compares two
+attributes.
 
 A bit is set if any value satisfies the predicate. A negated literal reads its complement.
 """
@@ -26,22 +27,25 @@ from pubsub_cluster.workers.kernels.inputs import kernel_input
 from pubsub_cluster.workers.kernels.strings import bits as kernels
 from pubsub_cluster.workers.kernels.strings.bits import TextRows
 from pubsub_cluster.workers.spent import Spent
+from pubsub_cluster.workers.strings.attributes import NO_BITS, Search
 from pubsub_cluster.workers.strings.comparisons import Comparisons
-from pubsub_cluster.workers.strings.search import NO_BITS, TextSearch
+from pubsub_cluster.workers.strings.search import TextSearch
 from pubsub_cluster.workers.strings.search_plan import SearchPlan, plan_search
 from pubsub_cluster.workers.strings.sources import Needed, Selection, Sources, mask_of, number_sources
+from pubsub_cluster.workers.words.plan import WordPlan, plan_words
+from pubsub_cluster.workers.words.search import WordSearch
 
 OWN_SEARCH_PATTERNS_MIN, OWN_SEARCHES_MAX = 4, 8
 """Each search has a cache, and takes a call in a batch of several tenants, so their number is limited."""
 
-_BITS_KEPT = 256
+_BITS_KEPT = 1_024
 _arrange_bits = FixedSignature(kernels.arrange_bits)
 
 
 class BitsPlan(NamedTuple):
     """The searches for the string predicates, by reading and tenant, and the bits that are comparisons."""
 
-    searches: list[SearchPlan]
+    searches: list[SearchPlan | WordPlan]
     compared: dict[int, int]  # the tenant of each
     sources: Sources
 
@@ -49,7 +53,8 @@ class BitsPlan(NamedTuple):
     def from_lists(cls, fields: list[Any]) -> BitsPlan:
         """Return a plan whose tuples have been decoded as lists."""
         searches, compared, sources = fields
-        return cls(list(map(SearchPlan.from_lists, searches)), compared, Sources(*sources))
+        plans = [(WordPlan if Reading(*one[0]).by_words else SearchPlan).from_lists(one) for one in searches]
+        return cls(plans, compared, Sources(*sources))
 
 
 def plan_bits(
@@ -75,7 +80,12 @@ def plan_bits(
     for rank, (key, count) in enumerate(pattern_counts.most_common()):
         if rank >= OWN_SEARCHES_MAX or count < OWN_SEARCH_PATTERNS_MIN:
             texts.setdefault((key[0], SHARED), []).extend(texts.pop(key))
-    searches = [plan_search(sorted(each), triggers) for each in texts.values()]
+    # The first search pays for splitting a text, which must not make a few rules look costly.
+    texts = dict(sorted(texts.items(), key=lambda each: -len(each[1])))
+    searches = [
+        plan_words(sorted(each), triggers) if reading.by_words else plan_search(sorted(each), triggers)
+        for (reading, _), each in texts.items()
+    ]
     bit_count = len(compared) + sum(map(len, texts.values()))
     return BitsPlan(searches, compared, number_sources(searches, texts.values(), bit_count))
 
@@ -105,13 +115,18 @@ class TextBits:
         self.bit_count = len(predicates)
         searches, compared, sources = plan or plan_bits(predicates)
         self._comparisons = Comparisons(compared, predicates) if compared else None
-        self._searches = [TextSearch(each, predicates.__getitem__, cache_bytes_max) for each in searches]
+        self._searches = [
+            WordSearch(each, predicates.__getitem__)
+            if isinstance(each, WordPlan)
+            else TextSearch(each, predicates.__getitem__, cache_bytes_max)
+            for each in searches
+        ]
         self._gate, self._places = gate if searches else None, sources.places
         self._masks = [
             mask_of(places[: None if search.looks_at_all else -1].tolist())
             for search, places in zip(searches, sources.places, strict=True)
         ]
-        self._unselected: list[tuple[TextSearch, Selection | None]] = [(one, None) for one in self._searches]
+        self._unselected: list[tuple[Search, Selection | None]] = [(one, None) for one in self._searches]
         self._seen = np.zeros(self.bit_count, np.int64)
         self._stamp = 1
         self._one_out = np.zeros(2, np.int64), np.empty(_BITS_KEPT, np.int32)
@@ -154,7 +169,7 @@ class TextBits:
         compared = [] if self._comparisons is None else [self._comparisons.spent()]
         return Spent.chained([*compared, *(search.spent() for search in self._searches)])
 
-    def _selected(self, events: EventBatch) -> list[tuple[TextSearch, Selection | None]]:
+    def _selected(self, events: EventBatch) -> list[tuple[Search, Selection | None]]:
         """Return the searches that some event needs, with a selection unless all events need all groups."""
         needed = None if self._gate is None else self._gate(events)
         if needed is None:

@@ -1,4 +1,4 @@
-"""Patterns encoded for `workers.kernels.strings.like` and `workers.kernels.strings.near`."""
+"""Patterns encoded for `workers.kernels.strings.like`."""
 
 from __future__ import annotations
 
@@ -11,11 +11,9 @@ from pubsub_cluster.language.predicate import Predicate
 from pubsub_cluster.language.strings.match import parse_like
 from pubsub_cluster.language.strings.needles import TEXT_START, TEXT_STOP
 from pubsub_cluster.language.strings.reading import reading_of
-from pubsub_cluster.language.strings.word_patterns import WordPattern, has_signs, word_pattern_of
 from pubsub_cluster.language.values import fold
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.kernels.strings.like import END, LAST_STAR, NO_PATTERN, ONE_CHARACTER, STAR
-from pubsub_cluster.workers.kernels.strings.near import NUMBER_BYTES, OF_WORDS
 
 
 def encode_likes(predicates: Mapping[int, Predicate]) -> tuple[I8, U1]:
@@ -26,9 +24,6 @@ def encode_likes(predicates: Mapping[int, Predicate]) -> tuple[I8, U1]:
         if predicate.text_operator == "like":
             start[bit] = len(encoded)
             encoded += encode_like(predicate)
-        elif has_signs(predicate):
-            start[bit] = len(encoded)
-            encoded += encode_words(word_pattern_of(predicate))
     return frozen(start), frozen(np.frombuffer(encoded, np.uint8))
 
 
@@ -44,18 +39,6 @@ def encode_like(predicate: Predicate) -> bytes:
             encoded.append(LAST_STAR if number == len(pieces) - 1 else STAR)
         for part in piece:
             encoded.extend(part.encode() if isinstance(part, str) else [ONE_CHARACTER])
-    encoded.append(END)
-    return bytes(encoded)
-
-
-def encode_words(pattern: WordPattern) -> bytes:
-    """Return a pattern of ``matches words``."""
-    encoded = bytearray([OF_WORDS, pattern.is_folded, len(pattern.terms)])
-    encoded += pattern.distance.to_bytes(NUMBER_BYTES, "little")
-    for number, term in enumerate(pattern.terms):
-        for spelling in term:
-            written = spelling[1:].encode()
-            encoded += bytes([number]) + len(written).to_bytes(NUMBER_BYTES, "little") + written
     encoded.append(END)
     return bytes(encoded)
 

@@ -17,6 +17,7 @@ from pubsub_cluster.language.strings.reading import AS_WRITTEN
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.kernels.strings.bits import NO_GROUP, TextRows
 from pubsub_cluster.workers.strings.search_plan import SearchPlan
+from pubsub_cluster.workers.words.plan import WordPlan
 
 NAMED_PLACES_MAX = 512
 """Further groups share places, so an event may be searched for a group that it does not need."""
@@ -64,7 +65,9 @@ class Selection(NamedTuple):
 
 
 def number_sources(
-    searches: Sequence[SearchPlan], predicates: Iterable[Iterable[tuple[int, Predicate]]], bit_count: int
+    searches: Sequence[SearchPlan | WordPlan],
+    predicates: Iterable[Iterable[tuple[int, Predicate]]],
+    bit_count: int,
 ) -> Sources:
     """Return the sources, given the (bit, predicate) of each search."""
     of_bit, is_rewritten, masks, places, named_count = [-1] * bit_count, [], list[int](), [], 0

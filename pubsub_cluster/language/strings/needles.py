@@ -6,7 +6,7 @@ patterns, and literals longer than `NEEDLE_LENGTH_MAX`, it only shows that the f
 
 Needles are UTF-8, anchored by `TEXT_START` and `TEXT_STOP`, which never occur in UTF-8. Case-insensitive
 needles are folded and searched in the folded string. All are searched in the string as the predicate's
-`Reading` rewrites it.
+`Reading` rewrites it. Words have a search of their own (`workers.words`), so their needles serve estimates.
 """
 
 from __future__ import annotations
@@ -121,8 +121,10 @@ def needles_of(predicate: Predicate, with_boundaries: bool = False) -> Needles:
 
 def _needles_of_words(pattern: WordPattern) -> Needles:
     # The longest literals of a term's spellings are one choice, the second longest another, and so on.
-    choices = [one for term in pattern.terms for one in zip(*map(literals_in, term), strict=False)]
-    useful = [one for one in choices if " " not in one] or choices
+    by_term = [list(zip(*map(literals_in, term), strict=False)) for term in pattern.terms]
+    if by_term[1:]:  # a choice for each term, so that the rarest choice names a term
+        return _encoded([one for choices in by_term for one in choices[:1]], pattern.is_folded, False)
+    useful = [one for one in by_term[0] if " " not in one] or by_term[0]
     return _encoded(useful[:CHOICES_MAX], pattern.is_folded, pattern.is_literal)
 
 

@@ -15,9 +15,10 @@ from pubsub_cluster.workers.delta import bitmaps
 from pubsub_cluster.workers.delta import index as delta
 from pubsub_cluster.workers.delta.bitmaps import compile_rows
 from pubsub_cluster.workers.encoding import gate
-from pubsub_cluster.workers.strings import bits, search, sources
+from pubsub_cluster.workers.strings import bits, sources
 from tests.support.matching_cases import Case
 from tests.support.tenant_rules import Rules
+from tests.support.words import watch_readings
 
 TENANTS = "default", "shop", "logs"
 WORDS = "bike", "bikes", "café", "cafe", "road"
@@ -105,10 +106,8 @@ READS = {
 @pytest.mark.parametrize("name", READS)
 def test_only_the_texts_that_a_rule_can_need_are_rewritten(name, is_built, monkeypatch):
     rules, expected = READS[name]
-    counts, rewritten = [], search.rewritten
-    monkeypatch.setattr(
-        search, "rewritten", lambda rows, how: counts.append(len(rows.event)) or rewritten(rows, how)
-    )
+    counts = []
+    watch_readings(monkeypatch, lambda rows: counts.append(len(rows.event)))
     matcher = Rules(rules, len(rules) * is_built, clauses_max=1)
     for form in FORMS:
         counts.clear()
@@ -139,9 +138,9 @@ def test_direct_matching_tests_only_the_texts_of_the_own_tenant(monkeypatch):
 
 def test_a_gate_that_single_events_always_pass_rests_but_closes_again(monkeypatch):
     matcher, often = Rules([("shop", f"s = 1 AND a {BIKE}")], 1), 3 * gate.OPEN_EVENTS
-    calls, needed, rewritten = Counter(), gate.Gate._needed, search.rewritten
+    calls, needed = Counter(), gate.Gate._needed
     monkeypatch.setattr(gate.Gate, "_needed", lambda *given: calls.update(["gate"]) or needed(*given))
-    monkeypatch.setattr(search, "rewritten", lambda *given: calls.update(["text"]) or rewritten(*given))
+    watch_readings(monkeypatch, lambda _: calls.update(["text"]))
 
     def calls_for(tenant, service):
         calls.clear()

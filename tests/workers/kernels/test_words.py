@@ -1,35 +1,39 @@
 """The kernels for words, accents and stems against their Python forms."""
 
+import os
 import sys
 import unicodedata
+from concurrent.futures import ThreadPoolExecutor
+from itertools import groupby, pairwise
 from random import Random
 
-import numpy as np
 import pytest
 
+from pubsub_cluster import Engine, search
 from pubsub_cluster.base.deadline import OutOfTime, Watch
 from pubsub_cluster.language.strings.accents import unaccented
 from pubsub_cluster.language.strings.reading import Reading
 from pubsub_cluster.language.strings.words import CLASSIFIED_MAX, class_of
-from pubsub_cluster.language.values import encode_texts
-from pubsub_cluster.shm.index.layout import frozen
-from pubsub_cluster.workers.kernels.strings.bits import TextRows
-from pubsub_cluster.workers.kernels.strings.words import CLASS_MASK
-from pubsub_cluster.workers.strings import word_table, words
-from pubsub_cluster.workers.strings.words import rewritten
-from tests.support.words import compounds_of, text_of
+from pubsub_cluster.workers.kernels.words.boundaries import CLASS_MASK
+from pubsub_cluster.workers.strings.accents import unaccented_rows
+from pubsub_cluster.workers.words import characters, table
+from tests.support.words import compounds_of, rows_of, text_of
 
 WORDS = Reading(by_words=True)
 
 
-def rewritten_texts(texts, how):
-    offset, data = encode_texts(texts)
-    zeros = frozen(np.zeros(len(texts), np.int32))
-    rows = TextRows(zeros, zeros, frozen(offset[:-1]), frozen(offset[1:]), np.frombuffer(data, np.uint8))
-    rows = rewritten(rows, how)
-    return [
-        rows.data[start:stop].tobytes().decode() for start, stop in zip(rows.start, rows.stop, strict=True)
-    ]
+def rewritten_texts(texts, how, words=table.WORD_TABLE):
+    """Return what `Reading.text` should, put together from the table's words."""
+    rows, found = rows_of(texts), []
+    if not how.by_words:
+        _, _, starts, stops, data = unaccented_rows(rows)
+        return [data[start:stop].tobytes().decode() for start, stop in zip(starts, stops, strict=True)]
+    offsets, numbers, _ = words.numbered(rows[2:], len(rows.data), how, {})
+    for start, stop in pairwise(offsets):
+        each = words.terms(numbers[start:stop], how).replace("\n", "\t").split("\t")[:-1]
+        versions = (" " + "".join(one[2:] for one in each if ord(one[0]) >> at & 1) for at in range(6))
+        found.append("".join(version for version, _ in groupby(versions)))
+    return found
 
 
 @pytest.mark.parametrize(
@@ -64,7 +68,9 @@ def test_every_canonical_variant_has_the_same_words():
 
 
 def test_the_table_has_the_class_of_every_character():
-    assert (words.character_classes() & CLASS_MASK).tolist() == list(map(class_of, range(CLASSIFIED_MAX)))
+    assert (characters.character_classes() & CLASS_MASK).tolist() == list(
+        map(class_of, range(CLASSIFIED_MAX))
+    )
 
 
 def test_marks_that_may_compose_are_rewritten_like_single_texts():
@@ -75,21 +81,41 @@ def test_marks_that_may_compose_are_rewritten_like_single_texts():
     assert rewritten_texts(texts, WORDS) == list(map(WORDS.text, texts))
 
 
-def test_hindi_with_a_dot_below_stays_in_the_kernel(monkeypatch):
-    monkeypatch.setattr(words, "spaced_words", lambda text, **_: "left to Python")
-    text = "बड\u093cी ज\u093c्यादा"
-    assert rewritten_texts([text], WORDS) == [f" {text} "]
+def test_an_unusual_word_sends_only_itself_to_python(monkeypatch):
+    how, words, seen = Reading(True, True, "english", compounds=True), table.WordTable(), []
+    usual, long = "It's an up-to-date text बड\u093cी ज\u093c्यादा", "3fa9c1" * 100
+    rewritten_texts([usual], how, words)
+    for name in ("visible", "_analysis"):
+        real = getattr(table, name)
+        monkeypatch.setattr(
+            table, name, lambda text, *more, real=real: seen.append(text) or real(text, *more)
+        )
+    texts = [usual, f"{usual} cafe\u0301 {usual} {long}"]
+    assert rewritten_texts(texts, how, words) == list(map(how.text, texts))
+    assert sorted(seen) == [long, "cafe\u0301", "café"]
+
+
+@pytest.mark.parametrize("how", [WORDS, Reading(True, True), Reading(True, compounds=True)], ids=str)
+def test_text_outside_nfc_is_split_as_python_splits_it(how):
+    random = Random(4)
+    chars = (
+        "aa1.,-'=¨  \n東カ・\u3099\u1112\u1161\u11ab\u0301\u0323\u0338\u0387\u1fef\u200d\uf900\u2000\u095c"
+    )
+    texts = ["".join(random.choices(chars, k=random.randrange(9))) for _ in range(3_000)]
+    assert rewritten_texts(texts, how) == list(map(how.text, texts))
 
 
 @pytest.mark.parametrize(("words_max", "size_bytes_max"), [(4, 4_096), (256, 64)])
 def test_words_that_do_not_fit_the_table_are_still_rewritten(words_max, size_bytes_max, monkeypatch):
-    monkeypatch.setattr(word_table, "WORDS_MAX", words_max)
-    monkeypatch.setattr(word_table, "SIZE_BYTES_MAX", size_bytes_max)
-    monkeypatch.setattr(words, "WORD_TABLE", type(word_table.WORD_TABLE)())
-    random, how = Random(2), Reading(True, True, "french")
+    monkeypatch.setattr(table, "WORDS_MAX", words_max)
+    monkeypatch.setattr(table, "WORD_BYTES_MAX", size_bytes_max)
+    monkeypatch.setattr(table, "ANALYSIS_BYTES_MAX", size_bytes_max)
+    random, how, words = Random(2), Reading(True, True, "french"), table.WordTable()
     for _ in range(50):
         texts = [text_of(random, 5), "é" * 200, "Ⱥ" * 80 + "é", text_of(random, 9)][random.randrange(4) :]
-        assert rewritten_texts(texts, how) == list(map(how.text, texts))
+        assert rewritten_texts(texts, how, words) == list(map(how.text, texts))
+        rewritten_texts(["a"], how, words)
+        assert words.number_stop <= words_max + 1
 
 
 class OneStep(Watch):
@@ -101,10 +127,55 @@ class OneStep(Watch):
         self.is_spent = True
 
 
-def test_an_interrupted_batch_keeps_the_words_that_it_stemmed(monkeypatch):
-    monkeypatch.setattr(words, "WORD_TABLE", type(word_table.WORD_TABLE)())
-    how = Reading(True, False, "english")
+def test_an_interrupted_batch_keeps_the_words_that_it_stemmed():
+    how, words = Reading(True, False, "english"), table.WordTable()
     with pytest.raises(OutOfTime), OneStep():
-        rewritten_texts(["bikes cars"], how)
+        rewritten_texts(["bikes cars"], how, words)
     with OneStep():
-        assert rewritten_texts(["bikes cars"], how) == [" bike car "]
+        assert rewritten_texts(["bikes cars"], how, words) == [" bike car "]
+
+
+def engine_with(*typed):
+    engine = Engine()
+    engine.subscribe_many({"id": one, "expr": search(one, ["t"], "english", syntax="full")} for one in typed)
+    engine.rebuild()
+    return engine
+
+
+@pytest.mark.heavy
+def test_a_text_is_split_once_and_its_words_serve_every_thread(monkeypatch):
+    typed, event = ["bikes", "bik*", '"red bik*"', "bikes -6"], {"t": "Two red bikes, 6.1 kg"}
+    engine_with(*typed).match(event)
+    engine, calls, call = engine_with(*typed), [], table._number_words.call
+    monkeypatch.setattr(table._number_words, "call", lambda *given: calls.append(1) or call(*given))
+    monkeypatch.setattr(table, "_analysis", None)
+    with ThreadPoolExecutor(1) as pool:
+        assert pool.submit(engine.match, event).result() == typed
+    assert len(calls) == 1
+
+
+@pytest.mark.heavy
+def test_engines_in_threads_stay_right_while_they_clear_each_others_words(monkeypatch):
+    def wrong_count(letter):
+        engine = engine_with(f"{letter}yes", f"{letter}no")
+        events = ({"t": f"{at}{letter} {letter}yes {at} and so on"} for at in range(100))
+        return sum(engine.match(event) != [f"{letter}yes"] for event in events)
+
+    monkeypatch.setattr(table, "ANALYSIS_BYTES_MAX", 200)
+    with ThreadPoolExecutor(3) as pool:
+        assert list(pool.map(wrong_count, "abc")) == [0, 0, 0]
+
+
+@pytest.mark.heavy
+@pytest.mark.filterwarnings("ignore:.*multi-threaded:DeprecationWarning")
+def test_a_fork_matches_though_the_parent_held_the_table():
+    engine = engine_with("bikes")
+    engine.match({"t": "a bike"})
+    with table.WORD_TABLE.lock:
+        if not (pid := os.fork()):
+            is_right = False
+            try:
+                is_right = not table.WORD_TABLE.lock.locked() and engine.match({"t": "bike"}) == ["bikes"]
+            finally:
+                os._exit(not is_right)
+    assert os.waitpid(pid, 0)[1] == 0

@@ -11,7 +11,6 @@ measured ones. For those, work also has the texts that are rewritten and the ste
 import itertools
 from random import Random
 from typing import NamedTuple
-from unittest import mock
 
 import msgspec
 import pytest
@@ -29,7 +28,7 @@ from pubsub_cluster.tuner.builder import build_layout
 from pubsub_cluster.tuner.statistics.payload_sample import PayloadSample
 from pubsub_cluster.workers.kernels.matching.observe import CANDIDATES
 from pubsub_cluster.workers.matching.engine import MatchEngine
-from pubsub_cluster.workers.strings import search
+from tests.support.words import watch_readings
 
 SMALL, LARGE = 150, 1_500
 EVENT_COUNT = 100
@@ -146,13 +145,9 @@ def work_per_event(rules, make_event, sample_count=2 * EVENT_COUNT):
     engine.attach_layout(1, build_layout(catalogue, counts, 0, sample.decoded(catalogue, counts), 1))
     events = [make_event() for _ in range(EVENT_COUNT)]
     batch = engine.read(*payload_from_documents("json", list(map(msgspec.json.encode, events)))[:2], counts)
-    sizes, rewritten = [], search.rewritten
-
-    def counted(texts, reading):
-        sizes.append((texts.stop - texts.start).sum())
-        return rewritten(texts, reading)
-
-    with mock.patch.object(search, "rewritten", counted):
+    sizes = []
+    with pytest.MonkeyPatch.context() as patch:
+        watch_readings(patch, lambda texts: sizes.append((texts.stop - texts.start).sum()))
         offsets, rows, _ = engine.match_batch(batch, 1, counts)
     steps = engine._generations[1].confirmer.meter.arrays.row_steps.sum()
     tests = engine.costs(1, counts, 0).test_count

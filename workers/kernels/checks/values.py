@@ -23,7 +23,7 @@ from pubsub_cluster.workers.kernels.parsing.entries import KIND_BOOLEAN, KIND_NU
 from pubsub_cluster.workers.kernels.scalars import int64
 from pubsub_cluster.workers.kernels.strings import like
 from pubsub_cluster.workers.kernels.strings.automaton import folded_char
-from pubsub_cluster.workers.kernels.strings.words import GAP, space_words
+from pubsub_cluster.workers.kernels.words.boundaries import GAP, space_words
 
 Value: TypeAlias = tuple[int, int, float, int]
 """An entry's kind, whole, part and stop."""

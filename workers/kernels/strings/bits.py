@@ -1,9 +1,9 @@
 """Finds the string predicates (*bits*) that each string satisfies, from a cache or by one search.
 
 An automaton's *output* is a bit, or ``~bit`` for a candidate that needs confirmation. A candidate is
-dropped unless the string has all the needles that it requires. LIKE patterns and those of words are confirmed
-here (see `like` and `near`), and strings with remaining candidates are listed for Python. The cache compares
-strings in full, so hash collisions are harmless.
+dropped unless the string has all the needles that it requires. LIKE patterns are confirmed
+here (see `like`), and strings with remaining candidates are listed for Python. The cache compares strings in
+full, so hash collisions are harmless.
 """
 
 from __future__ import annotations
@@ -16,7 +16,6 @@ from pubsub_cluster.workers.kernels.parsing.entries import KIND_TEXT
 from pubsub_cluster.workers.kernels.scalars import Word, int64, uint64
 from pubsub_cluster.workers.kernels.strings.automaton import Automata, Folding, search_text
 from pubsub_cluster.workers.kernels.strings.like import FAILS, HOLDS, NO_PATTERN, confirm_like
-from pubsub_cluster.workers.kernels.strings.near import OF_WORDS, confirm_words
 from pubsub_cluster.workers.kernels.tables import Index
 from pubsub_cluster.workers.kernels.text import MIX_A, hash_of, same_tails, word_of
 
@@ -256,11 +255,7 @@ def find_bits(
                         continue
                 if output < 0 and groups.like_start[~output] != NO_PATTERN:
                     groups.work[2 * ~output + 1] += size
-                    head = groups.like_start[~output]
-                    if groups.like[head] == OF_WORDS:
-                        answer = confirm_words(text, groups.like, head, folding)
-                    else:
-                        answer = confirm_like(text, groups.like, head, folding)
+                    answer = confirm_like(text, groups.like, groups.like_start[~output], folding)
                     if answer == FAILS:
                         continue
                     if answer == HOLDS:

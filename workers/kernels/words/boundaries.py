@@ -1,15 +1,15 @@
 """`language.strings.words.spaced_words` on UTF-8 bytes, for text that is already in NFC.
 
 The table of characters has the class in its low bits, some flags, and the canonical combining class in its
-high byte. With these the kernel notices text that may not be in NFC, which Python then rewrites.
+high byte. With these the kernel notices text that may not be in NFC, which Python then normalises.
 Only the table for joined words has the classes `APOSTROPHE` and `NUMBER_SEPARATOR`, and the flag `DIGIT`.
 """
 
 from __future__ import annotations
 
-from pubsub_cluster.base.arrays import I8, U1, U2
+from pubsub_cluster.base.arrays import U1, U2
 from pubsub_cluster.language.strings import words
-from pubsub_cluster.workers.kernels._jit import kernel, leaf, routine
+from pubsub_cluster.workers.kernels._jit import leaf, routine
 from pubsub_cluster.workers.kernels.scalars import int64
 from pubsub_cluster.workers.kernels.tables import Index
 
@@ -134,18 +134,3 @@ def space_words(data: U1, at: int, stop: int, classes: U2, out: U1, to: int) -> 
     out[to] = _SPACE
     to += int(in_word)
     return to if is_normal else ~to
-
-
-@kernel
-def space_texts(data: U1, start: I8, stop: I8, classes: U2, out: U1, offsets: I8) -> int:
-    """Rewrite each ``data[start[i]:stop[i]]`` to ``out[offsets[i]:offsets[i + 1]]``.
-
-    Texts that may not be in NFC are left empty. Returns their number.
-    """
-    offsets[0] = 0
-    left_count = 0
-    for row in range(len(start)):
-        end = space_words(data, start[row], stop[row], classes, out, offsets[row])
-        offsets[row + 1] = max(end, offsets[row])
-        left_count += int(end < 0)
-    return left_count

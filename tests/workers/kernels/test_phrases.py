@@ -1,9 +1,9 @@
 """Patterns of words: the kernel and Python by the definition, and the engine by the naive matcher."""
 
+from contextlib import suppress
 from itertools import combinations
 from random import Random
 
-import numpy as np
 import pytest
 from numba import config
 
@@ -11,15 +11,15 @@ from pubsub_cluster import Engine, ExpressionError, LimitError, attr
 from pubsub_cluster.base.deadline import OutOfTime, Watch
 from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.reference.naive import NaiveMatcher
-from pubsub_cluster.language.strings.match import compile_operator
-from pubsub_cluster.language.strings.reading import Reading
-from pubsub_cluster.language.strings.stems import LANGUAGES, stem
+from pubsub_cluster.language.strings.match import compile_operator, compile_text
+from pubsub_cluster.language.strings.reading import Reading, reading_of
+from pubsub_cluster.language.strings.stems import stem
 from pubsub_cluster.language.strings.word_patterns import word_pattern
-from pubsub_cluster.shm.index.layout import frozen
-from pubsub_cluster.workers.kernels.strings.bits import TextRows
-from pubsub_cluster.workers.strings.search import TextSearch
-from pubsub_cluster.workers.strings.search_plan import plan_search
-from tests.support.words import compounds_of
+from pubsub_cluster.workers.words import search as word_search
+from pubsub_cluster.workers.words import unindexed
+from pubsub_cluster.workers.words.plan import plan_words
+from pubsub_cluster.workers.words.search import WordSearch
+from tests.support.words import compounds_of, rows_of
 
 pytestmark = pytest.mark.filterwarnings("ignore::pubsub_cluster.SubscriptionWarning")
 
@@ -44,9 +44,8 @@ def in_kernel(pattern, text, stemmed=None):
     """Return whether the text has the pattern; None if the kernel left that to Python."""
     rule = attr("t").matches_words(pattern, ignore_case=True, ignore_accents=True, stemmed=stemmed)
     (predicate,), asked = normalise(rule.expression).predicates, []
-    search = TextSearch(plan_search([(0, predicate)]), lambda bit: asked.append(bit) or predicate)
-    data, zero = np.frombuffer(text.encode(), np.uint8), frozen(np.zeros(1, np.int32))
-    _, bits = search.find(TextRows(zero, zero, frozen(np.array([0])), frozen(np.array([len(data)])), data))
+    search = WordSearch(plan_words([(0, predicate)]), lambda bit: asked.append(bit) or predicate)
+    _, bits = search.find(rows_of([text]))
     return None if asked else 0 in bits
 
 
@@ -141,18 +140,96 @@ class NoTime(Watch):
         raise OutOfTime(name)
 
 
-def test_a_repetitive_text_is_left_to_python_which_can_be_interrupted():
-    pattern, text, engine = "a b ~200", "b " + "x " * 300 + "a x " * 600, Engine()
-    assert in_kernel(pattern, text) is None
-    engine.subscribe(attr("t").matches_words(pattern), id="it")
-    engine.rebuild()
-    assert [engine.match({"t": text + end}) for end in "xb"] == [[], ["it"]]
+def test_the_work_on_a_repetitive_text_is_linear():
+    (predicate,), spent_ns = normalise(attr("t").matches_words("a b ~200").expression).predicates, []
+    for size in (100, 1_000):
+        search = WordSearch(plan_words([(0, predicate)]), None)
+        events, _ = search.find(rows_of(["b " + "x " * 300 + "a x " * size + end for end in "xb"]))
+        assert events.tolist() == [1]
+        spent_ns.append(search.spent().ns.sum())
+    assert 0 < spent_ns[1] <= 12 * spent_ns[0]
+
+
+@pytest.mark.parametrize("patterns", [["a " * 30 + "b"], [f"a b ~{distance}" for distance in range(30)]])
+def test_much_work_on_one_text_can_be_interrupted_and_repeated(patterns, monkeypatch):
+    monkeypatch.setattr(word_search, "STEPS_MIN", 100)
+    predicates = [normalise(attr("t").matches_words(one).expression).predicates[0] for one in patterns]
+    search, rows = WordSearch(plan_words(list(enumerate(predicates))), None), rows_of(["a " * 200 + "b", "a"])
+    with pytest.raises(OutOfTime, match="proximity"), NoTime():
+        search.find(rows)
+    assert sorted(zip(*search.find(rows), strict=True)) == [(0, bit) for bit in range(len(patterns))]
     with pytest.raises(OutOfTime), NoTime():
-        compile_operator("matches words", pattern)(text)
+        compile_operator("matches words", "a b ~2")("a b")
 
 
-def test_the_table_of_words_can_number_all_readings_with_a_byte():
-    assert (len(LANGUAGES) + 1) * 2 * 3 <= 256
+@pytest.mark.heavy
+@pytest.mark.parametrize("seed", range(6))
+def test_plans_and_single_tests_agree_with_python_on_unusual_words(seed, monkeypatch):
+    draw, predicates = Random(seed), {}
+    monkeypatch.setattr(word_search, "SLICE_BYTES", 200)
+    monkeypatch.setattr(word_search, "_TOKENS_MIN", 2)
+    monkeypatch.setattr(word_search, "_LISTS_MIN", 2)
+    monkeypatch.setattr(unindexed, "SEARCH_BYTES_MIN", 100)
+    words = [*draw.sample(HARD_WORDS, 6), "™", "he'll", "1,500.5", *(compounds_of(draw, 4) for _ in range(6))]
+    texts = [" ".join(draw.choices(words, k=draw.randrange(30))) for _ in range(30)]
+    pieces = [
+        *words,
+        *(piece for word in words for piece in Reading(True, compounds=True).text(word).split()),
+    ]
+    for _ in range(150):
+        options = {"ignore_case": draw.random() < 0.7, "ignore_accents": seed % 2 == 0}
+        options["stemmed"] = [None, "english", "french"][seed % 3]
+        phrase = " ".join(draw.choices(pieces, k=draw.randint(1, 3))) + draw.choice(["", "", "*", "\u2016"])
+        pattern = draw.choice([phrase, random_pattern(draw, pieces)[0]])
+        with suppress(ExpressionError):
+            for rule in (
+                attr("t").contains_words(phrase, **options),
+                attr("t").matches_words(pattern, **options),
+            ):
+                (one,) = normalise(rule.expression).predicates
+                predicates.setdefault(reading_of(one), []).append(one)
+    rows, match_count = rows_of(texts), 0
+    terms, spans = (
+        unindexed.TextTerms(rows.data),
+        list(zip(rows.start.tolist(), rows.stop.tolist(), strict=True)),
+    )
+    for each in predicates.values():
+        events, bits = WordSearch(plan_words(list(enumerate(each))), each.__getitem__).find(rows)
+        for bit, predicate in enumerate(each):
+            oracle, single = compile_text(predicate), unindexed.WordTest(predicate)
+            expected = {at for at, text in enumerate(texts) if oracle(text)}
+            assert set(events[bits == bit].tolist()) == expected, predicate
+            assert {at for at, span in enumerate(spans) if single.holds(terms, *span)} == expected, predicate
+            match_count += len(expected)
+    assert match_count > 300
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize(
+    ("pattern", "text"),
+    [
+        ("a " * 40 + "b", "a " * 50 + "{}"),
+        ("a" * 300 + "b", "a" * 300 + "{}"),
+        ("a" * 300 + "b* z ~0", "z " + "a" * 300 + "{}x"),
+        ("a*|a_a*|a_a_a|a_a_a_a|a_a|a b ~0", "b x " + "a " * 1_000 + "{}"),
+    ],
+    ids=["long phrase", "long word", "long prefix", "many overlaps"],
+)
+def test_python_decides_what_exceeds_the_kernels_bounds(pattern, text):
+    assert in_kernel(pattern, text.format("b")) is None
+    engine = Engine()
+    engine.subscribe(attr("t").matches_words(pattern))
+    engine.rebuild()
+    assert engine.publish([{}, *({"t": ["", text.format(end)]} for end in "cb")]).counts.tolist() == [0, 0, 1]
+
+
+@pytest.mark.heavy
+def test_a_text_with_more_matches_than_the_output_holds_has_them_all():
+    (word,) = normalise(attr("t").contains_words("a").expression).predicates
+    events, bits = WordSearch(plan_words([(bit, word) for bit in range(9_000)]), None).find(
+        rows_of(["b", "a"])
+    )
+    assert set(events) == {1} and sorted(bits) == list(range(9_000))
 
 
 def test_wrong_patterns_are_refused():

@@ -1,0 +1,4 @@
+"""The kernels of `workers.words`.
+
+Reading order: `numbering`, `tokens`, `phrases`, `proximity`.
+"""

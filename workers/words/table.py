@@ -1,0 +1,185 @@
+"""The process's table of words, with what stems, accents and compounds make of each.
+
+It outlives layouts and engines, so Python analyses a word once. A full table is replaced by an empty one.
+"""
+
+from __future__ import annotations
+
+import os
+import threading
+import unicodedata
+from itertools import count
+from typing import Any, NamedTuple
+
+import numpy as np
+
+from pubsub_cluster.base.arrays import I4, I8, U1
+from pubsub_cluster.base.deadline import check_deadline
+from pubsub_cluster.language.strings.reading import Reading
+from pubsub_cluster.language.strings.words import visible
+from pubsub_cluster.shm.index.layout import frozen
+from pubsub_cluster.workers.kernels._jit import FixedSignature
+from pubsub_cluster.workers.kernels.words import numbering, tokens
+from pubsub_cluster.workers.kernels.words.numbering import FREE, FULL
+from pubsub_cluster.workers.strings.accents import STEP_NAME
+from pubsub_cluster.workers.strings.cache import SEED
+from pubsub_cluster.workers.words.characters import NO_CLASSES, classes_for
+
+WORDS_MAX, WORD_BYTES_MAX, ANALYSIS_BYTES_MAX = 1 << 18, 4 << 20, 16 << 20
+"""Over all readings. A single text that needs more gets it until the next text comes."""
+SLICE_BYTES = 1 << 18
+"""Of the texts that are numbered at a time: they fit in the table, and other threads get their turn."""
+
+_PLAIN = f"{tokens.MASK_BASE + tokens.ALL_VERSIONS:c} "
+_number_words = FixedSignature(numbering.number_words)
+_write_analyses = FixedSignature(tokens.write_analyses)
+_epochs = count()
+
+Texts = tuple[I8, I8, U1]
+"""Starts, stops and data."""
+
+
+class Numbered(NamedTuple):
+    """Text i has the words ``numbers[offsets[i]:offsets[i + 1]]`` of the table with this epoch."""
+
+    offsets: I8
+    numbers: I4
+    epoch: int
+
+
+class WordTable:
+    """Hold `lock` from `numbered` until the last call that takes its numbers."""
+
+    def __init__(self) -> None:
+        self.lock = threading.Lock()
+        self._clear(0)
+
+    def after_fork(self) -> None:
+        """Start afresh if a thread of the parent was writing."""
+        if self.lock.locked():
+            self.lock = threading.Lock()
+            self._clear(0)
+
+    @property
+    def number_stop(self) -> int:
+        """All numbers are below this."""
+        return int(self._words.start.item(FREE))
+
+    def numbered(self, texts: Texts, size_bytes: int, reading: Reading, known: dict[Any, Any]) -> Numbered:
+        """Return the words of some texts. `known` has what other searches made of the same data."""
+        splitting = reading.joins, reading.compounds
+        key = splitting, texts[0].tobytes(), texts[1].tobytes()
+        found: Numbered | None = known.get(key)
+        if found is not None and found.epoch == self._epoch:
+            return found
+        if self._scale != 1 or self._analysis_bytes > ANALYSIS_BYTES_MAX:
+            self._clear(1)
+        classes, is_normal, scale = classes_for(*splitting), False, 1
+        while True:
+            offsets, numbers = out = np.empty(len(texts[0]) + 1, np.int64), np.empty(2 * size_bytes, np.int32)
+            scratch = self._scratch if size_bytes < len(self._scratch[1]) else _scratch_for(size_bytes)
+            result = _number_words.call(texts, classes, self._words, (SEED, is_normal), scratch, out)
+            if not result:
+                found = known[key] = Numbered(offsets, numbers[: offsets.item(-1)].copy(), self._epoch)
+                return found
+            if result == FULL:
+                self._clear(scale)
+                scale *= 4
+            else:
+                texts = _normalised(texts, numbers[: 3 * result].reshape(-1, 3).tolist())
+                is_normal, size_bytes = True, len(texts[2])
+
+    def analyses(self, reading: Reading) -> tokens.Analyses:
+        """Return what is known of the words in a reading; valid until the next call of another method."""
+        key = reading._replace(whole_numbers=False) if reading.whole_numbers else reading
+        if key not in self._starts:
+            self._starts[key] = np.zeros(len(self._words.start), np.int32)
+        keeps = tokens.KEEPS_NONE if reading.stemmed else tokens.KEEPS_ASCII_LETTERS
+        keeps = keeps if reading.joins else tokens.KEEPS_ALL
+        return tokens.Analyses(*self._words[1:], self._starts[key], self._heap, keeps, reading.whole_numbers)
+
+    def analyse(self, numbers: I4, reading: Reading) -> None:
+        """Add the analyses of some words, which may repeat."""
+        start, heap = self._words.start.data, self._words.heap.data
+        found: dict[int, bytes] = {}
+        try:
+            for number in set(numbers.tolist()):
+                check_deadline(STEP_NAME)
+                found[number] = _analysis(str(heap[start[number] : start[number + 1] - 1], "utf-8"), reading)
+        finally:  # also when time is up, so that later batches stop being slow
+            self._keep(found, reading)
+
+    def terms(self, numbers: I4, reading: Reading) -> str:
+        """Return a text in which every term of some words has spaces around it."""
+        out, missing = self._scratch[0], np.empty_like(numbers)
+        while True:
+            end, missing_count = _write_analyses.call(numbers, self.analyses(reading), out, missing)
+            if missing_count:
+                self.analyse(missing[:missing_count], reading)
+            elif end == FULL:
+                out = np.empty(4 * len(out), np.uint8)
+            else:
+                return str(out.data[:end], "utf-8")
+
+    def warm_up(self) -> None:
+        """Compile or load the kernels, without the time that the table of characters takes."""
+        none, out = frozen(np.zeros(0, np.int64)), (np.zeros(1, np.int64), np.zeros(0, np.int32))
+        texts = none, none, frozen(np.zeros(0, np.uint8))
+        _number_words(texts, NO_CLASSES, self._words, (SEED, False), self._scratch, out)
+        self.terms(out[1], Reading(by_words=True))
+
+    def _keep(self, found: dict[int, bytes], reading: Reading) -> None:
+        written, at = b"".join(found.values()), self._analysis_bytes
+        self._analysis_bytes = stop = at + len(written)
+        if stop > len(self._heap):
+            self._heap = np.concatenate((self._heap[:at], np.empty(len(written) + at // 2, np.uint8)))
+        self._heap.data[at:stop] = written
+        starts = self.analyses(reading).start.data
+        for number, analysis in found.items():
+            starts[number], at = at, at + len(analysis)
+
+    def _clear(self, scale: int) -> None:
+        """Make room for `scale` times the limits. A process that never sees a word pays for none."""
+        self._scale, self._epoch = 0, next(_epochs)  # so that the next call repairs an interrupted one
+        start, heap = (
+            np.empty(scale * WORDS_MAX + 2, np.int32),
+            np.empty(scale * WORD_BYTES_MAX + 1, np.uint8),
+        )
+        start[:2], heap[0] = 1, ord(" ")
+        self._words = numbering.Vocabulary(np.zeros(2 * scale * WORDS_MAX, np.int32), start, heap)
+        self._starts: dict[Reading, I4] = {}
+        self._heap, self._analysis_bytes = np.empty(1, np.uint8), 1
+        self._scratch, self._scale = _scratch_for(SLICE_BYTES * bool(scale)), scale
+
+
+def _scratch_for(size_bytes: int) -> tuple[U1, I4]:
+    return np.empty(2 * size_bytes + 2, np.uint8), np.empty(size_bytes + 1, np.int32)
+
+
+def _analysis(word: str, reading: Reading) -> bytes:
+    if plain := reading.plain_word(word):
+        return f"{_PLAIN}{plain}\n".encode()
+    versions, masks = reading.versions_of(word), dict[str, int]()
+    for at, version in enumerate(versions + versions[-1:] * (tokens.VERSION_COUNT - len(versions))):
+        masks[version] = masks.get(version, tokens.MASK_BASE) | 1 << at
+    return "\t".join([f"{mask:c} {version}" for version, mask in masks.items()]).encode() + b"\n"
+
+
+def _normalised(texts: Texts, stretches: list[list[int]]) -> Texts:
+    """Return the texts with some (row, start, stop) in NFC. No character composes across a space."""
+    starts, stops, data = texts[0].tolist(), texts[1].tolist(), texts[2].data
+    parts: list[list[bytes | memoryview]] = [[] for _ in starts]
+    copied = starts.copy()
+    for row, first, last in stretches:
+        check_deadline(STEP_NAME)
+        first, last = starts[row] + first, starts[row] + last
+        normal = unicodedata.normalize("NFC", visible(str(data[first:last], "utf-8")))
+        parts[row] += data[copied[row] : first], normal.encode()
+        copied[row] = last
+    each = [b"".join([*own, data[at:stop]]) for own, at, stop in zip(parts, copied, stops, strict=True)]
+    offsets = frozen(np.cumsum([0, *map(len, each)]))
+    return offsets[:-1], offsets[1:], np.frombuffer(b"".join(each), np.uint8)
+
+
+WORD_TABLE = WordTable()
+os.register_at_fork(after_in_child=WORD_TABLE.after_fork)
