@@ -43,10 +43,18 @@ _PLAIN_DIGITS = str.maketrans(_SMALL_DIGITS, "0123456789" * 2)
 _DIGITS_AFTER_LETTER = re.compile(rf"(?<=[^\W\d{_SMALL_DIGITS}])[{_SMALL_DIGITS}]+")  # 10² is not 102
 
 _HYPHEN = re.compile(f"[{HYPHENS}]")
-_HYPHEN_AT_DIGIT = re.compile(rf"(?<=\d)[{HYPHENS}]|[{HYPHENS}](?=\d)")  # 1-2 is not 12
+_HYPHEN_AT_DIGIT = rf"(?<=\d)[{HYPHENS}]|[{HYPHENS}](?=\d)"  # 1-2 is not 12
 _LETTER = rf"[^\W\d{_SMALL_DIGITS}]"
 _LETTER_OR_MARK = rf"[^\s\d{_SMALL_DIGITS}{APOSTROPHES}{NUMBER_SEPARATORS}]"  # within a joined word
 _LETTER_AT_DIGIT = re.compile(rf"(?<=\d)(?={_LETTER})|(?<={_LETTER_OR_MARK})(?=\d)")
+# Letters and digits must alternate three times, which they do not in an account or a part number.
+_HEX_ID = (
+    r"(?i:(?:(?<![^\W_])|(?<=0x))"
+    rf"(?:[0-9a-f]{{8}}(?:[{HYPHENS}][0-9a-f]{{4}}){{3}}[{HYPHENS}][0-9a-f]{{12}}"
+    r"|(?=(?:[0-9]++|[a-f]++){4})[0-9a-f]{12,}+))(?![^\W_])"
+)
+_ID = re.compile(_HEX_ID)
+_ID_OR_CUT = re.compile(rf"[{HYPHENS}]?{_HEX_ID}[{HYPHENS}]?|{_HYPHEN_AT_DIGIT}|{_LETTER_AT_DIGIT.pattern}")
 
 
 def at_hyphens(word: str) -> list[str]:
@@ -58,15 +66,26 @@ def regrouped(word: str) -> tuple[list[str], list[str], list[str]]:
     """Return a compound with its digits set apart and its hyphens closed up: all, the odd and the even ones.
 
     "Wi-Fi-Router6" gives ``["WiFiRouter", "6"]``, ``["WiFi", "Router", "6"]``, ``["Wi", "FiRouter", "6"]``.
+    A UUID or a long hexadecimal id is split only at its hyphens: its runs of digits mean nothing.
     """
     closed, odd, even = list[str](), list[str](), list[str]()
-    for run in _LETTER_AT_DIGIT.sub(" ", _HYPHEN_AT_DIGIT.sub(" ", word)).split():
+    for run in _ID_OR_CUT.sub(_cut, word).split():
         pieces = at_hyphens(run)
         closed.append("".join(pieces))
         # A single hyphen is closed in all three, so that most texts need only one of them.
         for found, each in (odd, pieces), (even, ["", *pieces] if len(pieces) > 2 else pieces):
             found.extend("".join(each[at : at + 2]) for at in range(0, len(each), 2))
     return closed, odd, even
+
+
+def _cut(found: re.Match[str]) -> str:
+    follows_0x = found.string.endswith(("x", "X"), 0, found.start())
+    return " " * follows_0x + _HYPHEN.sub(" ", found[0]) or " "
+
+
+def with_cut_ids(phrase: str) -> str:
+    """Return a phrase with its ids split as they are within a longer word, such as Git's "g3f7db29c41e8"."""
+    return _ID.sub(lambda found: _LETTER_AT_DIGIT.sub(" ", found[0]), phrase)
 
 
 def parts_of(word: str, language: str | None) -> list[tuple[str, str]]:

@@ -25,7 +25,7 @@ from pubsub_cluster.language.strings.reading import (
     Reading,
     reading_of,
 )
-from pubsub_cluster.language.strings.spellings import with_split_thousands, with_whole_numbers
+from pubsub_cluster.language.strings.spellings import with_cut_ids, with_split_thousands, with_whole_numbers
 from pubsub_cluster.language.strings.words import (
     GAP,
     OPTIONAL_GAPS_MAX,
@@ -44,6 +44,7 @@ MIXED_SPELLINGS_MAX = 16
 
 _STEP_S = 1e-8  # per character of a spelling and of a text, at worst
 _ASCII_WORD = re.compile("[A-Za-z0-9]")
+_DIGIT = re.compile(r"\d")
 _MISPLACED_STAR = re.compile(r"(?<![^\s|*_])\*|\*[^\W_]")
 # A text's "m²" is read as "m2" and never split, so "50m2" must also be looked for as "50 m2".
 _BEFORE_UNIT = re.compile(r"(?<=\d)(?=[^\W\d_]{1,2}[23](?![^\W_]))")
@@ -99,7 +100,15 @@ def split_pattern(pattern: str) -> tuple[list[list[str]], int]:
 def word_pattern(pattern: str, ignore_case: bool, reading: Reading) -> WordPattern:
     """Return a pattern as it is searched for; raises as `split_pattern` does."""
     terms, distance = split_pattern(pattern)
-    terms = [list(dict.fromkeys([*term, *[_BEFORE_UNIT.sub(" ", one) for one in term]])) for term in terms]
+    if _DIGIT.search(pattern):
+        terms = [
+            list(
+                dict.fromkeys(
+                    [*term, *[_BEFORE_UNIT.sub(" ", one) for one in term], *map(with_cut_ids, term)]
+                )
+            )
+            for term in terms
+        ]
     spelt = ([one for phrase in term for one in _spellings(phrase, reading)] for term in terms)
     distinct = [list(dict.fromkeys(map(fold, term) if ignore_case else term)) for term in spelt]
     return WordPattern(distinct, distance, ignore_case)

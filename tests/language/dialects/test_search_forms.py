@@ -1,0 +1,45 @@
+"""Which written forms of a word a search finds."""
+
+from random import Random
+from uuid import UUID
+
+import pytest
+
+from pubsub_cluster import Engine, search
+from pubsub_cluster.language.reference.naive import compile_expression
+
+pytestmark = pytest.mark.filterwarnings("ignore::pubsub_cluster.SubscriptionWarning")
+
+REQUEST = "9f404c1e-77ab-4c2d-8e1f-5a6b7c8d9e0f"
+
+
+def check(typed, found, missed, stemmed="english", syntax="full", **options):
+    rule, engine = search(typed, ["title", "text"], stemmed, syntax=syntax, **options), Engine()
+    engine.subscribe(rule)
+    oracle = compile_expression(rule.expression)
+    assert [text for text in found + missed if oracle({"text": [text]})] == found
+    assert [text for text in found + missed if engine.match({"text": text})] == found
+
+
+@pytest.mark.parametrize("stemmed", [None, "english"])
+@pytest.mark.parametrize(
+    ("typed", "found", "missed"),
+    [
+        ("401", ["HTTP401"], ["user 7c9e2fa401bd48e3a6f05d1c8b7e9a23", "0x7C9E2FA401BD"]),
+        ("error -404", [f"error req-{REQUEST}"], ["error E404"]),
+        ("db", ["db01-3f7ab29c41e8"], ["commit 3f7db29c41e8"]),
+        (REQUEST, [f"req-{REQUEST}", REQUEST.upper(), REQUEST.replace("-", "_")], [REQUEST[:-1]]),
+        ("77ab 9f404* 4c2d-8e1f", [REQUEST], []),
+        ('"wifi 9f404c1e"~1', [f"Wi-Fi {REQUEST}"], []),
+        ("3f7db29c41e8", ["v1-g3f7db29c41e8", "0x3f7db29c41e8"], []),
+        ("3080 128gb 1234567890", ["RTX3080Ti 128 GB DE1234567890"], []),
+    ],
+)
+def test_an_id_is_not_cut(typed, found, missed, stemmed):
+    check(typed, found, missed, stemmed)
+
+
+def test_no_uuid_has_a_short_number():
+    draw = Random(0)
+    ids = [str(UUID(int=draw.getrandbits(128))) for _ in range(50)]
+    check(" OR ".join(map(str, range(10))), [], ids)
