@@ -25,6 +25,7 @@ from pubsub_cluster.language.strings.spellings import (
     LEGAL_SIGNS,
     NUMBER_END,
     at_hyphens,
+    needs_apostrophe,
     parts_of,
     pieces_of,
     regrouped,
@@ -138,7 +139,8 @@ class Reading(NamedTuple):
         if not pieces:
             return first, second, second
         thirds = [self._stem(self._before_stemming(piece)) for piece in pieces]
-        return first, second, _joined([*thirds, ending if self.stemmed is None else ending.lower()])
+        third = _joined([*thirds, ending if self.stemmed is None else ending.lower()])
+        return (third,) * 3 if self.compounds and needs_apostrophe(word) else (first, second, third)
 
     def plain_word(self, word: str) -> str | None:
         """Return the only version of a word of ASCII letters, as most are; None for other words."""

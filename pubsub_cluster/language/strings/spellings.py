@@ -29,6 +29,7 @@ _INNER_APOSTROPHE = re.compile(r"(?<=\D)'(?=.)|(?<=.)'(?=\D)")  # 5'10 is not 51
 _POSSESSIVE = re.compile("(?<=.)'[sS]$")
 _NEGATION = re.compile("(?i).+n't")  # "can't" does not have "can"
 _CONTRACTION = re.compile("(?i)(.+)'(m|d|re|ve|ll)")  # "I'm" does not have the size "M"
+_LIKE_ANOTHER_WORD = re.compile("(?i)(?:i|she|we)'d|(?:i|s?he|we)'ll|i've|(?:we|who)'re")
 _NUMBER = re.compile(rf"\d+(?:[{NUMBER_SEPARATORS}]\d+)*")
 _NUMBER_SEPARATOR = re.compile(f"[{NUMBER_SEPARATORS}]")
 _THOUSANDS = re.compile(r"(?!0)\d{1,3}(\D)\d{3}(?:\1\d{3})*(?!\d|\1)")
@@ -123,6 +124,11 @@ def pieces_of(word: str) -> tuple[list[str], str]:
     contraction = _CONTRACTION.fullmatch(word)
     word, ending = (word, "") if contraction is None else (contraction[1], f"'{contraction[2]}")
     return [piece for piece in _INNER_APOSTROPHE.split(word) if piece], ending
+
+
+def needs_apostrophe(word: str) -> bool:
+    """Return whether a contraction is another word when closed up, as "she'll" is and "you're" is not."""
+    return _LIKE_ANOTHER_WORD.fullmatch(word.translate(_PLAIN_APOSTROPHE)) is not None
 
 
 def with_split_numbers(words: str) -> str:

@@ -43,3 +43,24 @@ def test_no_uuid_has_a_short_number():
     draw = Random(0)
     ids = [str(UUID(int=draw.getrandbits(128))) for _ in range(50)]
     check(" OR ".join(map(str, range(10))), [], ids)
+
+
+@pytest.mark.parametrize("stemmed", [None, "english"])
+@pytest.mark.parametrize(
+    ("typed", "found", "missed"),
+    [
+        ("Shell", ["Shell's"], ["She'll come", "SHE\u2019LL"]),
+        ("ID OR IV OR wedding", ["id"], ["I'd go", "I've gone", "We'd go"]),
+        ("come -shell", ["She'll come"], ["come, Shell"]),
+        ("shel* W/1 come", ["shells come"], ["She'll come"]),
+        ('"she\'ll com*"', ["She\u2019ll come"], ["Shell comes", "she comes"]),
+        ("she she'll", ["She'll"], ["she shell"]),
+        ("youre dont Sad", ["You're, don't, Sa'd"], []),
+    ],
+)
+def test_a_contraction_is_not_another_word(typed, found, missed, stemmed):
+    check(typed, found, missed, stemmed)
+
+
+def test_the_simple_syntax_closes_up_every_contraction():
+    check("Shell", ["She'll"], [], syntax="simple")
