@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 from pubsub_cluster.base.arrays import expand_slices
 from pubsub_cluster.language.checks.storage import CONSTANTS, SHAPE, has_split_phrase
+from pubsub_cluster.language.dialects.search_forms import ABBREVIATION
 from pubsub_cluster.language.expression import WORD_OPERATORS
 from pubsub_cluster.language.predicate import ValueKind
 from pubsub_cluster.shm.catalogue.codec import TEXT_OPERATOR_NAMES
@@ -31,6 +32,13 @@ def has_outdated_phrases(file: PackedFile, prefix: str = "") -> bool:
     operators: list[str] = [*WORD_OPERATORS]
     if any(operator.encode() in shape for shape in shapes for operator in WORD_OPERATORS):
         operators.append(CONSTANTS)
+    full = (
+        ["matches words", CONSTANTS] if any(b"matches words" in one for one in shapes) else ["matches words"]
+    )
+    if any(
+        ABBREVIATION.search(text.decode()) for operator in full for text in _texts(file, prefix, operator)
+    ):
+        return True
     patterns = [_HIDDEN_SIGN] if file.version <= _VERSIONS_OF_0_2_0[file.kind] else []
     if file.version >= _VERSIONS_OF_0_2_0[file.kind]:  # earlier ones have no searches
         patterns.append(_OUTER_NUMBER)

@@ -23,17 +23,22 @@ from pubsub_cluster.shm.files.outdated import has_outdated_phrases
         ("iphone 6", 3, True),
         ("10°C)", 3, True),
         ("$5off", 3, True),
+        ("US", 3, False),
+        ("US trad*", 3, True),
+        ("U.S. trad*", 3, True),
+        ("us trad*", 3, False),
+        ("US trad*", 4, False),
         ("b2b", 3, False),
         ("6", 4, False),
         ("(-kids)", 3, False),
     ],
 )
-def test_a_sign_or_a_number_outdates_an_old_snapshot(
+def test_a_misread_phrase_outdates_an_old_snapshot(
     tmp_path, monkeypatch, phrase, version, expected, stemmed, is_check
 ):
     monkeypatch.setitem(packed_file.CONTENT_VERSIONS, "snapshot", version)
     writer = CatalogueWriter.in_memory(1 << 10)
-    rule = attr("t").contains_words(phrase, stemmed=stemmed)
+    rule = (attr("t").matches_words if "*" in phrase else attr("t").contains_words)(phrase, stemmed=stemmed)
     if is_check:
         rule = (attr("u").contains_words("x") & rule) | ~point("lat", "lon").within(meters=5, lat=1, lon=2)
     form = normalise(rule.expression)

@@ -23,8 +23,15 @@ from msgspec.structs import asdict
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.compiler.template import Meanings, Template, Unsuited
-from pubsub_cluster.language.dialects.search_box import Search, read_search, term_groups, text_of, tree_of
-from pubsub_cluster.language.dialects.search_query import Group, parse_query, with_patterns
+from pubsub_cluster.language.dialects.search_box import (
+    Search,
+    query_of,
+    read_search,
+    term_groups,
+    text_of,
+    tree_of,
+)
+from pubsub_cluster.language.dialects.search_query import Group, with_patterns
 from pubsub_cluster.language.expression import (
     ARITHMETIC_OPERATORS,
     WORD_OPERATORS,
@@ -257,7 +264,7 @@ def _cut_search(search: Search, skeleton: list[Any], given: list[Any], room: int
             given.append(pattern)
             return ""
 
-        query = with_patterns(parse_query(search.text, search.fields or ())[0], cut)
+        query = with_patterns(query_of(search), cut)
         skeleton += Group, (query, search.fields, search.stemmed, search.ignore_accents, search.syntax)
         return room
     signs = []

@@ -14,6 +14,7 @@ import msgspec
 
 from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.base.limits import Limits, check_limit
+from pubsub_cluster.language.dialects.search_forms import with_abbreviations
 from pubsub_cluster.language.dialects.search_query import Group, Query, Words, parse_query
 from pubsub_cluster.language.dialects.search_tokens import (
     CURRENCIES,
@@ -28,6 +29,10 @@ from pubsub_cluster.language.expression import Atom, Expression, Not, Operator
 from pubsub_cluster.language.names import check_name
 from pubsub_cluster.language.strings.stems import check_language
 
+RESPELT_TERMS_MAX = 4_000
+"""Abbreviations stay as typed if a search would get more terms, so that a stored one stays within limits."""
+
+_MAY_ABBREVIATE = re.compile(r"[A-Z]{2}|\.[A-Za-z]")
 _NEGATIVE_NUMBER = rf"[{MINUS}][{CURRENCIES}]?\.?[\d¼-¾]"  # as in "sleeping bag (-10°C)"
 # A quote opens a phrase only at the start of a term, so the one in `27" monitor` does not.
 _BRACKETS = rf"\+?[)\]}}]*+[(\[{{\uff08]++(?!{_NEGATIVE_NUMBER})(?=[{MINUS}]|\+?[{QUOTES}])"
@@ -82,10 +87,19 @@ def translate_search(given: Any, limits: Limits) -> Expression:
         The text has thousands of different terms.
     """
     search = read_search(given)
+    return tree_of(query_of(search), search, limits)
+
+
+def query_of(search: Search) -> Query:
+    """Return what a search looks for."""
     if search.syntax == "full":
-        return tree_of(parse_query(search.text, search.fields or ())[0], search, limits)
-    groups = [_either(group) for group in term_groups(search.text)]
-    return tree_of(Group("AND", tuple(groups)), search, limits)
+        query = parse_query(search.text, search.fields or ())[0]
+        if _MAY_ABBREVIATE.search(search.text):
+            wider = with_abbreviations(query)
+            query = wider if _atom_count(wider, len(search.fields or "*")) <= RESPELT_TERMS_MAX else query
+    else:
+        query = Group("AND", tuple([_either(group) for group in term_groups(search.text)]))
+    return query
 
 
 def _either(terms: Iterable[Term]) -> Query:
@@ -122,9 +136,13 @@ def _tree(query: Query, search: Search, fields: list[str | None]) -> Expression:
             else (all_of if query.operator == "AND" else any_of)(parts)
         )
     operator = Operator.WORD_PATTERN if search.syntax == "full" else Operator.WORDS
-    modifiers: dict[str, Any] = {"ignore_accents": search.ignore_accents, "stemmed": search.stemmed}
+    modifiers: dict[str, Any] = {
+        "ignore_case": not query.keeps_case,
+        "ignore_accents": search.ignore_accents,
+        "stemmed": None if query.is_exact else search.stemmed,
+    }
     names: list[str | None] = [query.field] if query.field else fields
-    return any_of(Atom(name, operator, query.pattern, ignore_case=True, **modifiers) for name in names)
+    return any_of(Atom(name, operator, query.pattern, **modifiers) for name in names)
 
 
 def term_groups(text: str) -> list[tuple[Term, ...]]:

@@ -32,6 +32,8 @@ class Words(NamedTuple):
 
     pattern: str
     field: str | None = None
+    is_exact: bool = False  # not stemmed
+    keeps_case: bool = False
 
 
 class Group(NamedTuple):
@@ -49,7 +51,7 @@ def parse_query(text: str, fields: Sequence[str]) -> tuple[Query, Doubts]:
     """Return the meaning of any text, and where it is in doubt."""
     doubts: Doubts = {}
     if len(text) <= WORD_PATTERN_LENGTH_MAX and not _NOT_PLAIN.search(text):  # most searches
-        return _group("AND", map(Words, text.split())), doubts
+        return group_of("AND", map(Words, text.split())), doubts
     tokens = _repaired(_balanced(tokens_of(text, fields, doubts), doubts), doubts)
     return _with_exclusions(_Parser(tokens, doubts).sequence(None), False), doubts
 
@@ -61,13 +63,13 @@ def _with_exclusions(query: Query, is_excluded: bool) -> Query:
         return Group(query.operator, tuple([_with_exclusions(one, is_excluded) for one in query.operands]))
     if not is_excluded or "*" in query.pattern or "~" in query.pattern:
         return query
-    return Words(as_excluded(query.pattern), query.field)
+    return query._replace(pattern=as_excluded(query.pattern))
 
 
 def with_patterns(query: Query, replace: Callable[[str], str]) -> Query:
     """Return a query with each pattern replaced, from left to right."""
     if isinstance(query, Words):
-        return Words(replace(query.pattern), query.field)
+        return Words(replace(query.pattern), query.field, query.is_exact, query.keeps_case)
     return Group(query.operator, tuple([with_patterns(one, replace) for one in query.operands]))
 
 
@@ -116,7 +118,7 @@ class _Parser:
         while self._pending[-1].kind != ")":
             operands.append(self._binary(0, field))
         self._pending.pop()
-        return _group("AND", operands)
+        return group_of("AND", operands)
 
     def _binary(self, level: int, field: str | None) -> Query:
         if level == len(_BINARY):
@@ -129,7 +131,7 @@ class _Parser:
             return operands[0]
         if _BINARY[level] == "NEAR":
             return self._near(operands, sum(one.distance for one in operators), operators[0].text)
-        return _group(_BINARY[level], operands)
+        return group_of(_BINARY[level], operands)
 
     def _operand(self, field: str | None) -> Query:
         is_excluded = False
@@ -159,14 +161,14 @@ class _Parser:
         if terms == choices and is_one_place and is_small and distance <= NEAR_WORDS_MAX:
             return Words(pattern, *fields)
         self._doubts.setdefault(Doubt.DISTANCE, typed)
-        return _group("AND", operands)
+        return group_of("AND", operands)
 
 
 def _flattened(operator: str, query: Query) -> list[Query]:
     return list(query.operands) if isinstance(query, Group) and query.operator == operator else [query]
 
 
-def _group(operator: str, operands: Iterable[Query]) -> Query:
+def group_of(operator: str, operands: Iterable[Query]) -> Query:
     """Join the distinct operands; empty brackets count for nothing."""
     kept = tuple({each: None for one in operands if one != _EMPTY for each in _flattened(operator, one)})
     return Group(operator, kept) if kept[1:] else kept[0] if kept else _EMPTY

@@ -64,3 +64,29 @@ def test_a_contraction_is_not_another_word(typed, found, missed, stemmed):
 
 def test_the_simple_syntax_closes_up_every_contraction():
     check("Shell", ["She'll"], [], syntax="simple")
+
+
+@pytest.mark.parametrize(
+    ("typed", "found", "missed"),
+    [
+        ("US election", ["the U.S. election", "us election"], ["election"]),
+        ("U.S.", ["US", "u.s.", "US-led", "the US's"], ["us", "Us"]),
+        ("u.k. AI", ["A.I. in the UK"], []),
+        ("us OR AT OR UK*", [], ["U.S.", "a T-shirt", "U.K."]),
+        ('"U.S. elections"', ["US election"], ["give us elections", "elections in the US"]),
+        ('"US elect*"', ["U.S. elections"], ["U.S. and elections"]),
+        ("(US OR UK) W/1 trade", ["trade with U.K."], ["trade is not with U.K."]),
+        ("U.S. W/1 trade", ["trade with US"], ["trade with us"]),
+        ("trade -US -U.K.", ["U.S. trade", "UK trade"], ["US trade", "U.K. trade"]),
+        ("NOT (trade -US)", ["U.S. trade"], ["trade"]),
+        ("title:US", [], ["U.S."]),
+    ],
+)
+def test_an_abbreviation_is_found_with_and_without_points(typed, found, missed):
+    check(typed, found, missed)
+
+
+def test_abbreviations_do_not_take_a_search_over_the_limits():
+    assert search(
+        " ".join(f'"US {number}"' for number in range(400)), list("abcdefghij"), syntax="full"
+    ).expression
