@@ -8,7 +8,9 @@ from pubsub_cluster.client import QueueItem
 
 def save_search(client: Client, user: str, name: str, form: dict[str, Any]) -> None:
     """Create or replace a user's search. Blank fields restrict nothing."""
-    rule = search(form.get("q", ""), fields=["title", "text"], stemmed="english", syntax="full")
+    rule = search(
+        form.get("q", ""), fields=["title", "text"], stemmed="english", syntax="full", exact_quotes=True
+    )
     rule &= attr("status") == "live"
     if form.get("price_max"):
         rule &= attr("price") <= float(form["price_max"])

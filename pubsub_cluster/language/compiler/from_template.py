@@ -258,7 +258,7 @@ def _cut_search(search: Search, skeleton: list[Any], given: list[Any], room: int
     room -= len(search.text) * len(fields) + len("".join(fields)) + len(search.stemmed or "")
     if room < 0:
         raise Unsuited
-    if search.syntax == "full":
+    if search.syntax == "full" or search.may_be_exact:
 
         def cut(pattern: str) -> str:
             given.append(pattern)
@@ -269,7 +269,7 @@ def _cut_search(search: Search, skeleton: list[Any], given: list[Any], room: int
         return room
     signs = []
     for group in term_groups(search.text):
-        are_excluded, phrases = zip(*group, strict=True)
+        are_excluded, phrases, _ = zip(*group, strict=True)
         signs.append(are_excluded)
         given += phrases
     skeleton += Search, (tuple(signs), search.fields, search.stemmed, search.ignore_accents)

@@ -14,7 +14,7 @@ import msgspec
 
 from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.base.limits import Limits, check_limit
-from pubsub_cluster.language.dialects.search_forms import with_abbreviations
+from pubsub_cluster.language.dialects.search_forms import with_abbreviations, with_capitals
 from pubsub_cluster.language.dialects.search_query import Group, Query, Words, parse_query
 from pubsub_cluster.language.dialects.search_tokens import (
     CURRENCIES,
@@ -40,10 +40,11 @@ _TERM = re.compile(
     rf"(?:{_BRACKETS})?([{MINUS}]*+)(?:{_BRACKETS})?"
     rf"(?:\+?[{QUOTES}]([^{QUOTES}]*+)[{QUOTES}]|(?:\+(?=[^\W\d]))?(\S*+))"
 )
+_QUOTE = re.compile(f"[{QUOTES}]")
 _PLAIN_WORDS = re.compile("[A-Za-z0-9 ]*")
 
-Term = tuple[bool, str]
-"""Whether it is excluded, and its phrase."""
+Term = tuple[bool, str, bool]
+"""Whether it is excluded, its phrase, and whether that is exact."""
 
 
 class Search(msgspec.Struct, forbid_unknown_fields=True):
@@ -54,6 +55,12 @@ class Search(msgspec.Struct, forbid_unknown_fields=True):
     stemmed: str | None = None
     ignore_accents: bool = True
     syntax: Literal["simple", "full"] = "simple"
+    exact_quotes: bool = False
+
+    @property
+    def may_be_exact(self) -> bool:
+        """Whether `exact_quotes` can make a difference."""
+        return self.exact_quotes and _QUOTE.search(self.text) is not None
 
 
 def read_search(given: Any) -> Search:
@@ -63,7 +70,7 @@ def read_search(given: Any) -> Search:
     except msgspec.ValidationError as error:
         remedy = (
             "`text` is a string and `fields` a list of names; `stemmed` and `ignore_accents` may follow. "
-            '`syntax` is "simple" or "full".'
+            '`syntax` is "simple" or "full", and `exact_quotes` is true or false.'
         )
         raise ExpressionError("the search is not valid", seen=str(error), remedy=remedy) from None
 
@@ -93,17 +100,22 @@ def translate_search(given: Any, limits: Limits) -> Expression:
 def query_of(search: Search) -> Query:
     """Return what a search looks for."""
     if search.syntax == "full":
-        query = parse_query(search.text, search.fields or ())[0]
+        query = parse_query(search.text, search.fields or (), search.exact_quotes)[0]
         if _MAY_ABBREVIATE.search(search.text):
             wider = with_abbreviations(query)
             query = wider if _atom_count(wider, len(search.fields or "*")) <= RESPELT_TERMS_MAX else query
     else:
-        query = Group("AND", tuple([_either(group) for group in term_groups(search.text)]))
-    return query
+        query = Group(
+            "AND", tuple([_either(group) for group in term_groups(search.text, search.exact_quotes)])
+        )
+    return with_capitals(query) if search.may_be_exact else query
 
 
 def _either(terms: Iterable[Term]) -> Query:
-    each = [Group("NOT", (Words(phrase),)) if is_excluded else Words(phrase) for is_excluded, phrase in terms]
+    each: list[Query] = []
+    for is_excluded, phrase, is_exact in terms:
+        words = Words(phrase, None, is_exact)
+        each.append(Group("NOT", (words,)) if is_excluded else words)
     return Group("OR", tuple(each)) if each[1:] else each[0]
 
 
@@ -145,29 +157,29 @@ def _tree(query: Query, search: Search, fields: list[str | None]) -> Expression:
     return any_of(Atom(name, operator, query.pattern, **modifiers) for name in names)
 
 
-def term_groups(text: str) -> list[tuple[Term, ...]]:
+def term_groups(text: str, exact_quotes: bool = False) -> list[tuple[Term, ...]]:
     """Return the distinct groups of terms, of each of which one must hold."""
     if _PLAIN_WORDS.fullmatch(text) and "or" not in text.lower().split():  # most searches
-        return [((False, word),) for word in dict.fromkeys(text.split())]
+        return [((False, word, False),) for word in dict.fromkeys(text.split())]
     terms = [
-        (bool(minus), phrase or word, not minus and word.lower() == "or")
+        (bool(minus), phrase or word, exact_quotes and bool(phrase), not minus and word.lower() == "or")
         for minus, phrase, word in _TERM.findall(tidied(text))
         if has_word(phrase or word)
     ]
-    last = max((at for at, (_, _, is_or) in enumerate(terms) if not is_or), default=0)
+    last = max((at for at, (*_, is_or) in enumerate(terms) if not is_or), default=0)
     groups: list[list[Term]] = []
     is_joined = False
-    for at, (is_excluded, phrase, is_or) in enumerate(terms):
+    for at, (is_excluded, phrase, is_exact, is_or) in enumerate(terms):
         if is_or and groups and at < last:
             is_joined = True
         elif not (is_or and phrase == "OR"):  # without two neighbours, only "or" is a word
             if not is_joined:
                 groups.append([])
-            groups[-1].append((is_excluded, as_excluded(phrase) if is_excluded else phrase))
+            groups[-1].append((is_excluded, as_excluded(phrase) if is_excluded else phrase, is_exact))
             is_joined = False
     return list(dict.fromkeys(tuple(dict.fromkeys(group)) for group in groups))
 
 
-def text_of(groups: Iterable[Iterable[Term]]) -> str:
+def text_of(groups: Iterable[Iterable[tuple[bool, str]]]) -> str:
     """Undo `term_groups`, for phrases without quotes."""
     return " ".join(" OR ".join(f'{"-" * minus}"{phrase}"' for minus, phrase in group) for group in groups)

@@ -16,6 +16,23 @@ _START, _END = r"(?<![^\W_])(?<![.&'\u2019])", r"(?!\.?(?:[^\W_]|\*)|&|-\d)"  # 
 _CLOSED = re.compile(rf"{_START}[A-Z]{{2,5}}{_END}")
 _DOTTED = re.compile(rf"{_START}[A-Za-z](?:\.[A-Za-z]){{1,4}}{_END}\.?")
 ABBREVIATION = re.compile(f"{_CLOSED.pattern}|{_DOTTED.pattern}")
+_POSSESSIVE = re.compile(r"['\u2019]s$")
+_PROXIMITY = re.compile(r" ~\d+$")
+
+
+def with_capitals(query: Query) -> Query:
+    """Let exact words in capitals need capitals. In a phrase, a single one may be title case: "A Star"."""
+    if isinstance(query, Group):
+        return Group(query.operator, tuple(map(with_capitals, query.operands)))
+    if not query.is_exact:
+        return query
+    if query.pattern.isupper():
+        return _cased(query.pattern, query.field)
+    if _PROXIMITY.search(query.pattern):  # the parser has set its terms beside it
+        return query
+    words = [_POSSESSIVE.sub("", word) for word in query.pattern.split()]
+    needed = [word for word in words if word.isupper() and sum(map(str.isupper, word)) > 1]
+    return group_of("AND", [query, *[_cased(word, query.field) for word in needed]])
 
 
 def with_abbreviations(query: Query, is_excluded: bool = False) -> Query:

@@ -47,13 +47,13 @@ Query: TypeAlias = Words | Group
 _EMPTY = Group("AND", ())
 
 
-def parse_query(text: str, fields: Sequence[str]) -> tuple[Query, Doubts]:
+def parse_query(text: str, fields: Sequence[str], exact_quotes: bool = False) -> tuple[Query, Doubts]:
     """Return the meaning of any text, and where it is in doubt."""
     doubts: Doubts = {}
     if len(text) <= WORD_PATTERN_LENGTH_MAX and not _NOT_PLAIN.search(text):  # most searches
         return group_of("AND", map(Words, text.split())), doubts
     tokens = _repaired(_balanced(tokens_of(text, fields, doubts), doubts), doubts)
-    return _with_exclusions(_Parser(tokens, doubts).sequence(None), False), doubts
+    return _with_exclusions(_Parser(tokens, doubts, exact_quotes).sequence(None), False), doubts
 
 
 def _with_exclusions(query: Query, is_excluded: bool) -> Query:
@@ -109,8 +109,8 @@ def _repaired(tokens: list[Token], doubts: Doubts) -> list[Token]:
 
 
 class _Parser:
-    def __init__(self, tokens: list[Token], doubts: Doubts) -> None:
-        self._pending, self._doubts = tokens[::-1], doubts
+    def __init__(self, tokens: list[Token], doubts: Doubts, exact_quotes: bool) -> None:
+        self._pending, self._doubts, self._exact_quotes = tokens[::-1], doubts, exact_quotes
 
     def sequence(self, field: str | None) -> Query:
         """Read up to and including a closing bracket."""
@@ -138,9 +138,10 @@ class _Parser:
         while (token := self._pending.pop()).kind in ("NOT", "field"):
             is_excluded ^= token.kind == "NOT"
             field = token.text if token.kind == "field" else field
-        found = self.sequence(field) if token.kind == "(" else Words(token.text, field)
+        is_exact = token.is_quoted and self._exact_quotes
+        found = self.sequence(field) if token.kind == "(" else Words(token.text, field, is_exact)
         if token.distance:
-            words = [Words(word, field) for word in token.text.split() if has_word(word)]
+            words = [Words(word, field, is_exact) for word in token.text.split() if has_word(word)]
             found = self._near(words, token.distance, f"~{token.distance}") if words[1:] else found
         return Group("NOT", (found,)) if is_excluded and found != _EMPTY else found
 
@@ -159,9 +160,20 @@ class _Parser:
         pattern = " ".join([*written, f"~{distance}"])
         is_small = len(terms) <= NEAR_TERMS_MAX and len(pattern) <= WORD_PATTERN_LENGTH_MAX
         if terms == choices and is_one_place and is_small and distance <= NEAR_WORDS_MAX:
-            return Words(pattern, *fields)
+            return _proximity(pattern, next(iter(fields), None), terms)
         self._doubts.setdefault(Doubt.DISTANCE, typed)
         return group_of("AND", operands)
+
+
+def _proximity(pattern: str, field: str | None, terms: list[list[Words]]) -> Query:
+    """A pattern compares all its words in one way, so a term that asks for more is also required alone."""
+    is_exact = all(one.is_exact for term in terms for one in term)
+    stricter = [
+        group_of("OR", [one._replace(field=field) for one in term])
+        for term in terms
+        if any(one.is_exact and not (is_exact and one.pattern.islower()) for one in term)
+    ]
+    return group_of("AND", [Words(pattern, field, is_exact), *stricter])
 
 
 def _flattened(operator: str, query: Query) -> list[Query]:

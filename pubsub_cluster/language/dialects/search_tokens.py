@@ -76,6 +76,7 @@ class Token(NamedTuple):
     kind: str
     text: str
     distance: int = 0
+    is_quoted: bool = False
 
 
 def encodable(text: str) -> str:
@@ -113,7 +114,7 @@ def tokens_of(text: str, fields: Sequence[str], doubts: Doubts) -> Iterator[Toke
         assert body
         at, (phrase, star, distance, word) = body.end(), body.groups()
         if phrase is not None:
-            token = Token("term", _pattern(phrase + star, doubts), _distance(distance or "0"))
+            token = Token("term", _pattern(phrase + star, doubts), _distance(distance or "0"), is_quoted=True)
         else:
             token = _token(_BOOST.sub("", word), bool(before), doubts)
         if token.text:

@@ -420,11 +420,13 @@ def search(
     stemmed: str | None = None,
     ignore_accents: bool = True,
     syntax: Literal["simple", "full"] = "simple",
+    exact_quotes: bool = False,
 ) -> Condition:
     """The condition for what someone has typed into a search box: ``road bike -kids "carbon frame"``.
 
     Each word must occur in one of `fields`, or without them in any attribute. The stored rule has the text.
     With ``syntax="full"`` it may also have AND, NOT, brackets, ``word*``, ``"a b"~3`` and ``field:word``.
+    With `exact_quotes`, quoted words are not stemmed, and those in capitals need capitals.
     """
     given = {
         "text": encodable(text) if isinstance(text, str) else text,
@@ -432,6 +434,7 @@ def search(
         "stemmed": stemmed,
         "ignore_accents": ignore_accents,
         "syntax": None if syntax == "simple" else syntax,  # earlier releases refuse the member
+        "exact_quotes": None if exact_quotes is False else exact_quotes,
     }
     written = {"dialect": "search", "filter": {key: one for key, one in given.items() if one is not None}}
     typed = read_search(written["filter"])

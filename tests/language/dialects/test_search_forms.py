@@ -5,8 +5,10 @@ from uuid import UUID
 
 import pytest
 
-from pubsub_cluster import Engine, search
+from pubsub_cluster import Engine, ExpressionError, search
+from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.reference.naive import compile_expression
+from pubsub_cluster.language.subscription import ExpressionReader
 
 pytestmark = pytest.mark.filterwarnings("ignore::pubsub_cluster.SubscriptionWarning")
 
@@ -90,3 +92,55 @@ def test_abbreviations_do_not_take_a_search_over_the_limits():
     assert search(
         " ".join(f'"US {number}"' for number in range(400)), list("abcdefghij"), syntax="full"
     ).expression
+
+
+@pytest.mark.parametrize("syntax", ["simple", "full"])
+@pytest.mark.parametrize(
+    ("typed", "found", "missed"),
+    [
+        ('"Marketing" plans', ["MARKETING plan", "marketing plan"], ["market plans"]),
+        ('"AIDS" OR "Boeing" OR "engineer"', ["AIDS"], ["foreign aid", "aids", "the BoE", "Diesel engine"]),
+        ("“WHO”", ["the WHO's"], ["who", "Who"]),
+        ("WHO", ["who"], []),
+        ('laptop -"used" -"IT"', ["laptop, easy to use it"], ["Used laptop", "IT laptop"]),
+        ('"WHO report"', ["WHO Report"], ["who report", "WHO reports"]),
+        ('"Plan B" "cafe"', ["plan b Café"], []),
+        ('bikes "bikes"', ["bikes"], ["bike"]),
+        ('-"IOS 6"', ["IOS 6.1"], ["IOS 6"]),
+    ],
+)
+def test_exact_quotes(typed, found, missed, syntax):
+    check(typed, found, missed, syntax=syntax, exact_quotes=True)
+
+
+@pytest.mark.parametrize(
+    ("typed", "found", "missed"),
+    [
+        ('"US"', ["US", "U.S."], ["us"]),
+        ('"WHO reports"~1', ["Reports by WHO"], ["who reports", "WHO report"]),
+        ('("Marketing" OR sale) W/1 plans', ["marketing plan", "sales plan"], ["market plans"]),
+        ('("WHO" OR "UN") W/1 "aid"', ["UN aid"], ["who aid"]),
+        ('"renew* sources"', ["renewable sources"], ["renewable source"]),
+    ],
+)
+def test_exact_quotes_with_operators(typed, found, missed):
+    check(typed, found, missed, exact_quotes=True)
+
+
+def test_exact_quotes_are_stored_only_if_asked_for():
+    assert search("a").written["filter"] == {"text": "a", "ignore_accents": True}
+    check('"Marketing" "WHO"', ["who markets"], [])
+    with pytest.raises(ExpressionError, match="exact_quotes"):
+        search("a", exact_quotes="no")
+
+
+def test_templates_keep_the_forms_apart():
+    draw, reader = Random(0), ExpressionReader()
+    parts = ["US", "U.S.", '"US"', '"US aid"', '-"WHO aid"', "aid", '"aid"', '"UN aid"~1', "OR", "W/1"]
+    for _ in range(200):
+        options = {"syntax": draw.choice(["simple", "full"]), "exact_quotes": draw.random() < 0.7}
+        rule = search(
+            " ".join(draw.choices(parts, k=3)), ["a", "b"], draw.choice([None, "english"]), **options
+        )
+        expected = normalise(rule.expression)
+        assert all(reader.normalised(rule.written) == expected for _ in range(4)), rule.written
