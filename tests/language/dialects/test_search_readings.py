@@ -1,0 +1,65 @@
+"""A search that is likely to be meant otherwise gets a warning with its reading."""
+
+import pytest
+
+from pubsub_cluster import Engine, search
+
+pytestmark = pytest.mark.filterwarnings("ignore::pubsub_cluster.SubscriptionWarning")
+
+IN_BOTH = {
+    "data engineer OR web developer": "data AND (engineer OR web) AND developer",
+    "iphone 14 or iphone 15": "iphone AND (14 OR iphone) AND 15",
+    "stroke OR heart attack OR angina": "(stroke OR heart) AND (attack OR angina)",
+    "developer -senior OR lead": "developer AND (NOT senior OR lead)",
+    "oil, gas, coal": "oil AND gas AND coal",
+    "python not senior": 'python AND "not" AND senior',
+    '"data OR "web developer" OR tester': '"data OR" AND web AND (developer" OR tester)',
+    "“red bike": "“red AND bike",
+    '"stove$"': "stove$",
+    "asthma[tiab]": "asthma[tiab]",
+    "solar adj3 farm": "solar AND adj3 AND farm",
+    "lease /s breach": "lease AND /s AND breach",
+    "東京 \uff2f\uff32 大阪": "東京 AND \uff2f\uff32 AND 大阪",
+    "bike price<500": "bike AND price<500",
+}
+IN_FULL = {
+    "(java or kotlin) and android": '(java OR kotlin) AND "and" AND android',
+    "developer - (senior OR lead)": "developer AND (senior OR lead)",
+    '"chief * officer"': '"chief officer"',
+    "price:500": "price:500",
+    "error NOT price:404": "error AND NOT price:404",
+    "price:1..5": "price:1..5",
+    "price:[1 to 5]": "price:1 AND to AND 5]",
+}
+
+
+def messages(typed, syntax):
+    made = Engine().subscribe(search(typed, ["title", "price"], syntax=syntax, exact_quotes=True))
+    return [one.message for one in made.warnings if one.code == "search_syntax"]
+
+
+@pytest.mark.parametrize(("syntax", "readings"), [("simple", IN_BOTH), ("full", IN_BOTH | IN_FULL)])
+def test_a_warning_shows_the_reading(syntax, readings):
+    for typed, reading in readings.items():
+        assert [one.partition(" read as ")[2] for one in messages(typed, syntax)] == [f"`{reading}`."], typed
+
+
+@pytest.mark.parametrize("syntax", ["simple", "full"])
+def test_a_text_without_a_word_gets_a_warning(syntax):
+    for typed in "/", "???", "€", '""', "-", "…":
+        assert messages(typed, syntax) == [f"`{typed}` has no word to search for, so it finds everything."]
+
+
+@pytest.mark.parametrize("syntax", ["simple", "full"])
+def test_clear_searches_get_none(syntax):
+    for typed in (
+        "",
+        " ",
+        "bike red OR blue",
+        '"a b" OR "c, and not d"',
+        '27" monitor',
+        "1,500 US$",
+        "🚲",
+        "a - b",
+    ):
+        assert messages(typed, syntax) == [], typed
