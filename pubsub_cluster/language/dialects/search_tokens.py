@@ -16,7 +16,7 @@ from pubsub_cluster.language.strings.words import visible
 QUOTES = '"“”„«»「」\uff02'
 MINUS = "-\u2013\u2212\uff0d"
 CURRENCIES = "$¢-¥\u20a0-\u20cf\uffe5"
-NEARNESS = r"(?i:w|near)/\d++|NEAR"
+PROXIMITY = r"(?i:w|near)/\d++|NEAR"
 FIELD = r"[^\W\d][\w.-]*+:(?![\s/]|$)"
 NEAR_WORDS = 10
 """The distance of ``NEAR`` without a number."""
@@ -42,7 +42,7 @@ _BODY = re.compile(
     rf"|([()]|\|++|&&|(?:AND|OR|NOT)(?=[{QUOTES}])|(?:(?!&&)[^\s()|])*)"
 )
 _NAME = re.compile(rf"([^\s()|{QUOTES}:&]++):\s*+(?=[^)|])")
-_OTHER_FIELD, _NEARNESS = re.compile(FIELD), re.compile(NEARNESS)
+_OTHER_FIELD, _PROXIMITY = re.compile(FIELD), re.compile(PROXIMITY)
 _UNKNOWN = re.compile(r"(?i:pre|onear)/\d+|ADJ\d*|XOR|TO|[<>]=?\d.*|/.+/|[~/]\d+")
 _FUZZY = re.compile(r"([^\d~][^~]*+)~[\d.]*+")  # not the range 10~20
 _INNER_WILDCARD = re.compile(r"(?<=[^\s\d*?])[*?]++[^\W_]\S*+")  # not the size 120*60
@@ -152,7 +152,7 @@ def _token(word: str, has_prefix: bool, doubts: Doubts) -> Token:
         return Token("AND" if word == "&&" else "OR", word)
     if not has_prefix and (word in ("AND", "NOT") or word.lower() == "or"):
         return Token(word.upper(), word)
-    if not has_prefix and _NEARNESS.fullmatch(word):
+    if not has_prefix and _PROXIMITY.fullmatch(word):
         return Token("NEAR", word, _distance(word.partition("/")[2] or str(NEAR_WORDS)))
     if _UNKNOWN.fullmatch(word):
         doubts.setdefault(Doubt.OPERATOR, word)

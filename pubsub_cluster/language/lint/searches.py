@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from pubsub_cluster.language.dialects import filters_in
 from pubsub_cluster.language.dialects.search_box import Search, query_of, read_search
 from pubsub_cluster.language.dialects.search_query import parse_query
-from pubsub_cluster.language.dialects.search_tokens import FIELD, NEARNESS, QUOTES
+from pubsub_cluster.language.dialects.search_tokens import FIELD, PROXIMITY, QUOTES
 from pubsub_cluster.language.lint.findings import Finding, cited
 from pubsub_cluster.language.lint.search_readings import PHRASE, misreadings
 from pubsub_cluster.language.subscription import decoded
@@ -26,7 +26,7 @@ _OUTSIDE_PHRASES = {
     r"(?<![^\s(])!(?=\w)": "excludes nothing. To exclude a word, put a minus before it",
     r"\|": "does not separate alternatives. Write OR",
     r"(?<!\w)\(": "does not group words here",
-    rf"(?<=[^\s\d])~\d*|(?<!\S)(?:{NEARNESS})(?!\S)": "does not find nearby or similar words here",
+    rf"(?<=[^\s\d])~\d*|(?<!\S)(?:{PROXIMITY})(?!\S)": "does not find nearby or similar words here",
     rf"(?<![^\s(])[-+]?{FIELD}": "is searched for as text, and does not choose a field",
 }
 

@@ -41,7 +41,7 @@ from pubsub_cluster.language.strings.words import GAP, LETTER, class_of, spaced_
 WORDS_KEPT_MAX, KEPT_LENGTH_MAX = 16_384, 40
 BEFORE_STEM = "/"
 _VERSIONS_OF_COMPOUNDS = 6
-_ONLY_BEGINNINGS = re.compile(r"(?:[^\W_]++\*[ |]*+)+(?:~\d+)?")
+_ONLY_PREFIXES = re.compile(r"(?:[^\W_]++\*[ |]*+)+(?:~\d+)?")
 _SPELT_DIFFERENTLY = re.compile("['`,.\x80-\U0010ffff]")
 _LEGAL_SIGN = re.compile(f"[{LEGAL_SIGNS}]")
 
@@ -53,7 +53,7 @@ class Reading(NamedTuple):
     ignore_accents: bool = False
     stemmed: str | None = None
     compounds: bool = False
-    # A stem may be shorter than a word's beginning, so a pattern with both kinds reads "panels/panel".
+    # A stem may be shorter than a prefix, so a pattern with both kinds reads "panels/panel".
     keeps_endings: bool = False
     whole_numbers: bool = False
 
@@ -205,8 +205,8 @@ def reading_for(operator: str, pattern: str, ignore_accents: bool, stemmed: str 
     """Return the reading of a text operator. A phrase such as "™" needs one that keeps those signs."""
     if operator == "matches words":
         keeps_endings = stemmed is not None and "*" in pattern
-        # Beginnings need no stems, and need the language only for the capitals of "i" with and without a dot.
-        if keeps_endings and ignore_accents and _ONLY_BEGINNINGS.fullmatch(pattern):
+        # Prefixes need no stems, and need the language only for the capitals of "i" with and without a dot.
+        if keeps_endings and ignore_accents and _ONLY_PREFIXES.fullmatch(pattern):
             stemmed, keeps_endings = None, False
         return _reading(True, ignore_accents, stemmed, True, keeps_endings, pattern.endswith(NUMBER_END))
     reading = _reading(operator == "contains words", ignore_accents, stemmed)

@@ -1,4 +1,4 @@
-"""The patterns of ``matches words``: ``"e-bike batter*"``, or ``"solar|wind subsid* ~3"`` for nearness.
+"""The patterns of ``matches words``: ``"e-bike batter*"``, or ``"solar|wind subsid* ~3"`` for proximity.
 
 A pattern has *terms*: one if it is a phrase, several if they must be near each other. Each term becomes its
 *spellings*, which are substrings of a text that a `Reading` has rewritten, apart from `SKIP`.
@@ -164,8 +164,8 @@ def _spellings(phrase: str, reading: Reading) -> list[str]:
     if plain := reading.plain_word(phrase.removesuffix("*")):
         return [f" {_wanted(plain, phrase.endswith('*'))}"]
     words = [
-        (_kept_versions if len(word) <= KEPT_LENGTH_MAX else _versions)(word, is_beginning, reading)
-        for word, is_beginning in _words_of(phrase, reading)
+        (_kept_versions if len(word) <= KEPT_LENGTH_MAX else _versions)(word, is_prefix, reading)
+        for word, is_prefix in _words_of(phrase, reading)
     ]
     distinct = [dict.fromkeys(versions) for versions in words]
     gap_count = min(sum(f"{GAP} " in versions for versions in distinct), OPTIONAL_GAPS_MAX)
@@ -190,19 +190,19 @@ def _words_of(phrase: str, reading: Reading) -> list[tuple[str, bool]]:
     return found
 
 
-def _versions(word: str, is_beginning: bool, reading: Reading) -> tuple[str, ...]:
+def _versions(word: str, is_prefix: bool, reading: Reading) -> tuple[str, ...]:
     versions = reading.versions_of(word)
-    wanted = {version: _wanted(version, is_beginning) for version in set(versions)}
+    wanted = {version: _wanted(version, is_prefix) for version in set(versions)}
     return tuple([wanted[version] for version in versions])
 
 
 _kept_versions = lru_cache(WORDS_KEPT_MAX)(_versions)
 
 
-def _wanted(version: str, is_beginning: bool) -> str:
+def _wanted(version: str, is_prefix: bool) -> str:
     """Return a version of a word with `SKIP` for what is not compared: the stem, or all but the stem."""
     parts = [part.partition(BEFORE_STEM) for part in version.split()]
-    if not (is_beginning and parts):
+    if not (is_prefix and parts):
         return "".join([f"{SKIP}{mark}{stem} " if mark else f"{whole} " for whole, mark, stem in parts])
     before = [f"{whole}{mark}{SKIP} " if mark else f"{whole} " for whole, mark, _ in parts[:-1]]
     return "".join([*before, f"{parts[-1][0]}{SKIP} "])
