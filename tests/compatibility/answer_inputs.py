@@ -58,7 +58,7 @@ class Suite(NamedTuple):
 
 
 def generated_searches() -> Iterator[Suite]:
-    """Yield a suite for each language."""
+    """Yield a suite for each language, and one of ids, contractions and abbreviations."""
     for language, own in WORDS["languages"].items():
         draw = Random(language)
         words = [form for group in f"{own}, {own}, {WORDS['any']}".split(", ") for form in group.split("/")]
@@ -69,6 +69,11 @@ def generated_searches() -> Iterator[Suite]:
         ]
         events = [{"title": title, "text": text} for title, text in zip(texts[::2], texts[1::2], strict=True)]
         yield Suite(f"generated {language}", _rules(draw, language, partial(draw.sample, words, 3)), events)
+    rules = [
+        {"dialect": "search", "filter": {"text": shape.format(word), "stemmed": "english", **syntax}}
+        for word, shape, syntax in product(WORDS["lookalikes"], ["{}", "-{}"], [{}, {"syntax": "full"}])
+    ]
+    yield Suite("lookalikes", rules, [{"text": word} for word in WORDS["lookalikes"]])
 
 
 def real_searches(folder: Path) -> Iterator[Suite]:

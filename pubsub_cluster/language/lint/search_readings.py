@@ -33,7 +33,8 @@ _OUTSIDE_PHRASES = {
         "does not separate alternatives. For those, write OR"
     ),
     re.compile(
-        r"(?<=[\w*\0])\[[A-Za-z][\w /:]*+\]|\[(?i:tiab|mesh|mh|tw|pt)\b[\w :]*+\]|\.(?:ti|ab|tw|mp)(?:,\w\w)*+\.(?!\w)"
+        r"(?<=[\w*\0])\[[A-Za-z][\w /:]*+\]|\[(?i:tiab|mesh|mh|tw|pt)\b[\w :]*+\]"
+        r"|\.(?:ti|ab|tw|mp)(?:,\w\w)*+\.(?!\w)"
     ): "is searched for as text, and does not choose a field",
     re.compile(
         r"(?<![^\s)])(?:[Aa]dj\d++|[Ww]?/[SsPp]|\uff2f\uff32|\uff21\uff2e\uff24|\uff2e\uff2f\uff34)(?![^\s(])"
