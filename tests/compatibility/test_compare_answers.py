@@ -27,4 +27,6 @@ def test_reasons_must_fit_exactly():
 
 def test_searches_are_generated_alike_each_time_in_twelve_languages():
     suites = list(generated_searches())
-    assert len(suites) == 12 and suites == list(generated_searches())
+    assert sum(one.name.startswith("generated") for one in suites) == 12 and suites == list(
+        generated_searches()
+    )
