@@ -1,4 +1,6 @@
-"""Rewrites texts and constants so that words, accents and stems need only the plain string tests.
+"""Defines words, accents and stems by rewriting texts and constants for the plain string tests.
+
+The naive matcher rewrites whole texts. `workers.words` takes only the versions of single words from here.
 
 Stems and accents conflict. A stemmer needs the accents to recognise the ending of "meublée", yet "securite",
 which lacks them, gets another stem than "sécurité". With both modifiers a text is therefore written twice,
@@ -25,6 +27,7 @@ from pubsub_cluster.language.strings.spellings import (
     LEGAL_SIGNS,
     NUMBER_END,
     at_hyphens,
+    may_regroup,
     needs_apostrophe,
     parts_of,
     pieces_of,
@@ -107,6 +110,9 @@ class Reading(NamedTuple):
         if plain := self.plain_word(word):
             return (plain,) * _VERSIONS_OF_COMPOUNDS
         three = self._with_endings if self.keeps_endings else self._three_versions
+        if not may_regroup(word):
+            versions = three(word)
+            return versions + versions[2:] * 3
         apart, groupings = at_hyphens(word), regrouped(word)
         known = {one: three(one) for one in set(apart).union(*groupings)}
         return (
@@ -115,6 +121,8 @@ class Reading(NamedTuple):
         )
 
     def _with_endings(self, word: str) -> tuple[str, ...]:
+        if plain := _reading(True, self.ignore_accents, self.stemmed).plain_word(word):
+            return (f"{word.lower()}{BEFORE_STEM}{plain}",) * 3
         unstemmed = Reading(True, self.ignore_accents).versions_of(lowered(word, self.stemmed))
         found = []
         for own, version in zip(unstemmed, self._three_versions(word), strict=True):

@@ -44,6 +44,7 @@ _PLAIN_DIGITS = str.maketrans(_SMALL_DIGITS, "0123456789" * 2)
 _DIGITS_AFTER_LETTER = re.compile(rf"(?<=[^\W\d{_SMALL_DIGITS}])[{_SMALL_DIGITS}]+")  # 10² is not 102
 
 _HYPHEN = re.compile(f"[{HYPHENS}]")
+_HYPHEN_OR_DIGIT = re.compile(rf"[\d{HYPHENS}]")
 _HYPHEN_AT_DIGIT = rf"(?<=\d)[{HYPHENS}]|[{HYPHENS}](?=\d)"  # 1-2 is not 12
 _LETTER = rf"[^\W\d{_SMALL_DIGITS}]"
 _LETTER_OR_MARK = rf"[^\s\d{_SMALL_DIGITS}{APOSTROPHES}{NUMBER_SEPARATORS}]"  # within a joined word
@@ -63,6 +64,11 @@ def at_hyphens(word: str) -> list[str]:
     return _HYPHEN.split(word)
 
 
+def may_regroup(word: str) -> bool:
+    """Return False for most words that `at_hyphens` and `regrouped` leave whole."""
+    return _HYPHEN_OR_DIGIT.search(word) is not None and not word.isdecimal()
+
+
 def regrouped(word: str) -> tuple[list[str], list[str], list[str]]:
     """Return a compound with its digits set apart and its hyphens closed up: all, the odd and the even ones.
 
@@ -73,8 +79,11 @@ def regrouped(word: str) -> tuple[list[str], list[str], list[str]]:
     for run in _ID_OR_CUT.sub(_cut, word).split():
         pieces = at_hyphens(run)
         closed.append("".join(pieces))
-        # A single hyphen is closed in all three, so that most texts need only one of them.
-        for found, each in (odd, pieces), (even, ["", *pieces] if len(pieces) > 2 else pieces):
+        if len(pieces) <= 2:  # a single hyphen is closed in all three, so that most words need only one
+            odd.append(closed[-1])
+            even.append(closed[-1])
+            continue
+        for found, each in (odd, pieces), (even, ["", *pieces]):
             found.extend("".join(each[at : at + 2]) for at in range(0, len(each), 2))
     return closed, odd, even
 

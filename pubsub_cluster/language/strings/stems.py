@@ -35,7 +35,7 @@ def lowered(word: str, language: str | None) -> str:
 
 def stem(word: str, language: str) -> str:
     """Return the stem of a word in lower case, the only case that the stemmers know."""
-    word = lowered(word, language)
+    word = word.lower() if word.isascii() and language != "turkish" else lowered(word, language)
     if len(word) > STEMMED_LENGTH_MAX:
         return word
     stemmers = vars(_of_thread)

@@ -81,6 +81,8 @@ def test_a_condition_has_its_errors_at_once_and_its_tree_on_demand():
 def test_words_of_plain_letters_are_read_as_all_others(monkeypatch, ignore_accents):
     words = ["I", "ISTANBUL", "Kitabi", "Haeuser", "running", "Queue", "cidades", "Skies", "ijs", "nAthair"]
     readings = [reading.Reading(True, ignore_accents, language) for language in (None, *LANGUAGES)]
+    readings += [one._replace(compounds=True, keeps_endings=bool(one.stemmed)) for one in readings]
+    words += ["l'été", "2020", "дома", "m²"]
 
     def read():
         reading._kept_versions.cache_clear()
@@ -88,6 +90,7 @@ def test_words_of_plain_letters_are_read_as_all_others(monkeypatch, ignore_accen
 
     quickly = read()
     monkeypatch.setattr(reading.Reading, "plain_word", lambda *_: None)
+    monkeypatch.setattr(reading, "may_regroup", lambda _: True)
     assert quickly == read()
 
 
