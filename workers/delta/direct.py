@@ -39,6 +39,7 @@ _UNUSED = -2  # no predicate has this attribute
 _SUBSTRING_OPERATORS = sum(
     1 << TEXT_OPERATOR_NAMES.index(name) for name in ("prefix", "suffix", "contains", "like")
 )
+_WORD_OPERATORS = sum(1 << TEXT_OPERATOR_NAMES.index(name) for name in WORD_OPERATORS)
 _match_directly = FixedSignature(kernels.match_directly)
 
 
@@ -58,7 +59,11 @@ class DirectRows:
         self._catalogue = catalogue
         operators = frozen(catalogue.columns.predicate_operator)
         self._rules = Rules(
-            *catalogue_sources(catalogue), np.empty(0, np.int32), operators, _SUBSTRING_OPERATORS
+            *catalogue_sources(catalogue),
+            np.empty(0, np.int32),
+            operators,
+            _SUBSTRING_OPERATORS,
+            _WORD_OPERATORS,
         )
         self._numbered: tuple[NameTable, int] | None = None
         self._attribute_count, self._tenant_attribute = 0, _UNUSED
@@ -128,7 +133,7 @@ class DirectRows:
         if left < 0:
             return GAVE_UP
         if question_count:
-            self._answer(question_count, flat.data)
+            self._answer(question_count, flat.data, batch)
             left, pair_count, _ = _match_directly.call(*arguments)
             if left < 0:
                 return GAVE_UP
@@ -164,13 +169,13 @@ class DirectRows:
         self._rules = self._rules._replace(name_of=np.concatenate((known, names.numbers_of(new))))
         self._numbered, self._attribute_count = numbered, len(self._rules.name_of)
 
-    def _answer(self, question_count: int, data: U1) -> None:
+    def _answer(self, question_count: int, data: U1, batch: EventBatch) -> None:
         answers, unused = [], set()
         questions = self._scratch.question[:question_count].tolist()
         if is_unused := skipped.get():
             asked = {predicate for predicate, _, _ in questions}
             unused = {predicate for predicate in asked if is_unused(self._catalogue.predicate(predicate))}
-        terms, span, text = TextTerms(data), (0, 0), b""
+        terms, span, text = TextTerms(data, questions, batch.shared_texts()), (0, 0), b""
         for predicate, start, stop in questions:
             if predicate in unused:
                 answers.append(False)

@@ -32,7 +32,7 @@ SLICE_BYTES = 1 << 18
 
 _PLAIN = f"{tokens.MASK_BASE + tokens.ALL_VERSIONS:c} "
 _number_words = FixedSignature(numbering.number_words)
-_write_analyses = FixedSignature(tokens.write_analyses)
+_write_terms = FixedSignature(tokens.write_terms)
 _epochs = count()
 
 Texts = tuple[I8, I8, U1]
@@ -113,7 +113,8 @@ class WordTable:
         """Return a text in which every term of some words has spaces around it."""
         out, missing = self._scratch[0], np.empty_like(numbers)
         while True:
-            end, missing_count = _write_analyses.call(numbers, self.analyses(reading), out, missing)
+            recent = np.zeros(1 << len(numbers).bit_length(), np.int32)
+            end, missing_count = _write_terms.call(numbers, self.analyses(reading), recent, out, missing)
             if missing_count:
                 self.analyse(missing[:missing_count], reading)
             elif end == FULL:

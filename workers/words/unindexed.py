@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import cached_property
+from typing import Any
 
 import numpy as np
 
@@ -10,12 +12,13 @@ from pubsub_cluster.base.arrays import U1
 from pubsub_cluster.language.predicate import Predicate
 from pubsub_cluster.language.strings.encoded import EncodedTest, compile_encoded
 from pubsub_cluster.language.strings.reading import Reading, reading_of
+from pubsub_cluster.language.strings.word_patterns import SKIP
 from pubsub_cluster.language.values import fold
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.kernels.strings.bits import TextRows
 from pubsub_cluster.workers.words.plan import needles_in, pattern_of, plan_words
 from pubsub_cluster.workers.words.search import WordSearch
-from pubsub_cluster.workers.words.table import WORD_TABLE
+from pubsub_cluster.workers.words.table import WORD_TABLE, Texts
 
 KERNEL_BYTES_MIN = 64
 """Python reads a shorter text in the time that calling the kernels takes."""
@@ -25,27 +28,41 @@ SEARCH_BYTES_MIN = 512
 _ZERO = frozen(np.zeros(1, np.int32))
 
 
-class TextTerms(dict[tuple[Reading, bool, int, int], str]):
-    """The terms of the texts in some data, by reading, folding, start and stop."""
+class TextTerms(dict[tuple[Reading, bool, int, int], tuple[str, set[str]]]):
+    """The terms of some texts, with spaces around them and as a set, by reading, folding, start and stop.
 
-    def __init__(self, data: U1) -> None:
-        self.data = data
+    Each of `questions` ends with a text's start and stop. `known` is as for `WordTable.numbered`.
+    """
+
+    def __init__(self, data: U1, questions: Sequence[Sequence[int]], known: dict[Any, Any]) -> None:
+        self.data, self._questions, self._known = data, questions, known
+
+    @cached_property
+    def _spans(self) -> tuple[dict[tuple[int, int], int], Texts, int]:
+        # In the order of the batch, they are mostly the texts that the layout has numbered.
+        spans = sorted({(one[-2], one[-1]) for one in self._questions})
+        start, stop = (frozen(np.array(column, np.int64)) for column in zip(*spans, strict=True))
+        size_bytes = sum([last - first for first, last in spans])
+        return {span: row for row, span in enumerate(spans)}, (start, stop, self.data), size_bytes
 
     def rows(self, start: int, stop: int) -> TextRows:
         """Return one text."""
         bounds = frozen(np.array([start, stop], np.int64))
         return TextRows(_ZERO, _ZERO, bounds[:1], bounds[1:], self.data)
 
-    def __missing__(self, key: tuple[Reading, bool, int, int]) -> str:
+    def __missing__(self, key: tuple[Reading, bool, int, int]) -> tuple[str, set[str]]:
         reading, is_folded, start, stop = key
         if stop - start < KERNEL_BYTES_MIN:
             terms = reading.text(str(self.data.data[start:stop], "utf-8"))
         else:
+            row_of, texts, size_bytes = self._spans
             with WORD_TABLE.lock:
-                words = WORD_TABLE.numbered(self.rows(start, stop)[2:], stop - start, reading, {})
-                terms = WORD_TABLE.terms(words.numbers, reading)
-        terms = self[key] = fold(terms) if is_folded else terms
-        return terms
+                offsets, numbers, _ = WORD_TABLE.numbered(texts, size_bytes, reading, self._known)
+                row = row_of[start, stop]
+                terms = WORD_TABLE.terms(numbers[offsets.item(row) : offsets.item(row + 1)], reading)
+        terms = fold(terms) if is_folded else terms
+        found = self[key] = terms, set(terms.split(" "))
+        return found
 
 
 class WordTest:
@@ -55,16 +72,22 @@ class WordTest:
         self._predicate, self._reading = predicate, reading_of(predicate)
         spellings, _, self._is_folded = pattern_of(predicate)
         self._terms = [list(map(needles_in, term)) for term in spellings]
-        is_word = len(spellings) == 1 and all(len(phrase) == 1 for phrase in self._terms[0])
-        self._words = [needle for (needle,) in self._terms[0]] if is_word else None
+        self._is_one_term = len(spellings) == 1 and all(len(phrase) == 1 for phrase in self._terms[0])
+        is_word = self._is_one_term and not any(SKIP in one for one in spellings[0])
+        self._words = [one.strip(" ") for one in spellings[0]] if is_word else None
 
     def holds(self, texts: TextTerms, start: int, stop: int) -> bool:
         """Return whether one of the texts satisfies the predicate."""
-        has = texts[self._reading, self._is_folded, start, stop].__contains__
+        spaced, terms = texts[self._reading, self._is_folded, start, stop]
         if self._words is not None:
-            return any(map(has, self._words))
-        if not all(any(all(map(has, phrase)) for phrase in term) for term in self._terms):
-            return False
+            return not terms.isdisjoint(self._words)
+
+        def has(needle: str) -> bool:
+            return needle[1:-1] in terms if needle[0] == needle[-1] == " " else needle in spaced
+
+        has_all = all(any(all(map(has, phrase)) for phrase in term) for term in self._terms)
+        if self._is_one_term or not has_all:
+            return has_all
         if stop - start < SEARCH_BYTES_MIN:
             return self._in_python(texts.data[start:stop].tobytes())
         return 0 in self._search.search(texts.rows(start, stop), None, None)[1]

@@ -189,10 +189,8 @@ def test_plans_and_single_tests_agree_with_python_on_unusual_words(seed, monkeyp
                 (one,) = normalise(rule.expression).predicates
                 predicates.setdefault(reading_of(one), []).append(one)
     rows, match_count = rows_of(texts), 0
-    terms, spans = (
-        unindexed.TextTerms(rows.data),
-        list(zip(rows.start.tolist(), rows.stop.tolist(), strict=True)),
-    )
+    spans = list(zip(rows.start.tolist(), rows.stop.tolist(), strict=True))
+    terms = unindexed.TextTerms(rows.data, spans, {})
     for each in predicates.values():
         events, bits = WordSearch(plan_words(list(enumerate(each))), each.__getitem__).find(rows)
         for bit, predicate in enumerate(each):

@@ -29,8 +29,19 @@ def rewritten_texts(texts, how, words=table.WORD_TABLE):
         _, _, starts, stops, data = unaccented_rows(rows)
         return [data[start:stop].tobytes().decode() for start, stop in zip(starts, stops, strict=True)]
     offsets, numbers, _ = words.numbered(rows[2:], len(rows.data), how, {})
+    terms = set(words.terms(numbers, how).split())
+    assert terms == {term for text in texts for term in how.text(text).split()}
+    known = words.analyses(how)
+    written, analysed = known.word_heap.tobytes(), known.heap.tobytes()
+
+    def analysis(word):
+        if at := known.start[word]:
+            text = analysed[at : analysed.index(b"\n", at)].decode()
+            return text.replace(" ,", ",,") if how.whole_numbers else text
+        return "\x7f " + written[known.word_start[word] : known.word_start[word + 1]].decode()
+
     for start, stop in pairwise(offsets):
-        each = words.terms(numbers[start:stop], how).replace("\n", "\t").split("\t")[:-1]
+        each = [one for word in numbers[start:stop] for one in analysis(word).split("\t")]
         versions = (" " + "".join(one[2:] for one in each if ord(one[0]) >> at & 1) for at in range(6))
         found.append("".join(version for version, _ in groupby(versions)))
     return found

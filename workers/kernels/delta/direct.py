@@ -43,7 +43,8 @@ GUARDS_PER_STEP = 4
 GUARDED_ROWS_MIN = 8
 """Fewer rows are evaluated sooner than an event's values are marked."""
 QUESTION_STEPS = 100
-BYTES_PER_STEP = 8
+BYTES_PER_STEP, WORD_BYTES_PER_STEP = 8, 256
+RECENT_QUESTIONS = 4
 NO_ATTRIBUTE = -1
 STEPS_LEFT, ASKED = range(2)
 """Items of `Scratch.state`."""
@@ -79,14 +80,19 @@ class Scratch(NamedTuple):
 
 
 @leaf
-def ask(predicate: int, start: int, stop: int, scratch: Scratch) -> bool:
+def ask(predicate: int, start: int, stop: int, is_on_words: bool, scratch: Scratch) -> bool:
     """Write a question and return its answer, which means nothing in the first run."""
     number = scratch.state[ASKED]
     if number == len(scratch.answer):
         scratch.state[STEPS_LEFT] = -1
         return False
     scratch.state[ASKED] += 1
-    scratch.state[STEPS_LEFT] -= QUESTION_STEPS + (stop - start) // BYTES_PER_STEP
+    is_read = False  # a text's words are found once, and then only looked up
+    for earlier in range(max(number - RECENT_QUESTIONS, 0), number):
+        is_read |= is_on_words and scratch.question[earlier, 1] == start
+    scratch.state[STEPS_LEFT] -= QUESTION_STEPS + (stop - start) // (
+        WORD_BYTES_PER_STEP if is_read else BYTES_PER_STEP
+    )
     scratch.question[number, 0] = predicate
     scratch.question[number, 1] = start
     scratch.question[number, 2] = stop
@@ -119,7 +125,8 @@ def predicate_holds(predicate: int, rules: Rules, events: Events, event: int, sc
             holds = value_holds(value, events.data, predicate, predicates, constants)
             state[STEPS_LEFT] -= 1 + ((value[3] - value[1]) // BYTES_PER_STEP if value[0] == KIND_TEXT else 0)
         elif value[0] == KIND_TEXT:
-            holds |= ask(predicate, value[1], value[3], scratch)
+            is_on_words = rules.word_operators >> int64(rules.predicate_operator[predicate]) & 1 != 0
+            holds |= ask(predicate, value[1], value[3], is_on_words, scratch)
     return holds
 
 

@@ -52,6 +52,7 @@ class Rules(NamedTuple):
     name_of: I4
     predicate_operator: I1
     substring_operators: int  # a bit for each operator whose constant, but for wildcards, occurs in the text
+    word_operators: int
 
 
 @leaf

@@ -78,18 +78,32 @@ def write_analysis(analyses: Analyses, word: int, out: U1, to: int) -> int:
 
 
 @kernel
-def write_analyses(numbers: I4, analyses: Analyses, out: U1, missing: I4) -> tuple[int, int]:
-    """Write the analyses of some words. Return their end or FULL, and the number of words in `missing`."""
+def write_terms(numbers: I4, analyses: Analyses, recent: I4, out: U1, missing: I4) -> tuple[int, int]:
+    """Write the terms of some words with spaces around them, leaving out most repeated words.
+
+    `recent` is a power of two of zeros. Returns the end or FULL, and the number of words in `missing`.
+    """
     to, missing_count = int64(0), int64(0)
-    for at in range(len(numbers)):
-        end = write_analysis(analyses, int64(numbers[at]), out, to)
+    for item in range(len(numbers)):
+        word = numbers[item]
+        if recent[word & len(recent) - 1] == word:
+            continue
+        recent[word & len(recent) - 1] = word
+        end = write_analysis(analyses, int64(word), out, to)
         if end == FULL:
             return end, missing_count
         if end == UNKNOWN:
-            missing[missing_count] = numbers[at]
+            missing[missing_count] = word
             missing_count += 1
-        to = max(to, end)
-    return to, missing_count
+        at = to
+        while at < end:
+            at += 1
+            while out[Index(at + 1)] != _TAB and out[Index(at + 1)] != _NEWLINE:
+                out[Index(to)] = out[Index(at)]
+                at, to = at + 1, to + 1
+            at += 2
+    out[to] = _SPACE
+    return to + 1, missing_count
 
 
 @leaf
