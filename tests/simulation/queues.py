@@ -133,9 +133,6 @@ class QueueLedger:
                     earlier.withdrawn_by = batch
                 if key in new and any("report" not in one.actions for one in outcomes):
                     new[key].replaced.append(earlier)
-                    # A lease stops updates, even if it then leaves the notification out and never shows it.
-                    if self.is_receiving and self._is_stale(earlier, key[1]):
-                        new[key].excused.add(key[1])
         self._latest |= new
         for one in notifications:
             require(one.sequence not in self.stored, "sequences are unique", self, one)

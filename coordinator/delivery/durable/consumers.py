@@ -375,10 +375,12 @@ class Consumers:
                 gathering.release()
             elif lease is not None:
                 consumed.delivered += len(gathering.sequences)
+            gathering.finish()
 
         def abandon(error: PubSubError) -> None:
             if queue in self._outbox.queues:
                 gathering.release()
+                gathering.finish()
             self._offer(identity, Reply({}, error=error).frames(request))
 
         steps = guarded(complete(), partial(self._outbox.queues.error_if_deleted, queue))

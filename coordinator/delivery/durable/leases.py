@@ -16,7 +16,7 @@ import itertools
 import math
 import secrets
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 
 import msgspec
 
@@ -66,6 +66,9 @@ class Leases:
         Now, and since the start.
     is_reviving : bool
         A `replay` is in progress, so a digest would lack some of its notifications.
+    unsent : dict of int to dict of int to int
+        By the number of each lease whose reply is not sent yet: the updates that were stored meanwhile, each
+        with the leased notification that it would have replaced. See `resolve_updates`.
     """
 
     def __init__(self, outbox: Outbox, queue: Queue) -> None:
@@ -74,6 +77,7 @@ class Leases:
         self._is_turn_of_retries = True
         self._retry_success_count = 0  # since the last failure
         self._leases: dict[int, Lease] = {}
+        self.unsent: dict[int, dict[int, int]] = {}
         self._deadlines: list[tuple[float, int]] = []
         self._numbers = itertools.count(secrets.randbits(40))  # not those of an earlier run
         self.is_reviving = False
@@ -341,6 +345,36 @@ class Leases:
     def withdraw(self, sequence: int) -> bool:
         """Settle a notification that is out of date, if `can_withdraw`."""
         return self.can_withdraw(sequence) and bool(self._outbox.settle(self.queue, [sequence]))
+
+    def can_update(self, sequence: int) -> bool:
+        """Return whether a notification is waiting, and no consumer has it."""
+        return self.can_withdraw(sequence) or self._updates_for(sequence) is not None
+
+    def _updates_for(self, sequence: int) -> dict[int, int] | None:
+        for number, updates in self.unsent.items():
+            if (lease := self._leases.get(number)) is not None and sequence in lease.owners:
+                return updates
+        return None
+
+    def note_update(self, sequence: int, update: int, has_replaced: bool) -> None:
+        """Take in a stored update without news. It goes if a consumer has got the earlier notification."""
+        if has_replaced:
+            for own in self.unsent.values():
+                if sequence in own:
+                    own[update] = own.pop(sequence)
+        elif (updates := self._updates_for(sequence)) is not None:
+            updates[update] = sequence
+        else:
+            self.withdraw(update)
+
+    def resolve_updates(self, lease: Lease, stale: Container[int]) -> None:
+        """Withdraw the updates of what a lease has sent, or let them replace what it has handed back.
+
+        The update of a `stale` notification stays, because it may match the edited subscription.
+        """
+        for update, sequence in self.unsent.pop(lease.number, {}).items():
+            if self.deliverable(update) is not None and not self.withdraw(sequence) and sequence not in stale:
+                self.withdraw(update)
 
     # ---- dead letters --------------------------------------------------------------------------
 

@@ -60,15 +60,15 @@ class Retest:
     def __init__(self, rules: Rules, memory: Memory, runner: Runner) -> None:
         self._rules, self._memory, self._runner = rules, memory, runner
 
-    def run(self, queue: Queue, blocks: Sequence[Block], sequences: Sequence[int]) -> Steps[bool]:
+    def run(self, queue: Queue, blocks: Sequence[Block], sequences: Sequence[int]) -> Steps[set[int]]:
         """Replace rows of the blocks, given each row's sequence.
 
-        A row may be left without subscriptions. Return whether any has changed.
+        A row may be left without subscriptions. Return the sequences of those that have changed.
         """
         # A digest has many matches of few subscriptions, which have mostly not changed.
         named = {(row.handles, row.ids) for block in blocks for row in block.rows}
         if not (yield from self._rules.any_changed(queue.tenant, named, {block.version for block in blocks})):
-            return False
+            return set()
         defined, numbers, matches = queue.defined, iter(sequences), list[StoredMatch]()
         for block, must_pause in in_steps(blocks):
             if must_pause:
@@ -83,7 +83,7 @@ class Retest:
                         for name, handle in zip(row.ids, row.handles, strict=True)
                     ]
         if not (stale := (yield from self._rules.stale(queue.tenant, matches))):
-            return False
+            return set()
         line = Line("delivery", queue.tenant)
         yield from awaited(lambda done: self._runner.start(line, self._forget(queue, stale, done), 0, done))
         left_out, numbers = {(one.sequence, one.handle) for one in stale}, iter(sequences)
@@ -96,7 +96,7 @@ class Retest:
                     handles, ids = tuple(compress(row.handles, is_kept)), tuple(compress(row.ids, is_kept))
                     block.rows[at] = replace(row, handles=handles, ids=ids)
                     self._memory.add_figure("withdrawn", queue.number, not ids)
-        return True
+        return {one.sequence for one in stale}
 
     def _forget(
         self, queue: Queue, stale: Sequence[StoredMatch], done: Callable[[None], None]

@@ -340,10 +340,10 @@ class Memory:
     def withdraw(self, withdrawals: Iterable[Withdrawal]) -> None:
         """Take notifications out of digests."""
         for one in withdrawals:
-            if self._withdraw(one):
+            if is_withdrawn := self._withdraw(one):
                 self.add_figure("withdrawn", one.queue, 1)
-            elif one.is_update and (queue := self._queues.get(one.queue)) is not None:
-                self._leases_of(queue).withdraw(one.successor)  # its digest has been leased meanwhile
+            if one.is_update and (queue := self._queues.get(one.queue)) is not None:
+                self._leases_of(queue).note_update(one.sequence, one.successor, is_withdrawn)
 
     def failed(self) -> None:
         """Take back all staged changes, because the oldest record that is being written has failed."""
@@ -428,12 +428,12 @@ class Memory:
                 yield from self.table.visit(distinct(source.salted(keys)), trim)
 
     def is_waiting(self, queues: U4, sequences: I8) -> Mask:
-        """Return which notifications can still be withdrawn."""
+        """Return which notifications can still be updated."""
         is_waiting = np.zeros(len(queues), np.bool_)
         for number, _ in counts_by_queue(queues):
             queue = self._queues[number]
             own = np.flatnonzero((queues == number) & (sequences >= queue.head))
-            is_waiting[own] = list(map(self._leases_of(queue).can_withdraw, sequences[own].tolist()))
+            is_waiting[own] = list(map(self._leases_of(queue).can_update, sequences[own].tolist()))
         return is_waiting
 
     def _withdraw(self, withdrawal: Withdrawal) -> bool:
