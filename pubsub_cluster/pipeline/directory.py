@@ -32,14 +32,17 @@ class Directory(NamedTuple):
 
     Attributes
     ----------
-    name, checksum : uint64[rows], uint32[rows]
-        The `name_of` each rule's id, and a checksum of its expression.
+    name : uint64[rows]
+        The `name_of` each rule's id.
+    checksum, owner : uint32[rows]
+        Checksums of its expression and of its owner.
     status : int32[rows]
         The number of its `clear_when`; or `UNCONDITIONAL`, `PAUSED` or `REMOVED`.
     """
 
     name: U8
     checksum: U4
+    owner: U4
     status: I4
     sorted_name: U8
     sorted_row: I4
@@ -65,7 +68,7 @@ def name_of(text: str) -> int:
 
 def directory_columns(groups: Iterable[list[Change]], handles: U8) -> dict[str, npt.NDArray[Any]]:
     """Return the columns to store, given the changes that make a part, and the handle of each of its rows."""
-    given, names, checksums, statuses = array("Q"), array("Q"), array("I"), array("i")
+    given, names, checksums, owners, statuses = array("Q"), array("Q"), array("I"), array("I"), array("i")
     conditions: dict[bytes, int] = {}
 
     def status_of(one: Change) -> int:
@@ -77,13 +80,16 @@ def directory_columns(groups: Iterable[list[Change]], handles: U8) -> dict[str, 
         given.extend([one.handle for one in group])
         names.extend([name_of(one.subscription_id) for one in group])
         checksums.extend([zlib.crc32(one.expression or b"") for one in group])
+        owners.extend([zlib.crc32(one.owner.encode()) for one in group])
         statuses.extend(map(status_of, group))
     order = np.argsort(given)
     at = order[np.asarray(given)[order].searchsorted(handles)]
-    name, checksum, status = (np.asarray(column)[at] for column in (names, checksums, statuses))
+    name, checksum, owner, status = (
+        np.asarray(column)[at] for column in (names, checksums, owners, statuses)
+    )
     rows, starts = name.argsort().astype(np.int32), np.cumsum([0, *map(len, conditions)])
     made = Directory(
-        name, checksum, status, name[rows], rows, starts, np.frombuffer(b"".join(conditions), np.uint8)
+        name, checksum, owner, status, name[rows], rows, starts, np.frombuffer(b"".join(conditions), np.uint8)
     )
     return {_PREFIX + field: column for field, column in made._asdict().items()}
 

@@ -119,6 +119,20 @@ def test_a_key_in_two_partitions_is_sorted_or_reported(spark):
     assert tasks.run(rules, readings(5) + readings(5, room=None), DAY_US) == {"late": 1, "without_key": 1}
 
 
+def test_a_rule_with_another_owner_starts_afresh(spark):
+    tasks, moved = Tasks(spark, key="room", notify_cleared=True), WARM | {"owner": "bob"}
+    for rule, first, second in [
+        (WARM, 9, 9),
+        (moved, 9, 5),
+        (moved | {"enabled": False}, 5, 5),
+        (moved, 5, 5),
+    ]:
+        events = readings(first) + readings(second, first=1, room=2)
+        tasks.run(layers_of(open_rules([rule], spark)), events, DAY_US)
+    told = [(row["event_id"], row["state"]) for row in tasks.rows if row["owner"] == "bob"]
+    assert told == [(0, "matched"), (0, "cleared")]
+
+
 def arrive(folder, name, events):
     (folder / "in").mkdir(exist_ok=True)
     pq.write_table(pa.Table.from_pylist(events), path := folder / f"in/{name}.parquet")

@@ -33,6 +33,7 @@ class Found(NamedTuple):
     row: I4
     handle: I8
     checksum: U4
+    owner: U4
     status: I4
     is_active: Mask
 
@@ -56,13 +57,14 @@ class Lookup:
 
     def find(self, names: U8) -> Found:
         """Return the rules with these names. An unknown one counts as removed."""
-        found = Found._make(np.zeros(len(names), kind) for kind in ("i4", "i4", "i8", "u4", "i4", "?"))
+        found = Found._make(np.zeros(len(names), kind) for kind in ("i4", "i4", "i8", "u4", "u4", "i4", "?"))
         found.status[:] = REMOVED
         for number, (part, directory) in enumerate(zip(self.engine.parts, self._directories, strict=True)):
             at = np.flatnonzero((rows := directory.rows_of(names)) != NO_ROW)
             found.part[at], found.row[at] = number, (rows := rows[at])  # a newer layer comes later
             found.handle[at] = self.engine.live_handles(number, rows)
             found.checksum[at], found.status[at] = directory.checksum[rows], directory.status[rows]
+            found.owner[at] = directory.owner[rows]
             found.is_active[at] = is_visible(
                 part.catalogue.columns, rows, part.counts.windows, part.version, self._at_us
             )

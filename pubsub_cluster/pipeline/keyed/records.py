@@ -20,7 +20,7 @@ RECORD = np.dtype(
 )
 """A pair, as in `Pairs`; `name` and `checksum` are from `Directory`.
 
-`birth` is the handle of a cluster's rule, which tells it from an earlier one with the same id, or else 0.
+`birth` tells a rule from an earlier one with the same id: `Directory.owner`, XOR the handle in a cluster.
 A record with the name `NEWEST` has a key's newest value of `order_by` instead: its scale in `birth`, its rank
 in `told`, and the checksum of the attribute's name.
 """

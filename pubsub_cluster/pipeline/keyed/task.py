@@ -87,7 +87,7 @@ class Decider:
             np.append(lookup.names(matches["part"], matches["row"]), known["name"]), return_inverse=True
         )
         rules, offered, rule = lookup.find(names), rule[: len(matches)], rule[len(matches) :]
-        birth = (rules.handle * self.has_births).astype(np.uint32)
+        birth = (rules.handle * self.has_births).astype(np.uint32) ^ rules.owner
         exists = (rules.status[rule] != REMOVED) & (birth[rule] == known["birth"])
         known, gone, pairs = known[exists], known[~exists], _pairs(known[exists], rule[exists])
         pairs.alarm[pairs.seen > 0] = OPEN * self.settings.notify_cleared
