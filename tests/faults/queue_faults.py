@@ -8,7 +8,8 @@ also rejects some owners altogether, other tenants are at their quotas (`queue_n
 reset, and the cluster moves to a new directory by backup and restore.
 
 Whatever these do, every other notification of an answered batch must be in every journal and must not be a
-dead letter, and each owner's must first appear in the order in which they were published.
+dead letter, and each owner's must first appear in the order in which they were published. A keyed queue
+must report exactly the alarms and clearings of its readings (`queue_alarms`).
 """
 
 from __future__ import annotations
@@ -386,7 +387,10 @@ def main() -> int:
         figures |= {
             f"notifications {name}": outcome.counts[name] for name in ("received", "lost", "repeated")
         }
-        figures |= {name: outcome.counts[name] for name in (*OTHER_WEIGHTS, "dead letters")}
+        figures |= {
+            name: outcome.counts[name]
+            for name in (*OTHER_WEIGHTS, "dead letters", "alarms matched", "alarms cleared")
+        }
         figures["guarantees violated"] = len(outcome.violations)
         rows = [record.Figure(*one, "", seed=outcome.seed, workload="queues") for one in figures.items()]
         record.write("faults_queues", rows)

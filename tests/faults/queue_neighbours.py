@@ -1,4 +1,4 @@
-"""The other tenants of `queue_faults`: one that uses `send` over TCP, and one that is at its quotas."""
+"""The other tenants of `queue_faults`: one uses `send` over TCP, one is at its quotas, and one has alarms."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import itertools
 import threading
 from collections.abc import Callable
 
+import queue_alarms
 from durable import PATIENCE_S
 from outcome import Outcome
 
@@ -30,6 +31,8 @@ def prepare(cluster: Cluster, owner: Client, rejecting_url: str) -> dict:
         client.subscribe("value >= 0", owner="u0")  # the names of the default tenant, to show any leak
         client.queue_put("shared")
         client.queue_put("webhook", webhook={"url": rejecting_url})
+    with cluster.client(tenant="sensors", timeout_s=PATIENCE_S) as client:
+        queue_alarms.prepare(client)
     return sender
 
 
@@ -44,7 +47,7 @@ class Neighbours:
         self._received: dict[int, None] = {}  # in the order of first arrival
         self._threads = [
             threading.Thread(target=self._run, args=(work,), daemon=True)
-            for work in (self._send, self._receive, self._exceed_quota)
+            for work in (self._send, self._receive, self._exceed_quota, self._watch_alarms)
         ]
         for thread in self._threads:
             thread.start()
@@ -84,6 +87,10 @@ class Neighbours:
                 client.queue_ack("sent", items)
             if dead := client.queue_dead_letters("sent"):
                 self._outcome.violations.append(f"sent: dead letters such as {dead[0]}")
+
+    def _watch_alarms(self) -> None:
+        with self._cluster.client(tenant="sensors", timeout_s=PATIENCE_S) as client:
+            queue_alarms.watch(client, self.stopping, self._outcome)
 
     def _exceed_quota(self) -> None:
         with self._cluster.client(tenant="full", timeout_s=2.0) as client:

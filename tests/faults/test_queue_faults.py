@@ -12,6 +12,7 @@ def test_queues_survive_poison_neighbours_kills_resets_and_a_restore():
     outcome = run(seed=1, faults=2, kinds=("restores", "consumer", "connection resets", "coordinator"))
     assert not outcome.violations
     assert all(outcome.counts[name] for name in ("received", "dead letters", "events sent singly"))
+    assert outcome.counts["alarms cleared"]
 
 
 @pytest.mark.parametrize(
