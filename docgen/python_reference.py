@@ -13,7 +13,20 @@ from pathlib import Path
 from typing import Any
 
 from docgen.page import write_or_check
-from pubsub_cluster import Attribute, Cluster, Engine, Finding, Plan, Preview, Schema, SharedIndex, client
+from pubsub_cluster import (
+    Attribute,
+    Cluster,
+    Engine,
+    Finding,
+    Highlight,
+    Plan,
+    Preview,
+    Schema,
+    SharedIndex,
+    client,
+    excerpt,
+    highlight,
+)
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.base.user_warnings import (
     EventValueWarning,
@@ -45,6 +58,7 @@ CLASSES: dict[type, tuple[str, ...] | None] = {
     client.Alarm: (),
     Schema: ("from_json",),
     Attribute: (),
+    Highlight: (),
 }
 """The members to document for each class; None means all public methods and properties."""
 
@@ -114,6 +128,9 @@ def render() -> str:
     """Return the page."""
     contents = ", ".join(f"[{kind.__name__}](#{kind.__name__.lower()})" for kind in CLASSES)
     paragraphs = [text for kind, members in CLASSES.items() for text in _section(kind, members)]
+    for function in (highlight, excerpt):
+        name = function.__name__
+        paragraphs += [f"### The function {name}", f"`{name}{_signature(function)}`", *_markdown(function)]
     return "\n\n".join([INTRODUCTION.strip(), contents, *paragraphs]) + "\n"
 
 

@@ -12,6 +12,7 @@ importlib.import_module("pubsub_cluster.base.installation")  # it notes the time
 importlib.import_module("pubsub_cluster.system.platforms").refuse_windows()
 
 if TYPE_CHECKING:
+    from pubsub_cluster.api.highlighting import excerpt, highlight
     from pubsub_cluster.api.plans import Plan
     from pubsub_cluster.base.errors import (
         AuthenticationError,
@@ -53,6 +54,7 @@ if TYPE_CHECKING:
     from pubsub_cluster.embedded.shared.index import SharedIndex
     from pubsub_cluster.language.dialects.sns_messages import sns_event
     from pubsub_cluster.language.lint.findings import Finding
+    from pubsub_cluster.language.reference.highlights import Highlight
     from pubsub_cluster.language.schema import Attribute, Schema
     from pubsub_cluster.language.syntax.python_form import any_attribute, attr, point, search
     from pubsub_cluster.preview.report import Preview
@@ -75,6 +77,7 @@ __all__ = [
     "ExpressionError",
     "Finding",
     "ForbiddenError",
+    "Highlight",
     "LimitError",
     "Limits",
     "Matches",
@@ -105,6 +108,8 @@ __all__ = [
     "WindowError",
     "any_attribute",
     "attr",
+    "excerpt",
+    "highlight",
     "point",
     "read_batches",
     "read_events",
@@ -129,6 +134,7 @@ _HOMES = {
     "ExpressionError": "base.errors",
     "Finding": "language.lint.findings",
     "ForbiddenError": "base.errors",
+    "Highlight": "language.reference.highlights",
     "LimitError": "base.errors",
     "Limits": "base.limits",
     "Matches": "client",
@@ -160,6 +166,8 @@ _HOMES = {
     "WindowError": "base.errors",
     "any_attribute": "language.syntax.python_form",
     "attr": "language.syntax.python_form",
+    "excerpt": "api.highlighting",
+    "highlight": "api.highlighting",
     "read_batches": "readers",
     "read_events": "readers",
     "read_subscriptions": "readers",

@@ -9,12 +9,14 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from functools import lru_cache
 from itertools import islice
 from typing import Any, Generic, TypeVar
 
 from pubsub_cluster.language.event_tree import element_values, flattened, members_at, tree_of
 from pubsub_cluster.language.expression import (
+    TEXT_OPERATORS,
     And,
     Atom,
     Computed,
@@ -29,7 +31,10 @@ from pubsub_cluster.language.expression import (
 )
 from pubsub_cluster.language.geometry import coordinate_paths
 from pubsub_cluster.language.lint.mismatches import date_finding, missing_finding, value_finding
-from pubsub_cluster.language.reference.naive import Values, compile_expression, holds
+from pubsub_cluster.language.places.finders import WHOLE_VALUE_OPERATORS, finder_of
+from pubsub_cluster.language.places.passages import excerpt_pieces
+from pubsub_cluster.language.places.text import Text
+from pubsub_cluster.language.reference.naive import Test, Values, compile_expression, holds
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.syntax.text_form import format_text
 from pubsub_cluster.language.syntax.text_writer import format_path
@@ -40,7 +45,10 @@ HINTED_NAMES_MAX = 1_000
 TAIL_LENGTH = 40
 CHILDREN_SHOWN_MAX = 12
 HOLDS, FAILS = "+", "-"
+CONTEXT_LENGTH, PLACES_SHOWN_MAX = 40, 8
 T = TypeVar("T")
+
+_text_of = lru_cache(4)(Text)  # predicates take turns on the same few texts
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,6 +69,8 @@ class Explained:
         Of ANY and ALL: the condition on each element.
     hint : str or None
         A likely cause of a miss that the values alone do not show.
+    found : dict of str to str
+        Of a string predicate that holds: an attribute, and the first passage with what was «found» in it.
     """
 
     expression: Expression
@@ -70,6 +80,7 @@ class Explained:
     seen: Mapping[str, tuple[Value, ...]]
     children: tuple[Explained, ...] = ()
     hint: str | None = None
+    found: Mapping[str, str] = field(default_factory=dict)
 
 
 def explain(
@@ -83,19 +94,21 @@ def explain(
         As `pubsub_cluster.language.reference.naive.compile_expression`.
     """
     if not isinstance(expression, Connective):
-        truth = compile_expression(expression, schema, scope)(values)
+        test = compile_expression(expression, schema, scope)
+        truth = test(values)
         elements: tuple[Explained, ...] = ()
         if isinstance(expression, Quantified):
             inner = full_name(expression.path, scope)
             found = element_values(values, expression.path, scope)
             elements = tuple(explain(expression.condition, each, schema, inner) for each in found)
         seen = {} if elements else _seen(expression, values, scope)
-        hint = (
-            _hint(with_full_names(expression, scope), truth, values, schema)
-            if isinstance(expression, Atom)
-            else None
+        hint, passage = None, {}
+        if isinstance(expression, Atom):
+            atom = with_full_names(expression, scope)
+            hint, passage = _hint(atom, truth, values, schema), _found(atom, test, values) if truth else {}
+        return Explained(
+            expression, truth, 0 if truth else 1, 1 if truth else 0, seen, elements, hint, passage
         )
-        return Explained(expression, truth, 0 if truth else 1, 1 if truth else 0, seen, elements, hint)
     if isinstance(expression, Not):
         child = explain(expression.child, values, schema, scope)
         return Explained(expression, not child.holds, child.excess, child.misses, {}, (child,))
@@ -107,6 +120,19 @@ def explain(
         return Explained(expression, truth, sum(misses), min(excess, default=_NEVER), {}, children)
     truth = any(child.holds for child in children)
     return Explained(expression, truth, min(misses, default=_NEVER), sum(excess), {}, children)
+
+
+def _found(atom: Atom, test: Test, values: Values) -> dict[str, str]:
+    if atom.operator not in TEXT_OPERATORS - WHOLE_VALUE_OPERATORS or (find := finder_of(atom)) is None:
+        return {}
+    for name in values if atom.attribute is None else [atom.attribute]:
+        for value in values[name]:
+            if not (isinstance(value, str) and test({name: (value,)})):
+                continue
+            if spans := list(islice(find(_text_of(value)), PLACES_SHOWN_MAX)):
+                pieces = excerpt_pieces(value, spans, CONTEXT_LENGTH, 1)
+                return {name: "".join(f"«{one}»" if at % 2 else one for at, one in enumerate(pieces))}
+    return {}
 
 
 def _hint(atom: Atom, truth: bool, values: Values, schema: Schema) -> str | None:
@@ -252,6 +278,10 @@ def atom_line(node: Explained) -> str:
     text = format_text(node.expression)
     if isinstance(node.expression, Quantified) and node.children:
         return f"{_short(text)}   [{_elements_line(node)}]"
+    is_cut = any(len(_literal(one)) > VALUE_LENGTH_MAX for values in node.seen.values() for one in values)
+    if node.found and (is_cut or not node.seen):
+        [(name, passage)] = node.found.items()
+        return f'{_short(text)}   [{_short(name)} has "{_one_line(passage)}"]'
     if not node.seen:
         return _short(text)
     found = [f"{name} is {_shown(values)}" for name, values in node.seen.items()]
@@ -275,8 +305,12 @@ def _shown(values: tuple[Value, ...]) -> str:
     return shown if len(values) == 1 else f"[{shown}]"
 
 
+def _one_line(text: str) -> str:
+    return text.replace("\r", "\\r").replace("\n", "\\n")
+
+
 def _short(text: str) -> str:
-    text = text.replace("\r", "\\r").replace("\n", "\\n")
+    text = _one_line(text)
     if len(text) <= VALUE_LENGTH_MAX:
         return text
     # Paths and patterns often differ at their ends alone.
@@ -290,6 +324,8 @@ def explanation_to_json(explained: Explained) -> dict[str, Any]:
     if not isinstance(expression, Connective):
         node["predicate"] = format_text(expression)
         node["seen"] = {name: list(values) for name, values in explained.seen.items()}
+        if explained.found:
+            node["found"] = dict(explained.found)
         if explained.hint is not None:
             node["hint"] = explained.hint
         if isinstance(expression, Quantified):
