@@ -21,6 +21,7 @@ from pubsub_cluster.client.aio import AsyncClient
 from pubsub_cluster.gateway.api import (
     checks,
     events,
+    highlights,
     notifications,
     operations,
     queue_models,
@@ -87,7 +88,7 @@ def create_app(data_dir: Path, cors_allow: Iterable[str] = ()) -> FastAPI:
     app.state.long_polls = LongPolls(app.state.drain, app.state.held_connections)
     app.state.set_locks = weakref.WeakValueDictionary()
     app.state.evaluation_lock = asyncio.Lock()
-    modules = (events, subscriptions, sets, notifications, queues, checks, operations)
+    modules = (events, subscriptions, sets, notifications, queues, checks, highlights, operations)
     routers = [*(module.router for module in modules), console_router]
     app.add_middleware(
         GatewayMiddleware,

@@ -94,6 +94,7 @@ def check_subscriptions(call: Checked) -> None:
 def check_checks(call: Checked) -> None:
     assert call("preview", {"expr": "n > 1 AND m = 2 OR n = 0", "events": [{"n": 0}]})["warnings"]
     call("preview", {"expr": "n > 1", "events": []})
+    call("highlight", {"expr": "t CONTAINS 'a'", "event": {"t": ["a"]}})
     call("explain", {"id": "s", "event": {"N": 2}})
     call("explain", {"expr": "NOT n = 1 OR ANY items (n > 1)", "event": {"n": 1, "items": [{"n": 2}]}})
 

@@ -70,6 +70,19 @@ export class Client {
     return (await this.#transport.send<Reply<"explain">>("POST", "/v1/explain", call)).body;
   }
 
+  /**
+   * Returns the places in an event that make an expression match, and excerpts as escaped HTML.
+   *
+   * `expr` may be the list that a queue item has. The offsets are those of `String.slice`.
+   */
+  async highlight(
+    body: Omit<Schemas["HighlightRequest"], "event"> & { event: object },
+    options: CallOptions = {},
+  ) {
+    const call = { ...options, body, hasRules: true };
+    return (await this.#transport.send<Reply<"highlight">>("POST", "/v1/highlight", call)).body;
+  }
+
   /** Returns the token's account, tenant, owner and roles. */
   async whoami(options: CallOptions = {}) {
     return (await this.#transport.send<Reply<"whoami">>("GET", "/v1/whoami", options)).body;

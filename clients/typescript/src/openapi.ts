@@ -107,6 +107,26 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/highlight": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Highlight
+         * @description Return the places in an event that make an expression match. The event is not published.
+         */
+        post: operations["highlight"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/login": {
         parameters: {
             query?: never;
@@ -952,6 +972,13 @@ export interface components {
              * @description With `id`: false while it is paused.
              */
             enabled?: boolean | null;
+            /**
+             * Found
+             * @description A passage with what was «found», by attribute.
+             */
+            found?: {
+                [key: string]: string;
+            } | null;
             /** Hint */
             hint?: string | null;
             /** Holds */
@@ -1009,6 +1036,83 @@ export interface components {
              * @description Null if their number is unknown.
              */
             missed: number | null;
+        };
+        /**
+         * Highlight
+         * @description A place that made the expression match. Offsets count UTF-16 code units, as in JavaScript.
+         */
+        Highlight: {
+            /** Attribute */
+            attribute: string;
+            /** End */
+            end: number;
+            /**
+             * Path
+             * @description The keys and list positions that lead to the string.
+             */
+            path: (string | number)[];
+            /** Start */
+            start: number;
+        };
+        /**
+         * HighlightRequest
+         * @description An expression, an event, and how to cut the excerpts.
+         */
+        HighlightRequest: {
+            /**
+             * Context
+             * @description The most characters on each side of one.
+             * @default 80
+             */
+            context?: number;
+            /**
+             * Dialect
+             * @description The language of `expr`: eventbridge, sns, sql, servicebus, search.
+             */
+            dialect?: string | null;
+            /** Event */
+            event: {
+                [key: string]: unknown;
+            };
+            /**
+             * Expr
+             * @description One, or the list that a queue item has.
+             */
+            expr: string | {
+                [key: string]: unknown;
+            } | unknown[];
+            /**
+             * Passages
+             * @description The most passages of one string.
+             * @default 3
+             */
+            passages?: number;
+            /**
+             * Tag
+             * @description The element around each highlight.
+             * @default mark
+             */
+            tag?: string;
+        };
+        /**
+         * Highlights
+         * @description The places in the event's order; none if the expression does not match.
+         */
+        Highlights: {
+            /**
+             * Complete
+             * @description False if there are more than these 10,000.
+             */
+            complete: boolean;
+            /**
+             * Excerpts
+             * @description Escaped HTML for each attribute that has a highlight.
+             */
+            excerpts: {
+                [key: string]: string;
+            };
+            /** Highlights */
+            highlights: components["schemas"]["Highlight"][];
         };
         /**
          * Identity
@@ -2653,6 +2757,48 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["Explanation"];
+                };
+            };
+        };
+    };
+    highlight: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["HighlightRequest"];
+            };
+        };
+        responses: {
+            /** @description An error. 429 and 503 come with Retry-After. */
+            "4XX": {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description An error. 429 and 503 come with Retry-After. */
+            "5XX": {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description Successful Response */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Highlights"];
                 };
             };
         };

@@ -26,6 +26,7 @@ export type Fields = Record<string, unknown>;
 export type Problem = Schemas["Problem"] & Fields;
 export type Rule = Body<"put_subscription">;
 export type Subscription = Reply<"get_subscription">;
+export type Highlight = Schemas["Highlight"];
 export type Gap = Schemas["Gap"];
 export type Notification<Event = Fields> = Omit<Schemas["Notification"], "event"> & { event: Event };
 export type QueueSettings = Schemas["QueueSettings"];

@@ -244,6 +244,13 @@ export const scenarios: Record<string, (client: Client, options: ClientOptions) 
     );
     same((await client.preview({ expr: "n > 1", events: [{ n: 1 }, { n: 2 }] })).match_rate, 0.5);
     same((await client.explain({ expr: "n > 1", event: { n: 1 } })).holds, false);
+    const text = "😀 <Solar> power";
+    const found = await client.highlight({ expr: ["solar"], dialect: "search", event: { text } });
+    same(
+      found.highlights.map((one) => text.slice(one.start, one.end)),
+      ["Solar"],
+    );
+    same(found.excerpts, { text: "😀 &lt;<mark>Solar</mark>&gt; power" });
   },
 
   async "consume keeps each owner's order through failures"(client) {

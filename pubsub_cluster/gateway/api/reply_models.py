@@ -109,6 +109,7 @@ class ExplanationNode(BaseModel):
     connective: Literal["and", "or", "not"] | None = None
     predicate: str | None = None
     seen: dict[str, list[Any]] | None = Field(None, description="The event's values, by attribute.")
+    found: dict[str, str] | None = Field(None, description="A passage with what was «found», by attribute.")
     hint: str | None = None
     quantifier: Literal["any", "all"] | None = None
     # Not a recursive type: tools that expand references could read the released document.
