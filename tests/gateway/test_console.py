@@ -6,6 +6,7 @@ import re
 import pytest
 
 from pubsub_cluster.gateway.app import STATIC_DIR
+from tests.support.gateways import tenant_client
 
 pytestmark = pytest.mark.xdist_group("gateway")
 BIG = 2**53 + 1
@@ -72,6 +73,39 @@ def test_an_exact_id_comes_first_and_once(http):
         "late",
         *(f"late{n}" for n in range(60)),
     ]
+
+
+def test_a_search_is_edited_as_typed_and_keeps_its_settings_and_filter(http):
+    def rule(text):
+        search = {"dialect": "search", "filter": {"text": text, "fields": ["a, b"], "syntax": "full"}}
+        return {"and": [search, {"attr": "n", "op": "=", "value": BIG}, {"attr": "m", "op": "exists"}]}
+
+    load(http, one={"expr": rule("{oil}")})
+    draft = http.get("/console/draft?id=one").json()
+    assert draft["text"] == "{oil}"
+    assert http.put("/console/draft", json=draft | {"filter": "n ="}).status_code == 422
+    http.put("/console/draft", json=draft | {"text": "gas"}).raise_for_status()
+    assert http.get("/v1/subscriptions/one").json()["expr"] == rule("gas")
+
+
+def test_an_owner_limits_the_list_and_the_misses(http, served):
+    load(http, **{id: {"expr": f"x = '{id}!'", "owner": id[:-1]} for id in ("ann1", "ann2", "anna1")})
+    for query, ids in ("", ["ann1", "ann2"]), ("2!", ["ann2"]), ("anna1", []):
+        asked = {"owner": "ann", "query": query}
+        assert [one["id"] for one in http.get("/console/search", params=asked).json()["items"]] == ids
+        found = http.post("/console/nearest", json=asked | {"event": "{}"}).json()
+        assert [one["id"] for one in found["misses"]] == ids
+    with tenant_client(served, http.get("/v1/whoami").json()["tenant"], ["subscriber"], "anna") as bound:
+        assert not bound.get("/console/search?owner=ann").json().get("items")
+
+
+def test_a_digest_needs_no_consumer_until_it_is_due(http):
+    load(http, one="x = 1")
+    for name, digest_s in ("later", 3600), ("now", 0):
+        http.put(f"/v1/queues/{name}", json={"digest_s": digest_s}).raise_for_status()
+    http.post("/v1/events", json={"x": 1}).raise_for_status()
+    found = http.get("/console/queues?order=name").json()["items"]
+    assert [one["state"] for one in found] == ["collecting", "no consumer"]
 
 
 def test_no_script_parses_html():

@@ -12,7 +12,9 @@ from pubsub_cluster.gateway.api.models import Name, RequestBody
 from pubsub_cluster.gateway.api.subscriptions import present_state
 from pubsub_cluster.gateway.api.times import time_text
 from pubsub_cluster.gateway.console import expression_text
+from pubsub_cluster.gateway.console.search_form import SearchForm
 from pubsub_cluster.language.record import WINDOW_KEYS, State, about_clear_when
+from pubsub_cluster.language.syntax.python_form import to_json
 from pubsub_cluster.language.timestamps import parse_timestamp
 
 
@@ -21,6 +23,8 @@ class Draft(RequestBody):
 
     text: str
     dialect: str = ""
+    settings: dict[str, Any] | None = None
+    filter: str = ""
     clear_when: str | None = None
     id: Name = ""
     owner: Name = ""
@@ -46,14 +50,24 @@ class Draft(RequestBody):
 
     def expression(self) -> Any:
         """Return the expression as the client takes it."""
-        return expression_text.parse(self.text, self.dialect)
+        return self._parsed(self.text, self.filter)
+
+    def _parsed(self, text: str, filter_text: str = "") -> Any:
+        if self.dialect != "search":
+            return expression_text.parse(text, self.dialect)
+        rest = to_json(filter_text) if filter_text.strip() else None
+        return SearchForm(text, self.settings or {}, rest).expression()
+
+    def differs(self, other: Draft, *names: str) -> bool:
+        """Return whether some of these texts, or the way they are read, is not that of `other`."""
+        return any(getattr(self, name) != getattr(other, name) for name in (*names, "dialect", "settings"))
 
     def condition(self) -> Any:
         """Return ``clear_when`` as the client takes it."""
         if not self.clear_when or self.clear_when.isspace():
             return None
         try:
-            return expression_text.parse(self.clear_when, self.dialect)
+            return self._parsed(self.clear_when)
         except ExpressionError as error:
             raise about_clear_when(error) from None
 

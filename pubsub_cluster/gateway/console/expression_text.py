@@ -7,6 +7,7 @@ from typing import Any
 
 from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.gateway.console.search_form import search_form
 from pubsub_cluster.language.dialects import dialect_of, filters_in, in_dialect
 from pubsub_cluster.language.syntax.json_form import expression_from_any
 from pubsub_cluster.language.syntax.text_form import format_text
@@ -27,7 +28,7 @@ def parse(text: str, dialect: str) -> Any:
 def editable(expression: Any, limits: Limits) -> dict[str, str]:
     """Return ``text`` and ``dialect``. The native JSON form becomes the text form."""
     dialect = dialect_of(expression)
-    # A search with settings is edited as JSON: in its dialect, all of the editor's text is searched for.
+    # A search with settings needs `_fields` or JSON: in its dialect, all of the text is searched for.
     if dialect and (dialect != "search" or isinstance(expression["filter"], str)):
         written = expression["filter"]
         text = written if isinstance(written, str) else json.dumps(written, indent=2, ensure_ascii=False)
@@ -35,12 +36,21 @@ def editable(expression: Any, limits: Limits) -> dict[str, str]:
     return {"text": _native_text(expression, limits), "dialect": ""}
 
 
-def editable_pair(expression: Any, clear_when: Any, limits: Limits) -> dict[str, str]:
-    """Add ``clear_when`` to `editable`. The editor has one dialect, so two that differ are edited as JSON."""
-    found = editable(expression, limits)
+def _fields(expression: Any, limits: Limits) -> dict[str, Any]:
+    """Like `editable`, but a search is its typed text, with ``settings`` and ``filter``."""
+    if (form := search_form(expression)) is None:
+        return editable(expression, limits)
+    rest = "" if form.filter is None else _native_text(form.filter, limits)
+    return {"text": form.text, "dialect": "search", "settings": form.settings, "filter": rest}
+
+
+def editable_pair(expression: Any, clear_when: Any, limits: Limits) -> dict[str, Any]:
+    """Return the editor's fields. Two expressions that differ in dialect or settings are edited as JSON."""
+    found = _fields(expression, limits)
     if clear_when is None:
         return found | {"clear_when": ""}
-    if (other := editable(clear_when, limits))["dialect"] == found["dialect"]:
+    other = _fields(clear_when, limits)
+    if not other.get("filter") and all(other.get(key) == found.get(key) for key in ("dialect", "settings")):
         return found | {"clear_when": other["text"]}
     return {
         "text": _native_text(expression, limits),
@@ -55,9 +65,25 @@ def _native_text(expression: Any, limits: Limits) -> str:
     return expression if isinstance(expression, str) else format_text(expression_from_any(expression, limits))
 
 
-def summary(expression: Any, limits: Limits) -> dict[str, str]:
-    """Like `editable`, but shortened for a table."""
-    found = editable(expression, limits)
-    if len(found["text"]) > SUMMARY_LENGTH_MAX:
-        found["text"] = f"{found['text'][:SUMMARY_LENGTH_MAX]}…"
+def summary(expression: Any, limits: Limits) -> dict[str, Any]:
+    """Return the editor's fields for one expression, shortened for a table."""
+    found = _fields(expression, limits)
+    if not found["dialect"] and any(filters_in(expression)):
+        found["text"] = _outline(expression, limits)
+    for key in ("text", "filter"):
+        if len(found.get(key, "")) > SUMMARY_LENGTH_MAX:
+            found[key] = f"{found[key][:SUMMARY_LENGTH_MAX]}…"
     return found
+
+
+def _outline(node: Any, limits: Limits, is_operand: bool = False) -> str:
+    """Write a combination of searches with their typed texts. It is for reading, and cannot be parsed."""
+    if dialect_of(node):
+        return f"{node['dialect']} “{_fields(node, limits)['text']}”"
+    if "not" in node:
+        return f"NOT {_outline(node['not'], limits, True)}"
+    for key in ("and", "or"):
+        if node.get(key):
+            text = f" {key.upper()} ".join(_outline(one, limits, True) for one in node[key])
+            return f"({text})" if is_operand else text
+    return _native_text(node, limits)

@@ -11,6 +11,7 @@ import msgspec
 
 from pubsub_cluster.client.aio import AsyncClient
 from pubsub_cluster.client.queue_items import QueueItems
+from pubsub_cluster.coordinator.delivery.durable.digest_times import next_local_time
 
 QUEUES_SHOWN = 100
 NOTIFICATIONS_SHOWN, ALARMS_SHOWN = 20, 100
@@ -97,7 +98,17 @@ def _state(queue: dict[str, Any]) -> str:
         # What failed may still be waiting; retries can be hours apart.
         if error_age_s <= (queue["oldest_age_s"] or 0) + LISTING_S and (error_age_s < FAILING_S or is_idle):
             return "failing"
-    return "active" if queue["webhook"] or queue["consumers"] else "no consumer"
+    if queue["webhook"] or queue["consumers"]:
+        return "active"
+    return "collecting" if _is_collecting(queue) else "no consumer"
+
+
+def _is_collecting(queue: dict[str, Any]) -> bool:
+    """Return whether even the oldest notification still waits for its digest, so no consumer is needed."""
+    now_s, age_s = time.time(), queue["oldest_age_s"] or 0
+    if queue["digest_at"] is None:
+        return bool(age_s < queue["digest_s"])
+    return now_s < next_local_time(queue["digest_at"], queue["time_zone"], int(now_s - age_s))
 
 
 def _shortened(event: bytes) -> str:

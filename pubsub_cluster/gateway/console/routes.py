@@ -38,6 +38,7 @@ class TrialRequest(RequestBody):
 
     event: str
     query: str = ""
+    owner: str = ""
     after: int = Field(0, ge=0, le=INT64_MAX)
 
 
@@ -45,6 +46,14 @@ class TrialRequest(RequestBody):
 async def console_overview(caller: CurrentCaller, since: Cursor = 0) -> dict[str, Any]:
     """Return the status and the history. A named tenant sees no processes, and so gets no health."""
     status = await caller.client.status()
+    # The default tenant also sees the rows of others, whose ids may equal its own.
+    own = {
+        one["id"]: one
+        for one in status["costliest_subscriptions"]
+        if one["tenant"] == caller.identity["tenant"]
+    }
+    for id, shown in (await listing.summaries(caller.client, list(own), await caller.limits())).items():
+        own[id]["expression"] = shown
     verdict = health(status)._asdict() if "workers" in status else None
     return {"status": status, "health": verdict, "history": await caller.client.history(since)}
 
@@ -58,9 +67,11 @@ async def console_tail(
 
 
 @router.get("/search")
-async def console_search(caller: CurrentCaller, query: str = "", after: Cursor = 0) -> dict[str, Any]:
-    """Return the next subscriptions that contain the query's words."""
-    return await listing.search(caller.client, query, after, await caller.limits())
+async def console_search(
+    caller: CurrentCaller, query: str = "", owner: str = "", after: Cursor = 0
+) -> dict[str, Any]:
+    """Return the next subscriptions that contain the query's words, of one owner if that is not empty."""
+    return await listing.search(caller.client, query, owner, after, await caller.limits())
 
 
 @router.get("/most-matched")
@@ -117,7 +128,7 @@ async def console_open(caller: CurrentCaller, id: str) -> Draft:
 async def console_create(caller: CurrentCaller, draft: Draft) -> dict[str, str]:
     """Create a subscription; an existing id is an error."""
     made = await caller.client.subscribe(
-        draft.expression(),
+        await asyncio.to_thread(draft.expression),
         clear_when=draft.condition(),
         id=draft.id or None,
         owner=draft.owner or None,
@@ -132,12 +143,9 @@ async def console_create(caller: CurrentCaller, draft: Draft) -> dict[str, str]:
 async def console_update(caller: CurrentCaller, draft: Draft) -> dict[str, str]:
     """Change the given fields, unless the subscription has changed since the draft's revision."""
     stored, fields = Draft.of(await describe(caller.client, draft.id), await caller.limits()), draft.fields()
-    if (draft.text, draft.dialect) != (stored.text, stored.dialect):  # else the JSON form would become text
-        fields["expression"] = draft.expression()
-    if draft.clear_when is not None and (draft.clear_when, draft.dialect) != (
-        stored.clear_when,
-        stored.dialect,
-    ):
+    if draft.differs(stored, "text", "filter"):  # else the JSON form would become text
+        fields["expression"] = await asyncio.to_thread(draft.expression)
+    if draft.clear_when is not None and draft.differs(stored, "clear_when"):
         fields["clear_when"] = draft.condition()
     if fields:
         await caller.client.update(draft.id, if_revision=draft.revision, **fields)
@@ -156,12 +164,11 @@ async def console_delete(caller: CurrentCaller, id: str) -> dict[str, str]:
 async def console_preview(request: Request, caller: CurrentCaller, draft: Draft) -> dict[str, Any]:
     """Test a draft on recent events."""
     async with evaluation_turn(request):
-        found = await caller.client.preview(draft.expression(), examples=1, time_limit_s=TIME_LIMIT_S)
+        expression = await asyncio.to_thread(draft.expression)
+        found = await caller.client.preview(expression, examples=1, time_limit_s=TIME_LIMIT_S)
         if (condition := draft.condition()) is not None:
             schema, limits = await caller.client.schema_show(), await caller.limits()
-            rule = await asyncio.to_thread(
-                compile_within_budget, expression_json(draft.expression()), schema, limits
-            )
+            rule = await asyncio.to_thread(compile_within_budget, expression_json(expression), schema, limits)
             more = await asyncio.to_thread(check_condition, condition_json(condition), schema, limits, rule)
             found = replace(found, warnings=(*found.warnings, *more))
     return found.to_json() | {"examples": [msgspec.json.encode(one).decode() for one in found.examples]}
@@ -180,4 +187,4 @@ async def console_matches(request: Request, caller: CurrentCaller, body: TrialRe
 async def console_nearest(request: Request, caller: CurrentCaller, body: TrialRequest) -> dict[str, Any]:
     """Return an event's nearest misses among the next subscriptions, with reasons."""
     async with evaluation_turn(request):
-        return await (await Trial.of(caller.client, body.event)).nearest(body.query, body.after)
+        return await (await Trial.of(caller.client, body.event)).nearest(body.query, body.owner, body.after)

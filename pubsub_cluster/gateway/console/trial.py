@@ -7,19 +7,26 @@ time-limited scan with the naive matcher, which the user can continue.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import time
 from dataclasses import dataclass
 from typing import Any
 
 from pubsub_cluster.api.changes import expression_json
+from pubsub_cluster.base.deadline import OutOfTime, TimeSlice
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.base.limits import Limits, check_limit
 from pubsub_cluster.client.aio import AsyncClient
 from pubsub_cluster.gateway.api.subscriptions import present_state
-from pubsub_cluster.gateway.console.listing import described
+from pubsub_cluster.gateway.console import reasons
+from pubsub_cluster.gateway.console.expression_text import summary
+from pubsub_cluster.gateway.console.listing import described, scan_step
+from pubsub_cluster.language.dialects import filters_in
+from pubsub_cluster.language.documents import decode_json
 from pubsub_cluster.language.events import FlatEvent
 from pubsub_cluster.language.expression import And, Expression
 from pubsub_cluster.language.reference.explain import explain, miss_count, tree_lines
+from pubsub_cluster.language.reference.highlights import Document, marker_of
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.syntax.json_form import expression_from_any
 from pubsub_cluster.protocol.batch.decode import flat_events
@@ -39,6 +46,7 @@ class Trial:
     """One event, and the caller's view of the cluster."""
 
     client: AsyncClient
+    event_json: bytes
     payload: Payload
     values: FlatEvent
     schema: Schema
@@ -48,11 +56,12 @@ class Trial:
     async def of(cls, client: AsyncClient, event_json: str) -> Trial:
         """Read an event as the cluster would; raises `EventError`."""
         schema, limits, _ = await client.sample()
-        payload = payload_from_documents("json", [event_json.encode(errors="replace")])
+        data = event_json.encode(errors="replace")
+        payload = payload_from_documents("json", [data])
         [values] = await asyncio.to_thread(lambda: list(flat_events(payload, schema, limits)))
         if isinstance(values, EventError):
             raise values
-        return cls(client, payload, values, schema, limits)
+        return cls(client, data, payload, values, schema, limits)
 
     async def matches(self) -> dict[str, Any]:
         """Return the number of matches, and the first ones with reasons."""
@@ -63,7 +72,7 @@ class Trial:
         items = await described(self.client, ids[:MATCHES_SHOWN])
         return {"count": len(ids), "items": await asyncio.to_thread(self._explained, items)}
 
-    async def nearest(self, query: str, after: int) -> dict[str, Any]:
+    async def nearest(self, query: str, owner: str, after: int) -> dict[str, Any]:
         """Scan the next subscriptions that contain the query's words.
 
         The matches among them are returned too, for callers who may not publish.
@@ -73,7 +82,7 @@ class Trial:
         following: int | None = after
         scanned, match_count, deadline_s = 0, 0, time.monotonic() + SCAN_S_MAX
         while following is not None and time.monotonic() < deadline_s:
-            step = await self.client.search(query, after=following, limit=ITEMS_PER_STEP)
+            step = await scan_step(self.client, query, owner, following, ITEMS_PER_STEP)
             following, scanned = step["next"], scanned + step["scanned"]
             ranked = await asyncio.to_thread(self._ranked, step["items"])
             valid = await self._active([item["id"] for item in ranked if not item["misses"]])
@@ -105,14 +114,25 @@ class Trial:
         ]
 
     def _explained(self, items: list[dict[str, Any]]) -> list[dict[str, Any]]:
-        results = []
-        for item, tree in zip(items, self._trees(items), strict=True):
-            lines = tree_lines(explain(tree, self.values, self.schema))
+        results, trees = [], self._trees(items)
+        for item, tree in zip(items, trees, strict=True):
+            explained = explain(tree, self.values, self.schema)
+            lines = tree_lines(explained)
             if len(lines) > LINES_MAX:
                 lines[LINES_MAX:] = ["... `pubsub-cluster explain` shows the rest"]
             results.append(
-                {name: item.get(name) for name in ("id", "owner", "misses", "conditions")} | {"lines": lines}
+                {name: item.get(name) for name in ("id", "owner", "misses", "conditions")}
+                | {"lines": lines, "failures": reasons.failures(explained), "passages": []}
+                | {"expression": summary(item["expr"], self.limits)}
+                | {"has_search": any(one["dialect"] == "search" for one in filters_in(item["expr"]))}
             )
+        event = decode_json(self.event_json)
+        document = Document(event, self.schema, self.limits)
+        with contextlib.suppress(OutOfTime), TimeSlice(SCAN_S_MAX):  # the others still have their lines
+            for result, tree in zip(results, trees, strict=True):
+                result["passages"] = reasons.passages(
+                    event, document.highlights([marker_of(tree, self.schema)])
+                )
         return results
 
     def _trees(self, items: list[dict[str, Any]]) -> list[Expression]:

@@ -1,5 +1,6 @@
 """The console's views and states, against a real cluster."""
 
+import json
 import re
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
@@ -7,7 +8,7 @@ from unittest.mock import ANY
 
 import pytest
 
-from pubsub_cluster import Cluster
+from pubsub_cluster import Cluster, attr, search
 from pubsub_cluster.gateway.login_links import new_login_link
 from tests.external.servers import free_ports
 from tests.support.clusters import next_generation
@@ -69,7 +70,9 @@ def test_the_overview_names_the_costliest_subscriptions(page, visit, client, exp
     client.publish([{"s": 1, "t": f"{'abc' * 200}{number}", "v": [1] * 200} for number in range(100)])
     visit("Overview")
     row = page.get_by_role("row").filter(has_text=MARKUP)
-    expect(row).to_contain_text("µs")
+    expect(row).to_contain_text(re.compile("t MATCHES.*µs"))
+    expect(page.get_by_role("img", name="Median")).to_be_visible()
+    screenshot("latency")
     row.scroll_into_view_if_needed()
     screenshot("costliest")
 
@@ -135,6 +138,50 @@ def test_states_are_shown_and_validity_and_metadata_are_edited(page, visit, clie
     client.update("a?&b", "n = 2")
     page.get_by_role("button", name="Save").click()
     expect(page.get_by_role("alert")).to_contain_text("has changed")
+
+
+def test_a_search_is_listed_edited_and_explained_as_typed(page, visit, client, expect, screenshot):
+    def rule(text):
+        return search(text, ["title", "text"], "english", syntax="full")
+
+    typed = '"bank of england" subsidy -wind'
+    client.subscribe(rule(typed) & (attr("n") < BIG), id="bank", owner="ann")
+    client.subscribe(rule("coal") | rule("solar"), id="either", owner="anna")
+    client.subscribe(rule("tariff -solar"), id="miss", owner="bob")
+    client.subscribe_many({"id": f"s{n}", "expr": rule("sol*")} for n in range(6))
+    text = f"{'Other news. ' * 30}The Bank of England doubts {MARKUP} solar subsidies. {'More news. ' * 30}"
+    event = {"n": 1, "title": "Subsidy ends", "text": text}
+    visit("Subscriptions")
+    rows = page.locator("tbody tr")
+    expect(rows.first).to_contain_text("Search in title, text · english stems · full syntax")
+    expect(rows.nth(1)).to_contain_text("search “coal” OR search “solar”")
+    page.get_by_role("button", name="bank").click()
+    expect(page.get_by_label("Expression")).to_have_value(typed)
+    screenshot("search-editor")
+    page.get_by_label("Exact accents").check()
+    page.get_by_role("button", name="Save").click()
+    expect(rows.first).to_contain_text(re.compile(f"n < {BIG}.*full syntax · exact accents"))
+    page.get_by_label("Filter by owner").fill("ann")
+    expect(rows).to_have_count(1)
+
+    visit("Try an event")
+    page.get_by_label("Event", exact=True).fill(json.dumps(event))
+    page.keyboard.press("Control+Enter")
+    marks = page.locator(".reason", has_text=typed).locator("mark")
+    expect(marks).to_have_text(["Subsidy", "Bank of England", "subsidies"])
+    expect(page.get_by_text("“tariff” is not found")).to_be_visible()
+    expect(page.locator("main b, main img")).to_have_count(0)
+    screenshot("search-trial")
+    page.get_by_role("button", name="Show 3 more").click()
+    page.get_by_text("All conditions").last.click()
+    page.get_by_text("Open in the editor").last.scroll_into_view_if_needed()
+    screenshot("search-miss")
+
+    client.queue_put("daily", digest_at="08:00", time_zone="Europe/Berlin")
+    client.publish(event)
+    visit("Queues")
+    expect(page.get_by_text("Due at 08:00")).to_be_visible()
+    screenshot("due")
 
 
 def test_clear_when_is_edited_and_listed_as_text(page, visit, client, expect):

@@ -30,9 +30,9 @@ export const emptyState = (title, hint) => element("div.empty", element("strong"
 export const button = (text, onclick, selector = "button") =>
   element(selector, { type: "button", onclick }, text);
 
-export function field(label, control) {
+export function field(label, control, hint) {
   control.ariaLabel = label;
-  return element("label.field", element("span", label), control);
+  return element("label.field", element("span", label), control, hint && element("small", hint));
 }
 
 export function select(properties, labelsByValue) {

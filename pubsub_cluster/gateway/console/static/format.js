@@ -7,7 +7,7 @@ export const NONE = "–";
 export const integer = (value) => (value == null ? NONE : Math.round(value).toLocaleString("en"));
 export const compact = (value) => (value == null ? NONE : COMPACT.format(value));
 export const rounded = (value, unit = "") => (value == null ? NONE : ROUNDED.format(value) + unit);
-export const milliseconds = (value) => rounded(value, " ms");
+export const milliseconds = (value) => (value >= 1000 ? rounded(value / 1000, " s") : rounded(value, " ms"));
 export const nanoseconds = (value) => rounded(value, " ns");
 export const counted = (count, one, many = `${one}s`) => `${integer(count)} ${count === 1 ? one : many}`;
 export const capitalised = (text) => text.charAt(0).toUpperCase() + text.slice(1);

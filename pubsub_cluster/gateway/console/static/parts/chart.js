@@ -10,14 +10,36 @@ const SPAN_S_MIN = 30;
 const BACKLOG_SPAN_S = 900;
 const FONT_FAMILY = "Inter, Arial, sans-serif";
 
+const LINEAR = {
+  scale: { range: (_, least, most) => [0, 1.1 * most || 1] },
+  axis: { size: 44, values: (_, ticks) => ticks.map(compact) },
+};
+// On a linear scale, one slow batch would flatten all other latencies.
+const decade = (value) => Math.floor(Math.log10(value > 0 && value < Infinity ? value : 1));
+const LOGARITHMIC = {
+  scale: { distr: 3, range: (_, least, most) => [10 ** decade(least), 10 ** (decade(most) + 1)] },
+  axis: {
+    size: 56,
+    splits: (plot, index, least, most) =>
+      Array.from({ length: decade(most) - decade(least) + 1 }, (_, i) => least * 10 ** i),
+    filter: (_, ticks) => ticks,
+    values: (_, ticks) => ticks.map(milliseconds),
+  },
+};
+
 export const throughputChart = (signal) =>
   new Chart(signal, integer, [{ name: "events", label: "Events/s", colour: "accent", isFilled: true }]);
 
 export const latencyChart = (signal) =>
-  new Chart(signal, milliseconds, [
-    { name: "p50_ms", label: "Median", colour: "accent" },
-    { name: "p99_ms", label: "99th percentile", colour: "warning" },
-  ]);
+  new Chart(
+    signal,
+    milliseconds,
+    [
+      { name: "p50_ms", label: "Median", colour: "accent" },
+      { name: "p99_ms", label: "99th percentile", colour: "warning" },
+    ],
+    LOGARITHMIC,
+  );
 
 /** The cluster keeps no history of backlogs, so this chart has the values since its view was opened. */
 export function backlogChart(signal) {
@@ -40,9 +62,9 @@ class Chart {
   #empty = emptyState("No events in this period", "The chart starts when events are published.");
   node = element("div.chart", { role: "img" });
 
-  constructor(signal, format, lines) {
+  constructor(signal, format, lines, y = LINEAR) {
     this.#lines = lines;
-    this.#plot = new uPlot(this.#options(format), [[], ...lines.map(() => [])], this.node);
+    this.#plot = new uPlot(this.#options(format, y), [[], ...lines.map(() => [])], this.node);
     this.#empty.hidden = true;
     this.node.append(this.#empty);
     const observer = new ResizeObserver(() =>
@@ -75,7 +97,7 @@ class Chart {
     );
   }
 
-  #options(format) {
+  #options(format, y) {
     const axis = {
       font: `11px ${FONT_FAMILY}`,
       stroke: () => this.#colours.muted,
@@ -101,11 +123,11 @@ class Chart {
       legend: { markers: { width: 0, fill: (_, index) => `var(--${this.#lines[index - 1]?.colour})` } },
       scales: {
         x: { range: (plot) => timeRange(plot.data[0]) },
-        y: { range: (_, least, most) => [0, 1.1 * most || 1] },
+        y: y.scale,
       },
       axes: [
         { ...axis, grid: { show: false }, size: 26, space: 80, values: (_, ticks) => ticks.map(clock) },
-        { ...axis, size: 44, values: (_, ticks) => ticks.map(compact) },
+        { ...axis, ...y.axis },
       ],
       series: [{ value: legend(clock) }, ...series],
       hooks: { draw: [(plot) => this.#drawMarks(plot)] },

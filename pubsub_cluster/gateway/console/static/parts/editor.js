@@ -16,8 +16,10 @@ import {
   slot,
 } from "../dom.js";
 import { counted, indented, integer, rounded } from "../format.js";
+import { searchSettings } from "./search.js";
 
 const TYPING_PAUSE_MS = 300;
+const ROWS_MAX = 16;
 const DIALECTS = {
   "": "Native",
   sql: "SQL or JMS selector",
@@ -54,16 +56,18 @@ export function editor({ stored, identity, signal, onClose }) {
   const dialect = select({ onchange: () => refresh() }, DIALECTS);
   const text = element("textarea", {
     value: stored?.text ?? "",
-    rows: 4,
+    rows: stored?.settings ? 2 : Math.min(ROWS_MAX, Math.max(4, stored?.text.split("\n").length ?? 0)),
     required: true,
     spellcheck: false,
     oninput: () => refresh(),
   });
+  text.setSelectionRange(0, 0); // or the focus would scroll to the end
+  const search = searchSettings(stored, () => refresh());
   const clearWhen = element("textarea", {
     value: stored?.clear_when ?? "",
     rows: 1,
     spellcheck: false,
-    placeholder: "Optional, for keyed queues: when a thing is back to normal",
+    placeholder: "Optional, in the same dialect",
     oninput: () => refresh(),
   });
   const time = (value) => element("input", { value: value ?? "", placeholder: "2030-01-31T12:00Z" });
@@ -82,6 +86,7 @@ export function editor({ stored, identity, signal, onClose }) {
     owner: owner.value,
     dialect: dialect.value,
     text: text.value,
+    ...search.value(),
     clear_when: clearWhen.value,
     valid_from: validFrom.value,
     valid_until: validUntil.value,
@@ -92,8 +97,10 @@ export function editor({ stored, identity, signal, onClose }) {
 
   const refresh = latestOnly(signal, preview, async (latest) => {
     text.placeholder = EXAMPLES[dialect.value];
+    search.node.hidden = dialect.value !== "search";
+    text.required = !search.value().filter && stored?.text !== "";
     fill(outcome);
-    if (!text.value.trim())
+    if (!text.value.trim() && !search.value().filter)
       return fill(preview, element("p.muted", "Type an expression to test it on recent events."));
     await pause(TYPING_PAUSE_MS);
     fill(preview, report(await send("POST", "console/preview", draft(), latest)));
@@ -108,6 +115,7 @@ export function editor({ stored, identity, signal, onClose }) {
     onClose(`Deleted ${stored.id}.`);
   });
   dialect.value = stored?.dialect ?? "";
+  search.node.hidden = dialect.value !== "search";
   const initial = JSON.stringify(draft());
   const isUnchanged = () => JSON.stringify(draft()) === initial;
   const mayClose = () => !node.isConnected || isUnchanged() || confirm("Discard your changes?");
@@ -126,7 +134,8 @@ export function editor({ stored, identity, signal, onClose }) {
     element("div.row", field("Id", id), field("Owner", owner)),
     field("Dialect", dialect),
     field("Expression", text),
-    field("Clear when", clearWhen),
+    search.node,
+    field("Clear when", clearWhen, "For keyed queues: when a thing is back to normal."),
     element("div.row", field("Valid from", validFrom), field("Valid until", validUntil)),
     field("Metadata", metadata),
     element("label.row", paused, "Paused"),

@@ -25,7 +25,12 @@ export const lastError = ({ last_error }) => [
   element("small.nowrap", `· ${ago(last_error.at)}`),
 ];
 
-export const stateBadge = ({ state }) => badge(TONES[state], capitalised(state));
+export function stateBadge({ state, digest_at, digest_s, time_zone, oldest_age_s }) {
+  if (state !== "collecting") return badge(TONES[state], capitalised(state));
+  if (!digest_at) return badge("neutral", `Due in ${duration(digest_s - oldest_age_s)}`);
+  const isLocal = time_zone === Intl.DateTimeFormat().resolvedOptions().timeZone;
+  return badge("neutral", `Due at ${digest_at}${isLocal ? "" : ` ${time_zone}`}`);
+}
 
 /** Without `onEdit`, the queue cannot be edited. */
 export function queueDetails({ name, signal, onChange, onEdit }) {

@@ -29,8 +29,10 @@ import {
   rounded,
 } from "../format.js";
 import { backlogChart, latencyChart, throughputChart } from "../parts/chart.js";
+import { expressionSummary } from "../parts/search.js";
 import { Table } from "../parts/table.js";
 import { Timeline, describeMark } from "../parts/timeline.js";
+import { subscriptionLink } from "./subscriptions.js";
 
 const REFRESH_MS = 2000;
 const RECENT_S = 5;
@@ -45,9 +47,10 @@ export function overview({ identity, signal }) {
   const details = identity.tenant === "default" ? clusterDetails(timeline) : tenantDetails();
   const delivery = deliveryCard(signal);
   const costliest = new Table([
-    ["Subscription", (one) => element("code.clamp", one.id)],
+    ["Subscription", (one) => element("span.clamp", one.expression ? subscriptionLink(one.id) : one.id)],
     ["Owner", (one) => element("span.clamp", one.owner)],
-    ["Time per event", (one) => bar(one.share, rounded(one.ns_per_event / 1000, " µs")), "wide"],
+    ["Expression", (one) => (one.expression ? expressionSummary(one.expression) : NONE), "wide"],
+    ["Time per event", (one) => bar(one.share, rounded(one.ns_per_event / 1000, " µs")), "excerpt"],
   ]);
   const span = select(
     { ariaLabel: "Period", onchange: draw },
@@ -89,7 +92,7 @@ export function overview({ identity, signal }) {
     element(
       "div.columns",
       card("Throughput", "Events per second", throughput.node),
-      card("Latency", "Milliseconds to match a request", latency.node),
+      card("Latency", "Time to match a request, on a logarithmic scale", latency.node),
     ),
     delivery.node,
     details.node,

@@ -4,6 +4,7 @@ import { get, latestOnly, pause } from "../api.js";
 import { badge, button, element, emptyState, fill, form, heading, notice, select, slot } from "../dom.js";
 import { NONE, counted, duration, integer } from "../format.js";
 import { editor, stateBadge } from "../parts/editor.js";
+import { expressionSummary } from "../parts/search.js";
 import { Table } from "../parts/table.js";
 
 const TYPING_PAUSE_MS = 300;
@@ -20,6 +21,7 @@ export function subscriptions({ identity, params, signal }) {
     placeholder: "Search ids, owners and expressions",
     value: params.get("id") ?? "",
   });
+  const owner = element("input", { type: "search", ariaLabel: "Filter by owner", placeholder: "Owner" });
   const order = select({ ariaLabel: "Order" }, { search: "Oldest first", "most-matched": "Most matched" });
   const progress = element("small.grow", { role: "status" });
   const more = button("Show more", () => load({ continues: true }));
@@ -30,7 +32,7 @@ export function subscriptions({ identity, params, signal }) {
     [
       "Expression",
       (one) => [
-        element("code.clamp", one.dialect && [badge("neutral", one.dialect), " "], one.text),
+        expressionSummary(one),
         one.clear_when && element("code.clamp", badge("neutral", "clear when"), " ", one.clear_when),
       ],
       "wide",
@@ -47,11 +49,11 @@ export function subscriptions({ identity, params, signal }) {
   const load = latestOnly(signal, problems, async (latest, { continues = false, delayMs = 0 } = {}) => {
     const before = continues ? found : { items: [], next: 0, scanned: 0 };
     more.hidden = !continues;
-    fill(progress, "Searching…");
+    fill(progress, "Searching…", continues && ` ${integer(before.scanned)} so far`);
     await pause(delayMs);
     const page = await get(
       `console/${order.value}`,
-      { query: query.value, after: before.next },
+      { query: query.value, owner: owner.value, after: before.next },
       latest,
     ).finally(() => latest.aborted || fill(progress));
     found = {
@@ -65,6 +67,7 @@ export function subscriptions({ identity, params, signal }) {
     const extent = `${found.next === null ? "all" : "the first"} ${counted(found.scanned, "subscription")}`;
     fill(progress, `${integer(found.items.length)} shown`, query.value && ` · searched ${extent}`);
     fill(problems);
+    if (found.next !== null && !page.items.length) load({ continues: true });
   });
 
   function nothingFound() {
@@ -73,6 +76,7 @@ export function subscriptions({ identity, params, signal }) {
     if (found.next !== null)
       return emptyState("Nothing found so far", "More subscriptions remain to be searched.");
     if (query.value) return emptyState("Nothing found", "No subscription contains all of these words.");
+    if (owner.value) return emptyState("Nothing found", "No subscription has exactly this owner.");
     return emptyState("No subscriptions yet", "Create one here, or load a file with “pubsub-cluster load”.");
   }
 
@@ -96,12 +100,13 @@ export function subscriptions({ identity, params, signal }) {
   });
 
   // The ranking by matches cannot be searched, so each control resets the other.
-  query.addEventListener("input", () => {
-    order.value = "search";
-    load({ delayMs: TYPING_PAUSE_MS });
-  });
+  for (const input of [query, owner])
+    input.addEventListener("input", () => {
+      order.value = "search";
+      load({ delayMs: TYPING_PAUSE_MS });
+    });
   order.addEventListener("change", () => {
-    query.value = "";
+    query.value = owner.value = "";
     load();
   });
   load();
@@ -109,7 +114,7 @@ export function subscriptions({ identity, params, signal }) {
 
   const list = element(
     "section.card",
-    form("form.row", load, query, order, element("button", "Refresh")),
+    form("form.row", load, query, owner, order, element("button", "Refresh")),
     problems,
     table.node,
     element("div.row", progress, more),

@@ -15,9 +15,11 @@ import {
   slot,
 } from "../dom.js";
 import { counted, indented } from "../format.js";
+import { expressionSummary } from "../parts/search.js";
 import { subscriptionLink } from "./subscriptions.js";
 
 const MATCHES_SHOWN = 50;
+const MATCHES_AT_FIRST = 5;
 const MISSES_SHOWN = 10;
 const EXPANDED = 2;
 const IMPOSSIBLE = 2 ** 40; // the number of misses when no event can match
@@ -37,6 +39,7 @@ export function tryEvent({ identity, signal }) {
     value: sessionStorage.getItem("event") ?? "",
   });
   const query = element("input", { placeholder: "Words in the id, owner or expression" });
+  const owner = element("input", { placeholder: "An owner's exact name" });
   const prompt = element(
     "div.card",
     emptyState("No event tried yet", "Paste a JSON object, or pick an event in the live tail."),
@@ -46,7 +49,7 @@ export function tryEvent({ identity, signal }) {
   const usesIndex = identity.roles.includes("publisher") && identity.owner === null;
 
   const run = latestOnly(signal, results, async (latest) => {
-    const request = { event: event.value, query: query.value };
+    const request = { event: event.value, query: query.value, owner: owner.value };
     const [matches, misses, problems] = [slot(), slot(), slot()];
     const progress = element("small.grow", { role: "status" });
     const further = button("Look further", () => scan());
@@ -75,7 +78,11 @@ export function tryEvent({ identity, signal }) {
       if (!usesIndex)
         fill(
           matches,
-          matchCard(found.match_count, found.matches, found.next !== null || request.query !== ""),
+          matchCard(
+            found.match_count,
+            found.matches,
+            found.next !== null || request.query + request.owner !== "",
+          ),
         );
     });
 
@@ -111,6 +118,7 @@ export function tryEvent({ identity, signal }) {
     run,
     field("Event", event),
     field("Limit misses to (optional)", query),
+    field("Misses of one owner (optional)", owner),
     submit,
   );
   return [heading("Try an event"), element("div.columns.start", inputs, results)];
@@ -129,12 +137,17 @@ function merged(found, step) {
 
 function matchCard(count, items, isPartial) {
   const reasons = items.map((item, index) => reason(item, index, badge("good", "Match")));
+  const rest = reasons.splice(MATCHES_AT_FIRST);
+  const more = button(`Show ${rest.length} more`, () => {
+    more.replaceWith(...rest);
+    rest[0].firstChild.focus();
+  });
   return card(
     "Matches",
-    [counted(count, "subscription"), items.length < count && `, ${items.length} shown`],
+    [counted(count, "subscription"), items.length < count && `; the first ${items.length} are explained`],
     isPartial && notice("warning", "Only among the subscriptions checked below."),
     count
-      ? element("div.short", element("div.scroll.stack", reasons))
+      ? element("div.stack", reasons, rest.length > 0 && more)
       : emptyState("No matches", "The nearest misses show what would have to change."),
   );
 }
@@ -147,13 +160,39 @@ function missReason(item, index) {
 }
 
 function reason(item, index, verdict) {
+  const lines = element("div.lines", tree(item.lines));
   return element(
     "details.reason",
     { open: index < EXPANDED },
-    element("summary", element("strong", item.id), element("span.muted", item.owner), verdict),
-    element("div.lines", tree(item.lines)),
+    element(
+      "summary",
+      element("strong", item.id),
+      element("span.muted", item.owner),
+      verdict,
+      expressionSummary(item.expression),
+    ),
+    // Other rules name their values in the lines, so a value that is marked whole would add nothing.
+    item.passages.filter(({ pieces }) => item.has_search || pieces.join("") !== pieces[1]).map(passage),
+    item.has_search
+      ? [
+          item.failures.map((text) => element("p.toned.bad", "✗ ", text)),
+          element("details", element("summary", element("small", "All conditions")), lines),
+        ]
+      : lines,
     element("small", subscriptionLink(item.id, "Open in the editor")),
   );
+}
+
+function passage({ attribute, pieces }) {
+  const text = pieces.map((piece, i) => (i % 2 ? element("mark", piece) : piece));
+  return element("p", element("code.muted", attribute), " ", element("bdi", text));
+}
+
+/** A line whose wrapped part stays under its text. */
+function hanging(selector, indent, ...children) {
+  const node = element(selector, children);
+  node.style.marginLeft = `${indent.length}ch`;
+  return node;
 }
 
 /** The lines of `pubsub-cluster explain`, where + marks what holds and - what does not. */
@@ -161,9 +200,9 @@ function tree(lines) {
   let holdingDepth = Infinity; // what fails inside a node that holds is not a cause of the miss
   return lines.map((line) => {
     const [, indent, sign, text] = line.match(/^( *)([+-]) (.*)$/s) ?? [];
-    if (!sign) return element("pre.muted", line);
+    if (!sign) return hanging("pre.muted", line.match(/^ */)[0], line.trimStart());
     if (indent.length <= holdingDepth) holdingDepth = sign === "+" ? indent.length : Infinity;
-    if (sign === "+") return element("pre.good", indent, element("span", "✓ "), text);
-    return element(indent.length > holdingDepth ? "pre.muted" : "pre.bad", indent, "✗ ", text);
+    if (sign === "+") return hanging("pre.good", indent, element("span", "✓ "), text);
+    return hanging(indent.length > holdingDepth ? "pre.muted" : "pre.bad", indent, "✗ ", text);
   });
 }

@@ -1,0 +1,69 @@
+// Shows an expression as it was typed, and edits the settings of a search.
+
+import { badge, element, field } from "../dom.js";
+
+/** The setting, its label and its default, and its other value. */
+const SWITCHES = [
+  ["syntax", "Full syntax", "simple", "full"],
+  ["exact_quotes", "Exact quotes", false, true],
+  ["ignore_accents", "Exact accents", true, false],
+];
+
+export function expressionSummary({ text, dialect, settings, filter }) {
+  if (!settings) return element("code.clamp", dialect && [badge("neutral", dialect), " "], text);
+  const label = [
+    `Search in ${settings.fields?.join(", ") ?? "all attributes"}`,
+    settings.stemmed && `${settings.stemmed} stems`,
+    ...SWITCHES.map(([name, title, , on]) => settings[name] === on && title.toLowerCase()),
+  ];
+  return element(
+    "span.search",
+    element("span.clamp", text),
+    filter ? element("code.clamp", filter) : null,
+    element("small.clamp", label.filter(Boolean).join(" · ")),
+  );
+}
+
+/** `value()` keeps each stored setting until its control is changed. */
+export function searchSettings(stored, onChange) {
+  const settings = { ...stored?.settings };
+  const input = (name, properties, read) =>
+    element("input", {
+      ...properties,
+      oninput: ({ target }) => {
+        settings[name] = read(target);
+        onChange();
+      },
+    });
+  const fields = input(
+    "fields",
+    { value: settings.fields?.join(", ") ?? "", placeholder: "All attributes" },
+    ({ value }) => value.match(/[^,\s][^,]*/g)?.map((one) => one.trim()),
+  );
+  const stemmed = input(
+    "stemmed",
+    { value: settings.stemmed ?? "", placeholder: "None, or english, …" },
+    ({ value }) => value.trim() || undefined,
+  );
+  const switches = SWITCHES.map(([name, title, off, on]) =>
+    element(
+      "label.row.choice",
+      input(name, { type: "checkbox", checked: settings[name] === on }, (box) => (box.checked ? on : off)),
+      title,
+    ),
+  );
+  const filter = element("textarea", {
+    value: stored?.filter ?? "",
+    rows: 1,
+    spellcheck: false,
+    placeholder: "Optional: price < 900",
+    oninput: () => onChange(),
+  });
+  const node = element(
+    "div.stack",
+    element("div.row", field("Fields", fields), field("Stems", stemmed)),
+    element("div.row", switches),
+    field("Filter", filter),
+  );
+  return { node, value: () => (node.hidden ? {} : { settings, filter: filter.value }) };
+}
