@@ -71,7 +71,7 @@ Import these names from `pubsub_cluster`, and the listeners, queue items, `Async
 asyncio counterparts, with the same arguments. Other pages cover [`attr`, `point` and
 `any_attribute`](language.md), [`search`](../guides/saved-searches.md#the-search-box),
 [`read_events`, `read_batches` and `read_subscriptions`](../guides/files.md#from-python),
-[`sns_event`](../guides/dialects.md),
+[`sns_event`](../guides/dialects.md), [`highlight` and `excerpt`](../guides/highlighting.md),
 [`PubSubError`](errors.md), [`Limits`](configuration.md#limits) and [the Spark functions](../guides/spark.md).
 """
 

@@ -95,3 +95,10 @@ def test_guides_for_a_running_cluster_print_what_they_say(page, printed, capsys,
         monkeypatch.setattr("pubsub_cluster.Client", cluster.client)
         exec(code := blocks(f"docs/guides/{page}.md", "python"), {})
     assert capsys.readouterr().out == printed and all(f"# {one}" in code for one in printed.splitlines())
+
+
+@pytest.mark.cluster
+def test_the_highlighting_guide_writes_its_mail(capsys):
+    page = "docs/guides/highlighting.md"
+    exec(blocks(page, "python"), {})
+    assert capsys.readouterr().out == blocks(page, "text")

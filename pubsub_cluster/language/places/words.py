@@ -13,6 +13,7 @@ from pubsub_cluster.base.deadline import check_deadline
 from pubsub_cluster.language.expression import Atom, Operator
 from pubsub_cluster.language.places.offsets import Span
 from pubsub_cluster.language.places.text import Text, Words
+from pubsub_cluster.language.strings.match import STEP_S
 from pubsub_cluster.language.strings.reading import BEFORE_STEM, reading_for
 from pubsub_cluster.language.strings.word_patterns import (
     SKIP,
@@ -60,6 +61,7 @@ def _occurrences(spelling: str, term_idx: int, version: str) -> Iterator[_Occurr
             check_deadline(_STEP)
             yield at, at + len(spelling) - 1, term_idx
     elif literals_in(spelling)[0] in version:
+        check_deadline(_STEP, STEP_S * len(spelling) * len(version))
         source = re.escape(spelling).replace(SKIP + BEFORE_STEM, f"[^ {BEFORE_STEM}]*+{BEFORE_STEM}")
         search = re.compile(source.replace(SKIP, "[^ ]*+")).search
         while found := search(version, at + 1):

@@ -48,7 +48,7 @@ HOLDS, FAILS = "+", "-"
 CONTEXT_LENGTH, PLACES_SHOWN_MAX = 40, 8
 T = TypeVar("T")
 
-_text_of = lru_cache(4)(Text)  # predicates take turns on the same few texts
+_text_of = lru_cache(8)(Text)  # predicates take turns on the same few texts
 
 
 @dataclass(frozen=True, slots=True)

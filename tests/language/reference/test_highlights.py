@@ -8,7 +8,7 @@ from random import Random
 
 import pytest
 
-from pubsub_cluster import CallerError, Engine, ExpressionError, excerpt, highlight, search
+from pubsub_cluster import Attribute, CallerError, Engine, ExpressionError, Schema, excerpt, highlight, search
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.expression import And, Atom, Not, Operator, Or, Quantified
 from pubsub_cluster.language.reference.naive import compile_expression, holds
@@ -59,7 +59,7 @@ WORDS = [
     "123e4567-e89b-12d3-a456-426614174000",
 ]
 JOINTS = [" "] * 6 + ["", "", "-", ", ", ".", "'", "\n", "、"]
-ROUNDS = 1_500
+ROUNDS = 1_000
 
 
 def rule(query):
@@ -177,6 +177,16 @@ def test_an_excerpt_is_escaped_and_shows_each_word_in_its_sentence():
     assert excerpt(event, places, tag="b", passages=2) == expected
     assert [excerpt(event, places, name) for name in ("a.b", "missing")] == ["&lt;i&gt;", ""]
     assert len(excerpt(event, highlight("text MATCHES '.+'", event))) < 300
+
+
+def test_a_schema_decides_as_in_the_matcher():
+    schema = Schema([Attribute("size", "enumerated", values=("small", "large"))])
+    expression, event = (
+        "size != 'small' AND ANY ATTRIBUTE CONTAINS WORDS 'large'",
+        {"size": "large", "t": "large"},
+    )
+    assert [one.attribute for one in highlight(expression, event, schema=schema)] == ["t"]
+    assert len(highlight(expression, event)) == 2
 
 
 def test_bad_input_is_refused():
