@@ -79,15 +79,17 @@ def space_words(data: U1, at: int, stop: int, classes: U2, out: U1, to: int) -> 
     # Where the last one-character word ends in `data`, and where the last unspaced one ends in `out`.
     single_stop, unspaced_end = int64(-1), int64(-1)
     while at < stop:
-        point = int64(data[Index(at)])
-        if point < 0x80:
-            kind = int64(classes[Index(point)]) & CLASS_MASK
-            if kind <= _LETTER:  # without branches, which would be mispredicted at every word
-                out[Index(to)] = point if kind == _LETTER else _SPACE
-                to += int((kind == _LETTER) | in_word)
-                in_word = kind == _LETTER
-                at += 1
-                continue
+        before = int64(in_word)
+        while at < stop and data[Index(at)] < 0x80:
+            kind = int64(classes[data[Index(at)]]) & CLASS_MASK
+            if kind > _LETTER:
+                break
+            # By arithmetic, since a branch would be mispredicted at every word: a letter is 1, a separator 0.
+            out[Index(to)] = _SPACE + (int64(data[Index(at)]) - _SPACE) * kind
+            at, to, before = at + 1, to + (kind | before), kind
+        in_word = before != 0
+        if at == stop:
+            break
         entry, size = entry_at(data, at, classes)
         kind, is_adjacent = entry & CLASS_MASK, at == single_stop
         at += size
