@@ -17,8 +17,7 @@ from pubsub_cluster.base.arrays import I4
 from pubsub_cluster.language.predicate import Predicate
 from pubsub_cluster.language.strings.needles import BYTE_CHANCE, NEEDLE_LENGTH_MAX
 from pubsub_cluster.language.strings.reading import Reading, reading_of
-from pubsub_cluster.language.strings.word_patterns import SKIP, WordPattern, word_pattern_of
-from pubsub_cluster.language.values import fold
+from pubsub_cluster.language.strings.word_patterns import SKIP, word_pattern_of
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.kernels.strings.automaton import Automata
 from pubsub_cluster.workers.kernels.words import phrases as kernels
@@ -45,18 +44,6 @@ class WordPlan(NamedTuple):
         )
 
 
-def pattern_of(predicate: Predicate) -> WordPattern:
-    """Return the spellings of a predicate with either operator on words."""
-    if predicate.text_operator == "matches words":
-        return word_pattern_of(predicate)
-    phrase = predicate.constants[0][1]
-    assert isinstance(phrase, bytes)
-    spellings = reading_of(predicate).phrases(phrase.decode())
-    return WordPattern(
-        [list(map(fold, spellings) if predicate.ignore_case else spellings)], 0, predicate.ignore_case
-    )
-
-
 def needles_in(spelling: str) -> list[str]:
     """Return the needle of each term of a spelling."""
     return [f" {term} ".removeprefix(f" {SKIP}").removesuffix(f"{SKIP} ") for term in spelling.split()]
@@ -71,7 +58,7 @@ def plan_words(
     group_of = {name: number for number, name in enumerate([*names, None])}
     trie, waiting = _Trie(), []
     for bit, predicate in predicates:
-        spellings, distance, is_folded = pattern_of(predicate)
+        spellings, distance, is_folded = word_pattern_of(predicate)
         groups = [group_of[name] for name in (predicate.attribute, *predicate.also_in)]
         cut_count = trie.cut_count
         terms = [[trie.node_of(one, is_folded) for one in term] for term in spellings]

@@ -12,11 +12,11 @@ from pubsub_cluster.base.arrays import U1
 from pubsub_cluster.language.predicate import Predicate
 from pubsub_cluster.language.strings.encoded import EncodedTest, compile_encoded
 from pubsub_cluster.language.strings.reading import Reading, reading_of
-from pubsub_cluster.language.strings.word_patterns import SKIP
+from pubsub_cluster.language.strings.word_patterns import SKIP, word_pattern_of
 from pubsub_cluster.language.values import fold
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.kernels.strings.bits import TextRows
-from pubsub_cluster.workers.words.plan import needles_in, pattern_of, plan_words
+from pubsub_cluster.workers.words.plan import needles_in, plan_words
 from pubsub_cluster.workers.words.search import WordSearch
 from pubsub_cluster.workers.words.table import WORD_TABLE, Texts
 
@@ -70,7 +70,7 @@ class WordTest:
 
     def __init__(self, predicate: Predicate) -> None:
         self._predicate, self._reading = predicate, reading_of(predicate)
-        spellings, _, self._is_folded = pattern_of(predicate)
+        spellings, _, self._is_folded = word_pattern_of(predicate)
         self._terms = [list(map(needles_in, term)) for term in spellings]
         self._is_one_term = len(spellings) == 1 and all(len(phrase) == 1 for phrase in self._terms[0])
         is_word = self._is_one_term and not any(SKIP in one for one in spellings[0])

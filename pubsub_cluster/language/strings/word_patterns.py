@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import math
 import re
+from collections import deque
 from collections.abc import Iterator
 from functools import lru_cache
 from heapq import merge
@@ -115,11 +116,18 @@ def word_pattern(pattern: str, ignore_case: bool, reading: Reading) -> WordPatte
 
 
 def word_pattern_of(predicate: Predicate) -> WordPattern:
-    """Return the pattern of a predicate of ``matches words``."""
+    """Return the pattern of a predicate with either operator on words."""
     constant = predicate.constants[0][1]
     assert isinstance(constant, bytes)
-    ignore_case = predicate.ignore_case or predicate.stemmed is not None
-    return word_pattern(constant.decode(), ignore_case, reading_of(predicate))
+    return pattern_for(constant.decode(), predicate.ignore_case, predicate.stemmed, reading_of(predicate))
+
+
+def pattern_for(written: str, ignore_case: bool, stemmed: str | None, reading: Reading) -> WordPattern:
+    """As `word_pattern_of`, given the parts of the predicate."""
+    if reading.compounds:
+        return word_pattern(written, ignore_case or stemmed is not None, reading)
+    phrases = reading.phrases(written)
+    return WordPattern([list(map(fold, phrases) if ignore_case else phrases)], 0, ignore_case)
 
 
 def literals_in(spelling: str) -> list[str]:
@@ -135,29 +143,44 @@ def is_found(pattern: WordPattern, written: str, text: str) -> bool:
     if not all(terms):
         return False
     versions = text[1:-1].split("  ")
-    return any(_are_near(terms, pattern.distance, written, f" {version} ") for version in versions)
+    pattern = pattern._replace(terms=terms)
+    return any(next(found_in(pattern, written, f" {version} "), None) for version in versions)
 
 
-def _are_near(terms: list[list[str]], distance: int, written: str, text: str) -> bool:
+def found_in(pattern: WordPattern, written: str, version: str) -> Iterator[tuple[int, int]]:
+    """Yield the span, with its spaces, of each occurrence that has all other terms within the distance."""
+    terms, distance, _ = pattern
     latest: dict[int, int] = {}  # by term: the number of other words before its latest occurrence
+    waiting: deque[tuple[int, int, int]] = deque()
     other_count = covered = 0
-    each = [_occurrences(one, number, written, text) for number, term in enumerate(terms) for one in term]
+    each = [_occurrences(one, number, written, version) for number, term in enumerate(terms) for one in term]
     for start, stop, number in merge(*each):
-        other_count += sum(word[0] not in UNCOUNTED for word in text[covered:start].split())
+        if len(terms) > 1:
+            other_count += sum(word[0] not in UNCOUNTED for word in version[covered:start].split())
         latest[number], covered = other_count, max(covered, stop)
+        waiting.append((other_count, start, stop))
+        while other_count - waiting[0][0] > distance:
+            waiting.popleft()
         if len(latest) == len(terms) and other_count - min(latest.values()) <= distance:
-            return True
-    return False
+            yield from (one[1:] for one in waiting)
+            waiting.clear()
 
 
 def _occurrences(spelling: str, number: int, written: str, text: str) -> Iterator[tuple[int, int, int]]:
-    source = re.escape(spelling).replace(SKIP + BEFORE_STEM, f"[^ {BEFORE_STEM}]*+{BEFORE_STEM}")
-    search, at = re.compile(source.replace(SKIP, "[^ ]*+")).search, 0
-    check_deadline(written, _STEP_S * len(spelling) * len(text))
-    while found := search(text, at):
-        check_deadline(written)
-        yield found.start(), found.end(), number
-        at = found.start() + 1
+    check_deadline(written)
+    at = -1
+    if SKIP not in spelling:
+        while (at := text.find(spelling, at + 1)) >= 0:
+            check_deadline(written)
+            yield at, at + len(spelling), number
+    elif literals_in(spelling)[0] in text:
+        source = re.escape(spelling).replace(SKIP + BEFORE_STEM, f"[^ {BEFORE_STEM}]*+{BEFORE_STEM}")
+        search = re.compile(source.replace(SKIP, "[^ ]*+")).search
+        check_deadline(written, _STEP_S * len(spelling) * len(text))
+        while found := search(text, at + 1):
+            check_deadline(written)
+            at = found.start()
+            yield at, found.end(), number
 
 
 def _spellings(phrase: str, reading: Reading) -> list[str]:
