@@ -27,9 +27,9 @@ from pubsub_cluster.workers.checks.checker import owner_of
 from pubsub_cluster.workers.matching.costs import CostScan
 from pubsub_cluster.workers.reached import first_reached
 from pubsub_cluster.workers.strings import accents, comparisons
+from pubsub_cluster.workers.strings.words import search
 from pubsub_cluster.workers.tasks import TaskMatcher
 from pubsub_cluster.workers.upkeep import ForkObserver, observer
-from pubsub_cluster.workers.words import search
 
 NAME_LENGTH_MAX = 1_000
 RANKINGS_MIN, RANKINGS_MAX = 2.5, 8

@@ -6,7 +6,7 @@ from pubsub_cluster.language.values import encode_texts
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.kernels.strings.bits import TextRows
 from pubsub_cluster.workers.strings import search
-from pubsub_cluster.workers.words.search import WordSearch
+from pubsub_cluster.workers.strings.words.search import WordSearch
 
 PIECES = [
     *"aeE  .+=*?éßİȺ東京。カガ서울ไมุ่😀",

@@ -40,7 +40,7 @@ from pubsub_cluster.workers.kernels.checks import evaluate as kernels
 from pubsub_cluster.workers.kernels.checks import instructions as op
 from pubsub_cluster.workers.kernels.checks.rows import NO_SHAPE, CheckSource, KnownChecks, find_checks
 from pubsub_cluster.workers.strings.automata import folding
-from pubsub_cluster.workers.words.characters import NO_CLASSES, character_classes
+from pubsub_cluster.workers.strings.words.characters import NO_CLASSES, character_classes
 
 STEPS_MAX = 200_000_000
 """Of one check on one event: some tenths of a second."""

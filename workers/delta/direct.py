@@ -28,7 +28,7 @@ from pubsub_cluster.workers.kernels.delta import direct as kernels
 from pubsub_cluster.workers.kernels.delta.guards import MARKS, Rules
 from pubsub_cluster.workers.spent import Spent
 from pubsub_cluster.workers.strings.relevance import skipped
-from pubsub_cluster.workers.words.unindexed import TextTerms, WordTest
+from pubsub_cluster.workers.strings.words.unindexed import TextTerms, WordTest
 
 GAVE_UP = -1
 SCRATCH_ITEMS = 4_096

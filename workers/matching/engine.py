@@ -41,7 +41,7 @@ from pubsub_cluster.workers.matching.layout_index import LayoutIndex, Observatio
 from pubsub_cluster.workers.matching.single_event import SingleEventMatcher, delta_share
 from pubsub_cluster.workers.matching.warm_up import one_event, warm_up_encoder
 from pubsub_cluster.workers.spent import Spent
-from pubsub_cluster.workers.words.search import warm_up_words
+from pubsub_cluster.workers.strings.words.search import warm_up_words
 
 EMPTY_GENERATION = 0
 

@@ -1,7 +1,6 @@
 """Evaluates the predicates that labels cannot decide, giving one *bit* per predicate and event.
 
-String predicates are searched together (see `search` and `workers.words`); `comparisons` compares two
-attributes.
+String predicates are searched together (see `search` and `words`); `comparisons` compares two attributes.
 
 A bit is set if any value satisfies the predicate. A negated literal reads its complement.
 """
@@ -32,8 +31,8 @@ from pubsub_cluster.workers.strings.comparisons import Comparisons
 from pubsub_cluster.workers.strings.search import TextSearch
 from pubsub_cluster.workers.strings.search_plan import SearchPlan, plan_search
 from pubsub_cluster.workers.strings.sources import Needed, Selection, Sources, mask_of, number_sources
-from pubsub_cluster.workers.words.plan import WordPlan, plan_words
-from pubsub_cluster.workers.words.search import WordSearch
+from pubsub_cluster.workers.strings.words.plan import WordPlan, plan_words
+from pubsub_cluster.workers.strings.words.search import WordSearch
 
 OWN_SEARCH_PATTERNS_MIN, OWN_SEARCHES_MAX = 4, 8
 """Each search has a cache, and takes a call in a batch of several tenants, so their number is limited."""
@@ -87,7 +86,9 @@ def plan_bits(
         for (reading, _), each in texts.items()
     ]
     bit_count = len(compared) + sum(map(len, texts.values()))
-    return BitsPlan(searches, compared, number_sources(searches, texts.values(), bit_count))
+    return BitsPlan(
+        searches, compared, number_sources([one[:3] for one in searches], texts.values(), bit_count)
+    )
 
 
 class TextBits:

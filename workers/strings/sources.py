@@ -13,11 +13,9 @@ import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import I4, I8, U1
 from pubsub_cluster.language.predicate import Predicate
-from pubsub_cluster.language.strings.reading import AS_WRITTEN
+from pubsub_cluster.language.strings.reading import AS_WRITTEN, Reading
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.kernels.strings.bits import NO_GROUP, TextRows
-from pubsub_cluster.workers.strings.search_plan import SearchPlan
-from pubsub_cluster.workers.words.plan import WordPlan
 
 NAMED_PLACES_MAX = 512
 """Further groups share places, so an event may be searched for a group that it does not need."""
@@ -65,24 +63,24 @@ class Selection(NamedTuple):
 
 
 def number_sources(
-    searches: Sequence[SearchPlan | WordPlan],
+    searches: Sequence[tuple[Reading, list[str], bool]],
     predicates: Iterable[Iterable[tuple[int, Predicate]]],
     bit_count: int,
 ) -> Sources:
-    """Return the sources, given the (bit, predicate) of each search."""
+    """Return the sources, given the first fields of each search's plan, and its (bit, predicate)."""
     of_bit, is_rewritten, masks, places, named_count = [-1] * bit_count, [], list[int](), [], 0
-    for number, (search, members) in enumerate(zip(searches, predicates, strict=True)):
-        named = len(searches) + (named_count + np.arange(len(search.names))) % NAMED_PLACES_MAX
+    for number, ((reading, attributes, _), members) in enumerate(zip(searches, predicates, strict=True)):
+        named = len(searches) + (named_count + np.arange(len(attributes))) % NAMED_PLACES_MAX
         named_count += len(named)
         places.append(np.append(named, number))
-        place_of = dict(zip([*search.names, None], places[-1].tolist(), strict=True))
+        place_of = dict(zip([*attributes, None], places[-1].tolist(), strict=True))
         known: dict[tuple[str | None, ...], int] = {}
         for bit, predicate in members:
             names = predicate.attribute, *predicate.also_in
             if names not in known:
                 known[names] = len(masks)
                 masks.append(mask_of(place_of[name] for name in names))
-                is_rewritten.append(search.reading != AS_WRITTEN)
+                is_rewritten.append(reading != AS_WRITTEN)
             of_bit[bit] = known[names]
     size = (len(searches) + min(named_count, NAMED_PLACES_MAX)) // 8 + 1
     mask = np.frombuffer(b"".join([one.to_bytes(size, "little") for one in masks]), np.uint8)

@@ -6,7 +6,7 @@ patterns, and literals longer than `NEEDLE_LENGTH_MAX`, it only shows that the f
 
 Needles are UTF-8, anchored by `TEXT_START` and `TEXT_STOP`, which never occur in UTF-8. Case-insensitive
 needles are folded and searched in the folded string. All are searched in the string as the predicate's
-`Reading` rewrites it. Words have a search of their own (`workers.words`), so their needles serve estimates.
+`Reading` rewrites it. Words have a search of their own, so their needles serve estimates.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Defines words, accents and stems by rewriting texts and constants for the plain string tests.
 
-The naive matcher rewrites whole texts. `workers.words` takes only the versions of single words from here.
+The naive matcher rewrites whole texts. Workers take only the versions of single words from here.
 
 Stems and accents conflict. A stemmer needs the accents to recognise the ending of "meublée", yet "securite",
 which lacks them, gets another stem than "sécurité". With both modifiers a text is therefore written twice,

@@ -15,10 +15,10 @@ from pubsub_cluster.language.strings.match import compile_operator, compile_text
 from pubsub_cluster.language.strings.reading import Reading, reading_of
 from pubsub_cluster.language.strings.stems import stem
 from pubsub_cluster.language.strings.word_patterns import word_pattern
-from pubsub_cluster.workers.words import search as word_search
-from pubsub_cluster.workers.words import unindexed
-from pubsub_cluster.workers.words.plan import plan_words
-from pubsub_cluster.workers.words.search import WordSearch
+from pubsub_cluster.workers.strings.words import search as word_search
+from pubsub_cluster.workers.strings.words import unindexed
+from pubsub_cluster.workers.strings.words.plan import plan_words
+from pubsub_cluster.workers.strings.words.search import WordSearch
 from tests.support.words import compounds_of, rows_of
 
 pytestmark = pytest.mark.filterwarnings("ignore::pubsub_cluster.SubscriptionWarning")

@@ -16,7 +16,7 @@ from pubsub_cluster.language.strings.reading import Reading
 from pubsub_cluster.language.strings.words import CLASSIFIED_MAX, class_of
 from pubsub_cluster.workers.kernels.words.boundaries import CLASS_MASK
 from pubsub_cluster.workers.strings.accents import unaccented_rows
-from pubsub_cluster.workers.words import characters, table
+from pubsub_cluster.workers.strings.words import characters, table
 from tests.support.words import compounds_of, rows_of, text_of
 
 WORDS = Reading(by_words=True)

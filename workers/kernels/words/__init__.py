@@ -1,4 +1,4 @@
-"""The kernels of `workers.words`.
+"""The kernels of `workers.strings.words`.
 
 Reading order: `numbering`, `tokens`, `phrases`, `proximity`.
 """

@@ -16,9 +16,9 @@ from pubsub_cluster.language.strings.word_patterns import SKIP, word_pattern_of
 from pubsub_cluster.language.values import fold
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.kernels.strings.bits import TextRows
-from pubsub_cluster.workers.words.plan import needles_in, plan_words
-from pubsub_cluster.workers.words.search import WordSearch
-from pubsub_cluster.workers.words.table import WORD_TABLE, Texts
+from pubsub_cluster.workers.strings.words.plan import needles_in, plan_words
+from pubsub_cluster.workers.strings.words.search import WordSearch
+from pubsub_cluster.workers.strings.words.table import WORD_TABLE, Texts
 
 KERNEL_BYTES_MIN = 64
 """Python reads a shorter text in the time that calling the kernels takes."""

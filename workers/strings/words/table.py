@@ -23,7 +23,7 @@ from pubsub_cluster.workers.kernels.words import numbering, tokens
 from pubsub_cluster.workers.kernels.words.numbering import FREE, FULL
 from pubsub_cluster.workers.strings.accents import STEP_NAME
 from pubsub_cluster.workers.strings.cache import SEED
-from pubsub_cluster.workers.words.characters import NO_CLASSES, classes_for
+from pubsub_cluster.workers.strings.words.characters import NO_CLASSES, classes_for
 
 WORDS_MAX, WORD_BYTES_MAX, ANALYSIS_BYTES_MAX = 1 << 18, 4 << 20, 16 << 20
 """Over all readings. A single text that needs more gets it until the next text comes."""
@@ -49,6 +49,9 @@ class Numbered(NamedTuple):
 
 class WordTable:
     """Hold `lock` from `numbered` until the last call that takes its numbers."""
+
+    _heap: U1
+    _analysis_bytes: int
 
     def __init__(self) -> None:
         self.lock = threading.Lock()

@@ -10,7 +10,7 @@ from typing import Any
 
 import numpy as np
 
-from pubsub_cluster.base.arrays import I4, with_room
+from pubsub_cluster.base.arrays import I4, I8, U1, with_room
 from pubsub_cluster.base.deadline import check_deadline
 from pubsub_cluster.base.limits import NEAR_TERMS_MAX
 from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
@@ -28,8 +28,8 @@ from pubsub_cluster.workers.spent import STEP_NS, Spent
 from pubsub_cluster.workers.strings.attributes import CANDIDATE_STEPS, Search
 from pubsub_cluster.workers.strings.automata import folding, needle_stamps
 from pubsub_cluster.workers.strings.sources import Selection
-from pubsub_cluster.workers.words.plan import WordPlan, plan_words
-from pubsub_cluster.workers.words.table import SLICE_BYTES, WORD_TABLE, Numbered
+from pubsub_cluster.workers.strings.words.plan import WordPlan, plan_words
+from pubsub_cluster.workers.strings.words.table import SLICE_BYTES, WORD_TABLE, Numbered
 
 STEP_NAME = "phrases and proximity"
 STEPS_MIN = 1 << 22
@@ -44,6 +44,10 @@ _find_phrases = FixedSignature(kernels.find_phrases)
 
 class WordSearch(Search):
     """Searches texts for words. `predicate_of` returns a bit's predicate, if Python has to test it."""
+
+    _epoch: int
+    _tokens: Tokens
+    _term_scratch: tuple[U1, I8, I4]
 
     def __init__(self, plan: WordPlan, predicate_of: Callable[[int], Predicate]) -> None:
         super().__init__(plan.names, plan.looks_at_all)
