@@ -17,7 +17,7 @@ pytestmark = [
     pytest.mark.filterwarnings("ignore::pubsub_cluster.SubscriptionWarning"),
 ]
 
-GUIDE = Path(__file__).parents[2] / "docs/guides/saved-searches.md"
+GUIDE = Path(__file__).parents[2] / "docs/reference/search.md"
 
 
 def lucene_answers(texts, articles):

@@ -12,7 +12,8 @@ from pubsub_cluster import Attribute, Engine, Schema, SubscriptionWarning, attr
 from pubsub_cluster.language.lint.findings import COST_CODE
 from pubsub_cluster.language.lint.linter import lint
 
-GUIDE = (Path(__file__).parents[2] / "docs/guides/checking.md").read_text()
+DOCS = Path(__file__).parents[2] / "docs"
+GUIDE = (DOCS / "guides/checking.md").read_text() + (DOCS / "reference/warnings.md").read_text()
 SCHEMA = Schema((Attribute("seen", "timestamp"), Attribute("labels", "string")))
 MISTAKES = [
     *re.findall(r"(?m)^\| `(\w+)` \| `([^`]+)` \|", GUIDE),
