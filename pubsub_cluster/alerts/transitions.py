@@ -1,4 +1,4 @@
-"""The table of transitions in ``docs/guides/alerts.md``, for one pair at one moment.
+"""The table of transitions in ``docs/reference/alarms.md``, for one pair at one moment.
 
 `on_match` and `on_end` are the only statement of the rules. `MATCH` and `END` list their results for all
 arguments, so that NumPy can look up many pairs at once.

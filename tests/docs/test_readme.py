@@ -88,7 +88,11 @@ def test_three_commands_lead_from_eventbridge_rules_to_a_signed_webhook(tmp_data
 
 
 @pytest.mark.parametrize(
-    ("page", "printed"), [("timed-alarms", "[1]\n[(1, 'warm')]\n"), ("sql-table", "['1'] 1\n")]
+    ("page", "printed"),
+    [
+        ("timed-alarms", "[('front', 'matched')]\n[('front', 'left-open')]\n[('front', 'cleared')]\n1\n"),
+        ("sql-table", "['1'] 1\n"),
+    ],
 )
 def test_guides_for_a_running_cluster_print_what_they_say(page, printed, capsys, monkeypatch):
     with SimulatedCluster(has_tuner=False, workers=1) as cluster:

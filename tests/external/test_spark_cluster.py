@@ -156,10 +156,10 @@ def test_guide_examples_run(driver, s3, kafka, tmp_path):
         f"flights.data_folder = lambda: pathlib.Path({str(extract)!r})"
     )
     kafka.produce("flights", [b'{"event_id": 1, "dest": "LAX"}'])
-    guide = (
-        (ROOT / "docs/guides/spark.md").read_text().replace("\\\n", "").replace("broker:9092", kafka.servers)
+    pages = (
+        (ROOT / "docs" / part / "spark.md").read_text() for part in ("guides", "operations", "reference")
     )
-    driver.python('rules, events = ["title EXISTS"], spark.sql("SELECT \'a\' title")')  # for its first lines
+    guide = "".join(pages).replace("\\\n", "").replace("broker:9092", kafka.servers)
     with Cluster(pin=False) as cluster:
         for language, block in re.findall(r"^```(\w+)\n(.*?)^```", guide, re.M | re.S):
             if language == "python":

@@ -81,7 +81,7 @@ def compare(what: str, found: list[Notice], expected: list[Notice]) -> None:
 
 
 class Model:
-    """What docs/guides/alerts.md promises, without any code of the product."""
+    """What docs/reference/alarms.md promises, without any code of the product."""
 
     def __init__(self) -> None:
         self.searches: dict[str, Search] = {}

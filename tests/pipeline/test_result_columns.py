@@ -184,11 +184,11 @@ def test_an_sns_message_is_reported_unless_it_is_opened(spark):
     assert pq.read_table("out", columns=["ids", "cost"]).to_pylist() == [{"ids": ["costly"], "cost": "120"}]
 
 
-def test_the_two_lines_of_the_guide_run(spark, capsys):
+def test_the_first_example_of_the_guide_runs(spark, capsys):
     guide = (Path(__file__).parents[2] / "docs/guides/spark.md").read_text()
-    two_lines, example = (block.partition("```")[0] for block in guide.split("```python\n")[1:3])
-    names = {"spark": spark, "match": match}
-    exec(example + two_lines, names)
+    example = guide.split("```python\n")[1].partition("```")[0]
+    names = {}
+    exec(example, names)
     assert "|cheap-bike|Kids bike|" in capsys.readouterr().out and names["alerts"].count() == 1
 
 

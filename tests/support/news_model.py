@@ -6,7 +6,7 @@ from collections import defaultdict
 from dataclasses import dataclass
 from pathlib import Path
 
-GUIDE = (Path(__file__).parents[2] / "docs/guides/alerts.md").read_text()
+GUIDE = (Path(__file__).parents[2] / "docs/reference/alarms.md").read_text()
 MATCH, MATCH_IN_COOLDOWN, END = range(3)
 ACTIONS = {
     state: [re.findall(r"\*\*(\w+)\*\*", cell) for cell in cells.split("|")]
