@@ -18,7 +18,7 @@ DOCS = Path(__file__).resolve().parent.parent / "docs"
 def manual(page: str | None, as_json: bool) -> None:
     """Print a page of the manual, or list the pages.
 
-    PAGE is a name, or a path as messages give it.
+    PAGE is a name, or a path as messages give it. A guide comes before a reference of the same name.
 
     \b
     Example:
@@ -29,6 +29,7 @@ def manual(page: str | None, as_json: bool) -> None:
     text = "\n".join(pages)
     if page is not None:
         found = [name for name in pages if f"/{name}".endswith(f"/{page.removesuffix('.md')}.md")]
+        found = [name for name in found if name.startswith("docs/guides/")] or found
         if len(found) != 1:
             raise CallerError(
                 "this does not name one page", seen=page, limit=found or [Path(name).stem for name in pages]
