@@ -25,13 +25,25 @@ def provenance(lines: Sequence[Line], csv: str, command: str) -> str:
     if not lines:
         return NOT_MEASURED
     dates = sorted(line["date"] for line in lines)
-    commits = ", ".join(sorted({line["commit"] for line in lines}))
-    machines = " and ".join(sorted({f"{line['cpu']}, {line['cores']} cores" for line in lines}))
     return (
-        f"Measured {_span(dates)} at commit {commits} on {machines}, {_load(lines)}. "
+        f"Measured {_span(dates)} {_origins(lines)}, {_load(lines)}. "
         f"All figures: [{csv}.csv](/benchmarks/results/{csv}.csv), "
         f"from `{command}`."
     )
+
+
+def _origins(lines: Sequence[Line]) -> str:
+    """Name each commit and processor with its runs, apart from the runs of the most common pair."""
+    runs: dict[tuple[str, str], dict[str, None]] = {}
+    for line in lines:
+        name = line.get("experiment") or _run_name(line)  # the papers' claims have no workload
+        runs.setdefault((line["commit"], f"{line['cpu']}, {line['cores']} cores"), {})[name] = None
+    (usual_commit, usual_machine), *others = sorted(runs, key=lambda origin: -len(runs[origin]))
+    exceptions = "; ".join(
+        f"{' / '.join(runs[commit, machine])} at {commit}" + f" on {machine}" * (machine != usual_machine)
+        for commit, machine in others
+    )
+    return f"at commit {usual_commit} on {usual_machine}" + (f" ({exceptions})" if others else "")
 
 
 def _load(lines: Sequence[Line]) -> str:
