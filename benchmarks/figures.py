@@ -57,7 +57,7 @@ def _costs_of(system: str) -> dict[str, str]:
 
 
 def _peers_headline() -> str:
-    lines = read(report.CSV)
+    lines = report.headline_lines(read(report.CSV))
     return (
         f"{report.headline(lines)}\n\n{provenance(lines, report.CSV, 'make peers')}"
         if lines

@@ -64,13 +64,14 @@ def _compare(name: str, size: int, options: Options) -> Results:
         return churn.measure(size)
     is_large = size > PEER_RULES_MAX
     names = dict.fromkeys(options.system or ((ENGINE,) if is_large else SYSTEMS))
+    loads = options.loads or LOADS.get((name, size), 1)
+    # Before the drivers are built, so that a workload without its data needs no tools.
+    comparison = Comparison(WORKLOADS[name], size, Settings(options.rounds, loads, options.load_budget))
     systems = [configure(system, name) for system in names if can_run(system, name)]
     if not systems:
         raise DriverError(f"{', '.join(names)} cannot express its rules: select other systems")
     if options.baseline:
         systems += [one.of_checkout(options.baseline) for one in systems if one.name in BASELINES]
-    loads = options.loads or LOADS.get((name, size), 1)
-    comparison = Comparison(WORKLOADS[name], size, Settings(options.rounds, loads, options.load_budget))
     return results_of(name, size, comparison.run(systems))
 
 

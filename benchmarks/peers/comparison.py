@@ -25,6 +25,8 @@ CHANGES = 100
 CHECKED = 30
 CLUSTER_SINGLES = 200
 FIRST_EVENTS = 1_000
+DIFFERENT_SHARE_MAX, DIFFERENT_COUNT_TOLERATED = 0.05, 10
+MISSING, EXTRA = "missing matches", "extra matches"
 ORJSON = "orjson.loads"
 Samples = dict[tuple[str, str], list[float]]
 """By system and quantity, one value per round or per load."""
@@ -45,6 +47,22 @@ def check(name: str, answers: Answers, expected: Answers, unsupported: Container
         wanted = [number for number in expected[at] if number not in unsupported]
         if answers[at] != wanted:
             raise WrongAnswer(f"{name}: event {at} of a round matched rules {answers[at]}, expected {wanted}")
+
+
+def differences(
+    name: str, answers: Answers, expected: Answers, unsupported: Container[int]
+) -> dict[str, float]:
+    """Return the missing and extra matches in percent of the expected; raise `WrongAnswer` for too many."""
+    events = answers.keys() & expected.keys()
+    found = {(at, number) for at in events for number in answers[at]}
+    wanted = {(at, number) for at in events for number in expected[at] if number not in unsupported}
+    counts = {MISSING: len(wanted - found), EXTRA: len(found - wanted)}
+    if len(found ^ wanted) > max(DIFFERENT_SHARE_MAX * len(wanted), DIFFERENT_COUNT_TOLERATED):
+        raise WrongAnswer(
+            f"{name}: of {len(wanted):,} matches in a round, {counts[MISSING]:,} are missing and "
+            f"{counts[EXTRA]:,} extra; at most {DIFFERENT_SHARE_MAX:.0%} may differ"
+        )
+    return {kind: 100 * count / max(len(wanted), 1) for kind, count in counts.items()}
 
 
 class Comparison:
@@ -126,9 +144,13 @@ class Comparison:
             else:
                 limit = CLUSTER_SINGLES if one.system.is_cluster and command == "single" else None
                 cost, answers = one.match(command, events[:limit])
-            check(name, answers, expected, one.unsupported)
-            if not one.unsupported:  # beyond the oracle's events, the systems check each other
-                expected |= answers
+            if one.system.is_exact:
+                check(name, answers, expected, one.unsupported)
+                if not one.unsupported:  # beyond the oracle's events, the systems check each other
+                    expected |= answers
+            else:
+                shares = differences(name, answers, expected, one.unsupported)
+                values |= {(name, kind): share for kind, share in shares.items() if command == "batch"}
             values[name, command] = 1e6 * cost.cpu_s / cost.done
             if command == "batch":
                 values[name, "matches"] = sum(map(len, answers.values())) / cost.done

@@ -9,7 +9,7 @@ from benchmarks.peers.process import Cost, DriverProcess
 from benchmarks.peers.systems import System
 from pubsub_cluster.benchmarks.workloads.conditions import Rule
 
-TURN_BUDGET_S, CHANGE_BUDGET_S = 0.4, 1.0
+CHANGE_BUDGET_S = 1.0
 WARM_UP_TURNS_MIN = 8
 REHEARSAL_RULES, REHEARSAL_BUDGET_S = 10_000, 1.0
 Answers = dict[int, list[int]]
@@ -50,7 +50,7 @@ class Contender:
     def match(self, command: str, events: list[bytes]) -> tuple[Cost, Answers]:
         """Time ``batch`` or ``single``."""
         self._put_events(events)
-        cost = self.process.timed(command, TURN_BUDGET_S)
+        cost = self.process.timed(command, self.system.turn_budget_s)
         return cost, self._answers(range(cost.done))
 
     def change(self, first: int, rules: list[Rule], events: list[bytes]) -> tuple[Cost, Answers]:

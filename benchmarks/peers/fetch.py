@@ -1,6 +1,6 @@
 """Fetch and build the peers and the webhook examples with Maven, Go and npm, into ``build/peers``.
 
-The user-agent patterns are read in place from the folder of external data.
+The user-agent patterns and the news are read in place from the folder of external data.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ BUILD = ROOT / "build" / "peers"
 WEBHOOKS_VERSION = "7.6.1"
 SHARED = Path(os.environ.get("PUBSUB_CLUSTER_SHARED") or ROOT.parent / "shared")
 USER_AGENTS = SHARED / "data" / "patterns" / "user-agents.zip"
+NEWS = SHARED / "data" / "prose" / "news.zip"
 COPY_JARS = "org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies"
 JVM_FLAGS = ("-XX:+UseSerialGC", "-Xmn128m")  # concurrent collector threads would cost CPU time
 HEAP_FLAGS = {
@@ -78,8 +79,17 @@ def webhook_payloads() -> list[dict[str, Any]]:
 
 def user_agents() -> tuple[list[str], list[str]]:
     """Return the regular expressions of uap-core, and the user agents of its tests."""
-    if not USER_AGENTS.exists():
-        raise MissingData(f"{USER_AGENTS} is not there; see 'External test data' in CONTRIBUTING.md")
-    with zipfile.ZipFile(USER_AGENTS) as archive:
-        data = orjson.loads(archive.read("patterns.json"))
+    data = _external(USER_AGENTS, "patterns.json")
     return data["patterns"], data["texts"]
+
+
+def news() -> dict[str, list[Any]]:
+    """Return the ``documents`` of Wikinews, with ``queries`` and ``boolean_queries``."""
+    return _external(NEWS, "prose.json")
+
+
+def _external(path: Path, member: str) -> dict[str, list[Any]]:
+    if not path.exists():
+        raise MissingData(f"{path} is not there; see 'External test data' in CONTRIBUTING.md")
+    with zipfile.ZipFile(path) as archive:
+        return dict(orjson.loads(archive.read(member)))

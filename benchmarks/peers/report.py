@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from benchmarks.peers import services
-from benchmarks.peers.comparison import ORJSON, SEED, Samples
+from benchmarks.peers.comparison import EXTRA, MISSING, ORJSON, SEED, Samples
 from benchmarks.peers.sides import NATS
 from benchmarks.peers.systems import (
     BASELINES,
@@ -32,6 +32,8 @@ UNITS = {
     "load abandoned after": "s",
     "memory": "MiB",
     "matches": "per event",
+    MISSING: "%",
+    EXTRA: "%",
 }
 COLUMNS = {
     "batch": "batched, µs/event",
@@ -46,6 +48,7 @@ RATIOS = [
     (ENGINE, ORJSON, "batch"),
     *((peer, ENGINE, "batch") for peer in (RULER, LUCENE)),
     (CLUSTER, ENGINE, "batch"),
+    (ENGINE, LUCENE, "batch"),
     *((ENGINE, peer, quantity) for peer in (RULER, LUCENE) for quantity in ("single", "load", "change")),
     *((ENGINE, peer, quantity) for peer in (RE2_FILTER, HYPERSCAN) for quantity in ("batch", "single")),
     *((*pair, quantity) for pair in BASELINES.items() for quantity in COLUMNS),
@@ -75,6 +78,8 @@ TITLES = {
     "TEXT": "Substrings and wildcards",
     "WORDS": "Words and phrases",
     "MARKETPLACE": "Saved searches",
+    "NEWS": "Searches on real articles",
+    "NEWS-BOOLEAN": "Boolean searches on real articles",
     "WEBHOOKS": "GitHub webhooks",
     "WEBHOOKS-WIDE": "GitHub webhooks, any field",
     "ADS": "Ad targeting",
@@ -138,7 +143,7 @@ def losses(lines: list[Line]) -> str:
 
 def claim(lines: list[Line]) -> str:
     """Return one sentence on the batched speed beside event-ruler, over all workloads that it ran."""
-    runs = [run for _, _, run in _runs(lines) if f"{RULER} / {ENGINE}, batch" in run]
+    runs = [run for _, _, run in _usual_runs(lines) if f"{RULER} / {ENGINE}, batch" in run]
     times_us, ratios = (
         sorted(float(run[figure]["value"]) for run in runs)
         for figure in (f"{ENGINE}, batch", f"{RULER} / {ENGINE}, batch")
@@ -176,6 +181,11 @@ def lines_of(lines: list[Line], name: str, size: int) -> list[Line]:
     return [line for line in lines if (line["workload"], line["subscriptions"]) == (name, str(size))]
 
 
+def headline_lines(lines: list[Line]) -> list[Line]:
+    """Return the lines of the runs that `headline` shows."""
+    return [line for _, _, run in _usual_runs(lines) for line in run.values()]
+
+
 def _usual_runs(lines: list[Line]) -> list[tuple[str, int, Run]]:
     return [(name, size, run) for name, size, run in _runs(lines) if size == WORKLOADS[name].rules]
 
@@ -211,4 +221,7 @@ def _note(run: Run, system: str, size: int) -> str:
     loaded = _median(run, system, "rules loaded")
     if abandoned := run.get(f"{system}, load abandoned after"):
         return f"loaded only {loaded} rules in {rounded(float(abandoned['value']))} s"
+    if f"{system}, {MISSING}" in run:
+        missing, extra = (_median(run, system, kind) for kind in (MISSING, EXTRA))
+        return f"lacks {missing}% of our matches and adds {extra}%"
     return "" if loaded in ("-", rounded(size)) else f"ran the {loaded} rules it can express"

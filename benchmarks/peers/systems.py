@@ -8,16 +8,19 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
-from benchmarks.peers import fetch, regex_driver, rules, searches
+from benchmarks.peers import fetch, news, regex_driver, rules, searches
+from benchmarks.peers.process import UNLIMITED_S
 from pubsub_cluster.benchmarks.record import ROOT
 from pubsub_cluster.benchmarks.workloads.conditions import Rule, expression
 
 DRIVER = "benchmarks/peers/driver.py"
 SYSTEMS = ("engine", "cluster", "event-ruler", "quamina", "lucene-monitor", "re2-filter", "hyperscan")
 ENGINE, CLUSTER, RULER, QUAMINA, LUCENE, RE2_FILTER, HYPERSCAN = SYSTEMS
+NEWS = ("NEWS", "NEWS-BOOLEAN")
 PEERS = {
     "WORDS": (LUCENE,),
     "MARKETPLACE": (LUCENE,),
+    **dict.fromkeys(NEWS, (LUCENE,)),
     "AGENTS": (RE2_FILTER, HYPERSCAN),
     "AGENTS-SHORT": (RE2_FILTER, HYPERSCAN),
     "LOGS": (),
@@ -46,6 +49,8 @@ class System(NamedTuple):
     command: tuple[str, ...]
     spell: Callable[[Rule], bytes | None] = expression
     renamed_key: str = ""
+    turn_budget_s: float = 0.4
+    is_exact: bool = True  # otherwise its differences from the expected matches are counted
 
     @property
     def is_cluster(self) -> bool:
@@ -96,6 +101,8 @@ def configure(name: str, workload: str) -> System:
         driver = (sys.executable, "-P", str(driver_of(ROOT)), name)
         if workload == "EVENTBRIDGE":
             return System(name, driver, functools.partial(rules.pattern, rules.RULER_OPERATORS))
+        if workload in NEWS:
+            return System(name, driver, news.expression)
         return System(name, driver, searches.expression if workload == "MARKETPLACE" else expression)
     if name in (RE2_FILTER, HYPERSCAN):
         accepts = regex_driver.hyperscan_accepts if name == HYPERSCAN else bool
@@ -104,8 +111,11 @@ def configure(name: str, workload: str) -> System:
         return System(name, driver, functools.partial(rules.regex, accepts))
     if name.startswith(LUCENE):
         options = name.partition(":")[2] or LUCENE_BEST
+        command = (*fetch.java_command("lucene"), workload, *options.split("+"))
+        if workload in NEWS:  # part of a round could miss the few long articles
+            return System(name, command, news.form, turn_budget_s=UNLIMITED_S, is_exact=False)
         spell = searches.form if workload == "MARKETPLACE" else rules.phrase
-        return System(name, (*fetch.java_command("lucene"), workload, *options.split("+")), spell)
+        return System(name, command, spell)
     if name == QUAMINA:
         command, operators = fetch.quamina_command(), rules.QUAMINA_OPERATORS
     else:

@@ -10,6 +10,7 @@ from random import Random
 from typing import NamedTuple
 
 from benchmarks.marketplace import listing, saved_search
+from benchmarks.peers import news
 from benchmarks.peers.fetch import user_agents, webhook_payloads
 from benchmarks.peers.regex_driver import ATTRIBUTE
 from benchmarks.peers.searches import SearchOracle
@@ -219,6 +220,7 @@ def agents(rng: Random, count: int, length_max: int = 10_000) -> Draw:
     return Draw(list(map(rule, range(count))), rule, lambda number: {ATTRIBUTE: texts[number % len(texts)]})
 
 
+_NEWS = Workload(news.draw, 20_000, news.ARTICLES, news.ARTICLES, news.NewsOracle, jvm_warm_up_factor=20)
 WORKLOADS = {
     "W0": Workload(w0),
     "SERVICE": Workload(service),
@@ -229,6 +231,8 @@ WORKLOADS = {
     "MARKETPLACE": Workload(
         marketplace, events=4_000, singles=1_000, oracle=SearchOracle, jvm_warm_up_factor=20
     ),
+    "NEWS": _NEWS,
+    "NEWS-BOOLEAN": _NEWS._replace(draw=functools.partial(news.draw, is_boolean=True), rules=378),
     "WEBHOOKS": Workload(functools.partial(webhooks, ROUTING_FIELDS), events=4_000),
     "WEBHOOKS-WIDE": Workload(functools.partial(webhooks, ALL_FIELDS), events=4_000),
     "ADS": Workload(ads, rules=10_000, events=2_000, singles=500),

@@ -52,6 +52,7 @@ public final class Driver {
     public static void main(String[] args) throws IOException {
         Workload workload = switch (args[0]) {
             case "MARKETPLACE" -> new Searches();
+            case "NEWS", "NEWS-BOOLEAN" -> new News();
             case "BEGINNINGS", "NEARNESS" -> new Pairs(args[0].equals("BEGINNINGS"));
             default -> new Phrases();
         };
