@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import unicodedata
 from collections.abc import Callable
 from functools import cached_property, lru_cache
 from itertools import accumulate
@@ -12,6 +11,7 @@ from typing import NamedTuple
 from pubsub_cluster.base.deadline import check_deadline
 from pubsub_cluster.language.places.offsets import READING_STEP, Normalised, Span
 from pubsub_cluster.language.strings.accents import unaccented
+from pubsub_cluster.language.strings.composition import composed
 from pubsub_cluster.language.strings.reading import KEPT_LENGTH_MAX, WORDS_KEPT_MAX, Reading
 from pubsub_cluster.language.strings.spellings import with_whole_numbers
 from pubsub_cluster.language.strings.words import GAP, visible
@@ -100,19 +100,19 @@ def _kept_forms(reading: Reading, is_folded: bool) -> Callable[[str], _Forms]:
 
 def _composed(text: str) -> str:
     unusual = "".join(set(_NOT_ASCII.findall(text)))  # much quicker than `visible` on a whole article
-    return unicodedata.normalize("NFC", text if visible(unusual) == unusual else visible(text))
+    return composed(text if visible(unusual) == unusual else visible(text))
 
 
 def _spans(text: str, words: list[str]) -> list[Span]:
     """Locate the words. Only separators lie between them, so each is at its next occurrence."""
-    composed = Normalised(text, _composed)
-    find, end, spans = composed.text.index, 0, []
+    normal = Normalised(text, _composed)
+    find, end, spans = normal.text.index, 0, []
     for word in words:
         start = end if word == GAP else find(word, end)
         end = start + len(word)
         spans.append((start, end))
-    if composed.is_changed:
-        spans = list(map(composed.original, spans))
+    if normal.is_changed:
+        spans = list(map(normal.original, spans))
     # A tag within an emoji sequence would break it into several pictures.
     sequences = () if text.isascii() else _EMOJI_SEQUENCE.finditer(text)
     whole = {at: one.span() for one in sequences for at in range(*one.span())}

@@ -12,6 +12,7 @@ import unicodedata
 import re2
 
 from pubsub_cluster.base.errors import ExpressionError
+from pubsub_cluster.language.strings.composition import composed
 
 # The diacritics that scripts share, except the stroke that negates a symbol; Hebrew and Arabic vowel signs.
 _ACCENTS = re.compile(
@@ -38,7 +39,7 @@ class _Unaccented(dict[int, str]):
             plain = "".join(chr(int(part, 16)) for part in parts).replace("\u017f", "s")
         elif not _CYRILLIC_LETTERS.match(char):
             plain = _ACCENTS.sub("", unicodedata.normalize("NFD", char)).translate(_WITHOUT_DECOMPOSITION)
-            plain = unicodedata.normalize("NFC", plain)
+            plain = composed(plain)
         if code_point <= 0xFFFF:
             self[code_point] = plain
         return plain
@@ -52,7 +53,7 @@ def unaccented(text: str) -> str:
     if text.isascii():
         return text
     # The second pass joins half-width kana with their voicing marks.
-    return unicodedata.normalize("NFC", unicodedata.normalize("NFC", text).translate(_UNACCENTED))
+    return composed(composed(text).translate(_UNACCENTED))
 
 
 def unaccented_like(pattern: str) -> str:
@@ -61,7 +62,7 @@ def unaccented_like(pattern: str) -> str:
     def replaced(item: re.Match[str]) -> str:
         return re.sub(r"[*?\\]", r"\\\g<0>", unaccented(item[1])) if item[1] else item[0]
 
-    return unaccented(_LIKE_ITEMS.sub(replaced, unicodedata.normalize("NFC", pattern)))
+    return unaccented(_LIKE_ITEMS.sub(replaced, composed(pattern)))
 
 
 def unaccented_regex(pattern: str) -> str:
@@ -85,4 +86,4 @@ def unaccented_regex(pattern: str) -> str:
             )
         return str(re2.escape(plain)) if len(plain) == 1 else f"(?:{plain})"
 
-    return unaccented(_REGEX_ITEMS.sub(replaced, unicodedata.normalize("NFC", pattern)))
+    return unaccented(_REGEX_ITEMS.sub(replaced, composed(pattern)))

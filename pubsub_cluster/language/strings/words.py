@@ -15,6 +15,8 @@ import re
 import unicodedata
 from itertools import chain, product
 
+from pubsub_cluster.language.strings.composition import composed
+
 SEPARATOR, LETTER, SINGLE, UNSPACED, MARK, IGNORED = range(6)
 """Classes of characters: between words; part of a word; a word by itself; the same, but sensitive to
 separators; part of the preceding word; invisible."""
@@ -112,7 +114,7 @@ def spaced_words(text: str, joins: bool = False, compounds: bool = False) -> str
     if text.isascii():
         marked = text.translate(spacing)
         return spaced((loose.sub(" ", marked) if joins else marked).split())
-    marked = unicodedata.normalize("NFC", visible(text)).translate(spacing)
+    marked = composed(visible(text)).translate(spacing)
     marked = _MARKS_AFTER_WORD.sub(r"\2\1", marked)
     marked = _DOTS_IN_NAME.sub("", marked) if compounds else marked
     marked = (loose.sub(" ", marked) if joins else marked).replace("\0", "")

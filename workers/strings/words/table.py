@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import os
 import threading
-import unicodedata
 from itertools import count
 from typing import Any, NamedTuple
 
@@ -15,6 +14,7 @@ import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8, U1
 from pubsub_cluster.base.deadline import check_deadline
+from pubsub_cluster.language.strings.composition import composed
 from pubsub_cluster.language.strings.reading import Reading
 from pubsub_cluster.language.strings.words import visible
 from pubsub_cluster.shm.index.layout import frozen
@@ -177,7 +177,7 @@ def _normalised(texts: Texts, stretches: list[list[int]]) -> Texts:
     for row, first, last in stretches:
         check_deadline(STEP_NAME)
         first, last = starts[row] + first, starts[row] + last
-        normal = unicodedata.normalize("NFC", visible(str(data[first:last], "utf-8")))
+        normal = composed(visible(str(data[first:last], "utf-8")))
         parts[row] += data[copied[row] : first], normal.encode()
         copied[row] = last
     each = [b"".join([*own, data[at:stop]]) for own, at, stop in zip(parts, copied, stops, strict=True)]
