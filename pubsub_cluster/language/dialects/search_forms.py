@@ -7,15 +7,19 @@ two conditions: the phrase in any case, and that word in capitals.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from itertools import combinations
 
 from pubsub_cluster.base.limits import WORD_PATTERN_LENGTH_MAX
-from pubsub_cluster.language.dialects.search_query import Group, Query, Words, group_of
+from pubsub_cluster.language.dialects.search_query import Group, Query, Words, group_of, side_condition
+from pubsub_cluster.language.strings.words import HYPHENS
 
 _START, _END = r"(?<![^\W_])(?<![.&'\u2019])", r"(?!\.?(?:[^\W_]|\*)|&|-\d)"  # not in ASP.NET, AT&T or MIG-29
 _CLOSED = re.compile(rf"{_START}[A-Z]{{2,5}}{_END}")
 _DOTTED = re.compile(rf"{_START}[A-Za-z](?:\.[A-Za-z]){{1,4}}{_END}\.?")
 ABBREVIATION = re.compile(f"{_CLOSED.pattern}|{_DOTTED.pattern}")
+MIXED_MAX = 3
+"""Later abbreviations of a phrase are respelt only together with all others of their form."""
+_BETWEEN_WORDS = re.compile(rf"[\s/_\u2013\u2014{HYPHENS}]")
 _POSSESSIVE = re.compile(r"['\u2019]s$")
 _PROXIMITY = re.compile(r" ~\d+$")
 
@@ -30,9 +34,9 @@ def with_capitals(query: Query) -> Query:
         return _cased(query.pattern, query.field)
     if _PROXIMITY.search(query.pattern):  # the parser has set its terms beside it
         return query
-    words = [_POSSESSIVE.sub("", word) for word in query.pattern.split()]
+    words = [_POSSESSIVE.sub("", word) for word in _BETWEEN_WORDS.split(query.pattern)]
     needed = [word for word in words if word.isupper() and sum(map(str.isupper, word)) > 1]
-    return group_of("AND", [query, *[_cased(word, query.field) for word in needed]])
+    return group_of("AND", [query, *[side_condition(_cased(word, query.field)) for word in needed]])
 
 
 def with_abbreviations(query: Query, is_excluded: bool = False) -> Query:
@@ -40,22 +44,54 @@ def with_abbreviations(query: Query, is_excluded: bool = False) -> Query:
     if isinstance(query, Words):
         if is_excluded or not ABBREVIATION.search(query.pattern):
             return query
-        return group_of("OR", [query, *_respelt(query)])
+        return (
+            _near(query)
+            if _PROXIMITY.search(query.pattern)
+            else group_of("OR", [query, *_respelt(query).values()])
+        )
     if query.operator == "NOT":
         return Group("NOT", (with_abbreviations(query.operands[0], not is_excluded),))
     return group_of(query.operator, [with_abbreviations(one, is_excluded) for one in query.operands])
 
 
-def _respelt(words: Words) -> Iterator[Query]:
-    """The other spelling needs capitals, or ``U.S.`` would find "us", and ``AT`` "a T-shirt"."""
-    for form in _CLOSED, _DOTTED:
-        needed = [_cased(_other_spelling(one), words.field) for one in form.finditer(words.pattern)]
-        pattern = form.sub(_other_spelling, words.pattern)
-        if form.fullmatch(words.pattern):
-            yield needed[0]
-        elif needed and len(pattern) <= WORD_PATTERN_LENGTH_MAX:
-            capitals = group_of("OR" if "|" in pattern else "AND", needed)
-            yield group_of("AND", [words._replace(pattern=pattern), capitals])
+def _near(words: Words) -> Query:
+    """Add the other spellings to each term of a pattern with a distance."""
+    *terms, distance = words.pattern.split()
+    wider, conditions = [], []
+    for term in terms:
+        phrases = [words._replace(pattern=one) for one in term.split("|")]
+        others = {pattern: query for one in phrases for pattern, query in _respelt(one).items()}
+        wider.append("|".join([term, *others]))
+        if others:
+            conditions.append(side_condition(group_of("OR", [*phrases, *others.values()])))
+    pattern = " ".join([*wider, distance])
+    if len(pattern) > WORD_PATTERN_LENGTH_MAX:
+        return words
+    return group_of("AND", [words._replace(pattern=pattern), *conditions])
+
+
+def _respelt(words: Words) -> dict[str, Query]:
+    """The other spellings need capitals, or ``U.S.`` would find "us", and ``AT`` "a T-shirt"."""
+    found: dict[str, Query] = {}
+    for chosen in _choices(words.pattern):
+        pattern = words.pattern
+        for one in reversed(chosen):
+            pattern = pattern[: one.start()] + _other_spelling(one) + pattern[one.end() :]
+        capitals = group_of("AND", [_cased(_other_spelling(one), words.field) for one in chosen])
+        if chosen[0][0] == words.pattern:
+            found[pattern] = capitals
+        elif len(pattern) <= WORD_PATTERN_LENGTH_MAX:
+            found[pattern] = group_of("AND", [words._replace(pattern=pattern), side_condition(capitals)])
+    return found
+
+
+def _choices(phrase: str) -> list[tuple[re.Match[str], ...]]:
+    """Return the sets of abbreviations to respell: "US GDP" is mostly written "U.S. GDP"."""
+    if len(phrase) > WORD_PATTERN_LENGTH_MAX:
+        return []
+    each = list(ABBREVIATION.finditer(phrase))
+    mixed = [one for size in range(1, MIXED_MAX + 1) for one in combinations(each[:MIXED_MAX], size)]
+    return mixed + [alike for form in (_CLOSED, _DOTTED) if (alike := tuple(form.finditer(phrase)))]
 
 
 def _other_spelling(found: re.Match[str]) -> str:

@@ -173,7 +173,12 @@ def _proximity(pattern: str, field: str | None, terms: list[list[Words]]) -> Que
         for term in terms
         if any(one.is_exact and not (is_exact and one.pattern.islower()) for one in term)
     ]
-    return group_of("AND", [Words(pattern, field, is_exact), *stricter])
+    return group_of("AND", [Words(pattern, field, is_exact), *map(side_condition, stricter)])
+
+
+def side_condition(query: Query) -> Query:
+    """Return a query that only narrows another. Negated twice, it means the same but is not highlighted."""
+    return Group("NOT", (Group("NOT", (query,)),))
 
 
 def _flattened(operator: str, query: Query) -> list[Query]:

@@ -130,6 +130,9 @@ def marker_of(node: Expression, schema: Schema, scope: str | None = None, wanted
     check_deadline(_STEP)
     if isinstance(node, Atom):
         return _atom_marker(with_full_names(node, scope), schema, wanted)
+    if isinstance(node, Not) and isinstance(node.child, Not):  # a search's side condition, such as capitals
+        unmarked = marker_of(node.child.child, schema, scope, wanted)
+        return lambda within, _: unmarked(within, [])
     if isinstance(node, Not):
         return marker_of(node.child, schema, scope, not wanted)
     if isinstance(node, And | Or):

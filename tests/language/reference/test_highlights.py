@@ -210,3 +210,25 @@ def test_explain_shows_the_word_in_a_long_text():
 def test_numba_is_not_needed():
     code = "import sys, pubsub_cluster as p; assert p.highlight(p.search('a'), {'t': 'a'})"
     subprocess.run([sys.executable, "-c", f"{code}; assert 'numba' not in sys.modules"], check=True)
+
+
+@pytest.mark.parametrize(
+    ("typed", "marked"),
+    [
+        ('"US aid"', "[US aid] rose. The US said so"),
+        ('"Marketing" W/1 plan', "[Marketing] [plan] a b c d marketing"),
+        ("US W/2 GDP", "[U.S]. [GDP] rose a lot more than U.S. jobs"),
+        ('"US GDP"', "[U.S. GDP] and U.S. jobs"),
+        ('"U.S. UK talks"', "[US U.K. talks]"),
+        ("US-EU", "a [U.S.-EU] deal"),
+        ("U.S. W/2 U.K.", "tell us, UK"),
+        ('"WHO-backed"', "a [WHO-backed] plan"),
+        ('"WHO-backed"', "those who backed it"),
+        ('two -"US-led"', "[two] of us led"),
+    ],
+)
+def test_capitals_narrow_a_phrase_without_marks_of_their_own(typed, marked):
+    rule = search(typed, ["t"], "english", syntax="full", exact_quotes=True)
+    event = {"t": marked.replace("[", "").replace("]", "")}
+    shown = excerpt(event, highlight(rule, event), "t", tag="b")
+    assert shown.replace("<b>", "[").replace("</b>", "]") == marked
