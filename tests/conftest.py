@@ -45,6 +45,7 @@ CLIENT_TIMEOUT_S = 120.0
 GC_THRESHOLD = 20_000  # with the usual 700, collections take a fifteenth of the time of this process
 Item = TypeVar("Item")
 _left_behind: list[str] = []  # by the whole run
+HAS_PROC = os.path.isdir("/proc/self")  # the leak checks need it; `make test-portable` also runs on macOS
 SEGMENT_DIR = Path("/dev/shm")
 # Started by multiprocessing itself, once per process, and gone with it.
 HARMLESS_COMMANDS = (b"multiprocessing.resource_tracker", b"multiprocessing.forkserver")
@@ -145,6 +146,9 @@ def _group(path: Path) -> str | None:
 @pytest.fixture(autouse=True)
 def leaves_nothing_behind(request: pytest.FixtureRequest) -> Iterator[None]:
     """Fail a test that leaves a process or a segment behind, after a bounded wait."""
+    if not HAS_PROC:
+        yield
+        return
     thorough = request.node.get_closest_marker("cluster") is not None
     find = _our_processes if thorough else _children
     before = set(find())
@@ -176,6 +180,8 @@ def tmp_data_dir() -> Iterator[Path]:
 
 def pytest_sessionfinish(session: pytest.Session) -> None:
     """Fail the whole run when a process of some test survives, even if it was reparented."""
+    if not HAS_PROC:
+        return
     worker_output = getattr(session.config, "workeroutput", None)
     if worker_output is not None or not session.config.getoption("numprocesses", None):
         left = _wait_until_gone(_our_processes)
