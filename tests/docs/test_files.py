@@ -13,7 +13,7 @@ from pubsub_cluster.cli.main import cli
 
 ROOT = Path(__file__).parents[2]
 MANUAL = sorted((ROOT / "docs").rglob("*.md"))
-PAGES = [ROOT / "README.md", ROOT / "CONTRIBUTING.md", *MANUAL]
+PAGES = [ROOT / "README.md", ROOT / "CONTRIBUTING.md", ROOT / "CHANGELOG.md", *MANUAL]
 PACKAGE = ROOT / "pubsub_cluster"
 PACKAGES = [file.parent.name for file in PACKAGE.glob("*/__init__.py")]
 FOLDERS = "|".join([*PACKAGES, "pubsub_cluster", "tests", "docs", "examples", r"\.ci"])
@@ -61,10 +61,11 @@ def test_paths_and_links_resolve(page: Path) -> None:
 
 @each_page
 def test_names_are_defined_where_the_page_says(page: Path) -> None:
-    for name, path in re.findall(rf"`([\w.]+)` in\s`((?:{FOLDERS})/[\w/]+\.py)`", prose(page)):
+    for name, path in re.findall(rf"`([\w.]+)`\s+in\s+`((?:{FOLDERS})/[\w/]+\.py)`", prose(page)):
         for part in name.split("."):
             assert re.search(rf"(class |def |\n){part}\b", located(path).read_text()), (name, path)
-    if page.parent.name == "internals":
+    # These two pages also name test helpers and the Makefile's variables.
+    if page.parent.name == "internals" and page.stem not in ("extending", "testing"):
         names = re.findall(r"`([A-Z][\w.]+)`", prose(page))
         assert [name for name in names if not set(name.split(".")) <= source_words()] == []
 
@@ -85,8 +86,9 @@ def test_commands_have_the_options_shown() -> None:
         assert set(re.findall(r" (--[\w-]+)", line)) <= known | {"--help"}, line
 
 
-def test_every_page_is_linked() -> None:
-    linked = {path for page in PAGES for path, _ in links(page) if path != page.resolve()}
+def test_every_page_is_in_the_index() -> None:
+    index = (ROOT / "docs/index.md").resolve()
+    linked = {index, *(path for path, _ in links(index))}
     assert [page for page in MANUAL if page.resolve() not in linked] == []
 
 

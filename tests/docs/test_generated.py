@@ -38,7 +38,7 @@ def test_make_figures_records_exactly_the_published_tables() -> None:
     for part, command in re.findall(r"^FIGURES_([a-z-]+) = (.*)", makefile, re.MULTILINE):
         part_of[command] = part
     text = "".join(page.read_text() for page in figures.PAGES)
-    cited = set(re.findall(r"\.csv\), from `(.*?)`", text)) - {"make peers", paper_figures.COMMAND}
+    cited = set(re.findall(r"\.csv\),\s+from\s+`(.*?)`", text)) - {"make peers", paper_figures.COMMAND}
     commands = {re.sub(r"^python (-m )?| --keep| --record", "", command) for command in cited}
     assert {part_of.get(command, command) for command in commands} == set(parts)
 
