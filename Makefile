@@ -3,7 +3,10 @@
 #   make demo    install and run the flights demonstration       make test     the quick tests
 #   make test-fast            the tests of FAST_TESTS that start no process and compile nothing: a minute or two
 #   make test-all             make test and make test-long in one run: Spark, restarts, faults, benchmarks, the papers' matchers
-#   make lint types docs-check typescript kernels wheel-check    what .ci/run adds to make test-all
+#   make test-unit test-cluster test-spark test-papers           make test-all in four parts
+#   make test-portable        tests of the library and the clients that need no Linux
+#   make lint types docs-check site typescript kernels wheel-check    what .ci/run adds to make test-all
+#   make site                 the manual with navigation and search, in build/site     make format   code and prose
 #   make faults MINUTES=2     kills, freezes, resets and a full volume under load, checking every answer; or FAULTS=1000
 #   make damage               flip bits in, and truncate, 10,000 stored files
 #   make test-integration     against real S3, Kafka and other components on loopback; downloads them (needs JDK, Maven)
@@ -47,6 +50,7 @@ UPGRADE ?= --upgrade
 DEMO_FLAGS ?=
 PYTEST_FLAGS ?=
 LONG :=
+MARKDOWN = README.md CONTRIBUTING.md CHANGELOG.md docs tests/vectors/FORMAT.md
 FAST_TESTS = $(addprefix tests/,api base client/transport coordinator language protocol readers registry shm vectors/test_naive.py)
 KERNEL_TESTS = tests/workers/kernels tests/workers/matching/test_tables.py tests/tuner/test_builder.py tests/workers/delta/test_keyed.py tests/algorithms/test_riabov_trees.py
 MATCHER_TESTS = tests/algorithms
@@ -85,6 +89,23 @@ test-long: $(VENV)/.installed-dev
 
 test-all:
 	$(MAKE) test LONG=1
+
+# Each test of test-all is in exactly one of these parts.
+.PHONY: test-unit test-cluster test-spark test-papers test-portable
+PAPER_TESTS = $(MATCHER_TESTS) $(EXPERIMENT_TESTS)
+MARKS_unit = not cluster and not spark
+MARKS_cluster = cluster and not spark
+MARKS_spark = spark
+test-unit test-cluster test-spark: test-%: $(VENV)/.installed-dev
+	$(BIN)/python -m pytest -n 3 -m "$(MARKS_$*) and not slow and not integration" $(addprefix --ignore=,$(PAPER_TESTS)) $(PYTEST_FLAGS)
+
+test-papers: $(VENV)/.installed-dev
+	$(BIN)/python -m pytest -n 3 -m "not slow and not integration" $(PAPER_TESTS) $(PYTEST_FLAGS)
+
+# The clients talk to a fake cluster.
+PORTABLE_TESTS = $(addprefix tests/,embedded/test_api.py embedded/test_saving.py client/test_client.py client/test_aio.py)
+test-portable: $(VENV)/.installed-dev
+	$(BIN)/python -m pytest -m "not cluster and not slow" $(PORTABLE_TESTS) $(PYTEST_FLAGS)
 
 test-integration: $(VENV)/.installed-dev chromium $(NODE_MODULES)
 	$(PIP) $(addprefix --constraint=,$(CONSTRAINTS)) --editable '.[integration]'
@@ -249,11 +270,13 @@ figures: $(VENV)/.installed-dev
 lint: $(VENV)/.installed-dev
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
+	$(BIN)/mdformat --check $(MARKDOWN)
 	$(BIN)/lint-imports --no-cache
 
 format: $(VENV)/.installed-dev
 	$(BIN)/ruff check --fix .
 	$(BIN)/ruff format .
+	$(BIN)/mdformat $(MARKDOWN)
 
 types: $(VENV)/.installed-dev
 	$(BIN)/mypy
@@ -272,6 +295,12 @@ docs-check: $(VENV)/.installed-dev
 	$(BIN)/python -m docgen.configuration --check
 	$(BIN)/python -m docgen.python_reference --check
 	$(BIN)/python -m benchmarks.figures --check
+
+# Always from scratch: Sphinx checks only the links of the pages that it rebuilds.
+.PHONY: site
+site: $(VENV)/.installed-docs
+	rm -rf build/site build/doctrees
+	$(BIN)/python -m sphinx --quiet --fail-on-warning --conf-dir docgen/site --doctree-dir build/doctrees . build/site
 
 # The kernel tests as plain Python under coverage, then with bounds checks; test-all runs them compiled as usual.
 kernels: kernels-interpreted kernels-checked
@@ -306,8 +335,12 @@ $(VENV)/.installed-demo: pyproject.toml $(CONSTRAINTS) | $(BIN)/python
 	$(PIP) $(addprefix --constraint=,$(CONSTRAINTS)) --editable '.[demo]'
 	@touch $@
 
+$(VENV)/.installed-docs: pyproject.toml $(CONSTRAINTS) | $(BIN)/python
+	$(PIP) $(addprefix --constraint=,$(CONSTRAINTS)) --editable '.[docs]'
+	@touch $@
+
 $(VENV)/.installed-peers: pyproject.toml $(CONSTRAINTS) | $(BIN)/python
-	$(PIP) $(addprefix --constraint=,$(CONSTRAINTS)) --editable '.[peers,reproduce]'
+	$(PIP) $(addprefix --constraint=,$(CONSTRAINTS)) --editable '.[peers,reproduce,docs]'
 	@touch $@
 
 $(VENV)/.installed-spark: pyproject.toml $(CONSTRAINTS) | $(BIN)/python
@@ -318,4 +351,4 @@ $(VENV)/.installed-spark: pyproject.toml $(CONSTRAINTS) | $(BIN)/python
 # Every extra but `integration`, so that no test is skipped: tests/repository/test_extras.py checks it.
 $(VENV)/.installed-dev: pyproject.toml $(CONSTRAINTS) | $(BIN)/python
 	$(PIP) $(addprefix --constraint=,$(CONSTRAINTS)) --editable '.[dev,demo,connect,reproduce,sql,peers]'
-	@touch $(VENV)/.installed-demo $(VENV)/.installed-peers $(VENV)/.installed-spark $@
+	@touch $(VENV)/.installed-docs $(VENV)/.installed-demo $(VENV)/.installed-peers $(VENV)/.installed-spark $@

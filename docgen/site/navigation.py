@@ -1,0 +1,22 @@
+"""Make the navigation from the table in ``docs/index.md``, so that no page contains Sphinx's syntax."""
+
+from __future__ import annotations
+
+import re
+from typing import Any
+
+
+def add_navigation(app: Any, name: str, source: list[str]) -> None:
+    """Append a hidden table of contents to the first page for each row of its table."""
+    if name != app.config.root_doc:
+        return
+    for section, cell in re.findall(r"^\| (.+?) \| (\[.+) \|$", source[0], re.MULTILINE):
+        links = re.findall(r"\[(.+?)\]\((.+?)\.md\)", cell)
+        entries = "\n".join(f"{title[0].upper()}{title[1:]} <{page}>" for title, page in links)
+        source[0] += f"\n```{{toctree}}\n:hidden:\n:caption: {section}\n\n{entries}\n```\n"
+
+
+def setup(app: Any) -> dict[str, bool]:
+    """Register the extension with Sphinx."""
+    app.connect("source-read", add_navigation)
+    return {"parallel_read_safe": True}
