@@ -1,0 +1,61 @@
+# Each job is one step of .ci/run; tests/repository/test_ci.py keeps the two in agreement.
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+jobs:
+  check:
+    name: ${{ matrix.step }} (${{ matrix.python }}, ${{ matrix.os }})
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 90
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [ubuntu-latest]
+        python: ["3.11"]
+        step:
+          - wheel
+          - lint
+          - site
+          - types
+          - typescript
+          - tests-unit
+          - tests-cluster
+          - tests-spark
+          - tests-papers
+          - kernels-interpreted
+          - kernels-checked
+          - demo
+          - released
+        include:
+          - { os: ubuntu-latest, python: "3.14", step: wheel }
+          - { os: ubuntu-latest, python: "3.14", step: tests-unit }
+          - { os: ubuntu-latest, python: "3.14", step: tests-cluster }
+          - { os: ubuntu-latest, python: "3.14", step: tests-spark }
+          - { os: ubuntu-latest, python: "3.14", step: tests-papers }
+          - { os: macos-latest, python: "3.14", step: portable }
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # tests look up the commits of releases and of recorded figures
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: ${{ matrix.python }}
+      - uses: actions/setup-node@v5
+        if: matrix.step == 'typescript'
+        with:
+          node-version: 22
+      - run: .ci/run ${{ matrix.step }}
+        env:
+          PYTHON: python${{ matrix.python }}
