@@ -79,7 +79,9 @@ def test_table_rows_have_as_many_cells_as_their_header(page: Path) -> None:
 def test_commands_have_the_options_shown() -> None:
     commands = dict(walk(cli))
     text = "\n".join(page.read_text() for page in PAGES)
-    for line in re.findall(r"(?:^|`|[$|] )pubsub-cluster ([a-z][^`|#\n]*)", text, re.MULTILINE):
+    # Only code, because a wrapped line of prose may also start with the project's name.
+    code = "\n".join(found[0] for found in re.finditer(r"```.*?```|`pubsub-cluster .*?`", text, re.DOTALL))
+    for line in re.findall(r"(?:^|`|[$|] )pubsub-cluster ([a-z][^`|#\n]*)", code, re.MULTILINE):
         words = tuple(line.split())
         command = commands.get(words[:3]) or commands.get(words[:2]) or commands[words[:1]]
         known = {name for option in command.params for name in (*option.opts, *option.secondary_opts)}

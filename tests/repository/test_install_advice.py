@@ -29,7 +29,7 @@ def expanded(requirements):
 
 def test_tables_equal_pyproject():
     assert tuple(expanded(PROJECT["dependencies"])) == extras.REQUIRED
-    for_users = DECLARED.keys() - {"dev", "integration"}
+    for_users = DECLARED.keys() - {"dev", "docs", "integration"}
     assert {name: tuple(expanded(DECLARED[name])) for name in for_users} == extras.EXTRAS
 
 
