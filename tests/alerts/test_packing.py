@@ -8,10 +8,7 @@ import pytest
 from pubsub_cluster.alerts import packing
 from pubsub_cluster.alerts.packing import Packs, pack, pair_counts, unpack
 from pubsub_cluster.alerts.pairs import Pairs
-
-
-def rows_of(pairs):
-    return sorted(zip(*(column.tolist() for column in pairs), strict=True))
+from tests.support.alert_rows import rows_of
 
 
 @pytest.mark.parametrize("seed", range(30))

@@ -10,23 +10,12 @@ from pathlib import Path
 import pytest
 
 from pubsub_cluster import AsyncClient, Cluster, Engine, ExpressionError, read_subscriptions
-from tests.cli.rules.test_check import run
+from tests.support.command_output import in_empty_folder, printed  # noqa: F401 - a fixture
+from tests.support.commands import run
 
 ROOT = Path(__file__).parents[2]
 RULES, EVENTS = (ROOT / "examples" / "eventbridge" / name for name in ("rules.json", "events.ndjson"))
 GUIDE = (ROOT / "docs" / "guides" / "dialects.md").read_text()
-
-
-@pytest.fixture(autouse=True)
-def in_empty_folder(tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.setenv("PUBSUB_CLUSTER_DATA", str(tmp_path / "none"))
-
-
-def printed(*arguments):
-    result = run(*arguments, "--json")
-    assert result.exit_code == 0, result.stderr
-    return list(map(json.loads, result.stdout.splitlines()))
 
 
 def test_guide_examples_give_the_documented_results(monkeypatch):

@@ -19,7 +19,7 @@ from pubsub_cluster.cli.main import cli
 from pubsub_cluster.detection.event_form import EventForm
 from pubsub_cluster.readers import ReadOptions, read_batches, read_events, read_subscriptions
 from tests.readers.reading import zipped
-from tests.readers.test_files import written
+from tests.support.event_files import written
 
 ITEM = {"id": 17, "expr": "k = 1", "valid_until": "2100-01-01"}
 SUBSCRIPTIONS = {

@@ -8,9 +8,9 @@ import pytest
 
 from pubsub_cluster import read_subscriptions
 from pubsub_cluster.base.errors import CallerError, ExpressionError
-from tests.cli.rules.test_check import run
-from tests.cli.test_dialects import in_empty_folder, printed  # noqa: F401
-from tests.readers.test_rule_formats import pattern_of
+from tests.support.command_output import in_empty_folder, printed  # noqa: F401
+from tests.support.commands import run
+from tests.support.rule_files import pattern_of
 
 TEMPLATE = """
 Parameters:

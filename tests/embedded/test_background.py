@@ -23,7 +23,7 @@ from pubsub_cluster.shm.catalogue import cutover
 from pubsub_cluster.shm.catalogue.id_index import IdIndex
 from pubsub_cluster.tuner import policy
 from tests.embedded.conftest import join_upkeep
-from tests.embedded.test_object import answer_of_child
+from tests.support.forked_answers import answer_of_child
 
 pytestmark = pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:DeprecationWarning")
 

@@ -24,6 +24,7 @@ from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.embedded import locks, saving, table
 from pubsub_cluster.language.schema import Attribute, Schema
 from pubsub_cluster.shm.catalogue.store import CatalogueStore
+from tests.support.forked_answers import answer_of_child
 
 pytestmark = pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:DeprecationWarning")
 
@@ -33,25 +34,6 @@ class Named(Engine):
         schema, limits = Schema([Attribute("a", "integer")]), Limits(name_size_bytes_max=20)
         super().__init__(schema, limits, rows_max=4, injected_clock=True)
         self.name = name
-
-
-def answer_of_child(ask: Callable[[], object]) -> str:
-    context = multiprocessing.get_context("fork")
-    reader, writer = context.Pipe(duplex=False)
-
-    def run() -> None:
-        try:
-            writer.send(repr(ask()))
-        except CallerError as error:
-            writer.send(str(error))
-
-    child = context.Process(target=run)
-    child.start()
-    try:
-        return reader.recv() if reader.poll(30) else "no answer"
-    finally:
-        child.kill()
-        child.join()
 
 
 @contextlib.contextmanager

@@ -6,11 +6,11 @@ import os
 import signal
 
 import pytest
-from test_environment import fill, items, small_disk  # noqa: F401 - a fixture
 
 from pubsub_cluster import Cluster
 from pubsub_cluster.base.errors import PubSubError, QuotaError, StoreError
 from tests.support.clusters import wait_until
+from tests.support.small_disks import fill, items
 
 pytestmark = pytest.mark.cluster
 PROBE = """
@@ -66,7 +66,7 @@ def test_refused_requests_leave_no_reference_cycles(errors_in_cycles):
         assert errors_in_cycles(client) == []
 
 
-def test_writes_to_a_full_disk_leave_no_reference_cycles(errors_in_cycles, small_disk):  # noqa: F811
+def test_writes_to_a_full_disk_leave_no_reference_cycles(errors_in_cycles, small_disk):
     with Cluster(small_disk / "data", shards=1, replicas=1) as cluster, cluster.client() as client:
         client.subscribe("x = 1", owner="ann")
         client.queue_put("all")

@@ -19,7 +19,7 @@ from pubsub_cluster.gateway.api.events import _Publisher
 from pubsub_cluster.protocol.messages import Answer
 from pubsub_cluster.readers.compression import COMPRESSIONS
 from pubsub_cluster.readers.framing import without_registry_prefixes
-from tests.cli.rules.test_check import run
+from tests.support.commands import run
 from tests.support.envelopes import (
     CONFIRMATION,
     ENVELOPES,

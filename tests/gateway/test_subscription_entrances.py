@@ -11,7 +11,7 @@ import numpy as np
 import pytest
 
 from pubsub_cluster import AsyncClient, Engine, PubSubError, attr
-from tests.cli.rules.test_check import run
+from tests.support.commands import run
 from tests.support.gateways import tenant_client
 from tests.support.subscription_items import EVENT, INVALID, MATCHING, STORED, VALID, stored_fields
 

@@ -16,10 +16,11 @@ from pubsub_cluster.protocol.batch import payload_from_dicts
 from pubsub_cluster.protocol.health import health
 from pubsub_cluster.protocol.messages import Answer, Op, parse_message, request_frames
 from pubsub_cluster.registry import held
-from tests.integration.test_alerts import drain
 from tests.simulation.cluster import SimulatedCluster
+from tests.support.alarm_messages import told
 from tests.support.clusters import next_generation
 from tests.support.news_model import NewsModel, message_of
+from tests.support.queue_items import drain
 
 QUEUES = {
     f"q{number}": key | cooldown | {"notify_cleared": notifies} | digest
@@ -45,10 +46,6 @@ def client(cluster):
     with cluster.client(tenant="shop") as client:
         client.queue_put("q", key="k", notify_cleared=True)
         yield client
-
-
-def told(client, name="q"):
-    return [(one.state, *one.ids, one.event.get("v")) for one in drain(client, name)]
 
 
 @dataclass

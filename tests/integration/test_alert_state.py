@@ -12,8 +12,8 @@ from pubsub_cluster.coordinator.delivery.durable.state import table
 from pubsub_cluster.coordinator.maintenance import damage, jobs
 from pubsub_cluster.coordinator.storage.reserve import Reserve
 from pubsub_cluster.protocol.health import health
-from tests.integration.test_failures_end import drain
 from tests.simulation.cluster import SimulatedCluster
+from tests.support.queue_backlog import drain
 
 RULES = 5
 

@@ -5,7 +5,6 @@ import json
 import math
 import re
 import shutil
-from pathlib import Path
 from zoneinfo import ZoneInfo
 
 import pyarrow
@@ -17,8 +16,7 @@ from pubsub_cluster.client.queue_items import QueueItem, QueueItems
 from pubsub_cluster.gateway.webhooks.batching import lanes_of
 from tests.simulation.cluster import SimulatedCluster
 from tests.support.clusters import wait_until
-
-ROOT = Path(__file__).parents[2]
+from tests.support.queue_items import ROOT, drain
 
 
 @pytest.fixture
@@ -31,14 +29,6 @@ def cluster():
 def client(cluster):
     with cluster.client(tenant="shop") as client:
         yield client
-
-
-def drain(client, name, wait_s=0):
-    found = []
-    while items := client.queue_receive(name, max=1_000, wait_s=wait_s):
-        found += items
-        client.queue_ack(name, items)
-    return found
 
 
 def test_digests_outlast_a_new_schema_and_keyed_queues_outlast_a_damaged_log(tmp_path):

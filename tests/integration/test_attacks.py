@@ -23,8 +23,8 @@ from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
 from pubsub_cluster.coordinator.notifications.listeners import LISTENERS_MAX
 from pubsub_cluster.protocol.messages import MAGIC
-from tests.integration.test_requests import publish_header, raw_request
 from tests.support.clusters import wait_until
+from tests.support.raw_requests import publish_header, raw_request
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long]
 

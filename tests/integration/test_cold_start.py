@@ -22,11 +22,11 @@ from pubsub_cluster.system.compiling import PREFIX, PROGRESS_VARIABLE, WAIT_VARI
 from pubsub_cluster.workers.cold_start import KERNEL_COUNT
 from pubsub_cluster.workers.compilation.store import CACHE_VARIABLE, KernelStore
 from pubsub_cluster.workers.matching.plain import ATTRIBUTE_VALUES_MAX
-from tests.integration.test_answers import DECLARED, check_against_naive
 from tests.support import computed, strategies
 from tests.support.clusters import ClusterAdapter, next_generation, wait_until
 from tests.support.gateways import tenant_client
 from tests.support.mixed_catalogue import mixed_events, mixed_rules, naive_matches
+from tests.support.naive_answers import DECLARED, check_against_naive
 from tests.support.vectors import load_vectors, run_vector
 
 pytestmark = [pytest.mark.cluster, pytest.mark.filterwarnings("ignore::pubsub_cluster.SubscriptionWarning")]

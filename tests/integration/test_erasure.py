@@ -10,9 +10,9 @@ from pubsub_cluster.client.client import run
 from pubsub_cluster.coordinator.maintenance import jobs
 from pubsub_cluster.protocol.health import health
 from pubsub_cluster.protocol.messages import Op
-from tests.integration.test_alerts import drain
 from tests.simulation import limits
 from tests.simulation.cluster import SimulatedCluster
+from tests.support.queue_items import drain
 
 MARK, DAY_S = "zqxjw", 86_400
 LEAVER = f"{MARK}@example.org"

@@ -14,6 +14,7 @@ from pubsub_cluster.protocol.messages import Op, parse_message, request_frames
 from pubsub_cluster.workers.clear_when import ClearTester
 from pubsub_cluster.workers.messages import ClearTests, slow_condition
 from tests.simulation.cluster import SimulatedCluster
+from tests.support.queue_backlog import drain
 
 HOUR_S, YEAR_S = 3_600, 365 * 86_400
 WARM, COLD = {"room": 1, "celsius": 20}, {"room": 1, "celsius": 4}
@@ -37,14 +38,6 @@ def client(cluster, tenant):
     client = cluster.client(tenant=tenant)
     client.subscribe("celsius > 8", id="warm", owner="ann")
     return client
-
-
-def drain(client, name="q", wait_s=0):
-    found = []
-    while items := client.queue_receive(name, wait_s=wait_s):
-        found += items
-        client.queue_ack(name, items)
-    return found
 
 
 def states(client):

@@ -3,39 +3,29 @@
 from __future__ import annotations
 
 import itertools
-import random
 import time
-from contextlib import contextmanager
-from dataclasses import replace
 
 import numpy as np
 import pytest
 
 from pubsub_cluster.base.errors import BusyError, LimitError, ReplyTimeoutError
-from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.client.queue_items import items_of
 from pubsub_cluster.client.session import UNREAD_S_MAX
 from pubsub_cluster.client.transport.connection import Connection
 from pubsub_cluster.protocol.messages import Op, parse_message, request_frames
 from tests.simulation.cluster import SimulatedCluster
 from tests.support.clusters import WAIT_S_MAX, wait_until
+from tests.support.publisher_order import (
+    FILLER,
+    TOO_MANY,
+    generated,
+    reading,
+    rises,
+    started,
+    told,
+)
 
-MATCHES_MAX = 100
-FILLER = {"thing": -1, "price": 0, "n": -1, "noise": 0}
 LARGE_COUNT = 300  # events of a batch that is not coalesced
-TOO_MANY = [FILLER | {"noise": 1}] * (MATCHES_MAX + 1)
-
-
-@contextmanager
-def started(kind, **settings):
-    limits = replace(DEFAULT_LIMITS, matches_per_batch_max=MATCHES_MAX)
-    with (
-        kind(replicas=2, slab_chunks=4, limits=limits, **settings) as cluster,
-        cluster.client() as client,
-    ):
-        client.subscribe("price > 100", owner="ann")
-        client.subscribe("noise = 1", owner="bob")
-        yield cluster
 
 
 @pytest.fixture
@@ -49,39 +39,6 @@ def client(cluster):
     with cluster.client() as client:
         client.queue_put("alerts", key="thing", owners=["ann"])
         yield client
-
-
-def reading(n, price=200, thing=0):
-    return FILLER | {"thing": thing, "price": price, "n": n}
-
-
-def generated(seed, large_count=5_000):
-    """Return batches of mixed sizes. Some have so many matches that they cannot be coalesced."""
-    rng = random.Random(seed)
-    return [
-        [reading(2 * n + at, rng.choice((0, 200)), rng.randrange(3)) for at in range(2)]
-        + [FILLER] * rng.choice((0, 0, 0, 100, large_count))
-        + TOO_MANY[: rng.choice((0, 0, 60))]
-        for n in range(60)
-    ]
-
-
-def rises(batches):
-    prices, found = {}, []
-    for event in (event for batch in batches for event in batch):
-        if event["price"] > prices.get(event["thing"], 0):
-            found.append(event["n"])
-        prices[event["thing"]] = event["price"]
-    return found
-
-
-def told(client):
-    found = []
-    while client.queue_get("alerts")["backlog"]:
-        items = client.queue_receive("alerts", wait_s=WAIT_S_MAX)
-        found += [item.event["n"] for item in items]
-        client.queue_ack("alerts", items)
-    return found
 
 
 def as_stream(client, batches):

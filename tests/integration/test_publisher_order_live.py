@@ -10,8 +10,8 @@ import pytest
 from pubsub_cluster import AsyncClient, Cluster
 from pubsub_cluster.gateway.http.publishing import PublishingClient
 from pubsub_cluster.protocol.messages import Answer
-from tests.integration.test_publisher_order import TOO_MANY, generated, reading, rises, started, told
 from tests.support.clusters import WAIT_S_MAX
+from tests.support.publisher_order import TOO_MANY, generated, reading, rises, started, told
 
 pytestmark = pytest.mark.cluster
 

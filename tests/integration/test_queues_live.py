@@ -16,9 +16,9 @@ from click.testing import CliRunner
 from pubsub_cluster import AsyncClient, Cluster, LimitError, attr
 from pubsub_cluster.cli.data.queues import queue as queue_command
 from pubsub_cluster.gateway.kafka.matching import MatchRequest
-from tests.integration.test_alarm_states import told
-from tests.integration.test_alerts import ROOT, drain
+from tests.support.alarm_messages import told
 from tests.support.clusters import WAIT_S_MAX, wait_until
+from tests.support.queue_items import ROOT, drain
 
 pytestmark = pytest.mark.cluster
 OWNER_COUNT = 500

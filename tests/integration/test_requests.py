@@ -24,6 +24,7 @@ from pubsub_cluster.base.errors import (
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.protocol.messages import MAGIC
 from tests.support.clusters import next_generation, wait_until
+from tests.support.raw_requests import publish_header, raw_request
 
 pytestmark = pytest.mark.cluster
 LIMITS = Limits(matches_per_batch_max=3_000, events_per_batch_max=2_000, subscriptions_per_request_max=500)
@@ -225,31 +226,6 @@ def test_refused_event_causes_no_match_or_notification(cluster: Cluster) -> None
             (1, ("hollow0",), {"hollow": 2})
         ] * 2
         publisher.unsubscribe_many([subscription.id for subscription in made])
-
-
-def raw_request(cluster: Cluster, frames: list[bytes]) -> dict[str, Any]:
-    """Send frames as they are; return the header of the reply."""
-    context = zmq.Context()
-    socket = context.socket(zmq.DEALER)
-    try:
-        socket.connect(cluster.started["endpoint"])
-        socket.send_multipart(frames)
-        assert socket.poll(60_000), "no answer"
-        body: dict[str, Any] = orjson.loads(socket.recv_multipart()[1])
-        return body
-    finally:
-        socket.close(0)
-        context.term()
-
-
-def publish_header(batch: Any, **more: Any) -> bytes:
-    fields = {
-        "op": "publish",
-        "request": os.urandom(4).hex(),
-        "publisher": "raw",
-        "batch_id": os.urandom(4).hex(),
-    }
-    return orjson.dumps({**fields, "batch": batch, **more})
 
 
 @pytest.mark.parametrize(

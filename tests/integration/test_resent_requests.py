@@ -11,9 +11,9 @@ from pubsub_cluster.api.encoding import publication_of
 from pubsub_cluster.client.transport.credentials import new_secrets
 from pubsub_cluster.protocol.batch import payload_from_dicts
 from pubsub_cluster.protocol.messages import Answer, Op, request_frames
-from tests.coordinator.transport.test_command_replies import READS, ask_on_new_connection
 from tests.simulation.cluster import SimulatedCluster
 from tests.support.clusters import WAIT_S_MAX, wait_until
+from tests.support.command_replies import READS, ask_on_new_connection
 
 NOT_STORED = {Op.UNLISTEN, Op.RESIZE, Op.STOP}  # they concern a connection or the running processes
 JOBS = {Op.BACKUP, Op.RESTORE, Op.VERIFY, Op.SCRUB}  # `test_failures_end.py` resends these

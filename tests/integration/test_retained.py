@@ -16,7 +16,7 @@ from pubsub_cluster import Client, Cluster
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.cli.main import cli
 from tests.support.clusters import WAIT_S_MAX, wait_until
-from tests.workers.retained.test_store import VECTORS, run_retained
+from tests.support.retained_vectors import VECTORS, run_retained
 
 END = 1_000_000
 pytestmark = pytest.mark.cluster

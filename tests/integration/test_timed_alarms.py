@@ -17,9 +17,9 @@ from pubsub_cluster.coordinator.delivery.durable.news import memory
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE
 from pubsub_cluster.coordinator.delivery.durable.state import newest
 from pubsub_cluster.protocol.health import health
-from tests.integration.test_alerts import drain
 from tests.simulation import limits
 from tests.simulation.cluster import SimulatedCluster
+from tests.support.queue_items import drain
 
 
 @pytest.fixture

@@ -25,8 +25,6 @@ from pubsub_cluster.shm.catalogue.packed import PackedCatalogue, pack_catalogue
 from pubsub_cluster.shm.catalogue.rows import window_of
 from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, Change
 from pubsub_cluster.shm.files.layout_folder import map_changes, map_part
-from pubsub_cluster.workers.matching.engine import MatchEngine
-from tests.support.matching_cases import raw_batch, rows_of_events
 from tests.support.strategies import cases
 
 pa = pytest.importorskip("pyarrow", reason="the extra `spark` is not installed")
@@ -42,6 +40,7 @@ from pubsub_cluster.pipeline.build.parts import (  # noqa: E402
     read_sample,
     write_sample,
 )
+from tests.support.layout_answers import answers  # noqa: E402
 from tests.support.layout_folders import Row, batch_of, fragments_of, write_fragments  # noqa: E402
 
 
@@ -84,15 +83,6 @@ def meaning(packed: PackedCatalogue) -> list[tuple[Any, ...]]:
         )
         for row in range(packed.counts.rows)
     ]
-
-
-def answers(part: Any, values: Sequence[Any], schema: Schema) -> list[list[int]]:
-    """Return the handles that a mapped part gives for each event."""
-    engine = MatchEngine(part.catalogue, schema)
-    assert part.layout is not None
-    engine.attach_layout(1, part.layout)
-    found = rows_of_events(engine.match(raw_batch(values), 1, part.layout.counts))
-    return [part.catalogue.columns.handle[rows].tolist() for rows in found]
 
 
 def rows_of(found: Any) -> list[Row]:

@@ -20,25 +20,15 @@ from pubsub_cluster.cli.pipeline.command import pipeline
 from pubsub_cluster.language.reference.naive import holds
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.language.syntax.text_form import parse_text
-from pubsub_cluster.shm.files.change_groups import Change
 from pubsub_cluster.shm.files.layout_folder import LayoutGeneration, map_changes, map_part, open_folder
-from tests.pipeline.test_build_files import answers
+from tests.support.build_inputs import changes_in, expression, subscriptions
+from tests.support.layout_answers import answers
 
 if TYPE_CHECKING:
-    from pyspark.sql import DataFrame, SparkSession
+    from pyspark.sql import SparkSession
 
 ROWS = 60
 EVENTS = [{"a": (n % 7,), "b": (n,)} for n in range(20)]
-
-
-def expression(number: int) -> str:
-    return f"a = {number % 7} AND b > {number % 11}"
-
-
-def subscriptions(spark: SparkSession, numbers: list[int], bad: int = 0) -> DataFrame:
-    rows: list[tuple[Any, ...]] = [(f"s{n:03d}", expression(n), "me" if n % 2 else None) for n in numbers]
-    rows += [(f"s{n:03d}", "a = ", "me") for n in range(900, 900 + bad)]
-    return spark.createDataFrame(rows, "id string, expr string, owner string")
 
 
 def found_in(made: LayoutGeneration) -> list[list[int]]:
@@ -48,11 +38,6 @@ def found_in(made: LayoutGeneration) -> list[list[int]]:
         for mine, more in zip(found, answers(map_part(path), EVENTS, EMPTY_SCHEMA), strict=True):
             mine += more
     return [sorted(handles) for handles in found]
-
-
-def changes_in(made: LayoutGeneration) -> list[Change]:
-    mapped = [map_changes(made.folder / one.file) for one in made.changes]
-    return [change for one in mapped for _, group in one.groups for change in group]
 
 
 def test_layout_does_not_depend_on_row_partitioning(spark: SparkSession, tmp_path: Path) -> None:

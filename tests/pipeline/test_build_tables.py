@@ -9,7 +9,7 @@ from pubsub_cluster import CallerError, SubscriptionWarning
 from pubsub_cluster.cli.pipeline.command import pipeline
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.shm.files.layout_folder import open_folder
-from tests.pipeline.test_build_spark import changes_in, subscriptions
+from tests.support.build_inputs import changes_in, subscriptions
 from tests.support.subscription_items import YEAR_2099_US
 
 BOUNDS = {

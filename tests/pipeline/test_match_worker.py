@@ -39,6 +39,7 @@ from pubsub_cluster.pipeline.storage.shipping import Selection
 from pubsub_cluster.protocol.batch import Payload
 from pubsub_cluster.shm.files.layout_folder import open_folder
 from tests.pipeline.folders import write_folder
+from tests.support.json_events import has_json
 from tests.support.strategies import Case, cases
 from tests.support.vectors import Result, load_vectors, run_vector
 
@@ -54,11 +55,6 @@ SUBSCRIPTIONS = (
 def json_events(events: Sequence[Any]) -> Payload:
     """Return events as JSON, which has no infinity."""
     return json_payload(pa.array(list(map(json.dumps, events)), pa.string()))
-
-
-def has_json(event: Any) -> bool:
-    """Return whether an event, valid or not, can be written as JSON."""
-    return "Infinity" not in json.dumps(event)
 
 
 class FolderAdapter:

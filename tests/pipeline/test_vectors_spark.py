@@ -16,7 +16,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from tests.pipeline.test_match_worker import has_json
+from tests.support.json_events import has_json
 from tests.support.layout_folders import Row, build_folder
 from tests.support.vectors import NaiveAdapter, Result, load_vectors, run_vector
 

@@ -5,12 +5,11 @@ from __future__ import annotations
 import json
 from typing import Any
 
-import msgspec
-import orjson
 import pytest
 
 from pubsub_cluster.base.errors import ExpressionError, WindowError
 from pubsub_cluster.protocol import subscription_lines
+from tests.support.subscription_lines import plainly
 
 ATOM = {"attr": "a", "op": "=", "value": 1}
 
@@ -54,13 +53,6 @@ def test_json_fast_path_agrees_with_the_general_path(line: dict[str, Any]) -> No
 )
 def test_other_lines_take_the_general_path(line: bytes) -> None:
     assert subscription_lines._plain_item(line) is None
-
-
-def plainly(item: Any) -> Any:
-    """Return an item with its expression decoded, as it will be received."""
-    if isinstance(item["expr"], orjson.Fragment):
-        return {**item, "expr": msgspec.json.decode(orjson.dumps(item["expr"]))}
-    return item
 
 
 def test_default_owner_applies_to_lines_without_one() -> None:

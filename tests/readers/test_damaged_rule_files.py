@@ -29,8 +29,8 @@ from pubsub_cluster.language.syntax.json_form import expression_from_any
 from pubsub_cluster.readers import ReadOptions
 from pubsub_cluster.readers.rules import file_kinds
 from tests.readers.reading import tarred, zipped
-from tests.readers.test_rule_formats import cloud_assembly
-from tests.readers.test_workbooks import flat, rewritten, saved, strict
+from tests.support.rule_files import cloud_assembly
+from tests.support.workbooks import flat, rewritten, saved, strict
 
 TRIES = 6
 """For each kind of file and of harm."""

@@ -24,6 +24,7 @@ from pubsub_cluster.readers import Format, containers, read_events, register_for
 from pubsub_cluster.readers.formats import registry
 from pubsub_cluster.readers.formats.json_cursor import JsonCursor
 from tests.readers.reading import Read, tarred, zipped
+from tests.support.event_files import written
 
 EVENTS = [{"city": "Berlin", "price": 120.5}, {"city": "Köln", "price": 80}]
 TEXTS = {
@@ -43,13 +44,6 @@ PACKERS = {
     "zip": lambda data: zipped({"a/b": data, "__MACOSX/a/._b": b"\0\1"}),
     "nested": lambda data: gzip.compress(tarred({"a.zip": zipped({"b.gz": gzip.compress(data)})})),
 }
-
-
-def written(table: Any, writer: Any = parquet.ParquetWriter) -> bytes:
-    file = io.BytesIO()
-    with writer(file, table.schema) as opened:
-        opened.write_table(table)
-    return file.getvalue()
 
 
 @pytest.fixture(params=[1 << 20, 3])

@@ -8,8 +8,8 @@ import pytest
 
 from pubsub_cluster import Engine, ExpressionError, read_events
 from pubsub_cluster.language.dialects import item_fields
-from tests.readers.test_rule_formats import criteria, read, resource
 from tests.support.envelopes import base64_of, encoded, kinesis_record, sqs_record
+from tests.support.rule_files import criteria, read, resource
 
 PAYLOADS = {"json": b'{"kind": "order"}', "text": b"ping", "binary": b"\xff\xfe\x00"}
 PATTERNS = [  # the format that it expects, the pattern, and whether it holds for that payload

@@ -11,7 +11,7 @@ import pytest
 from pubsub_cluster.gateway.api.sets import _items
 from pubsub_cluster.readers import Note, SubscriptionReader
 from pubsub_cluster.readers.rules.collections import Incomplete
-from tests.readers.test_rule_formats import read, resource
+from tests.support.rule_files import read, resource
 
 A, B = (f"aws_cloudwatch_event_rule.{name}" for name in "ab")
 ENCRYPTED = {"UUID": "b", "FunctionArn": "arn:f", "KMSKeyArn": "arn:k"}

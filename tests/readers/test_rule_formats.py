@@ -7,41 +7,16 @@ import json
 import re
 import shutil
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
 import pytest
 
-from pubsub_cluster.readers import BadLine, Note, SubscriptionReader, read_events
+from pubsub_cluster.readers import read_events
 from pubsub_cluster.readers.rules import file_kinds
 from tests.readers.reading import zipped
+from tests.support.rule_files import cloud_assembly, criteria, pattern_of, read, resource
 
 GUIDES = Path(__file__).parents[2] / "docs" / "guides"
-
-
-class Outcome(NamedTuple):
-    items: dict[str, dict[str, Any]]
-    errors: list[str]
-    notes: list[str]
-
-
-def read(given: Any, name: str = "rules", dialect: str | None = None) -> Outcome:
-    if not isinstance(given, Path):
-        given = io.BytesIO((given if isinstance(given, str) else json.dumps(given)).encode())
-        given.name = name
-    bad: list[BadLine] = []
-    notes: list[Note] = []
-    reader = SubscriptionReader(given, on_bad=bad.append, on_note=notes.append, dialect=dialect)
-    items = {item.pop("id", number): item for _, number, item in reader.items()}
-    return Outcome(items, [f"{each.file}: {each.error}" for each in bad], list(map(str, notes)))
-
-
-def criteria(*patterns: str) -> dict[str, Any]:
-    return {"FilterCriteria": {"Filters": [{"Pattern": each} for each in patterns]}}
-
-
-def pattern_of(item: dict[str, Any]) -> Any:
-    found = item["expr"]["filter"]
-    return json.loads(found) if isinstance(found, str) else found
 
 
 @pytest.mark.parametrize("name", ["rules.yaml", "stdin"])
@@ -216,10 +191,6 @@ def test_templates_that_cannot_be_evaluated_are_errors() -> None:
         assert not items and message in error
 
 
-def resource(address: str, **values: Any) -> dict[str, Any]:
-    return {"address": address, "mode": "managed", "type": address.split(".")[-2], "values": values}
-
-
 def test_terraform_state_joins_targets_in_all_modules() -> None:
     target = resource("aws_cloudwatch_event_target.t", rule="big", target_id="t", arn="arn:f", input="secret")
     target["values"]["event_bus_name"] = "arn:aws:events:eu-west-1:1:event-bus/shop"
@@ -357,44 +328,6 @@ def test_an_exponent_that_yaml_1_1_takes_as_text_is_noted() -> None:
     items, _, [first, second] = read("4e4: [12e3, '1e2', 1.5e+3, !!float 2e1, 1.5e3]", dialect="eventbridge")
     assert pattern_of(items[1]) == {"4e4": [12000.0, "1e2", 1500.0, 20.0, 1500.0]}
     assert "line 1: 12e3 was read as the number 12000.0" in first and "1.5e3" in second
-
-
-def cloud_assembly() -> dict[str, bytes]:
-    """Return the files of an application with a nested stack, two stages and a function."""
-    rule = {"Type": "AWS::Events::Rule", "Properties": {"EventPattern": {"a": [1]}}}
-    nested, asset = "ShopInner1A2B.nested.template.json", f"asset.{'0a' * 32}"
-
-    def stack(name: str) -> dict[str, Any]:
-        return {
-            name: {
-                "type": "aws:cloudformation:stack",
-                "properties": {"templateFile": f"{name}.template.json"},
-            }
-        }
-
-    artifacts = stack("Shop") | {
-        "A": {"type": "cdk:asset-manifest", "properties": {"file": "Shop.assets.json"}}
-    }
-    files: dict[str, Any] = {
-        "cdk.out": {"version": "36.0.0"},
-        "manifest.json": {"version": "36.0.0", "artifacts": artifacts},
-        "tree.json": {"version": "tree-0.1", "tree": {"id": "App"}},
-        "Shop.assets.json": {"version": "36.0.0", "files": {"1": {"source": {"path": nested}}}},
-        "Shop.metadata.json": {"/Shop/Orders": [{"type": "aws:cdk:logicalId", "data": "Orders"}]},
-        "Shop.template.json": {"Resources": {"Orders": rule}},
-        nested: {"Resources": {"Inner": rule}},
-        f"{asset}/data/event.json": {"expr": "in_asset = 1"},
-    }
-    for stage in ("Test", "Prod"):
-        folder = f"assembly-{stage}"
-        artifacts[folder] = {"type": "cdk:cloud-assembly", "properties": {"directoryName": folder}}
-        files[f"{folder}/cdk.out"] = files["cdk.out"]
-        files[f"{folder}/manifest.json"] = {"version": "36.0.0", "artifacts": stack(stage)}
-        files[f"{folder}/{stage}.template.json"] = files["Shop.template.json"]
-    encoded = {f"cdk.out/{name}": json.dumps(each, indent=1).encode() for name, each in files.items()}
-    return encoded | {
-        f"cdk.out/{asset}.zip": zipped({"index.txt": b"not a rule!", "a.xls": b"\xd0\xcf\x11\xe0"})
-    }
 
 
 def test_only_the_current_templates_of_a_cloud_assembly_are_read(tmp_path: Path) -> None:

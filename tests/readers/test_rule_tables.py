@@ -10,7 +10,7 @@ import pytest
 from pubsub_cluster.cli.data.apply import RuleFiles
 from pubsub_cluster.readers import ReadOptions, source
 from tests.readers.reading import Read
-from tests.readers.test_workbooks import saved
+from tests.support.workbooks import saved
 
 HEADER = ["id", "expr", "Owner", "enabled", "Valid from", "valid_until", "team"]
 ROW = ["b", "b > 1", "ann", "false", "2020-01-01", "2100-01-01", "sales"]

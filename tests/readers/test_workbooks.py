@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import io
 import random
-import zipfile
 from collections.abc import Callable, Iterable
 from datetime import date, datetime, time, timedelta
 from typing import Any
@@ -17,18 +16,7 @@ from pubsub_cluster import read_subscriptions
 from pubsub_cluster.base.errors import WindowError
 from pubsub_cluster.readers.formats import workbook, workbook_xml
 from tests.readers.reading import Read, zipped
-
-
-def saved(formats: dict[str, str] | None = None, **sheets: list[list[Any]]) -> bytes:
-    book, file = Workbook(), io.BytesIO()
-    for name, rows in sheets.items():
-        sheet = book.create_sheet(name)
-        for row in rows:
-            sheet.append(row)
-        for cell, shape in (formats or {}).items():
-            sheet[cell].number_format = shape
-    book.save(file)
-    return file.getvalue()
+from tests.support.workbooks import flat, rewritten, saved, strict
 
 
 def test_cells_keep_their_meaning_below_a_title() -> None:
@@ -63,24 +51,6 @@ def test_the_unpacked_size_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_the_held_parts_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(workbook_xml, "HELD_SIZE_BYTES_MAX", 1_000)
     assert "texts and styles" in Read(saved(Data=[["a"], [1]])).errors
-
-
-def rewritten(data: bytes, change: Callable[[str], str]) -> bytes:
-    """Apply `change` to the name and the text of each part."""
-    with zipfile.ZipFile(io.BytesIO(data)) as archive:
-        parts = {change(name): change(archive.read(name).decode()).encode() for name in archive.namelist()}
-    return zipped(parts)
-
-
-def strict(text: str) -> str:
-    for part in ("spreadsheetml/2006/main", "officeDocument/2006/relationships"):
-        new = "http://purl.oclc.org/ooxml/" + part.replace("2006/", "")
-        text = text.replace(f"http://schemas.openxmlformats.org/{part}", new)
-    return text
-
-
-def flat(text: str) -> str:
-    return text.replace("xl/", "")
 
 
 def empty_styles(text: str) -> str:

@@ -31,10 +31,9 @@ from pubsub_cluster.registry import registry as registry_module
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.catalogue import NO_COUNTS, CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.catalogue.rows import window_of
-from pubsub_cluster.shm.catalogue.store import _SYMBOLS
 from pubsub_cluster.shm.files.change_groups import Change
-from pubsub_cluster.shm.segments.column_plan import length_in
 from tests.support.random_filters import random_pattern
+from tests.support.registries import EXPR, content, new_registry
 
 ITEMS: list[Any] = [
     {
@@ -72,7 +71,6 @@ ITEMS: list[Any] = [
     {"id": "s2", "expr": {"attr": "x", "op": "=", "value": 1}},
     {"expr": {"attr": "x", "op": "=", "value": 3}},
 ]
-EXPR = {"attr": "x", "op": "=", "value": 1}
 
 
 def as_received(op: Op, items: list[Any]) -> list[Any]:
@@ -95,17 +93,6 @@ def decoded(staged: list[tuple[Change, Any] | Exception]) -> list[Any]:
                 (msgspec.structs.replace(change, expression=json.loads(change.expression or b"null")), answer)
             )
     return found
-
-
-def content(registry: Registry) -> list[Any]:
-    """Return all columns of the catalogue, each as far as it is filled."""
-    columns, counts = CatalogueReader.of(registry.catalogue).columns, registry.catalogue.counts()
-    lengths = counts._asdict()
-    named = zip(columns._fields, columns, strict=True)
-    return [
-        counts,
-        *((name, column[: length_in(_SYMBOLS[name], lengths)].tolist()) for name, column in named),
-    ]
 
 
 def test_bulk_staging_equals_staging_one_by_one() -> None:
@@ -219,10 +206,6 @@ def test_items_that_do_not_fit_together_are_staged_one_by_one() -> None:
     assert {type(one) for one in staged[200:]} == {LimitError}
     registry.apply(200)
     assert registry.live_count == 200
-
-
-def new_registry() -> Registry:
-    return Registry(CatalogueWriter.in_memory(1_000), EMPTY_SCHEMA, DEFAULT_LIMITS)
 
 
 def test_a_staged_change_is_invisible_until_it_is_applied() -> None:

@@ -18,7 +18,7 @@ from pubsub_cluster.workers import deadline_cause
 from pubsub_cluster.workers.deadline_cause import DeadlineCause
 from pubsub_cluster.workers.matching.costs import CostScan
 from pubsub_cluster.workers.slow_task import SlowTask
-from tests.workers.kernels.test_checks import Matchers
+from tests.support.check_matchers import Matchers
 
 
 def blamed(monkeypatch: pytest.MonkeyPatch, steps: list[tuple[str, float]], has_tenants: bool = False) -> Any:

@@ -15,8 +15,8 @@ from click.testing import CliRunner
 from pubsub_cluster.base.errors import EventError, PoisonBatchError
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.protocol.messages import Message, Op, error_frames
-from tests.cli.data.test_load import RecordingClient, read_batches
 from tests.support.fake_cluster import FakeCluster, Frames
+from tests.support.loading import RecordingClient, read_batches
 
 MARK = b"\xef\xbb\xbf"
 PIPE_S_MAX = 30.0

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import io
 import json
-from collections.abc import Iterable, Iterator
-from itertools import islice
 from pathlib import Path
 from typing import Any, cast
 
@@ -20,53 +18,14 @@ from pubsub_cluster.base.errors import (
     ReplyTimeoutError,
 )
 from pubsub_cluster.cli.data import load as load_module
-from pubsub_cluster.cli.data.batches import Batcher
 from pubsub_cluster.cli.data.listing import described
 from pubsub_cluster.cli.data.load import LoadTotals, load_items
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.client import Client, Subscription
-from pubsub_cluster.readers import ReadOptions, SubscriptionReader
-from tests.protocol.test_subscription_lines import plainly
+from pubsub_cluster.readers import SubscriptionReader
 from tests.support.fake_cluster import FakeCluster
-
-TAKEN_AHEAD = 3
-
-
-class RecordingClient:
-    """A fake client that refuses the expression ``bad``."""
-
-    def __init__(self) -> None:
-        self.items: list[dict[str, Any]] = []
-
-    def __enter__(self) -> RecordingClient:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        pass
-
-    def has(self, item: dict[str, Any]) -> bool:
-        """Return whether the item's id exists."""
-        return bool(item["expr"] == "bad")
-
-    def subscribe_stream(
-        self, items: Iterable[dict[str, Any]], retained: int
-    ) -> Iterator[Subscription | PubSubError]:
-        assert retained == 0, "a bulk load does not ask for retained events"
-        coming = iter(items)
-        while some := [plainly(item) for item in islice(coming, TAKEN_AHEAD)]:
-            yield from map(self.subscribed, some)
-
-    def subscribe_many(
-        self, items: Iterable[dict[str, Any]], retained: int
-    ) -> list[Subscription | PubSubError]:
-        return list(self.subscribe_stream(items, retained))
-
-    def subscribed(self, item: dict[str, Any]) -> Subscription | PubSubError:
-        """Record an item and return its result."""
-        self.items.append(item)
-        if self.has(item):
-            return DuplicateIdError("this id exists", seen=item.get("id"))
-        return Subscription(item.get("id", "x"), 1, 1, False)
+from tests.support.loading import RecordingClient, read_batches
+from tests.support.subscription_lines import plainly
 
 
 def load_lines(
@@ -76,10 +35,6 @@ def load_lines(
     reader = SubscriptionReader(io.BytesIO(b"".join(lines)), on_bad=tally.refuse)
     load_items(cast(Client, client), reader, tally, sizes.append, replace=replace)
     return tally
-
-
-def read_batches(file: Any, events_max: int, size_bytes_max: int) -> Iterator[tuple[Any, Any]]:
-    return ((each.data, each.lines) for each in Batcher(events_max, size_bytes_max).read(file, ReadOptions()))
 
 
 def test_load_skips_bad_lines_and_loads_the_rest(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -20,7 +20,7 @@ from pubsub_cluster.cli.main import cli
 from pubsub_cluster.client import Subscription
 from pubsub_cluster.sigma_rules.events import normalise
 from pubsub_cluster.sigma_rules.rules import load_rules
-from tests.cli.data.test_load import RecordingClient
+from tests.support.loading import RecordingClient
 from tests.support.sigma_cases import RULE_ID, rule_text
 
 DETECTION = "sel:\n    a|contains: [x, y]\ncondition: sel"

@@ -8,7 +8,6 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
-from click.testing import CliRunner, Result
 
 from pubsub_cluster import (
     AsyncClient,
@@ -19,11 +18,7 @@ from pubsub_cluster import (
     RefusedEventWarning,
     SubscriptionWarning,
 )
-from pubsub_cluster.cli.main import cli
-
-
-def run(*arguments: object) -> Result:
-    return CliRunner().invoke(cli, list(map(str, arguments)), catch_exceptions=False)
+from tests.support.commands import run
 
 
 @pytest.fixture

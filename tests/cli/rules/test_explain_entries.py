@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from tests.cli.rules.test_check import run
+from tests.support.commands import run
 from tests.support.envelopes import HEAVY, LIGHT, encoded, put_entry
 
 

@@ -15,7 +15,7 @@ from pubsub_cluster.coordinator.notifications import pushes
 from pubsub_cluster.coordinator.notifications.listeners import ABSENCE_S_MAX, stream_of
 from pubsub_cluster.protocol.messages import bulk_frames, parse_message
 from pubsub_cluster.protocol.pushes import Push, encode_push
-from tests.coordinator.delivery.test_dispatcher import Rows, merged_of
+from tests.support.dispatched_rows import Rows, merged_of
 
 ALL = stream_of("default")
 

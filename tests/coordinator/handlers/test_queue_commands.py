@@ -15,8 +15,8 @@ from pubsub_cluster.coordinator.delivery.durable import command_log, outbox_stor
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE
 from pubsub_cluster.coordinator.maintenance.damage import find_damage
 from pubsub_cluster.protocol.queues import ACTIONS, READING_ACTIONS
-from tests.coordinator.access.test_webhook_accounts import HERS, Running
 from tests.support.outbox_driver import OutboxDriver
+from tests.support.webhook_accounts import HERS, Running
 
 SETTINGS = {"owners": ["ann"], "webhook": HERS}
 FIELDS = {

@@ -17,27 +17,8 @@ from pubsub_cluster.coordinator.subscriptions.change_queue import (
     ChangeQueue,
 )
 from pubsub_cluster.protocol.messages import Op
-from pubsub_cluster.shm.files.change_groups import Change
-from tests.registry.test_registry import EXPR, content, new_registry
-
-
-class StoppedStore:
-    """A store whose commits finish when and how the test says."""
-
-    def __init__(self) -> None:
-        self.groups = 0
-        self.reports: list[Committed] = []
-
-    def commit(self, _changes: list[Change], _origin: Any) -> int:
-        self.groups += 1
-        return self.groups
-
-    def poll(self) -> list[Committed]:
-        found, self.reports = self.reports, []
-        return found
-
-    def resume(self) -> None:
-        pass
+from tests.support.registries import EXPR, content, new_registry
+from tests.support.stopped_store import StoppedStore
 
 
 @pytest.mark.parametrize("kept", [True, False])

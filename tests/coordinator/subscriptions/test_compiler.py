@@ -11,8 +11,8 @@ from pubsub_cluster.coordinator.subscriptions import change_queue, compiler, com
 from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
 from pubsub_cluster.protocol.change_items import ChangeItem
 from pubsub_cluster.protocol.messages import Op
-from tests.coordinator.subscriptions.test_change_queue import StoppedStore
-from tests.registry.test_registry import content, new_registry
+from tests.support.registries import content, new_registry
+from tests.support.stopped_store import StoppedStore
 
 REQUESTS, ITEMS = 4, 60
 

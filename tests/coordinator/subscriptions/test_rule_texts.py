@@ -6,7 +6,7 @@ import numpy as np
 
 from pubsub_cluster.coordinator.subscriptions.rule_texts import RuleTextCache
 from pubsub_cluster.shm.catalogue import CatalogueReader
-from tests.registry.test_registry import new_registry
+from tests.support.registries import new_registry
 
 
 def test_metadata_is_read_from_the_log_only_for_rows_that_were_replaced_since_the_match():

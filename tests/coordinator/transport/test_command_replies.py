@@ -16,11 +16,8 @@ from pubsub_cluster.protocol.messages import Message, Op, request_frames
 from pubsub_cluster.protocol.queues import ACTIONS
 from tests.simulation.cluster import SimulatedCluster
 from tests.support.clusters import wait_until
+from tests.support.command_replies import READS, ask_on_new_connection
 
-READS = {
-    Op.HELLO, Op.PING, Op.WHOAMI, Op.DESCRIBE, Op.LIST, Op.SETS, Op.SAMPLE, Op.SEARCH, Op.HISTORY, Op.TAIL,
-    Op.STATUS, Op.STATS, Op.JOB, Op.CHANGES, Op.ORDERS,
-}  # fmt: skip
 SAME_WHEN_REPEATED = {Op.LISTEN, Op.UNLISTEN, Op.ACKNOWLEDGE, Op.STOP}
 WORK = {Op.PUBLISH, Op.SUBSCRIBE, Op.UPDATE, Op.UNSUBSCRIBE, Op.APPLY}
 COMMANDS = {one.op for one in DECLARATIONS.values() if one.effect is Effect.COMMAND}
@@ -85,14 +82,6 @@ def test_a_reply_outlasts_those_of_other_ops_but_not_its_time():
     assert not one.begin() and not one.begin("1", op=Op.SETTLE) and one.begin("0", op=Op.SETTLE)
     one.commands.tick(KEPT_S + 1)
     assert one.begin()
-
-
-def ask_on_new_connection(cluster, frames):
-    link = cluster.network.connect()
-    link.request(frames)
-    assert cluster.run_until(lambda: link.inbox)
-    link.close()
-    return link.inbox.popleft()
 
 
 @pytest.mark.heavy

@@ -26,8 +26,8 @@ from pubsub_cluster.tuner.statistics.frequencies_file import (
     read_frequencies,
     write_frequencies,
 )
-from tests.coordinator.tuning.test_settings import Parts, failing
 from tests.support.clusters import next_generation, wait_until
+from tests.support.settings_parts import Parts, failing
 
 NO_SCHEMA = orjson.dumps(EMPTY_SCHEMA.to_json()).decode()
 SIDES = Schema((Attribute("side", DomainKind.ENUMERATED, ("buy", "sell")),))

@@ -3,45 +3,20 @@
 from __future__ import annotations
 
 from pathlib import Path
-from types import SimpleNamespace
-from typing import Any
 
 import pytest
 
 from pubsub_cluster.base.errors import LimitError, ProtocolError, StoreError
 from pubsub_cluster.cli.cluster.tune import describe_settings
-from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.delivery.multicast.distribution import MulticastRule
 from pubsub_cluster.coordinator.delivery.multicast.groups import GROUPS_DEFAULT
 from pubsub_cluster.coordinator.storage.settings_file import SETTINGS_FILE
 from pubsub_cluster.coordinator.tuning import settings as settings_module
-from pubsub_cluster.coordinator.tuning.settings import RuntimeSettings
-from pubsub_cluster.tuner.messages import FrozenTable, Tune
+from pubsub_cluster.tuner.messages import FrozenTable
+from tests.support.settings_parts import Parts, failing
 
 TABLE = {"attributes": ["b", "a"], "slices": [4, 0], "clauses": 7}
 FROZEN = (FrozenTable(("b", "a"), (4, 0)),)
-
-
-class Parts:
-    """The parts of a coordinator that settings act on."""
-
-    def __init__(self, data_dir: Path, **settings: Any) -> None:
-        self.sent: list[Tune] = []
-        self.config = ClusterConfig(data_dir=data_dir, **settings)
-        self.tuner = SimpleNamespace(policy=SimpleNamespace(retune_interval_s=0.0), summary={})
-        self.self_check = SimpleNamespace(row_count=0)
-        self.multicast = SimpleNamespace(rule=MulticastRule())
-        self.groups = SimpleNamespace(group_count=0)
-        self.backend = SimpleNamespace(send_tuner=self.sent.append)
-        self.settings = RuntimeSettings(
-            config=self.config,
-            backend=self.backend,
-            tuner=self.tuner,
-            self_check=self.self_check,
-            multicast=self.multicast,
-            groups=self.groups,
-            data_dir=data_dir,
-        )
 
 
 def test_settings_survive_a_restart_and_can_be_reset(tmp_path: Path) -> None:
@@ -143,10 +118,6 @@ def test_freeze_before_any_layout_applies_to_the_first_layout(
     parts.tuner.summary = {"subscriptions": 10, "tables": []}
     parts.settings.layout_built()
     assert len(parts.sent) == 1
-
-
-def failing(*_: Any) -> None:
-    raise StoreError("the settings could not be saved")
 
 
 def test_setting_that_cannot_be_stored_is_not_applied(tmp_path: Path) -> None:

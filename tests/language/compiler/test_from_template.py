@@ -21,8 +21,8 @@ from pubsub_cluster.language.schema import EMPTY_SCHEMA, Attribute, DomainKind, 
 from pubsub_cluster.language.subscription import ExpressionReader
 from pubsub_cluster.language.syntax.json_form import expression_from_json, expression_to_json
 from pubsub_cluster.language.syntax.text_form import parse_text
-from tests.language.compiler.test_from_text import check, outcome
 from tests.support import computed
+from tests.support.compiled_text import check, outcome
 
 ROUNDS, VARIANTS = 60, 8
 NUMBERS = ["0", "1", "1", "1.0", "2", "2.5", "7", "89.999", "90", "179.9999", "180", "500", "1e3", "007"]

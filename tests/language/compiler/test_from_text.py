@@ -3,24 +3,22 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Callable
 
 import orjson
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.compiler import from_text as text_compile
 from pubsub_cluster.language.compiler import vocabulary
 from pubsub_cluster.language.compiler.from_text import TextCompiler
 from pubsub_cluster.language.compiler.normalise import normalise
-from pubsub_cluster.language.compiler.vocabulary import Conjunction
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Attribute, DomainKind, Schema
-from pubsub_cluster.language.subscription import ExpressionReader, Form
+from pubsub_cluster.language.subscription import ExpressionReader
 from pubsub_cluster.language.syntax.text_form import format_text, parse_text
 from tests.support import strategies
+from tests.support.compiled_text import check
 
 DECLARED = (Attribute("a", DomainKind.INTEGER, unique=True), Attribute("orders", DomainKind.STRING))
 NAMES = ["a", "b", "b", "orders", "order", "`order`", "not.x", "é", "`x AND y`", "$c", "any", "ignore"]
@@ -66,23 +64,6 @@ def random_text(rng: random.Random) -> str:
         return " ".join(tokens)
     gaps = [" ", " ", " ", "", "\n\t", "\u00a0"]
     return "".join(rng.choice([token, token.lower()]) + rng.choice(gaps) for token in tokens)
-
-
-def outcome(read: Callable[[], Form]) -> str:
-    """Return a form or an error as text, in which 1, 1.0 and True differ."""
-    try:
-        form = read()
-    except PubSubError as error:
-        return repr((type(error), str(error), vars(error)))
-    return repr(form.normal_form() if isinstance(form, Conjunction) else form)
-
-
-def check(reader: ExpressionReader, text: str, schema: Schema, limits: Limits) -> None:
-    expected = outcome(lambda: normalise(parse_text(text, schema, limits), schema, limits))
-    assert outcome(lambda: reader.normalised(text)) == expected, text
-    if "\ud800" not in text:
-        for _ in ("new", "cached"):
-            assert outcome(lambda: reader.form_of(orjson.dumps(text))) == expected, text
 
 
 @pytest.mark.parametrize(

@@ -15,25 +15,12 @@ from pubsub_cluster.language.expression import And, Atom, Expression, Not, Opera
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.reference.naive import holds
 from pubsub_cluster.language.reference.normal_form import form_holds
-from pubsub_cluster.language.schema import EMPTY_SCHEMA, Attribute, Schema
-from pubsub_cluster.language.syntax.text_form import parse_text
+from pubsub_cluster.language.schema import Schema
 from tests.support import strategies
+from tests.support.normal_forms import SCHEMA, form, predicate
 
 INF = float("inf")
 RANGE, NUMBER, TEXT, BOOLEAN = PredicateKind.RANGE, ValueKind.NUMBER, ValueKind.TEXT, ValueKind.BOOLEAN
-SCHEMA = Schema(
-    (
-        Attribute("n", "integer"),
-        Attribute("u", "integer", unique=True),
-        Attribute("f", "float"),
-        Attribute("s", "string"),
-        Attribute("ok", "boolean"),
-        Attribute("t", "timestamp"),
-        Attribute("grade", "enumerated", ("low", "mid", "high"), ordered=True),
-        Attribute("colour", "enumerated", ("red", "green")),
-        Attribute("kind", "hierarchical", ("x/y/z", "x/w", "q")),
-    )
-)
 
 
 def check_form(form: NormalForm) -> None:
@@ -50,17 +37,6 @@ def check_form(form: NormalForm) -> None:
     else:
         assert form.program
     assert {literal >> 1 for literal in literals} == set(range(len(form.predicates)))
-
-
-def form(text: str, schema: Schema = EMPTY_SCHEMA, limits: Limits = DEFAULT_LIMITS) -> NormalForm:
-    return normalise(parse_text(text), schema, limits)
-
-
-def predicate(text: str, schema: Schema = EMPTY_SCHEMA) -> Predicate:
-    """The one predicate of a text, which must not be negated."""
-    found = form(text, schema)
-    assert found.clauses == ((0,),)
-    return found.predicates[0]
 
 
 # -- equivalence

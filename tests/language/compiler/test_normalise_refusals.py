@@ -17,8 +17,8 @@ from pubsub_cluster.language.reference.naive import compile_expression
 from pubsub_cluster.language.reference.normal_form import form_holds
 from pubsub_cluster.language.schema import Attribute, Schema
 from pubsub_cluster.language.syntax.json_form import expression_from_json
-from tests.language.compiler.test_normalise import SCHEMA, form, predicate
 from tests.support import strategies
+from tests.support.normal_forms import SCHEMA, form, predicate
 
 
 @pytest.mark.parametrize(

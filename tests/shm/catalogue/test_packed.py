@@ -11,7 +11,7 @@ from pubsub_cluster.shm.catalogue import NO_COUNTS, CatalogueReader, CatalogueWr
 from pubsub_cluster.shm.catalogue.id_index import SLOTS, IdIndex
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue, pack_catalogue
 from pubsub_cluster.shm.catalogue.rows import window_of
-from tests.shm.catalogue.test_catalogue import exists, forms, meaning, row
+from tests.support.catalogue_forms import exists, forms, meaning, row
 
 
 def facts(writer: CatalogueWriter, number: int) -> tuple[object, ...]:

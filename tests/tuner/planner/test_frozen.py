@@ -19,7 +19,7 @@ from pubsub_cluster.tuner.planner import live as live_module
 from pubsub_cluster.tuner.planner.live import LiveTables
 from pubsub_cluster.tuner.report import describe_tables
 from pubsub_cluster.workers.matching.engine import MatchEngine
-from tests.tuner.planner.test_live import CONSTANTS, SIZE, WORKLOAD, Changing, sample_of
+from tests.support.changing_workload import CONSTANTS, SIZE, WORKLOAD, Changing, sample_of
 
 
 def tables_of(layout: Any, catalogue: CatalogueReader) -> set[FrozenTable]:

@@ -10,7 +10,7 @@ from pubsub_cluster.base.deadline import OutOfTime, Watch
 from pubsub_cluster.protocol.batch.raw_batch import RawBatch
 from pubsub_cluster.workers.strings import cache, search, search_plan
 from pubsub_cluster.workers.strings.bits import TextBits
-from tests.workers.strings.test_texts import check, entries_of, on_a
+from tests.support.text_predicates import check, entries_of, on_a
 
 
 class FewSteps(Watch):

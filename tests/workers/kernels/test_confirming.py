@@ -18,7 +18,7 @@ from pubsub_cluster.workers.kernels.checks import instructions
 from pubsub_cluster.workers.matching.prepared import with_prepared
 from pubsub_cluster.workers.strings.relevance import skipped
 from tests.support import computed
-from tests.workers.kernels.test_checks import Matchers
+from tests.support.check_matchers import Matchers
 
 COLUMNS = {"a": [0.5, 1.0, 2.0], "a.b": [1, 2], "b": computed.TEXTS, "c": computed.TEXTS, "d": ["x"]}
 

@@ -20,7 +20,8 @@ from pubsub_cluster.workers.events import names as names_module
 from pubsub_cluster.workers.events.names import NameTable
 from pubsub_cluster.workers.events.scanner import Scanner
 from pubsub_cluster.workers.kernels.parsing import decimal
-from tests.protocol.batch.test_batch import CLOSED, SCHEMA, TIGHT, events_lists
+from tests.support.batch_strategies import CLOSED, TIGHT, events_lists
+from tests.support.payload_cases import SCHEMA
 from tests.support.scan_fuzz import compare, rows_payload, run_seed
 
 clusters = st.sampled_from(

@@ -22,7 +22,7 @@ from pubsub_cluster.workers.delta import index as delta
 from pubsub_cluster.workers.matching import costs, prepared
 from pubsub_cluster.workers.matching.engine import MatchEngine
 from pubsub_cluster.workers.matching.prepared import with_prepared
-from tests.workers.matching.test_cost_growth import OPERATORS
+from tests.support.operator_workloads import OPERATORS
 
 pytestmark = [pytest.mark.heavy, pytest.mark.xdist_group("loop_work")]
 SMALL, LARGE = 12, 120

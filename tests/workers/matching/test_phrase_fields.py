@@ -17,8 +17,8 @@ from pubsub_cluster.tuner.builder import build_layout
 from pubsub_cluster.tuner.statistics.bits import estimate_bits
 from pubsub_cluster.tuner.statistics.selectivity import EventSample
 from pubsub_cluster.workers.matching.engine import MatchEngine
-from tests.registry.test_registry import new_registry
 from tests.support.matching_cases import rows_of_events
+from tests.support.registries import new_registry
 from tests.support.searches import random_offer, random_rule
 
 DRAW = Random(1)

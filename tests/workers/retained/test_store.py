@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import Any
 
 import numpy as np
@@ -11,7 +10,6 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from pubsub_cluster import search
-from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.events import flatten_event
@@ -25,10 +23,8 @@ from pubsub_cluster.protocol.batch import decode_payload, payload_from_dicts
 from pubsub_cluster.workers.retained.columns import block_of, joined, selected
 from pubsub_cluster.workers.retained.query import events_of
 from tests.support.naive_retained import NaiveRetained
+from tests.support.retained_vectors import VECTORS, run_retained
 from tests.support.strategies import NAMES, events, expressions, schemas
-from tests.support.vectors import decoded, load_vectors
-
-VECTORS = load_vectors(Path(__file__).parents[2] / "vectors" / "retained.json")
 
 
 @pytest.mark.parametrize("vector", VECTORS, ids=lambda vector: vector["id"])
@@ -50,22 +46,6 @@ def test_naive_matcher_passes_the_retained_vectors(vector: dict[str, Any]) -> No
             naive.matcher.unsubscribe(step["id"])
 
     run_retained(vector, Naive())
-
-
-def run_retained(vector: dict[str, Any], matcher: Any) -> None:
-    """Run a vector of retained events; a matcher's methods are those of `Naive` above."""
-    for number, step in enumerate(vector["steps"]):
-        where = f"{vector['id']}, step {number}"
-        if step["op"] == "publish":
-            found = matcher.publish(decoded(step["events"]), step["at"], step.get("valid_until"))
-            assert ["error" if isinstance(one, Exception) else one for one in found] == step["expect"], where
-            continue
-        try:
-            result = getattr(matcher, step["op"])(step)
-        except PubSubError as error:
-            assert step.get("expect") == "error", f"{where}: {error}"
-        else:
-            assert result == step.get("expect"), where
 
 
 def _matching(form: NormalForm, given: list[Any], parts: int, schema: Schema) -> list[int]:

@@ -20,12 +20,13 @@ from pubsub_cluster.language.strings import needles as text_needles
 from pubsub_cluster.language.strings.match import compile_text
 from pubsub_cluster.language.strings.needles import TEXT_START, TEXT_STOP, needles_of
 from pubsub_cluster.language.values import fold
-from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries, RawBatch, TextEntries
+from pubsub_cluster.protocol.batch.raw_batch import RawBatch
 from pubsub_cluster.workers.strings import cache as text_cache
 from pubsub_cluster.workers.strings import search_plan
 from pubsub_cluster.workers.strings.automata import FOLDED_MAX, folding
 from pubsub_cluster.workers.strings.bits import TextBits
 from pubsub_cluster.workers.strings.networks import Networks
+from tests.support.text_predicates import check, entries_of, on_a
 
 # Letters that fold to others, also from one size in UTF-8 to another, and letters that only seem to.
 LETTERS = "abAsS\u017fkK\u212aiİ\u0131ßẞéÉ😀ȺⱥΩ\u2126 \\.*?0-\n\x00"
@@ -90,39 +91,6 @@ def predicates(draw: st.DrawFn) -> Predicate:
     return Predicate(
         PredicateKind.TEXT, attribute, constants=constants, text_operator=operator, ignore_case=ignore_case
     )
-
-
-def entries_of(values: list[tuple[int, str]]) -> AttributeEntries:
-    """Return rows in the given order, with bytes of others between them."""
-    encoded = [value.encode() for _, value in values]
-    start = np.cumsum([3, *(len(text) + 1 for text in encoded)])[:-1].astype(np.int64)
-    data = b"xyz" + b"".join(text + b"|" for text in encoded)
-    event = np.array([event for event, _ in values], np.int32)
-    end = start + np.array([len(text) for text in encoded], np.int64)
-    return AttributeEntries(texts=TextEntries(event, start, end, np.frombuffer(data, np.uint8)))
-
-
-def expected_bits(held: list[Predicate], batch: dict[str, list[tuple[int, str]]], event: int) -> set[int]:
-    """Return the bits of an event, test by test."""
-    found = set()
-    for bit, predicate in enumerate(held):
-        test = compile_text(predicate)
-        names = batch if predicate.attribute is None else [predicate.attribute]
-        if any(test(text) for name in names for at, text in batch.get(name, ()) if at == event):
-            found.add(bit)
-    return found
-
-
-def check(
-    bits: TextBits, held: list[Predicate], batch: dict[str, list[tuple[int, str]]], event_count: int
-) -> None:
-    raw = RawBatch(event_count, {name: entries_of(values) for name, values in batch.items()}, {})
-    start, bit = bits.evaluate(raw)
-    assert start[0] == 0 and start[-1] == len(bit)
-    for event in range(event_count):
-        found = bit[start[event] : start[event + 1]].tolist()
-        assert len(set(found)) == len(found)
-        assert set(found) == expected_bits(held, batch, event)
 
 
 rows = st.lists(st.tuples(st.integers(0, 3), texts), max_size=6)
@@ -219,11 +187,6 @@ def test_a_text_is_tested_once() -> None:
         assert len(bit) == 201 * 6_000
         assert set(np.diff(start).tolist()) == {201}
     assert len(seen) == 3_000
-
-
-def on_a(operator: str, pattern: str) -> Predicate:
-    constants = ((ValueKind.TEXT, pattern.encode()),)
-    return Predicate(PredicateKind.TEXT, "a", constants=constants, text_operator=operator)
 
 
 def test_a_new_search_takes_over_the_compiled_patterns_of_the_one_it_replaces() -> None:

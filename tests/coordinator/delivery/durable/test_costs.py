@@ -1,8 +1,7 @@
 """What consuming costs, in calls and bytes: it follows what is taken or changed, not what is stored."""
 
-import sqlite3
 import sys
-from contextlib import ExitStack, closing, contextmanager, nullcontext
+from contextlib import ExitStack, contextmanager, nullcontext
 from types import SimpleNamespace
 
 import pytest
@@ -15,22 +14,12 @@ from pubsub_cluster.coordinator.delivery.durable import (
     outbox_format,
     progress,
 )
-from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE
 from pubsub_cluster.coordinator.delivery.durable.receipts import read_receipts
 from tests.simulation.cluster import SimulatedCluster
 from tests.support.outbox_driver import OutboxDriver
+from tests.support.outbox_queries import checkpoint, query
 
 OWNERS = tuple(f"u{n}" for n in range(200))
-
-
-def query(folder, statement):
-    with closing(sqlite3.connect(folder / OUTBOX_FILE)) as connection, connection:
-        return next(connection.execute(statement), [None])[0]
-
-
-def checkpoint(driver):
-    driver.service.after_checkpoint((errors := []).append)
-    driver.until(lambda: errors)
 
 
 @contextmanager

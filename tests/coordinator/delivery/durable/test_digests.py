@@ -10,7 +10,7 @@ from pubsub_cluster.base.errors import BusyError
 from pubsub_cluster.coordinator.delivery.durable.figures import queue_status
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.protocol.queues import Receive
-from tests.coordinator.delivery.durable.test_news import Site, event
+from tests.support.keyed_site import Site, event
 
 DAY_S = 86_400
 

@@ -14,7 +14,7 @@ from pubsub_cluster.coordinator.delivery.durable.queues import Definition
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.delivery.durable.stored import RecordHeader, StoredQueue, StoredShare
 from pubsub_cluster.protocol.queues import QueueSettings
-from tests.coordinator.delivery.durable.test_outbox import Disk
+from tests.support.outbox_disk import Disk
 from tests.support.steps import finished
 
 

@@ -10,8 +10,8 @@ import pytest
 from pubsub_cluster.coordinator.delivery.durable import merging, outbox_format, outbox_store, progress
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas, Usage
 from pubsub_cluster.coordinator.delivery.durable.stored import MergeRecords
-from tests.coordinator.delivery.durable.test_costs import checkpoint, query
 from tests.support.outbox_driver import OutboxDriver, fail_after_commit
+from tests.support.outbox_queries import checkpoint, query
 
 OWNERS = ("ann", "bob", "cy", "dee")
 

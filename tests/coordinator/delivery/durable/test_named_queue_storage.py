@@ -18,8 +18,8 @@ from pubsub_cluster.coordinator.delivery.durable.stored import Progress
 from pubsub_cluster.coordinator.maintenance.damage import DamageReport, _check_outbox
 from pubsub_cluster.coordinator.storage.sqlite_checks import create_tables
 from pubsub_cluster.protocol.blocks import Block, Row, decode_blocks, encode_blocks
-from tests.coordinator.delivery.durable.test_outbox_losses import execute
 from tests.support.outbox_driver import OutboxDriver
+from tests.support.outbox_queries import execute
 from tests.support.steps import finished
 
 OWNERS = ("ann", "bob")

@@ -4,143 +4,26 @@ import datetime
 import random
 import select
 import sqlite3
-import time
-import uuid
 from collections import defaultdict
 from contextlib import closing
 from functools import partial
 from zoneinfo import ZoneInfo
 
-import numpy as np
 import pytest
 
 from pubsub_cluster.alerts import packing
-from pubsub_cluster.alerts.timeline import NEVER
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.coordinator.delivery.durable import outbox_store
 from pubsub_cluster.coordinator.delivery.durable.digest_times import next_local_time
-from pubsub_cluster.coordinator.delivery.durable.endings import Endings
 from pubsub_cluster.coordinator.delivery.durable.news import expiry
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.delivery.durable.state import schema, table
 from pubsub_cluster.coordinator.delivery.durable.state.jobs import Read
-from pubsub_cluster.coordinator.events.event_keys import BatchKeys
-from pubsub_cluster.protocol.batch import events_as_json, payload_from_dicts
-from tests.coordinator.delivery.durable.test_intake import NAMES, Catalogue
-from tests.support.news_model import NewsModel, message_of
-from tests.support.outbox_driver import OutboxDriver, fail_after_commit
-
-QUEUES = {
-    "plain": {},
-    "some": {"owners": ("a", "b")},
-    "keyed": {"key": "k", "key_ttl_s": 20},
-    "other": {"key": "j", "owner_prefix": "a"},
-    "cooled": {"cooldown_s": 5},
-    "both": {"key": "k", "cooldown_s": 5, "owners": ("a", "é")},
-    "digest": {"key": "k", "digest_s": 1e-3},
-    "cooled-digest": {"key": "k", "digest_s": 1e-3, "cooldown_s": 9, "key_ttl_s": 30},
-    "repeating": {"key": ("k", "j"), "cooldown_s": 5, "repeat": True},
-    "repeating-digest": {"key": "k", "digest_s": 1e-3, "cooldown_s": 4, "repeat": True},
-    "clearing": {"key": "k", "notify_cleared": True, "key_ttl_s": 20},
-    "cooled-clearing": {"key": "j", "notify_cleared": True, "cooldown_s": 5, "owner_prefix": "a"},
-    "everything": {"key": "k", "notify_cleared": True, "cooldown_s": 5, "repeat": True, "digest_s": 1e-3},
-}
-
-
-def ends(event, row):
-    """Rows from 4 on have a `clear_when`, and an event lists those whose condition it does not satisfy."""
-    return row < 4 or row not in event.get("stays", ())
-
-
-class Conditions:
-    def __init__(self, events):
-        self.events, self.exist = events, any("stays" in one for one in events)
-
-    def of(self, handles):
-        yield from ()
-        rows = handles.astype(np.int32) - 1
-        return rows, [b"%d" % row if row >= 4 and self.exist else None for row in rows]
-
-    def first_satisfying(self, conditions, events, start, stop):
-        yield None
-        return np.array(
-            [
-                next((at for at in range(*span) if ends(self.events[events[at]], int(row))), NEVER)
-                for row, *span in zip(conditions, start, stop, strict=True)
-            ]
-        )
-
-
-class Site(Catalogue):
-    """Publishes events that say which rows they match, and stands in for the subscriptions and the clock."""
-
-    is_injected = True
-
-    def __init__(self, folder, quotas=None):
-        super().__init__("default")
-        self.folder, self.quotas, self.now_s = folder, quotas, 1_000
-        self.driver = None
-        self.restart()
-
-    def restart(self):
-        if self.driver is not None:
-            self.driver.service.close()
-        self.driver = OutboxDriver(self.folder, self.quotas, rules=self, identities=self, clock=self)
-        self.memory = self.driver.service.memory
-
-    def __enter__(self):
-        return self
-
-    def __exit__(self, *_):
-        self.driver.service.close()
-
-    def identities(self, _, rows):
-        return self.columns.handle[rows] << np.uint64(32)
-
-    def removed(self):
-        yield from ()
-        return lambda handles: np.zeros(len(handles), bool)
-
-    def any_changed(self, *_):
-        yield from ()
-        return True
-
-    def stale(self, tenant, matches):
-        yield from ()
-        return []
-
-    def certain_us(self):
-        return self.now_s * 10**6
-
-    def stage(self, events, batch_id=None):
-        return self.driver.result_of(self.driver.service.recorder.keep(self.publication(events, batch_id)))
-
-    def publication(self, events, batch_id=None):
-        header, buffers, _ = payload_from_dicts(events)
-        return self.matched("default", [event["rows"] for event in events])._replace(
-            batch_id=batch_id or uuid.uuid4().hex,
-            matched_at=self.now_s * 10**6,
-            events_json=partial(events_as_json, header, buffers),
-            keys_of=BatchKeys(header, buffers, ()),
-            endings=Endings(Conditions(events)),
-        )
-
-    def wait(self):
-        self.driver.until(lambda: not self.driver.service.recorder._outstanding)
-        self.driver._now_s = max(self.driver._now_s, time.monotonic() + 1)  # short digests are due
-
-    def publish(self, events, batch_id=None):
-        self.stage(events, batch_id)
-        self.wait()
-
-    def drain(self, name):
-        found = []
-        self.wait()
-        while items := self.driver.lease(name, max=1_000):
-            found += [message_of(one, handle - 1) for one in items for handle in one.handles]
-            self.driver.settle(name, "ack", items)
-        return sorted(found)
+from tests.support.intake_catalogue import NAMES
+from tests.support.keyed_site import QUEUES, Site, ends, event
+from tests.support.news_model import NewsModel
+from tests.support.outbox_driver import fail_after_commit
 
 
 def is_taken(settings, row):
@@ -192,7 +75,7 @@ def test_queues_agree_with_the_model(tmp_path, monkeypatch, seed):
                         records.append(True)
                 site.wait()
             for events, record in zip(batches, records, strict=True):
-                for event in () if fails and record else events:
+                for one in () if fails and record else events:
                     for name, model in models.items():
                         rows = [row for row in event["rows"] if is_taken(QUEUES[name], row)]
                         model.take(event, dict.fromkeys(rows), site.now_s, partial(ends, event))
@@ -220,10 +103,6 @@ def test_queues_agree_with_the_model(tmp_path, monkeypatch, seed):
         site.now_s += 40 * 86_400
         site.driver.until(lambda: not site.memory.table.size)
         assert not site.memory.table.counts
-
-
-def event(n, key, *rows):
-    return {"n": n, "k": key, "rows": list(rows)}
 
 
 def test_a_checkpoint_waits_for_the_next_record_but_not_for_long(tmp_path, monkeypatch):

@@ -19,48 +19,12 @@ from pubsub_cluster.coordinator.delivery.durable.stored import (
     StoredQueue,
     StoredShare,
 )
+from tests.support.outbox_disk import Disk
 from tests.support.outbox_driver import stage
 
 OWNERS, NAMES = ("ann", "bob"), ("a", "b")
 BOUNDS = OutboxQuotas(receivers_max=4, notifications_max=6, shares_max=9)
 Key = tuple[str, int]  # batch id and event index
-
-
-class Disk:
-    """The stored records, and the pending writes in the order in which the writer thread would run them."""
-
-    def __init__(self) -> None:
-        self.receivers: dict[int, StoredQueue] = {}
-        self.records: dict[int, RecordHeader] = {}
-        self.last_receiver = 0
-        self.definitions = {}
-        self.progress = defaultdict(dict)
-        self.journal = []
-
-    def keep(self, header: RecordHeader) -> None:
-        self.records[header.number] = header
-
-    def settle(self, settled: Checkpoint) -> None:
-        for row in settled.queues:
-            self.receivers[row.number] = row
-        for one in settled.progress:
-            self.progress[one.record][one.queue] = one
-        self.journal = [
-            one for one in (*self.journal, *settled.journal) if one.number >= settled.journal_start
-        ]
-        for number in settled.finished:
-            self.records.pop(number, None)
-            self.progress.pop(number, None)
-
-    def restored(self, bounds: OutboxQuotas) -> Outbox:
-        outbox = Outbox(bounds)
-        outbox.restore(
-            [(row, self.definitions.get(row.number)) for row in self.receivers.values()],
-            [(header, self.progress[header.number]) for header in self.records.values()],
-            self.last_receiver,
-            journal=self.journal,
-        )
-        return outbox
 
 
 class OutboxMachine(RuleBasedStateMachine):

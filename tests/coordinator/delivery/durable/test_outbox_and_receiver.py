@@ -13,7 +13,7 @@ from pubsub_cluster.client.notifications import Notification
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.delivery.durable.stored import RecordHeader, StoredQueue
-from tests.coordinator.delivery.durable.test_outbox import Disk
+from tests.support.outbox_disk import Disk
 from tests.support.outbox_driver import stage
 
 Key = tuple[str, int]

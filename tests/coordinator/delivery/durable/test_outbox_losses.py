@@ -18,6 +18,7 @@ from pubsub_cluster.coordinator.delivery.durable import outbox_format
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from tests.support.outbox_driver import OutboxDriver
+from tests.support.outbox_queries import execute
 
 FORMAT_1 = """
 PRAGMA journal_mode = WAL;
@@ -39,11 +40,6 @@ original = getattr(outbox_format, name)
 setattr(outbox_format, name, lambda *given: os._exit(9) if next(calls, None) is None else original(*given))
 outbox_store.OutboxStore(pathlib.Path(sys.argv[1]), "full")
 """
-
-
-def execute(data_dir: Path, script: str) -> None:
-    with closing(sqlite3.connect(data_dir / OUTBOX_FILE)) as connection:
-        connection.executescript(script)
 
 
 def three_batches(data_dir: Path) -> None:

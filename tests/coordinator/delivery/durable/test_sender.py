@@ -11,7 +11,7 @@ from pubsub_cluster.client.notifications import notifications_from_bulk, notific
 from pubsub_cluster.coordinator.delivery.durable import sender
 from pubsub_cluster.protocol.messages import parse_message
 from pubsub_cluster.protocol.pushes import decode_durable_push
-from tests.coordinator.delivery.durable.test_service import Harness
+from tests.support.durable_harness import Harness
 
 OWNERS = ("ann", "bob", "cy")
 

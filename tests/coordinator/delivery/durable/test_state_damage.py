@@ -13,7 +13,7 @@ from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE
 from pubsub_cluster.coordinator.delivery.durable.state import schema
 from pubsub_cluster.coordinator.maintenance import damage as checks
 from pubsub_cluster.coordinator.maintenance.damage import find_damage
-from tests.coordinator.delivery.durable.test_news import Site, event
+from tests.support.keyed_site import Site, event
 
 KEYS, PAGE_SIZE_BYTES = range(600), 4_096
 MATCHING, ENDING = [event(n, n, 0) for n in KEYS], [event(n, n) for n in KEYS]

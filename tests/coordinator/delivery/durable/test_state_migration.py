@@ -22,8 +22,8 @@ from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE
 from pubsub_cluster.coordinator.delivery.durable.state import schema
 from pubsub_cluster.coordinator.maintenance.damage import find_damage
 from pubsub_cluster.coordinator.storage.sqlite_checks import read_state, write_meta, write_state
-from tests.alerts.test_packing import rows_of
-from tests.coordinator.delivery.durable.test_news import Site
+from tests.support.alert_rows import rows_of
+from tests.support.keyed_site import Site
 
 ENTRIES, FINISHED, UNFINISHED = 12, 77, 78
 KEYLESS = own_keys(np.array([9], np.uint64), np.array([1], np.uint32)).item()

@@ -24,8 +24,8 @@ from pubsub_cluster.coordinator.delivery.durable.stored import Checkpoint
 from pubsub_cluster.coordinator.delivery.durable.storm import buckets, news, writer
 from pubsub_cluster.coordinator.runner import Line
 from pubsub_cluster.protocol.queues import QueueSettings, Receive
-from tests.coordinator.delivery.durable.test_intake import Catalogue
-from tests.coordinator.delivery.durable.test_news import QUEUES, Site, event
+from tests.support.intake_catalogue import Catalogue
+from tests.support.keyed_site import QUEUES, Site, event
 from tests.support.steps import finished
 
 STORM = [event(n, n % 5, *range(n % 3, 12)) for n in range(10)]

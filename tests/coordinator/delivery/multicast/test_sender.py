@@ -34,7 +34,7 @@ from pubsub_cluster.coordinator.delivery.multicast.membership import (
 from pubsub_cluster.coordinator.delivery.multicast.sender import Multicast
 from pubsub_cluster.protocol.messages import Message, parse_message
 from pubsub_cluster.protocol.multicast import MulticastRecord
-from tests.coordinator.delivery.test_dispatcher import Rows, merged_of
+from tests.support.dispatched_rows import Rows, merged_of
 
 OWNERS, CONNECTIONS, GROUPS = 4, 3, 3
 ROWS_OF_OWNER = 2

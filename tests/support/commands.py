@@ -1,0 +1,11 @@
+"""Runs a command in this process."""
+
+from __future__ import annotations
+
+from click.testing import CliRunner, Result
+
+from pubsub_cluster.cli.main import cli
+
+
+def run(*arguments: object) -> Result:
+    return CliRunner().invoke(cli, list(map(str, arguments)), catch_exceptions=False)

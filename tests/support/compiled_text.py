@@ -1,0 +1,32 @@
+"""Compares the ways to compile an expression's text."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import orjson
+
+from pubsub_cluster.base.errors import PubSubError
+from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.language.compiler.normalise import normalise
+from pubsub_cluster.language.compiler.vocabulary import Conjunction
+from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.language.subscription import ExpressionReader, Form
+from pubsub_cluster.language.syntax.text_form import parse_text
+
+
+def outcome(read: Callable[[], Form]) -> str:
+    """Return a form or an error as text, in which 1, 1.0 and True differ."""
+    try:
+        form = read()
+    except PubSubError as error:
+        return repr((type(error), str(error), vars(error)))
+    return repr(form.normal_form() if isinstance(form, Conjunction) else form)
+
+
+def check(reader: ExpressionReader, text: str, schema: Schema, limits: Limits) -> None:
+    expected = outcome(lambda: normalise(parse_text(text, schema, limits), schema, limits))
+    assert outcome(lambda: reader.normalised(text)) == expected, text
+    if "\ud800" not in text:
+        for _ in ("new", "cached"):
+            assert outcome(lambda: reader.form_of(orjson.dumps(text))) == expected, text

@@ -1,0 +1,15 @@
+"""Subscription lines in a comparable form."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+import orjson
+
+
+def plainly(item: Any) -> Any:
+    """Return an item with its expression decoded, as it will be received."""
+    if isinstance(item["expr"], orjson.Fragment):
+        return {**item, "expr": msgspec.json.decode(orjson.dumps(item["expr"]))}
+    return item
