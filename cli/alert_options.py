@@ -13,15 +13,15 @@ ALERT_OPTIONS = (
         "--key",
         metavar="ATTRIBUTE",
         multiple=True,
-        help="Notify only when a thing starts to match. Repeat it for a key of several attributes.",
+        help="Notify only when a key starts to match. Repeat it for a key of several attributes.",
     ),
     click.option("--key-ttl", "key_ttl_s", **SECONDS, help="Forget unseen keys [default: 30 days]."),
     click.option(
         "--cooldown", "cooldown_s", **SECONDS, help="Notify once per subscription and key in this time."
     ),
-    click.option("--repeat", is_flag=True, default=None, help="Report a thing again after each cooldown."),
+    click.option("--repeat", is_flag=True, default=None, help="Report a key again after each cooldown."),
     click.option(
-        "--notify-cleared", is_flag=True, default=None, help="Also notify when a thing stops matching."
+        "--notify-cleared", is_flag=True, default=None, help="Also notify when a key stops matching."
     ),
     click.option("--order-by", metavar="ATTRIBUTE", help="Ignore events older than their key's newest."),
 )

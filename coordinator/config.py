@@ -109,7 +109,7 @@ class ClusterConfig:
     queues_max : int
         Maximum number of queues across all tenants.
     remembered_max : int
-        Pairs of a key and a subscription that all queues remember. Beyond it they repeat notifications.
+        Alerts (a key and a subscription) that all queues remember. Beyond it they repeat notifications.
     routing_bytes_max : int
         Memory in bytes for routing large batches to queues. A batch that needs more is refused.
         0 means half of the host's memory, or of the container's limit.

@@ -1,4 +1,4 @@
-"""Identifies subscriptions in a way that outlasts restarts and compaction, for `Pairs.rule`."""
+"""Identifies subscriptions in a way that outlasts restarts and compaction, for `Alerts.rule`."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ from collections.abc import Callable, Generator
 
 import numpy as np
 
-from pubsub_cluster.alerts.pairs import Mask
+from pubsub_cluster.alerts.columns import Mask
 from pubsub_cluster.base.arrays import I4, U4, U8
 from pubsub_cluster.base.errors import StoreError
-from pubsub_cluster.coordinator.delivery.durable.news.expiry import RemovedTest
+from pubsub_cluster.coordinator.delivery.durable.deduplication.expiry import RemovedTest
 from pubsub_cluster.coordinator.storage.summary_reader import SummaryReader
 from pubsub_cluster.coordinator.subscriptions.rule_texts import compacted
 from pubsub_cluster.registry.registry import Registry

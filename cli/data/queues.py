@@ -107,7 +107,7 @@ def _print_result(result: Any, text: str, as_json: bool) -> None:
     click.option("--time-zone", metavar="NAME", help="Of --digest-at, such as Europe/Berlin [default: UTC]."),
     *ALERT_OPTIONS,
     click.option(
-        "--hold", "hold_s", **SECONDS, help="Report a thing once it has matched this long, after a cooldown."
+        "--hold", "hold_s", **SECONDS, help="Report a key once it has matched this long, after a cooldown."
     ),
     click.option("--webhook", "url", metavar="URL", help="Post the notifications to this URL."),
     click.option(

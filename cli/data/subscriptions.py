@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 @click.option("--metadata", metavar="JSON", help="A JSON object to store with the subscription.")
 @click.option("--valid-from", metavar="TIMESTAMP", help="Start of validity (inclusive).")
 @click.option("--valid-until", metavar="TIMESTAMP", help="End of validity (exclusive).")
-@click.option("--clear-when", metavar="EXPRESSION", help="For keyed queues: when a thing is back to normal.")
+@click.option("--clear-when", metavar="EXPRESSION", help="For keyed queues: when a key is back to normal.")
 @click.option("--set", "set_name", metavar="SET", help="Put it into this set (see `apply`).")
 @click.option("--paused", is_flag=True, help="Create it paused (see `resume`).")
 @click.option("--retained", type=click.IntRange(0, RETAINED_PER_REPLY_MAX), default=RETAINED_DEFAULT,
@@ -98,7 +98,7 @@ def subscribe(
 )
 @click.option("--valid-from", metavar="TIMESTAMP", help="Start of validity (inclusive); `none` clears it.")
 @click.option("--valid-until", metavar="TIMESTAMP", help="End of validity (exclusive); `none` clears it.")
-@click.option("--clear-when", metavar="EXPRESSION", help="When a thing is back to normal; `none` removes it.")
+@click.option("--clear-when", metavar="EXPRESSION", help="When a key is back to normal; `none` removes it.")
 @cluster_options
 @json_option
 def update(

@@ -21,7 +21,7 @@ from pubsub_cluster.coordinator.transport.reply_cache import Reply
 from pubsub_cluster.protocol.replies import Erased
 
 REQUEST_S_MAX = 1.0  # then the client asks for the rest
-AT_ONCE_PAIRS_MAX = 20_000  # in a larger alert state, many erasures share a later pass
+AT_ONCE_ALERTS_MAX = 20_000  # in a larger alert state, many erasures share a later pass
 Place = Sequence[int]
 """A queue's number, the last sequence that has been looked at, and the last to look at."""
 
@@ -81,7 +81,7 @@ class EraseHandler:
             elif queue.is_open and queue in queues:
                 result["notifications"] += queue.waiting_count
                 yield from awaited(partial(self.receivers.delete, queue))
-        if durable.memory.table.size > AT_ONCE_PAIRS_MAX:
+        if durable.memory.table.size > AT_ONCE_ALERTS_MAX:
             durable.expiry.request()
         elif durable.memory.table.size:
             yield from durable.expiry.delete_all()

@@ -40,7 +40,7 @@ from pubsub_cluster.shm.files.packed_file import opened
 from pubsub_cluster.shm.files.watermarks import MARKS_FILE, read_marks
 from pubsub_cluster.tuner.messages import STATISTICS_KIND
 
-PROMPT_PAIRS_MAX = 1_000_000  # reading more would compete with a cluster that is catching up after its start
+PROMPT_ALERTS_MAX = 1_000_000  # reading more would compete with a cluster that is catching up after its start
 INSTRUCTIONS_PER_LOOK = 100_000  # of SQLite, between looks at the free space
 EXAMPLES_MAX = 8
 EXAMPLE_LENGTH_MAX = 500
@@ -166,9 +166,9 @@ def _check_outbox(
             one is None for one in outbox_format.scan_progress(connection)
         ):
             report.add("outbox", f"{OUTBOX_FILE}: {damaged_count} progress rows are damaged", damaged_count)
-        report.is_partial = may_skip_alerts and state.alerts.pair_count > PROMPT_PAIRS_MAX
+        report.is_partial = may_skip_alerts and state.alerts.pair_count > PROMPT_ALERTS_MAX
         if not report.is_partial and (damaged_count := _damaged_alerts(connection, state, report)):
-            report.add("outbox", f"{OUTBOX_FILE}: what queues remember of keys is damaged", damaged_count)
+            report.add("outbox", f"{OUTBOX_FILE}: the alert state is damaged", damaged_count)
         if damaged_count := sum(one is None for one in command_log.scan(connection)):
             report.add("outbox", f"{OUTBOX_FILE}: {damaged_count} stored requests are damaged", damaged_count)
         if state.alerts.has_tables and not (report.outbox or report.is_partial):

@@ -224,7 +224,7 @@ def install(
     if filtering := sum(one.definition is not None and one.definition.settings.filters for one in added):
         warnings.append(
             f"Queues with a key or a cooldown ({filtering:,}) do not know what they have told before, so "
-            "each thing that matches is news once more."
+            "each key that matches is reported once more."
         )
     return {
         "queues_added": len(added),

@@ -57,5 +57,5 @@ class SummaryReader:
         rows, summaries = rows[is_own], registry.summaries()
         before = summaries.checksum[rows]
         summaries.put(rows, list(compress(changes, is_own.tolist())))
-        # A stand-in for an unreadable change stays, or its things would be news a second time.
+        # A stand-in for an unreadable change stays, or its keys would be reported a second time.
         summaries.checksum[rows[before != 0]] = before[before != 0]

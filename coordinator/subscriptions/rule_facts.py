@@ -13,8 +13,8 @@ from typing import NamedTuple
 
 import numpy as np
 
+from pubsub_cluster.alerts.columns import Mask
 from pubsub_cluster.alerts.keys import event_keys
-from pubsub_cluster.alerts.pairs import Mask
 from pubsub_cluster.base.arrays import I4, U4, U8
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.tenants import qualified, tenant_of, unqualified

@@ -1,4 +1,4 @@
-"""Applies the transitions to all pairs of a batch, whose events all count at one moment."""
+"""Applies the transitions to all alerts of a batch, whose events all count at one moment."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.alerts.pairs import COOLING, HELD, NO_ALARM, NO_PAIRS, OPEN, UNKNOWN_TIME, Mask, Pairs
+from pubsub_cluster.alerts.columns import COOLING, HELD, NO_ALARM, NO_ALERTS, OPEN, UNKNOWN_TIME, Alerts, Mask
 from pubsub_cluster.alerts.policies import Now, Policies
 from pubsub_cluster.alerts.timeline import NEVER, Offers, Timeline
 from pubsub_cluster.alerts.transitions import (
@@ -37,27 +37,27 @@ class Decision(NamedTuple):
 
     Attributes
     ----------
-    is_news : bool[m]
+    is_notified : bool[m]
         For each offer.
     cleared : int64
         Indices of the gaps whose ends the owners are told of.
     replaced : int64
-        Indices of the known pairs that change.
-    before, after : Pairs
-        All c pairs that change. A new `Pairs.sequence` is still 0.
+        Indices of the known alerts that change.
+    before, after : Alerts
+        All c alerts that change. A new `Alerts.sequence` is still 0.
     digested : int64[c]
-        The offer whose notification will have the pair in a digest, or `NO_OFFER`.
+        The offer whose notification will have the alert in a digest, or `NO_OFFER`.
     was_waiting, is_told : bool[c]
-        It has an earlier notification that can still leave a digest; it has news in this batch.
+        It has an earlier notification that can still leave a digest; it has a report in this batch.
     noted : int64[c]
-        The offer from whose event the caller must make `Pairs.note`, or `NO_OFFER`.
+        The offer from whose event the caller must make `Alerts.note`, or `NO_OFFER`.
     """
 
-    is_news: Mask
+    is_notified: Mask
     cleared: I8
     replaced: I8
-    before: Pairs
-    after: Pairs
+    before: Alerts
+    after: Alerts
     digested: I8
     was_waiting: Mask
     is_told: Mask
@@ -66,7 +66,7 @@ class Decision(NamedTuple):
 
 _NONE, _NO_INDICES = np.zeros(0, np.bool_), np.zeros(0, np.int64)
 NO_DECISION = Decision(
-    _NONE, _NO_INDICES, _NO_INDICES, NO_PAIRS, NO_PAIRS, _NO_INDICES, _NONE, _NONE, _NO_INDICES
+    _NONE, _NO_INDICES, _NO_INDICES, NO_ALERTS, NO_ALERTS, _NO_INDICES, _NONE, _NONE, _NO_INDICES
 )
 """For a batch without offers, of whose keys nothing is remembered."""
 
@@ -76,13 +76,13 @@ def decide(line: Timeline, ends: I8) -> Decision:
 
     Without `clear_when`, the first event of every gap ends it, so `ends` is `Gaps.start`.
     """
-    size, pair, tails = line.before.size, line.pair, line.tails
-    has_ended = np.zeros(size + len(pair), np.bool_)
+    size, alert, tails = line.before.size, line.alert, line.tails
+    has_ended = np.zeros(size + len(alert), np.bool_)
     has_ended[line.gap_idx] = ends != NEVER
-    has_ended[size:] |= ~line.has_key  # no later event is about the same thing
+    has_ended[size:] |= ~line.has_key  # no later event is about the same key
     mode, initial = _modes_and_states(line)
 
-    state, of_offer = np.where(has_ended[:size], END.state[mode, initial], initial), mode[pair]
+    state, of_offer = np.where(has_ended[:size], END.state[mode, initial], initial), mode[alert]
     if (
         line.is_edited.any()
     ):  # an alarm that its owner knows of is not held again, or it might never be cleared
@@ -99,7 +99,7 @@ def decide(line: Timeline, ends: I8) -> Decision:
     if (notifies := line.policies.notifies_cleared[line.slots]).any():
         after_offer = MATCH.state[of_offer, before_offer]
         on_end = np.concatenate((END.action[mode, initial], END.action[of_offer, after_offer]))
-        is_cleared = has_ended & (on_end == Action.CLEAR.value) & np.concatenate((notifies, notifies[pair]))
+        is_cleared = has_ended & (on_end == Action.CLEAR.value) & np.concatenate((notifies, notifies[alert]))
         cleared = is_cleared[line.gap_idx].nonzero()[0]
     return _outcome(line, state, is_report, cleared, has_ended)
 
@@ -114,33 +114,35 @@ def decide_new(keys: U8, offers: Offers, policies: Policies, now: Now) -> Decisi
     key, slots = keys[offers.event], offers.slot
     none, unnoted = np.zeros(size, np.bool_), np.full(size, NO_OFFER)
     seen, told = policies.seen_now(slots, now.at_us), (policies.cooldown_us[slots] > 0) * (now.at_us or 1)
-    before = Pairs.padded(key, offers.rule, offers.queue)
+    before = Alerts.padded(key, offers.rule, offers.queue)
     after = before._replace(seen=seen.astype(np.uint32), told=told, sequence=before.sequence.copy())
     digested = np.where(policies.is_digest[slots], np.arange(size), NO_OFFER)
     return Decision(~none, _NO_INDICES, _NO_INDICES, before, after, digested, none, ~none, unnoted)
 
 
-def decide_due(pending: Pairs, is_told: Mask, policies: Policies, now: Now) -> Decision:
-    """Report some pairs whose timers have run out, and end the others. Offer i is the i-th reported one."""
+def decide_due(pending: Alerts, is_told: Mask, policies: Policies, now: Now) -> Decision:
+    """Report some alerts whose timers have run out, and end the others. Offer i is the i-th reported one."""
     slots, none = policies.slots(pending.queue), np.zeros(pending.size, np.bool_)
     state = MATCH.state[_modes(policies, slots, ~none), _DUE] * is_told
     offer, is_open = is_told.cumsum() - 1, is_told & policies.notifies_cleared[slots]
     seen = (policies.seen_now(slots, now.at_us) * is_told).astype(np.uint32)
-    after = Pairs.padded(pending.key, pending.rule, pending.queue, seen, IS_COOLING[state] * (now.at_us or 1))
+    after = Alerts.padded(
+        pending.key, pending.rule, pending.queue, seen, IS_COOLING[state] * (now.at_us or 1)
+    )
     after.alarm[is_open], after.since[is_open] = OPEN, pending.since[is_open]
     digested = np.where(PHASE[state] == Phase.WAITING.value, offer, NO_OFFER)
     noted, every = np.where(is_open, offer, NO_OFFER), np.arange(pending.size)
     return Decision(is_told[is_told], _NO_INDICES, every, pending, after, digested, none, is_told, noted)
 
 
-def refiled(pairs: Pairs, policies: Policies, now: Now) -> Pairs:
-    """Let each pending pair say what it waits for now."""
-    waits_for = np.where(policies.has_lasted(pairs, policies.slots(pairs.queue), now), COOLING, HELD)
-    return pairs._replace(alarm=np.where(pairs.is_pending(), waits_for, pairs.alarm).astype(np.int8))
+def refiled(alerts: Alerts, policies: Policies, now: Now) -> Alerts:
+    """Let each pending alert say what it waits for now."""
+    waits_for = np.where(policies.has_lasted(alerts, policies.slots(alerts.queue), now), COOLING, HELD)
+    return alerts._replace(alarm=np.where(alerts.is_pending(), waits_for, alerts.alarm).astype(np.int8))
 
 
 def _modes(policies: Policies, slots: I8, has_key: Mask) -> ModeCodes:
-    """Things that cannot be told apart must neither silence nor replace each other."""
+    """Events without a key must neither silence nor replace each other."""
     return mode_codes(
         (policies.cooldown_us[slots] > 0) & (has_key | ~policies.has_key[slots]),
         policies.repeats[slots],
@@ -163,19 +165,19 @@ def _modes_and_states(line: Timeline) -> tuple[ModeCodes, Codes]:
 
 
 def _states_before_offers(line: Timeline, first: Codes, mode: ModeCodes, has_ended: Mask) -> Codes:
-    """Return the state that each offer meets, given the one that each pair's first offer meets.
+    """Return the state that each offer meets, given the one that each alert's first offer meets.
 
     An offer with its gap maps states to states. A prefix scan composes these maps, so that a thousand events
     of one key take ten rounds at most. From its third use in a row a map changes nothing, and is skipped.
     """
-    states: Codes = first[line.pair]
+    states: Codes = first[line.alert]
     if len(line.heads) == len(states):
         return states
-    step, is_used = 2 * line.pair + has_ended, np.ones(len(states), np.bool_)
+    step, is_used = 2 * line.alert + has_ended, np.ones(len(states), np.bool_)
     is_used[2:] = (step[2:] != step[1:-1]) | (step[2:] != step[:-2])
     used, places = is_used.nonzero()[0], is_used.cumsum() - 1
     maps = _OFFER_AND_GAP[has_ended.view(np.int8)[used], mode[used]]
-    earlier_count = np.arange(len(used)) - places[line.heads][line.pair[used]]
+    earlier_count = np.arange(len(used)) - places[line.heads][line.alert[used]]
     at = earlier_count.nonzero()[0]
     distance = 1
     while len(at):
@@ -188,17 +190,17 @@ def _states_before_offers(line: Timeline, first: Codes, mode: ModeCodes, has_end
 
 
 def _outcome(line: Timeline, state: Codes, is_report: Mask, cleared: I8, has_ended: Mask) -> Decision:
-    """Turn the last state of each pair, and the offers that were reported, into a decision."""
+    """Turn the last state of each alert, and the offers that were reported, into a decision."""
     before, policies, now, phase = line.before, line.policies, line.now, PHASE[state]
     is_matching, has_report = phase != Phase.NORMAL.value, np.zeros(before.size, np.bool_)
-    has_report[line.pair[is_report]] = True
+    has_report[line.alert[is_report]] = True
 
-    # Of what a digest reports, replaces and withdraws, only the last offer of a waiting pair is left.
-    is_news, digested = np.empty_like(is_report), np.full(before.size, NO_OFFER)
-    is_news[line.order] = is_report & ~(policies.is_digest[line.slots][line.pair] & line.has_key)
+    # Of what a digest reports, replaces and withdraws, only the last offer of a waiting alert is left.
+    is_notified, digested = np.empty_like(is_report), np.full(before.size, NO_OFFER)
+    is_notified[line.order] = is_report & ~(policies.is_digest[line.slots][line.alert] & line.has_key)
     waiting = (phase[: len(line.tails)] == Phase.WAITING.value).nonzero()[0]
     digested[waiting] = line.order[line.tails[waiting]]
-    is_news[digested[waiting]], is_digested = True, digested != NO_OFFER
+    is_notified[digested[waiting]], is_digested = True, digested != NO_OFFER
 
     after = before._replace(
         seen=(policies.seen_again(before, line.slots, now) * is_matching).astype(np.uint32),
@@ -211,14 +213,14 @@ def _outcome(line: Timeline, state: Codes, is_report: Mask, cleared: I8, has_end
         | (noted != NO_OFFER)
         | (after.alarm != before.alarm)
         | (after.since != before.since)
-        | line.was_waiting  # if it stays, it keeps its notification from being withdrawn for another pair
+        | line.was_waiting  # if it stays, it keeps its notification from being withdrawn for another alert
         | (after.seen != before.seen)
         | (after.told != before.told)
         | (after.sequence != before.sequence)
     ).nonzero()[0]
     source = line.source[changed]
     return Decision(
-        is_news,
+        is_notified,
         cleared,
         source[source >= 0],
         before.take(changed),
@@ -230,15 +232,15 @@ def _outcome(line: Timeline, state: Codes, is_report: Mask, cleared: I8, has_end
     )
 
 
-def _with_alarms(line: Timeline, after: Pairs, phase: Codes, has_ended: Mask) -> tuple[Pairs, I8]:
-    """Fill in the columns about alarms; also return `Decision.noted` for all pairs."""
+def _with_alarms(line: Timeline, after: Alerts, phase: Codes, has_ended: Mask) -> tuple[Alerts, I8]:
+    """Fill in the columns about alarms; also return `Decision.noted` for all alerts."""
     before, policies, size = line.before, line.policies, after.size
     last = np.full(size, NO_OFFER)
     if not (policies.has_alarms[line.slots].any() or before.alarm.any()):
         return after, last
     last[: len(line.tails)] = line.order[line.tails]
     goes_on = line.was_matching & ~has_ended[:size]
-    goes_on[line.pair[has_ended[size:]]] = False
+    goes_on[line.alert[has_ended[size:]]] = False
     is_pending, was_open = phase >= Phase.PENDING.value, before.alarm == OPEN
     is_open = (phase == Phase.REPORTED.value) & policies.notifies_cleared[line.slots]
     is_open &= was_open | (last != NO_OFFER)  # one from before `notify_cleared` needs an event for its note

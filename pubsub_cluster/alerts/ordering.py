@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.alerts.pairs import Mask
+from pubsub_cluster.alerts.columns import Mask
 from pubsub_cluster.base.arrays import I8, U8
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.language.timestamps import datetime_us, local_timestamp_us

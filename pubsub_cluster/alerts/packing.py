@@ -1,6 +1,6 @@
-"""Packs the pairs of keys into bytes. The bytes are stored, so their meaning must not change.
+"""Packs the alerts of keys into bytes. The bytes are stored, so their meaning must not change.
 
-A *pack* has some pairs of one key, as a MessagePack array to which later formats can append. The pairs of one
+A *pack* has some alerts of one key, as a MessagePack array to which later formats can append. Those of one
 event and queue differ only in their rules and the low bits of their sequences, so a *run* has the rest once.
 A pack has either no alarms, or only alarms with the same note.
 """
@@ -16,22 +16,22 @@ from typing import NamedTuple
 import msgspec
 import numpy as np
 
-from pubsub_cluster.alerts.pairs import COOLING, NO_PAIRS, Pairs
+from pubsub_cluster.alerts.columns import COOLING, NO_ALERTS, Alerts
 from pubsub_cluster.base.grouping import lengths_of, run_starts, with_end
 
-PACK_PAIRS_MAX = 2_048
+PACK_ALERTS_MAX = 2_048
 _RUN = np.dtype([("count", "<u2"), ("queue", "<u4"), ("seen", "<u4"), ("told", "<i8"), ("high", "<u4")])
-_PAIR = np.dtype([("rule", "<u8"), ("low", "<u2")])
+_ALERT = np.dtype([("rule", "<u8"), ("low", "<u2")])
 _ALARM = np.dtype([("alarm", "i1"), ("since", "<i8")])  # one for each run
 _iter_runs, _iter_alarms = struct.Struct("<HIIqI").iter_unpack, struct.Struct("<bq").iter_unpack
 _LOW_BITS = 16
 _WITH_ALARMS = 0x94  # the first byte of an array of four
-PAIR_SIZE_BYTES = _PAIR.itemsize
+ALERT_SIZE_BYTES = _ALERT.itemsize
 
 
 class _Pack(msgspec.Struct, array_like=True, gc=False):
     runs: bytes
-    pairs: bytes
+    alerts: bytes
     alarms: bytes = b""
     note: bytes = b""
 
@@ -51,55 +51,60 @@ class Packs(NamedTuple):
         return sum(map(len, self.values))
 
 
-def pack(pairs: Pairs) -> Packs:
-    """Pack the pairs that are not blank."""
-    if (is_blank := pairs.is_blank()).any():
-        pairs = pairs.take(~is_blank)
-    if not (count := np.count_nonzero(pairs.alarm)) or count == pairs.size:
-        return _pack(pairs, bool(count))
-    plain, alarms = _pack(pairs.take(pairs.alarm == 0), False), _pack(pairs.take(pairs.alarm != 0), True)
+def pack(alerts: Alerts) -> Packs:
+    """Pack the alerts that are not blank."""
+    if (is_blank := alerts.is_blank()).any():
+        alerts = alerts.take(~is_blank)
+    if not (count := np.count_nonzero(alerts.alarm)) or count == alerts.size:
+        return _pack(alerts, bool(count))
+    plain, alarms = _pack(alerts.take(alerts.alarm == 0), False), _pack(alerts.take(alerts.alarm != 0), True)
     return Packs([*plain.keys, *alarms.keys], [*plain.values, *alarms.values])
 
 
-def _pack(pairs: Pairs, are_alarms: bool) -> Packs:
-    if not (size := pairs.size):
+def _pack(alerts: Alerts, are_alarms: bool) -> Packs:
+    if not (size := alerts.size):
         return Packs()
-    shared: list[np.ndarray] = [pairs.key]
-    alike: list[np.ndarray] = [pairs.queue, pairs.seen, pairs.told]
+    shared: list[np.ndarray] = [alerts.key]
+    alike: list[np.ndarray] = [alerts.queue, alerts.seen, alerts.told]
     if are_alarms:
-        shared.append(np.fromiter(map(dict[bytes, int]().setdefault, pairs.note, count_up()), np.int64, size))
-        alike += pairs.alarm, pairs.since
+        shared.append(
+            np.fromiter(map(dict[bytes, int]().setdefault, alerts.note, count_up()), np.int64, size)
+        )
+        alike += alerts.alarm, alerts.since
     if len(starts := run_starts(*shared, *alike)) > 1:
-        pairs = pairs.take(order := np.lexsort([*shared, *alike][::-1]))
+        alerts = alerts.take(order := np.lexsort([*shared, *alike][::-1]))
         shared, alike = [one[order] for one in shared], [one[order] for one in alike]
         starts = run_starts(*shared)
-    if size > PACK_PAIRS_MAX:
+    if size > PACK_ALERTS_MAX:
         places = np.arange(size) - starts.repeat(lengths_of(with_end(starts, size)))
-        shared.append((places // PACK_PAIRS_MAX).view(np.uint64))
+        shared.append((places // PACK_ALERTS_MAX).view(np.uint64))
         starts = run_starts(*shared)
-    high = pairs.sequence >> _LOW_BITS
+    high = alerts.sequence >> _LOW_BITS
     firsts = run_starts(*shared, *alike, high)
-    runs, own = np.empty(len(firsts), _RUN), np.empty(size, _PAIR)
-    runs["count"], runs["queue"] = lengths_of(with_end(firsts, size)), pairs.queue[firsts]
-    runs["seen"], runs["told"], runs["high"] = pairs.seen[firsts], pairs.told[firsts], high[firsts]
-    own["rule"], own["low"] = pairs.rule, pairs.sequence
+    runs, own = np.empty(len(firsts), _RUN), np.empty(size, _ALERT)
+    runs["count"], runs["queue"] = lengths_of(with_end(firsts, size)), alerts.queue[firsts]
+    runs["seen"], runs["told"], runs["high"] = alerts.seen[firsts], alerts.told[firsts], high[firsts]
+    own["rule"], own["low"] = alerts.rule, alerts.sequence
     parts = [_cut(runs, cuts := firsts.searchsorted(starts)), _cut(own, starts)]
     if are_alarms:
         alarms = np.empty(len(firsts), _ALARM)
-        alarms["alarm"], alarms["since"] = pairs.alarm[firsts], pairs.since[firsts]
-        parts += _cut(alarms, cuts), pairs.note[starts].tolist()
-    return Packs(pairs.key[starts].tolist(), list(map(_encode, zip(*parts, strict=True))))
+        alarms["alarm"], alarms["since"] = alerts.alarm[firsts], alerts.since[firsts]
+        parts += _cut(alarms, cuts), alerts.note[starts].tolist()
+    return Packs(alerts.key[starts].tolist(), list(map(_encode, zip(*parts, strict=True))))
 
 
-def unpack(packs: Packs) -> Pairs:
-    """Return the pairs, in the order of their packs."""
+def unpack(packs: Packs) -> Alerts:
+    """Return the alerts, in the order of their packs."""
     if not packs.values:
-        return NO_PAIRS
+        return NO_ALERTS
     parts = list(map(_decode, packs.values))
     runs = np.frombuffer(b"".join([one.runs for one in parts]), _RUN)
-    own, counts = np.frombuffer(b"".join([one.pairs for one in parts]), _PAIR), runs["count"].astype(np.int64)
-    sizes = [len(one.pairs) // PAIR_SIZE_BYTES for one in parts]
-    pairs = Pairs.padded(
+    own, counts = (
+        np.frombuffer(b"".join([one.alerts for one in parts]), _ALERT),
+        runs["count"].astype(np.int64),
+    )
+    sizes = [len(one.alerts) // ALERT_SIZE_BYTES for one in parts]
+    alerts = Alerts.padded(
         np.array(packs.keys, np.uint64).repeat(sizes),
         own["rule"].copy(),
         runs["queue"].repeat(counts),
@@ -108,16 +113,16 @@ def unpack(packs: Packs) -> Pairs:
         (runs["high"].astype(np.int64) << _LOW_BITS).repeat(counts) | own["low"],
     )
     if not any([one.alarms for one in parts]):
-        return pairs
+        return alerts
     filled = [one.alarms or bytes(len(one.runs) // _RUN.itemsize * _ALARM.itemsize) for one in parts]
     alarms, notes = np.frombuffer(b"".join(filled), _ALARM), np.array([one.note for one in parts], np.object_)
-    return pairs._replace(
+    return alerts._replace(
         alarm=alarms["alarm"].repeat(counts), since=alarms["since"].repeat(counts), note=notes.repeat(sizes)
     )
 
 
 def alarms_of(values: Sequence[bytes]) -> Iterator[tuple[int, int, int, int]]:
-    """Yield the index of a pack, a queue, a `Pairs.alarm` of it, and when its earliest wait began."""
+    """Yield the index of a pack, a queue, an `Alerts.alarm` of it, and when its earliest wait began."""
     for at in [at for at, value in enumerate(values) if value[0] == _WITH_ALARMS]:
         one, found = _decode(values[at]), dict[tuple[int, int], int]()
         for run, (alarm, since) in zip(_iter_runs(one.runs), _iter_alarms(one.alarms), strict=True):
@@ -128,8 +133,8 @@ def alarms_of(values: Sequence[bytes]) -> Iterator[tuple[int, int, int, int]]:
             yield at, queue, alarm, began
 
 
-def pair_counts(values: Sequence[bytes]) -> dict[int, int]:
-    """Return the number of pairs in some packs, by queue."""
+def alert_counts(values: Sequence[bytes]) -> dict[int, int]:
+    """Return the number of alerts in some packs, by queue."""
     runs = np.frombuffer(b"".join([_decode(one).runs for one in values]), _RUN)
     counts: dict[int, int] = {}
     for queue, count in zip(runs["queue"].tolist(), runs["count"].tolist(), strict=True):

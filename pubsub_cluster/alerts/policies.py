@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.alerts.pairs import Mask, Pairs
+from pubsub_cluster.alerts.columns import Alerts, Mask
 from pubsub_cluster.base.arrays import I8, U4
 from pubsub_cluster.protocol.queues import QueueSettings
 
@@ -64,40 +64,40 @@ class Policies:
         slots = self._numbers.searchsorted(queues)
         return np.where(self._numbers[slots] == queues, slots, len(self))
 
-    def is_matching(self, pairs: Pairs, slots: I8, now_us: int) -> Mask:
-        """Return which pairs matched at their key's latest event, and have not been forgotten."""
-        found: Mask = (pairs.seen > 0) & (pairs.seen + self.ttl_s[slots] >= seconds_of(now_us))
-        found |= pairs.is_pending() & self.has_key[slots]
+    def is_matching(self, alerts: Alerts, slots: I8, now_us: int) -> Mask:
+        """Return which alerts matched at their key's latest event, and have not been forgotten."""
+        found: Mask = (alerts.seen > 0) & (alerts.seen + self.ttl_s[slots] >= seconds_of(now_us))
+        found |= alerts.is_pending() & self.has_key[slots]
         return found
 
-    def has_lasted(self, pairs: Pairs, slots: I8, now: Now) -> Mask:
-        """Return which pairs have been pending for `hold_s`, or for an unknown time, as in `is_cooling`."""
-        is_over: Mask = (pairs.since + self.hold_us[slots] <= now.at_us) | (pairs.since > now.latest_us)
-        is_over &= pairs.is_pending() & self.has_key[slots]
+    def has_lasted(self, alerts: Alerts, slots: I8, now: Now) -> Mask:
+        """Return which alerts have been pending for `hold_s`, or for an unknown time, as in `is_cooling`."""
+        is_over: Mask = (alerts.since + self.hold_us[slots] <= now.at_us) | (alerts.since > now.latest_us)
+        is_over &= alerts.is_pending() & self.has_key[slots]
         return is_over
 
-    def is_due(self, pairs: Pairs, slots: I8, now: Now) -> Mask:
-        """Return which pending pairs are to be reported."""
-        return self.has_lasted(pairs, slots, now) & ~self.is_cooling(pairs, slots, now)
+    def is_due(self, alerts: Alerts, slots: I8, now: Now) -> Mask:
+        """Return which pending alerts are to be reported."""
+        return self.has_lasted(alerts, slots, now) & ~self.is_cooling(alerts, slots, now)
 
-    def is_cooling(self, pairs: Pairs, slots: I8, now: Now) -> Mask:
-        """Return which pairs are in a cooldown. One that begins in the future is over: its age is unknown."""
-        cooldown_us, has_begun = self.cooldown_us[slots], (pairs.told != 0) & (pairs.told <= now.latest_us)
-        found: Mask = has_begun & (cooldown_us > 0) & (now.at_us < pairs.told + cooldown_us)
+    def is_cooling(self, alerts: Alerts, slots: I8, now: Now) -> Mask:
+        """Return which alerts are in a cooldown. One from the future is over: its age is unknown."""
+        cooldown_us, has_begun = self.cooldown_us[slots], (alerts.told != 0) & (alerts.told <= now.latest_us)
+        found: Mask = has_begun & (cooldown_us > 0) & (now.at_us < alerts.told + cooldown_us)
         return found
 
-    def seen_again(self, pairs: Pairs, slots: I8, now: Now) -> I8:
-        """Return `Pairs.seen` after another event; unchanged while it is only rounded up."""
+    def seen_again(self, alerts: Alerts, slots: I8, now: Now) -> I8:
+        """Return `Alerts.seen` after another event; unchanged while it is only rounded up."""
         seen_max = min(seconds_of(now.latest_us) + TTL_SLACK_S_MAX, SECONDS_MAX)
-        is_current = (pairs.seen >= seconds_of(now.at_us)) & (pairs.seen <= seen_max)
-        return np.where(is_current, pairs.seen, self.seen_now(slots, now.at_us))
+        is_current = (alerts.seen >= seconds_of(now.at_us)) & (alerts.seen <= seen_max)
+        return np.where(is_current, alerts.seen, self.seen_now(slots, now.at_us))
 
     def seen_now(self, slots: I8, now_us: int) -> I8:
-        """Return `Pairs.seen` for events at this time."""
+        """Return `Alerts.seen` for events at this time."""
         seen: I8 = np.minimum(seconds_of(now_us) + self._slack_s[slots], SECONDS_MAX)
         return seen
 
 
 def seconds_of(time_us: int) -> int:
-    """Round a time up to seconds, within the range of `Pairs.seen`."""
+    """Round a time up to seconds, within the range of `Alerts.seen`."""
     return min(max(-(-time_us // 1_000_000), 1), SECONDS_MAX)

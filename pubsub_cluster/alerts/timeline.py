@@ -1,6 +1,6 @@
-"""Lines up the events of a batch for each pair.
+"""Lines up the events of a batch for each alert.
 
-A pair sees all events of its key. Those that match its subscription are its *offers*. The others form *gaps*:
+An alert sees all events of its key. Those that match its subscription are its *offers*. Others form *gaps*:
 one before its first offer, and one after each offer. Which event of a gap ends the match depends on
 `clear_when`, so the caller finds that out, and passes it to `decide`.
 """
@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.alerts.pairs import NO_KEY, Mask, Pairs, pair_identities
+from pubsub_cluster.alerts.columns import NO_KEY, Alerts, Mask, alert_identities
 from pubsub_cluster.alerts.policies import Now, Policies
 from pubsub_cluster.base.arrays import I8, U4, U8
 from pubsub_cluster.base.grouping import distinct, lengths_of, mixed, run_starts, with_end
@@ -53,11 +53,11 @@ class Gaps(NamedTuple):
 
 def own_keys(rule: U8, queue: U4) -> U8:
     """Return the keys under which the cooldowns of offers without a key are remembered."""
-    return mixed(pair_identities(np.zeros_like(rule), rule, queue))
+    return mixed(alert_identities(np.zeros_like(rule), rule, queue))
 
 
 def needed_keys(keys: U8, offers: Offers) -> U8:
-    """Return the keys whose pairs a decision needs, ascending. `keys` has each event's key or `NO_KEY`."""
+    """Return the keys whose alerts a decision needs, ascending. `keys` has each event's key or `NO_KEY`."""
     if np.count_nonzero(keys) == len(keys):
         return distinct(keys)
     lacking = keys[offers.event] == NO_KEY
@@ -65,28 +65,28 @@ def needed_keys(keys: U8, offers: Offers) -> U8:
 
 
 class Timeline:
-    """The pairs that a batch concerns, with their offers and gaps.
+    """The alerts that a batch concerns, with their offers and gaps.
 
-    `known` has the pairs of the `needed_keys`. ``is_waiting(queues, sequences)`` says which notifications can
-    still leave their digests.
+    `known` has the alerts of the `needed_keys`. ``is_waiting(queues, sequences)`` says which notifications
+    can still leave their digests.
 
     Attributes
     ----------
-    before : Pairs
-        The offered pairs, then the other known ones. `source` has their indices in `known`, or -1.
-    is_edited : bool[pairs]
-        The subscription has another expression now, whose pair in `heirs` takes over at its first offer.
+    before : Alerts
+        The offered alerts, then the other known ones. `source` has their indices in `known`, or -1.
+    is_edited : bool[alerts]
+        The subscription has another expression now, whose alert in `heirs` takes over at its first offer.
     order : int64[m]
-        The offers by pair. `pair` and `has_key` are in this order.
-    heads, tails : int64[offered pairs]
-        The places there of each pair's first and last offer.
+        The offers by alert. `alert` and `has_key` are in this order.
+    heads, tails : int64[offered alerts]
+        The places there of each alert's first and last offer.
     gaps : Gaps
-        Those that can end a match. `gap_idx` has their indices among all: of each pair, then of each offer.
+        Those that can end a match. `gap_idx` has their indices among all: of each alert, then of each offer.
     """
 
     def __init__(
         self,
-        known: Pairs,
+        known: Alerts,
         keys: U8,
         offers: Offers,
         policies: Policies,
@@ -107,20 +107,20 @@ class Timeline:
         self._find_gaps(keys, offers.event[self.order], heirs)
 
     def begins_pending(self) -> Mask:
-        """Return which `gaps` come before any offer of a pending pair."""
+        """Return which `gaps` come before any offer of a pending alert."""
         found: Mask = np.append(self.before.is_pending(), False).take(self.gap_idx, mode="clip")
         return found
 
-    def _group(self, known: Pairs, key: U8, offers: Offers) -> None:
+    def _group(self, known: Alerts, key: U8, offers: Offers) -> None:
         if not (has_key := key != NO_KEY).all():
             key = np.where(has_key, key, own_keys(offers.rule, offers.queue))
-        identity = pair_identities(key, offers.rule, offers.queue)
+        identity = alert_identities(key, offers.rule, offers.queue)
         self.order = order = _stable_order(identity)
         self.heads = heads = run_starts(identity[order])
         lengths, firsts = lengths_of(with_end(heads, len(order))), order[heads]
-        self.tails, self.pair = heads + lengths - 1, np.arange(len(heads)).repeat(lengths)
+        self.tails, self.alert = heads + lengths - 1, np.arange(len(heads)).repeat(lengths)
         self.has_key = has_key[order]
-        offered = Pairs.padded(key[firsts], offers.rule[firsts], offers.queue[firsts])
+        offered = Alerts.padded(key[firsts], offers.rule[firsts], offers.queue[firsts])
         self.before, self.source = _with_known(offered, identity[firsts], known)
 
     def _find_gaps(self, keys: U8, event: I8, heirs: I8) -> None:
@@ -135,7 +135,7 @@ class Timeline:
         start = np.concatenate((ordered.searchsorted(before.key), offered + 1))
         stop = np.concatenate((high[heirs], following))
         self.gap_idx = at = (np.concatenate((self.was_matching, self.has_key)) & (start < stop)).nonzero()[0]
-        own = np.concatenate((np.arange(before.size), self.pair))[at]
+        own = np.concatenate((np.arange(before.size), self.alert))[at]
         self.gaps = Gaps(
             by_key, start[at], stop[at], before.key[own], before.handles()[own], before.queue[own]
         )
@@ -148,18 +148,18 @@ def _stable_order(values: U8) -> I8:
     return values.argsort(kind="stable") if (ordered[1:] == ordered[:-1]).any() else order
 
 
-def _heirs(pairs: Pairs, offered_count: int) -> I8:
-    """Return for each pair the offered one with its key, handle and queue; or its own index."""
-    heirs = np.arange(pairs.size)
-    if 0 < offered_count < pairs.size:
-        same = pair_identities(pairs.key, pairs.handles().astype(np.uint64), pairs.queue)
+def _heirs(alerts: Alerts, offered_count: int) -> I8:
+    """Return for each alert the offered one with its key, handle and queue; or its own index."""
+    heirs = np.arange(alerts.size)
+    if 0 < offered_count < alerts.size:
+        same = alert_identities(alerts.key, alerts.handles().astype(np.uint64), alerts.queue)
         order, others = same[:offered_count].argsort(), same[offered_count:]
         near = order.take(same[order].searchsorted(others), mode="clip")
         np.copyto(heirs[offered_count:], near, where=same[near] == others)
     return heirs
 
 
-def _with_known(offered: Pairs, identities: U8, known: Pairs) -> tuple[Pairs, I8]:
+def _with_known(offered: Alerts, identities: U8, known: Alerts) -> tuple[Alerts, I8]:
     """Return `Timeline.before` and `Timeline.source`. `identities` are those of `offered`, ascending."""
     if not known.size:
         return offered, np.full(offered.size, -1)

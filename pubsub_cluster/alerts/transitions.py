@@ -1,7 +1,7 @@
-"""The table of transitions in ``docs/reference/alarms.md``, for one pair at one moment.
+"""The table of transitions in ``docs/reference/alarms.md``, for one alert at one moment.
 
 `on_match` and `on_end` are the only statement of the rules. `MATCH` and `END` list their results for all
-arguments, so that NumPy can look up many pairs at once.
+arguments, so that NumPy can look up many alerts at once.
 """
 
 from __future__ import annotations
@@ -14,14 +14,14 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.alerts.pairs import Mask
+from pubsub_cluster.alerts.columns import Mask
 
 Codes = npt.NDArray[np.int8]
 ModeCodes = npt.NDArray[np.int16]
 
 
 class Phase(IntEnum):
-    """What the owner knows of a pair."""
+    """What the owner knows of an alert."""
 
     NORMAL = 0
     REPORTED = 1
@@ -42,7 +42,7 @@ class Action(IntEnum):
 
 
 class State(NamedTuple):
-    """The state of a pair."""
+    """The state of an alert."""
 
     phase: Phase
     is_cooling: bool

@@ -40,7 +40,7 @@ class QueueItem(msgspec.Struct, omit_defaults=True):
     error : str or None
         Why a dead letter's last delivery failed.
     state : {"matched", "cleared"} or None
-        Whether the thing matches or has stopped, if the queue has `notify_cleared`.
+        Whether the key matches or has stopped, if the queue has `notify_cleared`.
     """
 
     owner: str
@@ -72,7 +72,7 @@ class QueueItems(list[QueueItem]):
 
 
 class Alarm(msgspec.Struct, frozen=True):
-    """A thing that a queue has reported for a subscription, and not yet cleared.
+    """A key that a queue has reported for a subscription, and not yet cleared.
 
     Attributes
     ----------
@@ -82,7 +82,7 @@ class Alarm(msgspec.Struct, frozen=True):
         Of the subscription.
     since : int or None
         When it began, in microseconds since the epoch. None if 0.3.0 reported it, or the queue did before it
-        had `notify_cleared`; `key` is then None too, until the thing's next matching event.
+        had `notify_cleared`; `key` is then None too, until its next matching event.
     """
 
     key: Any

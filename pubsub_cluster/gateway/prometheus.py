@@ -51,7 +51,7 @@ QUEUE_FIGURES = (
     ("acknowledged_total", "Notifications acknowledged", "acknowledged"),
     ("failed_total", "Deliveries that failed", "failed"),
     ("refused_total", "Publications refused by a full queue", "refused"),
-    ("suppressed_total", "Matches that were no news or came during a cooldown", "suppressed"),
+    ("suppressed_total", "Matches that were duplicates or came during a cooldown", "suppressed"),
     ("withdrawn_total", "Notifications that left a digest as out of date", "withdrawn"),
     ("without_key_total", "Matches of events that lack the key", "without_key"),
     ("not_remembered_total", "Matches that will repeat because of remembered_max", "not_remembered"),

@@ -112,8 +112,8 @@ def match_stream(
         Leave out the invalid rules of a table or of files, and name them in each micro-batch's notes. By
         default, no change applies while one rule is invalid.
     key : str or list of str, optional
-        The attribute that identifies a thing. The stream then reports only what a queue with this key would,
-        and honours `clear_when`. Rows also have ``owner``, ``key``, ``state`` and ``sequence``.
+        The attribute that says what an event is about. The stream reports only what a queue with this key
+        would, and honours `clear_when`. Rows also have ``owner``, ``key``, ``state`` and ``sequence``.
     order_by : str, optional
         A time or version attribute. With a `key`, it is required unless the events come from Kafka.
     cooldown_s, repeat, notify_cleared, key_ttl_s

@@ -95,7 +95,7 @@ class QueueSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     @property
     def filters(self) -> bool:
-        """Whether it takes only the matches that are news."""
+        """Whether it deduplicates its matches."""
         return self.key is not None or self.cooldown_s > 0
 
 
@@ -224,7 +224,9 @@ def _check_alerts(settings: QueueSettings) -> None:
     }
     for name, is_given in given.items():
         if is_given and settings.key is None:
-            raise CallerError(f"`{name}` needs a `key`", remedy="Give the attribute that identifies a thing.")
+            raise CallerError(
+                f"`{name}` needs a `key`", remedy="Give the attribute that says what an event is about."
+            )
     if settings.notify_cleared and settings.webhook is not None and settings.webhook.body == "event":
         raise CallerError(
             "a webhook that posts only the event cannot show the `state` of `notify_cleared`",

@@ -7,9 +7,9 @@ import numpy as np
 import pytest
 
 from pubsub_cluster.alerts import decision
+from pubsub_cluster.alerts.columns import NO_ALERTS, joined
 from pubsub_cluster.alerts.decision import decide, decide_new
 from pubsub_cluster.alerts.packing import Packs, pack, unpack
-from pubsub_cluster.alerts.pairs import NO_PAIRS, joined
 from pubsub_cluster.alerts.policies import Now, Policies
 from pubsub_cluster.alerts.timeline import Offers, Timeline
 from pubsub_cluster.alerts.transitions import (
@@ -67,25 +67,25 @@ def test_a_batch_gives_what_its_events_do_in_turn(settings, seed):
         known, (keys, offers) = unpack(stored), offers_of(events)
         gaps = (line := Timeline(known, keys, offers, policies, NOW, None)).gaps
         found = decide(line, gaps.start)
-        news = offers.event[found.is_news], offers.rule[found.is_news] >> np.uint64(32)
+        reports = offers.event[found.is_notified], offers.rule[found.is_notified] >> np.uint64(32)
         cleared = gaps.events[gaps.start[found.cleared]], gaps.handle[found.cleared]
-        assert set(zip(*news, strict=True)) == expected[Action.REPORT]
+        assert set(zip(*reports, strict=True)) == expected[Action.REPORT]
         assert set(zip(*cleared, strict=True)) == expected[Action.CLEAR]
         stored = pack(joined([known.take(np.delete(np.arange(known.size), found.replaced)), found.after]))
 
 
 @pytest.mark.parametrize("settings", [{}, {"cooldown_s": 5}, {"digest_s": 5}])
-def test_the_shortcut_for_new_things_gives_the_same(settings):
+def test_the_shortcut_for_new_keys_gives_the_same(settings):
     def outcome(found):
         columns = *found.after, found.digested, found.was_waiting, found.is_told
-        return found.is_news.tolist(), sorted(zip(*columns, strict=True))
+        return found.is_notified.tolist(), sorted(zip(*columns, strict=True))
 
     arguments = (
         *offers_of([(7, [1, 2]), (5, []), (3, [2])]),
         Policies({1: QueueSettings(key="k", **settings)}),
         NOW,
     )
-    line = Timeline(NO_PAIRS, *arguments, None)
+    line = Timeline(NO_ALERTS, *arguments, None)
     assert outcome(decide_new(*arguments)) == outcome(decide(line, line.gaps.start))
 
 

@@ -25,9 +25,9 @@ from pubsub_cluster.coordinator.delivery.durable import (
     searches,
     timers,
 )
-from pubsub_cluster.coordinator.delivery.durable.news import expiry, memory
+from pubsub_cluster.coordinator.delivery.durable.deduplication import expiry, memory
 from pubsub_cluster.coordinator.delivery.durable.state import table
-from pubsub_cluster.coordinator.delivery.durable.storm import buckets, news, writer
+from pubsub_cluster.coordinator.delivery.durable.storm import buckets, deduplication, writer
 from pubsub_cluster.coordinator.handlers import describe, search
 from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.protocol.queues import ACTIONS
@@ -47,13 +47,13 @@ STEPS = {
     lanes: ["STEP_ITEMS"],
     outbox: ["STEP_SHARES"],
     searches: ["STEP_ROWS"],
-    memory: ["AT_ONCE_PAIRS_MAX"],
+    memory: ["AT_ONCE_ALERTS_MAX"],
     expiry: ["PAGE_ROWS"],
     table: ["READ_KEYS"],
     erasure: ["CHECKPOINT_CHUNKS", "STEP_ROWS"],
     timers: ["PAGE_ROWS"],
     open_alarms: ["STEP_ROWS"],
-    news: ["STEP_WITHDRAWALS"],
+    deduplication: ["STEP_WITHDRAWALS"],
     search: ["ROWS_PER_READ"],
 }
 ARRAY_STEPS = {

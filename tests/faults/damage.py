@@ -26,12 +26,12 @@ import numpy as np
 import zmq
 
 from pubsub_cluster import Cluster
+from pubsub_cluster.alerts.columns import Alerts
 from pubsub_cluster.alerts.packing import pack
-from pubsub_cluster.alerts.pairs import Pairs
 from pubsub_cluster.base.errors import StartError, StoreError
 from pubsub_cluster.base.grouping import mixed
 from pubsub_cluster.coordinator.access.accounts import Accounts
-from pubsub_cluster.coordinator.delivery.durable.news.memory import Change
+from pubsub_cluster.coordinator.delivery.durable.deduplication.memory import Change
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.delivery.durable.state.jobs import Update
 from pubsub_cluster.coordinator.delivery.durable.stored import RecordHeader
@@ -66,7 +66,7 @@ class Opened(NamedTuple):
     queues: dict[str, list[Any]]
     dropped: int
     is_reported: bool
-    pairs: frozenset = frozenset()
+    alerts: frozenset = frozenset()
 
 
 def build(root: Path) -> list[Path]:
@@ -121,10 +121,10 @@ def build(root: Path) -> list[Path]:
 
 def add_alert_state(outbox: OutboxDriver) -> None:
     outbox.create_queue("keyed", key="k")
-    pairs, recorder = Pairs.zeros(len(KEYS))._replace(key=KEYS, rule=KEYS), outbox.service.recorder
-    pairs.queue[:], pairs.seen[:] = outbox.service.outbox.queues.named("default", "keyed").number, 2**32 - 1
+    alerts, recorder = Alerts.zeros(len(KEYS))._replace(key=KEYS, rule=KEYS), outbox.service.recorder
+    alerts.queue[:], alerts.seen[:] = outbox.service.outbox.queues.named("default", "keyed").number, 2**32 - 1
     header = RecordHeader(0, "p", "keyed", 0, [], [0], [1])
-    recorder._write(header, [b"-"], Change(Update(KEYS.tolist(), pack(pairs))), 0.0)
+    recorder._write(header, [b"-"], Change(Update(KEYS.tolist(), pack(alerts))), 0.0)
     outbox.until(lambda: not recorder.is_writing)
 
 
@@ -195,10 +195,10 @@ def open_stores(data_dir: Path) -> Opened:
                 (one["owner"], one["acknowledged"]) for one in outbox.status()["receivers"]
             )
             queues = {owner: outbox.receive(owner) for owner, _ in data["receivers"]}
-            pairs = frozenset(
+            alerts = frozenset(
                 zip(*outbox.result_of(outbox.service.memory.table.find(KEYS, 1 << 20)), strict=True)
             )
-            return Opened(data, queues, outbox.status()["dropped"], bool(warnings), pairs)
+            return Opened(data, queues, outbox.status()["dropped"], bool(warnings), alerts)
 
 
 def open_cluster(data_dir: Path) -> Opened:
@@ -222,10 +222,10 @@ def judge(data_dir: Path, expected: Opened, read: Callable[[Path], Opened]) -> s
     except (StoreError, StartError):
         return REFUSED if is_found else "refused, but not found by verify"
     # A lookup cannot tell a lost key from a new one, so the check after each start reports that.
-    if found.pairs != expected.pairs and not (is_found and found.pairs < expected.pairs):
+    if found.alerts != expected.alerts and not (is_found and found.alerts < expected.alerts):
         return "wrong alert state"
     if found[:3] == expected[:3]:
-        return REPORTED if found.is_reported or found.pairs != expected.pairs else INTACT
+        return REPORTED if found.is_reported or found.alerts != expected.alerts else INTACT
     if not (found.is_reported and is_found):
         return "not found by verify" if found.is_reported else "silent loss"
     # Only settings and notifications may be missing, and the latter must be counted.

@@ -282,7 +282,7 @@ def test_only_listed_modules_read_the_wall_clock() -> None:
     expected.append("coordinator/delivery/durable/consumers.py: time.time_ns")
     expected.append("client/operations/calls.py: time.time_ns")  # `explain` judges a validity window
     # A daily digest is due at a time of day, and an event must not come from the future.
-    readers = ("news/lateness.py: time.time_ns",)
+    readers = ("deduplication/lateness.py: time.time_ns",)
     readers += ("digest_times.py: time.time",) * 2
     expected += [f"coordinator/delivery/durable/{reader}" for reader in readers]
     assert sorted(users) == sorted([*expected, "client/operations/accounts.py: time.time"])

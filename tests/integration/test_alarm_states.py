@@ -9,7 +9,7 @@ import pytest
 from pubsub_cluster import Engine
 from pubsub_cluster.api.encoding import publication_of
 from pubsub_cluster.base.errors import LimitError
-from pubsub_cluster.coordinator.delivery.durable.news import memory
+from pubsub_cluster.coordinator.delivery.durable.deduplication import memory
 from pubsub_cluster.coordinator.delivery.durable.storm import buckets
 from pubsub_cluster.coordinator.subscriptions import change_queue
 from pubsub_cluster.protocol.batch import payload_from_dicts
@@ -19,7 +19,7 @@ from pubsub_cluster.registry import held
 from tests.simulation.cluster import SimulatedCluster
 from tests.support.alarm_messages import told
 from tests.support.clusters import next_generation
-from tests.support.news_model import NewsModel, message_of
+from tests.support.deduplication_model import DeduplicationModel, message_of
 from tests.support.queue_items import drain
 
 QUEUES = {
@@ -81,8 +81,8 @@ def edit(client, rules, draw, step):
 @pytest.mark.heavy
 def test_all_settings_agree_with_the_model_across_kills_resends_and_edits():
     draw, numbers, rules, now_s = random.Random(27), itertools.count(), {}, 1_000
-    models = {name: NewsModel(**settings) for name, settings in QUEUES.items()}
-    last_told, last_news_s = {name: {} for name in QUEUES}, {name: {} for name in QUEUES}
+    models = {name: DeduplicationModel(**settings) for name, settings in QUEUES.items()}
+    last_told, last_report_s = {name: {} for name in QUEUES}, {name: {} for name in QUEUES}
 
     def publish(events, kills=False):
         events = [one | {"n": next(numbers)} for one in events]
@@ -106,9 +106,9 @@ def test_all_settings_agree_with_the_model_across_kills_resends_and_edits():
             items = drain(client, name)
             assert sorted(message_of(one, *one.ids) for one in items) == model.drain(), QUEUES[name]
             for one in items:
-                pair = model.key_of(one.event), *one.ids
-                assert one.state != "cleared" or last_told[name][pair] == "matched"
-                last_told[name][pair], last_news_s[name][pair] = one.state, one.matched_at // 10**6
+                alert = model.key_of(one.event), *one.ids
+                assert one.state != "cleared" or last_told[name][alert] == "matched"
+                last_told[name][alert], last_report_s[name][alert] = one.state, one.matched_at // 10**6
 
     with SimulatedCluster(injected_clock=True) as cluster, cluster.client() as client:
         for name, settings in QUEUES.items():
@@ -119,12 +119,12 @@ def test_all_settings_agree_with_the_model_across_kills_resends_and_edits():
                 client.queue_purge("q0")  # answered once all acknowledgements are stored
             for _ in range(2):
                 now_s += draw.choice([0, 1, 1, 9])
-                things = [
+                key_fields = [
                     {"k": draw.choice([None, 1, 2, "x"]), "j": draw.randrange(2)}
                     for _ in range(draw.randint(1, 6))
                 ]
                 publish(
-                    [one | ({"v": draw.randrange(10)} if draw.random() < 0.8 else {}) for one in things],
+                    [one | ({"v": draw.randrange(10)} if draw.random() < 0.8 else {}) for one in key_fields],
                     kills,
                 )
                 kills = False
@@ -143,11 +143,13 @@ def test_all_settings_agree_with_the_model_across_kills_resends_and_edits():
     active = [id for id, rule in rules.items() if rule.enabled]
     assert active
     for (name, model), event, id in itertools.product(models.items(), final, active):
-        pair = model.key_of(event), id
+        alert = model.key_of(event), id
         if model.notifies:
-            assert last_told[name][pair] == ("matched" if event["v"] else "cleared")
+            assert last_told[name][alert] == ("matched" if event["v"] else "cleared")
         if event["v"]:
-            assert last_news_s[name][pair] >= (now_s if model.cooldown_s and not model.replaces else began_s)
+            assert last_report_s[name][alert] >= (
+                now_s if model.cooldown_s and not model.replaces else began_s
+            )
 
 
 def test_one_event_clears_one_rule_and_matches_another(client):

@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 
 from pubsub_cluster.base.errors import BusyError, StoreError
-from pubsub_cluster.coordinator.delivery.durable.news import expiry
+from pubsub_cluster.coordinator.delivery.durable.deduplication import expiry
 from pubsub_cluster.coordinator.delivery.durable.outbox_format import StoredRecord
 from pubsub_cluster.coordinator.delivery.durable.state import table
 from pubsub_cluster.coordinator.maintenance import damage, jobs
@@ -46,7 +46,7 @@ def test_a_start_reads_no_state_and_the_check_of_a_large_one_comes_later(cluster
     assert len(drain(client)) == 100
     cluster.stop()
     cluster.disk.on_read = reads.append
-    cluster.patch.setattr(damage, "PROMPT_PAIRS_MAX", 10)
+    cluster.patch.setattr(damage, "PROMPT_ALERTS_MAX", 10)
     cluster.patch.setattr(damage.reading, "check", lambda *_: checks.append(1) or (0, None))
     cluster.start().advance(60)
     assert not (reads or checks) and client.queue_get("q")["remembered"] == 100 * RULES
@@ -63,7 +63,7 @@ def test_a_cluster_that_never_restarts_checks_its_state_every_day(cluster, clien
     assert len(checks) == 2
 
 
-def test_the_cache_has_a_limit_and_new_things_need_no_read(cluster, client):
+def test_the_cache_has_a_limit_and_new_keys_need_no_read(cluster, client):
     cluster.patch.setattr(table, "CACHE_SIZE_BYTES", 10 * table.ENTRY_SIZE_BYTES)
     cluster.disk.on_read = (reads := []).append
     for first in range(0, 100, 10):
@@ -86,7 +86,7 @@ def test_other_tenants_are_served_while_a_read_waits(cluster, client):
 
 
 @pytest.mark.parametrize("cause", ["expiry", "deletion", "deletion and crash", "leaver"])
-def test_pairs_are_freed_on_a_full_disk_and_refused_batches_leave_none(cluster, client, cause):
+def test_alerts_are_freed_on_a_full_disk_and_refused_batches_leave_none(cluster, client, cause):
     client.publish(listings(300))
     drain(client)
     if cause == "leaver":
@@ -163,7 +163,7 @@ def test_listeners_get_their_own_events_of_a_group(cluster, client, options):
 
 
 def test_discards_do_not_have_a_large_state_read_again_and_again(cluster, client):
-    cluster.patch.setattr(expiry, "PAIRS_PER_S", 1)
+    cluster.patch.setattr(expiry, "ALERTS_PER_S", 1)
     cluster.disk.on_read = (reads := []).append
     for first in range(0, 500, 100):
         client.publish(listings(first, first + 100))

@@ -115,7 +115,7 @@ def test_a_time_is_the_same_key_in_a_dictionary_and_in_a_table(client, key):
     assert len(drain(client, "q")) == 3
 
 
-def test_a_thing_that_an_edit_left_out_is_news_after_the_edit_is_undone(client):
+def test_a_key_that_an_edit_left_out_is_reported_after_the_edit_is_undone(client):
     client.queue_put("q", key="k", digest_s=1e-3)
     client.subscribe("p < 900", id="a")
     client.publish([{"k": 1, "p": 500}, {"k": 2, "p": 50}])
@@ -151,7 +151,7 @@ def test_unsubscribing_can_discard_the_backlog_and_the_state(client):
         client.subscribe("k > 0", owner=owner)
     client.publish([{"k": 1}, {"k": 2}])
     assert client.unsubscribe_owner("eva", discard=True) == 1
-    wait_until(lambda: client.queue_get("keyed")["remembered"] == 2, "eva's pairs are forgotten")
+    wait_until(lambda: client.queue_get("keyed")["remembered"] == 2, "eva's alerts are forgotten")
     client.publish({"k": 1})
     assert [[one.owner for one in drain(client, name)] for name in ("plain", "keyed")] == [
         ["ann"] * 3,

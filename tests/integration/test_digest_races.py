@@ -3,7 +3,7 @@
 import pytest
 
 from pubsub_cluster.base.errors import ReplyTimeoutError
-from pubsub_cluster.coordinator.delivery.durable.news import memory
+from pubsub_cluster.coordinator.delivery.durable.deduplication import memory
 from pubsub_cluster.coordinator.delivery.durable.retest import Retest
 from tests.simulation.cluster import SimulatedCluster
 
@@ -12,7 +12,7 @@ from tests.simulation.cluster import SimulatedCluster
 def cluster(request):
     with SimulatedCluster() as cluster:
         if request.param == "storm":
-            cluster.patch.setattr(memory, "AT_ONCE_PAIRS_MAX", 0)
+            cluster.patch.setattr(memory, "AT_ONCE_ALERTS_MAX", 0)
         yield cluster
 
 
@@ -50,7 +50,7 @@ def told(cluster, client):
     ("updates", "limit", "expected"),
     [([40], 50, [40]), ([40, 30], 50, [30]), ([40, 30], 95, [90]), ([60], 50, []), ([40, 200], 50, [])],
 )
-def test_an_update_arrives_only_if_the_lease_leaves_the_thing_out(
+def test_an_update_arrives_only_if_the_lease_leaves_the_key_out(
     cluster, client, slow, updates, limit, expected
 ):
     delay_retests(cluster, 2.0)

@@ -37,7 +37,7 @@ def cluster():
 @pytest.fixture
 def client(cluster):
     with cluster.client() as client:
-        client.queue_put("alerts", key="thing", owners=["ann"])
+        client.queue_put("alerts", key="listing", owners=["ann"])
         yield client
 
 
@@ -81,7 +81,7 @@ def consume_slowly(cluster):
 @pytest.mark.parametrize("publish", [as_stream, as_columns, as_pending])
 @pytest.mark.parametrize("backlog_max", [1_000, 4])
 def test_every_rise_is_told_in_order(cluster, client, publish, backlog_max):
-    client.queue_put("alerts", key="thing", owners=["ann"], backlog_max=backlog_max, on_full="refuse")
+    client.queue_put("alerts", key="listing", owners=["ann"], backlog_max=backlog_max, on_full="refuse")
     cluster.workers.rates, cluster.workers.slow_s = {"slow": 0.2}, 0.01  # so that later batches overtake
     batches, found = generated(backlog_max, LARGE_COUNT), consume_slowly(cluster)
     publish(client, batches)
@@ -100,18 +100,20 @@ def test_a_client_that_names_no_batch_gets_the_order_of_arrival(cluster, client,
 
 def test_nothing_counts_after_the_rejected_batch_of_a_stream(client):
     with pytest.raises(LimitError):
-        list(client.publish_stream([[reading(0)], TOO_MANY, [reading(1, thing=1)], [reading(2, thing=2)]]))
-    client.publish([reading(3, thing=3)])
+        list(
+            client.publish_stream([[reading(0)], TOO_MANY, [reading(1, listing=1)], [reading(2, listing=2)]])
+        )
+    client.publish([reading(3, listing=3)])
     assert told(client) == [0, 3]
 
 
 def test_a_batch_that_is_given_up_holds_back_no_other(client):
-    client.queue_put("alerts", key="thing", owners=["ann"], backlog_max=2, on_full="refuse")
+    client.queue_put("alerts", key="listing", owners=["ann"], backlog_max=2, on_full="refuse")
     client.publish([reading(0)])
     client._session.timeout_s = 1.0
-    refused = client.publish_soon([reading(1, thing=1), reading(2, thing=2)])
+    refused = client.publish_soon([reading(1, listing=1), reading(2, listing=2)])
     client._session.timeout_s = WAIT_S_MAX
-    client.publish([reading(3, thing=3)])
+    client.publish([reading(3, listing=3)])
     assert refused.done
     with pytest.raises((BusyError, ReplyTimeoutError)):
         refused.result()

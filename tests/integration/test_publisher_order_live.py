@@ -60,6 +60,6 @@ def test_order_in_a_real_cluster():
             check_that_the_gateways_callers_do_not_wait_for_each_other,
             check_that_order_outlasts_kills,
         ):
-            client.queue_put("alerts", key="thing", owners=["ann"])
+            client.queue_put("alerts", key="listing", owners=["ann"])
             check(cluster, client)
             client.queue_delete("alerts")

@@ -13,7 +13,7 @@ import pytest
 
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.coordinator.delivery.durable import timers
-from pubsub_cluster.coordinator.delivery.durable.news import memory
+from pubsub_cluster.coordinator.delivery.durable.deduplication import memory
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE
 from pubsub_cluster.coordinator.delivery.durable.state import newest
 from pubsub_cluster.protocol.health import health
@@ -54,7 +54,7 @@ def sql(cluster, statement):
 
 
 @dataclass
-class Pair:
+class Alert:
     state: str = "normal"
     since_s: float = 0
     told_s: float = -math.inf
@@ -66,16 +66,16 @@ class Model:
 
     def __init__(self, order_by):
         self.settings, self.newest = {"order_by": order_by}, {}
-        self.pairs, self.messages = defaultdict(Pair), defaultdict(list)
+        self.alerts, self.messages = defaultdict(Alert), defaultdict(list)
 
     def run_timers(self, now_s):
-        for name, pair in self.pairs.items():
+        for name, alert in self.alerts.items():
             due_s = max(
-                pair.since_s + (self.settings["hold_s"] or 0), pair.told_s + self.settings["cooldown_s"]
+                alert.since_s + (self.settings["hold_s"] or 0), alert.told_s + self.settings["cooldown_s"]
             )
-            if pair.state == "pending" and now_s >= due_s:
-                pair.state, pair.told_s = "reported", now_s
-                self.messages[name].append((pair.event, "matched"))
+            if alert.state == "pending" and now_s >= due_s:
+                alert.state, alert.told_s = "reported", now_s
+                self.messages[name].append((alert.event, "matched"))
 
     def take(self, event, thresholds, now_s):
         if self.settings["order_by"] and event["t"] is not None:
@@ -83,18 +83,18 @@ class Model:
                 return
             self.newest[event["room"]] = event["t"]
         for above in thresholds:
-            pair = self.pairs[name := (event["room"], str(above))]
+            alert = self.alerts[name := (event["room"], str(above))]
             may_begin = (
-                self.settings["hold_s"] is not None or now_s >= pair.told_s + self.settings["cooldown_s"]
+                self.settings["hold_s"] is not None or now_s >= alert.told_s + self.settings["cooldown_s"]
             )
             if event["v"] > above:
-                pair.event = event["n"]
-                if pair.state == "normal" and may_begin:
-                    pair.state, pair.since_s = "pending", now_s
+                alert.event = event["n"]
+                if alert.state == "normal" and may_begin:
+                    alert.state, alert.since_s = "pending", now_s
             elif event["v"] < above - 1:
-                if pair.state == "reported":
+                if alert.state == "reported":
                     self.messages[name].append((event["n"], "cleared"))
-                pair.state = "normal"
+                alert.state = "normal"
         self.run_timers(now_s)
 
 
@@ -138,7 +138,9 @@ def test_messages_and_open_alarms_equal_the_model(seed, monkeypatch):
                     found[item.event["room"], rule].append((item.event["n"], item.state))
             assert found == model.messages
             expected = [
-                (*pair, one.since_s * 10**6) for pair, one in model.pairs.items() if one.state == "reported"
+                (*alert, one.since_s * 10**6)
+                for alert, one in model.alerts.items()
+                if one.state == "reported"
             ]
             assert sorted((one.key, one.id, one.since) for one in client.queue_active(name)) == sorted(
                 expected
@@ -164,7 +166,7 @@ def test_an_alarm_that_has_lasted_is_reported_even_if_its_end_comes_before_the_t
     cluster, client, is_storm
 ):
     cluster.patch.setattr(timers.Timers, "tick", lambda *_: None)
-    cluster.patch.setattr(memory, "AT_ONCE_PAIRS_MAX", 0 if is_storm else 100)
+    cluster.patch.setattr(memory, "AT_ONCE_ALERTS_MAX", 0 if is_storm else 100)
     put(client, hold_s=60)
     read(client, 9, 10)
     cluster.advance(61)

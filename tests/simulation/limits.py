@@ -17,12 +17,12 @@ TINY = {
     },
     "delivery.durable.lanes": {"REPLAYED_RUN_MAX": (2,), "STEP_ITEMS": (1, 3)},
     "delivery.durable.merging": {"UNMERGED_MAX": (1, 3), "MERGED_SHARES": (8,)},
-    "delivery.durable.news.memory": {
-        "AT_ONCE_PAIRS_MAX": (8,),
+    "delivery.durable.deduplication.memory": {
+        "AT_ONCE_ALERTS_MAX": (8,),
         "AT_ONCE_GAPS_MAX": (4,),
         "AT_ONCE_KEYS_MAX": (3,),
     },
-    "delivery.durable.news.expiry": {"PAGE_ROWS": (8,), "INTERVAL_S": (0.5,), "PAUSE_S": (0.1,)},
+    "delivery.durable.deduplication.expiry": {"PAGE_ROWS": (8,), "INTERVAL_S": (0.5,), "PAUSE_S": (0.1,)},
     "delivery.durable.outbox": {"STEP_SHARES": (1, 3), "NARROWED_ENTRIES_MIN": (2,), "NARROWED_RATIO": (2,)},
     "delivery.durable.progress": {"CHECKPOINT_CREDIT": (0, 4)},
     "delivery.durable.outbox_store": {"FREE_PAGES_KEPT": (0,), "PAGES_PER_SHRINK": (2,)},
@@ -40,7 +40,7 @@ TINY = {
     },
     "delivery.durable.state.writing": {"DELETED_ROWS": (3,), "DELETED_MARKS": (6,)},
     "delivery.durable.storm.buckets": {"STEP_MATCHES": (8, 32)},
-    "delivery.durable.storm.news": {"STEP_WITHDRAWALS": (2,)},
+    "delivery.durable.storm.deduplication": {"STEP_WITHDRAWALS": (2,)},
     "delivery.durable.storm.writer": {"WRITE_SIZE_BYTES": (300, 2_000), "CACHED_SIZE_BYTES": (500,)},
     "delivery.durable.state.newest": {"JOURNAL_ENTRIES": (20, 60), "STEP_ENTRIES": (2,)},
     "delivery.durable.open_alarms": {"STEP_ROWS": (2,), "STEP_SIZE_BYTES": (100,), "LISTING_S_MAX": (0,)},
@@ -80,7 +80,7 @@ def shrink(patch, random):
         if random.random() < TINY_SHARE
     }
     if random.random() < TINY_SHARE:
-        chosen["alerts.packing", "PACK_PAIRS_MAX"] = 4
+        chosen["alerts.packing", "PACK_ALERTS_MAX"] = 4
     for (module, name), value in (PACE | chosen).items():
         for holder in _holders(module, name):
             patch.setattr(holder, name, value)

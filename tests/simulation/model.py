@@ -10,7 +10,7 @@ from collections import defaultdict
 from typing import NamedTuple
 
 from pubsub_cluster.base.tenants import tenant_of, unqualified
-from tests.support.news_model import ACTIONS, END, MATCH, MATCH_IN_COOLDOWN
+from tests.support.deduplication_model import ACTIONS, END, MATCH, MATCH_IN_COOLDOWN
 
 STEP_BACK_S = 1.0  # a cooldown that began further in the future is over
 

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from pubsub_cluster.client.queue_items import items_of
 from pubsub_cluster.coordinator.delivery.durable.chunks import decode_chunk
-from pubsub_cluster.coordinator.delivery.durable.news.origins import origins_of
+from pubsub_cluster.coordinator.delivery.durable.deduplication.origins import origins_of
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import AddChunks, AddQueue, StoredRecord
 from pubsub_cluster.coordinator.delivery.durable.state.jobs import Update
 from pubsub_cluster.coordinator.delivery.durable.stored import Checkpoint, MergeRecords
@@ -183,7 +183,7 @@ class Oracle(logging.Handler):
             require(not header["refused"], "valid events are accepted", header)
             batch.answered_s = min(batch.answered_s, self._clock.now_s)
             if batch.counted is None:
-                self._count(batch, {}, changes_pairs=False)
+                self._count(batch, {}, changes_alerts=False)
         batch.arrival, batch.has_chunks = None, False
 
     def _on_jobs(self, jobs):
@@ -206,7 +206,7 @@ class Oracle(logging.Handler):
                 self._on_record(job)
 
     def _on_record(self, record):
-        update, members = record.pairs, record.header.publications()
+        update, members = record.alerts, record.header.publications()
         chunks = self._chunks.pop(record.header.number, {}) | dict(enumerate(record.chunks))
         self.seen["shared record"] += len(members) > 1
         has_update = update is not None and bool(update.keys or update.nonce in self._storms)
@@ -244,16 +244,18 @@ class Oracle(logging.Handler):
                 self.trace("stored", queue.name, share.first, own)
         return found
 
-    def _count(self, batch, stored, changes_pairs):
+    def _count(self, batch, stored, changes_alerts):
         queues, attempt, earlier = self.queues_of(batch.tenant), batch.attempts[-1], batch.earlier
         keyed = [one for one in queues if one.model]
-        has_effect = changes_pairs or any(one in stored for one in keyed)
+        has_effect = changes_alerts or any(one in stored for one in keyed)
         self.trace("counts", batch.id, attempt, has_effect)
         if batch.counted is not None:
             self.seen["repeated batch"] += 1
             is_same_life = batch.counted.life == self.life
             require(
-                not (has_effect and (is_same_life or batch.is_remembered)), "a resent batch is no news", batch
+                not (has_effect and (is_same_life or batch.is_remembered)),
+                "a resent batch is a duplicate",
+                batch,
             )
             require(self._evicts_replies or not is_same_life, "a resent batch is stored once", batch)
             queues = [one for one in queues if (has_effect if one.model else one in stored)]

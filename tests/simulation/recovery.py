@@ -3,7 +3,7 @@
 import contextlib
 import sqlite3
 
-from pubsub_cluster.coordinator.delivery.durable.news import expiry
+from pubsub_cluster.coordinator.delivery.durable.deduplication import expiry
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE
 from pubsub_cluster.coordinator.delivery.durable.state import reading
 from pubsub_cluster.protocol.health import health
@@ -111,7 +111,7 @@ def _check_space(world, client):
         table = cluster.parts.durable.memory.table
         require(reading.check(connection, table.totals()) == (0, None), "the alert state is intact")
         stored = reading.restore(connection, table.totals())
-        require(reading.count_pairs(connection) == stored.counts, "pairs are counted", stored.counts)
+        require(reading.count_alerts(connection) == stored.counts, "alerts are counted", stored.counts)
         left["storms"] = len(stored.storms)
     status = client.status()
     left |= {name: status["delivery_queues"][name] for name in ("backlog", "leased", "size_bytes")}

@@ -5,7 +5,7 @@ from collections import Counter
 import pytest
 
 from pubsub_cluster.coordinator.delivery.durable import outbox_format
-from pubsub_cluster.coordinator.delivery.durable.news.memory import Memory
+from pubsub_cluster.coordinator.delivery.durable.deduplication.memory import Memory
 from pubsub_cluster.coordinator.delivery.durable.timers import Timers
 from pubsub_cluster.coordinator.requests import DECLARATIONS
 from pubsub_cluster.protocol.queues import ACTIONS
@@ -54,7 +54,7 @@ def test_a_seed_repeats_every_event_at_the_same_time():
     assert first == list(map(events, range(3))) and first[0] != first[1]
 
 
-def test_pairs_that_outlive_a_failed_write_are_noticed(monkeypatch):
+def test_alerts_that_outlive_a_failed_write_are_noticed(monkeypatch):
     monkeypatch.setattr(Memory, "failed", lambda *_: None)
     with pytest.raises(Violation):
         for seed in range(SEEDS):

@@ -1,5 +1,5 @@
 """Alert state as comparable rows."""
 
 
-def rows_of(pairs):
-    return sorted(zip(*(column.tolist() for column in pairs), strict=True))
+def rows_of(alerts):
+    return sorted(zip(*(column.tolist() for column in alerts), strict=True))

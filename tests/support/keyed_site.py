@@ -10,8 +10,8 @@ from pubsub_cluster.alerts.timeline import NEVER
 from pubsub_cluster.coordinator.delivery.durable.endings import Endings
 from pubsub_cluster.coordinator.events.event_keys import BatchKeys
 from pubsub_cluster.protocol.batch import events_as_json, payload_from_dicts
+from tests.support.deduplication_model import message_of
 from tests.support.intake_catalogue import Catalogue
-from tests.support.news_model import message_of
 from tests.support.outbox_driver import OutboxDriver
 
 QUEUES = {

@@ -10,7 +10,7 @@ from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from tests.support.clusters import WAIT_S_MAX
 
 MATCHES_MAX = 100
-FILLER = {"thing": -1, "price": 0, "n": -1, "noise": 0}
+FILLER = {"listing": -1, "price": 0, "n": -1, "noise": 0}
 TOO_MANY = [FILLER | {"noise": 1}] * (MATCHES_MAX + 1)
 
 
@@ -26,8 +26,8 @@ def started(kind, **settings):
         yield cluster
 
 
-def reading(n, price=200, thing=0):
-    return FILLER | {"thing": thing, "price": price, "n": n}
+def reading(n, price=200, listing=0):
+    return FILLER | {"listing": listing, "price": price, "n": n}
 
 
 def generated(seed, large_count=5_000):
@@ -44,9 +44,9 @@ def generated(seed, large_count=5_000):
 def rises(batches):
     prices, found = {}, []
     for event in (event for batch in batches for event in batch):
-        if event["price"] > prices.get(event["thing"], 0):
+        if event["price"] > prices.get(event["listing"], 0):
             found.append(event["n"])
-        prices[event["thing"]] = event["price"]
+        prices[event["listing"]] = event["price"]
     return found
 
 

@@ -770,7 +770,7 @@ export interface components {
         };
         /**
          * Alarm
-         * @description A thing that has been reported for a subscription and not cleared. `since` is in microseconds.
+         * @description A key that has been reported for a subscription and not cleared. `since` is in microseconds.
          */
         Alarm: {
             id: string;
@@ -1205,11 +1205,11 @@ export interface components {
             queued_per_s: number;
             /** @description Publications refused because it was full. */
             refused: number;
-            /** @description Pairs of a key and a subscription. */
+            /** @description Alerts: one for each key and subscription. */
             remembered: number;
             repeat: boolean;
             size_bytes: number;
-            /** @description Matches that were no news, or came during a cooldown. */
+            /** @description Matches that were duplicates, or came during a cooldown. */
             suppressed: number;
             /** @description Why the webhook gets no requests. */
             suspended: string | null;
@@ -1361,7 +1361,7 @@ export interface components {
         Patched: {
             /**
              * Clear When
-             * @description For keyed queues: when a thing is back to normal. `dialect` applies to it too.
+             * @description For keyed queues: when a key is back to normal. `dialect` applies to it too.
              */
             clear_when?: string | {
                 [key: string]: unknown;
@@ -1652,11 +1652,11 @@ export interface components {
             queued_per_s: number;
             /** @description Publications refused because it was full. */
             refused: number;
-            /** @description Pairs of a key and a subscription. */
+            /** @description Alerts: one for each key and subscription. */
             remembered: number;
             repeat: boolean;
             size_bytes: number;
-            /** @description Matches that were no news, or came during a cooldown. */
+            /** @description Matches that were duplicates, or came during a cooldown. */
             suppressed: number;
             /** @description Why the webhook gets no requests. */
             suspended: string | null;
@@ -2098,7 +2098,7 @@ export interface components {
             queued_per_s: number;
             /** @description Publications refused because it was full. */
             refused: number;
-            /** @description Pairs of a key and a subscription. */
+            /** @description Alerts: one for each key and subscription. */
             remembered: number;
             repeat: boolean;
             /**
@@ -2107,7 +2107,7 @@ export interface components {
              */
             secret?: string;
             size_bytes: number;
-            /** @description Matches that were no news, or came during a cooldown. */
+            /** @description Matches that were duplicates, or came during a cooldown. */
             suppressed: number;
             /** @description Why the webhook gets no requests. */
             suspended: string | null;
@@ -2131,7 +2131,7 @@ export interface components {
         Subscription: {
             /**
              * Clear When
-             * @description For keyed queues: when a thing is back to normal. `dialect` applies to it too.
+             * @description For keyed queues: when a key is back to normal. `dialect` applies to it too.
              */
             clear_when?: string | {
                 [key: string]: unknown;
@@ -2205,7 +2205,7 @@ export interface components {
         SubscriptionItem: {
             /**
              * Clear When
-             * @description For keyed queues: when a thing is back to normal. `dialect` applies to it too.
+             * @description For keyed queues: when a key is back to normal. `dialect` applies to it too.
              */
             clear_when?: string | {
                 [key: string]: unknown;
@@ -2305,7 +2305,7 @@ export interface components {
         SubscriptionPatch: {
             /**
              * Clear When
-             * @description For keyed queues: when a thing is back to normal. `dialect` applies to it too.
+             * @description For keyed queues: when a key is back to normal. `dialect` applies to it too.
              */
             clear_when?: string | {
                 [key: string]: unknown;

@@ -1,6 +1,6 @@
 """Moves the alert state of the outbox's formats 4 and 5 into its tables.
 
-Those formats have a log of changed pairs, ``pair_log``. It is replayed for one range of keys at a time, to
+Those formats have a log of changed alerts, ``pair_log``. It is replayed for one range of keys at a time, to
 save memory. Keys are written whole and ascending, so after any failure the next start continues behind the
 last. The log stays until the end.
 """
@@ -17,8 +17,8 @@ from functools import partial
 import msgspec
 import numpy as np
 
+from pubsub_cluster.alerts.columns import DTYPES, Alerts, counts_by_queue, joined
 from pubsub_cluster.alerts.packing import pack
-from pubsub_cluster.alerts.pairs import DTYPES, Pairs, counts_by_queue, joined
 from pubsub_cluster.alerts.timeline import own_keys
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.coordinator.delivery.durable.outbox_format import LogRange, OutboxState, read_queues
@@ -35,12 +35,12 @@ from pubsub_cluster.coordinator.storage.sqlite_checks import (
 LOG_TABLE = (
     "CREATE TABLE pair_log (number INTEGER PRIMARY KEY, checksum INTEGER NOT NULL, value BLOB NOT NULL)"
 )
-STEP_PAIRS = 1 << 17  # of one transaction
-RANGE_PAIRS_MIN, RANGES_MAX = 1 << 20, 8
+STEP_ALERTS = 1 << 17  # of one transaction
+RANGE_ALERTS_MIN, RANGES_MAX = 1 << 20, 8
 PROGRESS_S = 2.0
 
-_QUEUE = Pairs._fields.index("queue")  # this column has no zeros
-_STORED_DTYPES = [np.dtype(dtype).newbyteorder("<") for dtype in DTYPES[: Pairs._fields.index("alarm")]]
+_QUEUE = Alerts._fields.index("queue")  # this column has no zeros
+_STORED_DTYPES = [np.dtype(dtype).newbyteorder("<") for dtype in DTYPES[: Alerts._fields.index("alarm")]]
 
 log = logging.getLogger("pubsub_cluster.coordinator")
 
@@ -48,7 +48,7 @@ log = logging.getLogger("pubsub_cluster.coordinator")
 class Entry(msgspec.Struct, array_like=True):
     """A row of the log. One that a storm wrote `ahead` counts only if a later one `completes` that storm."""
 
-    columns: list[bytes]  # of `Pairs`; one that has only zeros is empty
+    columns: list[bytes]  # of `Alerts`; one that has only zeros is empty
     origins: list[int] = []
     withdrawals: list[Withdrawal] = []
     begins_rewrite: bool = False
@@ -58,8 +58,8 @@ class Entry(msgspec.Struct, array_like=True):
     completes: int = 0
 
     @property
-    def pair_count(self) -> int:
-        """The number of pairs that it adds, changes or, if they are blank, removes."""
+    def alert_count(self) -> int:
+        """The number of alerts that it adds, changes or, if they are blank, removes."""
         return len(self.columns[_QUEUE]) // _STORED_DTYPES[_QUEUE].itemsize
 
 
@@ -81,29 +81,29 @@ def move_log(connection: sqlite3.Connection) -> bool:
     if (rows := state.pairs).first <= rows.last:
         log.info("upgrading the alert state: reading %s log entries", f"{rows.last - rows.first + 1:,}")
     for number, entry in enumerate(scan_log(connection, rows), rows.first):
-        if entry is None:  # it may have ended any match, so all that precedes it must be news again
+        if entry is None:  # it may have ended any match, so all that precedes it must be reported again
             rows = LogRange(number + 1, rows.last)
         else:
             completed.add(entry.completes)
-            total += entry.pair_count
+            total += entry.alert_count
     if not (is_intact := rows == state.pairs):
         check_structure(connection)
 
     def entries(rows: LogRange) -> Iterator[Entry]:
         return (one for one in scan_log(connection, rows) if one is not None and one.ahead in completed)
 
-    _move_pairs(connection, state, partial(entries, rows), min(1 + total // RANGE_PAIRS_MIN, RANGES_MAX))
-    last = _without_pairs(entries(state.pairs))
+    _move_alerts(connection, state, partial(entries, rows), min(1 + total // RANGE_ALERTS_MIN, RANGES_MAX))
+    last = _without_alerts(entries(state.pairs))
     with transaction(connection):
         state.pairs = LogRange()
         _store(connection, state, last)
         connection.execute("DROP TABLE pair_log")
     if total:
-        log.info("the alert state is upgraded, and has %s pairs", f"{state.alerts.pair_count:,}")
+        log.info("the alert state is upgraded, and has %s alerts", f"{state.alerts.pair_count:,}")
     return is_intact
 
 
-def _move_pairs(
+def _move_alerts(
     connection: sqlite3.Connection,
     state: OutboxState,
     entries: Callable[[], Iterator[Entry]],
@@ -117,48 +117,48 @@ def _move_pairs(
     (moved,) = connection.execute("SELECT max(key) FROM alerts").fetchone()
     width, due_s = -(-(2**64) // range_count), time.monotonic()
     for low in range(INT64_MIN if moved is None else moved + 1, INT64_MAX + 1, width):
-        pairs = _changes_between(entries(), masks, low, min(low + width - 1, INT64_MAX))
-        order = pairs.key.view(np.int64).argsort(kind="stable")
-        keys, start = pairs.key.view(np.int64)[order], 0
+        alerts = _changes_between(entries(), masks, low, min(low + width - 1, INT64_MAX))
+        order = alerts.key.view(np.int64).argsort(kind="stable")
+        keys, start = alerts.key.view(np.int64)[order], 0
         while start < len(keys):
             if time.monotonic() >= due_s:
                 due_s = time.monotonic() + PROGRESS_S
                 log.info("upgrading the alert state: %d%% done", 100 * (keys.item(start) - INT64_MIN) >> 64)
-            stop = int(keys.searchsorted(keys[: start + STEP_PAIRS][-1], "right"))
-            latest_first, start = pairs.take(order[start:stop][::-1]), stop
+            stop = int(keys.searchsorted(keys[: start + STEP_ALERTS][-1], "right"))
+            latest_first, start = alerts.take(order[start:stop][::-1]), stop
             _, latest = np.unique(latest_first.identities(), return_index=True)
             with transaction(connection):
                 _store(connection, state, Update(packs=pack(latest_first.take(np.sort(latest)))))
-        del pairs, order, keys
+        del alerts, order, keys
 
 
-def _changes_between(entries: Iterator[Entry], masks: Mapping[int, int], low: int, high: int) -> Pairs:
+def _changes_between(entries: Iterator[Entry], masks: Mapping[int, int], low: int, high: int) -> Alerts:
     """Return the changes, in order, of the signed keys from `low` to `high`."""
     parts = []
-    for some in slices_of(entries, lambda entry: entry.pair_count, STEP_PAIRS, STEP_PAIRS):
+    for some in slices_of(entries, lambda entry: entry.alert_count, STEP_ALERTS, STEP_ALERTS):
         columns = (
             np.frombuffer(
-                b"".join([one.columns[at] or bytes(one.pair_count * kind.itemsize) for one in some]), kind
+                b"".join([one.columns[at] or bytes(one.alert_count * kind.itemsize) for one in some]), kind
             )
             for at, kind in enumerate(_STORED_DTYPES)
         )
-        keys = (pairs := _masked(Pairs.padded(*columns), masks)).key.view(np.int64)
-        parts.append(pairs.take(((keys >= low) & (keys <= high)).nonzero()[0]))
+        keys = (alerts := _masked(Alerts.padded(*columns), masks)).key.view(np.int64)
+        parts.append(alerts.take(((keys >= low) & (keys <= high)).nonzero()[0]))
     return joined(parts)
 
 
-def _masked(pairs: Pairs, masks: Mapping[int, int]) -> Pairs:
-    """Return the pairs of existing queues, under their present keys."""
-    queues = [queue for queue, _ in counts_by_queue(pairs.queue)]
+def _masked(alerts: Alerts, masks: Mapping[int, int]) -> Alerts:
+    """Return the alerts of existing queues, under their present keys."""
+    queues = [queue for queue, _ in counts_by_queue(alerts.queue)]
     if not masks.keys() >= set(queues):
-        pairs = pairs.take(np.isin(pairs.queue, list(masks.keys() & queues)))
+        alerts = alerts.take(np.isin(alerts.queue, list(masks.keys() & queues)))
     mask = np.array([masks.get(queue, 0) for queue in queues], np.uint64)[
-        np.searchsorted(queues, pairs.queue)
+        np.searchsorted(queues, alerts.queue)
     ]
-    return pairs._replace(key=pairs.key ^ mask * (pairs.key != own_keys(pairs.rule, pairs.queue)))
+    return alerts._replace(key=alerts.key ^ mask * (alerts.key != own_keys(alerts.rule, alerts.queue)))
 
 
-def _without_pairs(entries: Iterator[Entry]) -> Update:
+def _without_alerts(entries: Iterator[Entry]) -> Update:
     withdrawals, origins, passed = [], dict[int, None](), dict[int, None]()
     for entry in entries:
         withdrawals += entry.withdrawals

@@ -102,7 +102,7 @@ class Consumed:
         }
 
     def take_found_empty(self) -> bool:
-        """Return, once, whether the last ``receive`` got nothing: a webhook's sender then waits for news."""
+        """Return, once, whether the last ``receive`` got nothing: a webhook's sender then waits for more."""
         was_found_empty, self.was_found_empty = self.was_found_empty, False
         return was_found_empty
 

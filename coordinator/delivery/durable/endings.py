@@ -1,6 +1,6 @@
 """Finds the events that end matches, where `clear_when` or `notify_cleared` makes that a question.
 
-Only a thing that matches can stop matching. So `clear_when` is tested on few events, and which ones is known
+Only a key that matches can stop matching. So `clear_when` is tested on few events, and which ones is known
 only after matching: a decision that lacks a test waits for a worker.
 """
 

@@ -8,8 +8,8 @@ from typing import Any
 
 import msgspec
 
+from pubsub_cluster.coordinator.delivery.durable.deduplication.memory import FIGURES
 from pubsub_cluster.coordinator.delivery.durable.digest_room import is_filling
-from pubsub_cluster.coordinator.delivery.durable.news.memory import FIGURES
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue
 from pubsub_cluster.coordinator.delivery.durable.service import DurableService
 from pubsub_cluster.protocol.queues import described_key

@@ -116,14 +116,14 @@ class Matched(NamedTuple):
 
 
 class QueueMatches(NamedTuple):
-    """Indices of a publication's matches, ascending, each with the number of a queue that takes only news."""
+    """Indices of a publication's matches, ascending, each with the number of a queue that deduplicates."""
 
     match: I8
     queue: U4
 
 
-class News(NamedTuple):
-    """What the queues that take only news get. Of one event and state, handles ascend."""
+class Reports(NamedTuple):
+    """What the queues that deduplicate get. Of one event and state, handles ascend."""
 
     event: I8
     row: I4
@@ -134,21 +134,21 @@ class News(NamedTuple):
 class Routed(NamedTuple):
     """The notifications of a publication that some queue takes, and each queue's part.
 
-    The parts in `left_out` are too large to store, and count as dropped. `news_offsets` has, for each match
-    of the news, the place of its notification in its queue's part.
+    The parts in `left_out` are too large to store, and count as dropped. `report_offsets` has, for each
+    report, the place of its notification in its queue's part.
     """
 
     chunks: list[Chunk]
     shares: list[StoredShare]
     left_out: Sequence[StoredShare] = ()
-    news_offsets: I8 = np.zeros(0, np.int64)
+    report_offsets: I8 = np.zeros(0, np.int64)
     members: Sequence[StoredMember] = ()
 
 
 class QueueIntake:
     """Routes matches to queues.
 
-    Queues that take every match share one row for each event and owner. A queue that takes only news has rows
+    Queues that take every match share one row for each event and owner. A queue that deduplicates has rows
     of its own, because they list fewer subscriptions.
     """
 
@@ -169,7 +169,7 @@ class QueueIntake:
         )
 
     def queue_counts(self, matched: Matched, rows: I4, filters: bool) -> I8:
-        """Return how many queues take each catalogue row: of those that take only news, or of the others."""
+        """Return how many queues take each catalogue row: of those that deduplicate, or of the others."""
         queues, tenant = self._queues, tenant_of(matched.publisher)
         count = queues.filtering_count(tenant)
         count, routes = (
@@ -181,7 +181,7 @@ class QueueIntake:
         owner = matched.catalogue.columns.owner.take(rows)
         return of_all + routes.sizes(routes.of_owners(owner, matched.catalogue, matched.owner_count))
 
-    def measure(self, matched: Matched, plain: I8, news: News) -> tuple[int, dict[int, int]]:
+    def measure(self, matched: Matched, plain: I8, reports: Reports) -> tuple[int, dict[int, int]]:
         """Return a close lower bound of the bytes of some matches' rows, without building them.
 
         Also return the notifications of each queue.
@@ -189,7 +189,7 @@ class QueueIntake:
         matches, catalogue, tenant = matched.matches, matched.catalogue, tenant_of(matched.publisher)
         plain = plain[self.queue_counts(matched, matches.rows[plain], filters=False) > 0]
         size_bytes, skip_bytes = 0, len(prefix_of(tenant))
-        for event, rows in (news[:2], (matches.events_of(plain), matches.rows[plain])):
+        for event, rows in (reports[:2], (matches.events_of(plain), matches.rows[plain])):
             key = np.sort((event << 32) + catalogue.columns.owner.take(rows))
             key = key[run_starts(key)]
             numbers = np.append(key >> 32, catalogue.columns.handle.take(rows).view(np.int64))
@@ -204,8 +204,10 @@ class QueueIntake:
             route = self._routes.of_owners(key.astype(np.int32), catalogue, matched.owner_count)
             numbers, selected = np.unique(self._routes.expand(route)[1], return_counts=True)
             counts.update(zip(numbers.tolist(), selected.tolist(), strict=True))
-        notification = 2 * ((news.event << 32) + catalogue.columns.owner.take(news.row)) + news.is_cleared
-        return size_bytes, counts | distinct_by_queue(news.queue, notification)
+        notification = (
+            2 * ((reports.event << 32) + catalogue.columns.owner.take(reports.row)) + reports.is_cleared
+        )
+        return size_bytes, counts | distinct_by_queue(reports.queue, notification)
 
     def _plain_of_all(self, tenant: str) -> list[int]:
         return [one.number for one in self._queues.taking_all(tenant) if one.is_open and not one.filters]
@@ -216,7 +218,7 @@ class QueueIntake:
         return any(one.definition and one.definition.settings.include and one.is_personal for one in queues)
 
     def offered(self, matched: Matched, rows: I4) -> QueueMatches:
-        """Return which of some matched rows concern the queues that take only news."""
+        """Return which of some matched rows concern the queues that deduplicate."""
         tenant = tenant_of(matched.publisher)
         of_all = np.array([q.number for q in self._queues.taking_all(tenant) if q.filters], np.uint32)
         match, queue = np.arange(len(rows)).repeat(len(of_all)), of_all[None].repeat(len(rows), 0).ravel()
@@ -231,7 +233,7 @@ class QueueIntake:
         return QueueMatches(match, queue)
 
     def takes(self, matched: Matched, queue: U4, rows: I4) -> npt.NDArray[np.bool_]:
-        """Return whether each of some queues, which take only news, takes the owner of its row."""
+        """Return whether each of some queues, which deduplicate, takes the owner of its row."""
         tenant, routes = tenant_of(matched.publisher), self._filtering
         of_all = {one.number for one in self._queues.taking_all(tenant) if one.filters}
         if not len(rows) or self._queues.filtering_count(tenant) == len(of_all):
@@ -243,25 +245,25 @@ class QueueIntake:
             [one in of_all or one in own[at] for one, at in zip(queue.tolist(), route, strict=True)]
         )
 
-    def route(self, matched: Matched, news: News | None = None) -> Steps[Routed | None]:
+    def route(self, matched: Matched, reports: Reports | None = None) -> Steps[Routed | None]:
         """Return what is to be stored, if anything; raises `LimitError`."""
-        if not (len(matched.matches.rows) or (news and len(news.row))):
+        if not (len(matched.matches.rows) or (reports and len(reports.row))):
             return None
         everything, text_bytes = np.arange(len(matched.matches.rows)), dict[str | None, int]()
-        routed = yield from self.route_some(matched, everything, news, (), text_bytes)
+        routed = yield from self.route_some(matched, everything, reports, (), text_bytes)
         if text_bytes and (excluded := too_large(text_bytes)):
-            routed = yield from self.route_some(matched, everything, news, excluded, {})
+            routed = yield from self.route_some(matched, everything, reports, excluded, {})
         return routed
 
     def route_some(
         self,
         matched: Matched,
         plain: I8,
-        news: News | None,
+        reports: Reports | None,
         excluded: Collection[str | None],
         text_bytes: dict[str | None, int],
     ) -> Steps[Routed | None]:
-        """Route the matches `plain` to the queues that take every match, and `news` to their own.
+        """Route the matches `plain` to the queues that take every match, and `reports` to their own.
 
         Personal queues with `include` are left out if their owner is `excluded`. For the others, the size of
         their texts is added to `text_bytes`, by owner.
@@ -269,8 +271,8 @@ class QueueIntake:
         matches, catalogue, tenant = matched.matches, matched.catalogue, tenant_of(matched.publisher)
         queues = self._queues
         plain_count = len(queues.of_tenant(tenant)) - queues.filtering_count(tenant)
-        news = news if news is not None and len(news.row) else None
-        if not (news or (plain_count and len(plain))):
+        reports = reports if reports is not None and len(reports.row) else None
+        if not (reports or (plain_count and len(plain))):
             return None
         of_all = self._plain_of_all(tenant)
         chosen, route = plain if of_all else plain[:0], None
@@ -280,28 +282,34 @@ class QueueIntake:
             if not of_all:
                 chosen, route = plain[route > 0], route[route > 0]
         plain_size = len(chosen)
-        is_one_queue = news is not None and not plain_size and is_uniform(news.queue)
+        is_one_queue = reports is not None and not plain_size and is_uniform(reports.queue)
         is_cleared = None
-        if news is not None and news.is_cleared.any():
-            is_cleared = np.append(np.zeros(plain_size, np.bool_), news.is_cleared)
-        if news is not None and is_one_queue:  # it has all rows, as a queue that takes every match does
-            event, rows, of_all, route, news = news.event, news.row, [news.queue.item(0)], None, None
+        if reports is not None and reports.is_cleared.any():
+            is_cleared = np.append(np.zeros(plain_size, np.bool_), reports.is_cleared)
+        if reports is not None and is_one_queue:  # it has all rows, as a queue that takes every match does
+            event, rows, of_all, route, reports = (
+                reports.event,
+                reports.row,
+                [reports.queue.item(0)],
+                None,
+                None,
+            )
         else:
             event, rows = matches.events_of(chosen), matches.rows[chosen]
-        if news is not None:
-            event, rows = np.concatenate((event, news.event)), np.concatenate((rows, news.row))
-            route = None if route is None else np.append(route, np.zeros(len(news.row), np.int32))
+        if reports is not None:
+            event, rows = np.concatenate((event, reports.event)), np.concatenate((rows, reports.row))
+            route = None if route is None else np.append(route, np.zeros(len(reports.row), np.int32))
         if not len(rows):
             return None
         owner = catalogue.columns.owner.take(rows)
         key = (event << 32) + owner
         if is_cleared is not None:  # an event's clearings precede its matches, in a notification of their own
             key = 2 * key - is_cleared
-        if news is None:
+        if reports is None:
             order = key.argsort(kind="stable")  # so that handles stay ascending
             first = run_starts(key[order])
         else:
-            queue_of = np.append(np.zeros(plain_size, np.uint32), news.queue)  # 0 for the shared rows
+            queue_of = np.append(np.zeros(plain_size, np.uint32), reports.queue)  # 0 for the shared rows
             order = np.lexsort((queue_of, key))
             first = run_starts(key[order], queue_of[order])
         event, offsets, rows = event[order[first]], with_end(first, len(rows)), rows[order]
@@ -323,15 +331,15 @@ class QueueIntake:
         size_bytes, digest = int(totals.sum()), int(hashes.sum())
         shares = [StoredShare(number, len(event), size_bytes, None, digest) for number in of_all]
         row_offsets = np.arange(len(first)) if is_one_queue else None
-        if route is not None or news is not None:
+        if route is not None or reports is not None:
             sizes = np.repeat(event_bytes, counts) + row_bytes
             route = None if route is None else route[order[first]]
-        if news is not None:
+        if reports is not None:
             row_queue = queue_of[order[first]]
             shares, row_offsets = _shares_by_queue(row_queue, of_all, sizes, hashes, size_bytes)
-        news_offsets = np.empty(0 if row_offsets is None else len(order), np.int64)
+        report_offsets = np.empty(0 if row_offsets is None else len(order), np.int64)
         if row_offsets is not None:
-            news_offsets[order] = row_offsets.repeat(match_counts)
+            report_offsets[order] = row_offsets.repeat(match_counts)
         if route is not None and route.any():
             shares += self._selected(route, sizes, hashes, size_bytes)
         if not shares:
@@ -358,7 +366,7 @@ class QueueIntake:
         members = (
             _stored_members(matched.members, shares, member.repeat(counts), hashes) if matched.members else ()
         )
-        return Routed(chunks, shares, left_out, news_offsets[plain_size:], members)
+        return Routed(chunks, shares, left_out, report_offsets[plain_size:], members)
 
     def _selected(self, route: I4, sizes: I8, hashes: np.ndarray, size_bytes_max: int) -> list[StoredShare]:
         """Return the shares of the queues that select owners, given each notification's route."""

@@ -204,7 +204,7 @@ class Lanes:
                 self._take_successor(lanes[owner], share.since_s(sequence), now_s)
 
     def _take_successor(self, lane: Lane, since_s: float, now_s: float) -> None:
-        """Keep the digest's time, or a thing that is updated often would put it off for ever."""
+        """Keep the digest's time, or a key that is updated often would put it off for ever."""
         is_earlier, lane.since_s = since_s < lane.since_s - SAME_TIME_S, min(lane.since_s, since_s)
         is_untidy = len(lane.pending) >= lane.tidy_at
         if (is_earlier or is_untidy) and not (lane.owner in self.leased or lane.is_ready):

@@ -357,7 +357,7 @@ class Leases:
         return None
 
     def note_update(self, sequence: int, update: int, has_replaced: bool) -> None:
-        """Take in a stored update without news. It goes if a consumer has got the earlier notification."""
+        """Take in a stored update without a report. It goes if a consumer has the earlier notification."""
         if has_replaced:
             for own in self.unsent.values():
                 if sequence in own:

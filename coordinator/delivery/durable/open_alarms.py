@@ -13,13 +13,13 @@ from typing import Any
 import numpy as np
 import orjson
 
+from pubsub_cluster.alerts.columns import UNKNOWN_TIME
 from pubsub_cluster.alerts.packing import unpack
-from pubsub_cluster.alerts.pairs import UNKNOWN_TIME
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.base.grouping import distinct
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
-from pubsub_cluster.coordinator.delivery.durable.news.memory import Memory
-from pubsub_cluster.coordinator.delivery.durable.news.notes import decode_note
+from pubsub_cluster.coordinator.delivery.durable.deduplication.memory import Memory
+from pubsub_cluster.coordinator.delivery.durable.deduplication.notes import decode_note
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue
 from pubsub_cluster.coordinator.delivery.durable.retest import Rules
 from pubsub_cluster.coordinator.delivery.durable.state.jobs import Page, Read
@@ -92,16 +92,16 @@ class AlarmListing:
         self._after = keys[-1] if len(keys) == STEP_ROWS else INT64_MAX, _LAST_HANDLE
 
     def _take(self, page: Page) -> Steps[None]:
-        pairs, policies, queue = unpack(page.packs), self._memory.policies, self._queue
-        is_open = policies.is_matching(pairs, policies.slots(pairs.queue), self._memory.now().at_us)
-        keys, (key, handle) = pairs.key.view(np.int64), self._after
-        is_open &= (keys > key) | (pairs.handles() > handle)
-        pairs = pairs.take(is_open & (pairs.queue == queue.number) & ~pairs.is_pending())
-        places = zip(pairs.key.view(np.int64).tolist(), pairs.handles().tolist(), strict=True)
-        named = self._rules.names(queue.tenant, pairs.handles())
-        notes = {one: decode_note(one) for one in set(pairs.note) if one}
+        alerts, policies, queue = unpack(page.packs), self._memory.policies, self._queue
+        is_open = policies.is_matching(alerts, policies.slots(alerts.queue), self._memory.now().at_us)
+        keys, (key, handle) = alerts.key.view(np.int64), self._after
+        is_open &= (keys > key) | (alerts.handles() > handle)
+        alerts = alerts.take(is_open & (alerts.queue == queue.number) & ~alerts.is_pending())
+        places = zip(alerts.key.view(np.int64).tolist(), alerts.handles().tolist(), strict=True)
+        named = self._rules.names(queue.tenant, alerts.handles())
+        notes = {one: decode_note(one) for one in set(alerts.note) if one}
         for place, names, note, since in zip(
-            places, named, map(notes.get, pairs.note), pairs.since.tolist(), strict=True
+            places, named, map(notes.get, alerts.note), alerts.since.tolist(), strict=True
         ):
             if names is None or self._options.owner not in (None, names[1]):
                 continue

@@ -89,14 +89,14 @@ class OutboxState(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class StoredRecord(NamedTuple):
-    """A record as it is stored: its header, its encoded chunks, and its changes of pairs.
+    """A record as it is stored: its header, its encoded chunks, and its changes of alerts.
 
     If the other chunks have been written ahead, it has only the first.
     """
 
     header: RecordHeader
     chunks: list[bytes]
-    pairs: Update | None = None
+    alerts: Update | None = None
 
 
 def insert_queue(connection: sqlite3.Connection, queue: StoredQueue) -> None:
@@ -269,8 +269,10 @@ def read_queues(
     """Return all queues; raise `DamagedError` if any is damaged or missing."""
     definitions = dict(_scan(connection, "definitions", _DEFINITIONS))
     found = [queue for _, queue in _scan(connection, "receivers", _QUEUES)]
-    pairs = [(queue, definitions.get(queue.number)) for queue in found if queue is not None]
-    intact = [(queue, definition) for queue, definition in pairs if bool(queue.owner) == (definition is None)]
+    defined = [(queue, definitions.get(queue.number)) for queue in found if queue is not None]
+    intact = [
+        (queue, definition) for queue, definition in defined if bool(queue.owner) == (definition is None)
+    ]
     if not len(found) == len(intact) == state.receiver_count:
         count = max(len(found), state.receiver_count)
         raise DamagedError(f"{count - len(intact) or 'some'} of {count} queues are damaged or missing")

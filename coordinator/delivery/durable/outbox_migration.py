@@ -3,7 +3,7 @@
 Format 1 has plain columns, and format 2 checksummed values. In both, a record has one body with the entries
 of each owner. Records move in small transactions, which need little free space, and the next start resumes
 after a crash. Format 3 lacks only the table ``pair_log`` and some optional fields. Format 4 is a subset of 5,
-which may have pairs that were written ahead, and blank rows. Format 6 has tables for the alert state instead
+which may have alerts that were written ahead, and blank rows. Format 6 has tables for the alert state instead
 of that log (`alert_migration`), and records that several publications share.
 It also has the table ``journal``, merged records, and `chunks` of another form; the old form is still read.
 """

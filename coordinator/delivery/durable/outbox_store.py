@@ -327,7 +327,7 @@ class OutboxStore:
         self.health.damaged_records += 1
         with self._own_connection() as connection:
             with writing(connection, self.state.alerts, Tally()) as writer:
-                writer.recount(counts := reading.count_pairs(connection))
+                writer.recount(counts := reading.count_alerts(connection))
             self.state.alerts = writer.totals
             write_state(connection, self.state)
         return counts
@@ -337,7 +337,7 @@ class OutboxStore:
         self.health.damaged_records += count
         if count and not self._has_lost_alerts:
             self._has_lost_alerts = True
-            log.warning("what queues remember of keys is damaged: things that match are news once more")
+            log.warning("the alert state is damaged: keys that match are reported once more")
 
     def is_disk_filling(self) -> bool:
         """Return whether the volume has little room left for the file to grow."""
@@ -430,7 +430,7 @@ class OutboxStore:
         if additions:
             with_chunks = [job for job in additions if isinstance(job, StoredRecord | AddChunks)]
             size_bytes = sum(sum(map(len, job.chunks)) for job in with_chunks)
-            size_bytes += sum(record.pairs.size_bytes for record in records if record.pairs)
+            size_bytes += sum(record.alerts.size_bytes for record in records if record.alerts)
             size_bytes += sum(job.size_bytes for job in additions if isinstance(job, Update | MoveNewest))
             try:
                 with self._file.writing(size_bytes):
@@ -461,7 +461,7 @@ class OutboxStore:
         except MalformedError:
             self._abandon_alerts()
             tally = self._write(jobs)
-        if tally.pairs or tally.damaged_count or tally.is_reset:
+        if tally.alerts or tally.damaged_count or tally.is_reset:
             self._tallies.append(tally)
         self._marks.outbox_committed(self.state.commit)
 
@@ -471,7 +471,7 @@ class OutboxStore:
         try:
             self.state = _write(self._own_connection(), jobs, self.state, tally := Tally())
         except Exception:
-            # If the commit has happened even so, its pairs would suppress the notifications of a retry.
+            # If the commit has happened even so, its alerts would suppress the notifications of a retry.
             if (
                 not any(_of_alerts(jobs))
                 or (state := read_state(self._own_connection(), OutboxState)).commit <= self.state.commit
@@ -712,7 +712,7 @@ def _write_alerts(
 
 def _of_alerts(jobs: Sequence[_Write]) -> tuple[list[Update], list[_OfAlerts]]:
     """Return the updates of records, and the other jobs for the alert state."""
-    updates = [job.pairs for job in jobs if isinstance(job, StoredRecord) and job.pairs is not None]
+    updates = [job.alerts for job in jobs if isinstance(job, StoredRecord) and job.alerts is not None]
     return updates, [job for job in jobs if isinstance(job, _OfAlerts)]
 
 

@@ -66,7 +66,7 @@ class Definition(msgspec.Struct, frozen=True):
     moved_through : int
         The last sequence from before the outbox was moved to another change log, whose handles differ.
     has_foreign_pairs : bool
-        It may remember pairs from another change log.
+        It may remember alerts from another change log.
     order_token : str
         Names the newest values of `order_by`. Queues with the same `key` and `order_by` share them.
     has_indexed_alarms : bool
@@ -107,7 +107,7 @@ class Definition(msgspec.Struct, frozen=True):
         return msgspec.structs.replace(self, order_token=token, has_indexed_alarms=is_indexed)
 
     def safe_to_clear(self) -> Definition:
-        """Forget foreign pairs if they could be cleared or fall due: their handles may now be others'."""
+        """Forget foreign alerts if they could be cleared or fall due: their handles may now be others'."""
         if not (
             self.has_foreign_pairs and (self.settings.notify_cleared or self.settings.hold_s is not None)
         ):
@@ -211,12 +211,12 @@ class Queue:
 
     @property
     def filters(self) -> bool:
-        """Whether it takes only the matches that are news."""
+        """Whether it deduplicates its matches."""
         return self.definition is not None and self.definition.settings.filters
 
     @property
     def is_keyed_digest(self) -> bool:
-        """Whether a thing's later event replaces its waiting notification."""
+        """Whether a key's later event replaces its waiting notification."""
         return self.filters and self.defined.settings.is_digest and self.defined.settings.key is not None
 
     @property
@@ -353,11 +353,11 @@ class Queues:
         return self._of_all.get(tenant, ())
 
     def filtering(self) -> Iterator[Queue]:
-        """Yield the queues of all tenants that take only news."""
+        """Yield the queues of all tenants that deduplicate."""
         return (queue for own in self._filtering.values() for queue in own)
 
     def filtering_count(self, tenant: str) -> int:
-        """Return how many of a tenant's queues take only news."""
+        """Return how many of a tenant's queues deduplicate."""
         return len(self._filtering.get(tenant, ()))
 
     def orders_of(self, tenant: str) -> list[str | None]:

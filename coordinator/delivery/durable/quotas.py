@@ -41,7 +41,7 @@ class OutboxQuotas(NamedTuple):
     shares_max, all_size_bytes_max : int
         Across all queues.
     remembered_max : int
-        Pairs of a key and a subscription, across all queues.
+        Alerts (one for each key and subscription), across all queues.
     routing_bytes_max : int
         Memory of the storms that are being routed.
     """

@@ -20,6 +20,7 @@ from pubsub_cluster.coordinator.delivery.durable import outbox_format
 from pubsub_cluster.coordinator.delivery.durable.chunk_cache import ChunkCache
 from pubsub_cluster.coordinator.delivery.durable.chunks import chunk_of
 from pubsub_cluster.coordinator.delivery.durable.consumers import Consumers
+from pubsub_cluster.coordinator.delivery.durable.deduplication.memory import Change, DeduplicationPlan, Memory
 from pubsub_cluster.coordinator.delivery.durable.digest_room import Refused
 from pubsub_cluster.coordinator.delivery.durable.intake import (
     Matched,
@@ -27,7 +28,6 @@ from pubsub_cluster.coordinator.delivery.durable.intake import (
     Routed,
     check_record_size,
 )
-from pubsub_cluster.coordinator.delivery.durable.news.memory import Change, Memory, NewsPlan
 from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox
 from pubsub_cluster.coordinator.delivery.durable.outbox_format import StoredRecord
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import (
@@ -41,7 +41,7 @@ from pubsub_cluster.coordinator.delivery.durable.stored import (
     StoredMember,
 )
 from pubsub_cluster.coordinator.delivery.durable.storm.budget import Budget
-from pubsub_cluster.coordinator.delivery.durable.storm.news import StormNews
+from pubsub_cluster.coordinator.delivery.durable.storm.deduplication import StormDeduplication
 from pubsub_cluster.coordinator.delivery.durable.storm.record import StormRecord
 from pubsub_cluster.coordinator.delivery.durable.storm.writer import StormWriter
 from pubsub_cluster.coordinator.delivery.durable.timers import Timers
@@ -146,7 +146,7 @@ class Recorder:
             return None  # a push to a durable receiver is of one record, and names one publication
         return self._store_small(matched, *small)
 
-    def keep_planned(self, matched: Matched, routed: Routed, plan: NewsPlan) -> Steps[None]:
+    def keep_planned(self, matched: Matched, routed: Routed, plan: DeduplicationPlan) -> Steps[None]:
         """Store what timers report, and wait for the commit; raises as `keep` does."""
         yield from awaited(partial(self._when_kept.__setitem__, self._store_small(matched, routed, plan)))
 
@@ -155,7 +155,7 @@ class Recorder:
         last = next(reversed(self._outstanding), 0)
         return lambda: last not in self._outstanding
 
-    def _store_small(self, matched: Matched, routed: Routed, plan: NewsPlan | None) -> int:
+    def _store_small(self, matched: Matched, routed: Routed, plan: DeduplicationPlan | None) -> int:
         if self._failure is not None and (plan is not None or routed.chunks):
             # Even if it changes nothing: its publisher's last batch may be taken back, but not yet refused.
             raise copy.copy(self._failure)
@@ -175,7 +175,7 @@ class Recorder:
             self.outbox.not_stored(self.outbox.queues[share.queue], share.count)
         return number
 
-    def _build_small(self, matched: Matched) -> Steps[tuple[Routed, NewsPlan | None] | None]:
+    def _build_small(self, matched: Matched) -> Steps[tuple[Routed, DeduplicationPlan | None] | None]:
         """Decide and build a publication as a whole, which changes nothing; return None if it is a storm."""
         memory, intake, tenant = self.memory, self.intake, tenant_of(matched.publisher)
         yield from self.timers.follow_injected(matched)
@@ -192,7 +192,7 @@ class Recorder:
                     return None
                 if memory.table.failure_count != failure_count:
                     continue
-            routed = (yield from intake.route(matched, plan and plan.news)) or Routed([], [])
+            routed = (yield from intake.route(matched, plan and plan.reports)) or Routed([], [])
             if sum([one.text_bytes for one in routed.chunks]) > AT_ONCE_SIZE_BYTES_MAX:
                 return None
             if plan is None or memory.table.failure_count == failure_count:
@@ -200,7 +200,12 @@ class Recorder:
         return None
 
     def store_routed(
-        self, publisher: str, batch_id: str, fingerprint: int, routed: Routed, plan: NewsPlan | None = None
+        self,
+        publisher: str,
+        batch_id: str,
+        fingerprint: int,
+        routed: Routed,
+        plan: DeduplicationPlan | None = None,
     ) -> int:
         """Do what `keep` does once the notifications are built."""
         nonce, built = _new_nonce(), routed.chunks or [_NO_ROWS]
@@ -223,7 +228,7 @@ class Recorder:
             members=routed.members,
         )
         header, now_s = self.outbox.without_known(header), time.monotonic()
-        change = plan and self.memory.change_of(plan, header.shares, routed.news_offsets, now_s)
+        change = plan and self.memory.change_of(plan, header.shares, routed.report_offsets, now_s)
         if not (header.shares or (plan and self.memory.needs_record(plan))):
             if plan is not None and change is not None:
                 self.memory.count(change)
@@ -317,37 +322,37 @@ class Recorder:
         yield from self._discard(writer)
 
     def _write_storm(self, matched: Matched, budget: Budget, writer: StormWriter) -> Steps[None]:
-        outbox, news = self.outbox, StormNews(matched, self.intake, self.memory, budget)
-        record = StormRecord(matched, self.intake, news, budget)
+        outbox, dedup = self.outbox, StormDeduplication(matched, self.intake, self.memory, budget)
+        record = StormRecord(matched, self.intake, dedup, budget)
         yield from record.plan()
         tenant, content = tenant_of(matched.publisher), (matched[:3], record.counts, outbox.queues.revision)
         # Check now, or a batch that waits for room would be written with each retry. Only an earlier attempt
         # knows the size with events and texts, and whether a resent batch has the same matches as before.
         if (refused := self._refused_storms.get(tenant)) is not None and refused.content == content:
-            self._check_room(refused.counts, refused.size_bytes, news.withdrawn)
+            self._check_room(refused.counts, refused.size_bytes, dedup.withdrawn)
         known = outbox.queues_with(*matched[:3])
         counts = [one for one in (+record.counts).items() if one[0] not in known]
-        self._check_room(counts, record.size_bytes_min, news.withdrawn)
+        self._check_room(counts, record.size_bytes_min, dedup.withdrawn)
         yield from record.build(writer.add)
         yield from writer.flush() if writer.ends else writer.add(copy.copy(_NO_ROWS))
         header = RecordHeader(
             writer.number, *matched[:3], record.shares, writer.ends, writer.sizes, time.time()
         )
         header, now_s = outbox.without_known(header), time.monotonic()
-        yield from news.complete(header.shares, record.news_offsets)
-        if is_stored := bool(header.shares or news.updates or news.ranks):
+        yield from dedup.complete(header.shares, record.report_offsets)
+        if is_stored := bool(header.shares or dedup.updates or dedup.ranks):
             counts = [(one.queue, one.count) for one in header.shares]
             self._refused_storms[tenant] = _Built(content, counts, writer.size_bytes)
-            self._check_room(counts, writer.size_bytes, news.withdrawn)
+            self._check_room(counts, writer.size_bytes, dedup.withdrawn)
             del self._refused_storms[tenant]
-            if news.updates:
+            if dedup.updates:
                 self.consumers.paused_tenants.add(tenant)
-                yield from writer.add_pairs(news.updates, self.memory.table.written_ahead)
+                yield from writer.add_alerts(dedup.updates, self.memory.table.written_ahead)
             yield from self._commit_storm(
-                StoredRecord(header, [writer.first], news.last_update(writer.nonce)), now_s
+                StoredRecord(header, [writer.first], dedup.last_update(writer.nonce)), now_s
             )
             writer.committed()
-        yield from news.apply(writer.nonce if is_stored else None)
+        yield from dedup.apply(writer.nonce if is_stored else None)
         outbox.apply_bounds(outbox.queues[share.queue] for share in header.shares)
         for share in record.left_out:
             outbox.not_stored(outbox.queues[share.queue], share.count)
@@ -355,8 +360,8 @@ class Recorder:
     def _commit_storm(self, record: StoredRecord, now_s: float) -> Steps[None]:
         self.store.check_room()
         number = self.outbox.stage(record.header, now_s).number
-        if record.pairs is not None:
-            self.memory.stage(number, Change(record.pairs))
+        if record.alerts is not None:
+            self.memory.stage(number, Change(record.alerts))
         self.store.put(record)
         self._outstanding[number] = 0
         yield from awaited(partial(self._when_shown.__setitem__, number))

@@ -12,8 +12,8 @@ from msgspec.structs import replace
 from pubsub_cluster.base.arrays import U4, U8
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.base.limits import INT64_MAX
+from pubsub_cluster.coordinator.delivery.durable.deduplication.memory import Memory
 from pubsub_cluster.coordinator.delivery.durable.intake import Matched
-from pubsub_cluster.coordinator.delivery.durable.news.memory import Memory
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue
 from pubsub_cluster.coordinator.runner import Line, Runner
 from pubsub_cluster.coordinator.steps import Steps, awaited, slices_of
@@ -101,7 +101,7 @@ class Retest:
     def _forget(
         self, queue: Queue, stale: Sequence[StoredMatch], done: Callable[[None], None]
     ) -> Steps[None]:
-        """Their owners were not told, so they must be news if an edit is undone."""
+        """Their owners were not told, so they must be reported if an edit is undone."""
         for some in slices_of(stale, lambda one: len(one.event), STEP_MATCHES, STEP_SIZE_BYTES):
             if (key := queue.defined.settings.key) is not None:  # unless it has changed meanwhile
                 _, handles, _, events, sequences = zip(*some, strict=True)

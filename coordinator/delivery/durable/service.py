@@ -25,6 +25,9 @@ from pubsub_cluster.base.tenants import unqualified
 from pubsub_cluster.coordinator.delivery.durable import thinning
 from pubsub_cluster.coordinator.delivery.durable.chunk_cache import ChunkCache
 from pubsub_cluster.coordinator.delivery.durable.consumers import Consumers
+from pubsub_cluster.coordinator.delivery.durable.deduplication.expiry import Expiry, RemovedTest
+from pubsub_cluster.coordinator.delivery.durable.deduplication.memory import Memory
+from pubsub_cluster.coordinator.delivery.durable.deduplication.origins import Origins
 from pubsub_cluster.coordinator.delivery.durable.erasure import thin_all
 from pubsub_cluster.coordinator.delivery.durable.intake import (
     QueueIntake,
@@ -32,9 +35,6 @@ from pubsub_cluster.coordinator.delivery.durable.intake import (
 )
 from pubsub_cluster.coordinator.delivery.durable.leases import Leases
 from pubsub_cluster.coordinator.delivery.durable.merging import Merge
-from pubsub_cluster.coordinator.delivery.durable.news.expiry import Expiry, RemovedTest
-from pubsub_cluster.coordinator.delivery.durable.news.memory import Memory
-from pubsub_cluster.coordinator.delivery.durable.news.origins import Origins
 from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox
 from pubsub_cluster.coordinator.delivery.durable.outbox_format import StoredRecord
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import (
@@ -54,7 +54,7 @@ from pubsub_cluster.coordinator.delivery.durable.retest import Retest, Rules
 from pubsub_cluster.coordinator.delivery.durable.sender import DurableSender
 from pubsub_cluster.coordinator.delivery.durable.state.jobs import DropWithdrawals, Removal, Tally
 from pubsub_cluster.coordinator.delivery.durable.state.newest import NewestRanks
-from pubsub_cluster.coordinator.delivery.durable.state.table import PairTable
+from pubsub_cluster.coordinator.delivery.durable.state.table import AlertTable
 from pubsub_cluster.coordinator.delivery.durable.stored import (
     Checkpoint,
     Command,
@@ -157,7 +157,7 @@ class DurableService:
         self.cache = ChunkCache(store.put)
         self.sender = DurableSender(self.outbox, send, self.cache, on_pushed)
         restored, clock = store.alerts(), clock or Clock(injected=False)
-        table = PairTable(self._run, lambda: store.state.alerts, restored.counts)
+        table = AlertTable(self._run, lambda: store.state.alerts, restored.counts)
         self.memory = Memory(
             self.outbox.queues,
             lambda queue: self.consumers.of(queue).leases,
@@ -259,16 +259,16 @@ class DurableService:
         """
         changed = []
         for queue in [one for one in self.outbox.queues if one.definition is not None]:
-            has_pairs = queue.number in self.memory.table.counts
-            if queue.waiting_count or has_pairs:
-                moved = replace(queue.defined, moved_through=queue.kept, has_foreign_pairs=has_pairs)
+            has_alerts = queue.number in self.memory.table.counts
+            if queue.waiting_count or has_alerts:
+                moved = replace(queue.defined, moved_through=queue.kept, has_foreign_pairs=has_alerts)
                 queue.definition = moved.safe_to_clear()
                 changed.append(queue.defined)
         self._store.add_queues(changed)
         if self.memory.table.size:
             log.warning(
                 "the queues come from another data directory: for those with a key or a cooldown, each "
-                "thing that matches may be news once more"
+                "key that matches may be reported once more"
             )
 
     def start(self) -> None:

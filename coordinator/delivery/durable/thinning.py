@@ -1,6 +1,6 @@
 """Takes replaced notifications out of the chunks that a keyed digest still needs for others.
 
-Otherwise one quiet thing would keep the old events of all busy things beside it until its digest is due.
+Otherwise one quiet key would keep the old events of all busy keys beside it until its digest is due.
 A row that is taken out leaves a *blank* of a few bytes, so the others keep their places.
 """
 

@@ -1,7 +1,7 @@
 """Reports the pending alarms of queues with `hold_s` once they are due.
 
 Their stored events are delivered as a publication of their own, in their tenant's line. It replaces some rows
-of the alert state rather than whole keys, so its size is bounded however many pairs a key has.
+of the alert state rather than whole keys, so its size is bounded however many alerts a key has.
 """
 
 from __future__ import annotations
@@ -13,19 +13,19 @@ from functools import partial
 
 import numpy as np
 
+from pubsub_cluster.alerts.columns import COOLING, HELD, NO_ALERTS, Alerts
 from pubsub_cluster.alerts.decision import decide_due, refiled
 from pubsub_cluster.alerts.packing import unpack
-from pubsub_cluster.alerts.pairs import COOLING, HELD, NO_PAIRS, Pairs
 from pubsub_cluster.alerts.policies import Now
 from pubsub_cluster.base.arrays import I4, I8, U8
 from pubsub_cluster.base.errors import BusyError, PubSubError
 from pubsub_cluster.base.grouping import distinct
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.base.tenants import tenant_of, unqualified
+from pubsub_cluster.coordinator.delivery.durable.deduplication.memory import DeduplicationPlan, Memory
+from pubsub_cluster.coordinator.delivery.durable.deduplication.notes import Note, add_notes, decode_note
 from pubsub_cluster.coordinator.delivery.durable.endings import NO_ROW
-from pubsub_cluster.coordinator.delivery.durable.intake import Matched, News, QueueIntake, Routed
-from pubsub_cluster.coordinator.delivery.durable.news.memory import Memory, NewsPlan
-from pubsub_cluster.coordinator.delivery.durable.news.notes import Note, add_notes, decode_note
+from pubsub_cluster.coordinator.delivery.durable.intake import Matched, QueueIntake, Reports, Routed
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue, Queues
 from pubsub_cluster.coordinator.delivery.durable.retest import Rules, StoredMatch
 from pubsub_cluster.coordinator.delivery.durable.state.jobs import Page, Ranges, Read, Waits
@@ -48,7 +48,7 @@ class Timers:
     rules: Rules | None
     runner: Runner
     is_injected: bool
-    keep: Callable[[Matched, Routed, NewsPlan], Steps[None]]
+    keep: Callable[[Matched, Routed, DeduplicationPlan], Steps[None]]
     earlier_have_ended: Callable[[], Condition]
     accepted_are_answered: Callable[[str], Condition]
     _reporting: dict[str, object] = field(default_factory=dict)  # by tenant
@@ -148,17 +148,17 @@ class Timers:
 
     def _report(self, tenant: str, page: Page, queue: Queue | None, now: Now) -> Steps[bool]:
         """Report a page's due alarms, of one queue or all; return whether some had to be left."""
-        pairs, policies = unpack(page.packs), self.memory.policies
-        slots = policies.slots(pairs.queue)
-        is_due = policies.is_due(pairs, slots, now) | (pairs.is_pending() & ~policies.has_key[slots])
-        due = (is_due if queue is None else is_due & (pairs.queue == queue.number)).nonzero()[0]
+        alerts, policies = unpack(page.packs), self.memory.policies
+        slots = policies.slots(alerts.queue)
+        is_due = policies.is_due(alerts, slots, now) | (alerts.is_pending() & ~policies.has_key[slots])
+        due = (is_due if queue is None else is_due & (alerts.queue == queue.number)).nonzero()[0]
         if not (count := len(due)) and queue is None:
             return False
-        pairs, self._reporting[tenant] = refiled(pairs, policies, now), object()
+        alerts, self._reporting[tenant] = refiled(alerts, policies, now), object()
         try:
             while True:
-                matched, plan = yield from self._plan(tenant, page, pairs, due[:count], now)
-                routed = (yield from self.intake.route(matched, plan.news)) or Routed([], [])
+                matched, plan = yield from self._plan(tenant, page, alerts, due[:count], now)
+                routed = (yield from self.intake.route(matched, plan.reports)) or Routed([], [])
                 if count <= 1 or self._fits(routed):
                     yield from self.keep(matched, routed, plan)
                     return count < len(due)
@@ -180,13 +180,13 @@ class Timers:
         return sum([one.text_bytes for one in routed.chunks]) <= REPORTED_SIZE_BYTES_MAX
 
     def _plan(
-        self, tenant: str, page: Page, pairs: Pairs, due: I8, now: Now
-    ) -> Steps[tuple[Matched, NewsPlan]]:
+        self, tenant: str, page: Page, alerts: Alerts, due: I8, now: Now
+    ) -> Steps[tuple[Matched, DeduplicationPlan]]:
         assert self.rules is not None
-        due = due[pairs.handles()[due].argsort(kind="stable")]
+        due = due[alerts.handles()[due].argsort(kind="stable")]
         pending, numbers = (
-            pairs.take(due),
-            {one: at for at, one in enumerate(dict.fromkeys(pairs.note[np.sort(due)]))},
+            alerts.take(due),
+            {one: at for at, one in enumerate(dict.fromkeys(alerts.note[np.sort(due)]))},
         )
         event = np.fromiter(map(numbers.__getitem__, pending.note), np.int64, pending.size)
         notes = list(map(decode_note, numbers))
@@ -196,14 +196,16 @@ class Timers:
         is_told, policies = rows != NO_ROW, self.memory.policies
         decision = decide_due(pending, is_told, policies, now)._replace(replaced=due)
         add_notes(decision, event[is_told], matched, policies)
-        news = News(event[is_told], rows[is_told], pending.queue[is_told], ~decision.is_news)
-        plan = NewsPlan(news, decision, pairs, distinct(pairs.key), [], [], news.queue, NO_PAIRS.queue)
+        reports = Reports(event[is_told], rows[is_told], pending.queue[is_told], ~decision.is_notified)
+        plan = DeduplicationPlan(
+            reports, decision, alerts, distinct(alerts.key), [], [], reports.queue, NO_ALERTS.queue
+        )
         return matched, plan._replace(rows=page.numbers)
 
-    def _rows(self, matched: Matched, pending: Pairs, notes: list[Note]) -> Steps[I4]:
-        """Return the row of each pair whose event would be a match for its queue now, or `NO_ROW`.
+    def _rows(self, matched: Matched, pending: Alerts, notes: list[Note]) -> Steps[I4]:
+        """Return the row of each alert whose event would be a match for its queue now, or `NO_ROW`.
 
-        The pair of an edited subscription becomes that of its present expression.
+        The alert of an edited subscription becomes that of its present expression.
         """
         assert self.rules is not None and matched.endings is not None
         handles, at = np.unique(pending.handles(), return_inverse=True)

@@ -128,7 +128,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         enabled : bool
             False creates it paused: it matches nothing until `update` enables it.
         clear_when : str, dict, Expression or Condition, optional
-            For keyed queues: a thing that has matched stays matching until one of its events satisfies this
+            For keyed queues: a key that has matched stays matching until one of its events satisfies this
             and does not match `expression`. It changes no match.
         retained : int
             Maximum retained events to return in `Subscription.retained`; 0 skips the search.

@@ -76,8 +76,8 @@ class QueueCalls:
             ``url``, and optionally ``body``, ``batch_max``, ``headers``, ``timeout_s``, ``concurrency``,
             ``dead_letter_statuses`` and ``digest_max``.
         key : str or sequence of str, optional
-            The attributes that identify the thing an event describes. The queue then notifies only when a
-            thing starts to match, and its digests have each thing once, with its latest event.
+            The attributes that identify what an event is about. The queue then notifies only when a
+            key starts to match, and its digests have each key once, with its latest event.
         key_ttl_s : float, optional
             Forget a key that has not been seen for this long: 30 days.
         cooldown_s : float, optional
@@ -85,11 +85,11 @@ class QueueCalls:
         digest_at, time_zone : str, optional
             Hand out digests daily at a time such as ``"08:00"`` in ``"Europe/Berlin"``, or else UTC.
         notify_cleared : bool, optional
-            With a key, also notify when a reported thing stops matching. Items then have a ``state``.
+            With `key`, also notify when a reported key stops matching. Items then have a ``state``.
         repeat : bool, optional
-            With a cooldown, report a thing again at its first match after each cooldown.
+            With a cooldown, report a key again at its first match after each cooldown.
         hold_s : float, optional
-            With a key, report a thing once it has matched for this long and any cooldown has ended, without
+            With `key`, report a key once it has matched for this long and any cooldown has ended, without
             a further event. With 0, only the cooldown holds it back.
         order_by : str, optional
             With a key, a time or version attribute. An event older than its key's newest changes nothing.

@@ -15,7 +15,7 @@ Expression = Annotated[
 Dialect = Annotated[str | None, Field(description=f"The language of `expr`: {', '.join(DIALECTS)}.")]
 ClearWhen = Annotated[
     str | dict[str, Any] | None,
-    Field(description="For keyed queues: when a thing is back to normal. `dialect` applies to it too."),
+    Field(description="For keyed queues: when a key is back to normal. `dialect` applies to it too."),
 ]
 Time = Annotated[int | str | None, Field(description="RFC 3339, a date, or microseconds since the epoch.")]
 Name = Annotated[str, BeforeValidator(name_text)]

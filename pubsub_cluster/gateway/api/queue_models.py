@@ -122,13 +122,13 @@ class QueueSummary(Struct, kw_only=True):
     acknowledged: int
     failed: int
     refused: Annotated[int, Meta(description="Publications refused because it was full.")]
-    suppressed: Annotated[int, Meta(description="Matches that were no news, or came during a cooldown.")]
+    suppressed: Annotated[int, Meta(description="Matches that were duplicates, or came during a cooldown.")]
     withdrawn: Annotated[int, Meta(description="Notifications that left a digest as out of date.")]
     without_key: Annotated[int, Meta(description="Matches of events that lack the key.")]
     not_remembered: Annotated[int, Meta(description="Matches beyond `remembered_max`, which will repeat.")]
     late: Annotated[int, Meta(description="Events that `order_by` has ignored.")] = 0
     without_order: Annotated[int, Meta(description="Events without a usable value of `order_by`.")] = 0
-    remembered: Annotated[int, Meta(description="Pairs of a key and a subscription.")]
+    remembered: Annotated[int, Meta(description="Alerts: one for each key and subscription.")]
     queued_per_s: float
     acknowledged_per_s: float
     last_error: LastError | None
@@ -182,7 +182,7 @@ class WaitingPage(DeadLetterPage):
 
 
 class Alarm(queue_items.Alarm, frozen=True):
-    """A thing that has been reported for a subscription and not cleared. `since` is in microseconds."""
+    """A key that has been reported for a subscription and not cleared. `since` is in microseconds."""
 
     since_time: _TimeText
 

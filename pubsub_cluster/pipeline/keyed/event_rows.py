@@ -12,9 +12,9 @@ import numpy as np
 import pyarrow as pa
 
 from pubsub_cluster.alerts.attributes import values_of
+from pubsub_cluster.alerts.columns import NO_KEY
 from pubsub_cluster.alerts.keys import event_keys
 from pubsub_cluster.alerts.ordering import positions_of
-from pubsub_cluster.alerts.pairs import NO_KEY
 from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.base.grouping import mixed
 from pubsub_cluster.language.timestamps import iso_text

@@ -10,7 +10,7 @@ import msgspec
 import numpy as np
 import pyarrow as pa
 
-from pubsub_cluster.alerts.pairs import Mask
+from pubsub_cluster.alerts.columns import Mask
 from pubsub_cluster.alerts.timeline import NEVER, Gaps
 from pubsub_cluster.base.arrays import I4, I8, U4, U8
 from pubsub_cluster.base.limits import Limits

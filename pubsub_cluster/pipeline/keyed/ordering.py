@@ -8,8 +8,8 @@ from collections import Counter
 import numpy as np
 import pyarrow as pa
 
+from pubsub_cluster.alerts.columns import NO_KEY
 from pubsub_cluster.alerts.ordering import NO_RANK, NO_SCALE, find_late
-from pubsub_cluster.alerts.pairs import NO_KEY
 from pubsub_cluster.base.arrays import I8, U8
 from pubsub_cluster.base.grouping import mixed
 from pubsub_cluster.pipeline.keyed.event_rows import HASH, LANE, RANK, SCALE
@@ -17,7 +17,7 @@ from pubsub_cluster.pipeline.keyed.records import Records, records_of
 
 FIGURES = {
     "late": "{:,} event(s) were older than the newest of their key, and changed nothing",
-    "without_key": "{:,} event(s) had no key, so each of their matches is news. Check the name of `key`",
+    "without_key": "{:,} event(s) had no key, so each of their matches is reported. Check the name of `key`",
     "without_order": "{:,} event(s) had no usable value of `order_by`. Check its name and the clocks",
     "unordered": "{:,} event(s) shared a key across partitions, which have no order. Give `order_by`",
 }

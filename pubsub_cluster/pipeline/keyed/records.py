@@ -18,7 +18,7 @@ BUCKET_BITS = 24
 RECORD = np.dtype(
     [("key", "<u8"), ("name", "<u8"), ("birth", "<u4"), ("checksum", "<u4"), ("seen", "<u4"), ("told", "<i8")]
 )
-"""A pair, as in `Pairs`; `name` and `checksum` are from `Directory`.
+"""An alert, as in `Alerts`; `name` and `checksum` are from `Directory`.
 
 `birth` tells a rule from an earlier one with the same id: `Directory.owner`, XOR the handle in a cluster.
 A record with the name `NEWEST` has a key's newest value of `order_by` instead: its scale in `birth`, its rank

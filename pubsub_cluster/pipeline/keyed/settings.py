@@ -19,6 +19,6 @@ def keyed_settings(others: Collection[str], **given: Any) -> QueueSettings | Non
     for name in filter(given.get, ("cooldown_s", "key_ttl_s")):
         raise CallerError(
             f"on Spark, `{name}` needs a `key`",
-            remedy="Give the attribute that identifies a thing, or use a cluster's queue.",
+            remedy="Give the attribute that says what an event is about, or use a cluster's queue.",
         )
     return None

@@ -1,4 +1,4 @@
-"""The task that decides: the events and the state of some buckets in, alerts and new state out."""
+"""The task that decides: the events and the state of some buckets in, notifications and new state out."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from dataclasses import dataclass
 import numpy as np
 import pyarrow as pa
 
+from pubsub_cluster.alerts.columns import OPEN, Alerts, Mask
 from pubsub_cluster.alerts.decision import decide
-from pubsub_cluster.alerts.pairs import OPEN, Mask, Pairs
 from pubsub_cluster.alerts.policies import Now, Policies, seconds_of
 from pubsub_cluster.alerts.timeline import NEVER, Offers, Timeline
 from pubsub_cluster.base.arrays import I8, U8
@@ -38,7 +38,7 @@ VALUE, FIGURE, COUNT = "__psc_value", "__psc_figure", "__psc_count"
 CLOCK_STEP_US_MAX = 60 * 10**6
 """A new driver's clock may be so far behind the last one's without ending the cooldowns."""
 PIECE_SIZE_BYTES = 4 << 20
-"""Spark counts the rows of a batch, but a decision takes memory for each match and pair."""
+"""Spark counts the rows of a batch, but a decision takes memory for each match and alert."""
 _QUEUE = _SLOT = 0
 _HALF = np.uint64(32)
 
@@ -47,7 +47,7 @@ _HALF = np.uint64(32)
 class Decider:
     """Its input has a row with the `VALUE` of each bucket, and `event_rows`, all sorted by bucket.
 
-    Its output has alerts, a row with the `VALUE` of each bucket that changes, and rows with a `FIGURE`.
+    It yields notifications, a row with the `VALUE` of each bucket that changes, and rows with a `FIGURE`.
     """
 
     settings: QueueSettings
@@ -72,14 +72,14 @@ class Decider:
     ) -> Iterator[pa.RecordBatch]:
         policies, now = Policies({_QUEUE: self.settings}), Now(self.at_us, self.at_us + CLOCK_STEP_US_MAX)
         events, stored = batch.filter(batch[HASH].is_valid()), _stored(batch)
-        is_live, is_pair = _is_live(stored, policies, now), stored["name"] != NEWEST
+        is_live, is_alert = _is_live(stored, policies, now), stored["name"] != NEWEST
         order, newest, renewed = in_order(
-            events, stored[is_live & ~is_pair], self.settings.order_by, seconds_of(now.at_us), figures
+            events, stored[is_live & ~is_alert], self.settings.order_by, seconds_of(now.at_us), figures
         )
         is_seen = np.isin(stored["key"], events[HASH].to_numpy().view(np.uint64))  # if only by a late event
         events = events.take(order)
         keys = events[HASH].to_numpy().view(np.uint64)
-        known, others = stored[is_live & is_pair & is_seen], stored[is_live & is_pair & ~is_seen]
+        known, others = stored[is_live & is_alert & is_seen], stored[is_live & is_alert & ~is_seen]
 
         # The decision has 32 bits for a handle, so here a rule's handle is its index among `names`.
         matches, counts = joined(events[MATCHES], MATCH)
@@ -89,8 +89,8 @@ class Decider:
         rules, offered, rule = lookup.find(names), rule[: len(matches)], rule[len(matches) :]
         birth = (rules.handle * self.has_births).astype(np.uint32) ^ rules.owner
         exists = (rules.status[rule] != REMOVED) & (birth[rule] == known["birth"])
-        known, gone, pairs = known[exists], known[~exists], _pairs(known[exists], rule[exists])
-        pairs.alarm[pairs.seen > 0] = OPEN * self.settings.notify_cleared
+        known, gone, alerts = known[exists], known[~exists], _alerts(known[exists], rule[exists])
+        alerts.alarm[alerts.seen > 0] = OPEN * self.settings.notify_cleared
         event, slots = np.arange(len(keys)).repeat(counts), np.full(len(offered), _SLOT)
         offers = Offers(
             event,
@@ -99,9 +99,11 @@ class Decider:
             slots,
         )
 
-        line = Timeline(pairs, keys, offers, policies, now, lambda queues, _: np.zeros(len(queues), np.bool_))
+        line = Timeline(
+            alerts, keys, offers, policies, now, lambda queues, _: np.zeros(len(queues), np.bool_)
+        )
         ends = lookup.ends(gaps := line.gaps, rules, events)
-        if self.settings.notify_cleared:  # that a paused rule has no match says nothing about the thing
+        if self.settings.notify_cleared:  # that a paused rule has no match says nothing about the key
             ends[~rules.is_active[gaps.handle]] = NEVER
         decision = decide(line, ends)
 
@@ -111,13 +113,13 @@ class Decider:
         columns[SEQUENCE_COLUMN] = pa.array(np.arange(len(keys)) - keys.searchsorted(keys))
         told = {
             "cleared": _matches(gaps.events[ends[decision.cleared]], gaps.handle[decision.cleared], rules),
-            "matched": _matches(event[decision.is_news], offered[decision.is_news], rules),
+            "matched": _matches(event[decision.is_notified], offered[decision.is_notified], rules),
         }
-        alerts = [
+        notifications = [
             self.rows.of_matches(lookup.engine, found, columns | {STATE_COLUMN: pa.repeat(state, len(keys))})
             for state, found in told.items()
         ]
-        yield from pa.Table.from_batches(alerts).sort_by(SEQUENCE_COLUMN).to_batches()
+        yield from pa.Table.from_batches(notifications).sort_by(SEQUENCE_COLUMN).to_batches()
 
         after = decision.after.take(~decision.after.is_blank())
         own = after.handles()
@@ -186,18 +188,18 @@ def _stored(batch: pa.RecordBatch) -> Records:
     return joined(answers[VALUE].take(first), RECORD)[0]
 
 
-def _pairs(records: Records, handles: I8) -> Pairs:
+def _alerts(records: Records, handles: I8) -> Alerts:
     rule, queue = (
         handles.astype(np.uint64) << _HALF | records["checksum"],
         np.full(len(records), _QUEUE, np.uint32),
     )
-    return Pairs.padded(records["key"], rule, queue, records["seen"], records["told"])
+    return Alerts.padded(records["key"], rule, queue, records["seen"], records["told"])
 
 
 def _is_live(records: Records, policies: Policies, now: Now) -> Mask:
-    pairs = _pairs(records, slots := np.full(len(records), _SLOT))
-    is_cooling: Mask = policies.is_cooling(pairs, slots, now) & (records["name"] != NEWEST)
-    return policies.is_matching(pairs, slots, now.at_us) | is_cooling
+    alerts = _alerts(records, slots := np.full(len(records), _SLOT))
+    is_cooling: Mask = policies.is_cooling(alerts, slots, now) & (records["name"] != NEWEST)
+    return policies.is_matching(alerts, slots, now.at_us) | is_cooling
 
 
 def _matches(event: I8, rule: np.ndarray, rules: Found) -> BatchMatches:

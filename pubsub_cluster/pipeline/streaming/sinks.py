@@ -157,7 +157,7 @@ def _produce(
     topic: str, options: dict[str, str], result: DataFrame, batch_id: int, _: Location, is_keyed: bool = False
 ) -> dict[str, Any]:
     def write(result: DataFrame) -> None:
-        if is_keyed:  # a consumer must see the alerts about one thing in order
+        if is_keyed:  # a consumer must see the alerts about one key in order
             result = result.repartition(KEY_COLUMN).sortWithinPartitions(SEQUENCE_COLUMN, STATE_COLUMN)
         match = F.to_json(F.struct("*", F.lit(batch_id).alias("batch_id")))
         messages = result.select(

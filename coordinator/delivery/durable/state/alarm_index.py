@@ -10,8 +10,8 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Iterable, Sequence
 
+from pubsub_cluster.alerts.columns import COOLING, HELD, OPEN
 from pubsub_cluster.alerts.packing import Packs, alarms_of
-from pubsub_cluster.alerts.pairs import COOLING, HELD, OPEN
 from pubsub_cluster.coordinator.delivery.durable.state.jobs import Ranges, Waits
 from pubsub_cluster.coordinator.delivery.durable.state.schema import (
     IS_VISIBLE,

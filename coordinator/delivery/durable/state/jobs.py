@@ -20,9 +20,9 @@ class Withdrawal(msgspec.Struct, array_like=True, gc=False):
     Attributes
     ----------
     successor : int
-        The sequence of the one that has the same thing's later event, or 0.
+        The sequence of the one that has the same key's later event, or 0.
     is_update : bool
-        The successor has no news of its own.
+        The successor has no report of its own.
     """
 
     queue: int
@@ -97,11 +97,11 @@ class Reset(msgspec.Struct, tag=True):
 
 
 class Correction(msgspec.Struct, tag=True):
-    """Add to the counts of rows and of each queue's pairs, which still include what damage has taken."""
+    """Add to the counts of rows and of each queue's alerts, which still include what damage has taken."""
 
     reset_count: int
     rows: int
-    pairs: list[tuple[int, int]]
+    alerts: list[tuple[int, int]]
 
 
 class MoveNewest(NamedTuple):
@@ -128,11 +128,11 @@ class DropNewest:
 
 Removal: TypeAlias = Trim | EndStorm | DropWithdrawals | DropNewest | Reset | Correction
 Ranges: TypeAlias = Sequence[tuple[int, int, int, int]]
-"""Each has a queue, a `Pairs.alarm`, and the first and last place; see `alarm_index`."""
+"""Each has a queue, an `Alerts.alarm`, and the first and last place; see `alarm_index`."""
 
 
 class Waits(dict[tuple[int, int], tuple[int, int]]):
-    """By queue and `Pairs.alarm`, bounds of the times at which its pending alarms began to wait."""
+    """By queue and `Alerts.alarm`, bounds of the times at which its pending alarms began to wait."""
 
     def widen(self, others: Mapping[tuple[int, int], tuple[int, int]]) -> None:
         """Include further waits."""
@@ -143,17 +143,17 @@ class Waits(dict[tuple[int, int], tuple[int, int]]):
 
 @dataclass(slots=True)
 class Tally:
-    """What transactions have done: the change of each queue's pairs, and the damaged rows that they met."""
+    """What transactions have done: the change of each queue's alerts, and the damaged rows that they met."""
 
-    pairs: Counter[int] = field(default_factory=Counter)
+    alerts: Counter[int] = field(default_factory=Counter)
     damaged_count: int = 0
-    is_reset: bool = False  # `pairs` counts from nothing
+    is_reset: bool = False  # `alerts` counts from nothing
     waits: Waits = field(default_factory=Waits)
 
 
 @dataclass(slots=True)
 class Page:
-    """Rows by ascending number. `sizes` bounds the bytes of each key's pairs, also in rows left out."""
+    """Rows by ascending number. `sizes` bounds the bytes of each key's alerts, also in rows left out."""
 
     numbers: list[int] = field(default_factory=list)
     packs: Packs = field(default_factory=Packs)

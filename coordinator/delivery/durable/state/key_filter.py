@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from pubsub_cluster.alerts.pairs import Mask
+from pubsub_cluster.alerts.columns import Mask
 from pubsub_cluster.base.arrays import U8
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.system.memory import untouched_zeros

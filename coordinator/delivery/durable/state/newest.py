@@ -21,7 +21,7 @@ from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.base.limits import INT64_MIN
 from pubsub_cluster.coordinator.delivery.durable.state.jobs import DropNewest, MoveNewest, Read, Update
 from pubsub_cluster.coordinator.delivery.durable.state.newest_rows import ENTRY, by_key, intact
-from pubsub_cluster.coordinator.delivery.durable.state.table import PairTable
+from pubsub_cluster.coordinator.delivery.durable.state.table import AlertTable
 from pubsub_cluster.coordinator.runner import Line, Runner
 from pubsub_cluster.coordinator.steps import Steps
 
@@ -47,7 +47,7 @@ class NewestRanks:
 
     def __init__(
         self,
-        table: PairTable,
+        table: AlertTable,
         runner: Runner,
         rows: list[tuple[int, bytes]],
         has_moved: bool,

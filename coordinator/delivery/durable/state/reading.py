@@ -11,8 +11,8 @@ from typing import NamedTuple
 
 import msgspec
 
-from pubsub_cluster.alerts.packing import PACK_PAIRS_MAX, PAIR_SIZE_BYTES, pair_counts
-from pubsub_cluster.alerts.pairs import OPEN
+from pubsub_cluster.alerts.columns import OPEN
+from pubsub_cluster.alerts.packing import ALERT_SIZE_BYTES, PACK_ALERTS_MAX, alert_counts
 from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.coordinator.delivery.durable.state import alarm_index, newest_rows
 from pubsub_cluster.coordinator.delivery.durable.state.jobs import Correction, Page, Read, Waits, Withdrawal
@@ -96,7 +96,7 @@ def _read_rows(connection: sqlite3.Connection, job: Read, totals: Totals) -> Pag
     if list(map(chosen.get, page.numbers)) != list(page.packs.keys):
         raise DamagedError("the index of the alert state leads to other keys")
     for _, key, size in rows:
-        page.sizes[key] = page.sizes.get(key, 0) + min(size, PACK_PAIRS_MAX * PAIR_SIZE_BYTES)
+        page.sizes[key] = page.sizes.get(key, 0) + min(size, PACK_ALERTS_MAX * ALERT_SIZE_BYTES)
     if count < len(rows) or len(rows) == job.row_count_max:
         page.following = max(chosen, default=job.after)
     return page
@@ -108,7 +108,7 @@ class Restored(NamedTuple):
     Attributes
     ----------
     counts : Counter of int
-        Pairs by queue.
+        Alerts by queue.
     origins, passed : list of int
         The oldest first.
     withdrawals : list of (int, list of Withdrawal or None)
@@ -172,11 +172,11 @@ def are_intact(counts: Counter[int], totals: Totals) -> bool:
     return (counts.total(), checksum) == (totals.pair_count, totals.counts_checksum)
 
 
-def count_pairs(connection: sqlite3.Connection) -> Counter[int]:
-    """Read all rows, and return the intact pairs by queue."""
+def count_alerts(connection: sqlite3.Connection) -> Counter[int]:
+    """Read all rows, and return the intact alerts by queue."""
     counts: Counter[int] = Counter()
     for page in _all_pages(connection):
-        counts.update(pair_counts(page.packs.values))
+        counts.update(alert_counts(page.packs.values))
     return counts
 
 
@@ -185,11 +185,11 @@ def check(connection: sqlite3.Connection, totals: Totals) -> tuple[int, Correcti
 
     Raises one of `SQLITE_ERRORS` if the tables are malformed, so that a key's rows might be overlooked.
     """
-    row_count, damaged_count, pairs = -totals.row_count, 0, Counter[int]()
+    row_count, damaged_count, alerts = -totals.row_count, 0, Counter[int]()
     for page in _all_pages(connection):
         row_count += len(page.numbers) + len(page.damaged)
         damaged_count += len(page.damaged)
-        pairs.update(pair_counts(page.packs.values))
+        alerts.update(alert_counts(page.packs.values))
         if not alarm_index.has_all(connection, alarm_index.entries_of(page.numbers, page.packs)):
             raise DamagedError("the index of the alarms lacks some")
     # SQLite's own comparison of an index with its table seeks once for each row.
@@ -201,8 +201,8 @@ def check(connection: sqlite3.Connection, totals: Totals) -> tuple[int, Correcti
     damaged_count += sum(some is None for _, some in restored.withdrawals)
     if not are_intact(restored.counts, totals):  # the next start counts again
         return damaged_count + abs(row_count) + 1, None
-    pairs.subtract(restored.counts)
-    wrong = [one for one in pairs.items() if one[1]][:CORRECTED_QUEUES_MAX]
+    alerts.subtract(restored.counts)
+    wrong = [one for one in alerts.items() if one[1]][:CORRECTED_QUEUES_MAX]
     return damaged_count + abs(row_count), Correction(
         totals.reset_count, row_count, wrong
     ) if row_count or wrong else None

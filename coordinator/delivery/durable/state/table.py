@@ -1,7 +1,7 @@
 """The alert state as the poll loop sees it: the stored rows, and the updates that are being written.
 
 Only tasks in a tenant's delivery line read its keys to decide, and replace their state. So no key changes
-while such a task waits for the disk, except that a write may fail (`failure_count`) and that pairs which no
+while such a task waits for the disk, except that a write may fail (`failure_count`) and that alerts which no
 longer matter may be trimmed.
 """
 
@@ -13,8 +13,8 @@ from collections.abc import Callable, Iterable, Sequence
 
 import numpy as np
 
-from pubsub_cluster.alerts.packing import PAIR_SIZE_BYTES, Packs, pack, unpack
-from pubsub_cluster.alerts.pairs import NO_PAIRS, Mask, Pairs
+from pubsub_cluster.alerts.columns import NO_ALERTS, Alerts, Mask
+from pubsub_cluster.alerts.packing import ALERT_SIZE_BYTES, Packs, pack, unpack
 from pubsub_cluster.base.arrays import I8, U8
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.base.grouping import distinct, is_among
@@ -41,15 +41,15 @@ STALE_BITS_MIN = 1 << 20  # of keys that are gone; the filter starts again once 
 _Values = tuple[bytes, ...]
 
 
-class PairTable:
-    """The pairs of all queues. `run` carries out a job of the store; `totals` returns the committed ones.
+class AlertTable:
+    """The alerts of all queues. `run` carries out a job of the store; `totals` returns the committed ones.
 
     Attributes
     ----------
     counts : Counter of int
-        Committed pairs by queue; `size` is their sum.
+        Committed alerts by queue; `size` is their sum.
     added_count : int
-        Pairs that commits have added since the start.
+        Alerts that commits have added since the start.
     failure_count : int
         Grows when updates are taken back, which outdates what was read before.
     """
@@ -69,13 +69,13 @@ class PairTable:
 
     # ---- reading; each call raises `StoreError` ------------------------------------------------
 
-    def find(self, keys: U8, count_max: int) -> Steps[Pairs | None]:
-        """Return the pairs of distinct keys, or None if there are more than about `count_max`."""
+    def find(self, keys: U8, count_max: int) -> Steps[Alerts | None]:
+        """Return the alerts of distinct keys, or None if there are more than about `count_max`."""
         if not (wanted := keys[self._filter.may_have(keys)].tolist()):
-            return NO_PAIRS
+            return NO_ALERTS
         if self._partly_staged and (awaited := self._partly_staged.intersection(wanted)):
             yield lambda: self._partly_staged.isdisjoint(awaited)
-        found_keys, values, left_bytes = list[int](), list[bytes](), count_max * PAIR_SIZE_BYTES
+        found_keys, values, left_bytes = list[int](), list[bytes](), count_max * ALERT_SIZE_BYTES
         for first in range(0, len(wanted), READ_KEYS):
             if first:
                 yield None
@@ -110,12 +110,12 @@ class PairTable:
         return known, missing
 
     def count_bounds(self, keys: U8) -> Steps[I8]:
-        """Return a close upper bound of each key's committed pairs."""
+        """Return a close upper bound of each key's committed alerts."""
         sizes = np.zeros(len(keys), np.int64)
         for at in self._candidates(keys):
             page = yield from self.read(Read(some := keys[at].tolist(), 0))
             sizes[at] = [page.sizes.get(key, 0) for key in some]
-        return sizes // PAIR_SIZE_BYTES
+        return sizes // ALERT_SIZE_BYTES
 
     def visit(self, keys: U8, take: Callable[[Page], Steps[None]], size_bytes: int = 0) -> Steps[None]:
         """Pass all committed rows of some keys to `take`, a page at a time."""
@@ -131,7 +131,7 @@ class PairTable:
         return [at[first : first + READ_KEYS] for first in range(0, len(at), READ_KEYS)]
 
     def read(self, job: Read) -> Steps[Page]:
-        """Read a page from the disk. What is damaged is left out, so that its things are news again."""
+        """Read a page from the disk. What is damaged is left out, so that its keys are reported again."""
         key_filter, reset = self._filter, Reset(self.totals().reset_count)
         job.list_from = key_filter.unlisted
         yield from self.run(job)
@@ -176,14 +176,14 @@ class PairTable:
         self._filter.add(update.packs.keys)
         self._evict(update.keys)
 
-    def trim(self, page: Page, is_needed: Callable[[Pairs], Mask]) -> Steps[None]:
-        """Delete some pairs of a page's rows; raises `StoreError`. `is_needed` does not get their keys."""
-        pairs = unpack(Packs(page.numbers, page.packs.values))
-        if (is_kept := is_needed(pairs)).all():
+    def trim(self, page: Page, is_needed: Callable[[Alerts], Mask]) -> Steps[None]:
+        """Delete some alerts of a page's rows; raises `StoreError`. `is_needed` does not get their keys."""
+        alerts = unpack(Packs(page.numbers, page.packs.values))
+        if (is_kept := is_needed(alerts)).all():
             return
-        numbers = distinct(pairs.key[~is_kept])
+        numbers = distinct(alerts.key[~is_kept])
         values: dict[int, bytes | None] = dict.fromkeys(numbers.tolist())
-        values.update(zip(*pack(pairs.take(is_kept & is_among(pairs.key, numbers))), strict=True))
+        values.update(zip(*pack(alerts.take(is_kept & is_among(alerts.key, numbers))), strict=True))
         yield from self.run(
             job := Trim(values, dict(zip(page.numbers, map(len, page.packs.values), strict=True)))
         )
@@ -200,7 +200,7 @@ class PairTable:
         if tally.is_reset:
             self.counts, self.size, self._cache, self._cached_bytes = Counter(), 0, OrderedDict(), 0
             self._trim_count += 1
-        for queue, count in tally.pairs.items():
+        for queue, count in tally.alerts.items():
             self.size += count
             self.added_count += max(count, 0)
             self.counts[queue] += count

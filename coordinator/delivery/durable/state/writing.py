@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 
 import msgspec
 
-from pubsub_cluster.alerts.packing import Packs, pair_counts
+from pubsub_cluster.alerts.packing import Packs, alert_counts
 from pubsub_cluster.coordinator.delivery.durable.state import alarm_index, newest_rows
 from pubsub_cluster.coordinator.delivery.durable.state.jobs import (
     Correction,
@@ -120,9 +120,9 @@ class Writer:
         match job:
             case Trim():
                 self._trim(job)
-            case Correction(self.totals.reset_count, rows, pairs):
+            case Correction(self.totals.reset_count, rows, alerts):
                 self.totals.row_count += rows
-                self._tally.pairs.update(dict(pairs))
+                self._tally.alerts.update(dict(alerts))
             case DropNewest():
                 newest_rows.drop(self._connection, job)
             case EndStorm():
@@ -136,11 +136,11 @@ class Writer:
         """Replace the stored counts."""
         self._connection.execute("DELETE FROM alert_counts")
         self.totals.pair_count = self.totals.counts_checksum = 0
-        self._tally.pairs, self._tally.is_reset = counts, True
+        self._tally.alerts, self._tally.is_reset = counts, True
 
     def store_counts(self) -> None:
         """Add the tally to the stored counts, once and last."""
-        if changes := {queue: count for queue, count in self._tally.pairs.items() if count}:
+        if changes := {queue: count for queue, count in self._tally.alerts.items() if count}:
             self._connection.execute(_COUNT, [as_json(changes)])
             self.totals.pair_count += sum(changes.values())
             self.totals.counts_checksum += sum([queue * count for queue, count in changes.items()])
@@ -159,7 +159,7 @@ class Writer:
             insert_rows(self._connection, "alerts", rows)
             alarm_index.insert(self._connection, alarm_index.entries_of(numbers, packs), self._tally.waits)
             self.totals.row_count += len(rows)
-            self._tally.pairs.update(pair_counts(packs.values))
+            self._tally.alerts.update(alert_counts(packs.values))
 
     def _delete(self, condition: str, *parameters: object) -> Page:
         """Delete rows, and return them."""
@@ -168,7 +168,7 @@ class Writer:
             self._connection.execute(f"DELETE FROM alerts WHERE number IN {LISTED}", [as_json(numbers)])
             alarm_index.delete(self._connection, alarm_index.entries_of(page.numbers, page.packs))
             self.totals.row_count -= len(numbers)
-            self._tally.pairs.subtract(pair_counts(page.packs.values))
+            self._tally.alerts.subtract(alert_counts(page.packs.values))
             self._tally.damaged_count += len(page.damaged)
         return page
 

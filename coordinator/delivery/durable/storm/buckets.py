@@ -49,7 +49,7 @@ class Buckets:
 
 
 def part_of(value: np.ndarray, part_count: I8 | int) -> I8:
-    """Return the part that each value belongs to. Only its low half counts, as in `Pairs.rule`."""
+    """Return the part that each value belongs to. Only its low half counts, as in `Alerts.rule`."""
     return (mixed(value.astype(np.uint32).astype(np.uint64)) >> _HALF).view(np.int64) * part_count >> 32
 
 

@@ -16,8 +16,8 @@ from pubsub_cluster.coordinator.delivery.durable.intake import (
     EVENT_BYTES_PER_MATCH,
     PLACES_PER_MATCH,
     Matched,
-    News,
     QueueIntake,
+    Reports,
     Routed,
     check_record_size,
     rows_per_copy,
@@ -26,7 +26,7 @@ from pubsub_cluster.coordinator.delivery.durable.intake import (
 from pubsub_cluster.coordinator.delivery.durable.stored import StoredShare
 from pubsub_cluster.coordinator.delivery.durable.storm import buckets
 from pubsub_cluster.coordinator.delivery.durable.storm.budget import Budget
-from pubsub_cluster.coordinator.delivery.durable.storm.news import StormNews
+from pubsub_cluster.coordinator.delivery.durable.storm.deduplication import StormDeduplication
 from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.shm.catalogue.rows import HANDLE_BITS
 from pubsub_cluster.system.memory import untouched_zeros
@@ -36,11 +36,11 @@ PLACE_SIZE_BYTES = 12  # it is copied into the header, and that into SQLite
 
 
 class _Piece(NamedTuple):
-    """A bucket's matches for plain queues, and its news with their indices among all news."""
+    """A bucket's matches for plain queues, and its reports with their indices among all reports."""
 
     plain: I8
-    news: News
-    news_idx: I8
+    reports: Reports
+    report_idx: I8
 
 
 class StormRecord:
@@ -52,12 +52,14 @@ class StormRecord:
         After `plan`, the notifications of each queue.
     size_bytes_min : int
         After `plan`, a lower bound of the record's size.
-    shares, left_out, news_offsets
+    shares, left_out, report_offsets
         After `build`, as in `Routed`.
     """
 
-    def __init__(self, matched: Matched, intake: QueueIntake, news: StormNews, budget: Budget) -> None:
-        self._matched, self._intake, self._news, self._budget = matched, intake, news, budget
+    def __init__(
+        self, matched: Matched, intake: QueueIntake, dedup: StormDeduplication, budget: Budget
+    ) -> None:
+        self._matched, self._intake, self._dedup, self._budget = matched, intake, dedup, budget
         self._pieces: Callable[[], Iterator[_Piece]] = lambda: iter(())
         self._shares: dict[int, StoredShare] = {}
         self._places: dict[int, bytearray] = {}  # none for a share that has just the record's first rows
@@ -65,10 +67,10 @@ class StormRecord:
         self.counts: Counter[int] = Counter()
         self.shares: list[StoredShare] = []
         self.left_out: list[StoredShare] = []
-        self.news_offsets: I4 = np.zeros(0, np.int32)
+        self.report_offsets: I4 = np.zeros(0, np.int32)
 
     def plan(self) -> Steps[None]:
-        """Find the news and the buckets; raise `LimitError` if the record will be too large."""
+        """Find the reports and the buckets; raise `LimitError` if the record will be too large."""
         matched, matches, intake = self._matched, self._matched.matches, self._intake
         self._budget.take(2 * INDEX_SIZE_BYTES * len(matches.rows))  # the worker's result, and one order
         offers, places = np.zeros((2, len(matches.offsets) - 1), np.int64)  # by event
@@ -79,21 +81,21 @@ class StormRecord:
             yield None
         # Suppressed offers take no memory, but their number must have a limit too.
         self._budget.check(INDEX_SIZE_BYTES * int(offers.sum()))
-        yield from self._news.decide(offers)
+        yield from self._dedup.decide(offers)
         yield from self._divide(places)
         for piece in self._pieces():
-            size_bytes, counts = intake.measure(matched, piece.plain, piece.news)
+            size_bytes, counts = intake.measure(matched, piece.plain, piece.reports)
             self.size_bytes_min += size_bytes
             self.counts.update(counts)
             yield None
         check_record_size(self.size_bytes_min)  # the whole size tells the publisher how far to split
 
     def _divide(self, places: I8) -> Steps[None]:
-        matched, matches, news = self._matched, self._matched.matches, self._news
+        matched, matches, dedup = self._matched, self._matched.matches, self._dedup
         plain_offsets = matches.offsets * places.any()
         weights = lengths_of(plain_offsets) + places // PLACES_PER_MATCH
-        for some in buckets.ranges(len(news)):
-            np.add.at(weights, news.take(some).event, 1)
+        for some in buckets.ranges(len(dedup)):
+            np.add.at(weights, dedup.take(some).event, 1)
             yield None
         weights += (weights > 0) * (1 + matched.size_bytes // EVENT_BYTES_PER_MATCH // len(weights))
         step = buckets.STEP_MATCHES
@@ -107,7 +109,7 @@ class StormRecord:
         def bucket_of(event: I8, rows: I4) -> I8:
             return made.of(event, owners.take(rows))
 
-        of_news = yield from sorted_into(len(news), lambda at: bucket_of(*news.take(at)[:2]))
+        of_reports = yield from sorted_into(len(dedup), lambda at: bucket_of(*dedup.take(at)[:2]))
         of_plain = None
         if made.splits_items:
             of_plain = yield from sorted_into(
@@ -119,12 +121,12 @@ class StormRecord:
                 plain = np.arange(plain_offsets[bucket.items.start], plain_offsets[bucket.items.stop])
             else:
                 plain = of_plain.of(bucket)
-            news_idx = of_news.of(bucket)
-            own = news.take(news_idx)
+            report_idx = of_reports.of(bucket)
+            own = dedup.take(report_idx)
             order = ((own.event << HANDLE_BITS).view(np.uint64) | handles.take(own.row)).argsort(
                 kind="stable"
             )
-            return _Piece(plain, News._make(column[order] for column in own), news_idx[order])
+            return _Piece(plain, Reports._make(column[order] for column in own), report_idx[order])
 
         self._pieces = lambda: map(piece_of, made)
 
@@ -134,12 +136,12 @@ class StormRecord:
         text_bytes: dict[str | None, int] = {}
         # Whose texts are too large must be known before the first chunk is written.
         for piece in self._pieces() if intake.has_personal_texts(matched) else ():
-            yield from intake.route_some(matched, piece.plain, piece.news, (), text_bytes)
+            yield from intake.route_some(matched, piece.plain, piece.reports, (), text_bytes)
             yield None
         excluded = too_large(text_bytes)
-        self.news_offsets = untouched_zeros(max(len(self._news), 1), np.int32)
+        self.report_offsets = untouched_zeros(max(len(self._dedup), 1), np.int32)
         for piece in self._pieces():
-            routed = yield from intake.route_some(matched, piece.plain, piece.news, excluded, {})
+            routed = yield from intake.route_some(matched, piece.plain, piece.reports, excluded, {})
             yield None
             if routed is not None:
                 yield from self._add(routed, piece)
@@ -156,10 +158,10 @@ class StormRecord:
     def _add(self, routed: Routed, piece: _Piece) -> Steps[None]:
         """Append a bucket's shares to those of the record."""
         shares, first = self._shares, self._row_count
-        if len(piece.news_idx):
-            numbers, at = np.unique(piece.news.queue, return_inverse=True)
+        if len(piece.report_idx):
+            numbers, at = np.unique(piece.reports.queue, return_inverse=True)
             before = np.array([shares[one].count if one in shares else 0 for one in numbers.tolist()])
-            self.news_offsets[piece.news_idx] = before[at] + routed.news_offsets
+            self.report_offsets[piece.report_idx] = before[at] + routed.report_offsets
         row_count = sum(chunk.row_count for chunk in routed.chunks)
         for part in routed.shares:
             if (share := shares.get(part.queue)) is None:

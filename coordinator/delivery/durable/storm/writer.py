@@ -1,4 +1,4 @@
-"""Writes a storm's chunks and pairs ahead of its header, so that no transaction keeps others waiting.
+"""Writes a storm's chunks and alerts ahead of its header, so that no transaction keeps others waiting.
 
 They mean nothing until the header is committed. If it never is, `discard` or the next start deletes them.
 """
@@ -42,7 +42,7 @@ class StormWriter:
         self.ends: list[int] = []
         self.sizes: list[int] = []
         self._waiting: list[bytes] = []
-        self._written_bytes, self._has_pairs = 0, False
+        self._written_bytes, self._has_alerts = 0, False
         self._starts: list[int] = []  # the first chunk of each write
 
     def add(self, built: Chunk) -> Steps[None]:
@@ -69,9 +69,9 @@ class StormWriter:
             self._starts.append(len(self.sizes) - len(chunks))
             yield from self._run(AddChunks(self.number, self._starts[-1], chunks))
 
-    def add_pairs(self, updates: Sequence[Update], on_written: Callable[[Update], None]) -> Steps[None]:
+    def add_alerts(self, updates: Sequence[Update], on_written: Callable[[Update], None]) -> Steps[None]:
         """Write updates, which count once that of the record has this `nonce`."""
-        some, size_bytes, self._has_pairs = [], 0, True
+        some, size_bytes, self._has_alerts = [], 0, True
         for update in updates:
             some.append(update)
             size_bytes += update.size_bytes + KEY_SIZE_BYTES * len(update.keys)
@@ -91,10 +91,10 @@ class StormWriter:
             while self._starts:
                 yield from self._run(RemoveChunks(self.number, self._starts[-1]))
                 self._starts.pop()
-            while self._has_pairs:
+            while self._has_alerts:
                 yield from self._run(job := EndStorm(self.nonce))
-                self._has_pairs = not job.is_done
-        return not (self._starts or self._has_pairs)
+                self._has_alerts = not job.is_done
+        return not (self._starts or self._has_alerts)
 
     def discard_later(self) -> Steps[None]:
         """Try `discard` until it succeeds."""
@@ -103,7 +103,7 @@ class StormWriter:
 
 
 def end_storm(nonce: int, run: Callable[[Job], Steps[None]]) -> Steps[None]:
-    """Delete the pairs that a storm from before the start has left behind."""
+    """Delete the alerts that a storm from before the start has left behind."""
     while True:
         try:
             yield from run(job := EndStorm(nonce))

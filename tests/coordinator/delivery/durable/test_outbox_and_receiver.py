@@ -21,7 +21,7 @@ WINDOW = 3
 DEATHS = st.sampled_from([None, "receiver", None, "coordinator"])
 
 
-class PairMachine(RuleBasedStateMachine):
+class AlertMachine(RuleBasedStateMachine):
     """One receiver, its cluster, a publisher that retries unanswered batches, and a queue each way."""
 
     def __init__(self) -> None:
@@ -206,5 +206,5 @@ class PairMachine(RuleBasedStateMachine):
         assert not self.disk.records
 
 
-PairMachine.TestCase.settings = settings(max_examples=300, stateful_step_count=25, deadline=None)
-test_receiver_and_outbox_lose_and_repeat_nothing = PairMachine.TestCase
+AlertMachine.TestCase.settings = settings(max_examples=300, stateful_step_count=25, deadline=None)
+test_receiver_and_outbox_lose_and_repeat_nothing = AlertMachine.TestCase

@@ -25,7 +25,7 @@ def original(tmp_path_factory):
         site.driver.store.state.alerts.secret = 1  # so that each run has the same pages
         site.driver.create_queue("q", key="k")
         for first in KEYS[::20]:  # so that the tables take the pages which a new table would need
-            news_count(site, MATCHING[first : first + 20])
+            report_count(site, MATCHING[first : first + 20])
     return folder
 
 
@@ -52,7 +52,7 @@ def check(site):
     site.driver.until(lambda: not site.driver.service._when_done)
 
 
-def news_count(site, events):
+def report_count(site, events):
     site.publish(events)
     return len(site.drain("q"))
 
@@ -67,15 +67,15 @@ def news_count(site, events):
         "DELETE FROM alerts",
     ],
 )
-def test_a_damaged_row_repeats_only_its_own_thing_and_only_once(folder, damage):
+def test_a_damaged_row_repeats_only_its_own_key_and_only_once(folder, damage):
     execute(folder, f"{damage} WHERE number = 5")
     with Site(folder) as site:
-        assert news_count(site, MATCHING) == 1
+        assert report_count(site, MATCHING) == 1
         if "value" not in damage:  # no lookup meets the row
             check(site)
         assert site.driver.store.health.damaged_records == 1
         site.restart()
-        assert news_count(site, MATCHING) == 0
+        assert report_count(site, MATCHING) == 0
 
 
 @pytest.mark.parametrize("damage", ["count = 0", "count = 1 << 60", "queue = 9"])
@@ -90,9 +90,9 @@ def test_damaged_counts_are_counted_again(folder, damage):
 def test_a_malformed_table_is_replaced(folder, name, caplog):
     zero_root_page(folder, name)
     with Site(folder) as site:
-        assert news_count(site, MATCHING) == len(KEYS) and "news once more" in caplog.text
+        assert report_count(site, MATCHING) == len(KEYS) and "reported once more" in caplog.text
         site.restart()
-        assert news_count(site, MATCHING) == 0 and site.memory.table.size == len(KEYS)
+        assert report_count(site, MATCHING) == 0 and site.memory.table.size == len(KEYS)
     assert not find_damage(folder).outbox
 
 
@@ -107,7 +107,7 @@ def test_a_flipped_bit_in_a_key_silences_nothing(folder, seed):
         for _ in range(2):
             site.publish(ENDING)
             site.restart()
-            assert news_count(site, MATCHING) == len(KEYS)
+            assert report_count(site, MATCHING) == len(KEYS)
 
 
 def test_without_room_for_new_tables_the_backlog_can_still_be_consumed(folder, monkeypatch):
@@ -124,7 +124,7 @@ def test_without_room_for_new_tables_the_backlog_can_still_be_consumed(folder, m
         site.restart()
         assert site.drain("q") == [(-1, 0)]
         monkeypatch.undo()
-        assert [news_count(site, MATCHING) for _ in range(2)] == [len(KEYS), 0]
+        assert [report_count(site, MATCHING) for _ in range(2)] == [len(KEYS), 0]
 
 
 def test_a_background_check_stops_before_its_read_fills_the_disk(folder, monkeypatch):

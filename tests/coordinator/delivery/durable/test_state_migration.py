@@ -1,4 +1,4 @@
-"""The log of pairs of 0.3.0 moves into the tables whole, wherever the migration is interrupted."""
+"""The log of alerts of 0.3.0 moves into the tables whole, wherever the migration is interrupted."""
 
 import itertools
 import logging
@@ -11,8 +11,8 @@ import msgspec
 import numpy as np
 import pytest
 
+from pubsub_cluster.alerts.columns import DTYPES
 from pubsub_cluster.alerts.packing import unpack
-from pubsub_cluster.alerts.pairs import DTYPES
 from pubsub_cluster.alerts.timeline import own_keys
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.coordinator.delivery.durable import alert_migration, outbox_migration
@@ -30,7 +30,7 @@ KEYLESS = own_keys(np.array([9], np.uint64), np.array([1], np.uint32)).item()
 
 
 def write_log(folder, seed, lost=None, name="5"):
-    """Return the pairs that replaying the log gives."""
+    """Return the alerts that replaying the log gives."""
     draw, model = random.Random(seed), {}
     with Site(folder) as site:
         site.driver.create_queue("q", key="k")
@@ -62,20 +62,20 @@ def write_log(folder, seed, lost=None, name="5"):
     return sorted(row for row in model.values() if row[2] == 1 and any(row[3:5]))  # queue 2 is deleted
 
 
-def pairs_of(store):
-    pairs = unpack(schema.read_rows(store._connection, "1", ()).packs)
-    pairs.key[pairs.key != np.uint64(KEYLESS)] ^= np.uint64(store.state.alerts.mask_of("default"))
-    return rows_of(pairs[:6])
+def alerts_of(store):
+    alerts = unpack(schema.read_rows(store._connection, "1", ()).packs)
+    alerts.key[alerts.key != np.uint64(KEYLESS)] ^= np.uint64(store.state.alerts.mask_of("default"))
+    return rows_of(alerts[:6])
 
 
 @pytest.fixture(autouse=True)
 def small_steps(monkeypatch):
-    monkeypatch.setattr(alert_migration, "STEP_PAIRS", 15)
-    monkeypatch.setattr(alert_migration, "RANGE_PAIRS_MIN", 50)
+    monkeypatch.setattr(alert_migration, "STEP_ALERTS", 15)
+    monkeypatch.setattr(alert_migration, "RANGE_ALERTS_MIN", 50)
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_every_pair_is_kept_although_each_start_fails_a_statement_later(tmp_path, monkeypatch, caplog, seed):
+def test_every_alert_is_kept_although_each_start_fails_a_statement_later(tmp_path, monkeypatch, caplog, seed):
     expected, left, connect = write_log(tmp_path, seed), [0], sqlite3.connect
     caplog.set_level(logging.INFO, "pubsub_cluster")
 
@@ -96,7 +96,7 @@ def test_every_pair_is_kept_although_each_start_fails_a_statement_later(tmp_path
         except StoreError as error:
             assert "Free disk space" in error.remedy and failures < 200
     with closing(store):
-        assert failures > 10 and pairs_of(store) == expected and not store.health.damaged_records
+        assert failures > 10 and alerts_of(store) == expected and not store.health.damaged_records
         assert store.alerts()[:2] == ({1: len(expected)}, [1, 2, 3, 6, 7, 8, 9, 10, 12])
     monkeypatch.undo()
     assert "% done" in caplog.text and not find_damage(tmp_path).outbox
@@ -106,14 +106,14 @@ def test_what_precedes_a_damaged_entry_is_forgotten_with_a_warning(tmp_path, cap
     expected = write_log(tmp_path, 0, lost=8)
     assert find_damage(tmp_path).outbox == 1
     with closing(OutboxStore(tmp_path, "normal")) as store:
-        assert pairs_of(store) == expected and store.alerts().counts == {1: len(expected)}
-        assert store.health.damaged_records == 1 and "news once more" in caplog.text
+        assert alerts_of(store) == expected and store.alerts().counts == {1: len(expected)}
+        assert store.health.damaged_records == 1 and "reported once more" in caplog.text
 
 
 def test_format_4_is_kept_too_and_then_refused_by_earlier_releases(tmp_path, monkeypatch):
     expected = write_log(tmp_path, 0, name="4")
     with closing(OutboxStore(tmp_path, "normal")) as store:
-        assert pairs_of(store) == expected
+        assert alerts_of(store) == expected
     monkeypatch.setattr(outbox_migration, "READABLE_FORMATS", tuple("12345"))
     with pytest.raises(StoreError, match="unsupported format"):
         OutboxStore(tmp_path, "normal")

@@ -15,13 +15,13 @@ from pubsub_cluster.alerts import packing
 from pubsub_cluster.base.errors import BusyError, LimitError, StoreError
 from pubsub_cluster.client.queue_items import items_of
 from pubsub_cluster.coordinator.delivery.durable import intake, outbox_store
-from pubsub_cluster.coordinator.delivery.durable.news import memory
-from pubsub_cluster.coordinator.delivery.durable.news.judging import Judge
+from pubsub_cluster.coordinator.delivery.durable.deduplication import memory
+from pubsub_cluster.coordinator.delivery.durable.deduplication.judging import Judge
 from pubsub_cluster.coordinator.delivery.durable.queues import Definition
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.delivery.durable.state import table, writing
 from pubsub_cluster.coordinator.delivery.durable.stored import Checkpoint
-from pubsub_cluster.coordinator.delivery.durable.storm import buckets, news, writer
+from pubsub_cluster.coordinator.delivery.durable.storm import buckets, deduplication, writer
 from pubsub_cluster.coordinator.runner import Line
 from pubsub_cluster.protocol.queues import QueueSettings, Receive
 from tests.support.intake_catalogue import Catalogue
@@ -35,11 +35,11 @@ STORM = [event(n, n % 5, *range(n % 3, 12)) for n in range(10)]
 def small_steps(monkeypatch):
     for module, name, value in [
         (buckets, "STEP_MATCHES", 12),
-        (news, "STEP_WITHDRAWALS", 3),
+        (deduplication, "STEP_WITHDRAWALS", 3),
         (writer, "WRITE_SIZE_BYTES", 600),
         (intake, "SPLIT_ROWS", 2),
         (intake, "SPLIT_SIZE_RATIO", 0),
-        (packing, "PACK_PAIRS_MAX", 7),
+        (packing, "PACK_ALERTS_MAX", 7),
         (table, "READ_SIZE_BYTES", 300),
         (writing, "DELETED_ROWS", 8),
     ]:
@@ -195,7 +195,7 @@ def test_other_work_goes_on_between_the_steps(tmp_path, seed):
 
 
 @pytest.mark.parametrize("steps_left", range(1, 100, 9))
-def test_a_digest_that_is_taken_during_a_storm_has_each_thing_once(tmp_path, steps_left):
+def test_a_digest_that_is_taken_during_a_storm_has_each_key_once(tmp_path, steps_left):
     with site_with(tmp_path, ["digest"]) as site:
         rounds = [[event(10 * turn + key, key, *range(8)) for key in range(6)] for turn in range(3)]
         site.publish(rounds[0])
@@ -212,8 +212,8 @@ def test_a_digest_that_is_taken_during_a_storm_has_each_thing_once(tmp_path, ste
         if items := items_of(site.driver._leases.pop()):
             found = [(one.event["n"], handle - 1) for one in items for handle in one.handles]
             site.driver.settle("digest", "ack", items)
-        things = sorted((n % 10, row) for n, row in found + site.drain("digest"))
-        assert things == list(itertools.product(range(6), range(8)))
+        delivered = sorted((n % 10, row) for n, row in found + site.drain("digest"))
+        assert delivered == list(itertools.product(range(6), range(8)))
 
 
 @pytest.mark.parametrize("key_count", [1, 1_000])
@@ -235,9 +235,9 @@ def test_the_largest_step_does_not_grow_with_the_storm(tmp_path, monkeypatch, na
     assert 0 < max(work) <= 3 * buckets.STEP_MATCHES < sum(work)
 
 
-def test_many_queues_or_many_remembered_pairs_make_a_storm_of_few_matches(tmp_path, monkeypatch):
+def test_many_queues_or_many_remembered_alerts_make_a_storm_of_few_matches(tmp_path, monkeypatch):
     monkeypatch.setattr(intake, "AT_ONCE_MATCHES_MAX", 20)
-    monkeypatch.setattr(memory, "AT_ONCE_PAIRS_MAX", 20)
+    monkeypatch.setattr(memory, "AT_ONCE_ALERTS_MAX", 20)
     with site_with(tmp_path, ["keyed", "digest"]) as site:
         for events, size in [([event(0, 0, *range(15))], 30), ([event(1, 0)], 0)]:
             service, storms = site.driver.service, {}

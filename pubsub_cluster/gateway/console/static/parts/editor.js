@@ -135,7 +135,7 @@ export function editor({ stored, identity, signal, onClose }) {
     field("Dialect", dialect),
     field("Expression", text),
     search.node,
-    field("Clear when", clearWhen, "For keyed queues: when a thing is back to normal."),
+    field("Clear when", clearWhen, "For keyed queues: when a key is back to normal."),
     element("div.row", field("Valid from", validFrom), field("Valid until", validUntil)),
     field("Metadata", metadata),
     element("label.row", paused, "Paused"),

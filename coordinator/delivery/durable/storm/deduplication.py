@@ -1,6 +1,6 @@
-"""Decides in steps which matches of a storm are news.
+"""Decides in steps which matches of a storm are reported.
 
-Each pair of a key and a subscription is judged by itself, from all events of that key. So a bucket has some
+Each alert of a key and a subscription is judged by itself, from all events of that key. So a bucket has some
 keys, or some subscriptions of one key, and `decide` gives the same result as for the whole publication.
 The new state counts only from the commit, so nothing ever has to be taken back.
 """
@@ -16,17 +16,17 @@ from typing import NamedTuple
 
 import numpy as np
 
+from pubsub_cluster.alerts.columns import NO_KEY, Alerts, Mask
 from pubsub_cluster.alerts.decision import Decision
 from pubsub_cluster.alerts.packing import pack
-from pubsub_cluster.alerts.pairs import NO_KEY, Mask, Pairs
 from pubsub_cluster.alerts.timeline import Offers
 from pubsub_cluster.base import grouping
 from pubsub_cluster.base.arrays import I4, I8, U8
 from pubsub_cluster.base.grouping import lengths_of, with_end
 from pubsub_cluster.base.tenants import tenant_of
-from pubsub_cluster.coordinator.delivery.durable.intake import Matched, News, QueueIntake
-from pubsub_cluster.coordinator.delivery.durable.news.digested import Digested, digest_changes
-from pubsub_cluster.coordinator.delivery.durable.news.memory import Memory, added_counts
+from pubsub_cluster.coordinator.delivery.durable.deduplication.digested import Digested, digest_changes
+from pubsub_cluster.coordinator.delivery.durable.deduplication.memory import Memory, added_counts
+from pubsub_cluster.coordinator.delivery.durable.intake import Matched, QueueIntake, Reports
 from pubsub_cluster.coordinator.delivery.durable.state.jobs import Update
 from pubsub_cluster.coordinator.delivery.durable.stored import StoredShare
 from pubsub_cluster.coordinator.delivery.durable.storm.buckets import (
@@ -36,12 +36,12 @@ from pubsub_cluster.coordinator.delivery.durable.storm.buckets import (
     sorted_into,
 )
 from pubsub_cluster.coordinator.delivery.durable.storm.budget import Budget
-from pubsub_cluster.coordinator.delivery.durable.storm.known import PAIR_SIZE_BYTES, KnownPairs
+from pubsub_cluster.coordinator.delivery.durable.storm.known import ALERT_SIZE_BYTES, KnownAlerts
 from pubsub_cluster.coordinator.steps import Steps
 
 OFFER_SIZE_BYTES = 150  # while `decide` runs
-NEWS_SIZE_BYTES = 16  # its match, its queue, and its places in the order of buckets and in its share
-CLEARED_SIZE_BYTES = NEWS_SIZE_BYTES + 8
+REPORT_SIZE_BYTES = 16  # its match, its queue, and its places in the order of buckets and in its share
+CLEARED_SIZE_BYTES = REPORT_SIZE_BYTES + 8
 WITHDRAWAL_SIZE_BYTES = 160
 KEY_SIZE_BYTES = 120  # of a pack's Python objects
 STEP_WITHDRAWALS = 1_024
@@ -49,16 +49,16 @@ KEY_MATCHES = 4  # reading or packing a key's state is as much work as so many m
 
 
 class _Part(NamedTuple):
-    """The changed pairs of a bucket that concerns digests. They are packed once their sequences are known."""
+    """The changed alerts of a bucket that concerns digests, packed once their sequences are known."""
 
     bucket: Bucket
-    after: Pairs
+    after: Alerts
     is_kept: Mask
     digested: Digested
 
 
-class StormNews:
-    """What one storm means to the queues that take only news.
+class StormDeduplication:
+    """What one storm means to the queues that deduplicate.
 
     Attributes
     ----------
@@ -78,7 +78,7 @@ class StormNews:
         self._cleared_event, self._cleared_row = array("i"), array("i")
         self._parts: deque[_Part] = deque()
         self._figures: Counter[tuple[str, int]] = Counter()
-        self._added: Counter[int] = Counter()  # new pairs by queue
+        self._added: Counter[int] = Counter()  # new alerts by queue
         self._leaves: dict[tuple[int, int], bool] = {}  # by queue and sequence, for the present keys
         self.updates: list[Update] = []
         self.withdrawn: Counter[int] = Counter()
@@ -86,17 +86,17 @@ class StormNews:
     def __len__(self) -> int:
         return len(self._match)
 
-    def take(self, indices: I8) -> News:
-        """Return some of the news, which are in no order."""
+    def take(self, indices: I8) -> Reports:
+        """Return some of the reports, which are in no order."""
         matches, match = self._matched.matches, np.frombuffer(self._match, np.int32)[indices].astype(np.int64)
         event, row, is_cleared = matches.events_of(match), np.empty(len(match), np.int32), match < 0
         row[~is_cleared], cleared = matches.rows[match[~is_cleared]], ~match[is_cleared]
         event[is_cleared] = np.frombuffer(self._cleared_event, np.int32)[cleared]
         row[is_cleared] = np.frombuffer(self._cleared_row, np.int32)[cleared]
-        return News(event, row, np.frombuffer(self._queue, np.uint32)[indices], is_cleared)
+        return Reports(event, row, np.frombuffer(self._queue, np.uint32)[indices], is_cleared)
 
     def decide(self, offer_counts: I8) -> Steps[None]:
-        """Find the news, given each event's number of offers."""
+        """Find the reports, given each event's number of offers."""
         if not self._origins:
             return
         self._judge = judge = yield from self._memory.judge(self._matched, self._intake, self._added)
@@ -126,7 +126,7 @@ class StormNews:
         )
         for bucket in buckets:
             if not bucket.part:
-                self._leaves, known = {}, KnownPairs(self._memory.table, self._budget)
+                self._leaves, known = {}, KnownAlerts(self._memory.table, self._budget)
                 own = distinct[bucket.items][stored[bucket.items] > 0]
                 yield from known.read(own, int(stored[bucket.items].sum()), bucket.part_count)
             events = np.sort(by_key[bounds[bucket.items.start] : bounds[bucket.items.stop]])
@@ -140,7 +140,7 @@ class StormNews:
                     yield None
 
     def _decide_bucket(
-        self, bucket: Bucket, known: KnownPairs, source_idx: int, events: I8, keys: U8, chosen: I8
+        self, bucket: Bucket, known: KnownAlerts, source_idx: int, events: I8, keys: U8, chosen: I8
     ) -> Steps[None]:
         matched, memory, policies = self._matched, self._memory, self._judge.policies
         rows = matched.matches.rows[chosen]
@@ -155,8 +155,8 @@ class StormNews:
         at, queue, slots = at[is_own], queue[is_own], slots[is_own]
         event = events.searchsorted(matched.matches.events_of(chosen))[at]
         offers = Offers(event, memory.identities(matched.catalogue, rows[at]), queue, slots)
-        pairs = yield from known.of(bucket.part, keys, offers)
-        found = yield from self._judge.decide(pairs, keys, events, offers)
+        alerts = yield from known.of(bucket.part, keys, offers)
+        found = yield from self._judge.decide(alerts, keys, events, offers)
         assert found is not None  # a bucket has no limit of its own
         decision, cleared = found
         known.take(bucket.part, decision)
@@ -165,9 +165,9 @@ class StormNews:
             self._figures[name, number] += count
         if decision.after.size:
             self._add_part(bucket, decision, is_kept)
-        self._budget.take(NEWS_SIZE_BYTES * int(decision.is_news.sum()))
-        self._match.frombytes(chosen[at[decision.is_news]].astype(np.int32).tobytes())
-        self._queue.frombytes(queue[decision.is_news].tobytes())
+        self._budget.take(REPORT_SIZE_BYTES * int(decision.is_notified.sum()))
+        self._match.frombytes(chosen[at[decision.is_notified]].astype(np.int32).tobytes())
+        self._queue.frombytes(queue[decision.is_notified].tobytes())
         if cleared is not None:
             self._budget.take(CLEARED_SIZE_BYTES * len(cleared.row))
             self._match.frombytes(
@@ -183,19 +183,19 @@ class StormNews:
         if (digested := digest_changes(decision, len(self))) is None:
             self._add_update(after.take(is_kept))
             return
-        size_bytes = (PAIR_SIZE_BYTES + 1) * after.size + sum(column.nbytes for column in digested)
+        size_bytes = (ALERT_SIZE_BYTES + 1) * after.size + sum(column.nbytes for column in digested)
         self._budget.take(size_bytes + WITHDRAWAL_SIZE_BYTES * len(digested.earlier))
         self._count_withdrawn(after, digested)
         self._parts.append(_Part(bucket, after, is_kept, digested))
 
-    def _add_update(self, pairs: Pairs) -> None:
-        if pairs.size:
-            update = Update(array("Q", grouping.distinct(pairs.key).tobytes()), pack(pairs))
+    def _add_update(self, alerts: Alerts) -> None:
+        if alerts.size:
+            update = Update(array("Q", grouping.distinct(alerts.key).tobytes()), pack(alerts))
             self._budget.take(update.size_bytes + KEY_SIZE_BYTES * len(update.packs.keys))
             self.updates.append(update)
 
-    def _count_withdrawn(self, after: Pairs, digested: Digested) -> None:
-        """A notification leaves unless one of its pairs stays, which may be in another bucket of its key."""
+    def _count_withdrawn(self, after: Alerts, digested: Digested) -> None:
+        """A notification leaves unless one of its alerts stays, which may be in another bucket of its key."""
         columns = after.queue[digested.was_waiting], digested.earlier, after.sequence[digested.was_waiting]
         for number, sequence, kept in zip(*(column.tolist() for column in columns), strict=True):
             before = self._leaves.get((number, sequence))
@@ -203,12 +203,12 @@ class StormNews:
             self.withdrawn[number] += leaves - bool(before)
 
     def complete(self, shares: Sequence[StoredShare], offsets: I4) -> Steps[None]:
-        """Make the rest of the `updates`, given the place of each of the news in its queue's share."""
+        """Make the rest of the `updates`, given the place of each report in its queue's share."""
         successors, parts = self._memory.successors(shares, time.monotonic()), self._parts
         while parts:
             part = parts.popleft()
             successors.add(part.after, part.digested, offsets)
-            self._budget.release(PAIR_SIZE_BYTES * part.after.size)
+            self._budget.release(ALERT_SIZE_BYTES * part.after.size)
             self._add_update(part.after.take(part.is_kept))
             yield None
             # One notification may have subscriptions in several buckets of its key.
@@ -220,7 +220,7 @@ class StormNews:
         successors.finish()
 
     def last_update(self, nonce: int) -> Update | None:
-        """Return the update that is stored with the record, if any queue takes only news."""
+        """Return the update that is stored with the record, if any queue deduplicates."""
         return Update(nonce=nonce, origins=self._origins, ranks=self.ranks) if self._origins else None
 
     def apply(self, nonce: int | None) -> Steps[None]:

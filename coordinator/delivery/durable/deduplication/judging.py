@@ -8,17 +8,17 @@ from typing import NamedTuple
 
 import numpy as np
 
+from pubsub_cluster.alerts.columns import OPEN, Alerts, Mask
 from pubsub_cluster.alerts.decision import Decision, decide, decide_new
-from pubsub_cluster.alerts.pairs import OPEN, Mask, Pairs
 from pubsub_cluster.alerts.policies import Now
 from pubsub_cluster.alerts.timeline import NEVER, Gaps, Offers, Timeline
 from pubsub_cluster.base.arrays import I4, I8, U4, U8
 from pubsub_cluster.base.grouping import distinct
+from pubsub_cluster.coordinator.delivery.durable.deduplication.lateness import Lateness
+from pubsub_cluster.coordinator.delivery.durable.deduplication.notes import add_notes
+from pubsub_cluster.coordinator.delivery.durable.deduplication.policies import QueuePolicies
 from pubsub_cluster.coordinator.delivery.durable.endings import NO_ROW
-from pubsub_cluster.coordinator.delivery.durable.intake import Matched, News, QueueIntake
-from pubsub_cluster.coordinator.delivery.durable.news.lateness import Lateness
-from pubsub_cluster.coordinator.delivery.durable.news.notes import add_notes
-from pubsub_cluster.coordinator.delivery.durable.news.policies import QueuePolicies
+from pubsub_cluster.coordinator.delivery.durable.intake import Matched, QueueIntake, Reports
 from pubsub_cluster.coordinator.steps import Steps
 
 
@@ -34,8 +34,8 @@ class Judge(NamedTuple):
     lateness: Lateness = Lateness()
 
     def decide(
-        self, known: Pairs, keys: U8, events: I8, offers: Offers, gap_count_max: float = math.inf
-    ) -> Steps[tuple[Decision, News | None] | None]:
+        self, known: Alerts, keys: U8, events: I8, offers: Offers, gap_count_max: float = math.inf
+    ) -> Steps[tuple[Decision, Reports | None] | None]:
         """Return the decision and its clearings, or None if the subscriptions of too many gaps are needed.
 
         `events` has the index in the publication for each of the `keys`. No offer may be late.
@@ -61,11 +61,11 @@ class Judge(NamedTuple):
         """An alarm for whose timer there is no room is reported at once, or it would never be."""
         if (is_pending := decision.after.is_pending()).any():
             unkept = is_pending & ~self.within_limit(decision)
-            decision.is_news[decision.noted[unkept]], decision.after.alarm[unkept] = True, OPEN
+            decision.is_notified[decision.noted[unkept]], decision.after.alarm[unkept] = True, OPEN
 
     def _decide(
-        self, known: Pairs, keys: U8, events: I8, offers: Offers, gap_count_max: float
-    ) -> Steps[tuple[Decision, News | None] | None]:
+        self, known: Alerts, keys: U8, events: I8, offers: Offers, gap_count_max: float
+    ) -> Steps[tuple[Decision, Reports | None] | None]:
         line, endings = (
             Timeline(known, keys, offers, self.policies, self.now, self.is_waiting),
             self.matched.endings,
@@ -77,14 +77,16 @@ class Judge(NamedTuple):
         if len(gaps.start) > gap_count_max:
             return None
         ends, rows = yield from endings.find(gaps := gaps._replace(events=events[gaps.events]))
-        # That a paused rule has no match says nothing about the thing, so its owner must not hear "cleared".
+        # That a paused rule has no match says nothing about the key, so its owner must not hear "cleared".
         stays = notifies & ~line.begins_pending()
         ends = np.where(self._is_active(gaps, rows), ends, np.where(stays, NEVER, gaps.start))
         decision = decide(line, ends)
         if not len(due := decision.cleared):
             return decision, None
         due = due[gaps.handle[due].argsort(kind="stable")]
-        return decision, News(gaps.events[ends[due]], rows[due], gaps.queue[due], np.ones(len(due), np.bool_))
+        return decision, Reports(
+            gaps.events[ends[due]], rows[due], gaps.queue[due], np.ones(len(due), np.bool_)
+        )
 
     def _is_active(self, gaps: Gaps, rows: I4) -> Mask:
         is_active: Mask = rows != NO_ROW

@@ -1,4 +1,4 @@
-"""The state of each pair of a key and a subscription, as columns."""
+"""The state of each alert (a key and a subscription), as columns."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ NO_KEY = 0
 Mask = npt.NDArray[np.bool_]
 DTYPES = (np.uint64, np.uint64, np.uint32, np.uint32, np.int64, np.int64, np.int8, np.int64, np.object_)
 UNKNOWN_TIME = 2**63 - 1
-# The values of `Pairs.alarm`, which are stored. A pending alarm waits for `hold_s`, or for a cooldown.
+# The values of `Alerts.alarm`, which are stored. A pending alarm waits for `hold_s`, or for a cooldown.
 NO_ALARM, OPEN, HELD, COOLING = range(4)
 
 
-class Pairs(NamedTuple):
-    """Columns of pairs. A pair that neither matches nor cools down is *blank*, and is not kept.
+class Alerts(NamedTuple):
+    """Columns of alerts. An alert that neither matches nor cools down is *blank*, and is not kept.
 
     Attributes
     ----------
@@ -35,7 +35,7 @@ class Pairs(NamedTuple):
     told : int64[n]
         When a cooldown began, in microseconds since the epoch; or 0.
     sequence : int64[n]
-        Of the notification that has the pair in a digest; or 0.
+        Of the notification that has the alert in a digest; or 0.
     alarm : int8[n]
         `OPEN` if it is reported and will be cleared; `HELD` or `COOLING` if a timer will report it.
     since : int64[n]
@@ -55,37 +55,37 @@ class Pairs(NamedTuple):
     note: npt.NDArray[np.object_]
 
     @classmethod
-    def zeros(cls, size: int) -> Pairs:
-        """Return blank pairs."""
+    def zeros(cls, size: int) -> Alerts:
+        """Return blank alerts."""
         return cls.padded(np.zeros(size, np.uint64))
 
     @classmethod
-    def padded(cls, *first: np.ndarray) -> Pairs:
-        """Return pairs with these first columns, and blanks in the others."""
+    def padded(cls, *first: np.ndarray) -> Alerts:
+        """Return alerts with these first columns, and blanks in the others."""
         size = len(first[0])
         (note := np.empty(size, np.object_)).fill(b"")
         return cls._make([*first, *[np.zeros(size, dtype) for dtype in DTYPES[len(first) : -1]], note])
 
     @property
     def size(self) -> int:
-        """The number of pairs."""
+        """The number of alerts."""
         return len(self.key)
 
     def columns(self) -> list[np.ndarray]:
         """Return all columns."""
         return list(self)
 
-    def take(self, chosen: I8 | Mask | slice) -> Pairs:
-        """Return some of the pairs."""
-        return Pairs._make(column[chosen] for column in self)
+    def take(self, chosen: I8 | Mask | slice) -> Alerts:
+        """Return some of the alerts."""
+        return Alerts._make(column[chosen] for column in self)
 
     def is_blank(self) -> Mask:
-        """Return which pairs have nothing to remember."""
+        """Return which alerts have nothing to remember."""
         is_blank: Mask = (self.seen == 0) & (self.told == 0)
         return is_blank
 
     def is_pending(self) -> Mask:
-        """Return which pairs wait for a timer."""
+        """Return which alerts wait for a timer."""
         return self.alarm >= HELD
 
     def handles(self) -> U4:
@@ -93,22 +93,22 @@ class Pairs(NamedTuple):
         return (self.rule >> np.uint64(32)).astype(np.uint32)
 
     def identities(self) -> U8:
-        """Return a hash of each pair's key, subscription and queue."""
-        return pair_identities(self.key, self.rule, self.queue)
+        """Return a hash of each alert's key, subscription and queue."""
+        return alert_identities(self.key, self.rule, self.queue)
 
 
-NO_PAIRS = Pairs.zeros(0)
+NO_ALERTS = Alerts.zeros(0)
 
 
-def pair_identities(key: U8, rule: U8, queue: U4) -> U8:
+def alert_identities(key: U8, rule: U8, queue: U4) -> U8:
     """Return one number for each triple."""
     return key ^ mixed(mixed(rule) + queue)
 
 
-def joined(parts: Sequence[Pairs]) -> Pairs:
-    """Concatenate pairs."""
-    parts = [part for part in parts if part.size] or [NO_PAIRS]
-    return parts[0] if len(parts) == 1 else Pairs._make(map(np.concatenate, zip(*parts, strict=True)))
+def joined(parts: Sequence[Alerts]) -> Alerts:
+    """Concatenate alerts."""
+    parts = [part for part in parts if part.size] or [NO_ALERTS]
+    return parts[0] if len(parts) == 1 else Alerts._make(map(np.concatenate, zip(*parts, strict=True)))
 
 
 def counts_by_queue(queues: U4) -> list[tuple[int, int]]:

@@ -30,7 +30,7 @@ class Pair:
     event: int | None = None
 
 
-class NewsModel:
+class DeduplicationModel:
     def __init__(
         self,
         key=None,
@@ -102,5 +102,5 @@ class NewsModel:
 
 
 def message_of(item, rule):
-    """Return a received item in the form of `NewsModel.drain`."""
+    """Return a received item in the form of `DeduplicationModel.drain`."""
     return (item.event["n"], rule, "cleared") if item.state == "cleared" else (item.event["n"], rule)

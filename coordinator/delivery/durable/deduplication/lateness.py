@@ -8,16 +8,16 @@ from typing import NamedTuple
 
 import numpy as np
 
+from pubsub_cluster.alerts.columns import NO_KEY, Alerts, Mask
 from pubsub_cluster.alerts.ordering import NO_SCALE, find_late
-from pubsub_cluster.alerts.pairs import NO_KEY, Mask, Pairs
 from pubsub_cluster.alerts.policies import SECONDS_MAX, seconds_of
 from pubsub_cluster.alerts.timeline import Offers
 from pubsub_cluster.base.arrays import I8, U8
 from pubsub_cluster.base.grouping import mixed
 from pubsub_cluster.base.limits import INT64_MIN
 from pubsub_cluster.base.tenants import tenant_of
+from pubsub_cluster.coordinator.delivery.durable.deduplication.policies import QueuePolicies
 from pubsub_cluster.coordinator.delivery.durable.intake import Matched
-from pubsub_cluster.coordinator.delivery.durable.news.policies import QueuePolicies
 from pubsub_cluster.coordinator.delivery.durable.state.newest import NewestRanks
 from pubsub_cluster.coordinator.delivery.durable.state.newest_rows import entries_of
 from pubsub_cluster.coordinator.steps import Steps
@@ -55,10 +55,10 @@ class Lateness(NamedTuple):
             parts.append((keys ^ salt) * ((keys != NO_KEY) & ~is_late[events]))
         return np.concatenate(parts), np.tile(events, len(parts)), offers._replace(event=event)
 
-    def toggled(self, pairs: Pairs, policies: QueuePolicies) -> Pairs:
-        """Change the keys of pairs to those of `apart`, or back."""
-        order = policies.order[policies.slots(pairs.queue)]
-        return pairs._replace(key=pairs.key ^ order * np.isin(order, [salt for salt, _ in self.late]))
+    def toggled(self, alerts: Alerts, policies: QueuePolicies) -> Alerts:
+        """Change the keys of alerts to those of `apart`, or back."""
+        order = policies.order[policies.slots(alerts.queue)]
+        return alerts._replace(key=alerts.key ^ order * np.isin(order, [salt for salt, _ in self.late]))
 
 
 def find_lateness(

@@ -1,4 +1,4 @@
-"""What is stored of an alarm's event, as `Pairs.note`."""
+"""What is stored of an alarm's event, as `Alerts.note`."""
 
 from __future__ import annotations
 
@@ -6,11 +6,11 @@ import msgspec
 import numpy as np
 
 from pubsub_cluster.alerts.attributes import key_json
+from pubsub_cluster.alerts.columns import OPEN
 from pubsub_cluster.alerts.decision import NO_OFFER, Decision
-from pubsub_cluster.alerts.pairs import OPEN
 from pubsub_cluster.base.arrays import I8
+from pubsub_cluster.coordinator.delivery.durable.deduplication.policies import QueuePolicies
 from pubsub_cluster.coordinator.delivery.durable.intake import Matched
-from pubsub_cluster.coordinator.delivery.durable.news.policies import QueuePolicies
 
 
 class Note(msgspec.Struct, array_like=True, gc=False):

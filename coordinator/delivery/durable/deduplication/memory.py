@@ -14,34 +14,34 @@ from typing import NamedTuple
 
 import numpy as np
 
+from pubsub_cluster.alerts.columns import NO_ALERTS, NO_KEY, Alerts, Mask, counts_by_queue, joined
 from pubsub_cluster.alerts.decision import NO_DECISION, Decision
 from pubsub_cluster.alerts.packing import pack
-from pubsub_cluster.alerts.pairs import NO_KEY, NO_PAIRS, Mask, Pairs, counts_by_queue, joined
 from pubsub_cluster.alerts.policies import Now
 from pubsub_cluster.alerts.timeline import Offers, needed_keys
 from pubsub_cluster.base.arrays import I4, I8, U4, U8
 from pubsub_cluster.base.grouping import distinct, is_among, lengths_of, mixed
 from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.base.tenants import tenant_of
-from pubsub_cluster.coordinator.delivery.durable.intake import Matched, News, QueueIntake, QueueMatches
+from pubsub_cluster.coordinator.delivery.durable.deduplication.digested import Successors, digest_changes
+from pubsub_cluster.coordinator.delivery.durable.deduplication.judging import Judge
+from pubsub_cluster.coordinator.delivery.durable.deduplication.key_types import check_key_types
+from pubsub_cluster.coordinator.delivery.durable.deduplication.lateness import Lateness, find_lateness
+from pubsub_cluster.coordinator.delivery.durable.deduplication.origins import Origins, origins_of
+from pubsub_cluster.coordinator.delivery.durable.deduplication.policies import KeySource, QueuePolicies
+from pubsub_cluster.coordinator.delivery.durable.intake import Matched, QueueIntake, QueueMatches, Reports
 from pubsub_cluster.coordinator.delivery.durable.leases import Leases
-from pubsub_cluster.coordinator.delivery.durable.news.digested import Successors, digest_changes
-from pubsub_cluster.coordinator.delivery.durable.news.judging import Judge
-from pubsub_cluster.coordinator.delivery.durable.news.key_types import check_key_types
-from pubsub_cluster.coordinator.delivery.durable.news.lateness import Lateness, find_lateness
-from pubsub_cluster.coordinator.delivery.durable.news.origins import Origins, origins_of
-from pubsub_cluster.coordinator.delivery.durable.news.policies import KeySource, QueuePolicies
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue, Queues
 from pubsub_cluster.coordinator.delivery.durable.state.jobs import Update, Withdrawal
 from pubsub_cluster.coordinator.delivery.durable.state.newest import NewestRanks
 from pubsub_cluster.coordinator.delivery.durable.state.reading import Restored
-from pubsub_cluster.coordinator.delivery.durable.state.table import PairTable
+from pubsub_cluster.coordinator.delivery.durable.state.table import AlertTable
 from pubsub_cluster.coordinator.delivery.durable.stored import StoredShare
 from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.registry.clock import AHEAD_US_MAX, Clock
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
-AT_ONCE_PAIRS_MAX = 1 << 15  # a publication with more events, or whose keys have more, is a storm
+AT_ONCE_ALERTS_MAX = 1 << 15  # a publication with more events, or whose keys have more, is a storm
 AT_ONCE_GAPS_MAX = 1 << 13  # and so is one that must look up the subscriptions of more
 AT_ONCE_KEYS_MAX = 1 << 11  # or that changes more keys, each of which writes a page of the index
 RECENT_OFFERS = 1_000
@@ -49,15 +49,15 @@ WARNING_SHARE = 0.7  # of the limit
 OPEN_SHARE = 0.8  # of the limit; the rest is kept for queues that have less than an equal share
 FIGURES = ("suppressed", "withdrawn", "without_key", "not_remembered", "late", "without_order")
 RuleIdentities = Callable[[CatalogueReader, I4], U8]
-"""Returns `Pairs.rule` for catalogue rows."""
+"""Returns `Alerts.rule` for catalogue rows."""
 
 
-class NewsPlan(NamedTuple):
+class DeduplicationPlan(NamedTuple):
     """A decision about a publication, and the matches that it lets through. See `Update` for the rest."""
 
-    news: News | None
+    reports: Reports | None
     decision: Decision
-    known: Pairs
+    known: Alerts
     changed_keys: U8
     origins: list[int]
     passed: list[int]
@@ -68,7 +68,7 @@ class NewsPlan(NamedTuple):
 
 
 class Change(NamedTuple):
-    """An update, its figures, and by queue the pairs that it writes and those of them that are new."""
+    """An update, its figures, and by queue the alerts that it writes and those of them that are new."""
 
     update: Update
     figures: Sequence[tuple[str, int, int]] = ()
@@ -77,7 +77,7 @@ class Change(NamedTuple):
 
 
 class Memory:
-    """The pairs of all queues.
+    """The alerts of all queues.
 
     Attributes
     ----------
@@ -100,7 +100,7 @@ class Memory:
         identities: RuleIdentities,
         size_max: int,
         clock: Clock,
-        table: PairTable,
+        table: AlertTable,
         origins: Origins,
         newest: NewestRanks,
     ) -> None:
@@ -113,7 +113,7 @@ class Memory:
         self.withdrawn_nonces: list[int] = []
         self.warnings: dict[str, str] = {}
         self._staged: dict[int, tuple[Change, Callable[[], None]]] = {}  # by record; see `Origins.stage`
-        self._staged_counts, self._staged_added = Counter[int](), Counter[int]()  # the sums of their pairs
+        self._staged_counts, self._staged_added = Counter[int](), Counter[int]()  # the sums of their alerts
         self._policies, self._revision = QueuePolicies((), table.totals()), -1
 
     @property
@@ -129,11 +129,11 @@ class Memory:
 
     @property
     def is_filling(self) -> bool:
-        """Whether the pairs are near their limit."""
+        """Whether the alerts are near their limit."""
         return self.table.size > WARNING_SHARE * self._size_max
 
     def has_orphans(self) -> bool:
-        """Return whether there are pairs of a queue that is deleted, or no longer remembers."""
+        """Return whether there are alerts of a queue that is deleted, or no longer remembers."""
         return bool(self.table.counts.keys() - {queue.number for queue in self._queues.filtering()})
 
     def restore(self, restored: Restored) -> None:
@@ -154,7 +154,7 @@ class Memory:
         return Now(min(matched_at, now_us), INT64_MAX if self._clock.is_injected else now_us + AHEAD_US_MAX)
 
     def unseen_origins(self, matched: Matched) -> list[int] | None:
-        """Return the origins that have not counted yet; None if no queue takes only news."""
+        """Return the origins that have not counted yet; None if no queue deduplicates."""
         tenant = tenant_of(matched.publisher)
         if not self._queues.filtering_count(tenant) or tenant not in self.policies.sources:
             return None
@@ -174,8 +174,8 @@ class Memory:
         origins: list[int],
         intake: QueueIntake,
         report_due: Callable[[U8, Now], Steps[None]],
-    ) -> Steps[NewsPlan | None]:
-        """Decide which matches are news; None if that is too much for one step, or not for a group.
+    ) -> Steps[DeduplicationPlan | None]:
+        """Decide which matches are reported; None if that is too much for one step, or not for a group.
 
         It may wait for the disk and for a worker. The plan is valid unless a write has failed meanwhile.
         It first calls `report_due` with the keys whose timers have run out: its events may end their alarms.
@@ -183,10 +183,10 @@ class Memory:
         policies, tenant, matches = self.policies, tenant_of(matched.publisher), matched.matches
         offered, count = intake.offered(matched, matches.rows), len(matches.offsets) - 1
         if not (len(offered.match) or self.table.size or self._staged or tenant in policies.orders):
-            return NewsPlan(
-                None, NO_DECISION, NO_PAIRS, NO_PAIRS.key, [], origins, offered.queue, offered.queue
+            return DeduplicationPlan(
+                None, NO_DECISION, NO_ALERTS, NO_ALERTS.key, [], origins, offered.queue, offered.queue
             )
-        if count > AT_ONCE_PAIRS_MAX:
+        if count > AT_ONCE_ALERTS_MAX:
             return None
         judge = yield from self.judge(matched, intake, {})
         slots, event = (
@@ -207,10 +207,10 @@ class Memory:
         rows = matches.rows[offered.match]
         key_idx = event + policies.source[slots] * count if len(keys) > count else event
         offers = Offers(key_idx, self.identities(matched.catalogue, rows), offered.queue, slots)
-        known = yield from self.table.find(needed := needed_keys(keys, offers), AT_ONCE_PAIRS_MAX)
+        known = yield from self.table.find(needed := needed_keys(keys, offers), AT_ONCE_ALERTS_MAX)
         if known is not None and len(due := _due_keys(known, judge)):
             yield from report_due(due, judge.now)
-            known = yield from self.table.find(needed, AT_ONCE_PAIRS_MAX)
+            known = yield from self.table.find(needed, AT_ONCE_ALERTS_MAX)
         if known is None:
             return None
         events = np.arange(len(keys)) % max(count, 1)
@@ -219,19 +219,23 @@ class Memory:
         decision, cleared = found
         if len(changed_keys := distinct(decision.after.key)) > AT_ONCE_KEYS_MAX:
             return None
-        told = decision.is_news.nonzero()[0]
-        news = News(event[told], rows[told], offered.queue[told], np.zeros(len(told), np.bool_))
+        told = decision.is_notified.nonzero()[0]
+        reports = Reports(event[told], rows[told], offered.queue[told], np.zeros(len(told), np.bool_))
         if cleared is not None:
-            news = News._make(np.append(getattr(news, one), getattr(cleared, one)) for one in News._fields)
+            reports = Reports._make(
+                np.append(getattr(reports, one), getattr(cleared, one)) for one in Reports._fields
+            )
         has_effect = np.zeros(len(origins), np.bool_)
         if matched.members:
-            has_effect[matched.members_of(np.append(news.event, events[is_among(keys, changed_keys)]))] = True
+            has_effect[matched.members_of(np.append(reports.event, events[is_among(keys, changed_keys)]))] = (
+                True
+            )
         else:
-            has_effect[0] = len(news.event) or len(changed_keys)
+            has_effect[0] = len(reports.event) or len(changed_keys)
         stored, passed = list(compress(origins, has_effect)), list(compress(origins, ~has_effect))
         without_key = offered.queue[keys[key_idx] == NO_KEY]
-        return NewsPlan(
-            news, decision, known, changed_keys, stored, passed, offered.queue, without_key, judge.lateness
+        return DeduplicationPlan(
+            reports, decision, known, changed_keys, stored, passed, offered.queue, without_key, judge.lateness
         )
 
     def _may_replace_each_other(self, tenant: str, keys: U8) -> bool:
@@ -243,7 +247,7 @@ class Memory:
     def _keys(self, matched: Matched, policies: QueuePolicies, offered_slots: I8, count: int) -> Steps[U8]:
         """Return the events' keys for each of a tenant's sources in turn. Reading one decodes the batch."""
         sources, needed = policies.sources[tenant_of(matched.publisher)], {0}
-        if len(sources) > 1:  # one without matches or pairs has nothing to decide
+        if len(sources) > 1:  # one without matches or alerts has nothing to decide
             used = self.table.counts.keys() | self._staged_counts.keys()
             needed = set(policies.source[offered_slots].tolist())
             needed.update(at for at, source in enumerate(sources) if not used.isdisjoint(source.queues))
@@ -253,7 +257,7 @@ class Memory:
         return keys.ravel()
 
     def keys_by(self, source: KeySource, matched: Matched) -> Steps[U8]:
-        """Return `Pairs.key` for each event."""
+        """Return `Alerts.key` for each event."""
         if source.key is None:
             return np.zeros(len(matched.matches.offsets) - 1, np.uint64)
         keys = yield from matched.keys_of(source.key)
@@ -261,10 +265,12 @@ class Memory:
             self.warnings[tenant_of(matched.publisher)] = warning
         return source.salted(keys)
 
-    def change_of(self, plan: NewsPlan, shares: Sequence[StoredShare], offsets: I8, now_s: float) -> Change:
+    def change_of(
+        self, plan: DeduplicationPlan, shares: Sequence[StoredShare], offsets: I8, now_s: float
+    ) -> Change:
         """Complete a plan for the shares that are about to be staged.
 
-        `offsets` has, for each match of the news, the place of its notification in its queue's share.
+        `offsets` has, for each report, the place of its notification in its queue's share.
         """
         decision, after = plan.decision, plan.decision.after
         withdrawals = []
@@ -288,7 +294,7 @@ class Memory:
         return Change(update, figures, counts_by_queue(after.queue), added_counts(decision, is_kept))
 
     def successors(self, shares: Sequence[StoredShare], now_s: float) -> Successors:
-        """Return what links the digested pairs to these shares."""
+        """Return what links the digested alerts to these shares."""
         return Successors(self._queues, shares, now_s)
 
     @staticmethod
@@ -298,13 +304,13 @@ class Memory:
         """Return the names of figures, each with a queue and a count."""
         found = [
             ("offered", offered),
-            ("suppressed", offered[~decision.is_news]),
+            ("suppressed", offered[~decision.is_notified]),
             ("without_key", without_key),
             ("not_remembered", decision.after.queue[~is_kept]),
         ]
         return [(name, *one) for name, queues in found for one in counts_by_queue(queues)]
 
-    def needs_record(self, plan: NewsPlan) -> bool:
+    def needs_record(self, plan: DeduplicationPlan) -> bool:
         """Return whether a publication without notifications must wait for a commit.
 
         It must even if it changes nothing, while a change that it has seen may yet be taken back.
@@ -383,9 +389,9 @@ class Memory:
         return recent is not None and 2 * recent["without_key"] > recent["offered"]
 
     def within_limit(self, decision: Decision, added: Mapping[int, int]) -> Mask:
-        """Return which of the changed pairs may be stored. Those that are known already always may.
+        """Return which of the changed alerts may be stored. Those that are known already always may.
 
-        `added` counts, by queue, the new pairs of a storm that are not in the table yet.
+        `added` counts, by queue, the new alerts of a storm that are not in the table yet.
         """
         return self._fitting(decision, added) | decision.after.is_pending()  # `Judge` has admitted these
 
@@ -407,7 +413,7 @@ class Memory:
     # ---- digests -------------------------------------------------------------------------------
 
     def forget(self, queue: Queue, keys: U8, sequences: Sequence[int], handles: Sequence[int]) -> Steps[None]:
-        """Delete the pairs of some notifications, each with one subscription; raises `StoreError`.
+        """Delete the alerts of some notifications, each with one subscription; raises `StoreError`.
 
         It must run in the tenant's delivery line.
         """
@@ -417,9 +423,9 @@ class Memory:
             mixed(np.array(sequences, np.uint64)) + np.array(handles, np.uint64).astype(np.uint32)
         )
 
-        def is_needed(pairs: Pairs) -> Mask:
-            is_wanted = is_among(mixed(pairs.sequence.view(np.uint64)) + pairs.handles(), wanted)
-            found: Mask = ~is_wanted | (pairs.queue != queue.number)
+        def is_needed(alerts: Alerts) -> Mask:
+            is_wanted = is_among(mixed(alerts.sequence.view(np.uint64)) + alerts.handles(), wanted)
+            found: Mask = ~is_wanted | (alerts.queue != queue.number)
             return found
 
         for source in self.policies.sources.get(queue.tenant, ()):
@@ -444,13 +450,13 @@ class Memory:
         return not has_lost_successor and leases.withdraw(withdrawal.sequence)
 
 
-def _due_keys(pairs: Pairs, judge: Judge) -> U8:
-    if not pairs.is_pending().any():
-        return NO_PAIRS.key
-    return distinct(pairs.key[judge.policies.is_due(pairs, judge.policies.slots(pairs.queue), judge.now)])
+def _due_keys(alerts: Alerts, judge: Judge) -> U8:
+    if not alerts.is_pending().any():
+        return NO_ALERTS.key
+    return distinct(alerts.key[judge.policies.is_due(alerts, judge.policies.slots(alerts.queue), judge.now)])
 
 
 def added_counts(decision: Decision, is_kept: Mask) -> list[tuple[int, int]]:
-    """Return the number of new pairs by queue, given the result of `Memory.within_limit`."""
+    """Return the number of new alerts by queue, given the result of `Memory.within_limit`."""
     after = decision.after
     return counts_by_queue(after.queue[is_kept & decision.before.is_blank() & ~after.is_blank()])

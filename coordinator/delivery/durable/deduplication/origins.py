@@ -27,7 +27,7 @@ def origins_of(matched: Matched) -> list[int]:
 
 
 class Origins:
-    """The latest origins of publications that changed pairs, and of those that `passed` without."""
+    """The latest origins of publications that changed alerts, and of those that `passed` without."""
 
     def __init__(self, stored: Iterable[int], passed: Iterable[int]) -> None:
         # The oldest first. Apart, so that neither kind pushes out the other.

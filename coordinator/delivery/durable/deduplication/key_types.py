@@ -1,4 +1,4 @@
-"""Notices a key that is a number in some batches and text of digits in others, which doubles its things.
+"""Notices a key that is a number in some batches and text of digits in others, which doubles its alerts.
 
 One code such as 007 does that to a whole column of a file. So the first event of each batch is enough.
 """
@@ -10,8 +10,8 @@ import logging
 from pubsub_cluster.alerts.attributes import key_values
 from pubsub_cluster.base.arrays import U8
 from pubsub_cluster.base.tenants import tenant_of
+from pubsub_cluster.coordinator.delivery.durable.deduplication.policies import KeySource
 from pubsub_cluster.coordinator.delivery.durable.intake import Matched
-from pubsub_cluster.coordinator.delivery.durable.news.policies import KeySource
 
 log = logging.getLogger("pubsub_cluster.coordinator")
 
@@ -31,7 +31,7 @@ def check_key_types(source: KeySource, keys: U8, matched: Matched) -> str | None
             if (name, not is_text) in source.types:
                 warning = (
                     f"the key {name!r} of a queue is a number in some events and text in others, so 101 and "
-                    '"101" count as two things. Publish one type; for files, read the column as text'
+                    '"101" count as two keys. Publish one type; for files, read the column as text'
                 )
                 log.warning("in the tenant %s, %s", tenant_of(matched.publisher), warning)
                 return warning

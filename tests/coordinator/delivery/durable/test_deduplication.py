@@ -14,15 +14,15 @@ import pytest
 from pubsub_cluster.alerts import packing
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.coordinator.delivery.durable import outbox_store
+from pubsub_cluster.coordinator.delivery.durable.deduplication import expiry
 from pubsub_cluster.coordinator.delivery.durable.digest_times import next_local_time
-from pubsub_cluster.coordinator.delivery.durable.news import expiry
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.delivery.durable.state import schema, table
 from pubsub_cluster.coordinator.delivery.durable.state.jobs import Read
+from tests.support.deduplication_model import DeduplicationModel
 from tests.support.intake_catalogue import NAMES
 from tests.support.keyed_site import QUEUES, Site, ends, event
-from tests.support.news_model import NewsModel
 from tests.support.outbox_driver import fail_after_commit
 
 
@@ -33,13 +33,13 @@ def is_taken(settings, row):
 
 @pytest.mark.parametrize("seed", range(16))
 def test_queues_agree_with_the_model(tmp_path, monkeypatch, seed):
-    monkeypatch.setattr(packing, "PACK_PAIRS_MAX", 5)
+    monkeypatch.setattr(packing, "PACK_ALERTS_MAX", 5)
     monkeypatch.setattr(table, "CACHE_SIZE_BYTES", 2_000)
     monkeypatch.setattr(expiry, "PAGE_ROWS", 8)
     monkeypatch.setattr(expiry, "INTERVAL_S", 2)
     draw, numbers, write = random.Random(seed), iter(range(10**6)), outbox_store._write
     names = draw.sample(sorted(QUEUES), draw.choice([1, 3, len(QUEUES)]))
-    models, liked = {name: NewsModel(**QUEUES[name]) for name in names}, defaultdict(list)
+    models, liked = {name: DeduplicationModel(**QUEUES[name]) for name in names}, defaultdict(list)
 
     def batch():
         events = []
@@ -77,8 +77,8 @@ def test_queues_agree_with_the_model(tmp_path, monkeypatch, seed):
             for events, record in zip(batches, records, strict=True):
                 for one in () if fails and record else events:
                     for name, model in models.items():
-                        rows = [row for row in event["rows"] if is_taken(QUEUES[name], row)]
-                        model.take(event, dict.fromkeys(rows), site.now_s, partial(ends, event))
+                        rows = [row for row in one["rows"] if is_taken(QUEUES[name], row)]
+                        model.take(one, dict.fromkeys(rows), site.now_s, partial(ends, one))
             if draw.random() < 0.15:
                 site.restart()
                 if (
@@ -124,9 +124,9 @@ def test_a_checkpoint_waits_for_the_next_record_but_not_for_long(tmp_path, monke
         assert jobs[5:] == ["Checkpoint"]
 
 
-def test_new_things_for_many_owners_are_handled_together(tmp_path, monkeypatch):
+def test_new_keys_for_many_owners_are_handled_together(tmp_path, monkeypatch):
     for name in (
-        "news.judging.Timeline",
+        "deduplication.judging.Timeline",
         "intake._shares_by_queue",
         "leases.Leases._take",
         "lanes.Lanes._add",
@@ -149,7 +149,7 @@ def test_an_event_that_depends_on_an_uncommitted_one_waits_for_its_commit(tmp_pa
 
 @pytest.mark.parametrize("seed", range(8))
 def test_a_resent_batch_that_changed_nothing_does_not_undo_a_later_one(tmp_path, monkeypatch, seed):
-    has_pairs, has_plain_queue, fails = (seed >> bit & 1 for bit in range(3))
+    has_alerts, has_plain_queue, fails = (seed >> bit & 1 for bit in range(3))
     draft, live = [event(0, "x", 1)], [event(1, "x", 0)]
 
     def failing(*_):
@@ -159,7 +159,7 @@ def test_a_resent_batch_that_changed_nothing_does_not_undo_a_later_one(tmp_path,
         site.driver.create_queue("q", key="k", digest_s=1e-3, owners=(NAMES[0],))
         if has_plain_queue:
             site.driver.create_queue("plain")
-        if has_pairs:
+        if has_alerts:
             site.publish([event(2, "y", 0)])
         assert bool(site.stage(draft, "draft")) == has_plain_queue, "it costs no commit of its own"
         site.wait()
@@ -205,7 +205,7 @@ def test_updates_do_not_put_a_digest_off(tmp_path):
         assert site.drain("q") == [(1, 0), (199, 0)]
 
 
-def test_an_update_during_a_lease_is_not_news(tmp_path):
+def test_an_update_during_a_lease_is_not_reported(tmp_path):
     with Site(tmp_path) as site:
         site.driver.create_queue("q", key="k", digest_s=1e-3)
         site.publish([event(0, "x", 0)])
@@ -287,8 +287,8 @@ def test_two_trims_of_one_row_do_not_undo_each_other(tmp_path):
         site.publish([event(0, "x", 0, 1, 2)])
         site.drain("q")
         page = site.driver.result_of(site.memory.table.read(Read(None, 1_000)))
-        site.driver.result_of(site.memory.table.trim(page, lambda pairs: pairs.handles() != 1))
-        site.driver.result_of(site.memory.table.trim(page, lambda pairs: pairs.handles() != 2))
+        site.driver.result_of(site.memory.table.trim(page, lambda alerts: alerts.handles() != 1))
+        site.driver.result_of(site.memory.table.trim(page, lambda alerts: alerts.handles() != 2))
         site.publish([event(1, "x", 0, 1, 2)])
         assert site.drain("q") == [(1, 0), (1, 1)]
 

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.alerts.pairs import NO_KEY
+from pubsub_cluster.alerts.columns import NO_KEY
 from pubsub_cluster.alerts.policies import Policies
 from pubsub_cluster.base.arrays import U8
 from pubsub_cluster.base.grouping import mixed
@@ -26,7 +26,7 @@ class KeySource(NamedTuple):
     types: set[tuple[str, bool]]  # see `key_types`
 
     def salted(self, keys: U8) -> U8:
-        """Return `Pairs.key` for the hashes of events' keys."""
+        """Return `Alerts.key` for the hashes of events' keys."""
         return np.where(keys == NO_KEY, keys, mixed(keys ^ self.salt) ^ self.mask)
 
 

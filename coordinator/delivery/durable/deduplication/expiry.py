@@ -1,4 +1,4 @@
-"""Deletes the pairs that no longer matter: of expired keys, removed subscriptions and deleted queues.
+"""Deletes the alerts that no longer matter: of expired keys, removed subscriptions and deleted queues.
 
 SQL cannot tell which they are, since `key_ttl_s` can be changed and a digest keeps its keys. So a *pass*
 reads all rows, the oldest first. The larger the state, the rarer the passes, which bounds their cost.
@@ -13,18 +13,18 @@ from functools import partial
 
 import numpy as np
 
-from pubsub_cluster.alerts.pairs import Mask, Pairs
+from pubsub_cluster.alerts.columns import Alerts, Mask
 from pubsub_cluster.base.arrays import U4
 from pubsub_cluster.base.errors import StoreError
-from pubsub_cluster.coordinator.delivery.durable.news.memory import Memory
+from pubsub_cluster.coordinator.delivery.durable.deduplication.memory import Memory
 from pubsub_cluster.coordinator.delivery.durable.state.jobs import Read
 from pubsub_cluster.coordinator.runner import Line, Runner
 from pubsub_cluster.coordinator.steps import Condition, Steps
 
 INTERVAL_S, PAUSE_S = 600.0, 1.0  # between passes; the second if one is requested
 FULL_INTERVAL_S = 60.0
-# A pass is due once it has earned all pairs: so many for each second, and for each added or orphaned pair.
-PAIRS_PER_S, PAIRS_PER_ADDED = 10_000, 4
+# A pass is due once it has earned all alerts: so many for each second, and for each added or orphaned alert.
+ALERTS_PER_S, ALERTS_PER_ADDED = 10_000, 4
 PAGE_ROWS, PAGE_SIZE_BYTES, PAGE_PAUSE_S = 512, 256 << 10, 0.002
 TIGHT_PAGE_ROWS = 64  # on a full disk, the pages that a deletion writes must fit the reserve
 LINE = Line("sweep")
@@ -54,7 +54,7 @@ class Expiry:
             self._orphaned_count = math.inf
 
     def request(self, orphaned_count: int = 0) -> None:
-        """Have the next pass begin early if it is cheap, given the pairs of a queue that is gone."""
+        """Have the next pass begin early if it is cheap, given the alerts of a queue that is gone."""
         self._is_requested = True
         self._orphaned_count += orphaned_count
 
@@ -75,10 +75,10 @@ class Expiry:
         added_count = table.added_count - self._added_count
         if self._is_disk_full():
             return self._is_requested or added_count == math.inf or elapsed_s >= FULL_INTERVAL_S
-        earned = PAIRS_PER_S * elapsed_s + PAIRS_PER_ADDED * self._orphaned_count
+        earned = ALERTS_PER_S * elapsed_s + ALERTS_PER_ADDED * self._orphaned_count
         if elapsed_s < INTERVAL_S:
             return (self._is_requested or self._memory.is_filling) and earned >= table.size
-        return self._memory.is_filling or earned + PAIRS_PER_ADDED * added_count >= table.size
+        return self._memory.is_filling or earned + ALERTS_PER_ADDED * added_count >= table.size
 
     def _pass(self) -> Steps[None]:
         yield from self.delete_all(StoreError)  # the store reports it
@@ -97,13 +97,13 @@ class Expiry:
                 after, pause_s = page.following, PAGE_PAUSE_S
             yield pause_s
 
-    def _is_needed(self, is_removed: RemovedTest, pairs: Pairs) -> Mask:
+    def _is_needed(self, is_removed: RemovedTest, alerts: Alerts) -> Mask:
         policies, now = self._memory.policies, self._memory.now()
-        slots = policies.slots(pairs.queue)
-        is_needed = policies.is_matching(pairs, slots, now.at_us) | policies.is_cooling(pairs, slots, now)
+        slots = policies.slots(alerts.queue)
+        is_needed = policies.is_matching(alerts, slots, now.at_us) | policies.is_cooling(alerts, slots, now)
         held = np.flatnonzero(
-            ~is_needed & (pairs.seen > 0) & (pairs.sequence > 0) & policies.is_digest[slots]
+            ~is_needed & (alerts.seen > 0) & (alerts.sequence > 0) & policies.is_digest[slots]
         )
-        is_needed[held] = self._memory.is_waiting(pairs.queue[held], pairs.sequence[held])
-        # A digest does not need these pairs: it looks for removed subscriptions when it is leased.
-        return is_needed & ~is_removed(pairs.handles())
+        is_needed[held] = self._memory.is_waiting(alerts.queue[held], alerts.sequence[held])
+        # A digest does not need these alerts: it looks for removed subscriptions when it is leased.
+        return is_needed & ~is_removed(alerts.handles())
