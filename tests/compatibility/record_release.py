@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 import public_api
+import record_alerts
 import record_queues
 
 from pubsub_cluster import Client, Cluster, Engine, Limits, PoisonBatchError
@@ -174,8 +175,13 @@ def record(version: str) -> None:
         Path("expected.json").write_text(json.dumps({"engine": _save_engine(), "service": _run_service()}))
         record_queues.record_queues()
         record_queues.record_stream()
+        stored = list(STORED)
+        if version not in record_alerts.EARLIER:
+            record_alerts.record_alerts()
+            record_alerts.record_keyed_stream()
+            stored += record_alerts.STORED
         with tarfile.open(RELEASES / f"{version}.tar.gz", "x:gz") as archive:
-            for name in STORED:
+            for name in stored:
                 archive.add(name, filter=lambda entry: None if entry.name.endswith(TRANSIENT) else entry)
     with (RELEASES / f"{version}.api.txt").open("x") as file:
         file.writelines(f"{line}\n" for line in sorted(public_api.describe()))

@@ -6,13 +6,14 @@ import json
 from pathlib import Path
 
 import pytest
+from record_alerts import VERSIONS
 from record_queues import ALARM_TENANT, EVENTS, FREEZER, RULES, TENANT, start
 from record_release import unpack
 from standardwebhooks import Webhook
 
 from tests.support.webhook_server import WebhookServer
 
-WITH_ALARMS = ["0.3.0"]
+WITH_ALARMS = ["0.3.0", *VERSIONS]
 pytestmark = pytest.mark.parametrize("version", ["c594799", "0.2.0", *WITH_ALARMS])
 SETTINGS = ("owners", "include", "attempts_max", "on_full", "digest_s", "key", "key_ttl_s")
 

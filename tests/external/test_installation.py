@@ -10,7 +10,7 @@ import pytest
 
 pytestmark = pytest.mark.integration
 ROOT = Path(__file__).parents[2]
-LAST_RELEASE, LAST_VERSION = "89f4a9a0", "0.2.0"
+LAST_RELEASE, LAST_VERSION = "64a89c13", "0.3.0"
 PROGRAM = """
 import importlib.metadata, sys, pubsub_cluster
 assert pubsub_cluster.__file__.startswith(sys.prefix)
@@ -25,6 +25,17 @@ with pubsub_cluster.Cluster("data", start_timeout_s=300) as cluster, cluster.cli
         client.publish([{"id": "cheaper", "price": 4}, {"id": "sold"}, {"id": "new", "price": 1}])
         client.queue_put("daily", key="id", digest_s=0.1)
         print(*sorted("{id}={price}".format(**one.event) for one in client.queue_receive("daily", wait_s=60)))
+    with cluster.client(tenant="plant", timeout_s=300) as plant:
+        if not plant.queue_list():
+            plant.queue_put("alarms", key="room", notify_cleared=True)
+            plant.subscribe("celsius > 8", clear_when="celsius < 6", owner="ann")
+            readings, expected = [(1, 9), (2, 9)], [(1, "matched"), (2, "matched")]
+        else:
+            readings, expected = [(1, 7), (1, 10), (2, 5), (3, 9)], [(2, "cleared"), (3, "matched")]
+        plant.publish([{"room": room, "celsius": celsius} for room, celsius in readings])
+        items = plant.queue_receive("alarms", wait_s=60)
+        assert sorted((one.event["room"], one.state) for one in items) == expected, items
+        plant.queue_ack("alarms", items)
 """
 
 
@@ -35,7 +46,7 @@ def run(*command, folder):
 
 
 @pytest.mark.parametrize("source", ["wheel", "git"])
-def test_an_upgrade_with_pip_continues_a_waiting_keyed_digest(source, tmp_path, monkeypatch):
+def test_an_upgrade_with_pip_continues_open_alarms_and_a_waiting_digest(source, tmp_path, monkeypatch):
     monkeypatch.delenv("PYTHONPATH", raising=False)
     run(sys.executable, "-m", "venv", "venv", folder=tmp_path)
     python, url = tmp_path / "venv/bin/python", f"git+{ROOT.as_uri()}"

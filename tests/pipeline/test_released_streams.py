@@ -11,6 +11,7 @@ import pytest
 from click.testing import CliRunner
 
 from pubsub_cluster.cli.main import cli
+from tests.compatibility.record_alerts import VERSIONS, reading, run_keyed_stream
 from tests.compatibility.record_queues import stream_command
 
 if TYPE_CHECKING:
@@ -19,17 +20,24 @@ if TYPE_CHECKING:
 RELEASES = Path(__file__).parents[1] / "compatibility" / "releases"
 
 
-@pytest.mark.parametrize("version", ["c594799", "0.2.0", "0.3.0"])
-def test_released_stream_replays_with_its_rules_and_continues(version, tmp_path, spark: SparkSession):
+def unpack_stream(version: str, name: str, target: Path) -> Path:
     with tarfile.open(RELEASES / f"{version}.tar.gz") as archive:
         archive.extraction_filter = getattr(tarfile, "data_filter", None)  # new in Python 3.11.4
-        archive.extractall(tmp_path)
-    recorded, folder = json.loads((tmp_path / "stream.json").read_text()), tmp_path / "stream"
+        archive.extractall(target)
+    old = bytes(Path(json.loads((target / "stream.json").read_text())["folder"]).with_name(name))
+    folder = target / name
     for path in filter(Path.is_file, list(folder.rglob("*"))):  # a checkpoint has absolute paths
         if path.suffix == ".crc":
             path.unlink()
-        elif (old := recorded["folder"].encode()) in (content := path.read_bytes()):
+        elif old in (content := path.read_bytes()) and b"\0" not in content:  # a binary file would break
             path.write_bytes(content.replace(old, bytes(folder)))
+    return folder
+
+
+@pytest.mark.parametrize("version", ["c594799", "0.2.0", "0.3.0", *VERSIONS])
+def test_released_stream_replays_with_its_rules_and_continues(version, tmp_path, spark: SparkSession):
+    folder = unpack_stream(version, "stream", tmp_path)
+    recorded = json.loads((tmp_path / "stream.json").read_text())
     (folder / "rules.ndjson").write_text('{"id": "newer", "expr": "price < 10"}')
     (folder / "events" / "second.ndjson").write_text('{"event_id": 2, "price": 2}\n')
     for _ in range(2):  # the first run may end after the replay
@@ -38,3 +46,13 @@ def test_released_stream_replays_with_its_rules_and_continues(version, tmp_path,
     rows = spark.read.parquet(str(folder / "output")).collect()
     later = "newer" if recorded["has_rules"] else "cheap"
     assert sorted((int(row["event_id"]), row["id"]) for row in rows) == [(1, "cheap"), (2, later)]
+
+
+@pytest.mark.parametrize("version", VERSIONS)
+def test_released_keyed_stream_continues_its_alarms(version, tmp_path, spark: SparkSession):
+    folder = unpack_stream(version, "keyed-stream", tmp_path)
+    late, duplicate, clearing = reading(1, 5, 0), reading(1, 11, 10), reading(2, 11, 5)
+    run_keyed_stream(folder, "third", [late, duplicate, clearing])
+    rows = spark.read.parquet(str(folder / "output")).collect()
+    expected = [(110, "matched"), (210, "matched"), (211, "cleared")]
+    assert sorted((int(row["event_id"]), row["state"]) for row in rows) == expected
