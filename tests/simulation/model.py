@@ -1,7 +1,7 @@
-"""What a queue must store of a batch: the manual's table of transitions, for one pair at a time.
+"""What a queue must store of a batch: the manual's table of transitions, for one alert at a time.
 
 Two things depend on moments that a client cannot see: whether a cooldown has just ended, and whether a digest
-has just been leased. So a pair has a set of possible states, and what is stored must fit one of them.
+has just been leased. So an alert has a set of possible states, and what is stored must fit one of them.
 """
 
 import itertools
@@ -62,7 +62,7 @@ class Span(NamedTuple):
     steps_after: int
 
 
-class Pair(NamedTuple):
+class Alert(NamedTuple):
     expression: bytes | None = None
     state: str = "normal"
     told: Span | None = None
@@ -71,7 +71,7 @@ class Pair(NamedTuple):
 class Outcome(NamedTuple):
     """`messages` are event numbers, each with whether it clears. `actions` are those of the manual."""
 
-    pair: Pair
+    alert: Alert
     messages: tuple
     actions: tuple
 
@@ -80,14 +80,14 @@ class KeyedModel:
     def __init__(self, cooldown_s=0, repeat=False, notify_cleared=False, digest_s=0, digest_at=None, **_):
         self._cooldown_s, self._repeats, self._notifies = cooldown_s, repeat, notify_cleared
         self.replaces = bool(digest_s or digest_at) and not notify_cleared
-        self.pairs = defaultdict(lambda: {Pair()})  # by key and handle
+        self.alerts = defaultdict(lambda: {Alert()})  # by key and handle
 
-    def outcomes(self, pairs, rule, events, now):
-        """Return all that the events of one key in one batch may do to a pair."""
+    def outcomes(self, alerts, rule, events, now):
+        """Return all that the events of one key in one batch may do to an alert."""
         return {
-            self._run(pair, rule, events, now, is_cooling)
-            for pair in pairs
-            for is_cooling in self._may_be_cooling(pair.told, now)
+            self._run(alert, rule, events, now, is_cooling)
+            for alert in alerts
+            for is_cooling in self._may_be_cooling(alert.told, now)
         }
 
     def _may_be_cooling(self, told, now):
@@ -100,8 +100,8 @@ class KeyedModel:
         is_steady = told.steps_before == now.steps_after
         return [True] if is_steady and now.high_s < told.low_s + self._cooldown_s else [False, True]
 
-    def _run(self, pair, rule, events, now, is_cooling):
-        (expression, state, told), messages, actions = pair, [], []
+    def _run(self, alert, rule, events, now, is_cooling):
+        (expression, state, told), messages, actions = alert, [], []
         for event in events:
             if rule.matches(event):
                 if expression != rule.expression:
@@ -124,7 +124,7 @@ class KeyedModel:
                 elif action == "clear":
                     state = "normal"
                     messages += [(event["n"], True)] * self._notifies
-        return Outcome(Pair(expression, state, told), tuple(messages), tuple(actions))
+        return Outcome(Alert(expression, state, told), tuple(messages), tuple(actions))
 
 
 def by_key(events):

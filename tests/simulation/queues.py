@@ -3,7 +3,7 @@
 from collections import defaultdict
 from dataclasses import dataclass, field
 
-from tests.simulation.model import KeyedModel, Pair, Span, by_key
+from tests.simulation.model import Alert, KeyedModel, Span, by_key
 
 
 class Violation(AssertionError):
@@ -76,35 +76,35 @@ class QueueLedger:
                     wanted = tuple((event["n"], False) for event in events if rule.matches(event))
                     require(seen == wanted, "a batch counts wholly", self, batch, rule, seen, wanted)
                     continue
-                pairs = self._possible(key, attempt)
-                outcomes = self.model.outcomes(pairs, rule, events, now)
+                alerts = self._possible(key, attempt)
+                outcomes = self.model.outcomes(alerts, rule, events, now)
                 fitting[key] = [one for one in outcomes if one.messages == seen]
                 require(
                     fitting[key],
-                    "news equals the model's",
+                    "reports equal the model's",
                     self,
                     batch,
                     handle,
                     rule,
                     events,
                     now,
-                    pairs,
+                    alerts,
                     seen,
                     outcomes,
                 )
         return lambda: self._take(batch, fitting, notifications)
 
     def _possible(self, key, attempt):
-        pairs = self.model.pairs[key]
+        alerts = self.model.alerts[key]
         if not self.replaces or (latest := self._latest.get(key)) is None:
-            return pairs
-        reported = {one._replace(state="reported") if one.state == "waiting" else one for one in pairs}
-        if self._was_edited(latest, key[1]):  # a digest that leaves it out forgets the pair
-            return pairs | reported | {Pair()}
+            return alerts
+        reported = {one._replace(state="reported") if one.state == "waiting" else one for one in alerts}
+        if self._was_edited(latest, key[1]):  # a digest that leaves it out forgets the alert
+            return alerts | reported | {Alert()}
         life, at_s = latest.acknowledged or (None, None)
         if life == attempt.life and at_s < attempt.arrived_s:
             return reported
-        return pairs | reported if self._may_have_left(latest) else pairs
+        return alerts | reported if self._may_have_left(latest) else alerts
 
     def _may_have_left(self, notification):
         return self.is_receiving or notification.may_have_left
@@ -121,10 +121,12 @@ class QueueLedger:
     def _take(self, batch, fitting, notifications):
         new = {(one.event["room"], handle): one for one in notifications for handle in one.handles}
         for key, outcomes in fitting.items():
-            # If nothing has touched a waiting pair, the loss of an acknowledgement can bring it back.
-            before = {one for one in self.model.pairs[key] if one.state == "waiting"}
-            after = {one.pair for one in outcomes}
-            self.model.pairs[key] = after | {one for one in before if one._replace(state="reported") in after}
+            # If nothing has touched a waiting alert, the loss of an acknowledgement can bring it back.
+            before = {one for one in self.model.alerts[key] if one.state == "waiting"}
+            after = {one.alert for one in outcomes}
+            self.model.alerts[key] = after | {
+                one for one in before if one._replace(state="reported") in after
+            }
             if self.replaces and (earlier := self._latest.get(key)) is not None:
                 takes_out = [one.actions[:1] in (("replace",), ("withdraw",)) for one in outcomes]
                 if any(takes_out) or self._was_edited(earlier, key[1]):

@@ -23,7 +23,7 @@ assert ACTIONS == {
 
 
 @dataclass
-class Pair:
+class Alert:
     version: object = None
     state: str = "normal"
     told_s: float = -math.inf
@@ -49,7 +49,7 @@ class DeduplicationModel:
             notify_cleared,
         )
         self.replaces = bool(key and digest_s and not notify_cleared)
-        self.pairs, self.seen_s, self.queued = defaultdict(dict), {}, []
+        self.alerts, self.seen_s, self.queued = defaultdict(dict), {}, []
 
     def key_of(self, event):
         return tuple(event.get(name) for name in self.names)
@@ -59,45 +59,45 @@ class DeduplicationModel:
         if None in (key := self.key_of(event)):
             self.queued += [(event["n"], rule) for rule in rules]
             return
-        pairs, is_forgotten = self.pairs[key], not key or now_s > self.seen_s.get(key, 0) + self.ttl_s
+        alerts, is_forgotten = self.alerts[key], not key or now_s > self.seen_s.get(key, 0) + self.ttl_s
         self.seen_s[key] = now_s
         for rule, version in rules.items():
-            if rule not in pairs or pairs[rule].version != version:
-                pairs[rule] = Pair(version)
-        for rule, pair in pairs.items():
-            if is_forgotten and pair.state == "reported":
-                pair.state = "normal"
+            if rule not in alerts or alerts[rule].version != version:
+                alerts[rule] = Alert(version)
+        for rule, alert in alerts.items():
+            if is_forgotten and alert.state == "reported":
+                alert.state = "normal"
             if rule in rules:
-                column = MATCH_IN_COOLDOWN if now_s < pair.told_s + self.cooldown_s else MATCH
+                column = MATCH_IN_COOLDOWN if now_s < alert.told_s + self.cooldown_s else MATCH
             elif ends(rule) or (ends(rule) is None and not self.notifies):
                 column = END
             else:
                 continue
-            for action in ACTIONS[pair.state][column]:
-                self.act(action, pair, (event["n"], rule), now_s)
+            for action in ACTIONS[alert.state][column]:
+                self.act(action, alert, (event["n"], rule), now_s)
 
-    def act(self, action, pair, message, now_s):
+    def act(self, action, alert, message, now_s):
         if action == "report" or (action == "repeat" and self.repeats):
-            pair.state, pair.told_s, pair.event = (
+            alert.state, alert.told_s, alert.event = (
                 "waiting" if self.replaces else "reported",
                 now_s,
                 message[0],
             )
             self.queued += [] if self.replaces else [message]
         elif action == "replace":
-            pair.event = message[0]
+            alert.event = message[0]
         elif action == "withdraw":
-            pair.state, pair.told_s = "normal", -math.inf
+            alert.state, alert.told_s = "normal", -math.inf
         elif action == "clear":
-            pair.state = "normal"
+            alert.state = "normal"
             self.queued += [(*message, "cleared")] if self.notifies else []
 
     def drain(self):
         found, self.queued = self.queued, []
-        for rule, pair in (one for own in self.pairs.values() for one in own.items()):
-            if pair.state == "waiting":
-                pair.state = "reported"
-                found.append((pair.event, rule))
+        for rule, alert in (one for own in self.alerts.values() for one in own.items()):
+            if alert.state == "waiting":
+                alert.state = "reported"
+                found.append((alert.event, rule))
         return sorted(found)
 
 
