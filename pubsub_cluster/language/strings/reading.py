@@ -38,7 +38,7 @@ from pubsub_cluster.language.strings.spellings import (
     with_whole_numbers,
     without_apostrophes,
 )
-from pubsub_cluster.language.strings.stems import lowered, stem
+from pubsub_cluster.language.strings.stems import STEMMED_LENGTH_MAX, lowered, stem, stemmer_of
 from pubsub_cluster.language.strings.words import GAP, LETTER, class_of, spaced_words, with_optional_gaps
 
 WORDS_KEPT_MAX, KEPT_LENGTH_MAX = 16_384, 40
@@ -134,6 +134,8 @@ class Reading(NamedTuple):
     def _three_versions(self, word: str) -> tuple[str, ...]:
         if plain := self.plain_word(word):
             return plain, plain, plain
+        if word.isascii() and word.isdigit():  # nothing to split
+            return (f"{self._stem(word)} ",) * 3
         firsts, seconds = [], []
         for closed, base in parts_of(word, self.stemmed):
             first = closed if self.stemmed is None else stem(closed, self.stemmed)
@@ -156,6 +158,17 @@ class Reading(NamedTuple):
             return None
         written = word if self.stemmed is None else stem(word, self.stemmed)
         return f"{written} " if written.isascii() and written.isalpha() else None
+
+    def plain_words(self, words: list[str]) -> list[str | None]:
+        """Return `plain_word` of many words, with one call of the stemmer. Very long ones may give None."""
+        if self.stemmed is None or self.stemmed == "turkish" or self.keeps_endings:
+            return list(map(self.plain_word, words))
+        kept = [
+            one.lower() if one.isascii() and one.isalpha() and len(one) <= STEMMED_LENGTH_MAX else ""
+            for one in words
+        ]
+        stems = stemmer_of(self.stemmed).stemWords(kept)
+        return [f"{one} " if one.isascii() and one.isalpha() else None for one in stems]
 
     def _before_stemming(self, word: str) -> str:
         if not self.ignore_accents:

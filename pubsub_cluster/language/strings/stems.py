@@ -38,7 +38,12 @@ def stem(word: str, language: str) -> str:
     word = word.lower() if word.isascii() and language != "turkish" else lowered(word, language)
     if len(word) > STEMMED_LENGTH_MAX:
         return word
-    stemmers = vars(_of_thread)
+    return str(stemmer_of(language).stemWord(word)) or word
+
+
+def stemmer_of(language: str) -> Stemmer.Stemmer:
+    """Return this thread's stemmer."""
+    stemmers: dict[str, Stemmer.Stemmer] = vars(_of_thread)
     if language not in stemmers:
         stemmers[language] = Stemmer.Stemmer(language, 0)
-    return str(stemmers[language].stemWord(word)) or word
+    return stemmers[language]

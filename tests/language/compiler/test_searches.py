@@ -88,6 +88,7 @@ def test_words_of_plain_letters_are_read_as_all_others(monkeypatch, ignore_accen
         reading._kept_versions.cache_clear()
         return [(one.phrases(word), one.versions_of(word)) for one in readings for word in words]
 
+    assert all(one.plain_words(words) == list(map(one.plain_word, words)) for one in readings)
     quickly = read()
     monkeypatch.setattr(reading.Reading, "plain_word", lambda *_: None)
     monkeypatch.setattr(reading, "may_regroup", lambda _: True)

@@ -138,7 +138,8 @@ class OneStep(Watch):
         self.is_spent = True
 
 
-def test_an_interrupted_batch_keeps_the_words_that_it_stemmed():
+def test_an_interrupted_batch_keeps_the_words_that_it_stemmed(monkeypatch):
+    monkeypatch.setattr(table, "WORDS_PER_STEP", 1)
     how, words = Reading(True, False, "english"), table.WordTable()
     with pytest.raises(OutOfTime), OneStep():
         rewritten_texts(["bikes cars"], how, words)
@@ -159,7 +160,7 @@ def test_a_text_is_split_once_and_its_words_serve_every_thread(monkeypatch):
     engine_with(*typed).match(event)
     engine, calls, call = engine_with(*typed), [], table._number_words.call
     monkeypatch.setattr(table._number_words, "call", lambda *given: calls.append(1) or call(*given))
-    monkeypatch.setattr(table, "_analysis", None)
+    monkeypatch.setattr(table.WordTable, "analyse", None)
     with ThreadPoolExecutor(1) as pool:
         assert pool.submit(engine.match, event).result() == typed
     assert len(calls) == 1

@@ -29,6 +29,7 @@ WORDS_MAX, WORD_BYTES_MAX, ANALYSIS_BYTES_MAX = 1 << 18, 4 << 20, 16 << 20
 """Over all readings. A single text that needs more gets it until the next text comes."""
 SLICE_BYTES = 1 << 18
 """Of the texts that are numbered at a time: they fit in the table, and other threads get their turn."""
+WORDS_PER_STEP = 256
 
 _PLAIN = f"{tokens.MASK_BASE + tokens.ALL_VERSIONS:c} "
 _number_words = FixedSignature(numbering.number_words)
@@ -104,11 +105,14 @@ class WordTable:
     def analyse(self, numbers: I4, reading: Reading) -> None:
         """Add the analyses of some words, which may repeat."""
         start, heap = self._words.start.data, self._words.heap.data
-        found: dict[int, bytes] = {}
+        new, found = list(set(numbers.tolist())), dict[int, bytes]()
         try:
-            for number in set(numbers.tolist()):
+            for first in range(0, len(new), WORDS_PER_STEP):
                 check_deadline(STEP_NAME)
-                found[number] = _analysis(str(heap[start[number] : start[number + 1] - 1], "utf-8"), reading)
+                some = new[first : first + WORDS_PER_STEP]
+                words = b"".join([heap[start[one] : start[one + 1]] for one in some]).decode().split()
+                for number, word, plain in zip(some, words, reading.plain_words(words), strict=True):
+                    found[number] = f"{_PLAIN}{plain}\n".encode() if plain else _analysis(word, reading)
         finally:  # also when time is up, so that later batches stop being slow
             self._keep(found, reading)
 
@@ -161,8 +165,7 @@ def _scratch_for(size_bytes: int) -> tuple[U1, I4]:
 
 
 def _analysis(word: str, reading: Reading) -> bytes:
-    if plain := reading.plain_word(word):
-        return f"{_PLAIN}{plain}\n".encode()
+    check_deadline(STEP_NAME)
     versions, masks = reading.versions_of(word), dict[str, int]()
     for at, version in enumerate(versions + versions[-1:] * (tokens.VERSION_COUNT - len(versions))):
         masks[version] = masks.get(version, tokens.MASK_BASE) | 1 << at
