@@ -22,6 +22,7 @@ from pubsub_cluster.benchmarks.clock import Stopwatch
 from pubsub_cluster.benchmarks.runner import Options, Results, benchmark
 
 SEARCHES, MATCHES, ROUNDS, FACTOR = 20_000, 100, 29, 10
+TEXT_BYTES_MAX = 1 << 20  # the default limit, which a few interviews would exceed at ten times their size
 TARGETS = {
     "highlight / plain Python": "<= 20",
     "highlight, new searches / plain Python": "<= 20",
@@ -58,9 +59,10 @@ def main(_: Options) -> Iterator[Results]:
 
     list(map(stems, articles))
     for at in range(0, ROUNDS * FACTOR, FACTOR):
-        article, ten = articles[at], articles[at : at + FACTOR]
+        ten = articles[at : at + FACTOR]
+        article = next(one for one in ten if FACTOR * len(orjson.dumps(one)) < TEXT_BYTES_MAX)
         words = sorted({word for word in article["text"].lower().split() if word.isalpha()} - {"or"})
-        texts = [typed[int(one)] for one in matches[at]] + [
+        texts = [typed[int(one)] for one in matches[articles.index(article)]] + [
             " ".join(random.sample(words, 2)) for _ in range(MATCHES)
         ]
         rules = [rule(text).written for text in texts[:MATCHES]]
