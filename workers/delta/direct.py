@@ -180,7 +180,11 @@ class DirectRows:
             if predicate in unused:
                 answers.append(False)
                 continue
-            test, started_ns = self._text_test(predicate), perf_counter_ns()
+            test = self._text_test(predicate)
+            if isinstance(test, WordTest) and test.surely_fails(terms, start, stop):  # quicker than timing it
+                answers.append(False)
+                continue
+            started_ns = perf_counter_ns()
             if isinstance(test, WordTest):
                 answers.append(test.holds(terms, start, stop))
             else:

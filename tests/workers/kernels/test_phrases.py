@@ -198,6 +198,7 @@ def test_plans_and_single_tests_agree_with_python_on_unusual_words(seed, monkeyp
             expected = {at for at, text in enumerate(texts) if oracle(text)}
             assert set(events[bits == bit].tolist()) == expected, predicate
             assert {at for at, span in enumerate(spans) if single.holds(terms, *span)} == expected, predicate
+            assert not any(single.surely_fails(terms, *spans[at]) for at in expected), predicate
             match_count += len(expected)
     assert match_count > 300
 

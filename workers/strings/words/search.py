@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from functools import cache
 from time import perf_counter_ns
 from typing import Any
@@ -38,6 +38,7 @@ OCCURRENCES_PER_TOKEN = 2
 """Bounds the memory for positions. Python tests a text in which phrases overlap more."""
 
 _TOKENS_MIN, _TOKENS_KEPT_MAX, _LISTS_MIN = 1 << 10, 1 << 16, 1 << 10
+_MISSING_KEPT = 1 << 10
 _add_tokens = FixedSignature(add_tokens)
 _find_phrases = FixedSignature(kernels.find_phrases)
 
@@ -52,7 +53,7 @@ class WordSearch(Search):
     def __init__(self, plan: WordPlan, predicate_of: Callable[[int], Predicate]) -> None:
         super().__init__(plan.names, plan.looks_at_all)
         self._reading, _, _, self._automata, self._phrases, self._bits = plan
-        self._reading_ns = 0
+        self._reading_ns, self._missing = 0, np.empty(_MISSING_KEPT, np.int32)
         self._test_of = cache(lambda bit: compile_encoded(predicate_of(bit)))
         self._tests_ns: Counter[int] = Counter()
         node_count = len(plan.phrases.flags)
@@ -100,13 +101,14 @@ class WordSearch(Search):
 
     def _learn(self, words: Numbered) -> None:
         """Add the tokens of the words that this search meets for the first time."""
-        if words.epoch != self._epoch:
-            self._forget_words(words.epoch)
+        _, numbers, epoch = words
+        if epoch != self._epoch:
+            self._forget_words(epoch)
         if (stop := WORD_TABLE.number_stop) > len(self._tokens.of_word):
             self._tokens = self._tokens._replace(of_word=with_room(self._tokens.of_word, stop))
-        missing = np.empty_like(words.numbers)
+        missing = self._missing if len(numbers) <= _MISSING_KEPT else np.empty_like(numbers)
         while missing_count := _add_tokens.call(
-            words.numbers,
+            numbers,
             WORD_TABLE.analyses(self._reading),
             self._tokens,
             self._automata,
@@ -125,7 +127,7 @@ class WordSearch(Search):
         self, rows: TextRows, words: Numbered, count: int, steps: int, any_group: int
     ) -> tuple[int, int]:
         """Append the bits of some texts. Return the new `count` of pairs and the steps left."""
-        texts, row, granted = (rows.event, rows.group, words.offsets, words.numbers), 0, STEPS_MIN
+        texts, row, granted = (rows.event, rows.group, words[0], words[1]), 0, STEPS_MIN
         while True:
             before = row, count, steps, any_group
             status, row, count, steps, has_candidate = _find_phrases.call(
@@ -138,7 +140,7 @@ class WordSearch(Search):
             if status == kernels.OUTPUT_FULL:
                 self._grow_out(0)
             elif status == kernels.STREAM_FULL:
-                self._reserve(2 * max(len(self._scratch.stream), int(np.diff(words.offsets).max())))
+                self._reserve(2 * max(len(self._scratch.stream), int(np.diff(words[0]).max())))
             else:
                 steps = granted = 4 * granted if row == before[0] else granted
                 check_deadline(STEP_NAME, steps * STEP_NS / 1e9)
@@ -174,19 +176,18 @@ class WordSearch(Search):
         self._places, self._scratch = places, kernels.Scratch(*self._state, np.empty(token_count, np.int64))
 
 
-def _slices(rows: TextRows) -> Iterator[tuple[TextRows, int]]:
-    """Yield runs of texts with their sizes: at most `SLICE_BYTES`, or one text."""
+def _slices(rows: TextRows) -> list[tuple[TextRows, int]]:
+    """Return runs of texts with their sizes: at most `SLICE_BYTES`, or one text."""
     # For one event, NumPy's sum would take longer than the kernels.
-    size_bytes = sum(rows.stop.tolist()) - sum(rows.start.tolist())
-    if size_bytes > SLICE_BYTES:
-        before, first = np.append(0, (rows.stop - rows.start).cumsum()), 0
-        while first < len(rows.event):
-            stop = max(int(before.searchsorted(before[first] + SLICE_BYTES, "right")) - 1, first + 1)
-            columns = (column[first:stop] for column in rows[:4])
-            yield TextRows._make((*columns, rows.data)), int(before[stop] - before[first])
-            first = stop
-    elif size_bytes:
-        yield rows, size_bytes
+    if (size_bytes := sum(rows.stop.tolist()) - sum(rows.start.tolist())) <= SLICE_BYTES:
+        return [(rows, size_bytes)] if size_bytes else []
+    before, first, found = np.append(0, (rows.stop - rows.start).cumsum()), 0, []
+    while first < len(rows.event):
+        stop = max(int(before.searchsorted(before[first] + SLICE_BYTES, "right")) - 1, first + 1)
+        columns = (column[first:stop] for column in rows[:4])
+        found.append((TextRows._make((*columns, rows.data)), int(before[stop] - before[first])))
+        first = stop
+    return found
 
 
 def warm_up_words() -> None:
@@ -195,7 +196,7 @@ def warm_up_words() -> None:
         PredicateKind.TEXT, "a", constants=((ValueKind.TEXT, b"a"),), text_operator="contains words"
     )
     search = WordSearch(plan_words([(0, word)]), lambda _: word)
-    words = Numbered(np.zeros(1, np.int64), np.zeros(0, np.int32), -1)
+    words = (np.zeros(1, np.int64), np.zeros(0, np.int32), -1)
     with WORD_TABLE.lock:
         WORD_TABLE.warm_up()
         search._learn(words)

@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import threading
 from itertools import count
-from typing import Any, NamedTuple
+from typing import Any
 
 import numpy as np
 
@@ -40,12 +40,8 @@ Texts = tuple[I8, I8, U1]
 """Starts, stops and data."""
 
 
-class Numbered(NamedTuple):
-    """Text i has the words ``numbers[offsets[i]:offsets[i + 1]]`` of the table with this epoch."""
-
-    offsets: I8
-    numbers: I4
-    epoch: int
+Numbered = tuple[I8, I4, int]
+"""Offsets, numbers and the table's epoch: text i has the words ``numbers[offsets[i]:offsets[i + 1]]``."""
 
 
 class WordTable:
@@ -74,17 +70,19 @@ class WordTable:
         splitting = reading.joins, reading.compounds
         key = splitting, texts[0].tobytes(), texts[1].tobytes()
         found: Numbered | None = known.get(key)
-        if found is not None and found.epoch == self._epoch:
+        if found is not None and found[2] == self._epoch:
             return found
         if self._scale != 1 or self._analysis_bytes > ANALYSIS_BYTES_MAX:
             self._clear(1)
         classes, is_normal, scale = classes_for(*splitting), False, 1
         while True:
-            offsets, numbers = out = np.empty(len(texts[0]) + 1, np.int64), np.empty(2 * size_bytes, np.int32)
-            scratch = self._scratch if size_bytes < len(self._scratch[1]) else _scratch_for(size_bytes)
-            result = _number_words.call(texts, classes, self._words, (SEED, is_normal), scratch, out)
+            scratch, numbers = self._room if size_bytes <= SLICE_BYTES else _room_for(size_bytes)
+            offsets = np.empty(len(texts[0]) + 1, np.int64)
+            result = _number_words.call(
+                texts, classes, self._words, (SEED, is_normal), scratch, (offsets, numbers)
+            )
             if not result:
-                found = known[key] = Numbered(offsets, numbers[: offsets.item(-1)].copy(), self._epoch)
+                found = known[key] = (offsets, numbers[: offsets.item(-1)].copy(), self._epoch)
                 return found
             if result == FULL:
                 self._clear(scale)
@@ -95,12 +93,16 @@ class WordTable:
 
     def analyses(self, reading: Reading) -> tokens.Analyses:
         """Return what is known of the words in a reading; valid until the next call of another method."""
+        if (known := self._analyses.get(reading)) and known.heap is self._heap:
+            return known
         key = reading._replace(whole_numbers=False) if reading.whole_numbers else reading
         if key not in self._starts:
             self._starts[key] = np.zeros(len(self._words.start), np.int32)
         keeps = tokens.KEEPS_NONE if reading.stemmed else tokens.KEEPS_ASCII_LETTERS
         keeps = keeps if reading.joins else tokens.KEEPS_ALL
-        return tokens.Analyses(*self._words[1:], self._starts[key], self._heap, keeps, reading.whole_numbers)
+        arrays = *self._words[1:], self._starts[key], self._heap
+        known = self._analyses[reading] = tokens.Analyses(*arrays, keeps, reading.whole_numbers)
+        return known
 
     def analyse(self, numbers: I4, reading: Reading) -> None:
         """Add the analyses of some words, which may repeat."""
@@ -118,7 +120,7 @@ class WordTable:
 
     def terms(self, numbers: I4, reading: Reading) -> str:
         """Return a text in which every term of some words has spaces around it."""
-        out, missing = self._scratch[0], np.empty_like(numbers)
+        out, missing = self._room[0][0], np.empty_like(numbers)
         while True:
             recent = np.zeros(1 << len(numbers).bit_length(), np.int32)
             end, missing_count = _write_terms.call(numbers, self.analyses(reading), recent, out, missing)
@@ -133,7 +135,7 @@ class WordTable:
         """Compile or load the kernels, without the time that the table of characters takes."""
         none, out = frozen(np.zeros(0, np.int64)), (np.zeros(1, np.int64), np.zeros(0, np.int32))
         texts = none, none, frozen(np.zeros(0, np.uint8))
-        _number_words(texts, NO_CLASSES, self._words, (SEED, False), self._scratch, out)
+        _number_words(texts, NO_CLASSES, self._words, (SEED, False), self._room[0], out)
         self.terms(out[1], Reading(by_words=True))
 
     def _keep(self, found: dict[int, bytes], reading: Reading) -> None:
@@ -155,13 +157,16 @@ class WordTable:
         )
         start[:2], heap[0] = 1, ord(" ")
         self._words = numbering.Vocabulary(np.zeros(2 * scale * WORDS_MAX, np.int32), start, heap)
+        self._analyses: dict[Reading, tokens.Analyses] = {}
         self._starts: dict[Reading, I4] = {}
         self._heap, self._analysis_bytes = np.empty(1, np.uint8), 1
-        self._scratch, self._scale = _scratch_for(SLICE_BYTES * bool(scale)), scale
+        self._room, self._scale = _room_for(SLICE_BYTES * bool(scale)), scale
 
 
-def _scratch_for(size_bytes: int) -> tuple[U1, I4]:
-    return np.empty(2 * size_bytes + 2, np.uint8), np.empty(size_bytes + 1, np.int32)
+def _room_for(size_bytes: int) -> tuple[tuple[U1, I4], I4]:
+    """Return the scratch space of `number_words`, and room for its numbers."""
+    scratch = np.empty(2 * size_bytes + 2, np.uint8), np.empty(size_bytes + 1, np.int32)
+    return scratch, np.empty(2 * size_bytes, np.int32)
 
 
 def _analysis(word: str, reading: Reading) -> bytes:

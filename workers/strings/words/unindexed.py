@@ -12,7 +12,7 @@ from pubsub_cluster.base.arrays import U1
 from pubsub_cluster.language.predicate import Predicate
 from pubsub_cluster.language.strings.encoded import EncodedTest, compile_encoded
 from pubsub_cluster.language.strings.reading import Reading, reading_of
-from pubsub_cluster.language.strings.word_patterns import SKIP, word_pattern_of
+from pubsub_cluster.language.strings.word_patterns import word_pattern_of
 from pubsub_cluster.language.values import fold
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.kernels.strings.bits import TextRows
@@ -20,7 +20,7 @@ from pubsub_cluster.workers.strings.words.plan import needles_in, plan_words
 from pubsub_cluster.workers.strings.words.search import WordSearch
 from pubsub_cluster.workers.strings.words.table import WORD_TABLE, Texts
 
-KERNEL_BYTES_MIN = 64
+KERNEL_BYTES_MIN, PLAIN_KERNEL_BYTES_MIN = 64, 512
 """Python reads a shorter text in the time that calling the kernels takes."""
 SEARCH_BYTES_MIN = 512
 """A shorter text is not worth building a search for."""
@@ -52,7 +52,7 @@ class TextTerms(dict[tuple[Reading, bool, int, int], tuple[str, set[str]]]):
 
     def __missing__(self, key: tuple[Reading, bool, int, int]) -> tuple[str, set[str]]:
         reading, is_folded, start, stop = key
-        if stop - start < KERNEL_BYTES_MIN:
+        if stop - start < (KERNEL_BYTES_MIN if reading.joins else PLAIN_KERNEL_BYTES_MIN):
             terms = reading.text(str(self.data.data[start:stop], "utf-8"))
         else:
             row_of, texts, size_bytes = self._spans
@@ -73,17 +73,20 @@ class WordTest:
         spellings, _, self._is_folded = word_pattern_of(predicate)
         self._terms = [list(map(needles_in, term)) for term in spellings]
         self._is_one_term = len(spellings) == 1 and all(len(phrase) == 1 for phrase in self._terms[0])
-        is_word = self._is_one_term and not any(SKIP in one for one in spellings[0])
-        self._words = [one.strip(" ") for one in spellings[0]] if is_word else None
+        firsts = [phrase[0] for phrase in self._terms[0]]
+        self._firsts = [one[1:-1] for one in firsts] if all(map(_is_word, firsts)) else None
+
+    def surely_fails(self, texts: TextTerms, start: int, stop: int) -> bool:
+        """Return whether a text has been read and lacks the first word, as most do."""
+        read = texts.get((self._reading, self._is_folded, start, stop))
+        return read is not None and self._firsts is not None and read[1].isdisjoint(self._firsts)
 
     def holds(self, texts: TextTerms, start: int, stop: int) -> bool:
         """Return whether one of the texts satisfies the predicate."""
         spaced, terms = texts[self._reading, self._is_folded, start, stop]
-        if self._words is not None:
-            return not terms.isdisjoint(self._words)
 
         def has(needle: str) -> bool:
-            return needle[1:-1] in terms if needle[0] == needle[-1] == " " else needle in spaced
+            return needle[1:-1] in terms if _is_word(needle) else needle in spaced
 
         has_all = all(any(all(map(has, phrase)) for phrase in term) for term in self._terms)
         if self._is_one_term or not has_all:
@@ -99,3 +102,7 @@ class WordTest:
     @cached_property
     def _search(self) -> WordSearch:
         return WordSearch(plan_words([(0, self._predicate)]), [self._predicate].__getitem__)
+
+
+def _is_word(needle: str) -> bool:
+    return needle[0] == needle[-1] == " "
