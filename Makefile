@@ -217,7 +217,7 @@ peers: $(VENV)/.installed-peers
 	$(BIN)/python -m benchmarks.figures; $(BIN)/python -m benchmarks.peers_chart; exit $$status
 
 # By default, the parts that have a table in the manual; tests/docs/test_generated.py checks that.
-PARTS ?= service cluster shared-index http spark spark-costs spark-streams sigma changes loading queues keyed-queues timed-alarms webhooks bystander \
+PARTS ?= service cluster shared-index http articles spark spark-costs spark-streams sigma changes loading queues keyed-queues timed-alarms webhooks bystander \
 	faults durable-faults queue-faults overload systems delivery live-drift
 FIGURES_FLAGS ?= --keep
 SHARED_DATA = $(or $(PUBSUB_CLUSTER_SHARED),../shared)/data
@@ -228,6 +228,7 @@ FIGURES_cluster = pubsub_cluster.benchmarks.suite --only-cluster
 FIGURES_send = benchmarks.send
 FIGURES_shared-index = benchmarks.shared_index
 FIGURES_words = benchmarks.words --languages english french
+FIGURES_articles = benchmarks.articles
 FIGURES_searches = benchmarks.searches
 FIGURES_http = pubsub_cluster.benchmarks.http_gateway rate
 FIGURES_spark = pubsub_cluster.benchmarks.pipeline --work build/pipeline

@@ -7,6 +7,7 @@ matches, so pairs of their own words make up the rest. Plain Python splits the a
 from __future__ import annotations
 
 import re
+import warnings
 from collections.abc import Callable, Iterator
 from functools import cache, partial
 from random import Random
@@ -39,7 +40,8 @@ def main(_: Options) -> Iterator[Results]:
     rule = partial(search, fields=FIELDS, stemmed=LANGUAGE, syntax="full")
     typed = data["queries"][:SEARCHES] + data["boolean_queries"]
     articles = [{name: one[name] for name in FIELDS} for one in data["documents"]]
-    engine.subscribe_many({"id": str(at), "expr": rule(text)} for at, text in enumerate(typed))
+    with warnings.catch_warnings(action="ignore"):  # advice for the searches' authors
+        engine.subscribe_many({"id": str(at), "expr": rule(text)} for at, text in enumerate(typed))
     engine.publish(articles)
     engine.rebuild()
     matches, stem = list(map(engine.match, articles)), cache(Stemmer.Stemmer(LANGUAGE, 0).stemWord)

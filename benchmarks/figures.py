@@ -16,7 +16,7 @@ from pathlib import Path
 
 from benchmarks import paper_figures
 from benchmarks.peers import churn, report, services
-from benchmarks.peers.systems import CLUSTER, ENGINE
+from benchmarks.peers.systems import CLUSTER, ENGINE, LUCENE
 from benchmarks.peers.workloads import WORKLOADS
 from benchmarks.tables import NOT_MEASURED, Table, markdown_table, provenance
 from docgen.page import formatted
@@ -45,11 +45,23 @@ def _service_claim() -> str:
         for what in ("events", "edits", "notifications")
     )
     return (
-        f"On {lines[0]['cores']} cores and in {value['peak memory'] / 1024:.1f} GiB, a cluster serves "
+        f"On {lines[0]['cores']} cores, a cluster serves "
         f"**{CLAIMED_SEARCHES:,} saved searches** with stemmed words, categories, prices and distances. "
         f"Each second, {edits} of them are edited while {events} listings cause {notifications} durable "
         f"notifications, and 99 % of those arrive within **{math.ceil(value['edited: delay p99'])} ms** "
-        "([a simulated marketplace](/docs/performance.md#a-whole-service))."
+        f"in a simulated marketplace. Its memory peaks at {value['peak memory'] / 1024:.1f} GiB."
+    )
+
+
+def _news_claim() -> str:
+    size = WORKLOADS["NEWS"].rules
+    lines = report.lines_of(read(report.CSV), "NEWS", size)
+    if not (value := {line["figure"]: float(line["value"]) for line in lines}):
+        return NOT_MEASURED
+    return (
+        f"Against {size:,} searches, a real news article in a batch takes the library "
+        f"**{rounded(value[f'{ENGINE}, batch'])} µs** once its words are known. "
+        f"Lucene Monitor takes {rounded(value[f'{LUCENE}, batch'])} µs."
     )
 
 
@@ -131,6 +143,16 @@ BLOCKS: dict[str, Callable[[], str]] = {
         },
         run_per_row=True,
     ),
+    "articles": Table(
+        "articles",
+        _part("articles"),
+        {
+            "highlight": "100 known searches, CPU µs",
+            "highlight, new searches": "100 searches that must be parsed first, CPU µs",
+            "plain Python": "splitting and stemming the article in plain Python, CPU µs",
+        },
+    ),
+    "news-claim": _news_claim,
     "peers-claim": lambda: report.claim(read(report.CSV)),
     "peers-headline": _peers_headline,
     "peers-losses": lambda: report.losses(read(report.CSV)),

@@ -152,7 +152,7 @@ def claim(lines: list[Line]) -> str:
         f"On {len(runs)} workloads of {int(runs[0][f'{ENGINE}, batch']['subscriptions']):,} rules, an event "
         f"in a batch takes the library **{times_us[0]:.0f} to {times_us[-1]:.0f} µs** from JSON to the ids "
         f"of the rules it matches. That is {ratios[0]:.0f} to {ratios[-1]:.0f} times as fast as "
-        "AWS event-ruler ([method](/docs/performance.md#how-do-we-compare))."
+        "AWS event-ruler."
     )
 
 
