@@ -1,7 +1,7 @@
 """Compare Engine and a cluster with event-ruler, quamina, Lucene Monitor, RE2, Hyperscan and nats-server.
 
 A run is a workload, NATS (a cluster beside nats-server) or CHURN (an Engine's longest call under changes, and
-loading it from a file). docs/performance.md describes the method.
+loading it from a file). docs/benchmarks.md describes the method.
 """
 
 from __future__ import annotations

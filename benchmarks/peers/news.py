@@ -64,7 +64,7 @@ def _tree(node: Expression) -> tuple[object, ...]:
         terms, distance = split_pattern(str(node.value))
         return ("words", distance, *map("|".join, terms))
     if isinstance(node, Not):
-        return ("not", _tree(node.child))
+        return _tree(node.child.child) if isinstance(node.child, Not) else ("not", _tree(node.child))
     assert isinstance(node, And | Or)
     # Lucene has title and text in one field, so their conditions become one.
     children = list(dict.fromkeys(map(_tree, node.children)))
