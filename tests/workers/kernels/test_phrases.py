@@ -84,7 +84,7 @@ def by_definition(terms, distance, words, stemmed):
 @pytest.mark.parametrize("stemmed", [None, "english"])
 def test_the_kernel_and_python_follow_the_definition(stemmed):
     draw = Random(1)
-    for _ in range(1_000):
+    for _ in range(200 if config.DISABLE_JIT else 1_000):
         pattern, terms, distance = random_pattern(draw, WORDS)
         words = draw.choices(WORDS + ["other"] * 4, k=draw.randrange(20))
         text, expected = " ".join(words).title(), by_definition(terms, distance, words, stemmed)
@@ -163,7 +163,7 @@ def test_much_work_on_one_text_can_be_interrupted_and_repeated(patterns, monkeyp
 
 
 @pytest.mark.heavy
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", [4] if config.DISABLE_JIT else range(6))
 def test_plans_and_single_tests_agree_with_python_on_unusual_words(seed, monkeypatch):
     draw, predicates = Random(seed), {}
     monkeypatch.setattr(word_search, "SLICE_BYTES", 200)
