@@ -45,11 +45,12 @@ def _service_claim() -> str:
         for what in ("events", "edits", "notifications")
     )
     return (
-        f"On {lines[0]['cores']} cores, a cluster serves "
+        f"On {lines[0]['cores']} cores and with a peak of {value['peak memory'] / 1024:.1f} GiB, "
+        "a cluster serves "
         f"**{CLAIMED_SEARCHES:,} saved searches** with stemmed words, categories, prices and distances. "
         f"Each second, {edits} of them are edited while {events} listings cause {notifications} durable "
         f"notifications, and 99 % of those arrive within **{math.ceil(value['edited: delay p99'])} ms** "
-        f"in a simulated marketplace. Its memory peaks at {value['peak memory'] / 1024:.1f} GiB."
+        "in a simulated marketplace."
     )
 
 
