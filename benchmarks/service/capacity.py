@@ -15,6 +15,7 @@ from benchmarks.service.traffic import LEASE_S, QUEUE, RECEIVE_MAX, TrafficPlan
 from pubsub_cluster.benchmarks.checksums import WrongAnswer
 
 PUBLISHERS, SATURATING_EVENTS = 4, 200
+SUSTAINED_FACTOR = 8  # so that the rate includes many checkpoints
 YOUNG_MATCHES, AGEING_PARTS, AGEING_TEXTS = 5_000_000, 6, 20_000
 DIGEST_S, POLL_S, BACKLOG_MAX = 1.0, 0.05, 10_000_000
 _prepared: list[bytes] = []  # in a publisher's process
@@ -59,6 +60,10 @@ class CapacityRun(Run):
             yield from self._age()
             self._check(last)
             self._client.queue_discard(QUEUE, all_owners=True)
+            yield (
+                "old batches",
+                self._saturate("old", 1, SUSTAINED_FACTOR * self._batch_count, SATURATING_EVENTS),
+            )
         outbox_bytes = sum(path.stat().st_blocks * 512 for path in self._plan.data_dir.glob("outbox*"))
         with self._cluster():
             yield "restart with pairs", self._first_answer()

@@ -87,10 +87,19 @@ def capacity_summary(phases: Phases) -> Figures:
         "coordinator's CPU in draining, digest / plain": cpu_s("digest drained") / cpu_s("plain drained"),
     }
     if again := phases.get("saved again"):
+        old = phases["old batches"]
         old_mib, young_mib = (phases[name]["coordinator private [MiB]"] for name in ("old", "young"))
         with_s, without_s = cpu_s("restart with pairs"), cpu_s("restart without pairs")
         figures |= {
             "repeats": again["repeats"],
+            "rate of old batches [events/s]": old["events"] / old["time [s]"],
+            "notifications of old batches [1/s]": old["notifications"] / old["time [s]"],
+            **{
+                f"aged site's peak {what} [MiB]": max(
+                    one.get(f"peak {what} [MiB]", 0) for one in phases.values()
+                )
+                for what in ("memory", "/dev/shm", "disk")
+            },
             "coordinator's private memory, old / young": old_mib / young_mib,
             "coordinator's CPU in a restart, with / without pairs": with_s / without_s,
             "outbox on disk [bytes per pair]": again["outbox [MiB]"] * MIB / max(1, again["pairs"]),
