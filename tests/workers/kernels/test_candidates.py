@@ -8,7 +8,7 @@ import pytest
 
 from pubsub_cluster.base.deadline import OutOfTime, Watch
 from pubsub_cluster.protocol.batch.raw_batch import RawBatch
-from pubsub_cluster.workers.strings import cache, search, search_plan
+from pubsub_cluster.workers.strings import attributes, cache, search, search_plan
 from pubsub_cluster.workers.strings.bits import TextBits
 from tests.support.text_predicates import check, entries_of, on_a
 
@@ -53,7 +53,7 @@ def test_interrupted_batches_make_progress_and_cache_only_complete_texts(
 
 def test_results_outgrow_the_output_and_the_cache(monkeypatch: pytest.MonkeyPatch) -> None:
     """Some texts are equal, some differ only at their end, and the longest are not cached."""
-    monkeypatch.setattr(search, "_PAIRS_MIN", 1)
+    monkeypatch.setattr(attributes, "_PAIRS_MIN", 1)
     monkeypatch.setattr(search_plan, "TESTED_KEPT_BYTES_MAX", 12)
     monkeypatch.setattr(cache, "_TEXTS_MIN", 2)
     held = [on_a("matches", r"(ab|ba).*\d"), on_a("matches", r"[0-4]$"), on_a("contains", "b")]

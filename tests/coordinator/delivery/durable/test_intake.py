@@ -92,7 +92,9 @@ def test_one_owners_large_metadata_costs_only_that_owners_queues(monkeypatch):
 
 def test_a_record_has_room_for_a_million_owners_with_uuid_names_and_ids(monkeypatch):
     count = 5_000
-    monkeypatch.setitem(globals(), "NAMES", [str(uuid.UUID(int=number)) for number in range(count)])
+    monkeypatch.setattr(
+        "tests.support.intake_catalogue.NAMES", [str(uuid.UUID(int=number)) for number in range(count)]
+    )
     add(queues := Queues(), "default")
     catalogue = Catalogue("default", count)
     catalogue.subscription_ids = lambda rows, _=0: (36 * np.arange(len(rows) + 1), b"i" * 36 * len(rows))
@@ -119,7 +121,7 @@ def test_a_retry_with_other_matches_has_another_digest():
     ("event_bytes", "row_counts"), [(10, [1_025, 1_024, 952, 1]), (4_000, [2_001, 1_000, 1])]
 )
 def test_an_event_with_many_owners_is_spread_over_chunks(monkeypatch, event_bytes, row_counts):
-    monkeypatch.setitem(globals(), "NAMES", [f"o{number}" for number in range(3_000)])
+    monkeypatch.setattr("tests.support.intake_catalogue.NAMES", [f"o{number}" for number in range(3_000)])
     add(queues := Queues(), "default")
     matched = Catalogue("default", 3_000).matched("default", [[0], range(3_000), [1]])
     matched = matched._replace(events_json=lambda at: [b"1" * event_bytes for _ in at])
