@@ -15,10 +15,11 @@ from pubsub_cluster.api.changes import expression_json
 from pubsub_cluster.base.errors import CallerError, ExpressionError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.dialects import in_dialect
+from pubsub_cluster.language.dialects.search_box import read_search
 from pubsub_cluster.language.expression import Path
 from pubsub_cluster.language.places.offsets import Span
 from pubsub_cluster.language.places.passages import CONTEXT, PASSAGES, excerpt_pieces
-from pubsub_cluster.language.reference.highlights import Document, Highlight, Marker, marker_of
+from pubsub_cluster.language.reference.highlights import Document, Highlight, Marker, marker_of, search_marker
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.syntax.json_form import expression_from_any
 
@@ -137,6 +138,10 @@ def _strings(value: Any, rest: str) -> Iterator[str]:
         yield value
 
 
+def _is_search(given: Any) -> bool:
+    return type(given) is dict and given.keys() == {"dialect", "filter"} and given["dialect"] == "search"
+
+
 class _Caches:
     """Recent expressions and events. The keys are their contents, because callers may change them."""
 
@@ -151,9 +156,11 @@ class _Caches:
         return (self._short if len(data) <= KEPT_EXPRESSION_BYTES_MAX else self._long)(data)
 
     def _marker(self, data: bytes) -> Marker:
-        return marker_of(
-            expression_from_any(msgspec.json.decode(data), self.limits, self.schema), self.schema
-        )
+        given = msgspec.json.decode(data)
+        # A short search is within the default limits on strings and depth, so its tree needs no check.
+        if self is _DEFAULT and len(data) <= KEPT_EXPRESSION_BYTES_MAX and _is_search(given):
+            return search_marker(read_search(given["filter"]), self.limits)
+        return marker_of(expression_from_any(given, self.limits, self.schema), self.schema)
 
     def document(self, event: Any) -> Document:
         try:

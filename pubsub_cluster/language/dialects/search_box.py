@@ -45,6 +45,8 @@ _PLAIN_WORDS = re.compile("[A-Za-z0-9 ]*")
 
 Term = tuple[bool, str, bool]
 """Whether it is excluded, its phrase, and whether that is exact."""
+WordPredicate = tuple[Operator, str, bool, bool, str | None]
+"""The operator, the pattern, whether case and accents are ignored, and the language of the stems."""
 
 
 class Search(msgspec.Struct, forbid_unknown_fields=True):
@@ -121,6 +123,11 @@ def _either(terms: Iterable[Term]) -> Query:
 
 def tree_of(query: Query, search: Search, limits: Limits) -> Expression:
     """Return the tree of a query with the options of a search; raises as `translate_search` does."""
+    return _tree(query, search, checked_fields(query, search, limits))
+
+
+def checked_fields(query: Query, search: Search, limits: Limits) -> list[str | None]:
+    """Check a search's options and size, and return the attributes of the words that name none."""
     check_options(search, limits)
     fields: list[str | None] = [*dict.fromkeys(search.fields)] if search.fields else [None]
     check_limit(
@@ -130,7 +137,14 @@ def tree_of(query: Query, search: Search, limits: Limits) -> Expression:
         "different terms in a search, counted once for each field",
         "Limit the length of the search box.",
     )
-    return _tree(query, search, fields)
+    return fields
+
+
+def predicate_of(words: Words, search: Search) -> WordPredicate:
+    """Return how a search looks for one of its terms."""
+    operator = Operator.WORD_PATTERN if search.syntax == "full" else Operator.WORDS
+    stemmed = None if words.is_exact else search.stemmed
+    return operator, words.pattern, not words.keeps_case, search.ignore_accents, stemmed
 
 
 def _atom_count(query: Query, field_count: int) -> int:
@@ -147,14 +161,11 @@ def _tree(query: Query, search: Search, fields: list[str | None]) -> Expression:
             if query.operator == "NOT"
             else (all_of if query.operator == "AND" else any_of)(parts)
         )
-    operator = Operator.WORD_PATTERN if search.syntax == "full" else Operator.WORDS
-    modifiers: dict[str, Any] = {
-        "ignore_case": not query.keeps_case,
-        "ignore_accents": search.ignore_accents,
-        "stemmed": None if query.is_exact else search.stemmed,
-    }
-    names: list[str | None] = [query.field] if query.field else fields
-    return any_of(Atom(name, operator, query.pattern, **modifiers) for name in names)
+    operator, pattern, case, accents, stemmed = predicate_of(query, search)
+    return any_of(
+        Atom(name, operator, pattern, ignore_case=case, ignore_accents=accents, stemmed=stemmed)
+        for name in ([query.field] if query.field else fields)
+    )
 
 
 def term_groups(text: str, exact_quotes: bool = False) -> list[tuple[Term, ...]]:

@@ -30,7 +30,9 @@ WHOLE_VALUE_OPERATORS = frozenset({Operator.EQ, Operator.IN, Operator.UNDER, Ope
 def finder_of(atom: Atom) -> Finder | None:
     """Return the finder of a valid predicate; None if no part of a text is its reason, as with ``!=``."""
     if atom.operator in WORD_OPERATORS:
-        return word_finder(atom)
+        return word_finder(
+            atom.operator, str(atom.value), atom.ignore_case, atom.ignore_accents, atom.stemmed
+        )
     if atom.operator in WHOLE_VALUE_OPERATORS and atom.other is None:
         return lambda text: [(0, len(text.original))] if text.original else []
     is_regex = atom.operator is Operator.MATCHES

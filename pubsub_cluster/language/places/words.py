@@ -5,7 +5,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator
 
-from pubsub_cluster.language.expression import Atom
+from pubsub_cluster.language.expression import Operator
 from pubsub_cluster.language.places.offsets import Span
 from pubsub_cluster.language.places.text import Text, Words
 from pubsub_cluster.language.strings.reading import reading_for
@@ -19,11 +19,12 @@ from pubsub_cluster.language.strings.word_patterns import (
 _STEP = "finding words"
 
 
-def word_finder(atom: Atom) -> Callable[[Text], Iterable[Span]]:
+def word_finder(
+    operator: Operator, written: str, ignore_case: bool, ignore_accents: bool, stemmed: str | None
+) -> Callable[[Text], Iterable[Span]]:
     """Return the finder of a word predicate. It finds something exactly if the predicate holds."""
-    written = str(atom.value)
-    reading = reading_for(atom.operator.value, written, atom.ignore_accents, atom.stemmed)
-    pattern = pattern_for(written, atom.ignore_case, atom.stemmed, reading)
+    reading = reading_for(operator.value, written, ignore_accents, stemmed)
+    pattern = pattern_for(written, ignore_case, stemmed, reading)
     is_folded, tokens = pattern.is_folded, " ".join(pattern.terms[0]).split()
     if len(pattern.terms) == len(tokens) == 1 and SKIP not in (token := tokens[0]):
         return lambda text: text.words(reading, is_folded).by_token.get(token, ())

@@ -10,6 +10,14 @@ import msgspec
 
 from pubsub_cluster.base.deadline import check_deadline
 from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.language.dialects.search_box import (
+    Search,
+    WordPredicate,
+    checked_fields,
+    predicate_of,
+    query_of,
+)
+from pubsub_cluster.language.dialects.search_query import Group, Query, Words
 from pubsub_cluster.language.documents import repair_key
 from pubsub_cluster.language.event_tree import DocumentValues, element_values, tree_of, tree_of_document
 from pubsub_cluster.language.events import event_reader
@@ -19,7 +27,6 @@ from pubsub_cluster.language.expression import (
     Atom,
     Expression,
     Not,
-    Operator,
     Or,
     Path,
     Quantified,
@@ -130,11 +137,9 @@ def marker_of(node: Expression, schema: Schema, scope: str | None = None, wanted
     check_deadline(_STEP)
     if isinstance(node, Atom):
         return _atom_marker(with_full_names(node, scope), schema, wanted)
-    if isinstance(node, Not) and isinstance(node.child, Not):  # a search's side condition, such as capitals
-        unmarked = marker_of(node.child.child, schema, scope, wanted)
-        return lambda within, _: unmarked(within, [])
     if isinstance(node, Not):
-        return marker_of(node.child, schema, scope, not wanted)
+        marker = marker_of(node.child, schema, scope, not wanted)
+        return _unmarked(marker) if isinstance(node.child, Not) else marker
     if isinstance(node, And | Or):
         markers = [marker_of(child, schema, scope, wanted) for child in node.children]
         return partial(_all if isinstance(node, And) is wanted else _any, markers)
@@ -151,6 +156,29 @@ def marker_of(node: Expression, schema: Schema, scope: str | None = None, wanted
         return is_wanted
 
     return mark
+
+
+def search_marker(search: Search, limits: Limits) -> Marker:
+    """Return `marker_of` a search's tree, without a schema. That tree would be slow to build."""
+    query = query_of(search)
+    return _query_marker(query, search, checked_fields(query, search, limits), True)
+
+
+def _query_marker(query: Query, search: Search, fields: list[str | None], wanted: bool) -> Marker:
+    check_deadline(_STEP)
+    if isinstance(query, Words):
+        return _word_marker([query.field] if query.field else fields, predicate_of(query, search), wanted)
+    if query.operator != "NOT":
+        markers = [_query_marker(one, search, fields, wanted) for one in query.operands]
+        return partial(_all if (query.operator == "AND") is wanted else _any, markers)
+    (operand,) = query.operands
+    marker = _query_marker(operand, search, fields, not wanted)
+    return _unmarked(marker) if isinstance(operand, Group) and operand.operator == "NOT" else marker
+
+
+def _unmarked(marker: Marker) -> Marker:
+    """Drop the places of a double negation, which is a search's side condition, such as capitals."""
+    return lambda within, _: marker(within, [])
 
 
 def _all(markers: list[Marker], within: _Scope, places: _Places) -> bool:
@@ -182,9 +210,8 @@ def _atom_marker(atom: Atom, schema: Schema, wanted: bool) -> Marker:
     if atom.operator in WORD_OPERATORS:
         if name is not None and schema.resolve(name) is not None:
             compile_expression(atom, schema)  # refuses a domain other than strings
-        make = _kept_finder if len(str(atom.value)) <= KEPT_PATTERN_LENGTH_MAX else _finder
-        options = atom.ignore_case, atom.ignore_accents, atom.stemmed
-        return partial(_words, name, make(atom.operator, str(atom.value), *options), wanted)
+        predicate = atom.operator, str(atom.value), atom.ignore_case, atom.ignore_accents, atom.stemmed
+        return _word_marker([name], predicate, wanted)
     test = compile_expression(atom, schema)
     find = finder_of(atom) if wanted else None
 
@@ -201,23 +228,23 @@ def _atom_marker(atom: Atom, schema: Schema, wanted: bool) -> Marker:
     return mark
 
 
-def _words(name: str | None, find: Finder, wanted: bool, within: _Scope, places: _Places) -> bool:
+def _word_marker(names: list[str | None], predicate: WordPredicate, wanted: bool) -> Marker:
+    make = _kept_finder if len(predicate[1]) <= KEPT_PATTERN_LENGTH_MAX else word_finder
+    return partial(_words, names, make(*predicate), wanted)
+
+
+def _words(names: list[str | None], find: Finder, wanted: bool, within: _Scope, places: _Places) -> bool:
     """Decide from the places alone, because the naive matcher would read the text again."""
-    check_deadline(_STEP)
     is_found = False
-    for one in within.strings.get(name, ()):
-        if type(one.canonical) is str and (spans := list(find(one.text))):
-            if not wanted:
-                return False
-            places.append((one.number, spans))
-            is_found = True
+    for name in names:
+        check_deadline(_STEP)
+        for one in within.strings.get(name, ()):
+            if type(one.canonical) is str and (spans := list(find(one.text))):
+                if not wanted:
+                    return False
+                places.append((one.number, spans))
+                is_found = True
     return is_found is wanted
 
 
-def _finder(operator: Operator, pattern: str, case: bool, accents: bool, stemmed: str | None) -> Finder:
-    return word_finder(
-        Atom(None, operator, pattern, ignore_case=case, ignore_accents=accents, stemmed=stemmed)
-    )
-
-
-_kept_finder = lru_cache(FINDERS_KEPT_MAX)(_finder)
+_kept_finder = lru_cache(FINDERS_KEPT_MAX)(word_finder)

@@ -153,6 +153,48 @@ def test_a_tree_has_places_exactly_if_it_holds():
         assert bool(highlight(expression, event)) == holds(expression, flatten_event(event))
 
 
+def test_a_search_has_the_places_and_errors_of_its_tree():
+    random, marked = Random(3), 0
+    terms = [
+        "{}",
+        "{}",
+        "-{}",
+        '"{} {}"',
+        '"{}"',
+        "{}*",
+        "OR {}",
+        "NOT ({}",
+        "NOT NOT {}",
+        "{})",
+        "t:{}",
+        "NEAR/2 {}",
+    ]
+
+    def outcome(expression, event):
+        try:
+            return highlight(expression, event)
+        except CallerError as error:
+            return str(error)
+
+    for _ in range(1_000):
+        words = [*random.sample(WORDS, 3), "WHO", "who", "U.S."]
+        text = " ".join(
+            random.choice(terms).format(*random.sample(words, 2)) for _ in range(random.randrange(4))
+        )
+        options = {
+            "fields": random.choice([None, ["t"], ["t", "u"], ["u", "t", "u"], [""]]),
+            "stemmed": random.choice([None, "english", "french", "unknown"]),
+            "syntax": random.choice(["simple", "full"]),
+            "exact_quotes": random.random() < 0.5,
+        }
+        typed = {"dialect": "search", "filter": {"text": text, **options}}
+        event = {name: random_text(random, words, 5) for name in "tuv"}
+        found = outcome(typed, event)
+        assert found == outcome({"and": [typed]}, event), (typed, event)
+        marked += isinstance(found, list) and bool(found)
+    assert marked > 100
+
+
 def test_paths_lead_to_the_strings_that_matched_even_after_a_change():
     event = {"a.b": [None, 1, "red"], "items": [{"t": "red", "n": 1}, {"t": "red", "n": 2}]}
     assert [(one.attribute, one.path) for one in highlight("red", event, dialect="search")] == [
