@@ -217,11 +217,12 @@ peers: $(VENV)/.installed-peers
 	$(BIN)/python -m benchmarks.figures; $(BIN)/python -m benchmarks.peers_chart; exit $$status
 
 # By default, the parts that have a table in the manual; tests/docs/test_generated.py checks that.
-PARTS ?= service cluster shared-index http articles spark spark-costs spark-streams sigma changes loading queues keyed-queues timed-alarms webhooks bystander \
+PARTS ?= service month cluster shared-index http articles spark spark-costs spark-streams sigma changes loading queues keyed-queues timed-alarms webhooks bystander \
 	faults durable-faults queue-faults overload systems delivery live-drift
 FIGURES_FLAGS ?= --keep
 SHARED_DATA = $(or $(PUBSUB_CLUSTER_SHARED),../shared)/data
 FIGURES_service = benchmarks.service --seconds 20
+FIGURES_month = benchmarks.service --phases capacity --sites marketplace --sizes 1000000 --rounds 1 --pairs 120000000
 FIGURES_bystander = benchmarks.bystander
 FIGURES_neighbours = benchmarks.neighbours
 FIGURES_cluster = pubsub_cluster.benchmarks.suite --only-cluster

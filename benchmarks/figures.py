@@ -7,25 +7,23 @@ A page marks each generated block with a pair of comments. `BLOCKS` defines thei
 
 from __future__ import annotations
 
-import math
 import os
 import re
 import sys
 from collections.abc import Callable
 from pathlib import Path
 
-from benchmarks import paper_figures
+from benchmarks import paper_figures, readme_claims
 from benchmarks.peers import churn, report, services
-from benchmarks.peers.systems import CLUSTER, ENGINE, LUCENE
+from benchmarks.peers.systems import CLUSTER, ENGINE
 from benchmarks.peers.workloads import WORKLOADS
 from benchmarks.tables import NOT_MEASURED, Table, markdown_table, provenance
 from docgen.page import formatted
-from pubsub_cluster.benchmarks.record import ROOT, read, rounded
+from pubsub_cluster.benchmarks.record import ROOT, read
 from pubsub_cluster.language.lint.unindexed import UNINDEXED
 
 BLOCK = re.compile(r"<!-- figures ([a-z0-9-]+): [^>]*-->\n.*?<!-- /figures -->", re.DOTALL)
 PAGES = (ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md")))
-CLAIMED_SEARCHES = 1_000_000
 
 
 def _part(name: str) -> str:
@@ -34,36 +32,6 @@ def _part(name: str) -> str:
 
 def _module(command: str) -> str:
     return f"python -m pubsub_cluster.benchmarks.{command}"
-
-
-def _service_claim() -> str:
-    lines = report.lines_of(read("service"), "marketplace", CLAIMED_SEARCHES)
-    if not (value := {line["figure"]: float(line["value"]) for line in lines}):
-        return NOT_MEASURED
-    events, edits, notifications = (
-        rounded(value[f"edited: {what}"] / value["planned time of a phase"])
-        for what in ("events", "edits", "notifications")
-    )
-    return (
-        f"On {lines[0]['cores']} cores and with a peak of {value['peak memory'] / 1024:.1f} GiB, "
-        "a cluster serves "
-        f"**{CLAIMED_SEARCHES:,} saved searches** with stemmed words, categories, prices and distances. "
-        f"Each second, {edits} of them are edited while {events} listings cause {notifications} durable "
-        f"notifications, and 99 % of those arrive within **{math.ceil(value['edited: delay p99'])} ms** "
-        "in a simulated marketplace."
-    )
-
-
-def _news_claim() -> str:
-    size = WORKLOADS["NEWS"].rules
-    lines = report.lines_of(read(report.CSV), "NEWS", size)
-    if not (value := {line["figure"]: float(line["value"]) for line in lines}):
-        return NOT_MEASURED
-    return (
-        f"Against {size:,} searches, a real news article in a batch takes the library "
-        f"**{rounded(value[f'{ENGINE}, batch'])} µs** once its words are known. "
-        f"Lucene Monitor takes {rounded(value[f'{LUCENE}, batch'])} µs."
-    )
 
 
 def _costs_of(system: str) -> dict[str, str]:
@@ -104,7 +72,25 @@ def _systems() -> str:
 
 
 BLOCKS: dict[str, Callable[[], str]] = {
-    "service-claim": _service_claim,
+    "service-claim": readme_claims.service,
+    "month-claim": readme_claims.month,
+    "month": Table(
+        "service",
+        _part("month"),
+        {
+            "saved again: pairs": "remembered alerts",
+            "aged site's peak memory": "peak memory, MiB",
+            "aged site's peak /dev/shm": "peak `/dev/shm`, MiB",
+            "aged site's peak disk": "peak disk, MiB",
+            "rate of batches": "new site, batches, events/s",
+            "rate of singles": "new site, single events/s",
+            "rate of old batches": "aged site, batches, events/s",
+            "notifications of old batches": "their notifications/s",
+            "old batches: time": "sustained for, s",
+            "restart with pairs: time": "restart of the aged site, s",
+        },
+        is_part=True,
+    ),
     "service": Table(
         "service",
         _part("service"),
@@ -153,7 +139,7 @@ BLOCKS: dict[str, Callable[[], str]] = {
             "plain Python": "splitting and stemming the article in plain Python, CPU µs",
         },
     ),
-    "news-claim": _news_claim,
+    "news-claim": readme_claims.news,
     "peers-claim": lambda: report.claim(read(report.CSV)),
     "peers-headline": _peers_headline,
     "peers-losses": lambda: report.losses(read(report.CSV)),
@@ -264,6 +250,7 @@ BLOCKS: dict[str, Callable[[], str]] = {
         _part("queues"),
         {
             "per notification": "CPU µs per notification",
+            "memory while empty": "memory of empty queues, MiB",
             "memory while draining": "memory, MiB",
             "disk": "disk, MiB",
         },
@@ -275,11 +262,11 @@ BLOCKS: dict[str, Callable[[], str]] = {
         _part("keyed-queues"),
         {
             "plain": "plain queue, CPU µs per event",
-            "keyed / plain, all news": "keyed / plain, if every match is news",
+            "keyed / plain, all news": "keyed / plain, if every match is new",
             "keyed / plain, no news": "keyed / plain, if none is",
             "restart": "restart of the coordinator, CPU s",
-            "disk": "disk, bytes per pair",
-            "one starts to match": "an event that changes one of the key's pairs, CPU ms",
+            "disk": "disk, bytes per alert",
+            "one starts to match": "an event that changes one of the key's alerts, CPU ms",
             "clearing / keyed": "with `clear_when` and `notify_cleared` / keyed",
         },
         optional=("disk", "one starts to match"),

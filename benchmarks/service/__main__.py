@@ -4,7 +4,7 @@ Each round loads a new cluster, and prints each phase as it ends. --seconds is t
 and --edits are per second, and --timeout is the clients' ``timeout_s``. docs/benchmarks.md has the method.
 
 --phases capacity measures full load with --events events. With --pairs, the site then runs on until that many
-matches, restarts, and saves old things again.
+matches, restarts, and saves old keys again.
 """
 
 from __future__ import annotations

@@ -92,7 +92,7 @@ class CapacityRun(Run):
         return max(1, self._plan.event_count // SATURATING_EVENTS)
 
     def _saturate(self, name: str, publishers: int, calls: int, size: int) -> Figures:
-        """Publish new things as fast as the cluster answers, while the queue is drained."""
+        """Publish new keys as fast as the cluster answers, while the queue is drained."""
         clients = self._clients[:publishers]
         for number, client in enumerate(clients):
             client.submit(prepare_batches, self._plan, f"{name} {number}", calls, size).result()
@@ -121,7 +121,7 @@ class CapacityRun(Run):
             self._client.queue_delete(name)
 
     def _age(self) -> Iterator[tuple[str, Figures]]:
-        """Report new things until the planned matches. Discarding their notifications forgets no pair."""
+        """Report new keys until the planned matches. Discarding their notifications forgets no pair."""
         pairs, rng, numbers = self._plan.pairs, Random(self._plan.seed), count()
         texts, total = list(islice(self._events, AGEING_TEXTS)), self._client.queue_get(QUEUE)["remembered"]
         goals = {f"aged {part}": pairs * part // AGEING_PARTS for part in range(1, AGEING_PARTS)}

@@ -7,7 +7,7 @@ import re
 import pytest
 
 import pubsub_cluster
-from benchmarks import figures, paper_figures, tables
+from benchmarks import figures, paper_figures, readme_claims, tables
 from docgen import python_reference
 from pubsub_cluster import client
 
@@ -46,12 +46,30 @@ def test_make_figures_records_exactly_the_published_tables() -> None:
 def test_the_claim_gives_rates_and_never_rounds_the_delay_down(monkeypatch: pytest.MonkeyPatch) -> None:
     edited = {"events": 3_000, "edits": 50, "notifications": 12_000, "delay p99": 7.1}
     values = {f"edited: {name}": value for name, value in edited.items()}
-    values |= {"planned time of a phase": 10, "peak memory": 2_048}
+    values |= {"planned time of a phase": 10}
     run = dict(workload="marketplace", subscriptions="1000000", cores="4")
     lines = [dict(run, figure=name, value=str(value)) for name, value in values.items()]
-    monkeypatch.setattr(figures, "read", lambda _: lines)
+    monkeypatch.setattr(readme_claims, "read", lambda _: lines)
     numbers = re.findall(r"\d[\d.,]*", figures.BLOCKS["service-claim"]())
-    assert numbers == ["4", "2.0", "1,000,000", "5", "300", "1,200", "99", "8"]
+    assert numbers == ["4", "1,000,000", "5", "300", "1,200", "99", "8"]
+
+
+def test_the_month_provides_for_the_higher_peak_of_both_runs(monkeypatch):
+    aged = {
+        "aged site's peak memory": 900,
+        "aged site's peak /dev/shm": 1_100,
+        "aged site's peak disk": 3_100,
+    }
+    aged |= {"old: matches": 6e7, "old batches: time": 90}
+    aged |= {"rate of old batches": 500, "notifications of old batches": 9_000}
+    paced = {"peak memory": 2_000, "peak /dev/shm": 500, "peak disk": 900}
+    lines = [
+        dict(workload=workload, subscriptions="1000000", figure=name, value=str(value))
+        for workload, values in (("marketplace", paced), ("marketplace at capacity", aged))
+        for name, value in values.items()
+    ]
+    monkeypatch.setattr(readme_claims, "read", lambda _: lines)
+    assert re.findall(r"\d[\d,]*", readme_claims.month()) == ["2", "5", "7", "500", "9,000", "90"]
 
 
 def test_a_table_keeps_ranges_and_cites_only_its_own_commits(monkeypatch: pytest.MonkeyPatch) -> None:
