@@ -1,5 +1,7 @@
 """An update that races with the lease of its digest and with an edit is neither lost nor repeated."""
 
+from itertools import permutations
+
 import pytest
 
 from pubsub_cluster.base.errors import ReplyTimeoutError
@@ -78,3 +80,20 @@ def test_an_update_during_an_unsent_lease_arrives_instead(cluster, client, cause
         consumer.close()
     cluster.advance(11)
     assert told(cluster, client) == [40]
+
+
+@pytest.mark.parametrize("order", list(permutations(["update", "edit", "nack"])), ids=" ".join)
+def test_an_update_is_a_duplicate_only_while_a_consumer_has_the_key_for_the_same_rule(cluster, client, order):
+    items = client.queue_receive("q")
+    steps = {
+        "update": lambda: client.publish({"id": 1, "price": 40}),
+        "edit": lambda: client.update("cheap", "price < 50"),
+        "nack": lambda: client.queue_nack("q", items),
+    }
+    for name in order:
+        steps[name]()
+    cluster.advance(60)
+    is_duplicate = order[0] == "update"
+    assert told(cluster, client) == ([] if is_duplicate else [40])
+    client.publish({"id": 1, "price": 30})
+    assert told(cluster, client) == ([30] if is_duplicate else [])
