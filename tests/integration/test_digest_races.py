@@ -96,4 +96,5 @@ def test_an_update_is_a_duplicate_only_while_a_consumer_has_the_key_for_the_same
     is_duplicate = order[0] == "update"
     assert told(cluster, client) == ([] if is_duplicate else [40])
     client.publish({"id": 1, "price": 30})
-    assert told(cluster, client) == ([30] if is_duplicate else [])
+    is_first_since_edit = order.index("update") < order.index("edit")
+    assert told(cluster, client) == ([30] if is_first_since_edit else [])
