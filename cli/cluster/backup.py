@@ -116,10 +116,11 @@ def restore(connect: Callable[[], Client], file: Path, yes: bool, as_json: bool)
 def verify(ctx: click.Context, connect: Callable[[], Client], sample: int | None, as_json: bool) -> None:
     """Check that storage, catalogue and index agree.
 
-    Checks every stored file against its checksums, and compares the ids, handles and owners of all
-    subscriptions on disk and in memory. For a sample, it also compares the expressions, and checks the index
-    against direct evaluation on generated events. Prints a one-line summary. The exit code is 1 if anything
-    is damaged or differs.
+    Checks every stored file against its checksums, and compares the handles of all subscriptions on disk and
+    in memory. For a sample, it also compares ids, owners and expressions, and checks the index against direct
+    evaluation on generated events. Prints a one-line summary. The exit code is 1 if anything is damaged or
+    differs.
+
 
     \b
     Example:
