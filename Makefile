@@ -27,7 +27,7 @@
 #   make http-faults          kill gateway and coordinator under HTTP load; HTTP_KILLS=50
 #   make kafka-faults         kill Kafka bridge and coordinator; BRIDGE_KILLS=50     make bench-kafka   its rate
 #   make durable-faults       kill coordinator and durable receivers, look for what is lost
-#   make queue-faults         500 kills around three queues, with poison, quotas, resets and restores
+#   make queue-faults         500 kills around four queues, with poison, quotas, resets and restores
 #   make site-soak            90 days of a site's alerts and mails, against a model; SITE_FLAGS='--users 10000'
 #   make soak                 that, and 30 minutes beside a tenant with storms and large rules; SOAK_FLAGS=--help
 #

@@ -367,8 +367,11 @@ BLOCKS: dict[str, Callable[[], str]] = {
             *(f"{kind}s killed" for kind in ("coordinator", "consumer", "worker", "tuner", "gateway")),
             "webhook senders killed",
             *(f"notifications {what}" for what in ("received", "lost", "repeated")),
+            "alarms matched",
+            "alarms cleared",
             "guarantees violated",
         ),
+        optional=("alarms matched", "alarms cleared"),
     ),
     "overload": Table(
         "overload",
