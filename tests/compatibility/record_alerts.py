@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import time
 from pathlib import Path
 
 import pubsub_cluster
@@ -30,7 +31,7 @@ def reading(room: int, time: int, celsius: int) -> dict[str, int]:
 
 
 def _subscribe_search(client: Client | Engine) -> None:
-    text = '"Marketing" "WHO" plans'
+    text = '"Marketing" "WHO" plans -6'
     client.subscribe(
         pubsub_cluster.search(text, fields=["text"], stemmed="english", exact_quotes=True), id="exact"
     )
@@ -39,7 +40,7 @@ def _subscribe_search(client: Client | Engine) -> None:
 def record_alerts() -> None:
     """Leave two open alarms, two pending ones, their keys' newest times, a waiting digest and a search."""
     here = Path.cwd()
-    with start(here / "alerts") as cluster, cluster.client(timeout_s=WAIT_S_MAX) as client:
+    with start(here / "alerts", snapshot_after=1) as cluster, cluster.client(timeout_s=WAIT_S_MAX) as client:
         client.subscribe_many([WARM])
         _subscribe_search(client)
         for name, settings in QUEUES.items():
@@ -47,6 +48,10 @@ def record_alerts() -> None:
         client.publish([reading(1, 10, 9), reading(2, 10, 9)])
         client.queue_ack("open", client.queue_receive("open", max=1, wait_s=60))
         client.backup(here / "alerts.backup")
+        deadline_s = time.monotonic() + WAIT_S_MAX
+        while not any(here.glob(f"alerts/snapshots/{2:020}-*.packed")):  # with both subscriptions
+            assert time.monotonic() < deadline_s
+            time.sleep(0.1)
     _subscribe_search(engine := Engine())
     engine.save("alerts.engine")
 

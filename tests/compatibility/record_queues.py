@@ -25,9 +25,9 @@ TEN_YEARS_S = 3_650 * 86_400
 WAIT_S_MAX = 600.0
 
 
-def start(data_dir: Path) -> Cluster:
+def start(data_dir: Path, **settings: Any) -> Cluster:
     """Return a cluster whose webhooks may post to loopback."""
-    return Cluster(data_dir, pin=False, start_timeout_s=WAIT_S_MAX, webhook_allow=["127.0.0.1"])
+    return Cluster(data_dir, pin=False, start_timeout_s=WAIT_S_MAX, webhook_allow=["127.0.0.1"], **settings)
 
 
 def _raise_alarm(cluster: Cluster) -> None:

@@ -26,8 +26,8 @@ def stored(version: str, tmp_data_dir: Path) -> Path:
 
 
 def assert_exact_quotes(client):
-    texts = ["WHO marketing plan", "WHO market plan", "who marketing plan"]
-    assert answers(client, [{"text": one} for one in texts]) == [["exact"], [], []]
+    texts = ["WHO marketing plan 6.1", "WHO market plan", "who marketing plan", "WHO marketing plan 6"]
+    assert answers(client, [{"text": one} for one in texts]) == [["exact"], [], [], []]
 
 
 def received(client, name):
