@@ -146,9 +146,14 @@ class Definition:
         self.errors.append({"id": id if isinstance(id, str) else None, "error": error.to_dict()})
 
     def plan(self, stored: Mapping[str, int], dry_run: bool) -> Plan:
-        """Return the differences from the `stored` digests."""
+        """Return the differences from the `stored` digests, and adopt those of unchanged rules."""
         known = stored.get
         differing = [id for id, digest in self.digests.items() if known(id) != digest]
+        # `joining` sorts the fields, whose order counts in the digest of a rule with a built condition.
+        doubtful = [_sorted(self.rules[id]) for id in differing if id in stored]
+        others = Definition(self.name, doubtful, None).digests
+        self.digests |= (same := {id: digest for id, digest in others.items() if stored[id] == digest})
+        differing = [id for id in differing if id not in same]
         added = [id for id in differing if id not in stored]
         changed = [id for id in differing if id in stored]
         is_complete = len(stored) + len(added) == len(self.digests)
@@ -181,6 +186,10 @@ class Definition:
         return buffers
 
 
+def _sorted(rule: Mapping[str, Any]) -> dict[str, Any]:
+    return {name: rule[name] for name in sorted(rule, key=str)}
+
+
 def _parts(name: bytes, encoded: Sequence[bytes], size_bytes_max: int) -> Iterator[bytes]:
     for first, stop in parts_of(encoded, ITEMS_PER_BUFFER, size_bytes_max):
         yield b'{"%b":[%b]}' % (name, b",".join(encoded[first:stop]))
@@ -210,4 +219,4 @@ def joining(item: Any, default: str | None = None) -> Any:
     if name is None and (name := default) is None:
         return item
     rule = without_reported(dict(item))
-    return rule | {"join": [name, next(iter(Definition("", [rule], None).digests.values()), 1)]}
+    return rule | {"join": [name, next(iter(Definition("", [_sorted(rule)], None).digests.values()), 1)]}

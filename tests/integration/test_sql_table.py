@@ -1,8 +1,10 @@
 """What a site with its own table needs: joining sets, integer names, and digests on an injected clock."""
 
+from itertools import permutations
+
 import pytest
 
-from pubsub_cluster import Engine
+from pubsub_cluster import Engine, attr, search
 from pubsub_cluster.base.errors import CallerError, DuplicateIdError
 from tests.simulation.cluster import SimulatedCluster
 
@@ -80,3 +82,14 @@ def test_the_clock_advances_although_timers_wait_for_room(client):
     for n in (1, 2):
         client.queue_ack("q", items := client.queue_receive("q", wait_s=5))
         assert [one.event["n"] for one in items] == [n]
+
+
+@pytest.mark.parametrize("expr", ["n < 5", attr("n") < 5, search("bike") & (attr("n") < 5)], ids=repr)
+def test_apply_leaves_a_saved_rule_alone_in_any_order_of_its_fields(client, expr):
+    rule = {"id": "r", "owner": "ann", "expr": expr, "clear_when": attr("n") > 6}
+    for fields in permutations(rule.items()):
+        client.subscribe(expr, id="r", owner="ann", clear_when=rule["clear_when"], set="s", replace=True)
+        assert not client.apply("s", [dict(fields)])
+    plan = client.apply("s", [rule, {"id": "new", "expr": "n = 1"}])
+    assert (plan.added, plan.changed) == (["new"], [])
+    assert client.apply("s", [rule | {"clear_when": attr("n") > 7}]).changed == ["r"]
