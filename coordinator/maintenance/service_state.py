@@ -154,7 +154,7 @@ def _left_out(state: ServiceState | None) -> list[str]:
         return ["queues, webhook secrets, accounts and quotas", "durable receivers", *always]
     credentials = [] if state.has_credentials else ["accounts, webhook secrets and webhook header values"]
     receivers = [f"durable receivers ({state.receiver_count:,})"] if state.receiver_count else []
-    return [*credentials, *receivers, *always]
+    return [*credentials, *receivers, *always, "alert state"]
 
 
 # ---- restoring ---------------------------------------------------------------------------------

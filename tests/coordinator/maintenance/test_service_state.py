@@ -117,7 +117,7 @@ def test_new_directory_gets_queues_accounts_and_quotas(old: Path, new: Path) -> 
     answer = restore(new)
     assert_restored(old, new)
     assert (answer["queues_added"], answer["accounts"], answer["warnings"]) == (2, 1, [])
-    assert "durable receivers (1)" in answer["not_included"]
+    assert {"durable receivers (1)", "alert state"} <= set(answer["not_included"])
     assert (old.parent / "backup").stat().st_mode & 0o777 == 0o600
     first, again = queues_of(new), restore(new)
     assert (again["queues_added"], again["queues_kept"], again["warnings"]) == (0, 2, [])
