@@ -90,6 +90,7 @@ class Definition:
         self.name = name
         self.errors: list[dict[str, Any]] = []
         self._anonymous: set[str] = set()
+        self._unsorted: set[str] = set()  # rules with built conditions: the order of their fields counts
         # One tight pass for each step: with short rules, these take as long as reading the files.
         named = [
             rule if type(rule) is dict and type(rule.get("id")) is str else self._named(rule, owner)
@@ -137,6 +138,7 @@ class Definition:
         try:
             return orjson.dumps(rule, option=_CANONICAL)
         except orjson.JSONEncodeError:
+            self._unsorted.add(rule["id"])
             try:
                 return encode_item(rule, SUBSCRIBE_ITEM_FIELDS, INT64_MAX)
             except PubSubError:  # `buffers` reports it, since this digest equals no stored one
@@ -149,8 +151,8 @@ class Definition:
         """Return the differences from the `stored` digests, and adopt those of unchanged rules."""
         known = stored.get
         differing = [id for id, digest in self.digests.items() if known(id) != digest]
-        # `joining` sorts the fields, whose order counts in the digest of a rule with a built condition.
-        doubtful = [_sorted(self.rules[id]) for id in differing if id in stored]
+        # If `joining` made the stored digest, it has sorted the fields.
+        doubtful = [_sorted(self.rules[id]) for id in self._unsorted.intersection(differing) if id in stored]
         others = Definition(self.name, doubtful, None).digests
         self.digests |= (same := {id: digest for id, digest in others.items() if stored[id] == digest})
         differing = [id for id in differing if id not in same]

@@ -170,7 +170,7 @@ class SetCalls(PreviewCalls, QueueCalls):
         return await self._attempt(definition, dry_run, allow_empty, adopt)
 
     async def _attempt(self, definition: Definition, dry_run: bool, allow_empty: bool, adopt: bool) -> Plan:
-        plan = definition.plan(await self._digests(definition.name), dry_run)
+        plan = await self._compute(partial(definition.plan, await self._digests(definition.name), dry_run))
         if plan.removed and not (definition.rules or definition.errors or allow_empty):
             raise CallerError(
                 f"there are no rules, so all {len(plan.removed):,} of the set would be removed",
