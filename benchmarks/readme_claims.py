@@ -56,7 +56,7 @@ def month() -> str:
         _values(report.lines_of(read("service"), name, CLAIMED_SEARCHES))
         for name in ("marketplace", "marketplace at capacity")
     )
-    if "rate of old batches" not in aged:
+    if not paced or "rate of old batches" not in aged:
         return NOT_MEASURED
     memory, shared, disk = (
         max(paced[f"peak {what}"], aged[f"aged site's peak {what}"])
@@ -66,7 +66,7 @@ def month() -> str:
         f"For a month of {aged['old: matches'] / DAYS / 1e6:.0f} million notifications a day, provide "
         f"**{math.ceil((memory + shared + ROUTING_MIB) / 1024)} GiB of memory and "
         f"{math.ceil(DISK_FACTOR * disk / 1024)} GiB of disk**. With that month's alerts remembered, "
-        f"the highest rate was **{rounded(aged['rate of old batches'])} listings and "
+        f"the highest rate in batches was **{rounded(aged['rate of old batches'])} listings and "
         f"{rounded(aged['notifications of old batches'])} notifications a second**, "
         f"sustained for {aged['old batches: time']:.0f} s."
     )

@@ -122,6 +122,7 @@ def verify(ctx: click.Context, connect: Callable[[], Client], sample: int | None
     differs.
 
 
+
     \b
     Example:
       pubsub-cluster verify
