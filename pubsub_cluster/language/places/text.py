@@ -12,7 +12,12 @@ from pubsub_cluster.base.deadline import check_deadline
 from pubsub_cluster.language.places.offsets import READING_STEP, Normalised, Span
 from pubsub_cluster.language.strings.accents import unaccented
 from pubsub_cluster.language.strings.composition import composed
-from pubsub_cluster.language.strings.reading import KEPT_LENGTH_MAX, WORDS_KEPT_MAX, Reading
+from pubsub_cluster.language.strings.reading import (
+    KEPT_LENGTH_MAX,
+    VERSIONS_OF_COMPOUNDS,
+    WORDS_KEPT_MAX,
+    Reading,
+)
 from pubsub_cluster.language.strings.spellings import with_whole_numbers
 from pubsub_cluster.language.strings.words import GAP, visible
 from pubsub_cluster.language.values import fold
@@ -84,6 +89,9 @@ class _Forms(NamedTuple):
 
 def _forms(word: str, reading: Reading, is_folded: bool) -> _Forms:
     check_deadline(READING_STEP, 10 * _CHARACTER_S * len(word) * (not word.isalpha()))
+    if is_folded and reading.compounds and (plain := reading.plain_word(word)):
+        plain = plain.lower()
+        return _Forms((plain,) * VERSIONS_OF_COMPOUNDS, (plain.rstrip(),))
     versions = reading.versions_of(word) if reading.joins else (f"{word} ",)
     if reading.whole_numbers:
         versions = tuple(map(with_whole_numbers, versions))

@@ -43,7 +43,7 @@ from pubsub_cluster.language.strings.words import GAP, LETTER, class_of, spaced_
 
 WORDS_KEPT_MAX, KEPT_LENGTH_MAX = 16_384, 40
 BEFORE_STEM = "/"
-_VERSIONS_OF_COMPOUNDS = 6
+VERSIONS_OF_COMPOUNDS = 6
 _ONLY_PREFIXES = re.compile(r"(?:[^\W_]++\*[ |]*+)+(?:~\d+)?")
 _SPELT_DIFFERENTLY = re.compile("['`,.\x80-\U0010ffff]")
 _LEGAL_SIGN = re.compile(f"[{LEGAL_SIGNS}]")
@@ -108,7 +108,7 @@ class Reading(NamedTuple):
         if not self.compounds:
             return self._three_versions(word)
         if plain := self.plain_word(word):
-            return (plain,) * _VERSIONS_OF_COMPOUNDS
+            return (plain,) * VERSIONS_OF_COMPOUNDS
         three = self._with_endings if self.keeps_endings else self._three_versions
         if not may_regroup(word):
             versions = three(word)
@@ -190,7 +190,7 @@ class Reading(NamedTuple):
             for word in spaced.split()
         ]
         versions = map(
-            "".join, zip(" " * (_VERSIONS_OF_COMPOUNDS if self.compounds else 3), *words, strict=True)
+            "".join, zip(" " * (VERSIONS_OF_COMPOUNDS if self.compounds else 3), *words, strict=True)
         )
         return tuple([version for version, _ in groupby(versions)])
 
