@@ -157,9 +157,9 @@ class _Caches:
 
     def _marker(self, data: bytes) -> Marker:
         given = msgspec.json.decode(data)
-        # A short search is within the default limits on strings and depth, so its tree needs no check.
+        # The length of a short search bounds the work, so it needs no tree to check against the limits.
         if self is _DEFAULT and len(data) <= KEPT_EXPRESSION_BYTES_MAX and _is_search(given):
-            return search_marker(read_search(given["filter"]), self.limits)
+            return search_marker(read_search(given["filter"]))
         return marker_of(expression_from_any(given, self.limits, self.schema), self.schema)
 
     def document(self, event: Any) -> Document:

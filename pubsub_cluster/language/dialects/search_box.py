@@ -123,11 +123,6 @@ def _either(terms: Iterable[Term]) -> Query:
 
 def tree_of(query: Query, search: Search, limits: Limits) -> Expression:
     """Return the tree of a query with the options of a search; raises as `translate_search` does."""
-    return _tree(query, search, checked_fields(query, search, limits))
-
-
-def checked_fields(query: Query, search: Search, limits: Limits) -> list[str | None]:
-    """Check a search's options and size, and return the attributes of the words that name none."""
     check_options(search, limits)
     fields: list[str | None] = [*dict.fromkeys(search.fields)] if search.fields else [None]
     check_limit(
@@ -137,7 +132,7 @@ def checked_fields(query: Query, search: Search, limits: Limits) -> list[str | N
         "different terms in a search, counted once for each field",
         "Limit the length of the search box.",
     )
-    return fields
+    return _tree(query, search, fields)
 
 
 def predicate_of(words: Words, search: Search) -> WordPredicate:

@@ -9,11 +9,11 @@ from typing import Any, NamedTuple, TypeAlias
 import msgspec
 
 from pubsub_cluster.base.deadline import check_deadline
-from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.dialects.search_box import (
     Search,
     WordPredicate,
-    checked_fields,
+    check_options,
     predicate_of,
     query_of,
 )
@@ -80,6 +80,7 @@ class _Scope(NamedTuple):
     strings: dict[str | None, list[_String]]  # by attribute; None has all
 
 
+_Names: TypeAlias = tuple[str | None, ...]
 _Places: TypeAlias = list[tuple[int, Sequence[Span]]]
 Marker: TypeAlias = Callable[[_Scope, _Places], bool]
 """Returns whether an expression has the wanted truth, and only then adds its places, by string."""
@@ -158,16 +159,21 @@ def marker_of(node: Expression, schema: Schema, scope: str | None = None, wanted
     return mark
 
 
-def search_marker(search: Search, limits: Limits) -> Marker:
-    """Return `marker_of` a search's tree, without a schema. That tree would be slow to build."""
-    query = query_of(search)
-    return _query_marker(query, search, checked_fields(query, search, limits), True)
+def search_marker(search: Search) -> Marker:
+    """Return `marker_of` a short search's tree, for the default schema and limits, without building it."""
+    return _query_marker(query_of(search), search, _checked_fields(search.fields, search.stemmed), True)
 
 
-def _query_marker(query: Query, search: Search, fields: list[str | None], wanted: bool) -> Marker:
+@lru_cache(64)
+def _checked_fields(fields: tuple[str, ...] | None, stemmed: str | None) -> _Names:
+    check_options(Search("", fields, stemmed), DEFAULT_LIMITS)
+    return tuple(dict.fromkeys(fields)) if fields else (None,)
+
+
+def _query_marker(query: Query, search: Search, fields: _Names, wanted: bool) -> Marker:
     check_deadline(_STEP)
     if isinstance(query, Words):
-        return _word_marker([query.field] if query.field else fields, predicate_of(query, search), wanted)
+        return _word_marker((query.field,) if query.field else fields, predicate_of(query, search), wanted)
     if query.operator != "NOT":
         markers = [_query_marker(one, search, fields, wanted) for one in query.operands]
         return partial(_all if (query.operator == "AND") is wanted else _any, markers)
@@ -211,7 +217,7 @@ def _atom_marker(atom: Atom, schema: Schema, wanted: bool) -> Marker:
         if name is not None and schema.resolve(name) is not None:
             compile_expression(atom, schema)  # refuses a domain other than strings
         predicate = atom.operator, str(atom.value), atom.ignore_case, atom.ignore_accents, atom.stemmed
-        return _word_marker([name], predicate, wanted)
+        return _word_marker((name,), predicate, wanted)
     test = compile_expression(atom, schema)
     find = finder_of(atom) if wanted else None
 
@@ -228,12 +234,16 @@ def _atom_marker(atom: Atom, schema: Schema, wanted: bool) -> Marker:
     return mark
 
 
-def _word_marker(names: list[str | None], predicate: WordPredicate, wanted: bool) -> Marker:
-    make = _kept_finder if len(predicate[1]) <= KEPT_PATTERN_LENGTH_MAX else word_finder
-    return partial(_words, names, make(*predicate), wanted)
+def _word_marker(names: _Names, predicate: WordPredicate, wanted: bool) -> Marker:
+    make = _kept_word_marker if len(predicate[1]) <= KEPT_PATTERN_LENGTH_MAX else _new_word_marker
+    return make(names, predicate, wanted)
 
 
-def _words(names: list[str | None], find: Finder, wanted: bool, within: _Scope, places: _Places) -> bool:
+def _new_word_marker(names: _Names, predicate: WordPredicate, wanted: bool) -> Marker:
+    return partial(_words, names, word_finder(*predicate), wanted)
+
+
+def _words(names: _Names, find: Finder, wanted: bool, within: _Scope, places: _Places) -> bool:
     """Decide from the places alone, because the naive matcher would read the text again."""
     is_found = False
     for name in names:
@@ -247,4 +257,4 @@ def _words(names: list[str | None], find: Finder, wanted: bool, within: _Scope, 
     return is_found is wanted
 
 
-_kept_finder = lru_cache(FINDERS_KEPT_MAX)(word_finder)
+_kept_word_marker = lru_cache(FINDERS_KEPT_MAX)(_new_word_marker)
