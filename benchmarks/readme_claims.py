@@ -12,7 +12,7 @@ from pubsub_cluster.benchmarks.record import read, rounded
 
 CLAIMED_SEARCHES, DAYS = 1_000_000, 30
 # As "Sizing" in docs/operations/deploy.md advises, with the `routing_bytes_max` of the Kubernetes manifest.
-ROUTING_MIB, DISK_FACTOR = 1024, 2
+MEMORY_FACTOR, ROUTING_MIB, DISK_FACTOR = 1.25, 1024, 2
 
 
 def _values(lines: list[Line]) -> dict[str, float]:
@@ -64,7 +64,7 @@ def month() -> str:
     )
     return (
         f"For a month of {aged['old: matches'] / DAYS / 1e6:.0f} million notifications a day, provide "
-        f"**{math.ceil((memory + shared + ROUTING_MIB) / 1024)} GiB of memory and "
+        f"**{math.ceil((MEMORY_FACTOR * memory + shared + ROUTING_MIB) / 1024)} GiB of memory and "
         f"{math.ceil(DISK_FACTOR * disk / 1024)} GiB of disk**. With that month's alerts remembered, "
         f"the highest rate in batches was **{rounded(aged['rate of old batches'])} listings and "
         f"{rounded(aged['notifications of old batches'])} notifications a second**, "

@@ -62,7 +62,7 @@ def test_the_month_provides_for_the_higher_peak_of_both_runs(monkeypatch):
     }
     aged |= {"old: matches": 6e7, "old batches: time": 90}
     aged |= {"rate of old batches": 500, "notifications of old batches": 9_000}
-    paced = {"peak memory": 2_000, "peak /dev/shm": 500, "peak disk": 900}
+    paced = {"peak memory": 1_900, "peak /dev/shm": 500, "peak disk": 900}
     lines = [
         dict(workload=workload, subscriptions="1000000", figure=name, value=str(value))
         for workload, values in (("marketplace", paced), ("marketplace at capacity", aged))
