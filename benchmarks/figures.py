@@ -371,7 +371,6 @@ BLOCKS: dict[str, Callable[[], str]] = {
             "alarms cleared",
             "guarantees violated",
         ),
-        optional=("alarms matched", "alarms cleared"),
     ),
     "overload": Table(
         "overload",
