@@ -83,7 +83,9 @@ class CapacityRun(Run):
 
     def _saturated(self) -> Iterator[tuple[str, Figures]]:
         self._client.queue_put(QUEUE, key="id")
-        yield "batches", self._saturate("batches", 1, self._batch_count, SATURATING_EVENTS)
+        # After a start, the coordinator reads the change log once for its keyed queues.
+        for name in ("first batches", "batches"):
+            yield name, self._saturate(name, 1, self._batch_count, SATURATING_EVENTS)
         calls = max(1, self._plan.event_count // 4 // PUBLISHERS)
         yield "singles", self._saturate("singles", PUBLISHERS, calls, 1)
 

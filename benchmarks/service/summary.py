@@ -75,7 +75,7 @@ def capacity_summary(phases: Phases) -> Figures:
     if not (notifications := phases["plain drained"]["notifications"]):
         raise SystemExit("a phase had no notification to time: raise --sizes or --events")
     figures: Figures = {}
-    for name in ("batches", "singles"):
+    for name in ("first batches", "batches", "singles"):
         figures[f"rate of {name} [events/s]"] = phases[name]["events"] / phases[name]["time [s]"]
         figures[f"coordinator's CPU per event, {name} [us]"] = 1e6 * cpu_s(name) / phases[name]["events"]
     plain_s, digest_s = (cpu_s(f"{name} filled", f"{name} drained") for name in ("plain", "digest"))
