@@ -82,6 +82,7 @@ BLOCKS: dict[str, Callable[[], str]] = {
             "aged site's peak memory": "peak memory, MiB",
             "aged site's peak /dev/shm": "peak `/dev/shm`, MiB",
             "aged site's peak disk": "peak disk, MiB",
+            "rate of first batches": "new site, first batches after a restart, events/s",
             "rate of batches": "new site, batches, events/s",
             "rate of singles": "new site, single events/s",
             "rate of old batches": "aged site, batches, events/s",
