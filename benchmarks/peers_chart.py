@@ -26,12 +26,11 @@ def main() -> None:
     axes, labels = figure.add_subplot(), []
     for row, (workload, (peer, name)) in enumerate(PEERS.items()):
         size = WORKLOADS[workload].rules
-        value = {line["figure"]: line["value"] for line in report.lines_of(lines, workload, size)}
-        for system, title, colour, shift in (
-            (ENGINE, "pubsub-cluster", OURS, -0.2),
-            (peer, name, THEIRS, 0.2),
+        run = {line["figure"]: line for line in report.lines_of(lines, workload, size)}
+        for time_us, title, colour, shift in (
+            (float(run[f"{ENGINE}, batch"]["value"]), "pubsub-cluster", OURS, -0.2),
+            (report.better_time_us(run, peer), name, THEIRS, 0.2),
         ):
-            time_us = float(value[f"{system}, batch"])
             bar = axes.barh(row + shift, time_us, 0.38, color=colour)
             axes.bar_label(bar, [f"{rounded(time_us)}  {title}"], padding=4, fontsize=9)
         labels.append(f"{report.TITLES[workload]}\n{size:,} rules")
@@ -41,7 +40,7 @@ def main() -> None:
     axes.invert_yaxis()
     axes.margins(x=0.3, y=0.02)
     axes.spines[["top", "right", "bottom"]].set_visible(False)
-    axes.set_title("CPU microseconds per event, in batches; shorter is better", loc="left", fontsize=10)
+    axes.set_title("CPU microseconds per event; shorter is better", loc="left", fontsize=10)
     figure.savefig(PICTURE, dpi=130)
 
 

@@ -33,7 +33,7 @@ def service() -> str:
         f"**{CLAIMED_SEARCHES:,} saved searches** with stemmed words, categories, prices and distances. "
         f"Each second, {edits} of them are edited while {events} listings cause {notifications} durable "
         f"notifications, and 99 % of those arrive within **{math.ceil(value['edited: delay p99'])} ms** "
-        "in a simulated marketplace."
+        "in the median run of a simulated marketplace."
     )
 
 

@@ -141,17 +141,20 @@ def losses(lines: list[Line]) -> str:
     return "\n".join(items)
 
 
+def better_time_us(run: dict[str, Line], peer: str) -> float:
+    """Return a peer's time per event, in batches or singly: some peers are slower in batches."""
+    return min(float(run[f"{peer}, {quantity}"]["value"]) for quantity in ("batch", "single"))
+
+
 def claim(lines: list[Line]) -> str:
     """Return one sentence on the batched speed beside event-ruler, over all workloads that it ran."""
     runs = [run for _, _, run in _usual_runs(lines) if f"{RULER} / {ENGINE}, batch" in run]
-    times_us, ratios = (
-        sorted(float(run[figure]["value"]) for run in runs)
-        for figure in (f"{ENGINE}, batch", f"{RULER} / {ENGINE}, batch")
-    )
+    times_us = [float(run[f"{ENGINE}, batch"]["value"]) for run in runs]
+    ratios = [better_time_us(run, RULER) / ours for run, ours in zip(runs, times_us, strict=True)]
     return (
         f"On {len(runs)} workloads of {int(runs[0][f'{ENGINE}, batch']['subscriptions']):,} rules, an event "
-        f"in a batch takes the library **{times_us[0]:.0f} to {times_us[-1]:.0f} µs** from JSON to the ids "
-        f"of the rules it matches. That is {ratios[0]:.0f} to {ratios[-1]:.0f} times as fast as "
+        f"in a batch takes the library **{min(times_us):.0f} to {max(times_us):.0f} µs** from JSON to the "
+        f"ids of the rules it matches. That is {min(ratios):.1f} to {max(ratios):.0f} times as fast as "
         "AWS event-ruler."
     )
 

@@ -8,6 +8,7 @@ import pytest
 
 import pubsub_cluster
 from benchmarks import figures, paper_figures, readme_claims, tables
+from benchmarks.peers import report
 from docgen import python_reference
 from pubsub_cluster import client
 
@@ -70,6 +71,16 @@ def test_the_month_provides_for_the_higher_peak_of_both_runs(monkeypatch):
     ]
     monkeypatch.setattr(readme_claims, "read", lambda _: lines)
     assert re.findall(r"\d[\d,]*", readme_claims.month()) == ["2", "5", "7", "500", "9,000", "90"]
+
+
+def test_the_claim_takes_the_better_time_of_the_peer():
+    names = ("engine, batch", "event-ruler, batch", "event-ruler, single", "event-ruler / engine, batch")
+    lines = [
+        dict(workload=workload, subscriptions="100000", figure=name, value=str(value))
+        for workload, values in (("W0", (2, 100, 300, 50)), ("WEBHOOKS", (10, 40, 25, 4)))
+        for name, value in zip(names, values, strict=True)
+    ]
+    assert "2.5 to 50 times" in report.claim(lines)
 
 
 def test_a_table_keeps_ranges_and_cites_only_its_own_commits(monkeypatch: pytest.MonkeyPatch) -> None:
