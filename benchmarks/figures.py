@@ -270,7 +270,6 @@ BLOCKS: dict[str, Callable[[], str]] = {
             "one starts to match": "an event that changes one of the key's alerts, CPU ms",
             "clearing / keyed": "with `clear_when` and `notify_cleared` / keyed",
         },
-        optional=("disk", "one starts to match"),
         is_part=True,
     ),
     "spark-streams": Table(

@@ -75,8 +75,6 @@ class Table:
         The figures come from a part of the benchmark, so the CSV may have none of them.
     shows : callable
         Whether a line with one of these figures is shown; by default, all are.
-    optional : sequence of str
-        Figures that are left out while the CSV lacks them.
     """
 
     csv: str
@@ -85,7 +83,6 @@ class Table:
     run_per_row: bool = False
     is_part: bool = False
     shows: Callable[[Line], bool] = bool
-    optional: Sequence[str] = ()
 
     def __call__(self) -> str:
         """Return the table and its provenance; a figure that the CSV lacks is an error."""
@@ -93,15 +90,13 @@ class Table:
         lines = [line for line in recorded if line["figure"] in self.labels and self.shows(line)]
         if not (lines if self.is_part else recorded):
             return NOT_MEASURED
-        absent = self.labels.keys() - {line["figure"] for line in lines}
-        labels = {figure: label for figure, label in self.labels.items() if figure not in absent}
-        if missing := absent.difference(self.optional):
+        if missing := self.labels.keys() - {line["figure"] for line in lines}:
             raise LookupError(f"{self.csv}.csv lacks the figures {sorted(missing)}")
         runs: dict[str, dict[str, str]] = {}
         for line in lines:
             runs.setdefault(_run_name(line), {})[line["figure"]] = cell(line)
-        grid = [("", *labels.values())]
-        grid += [(run, *(cells.get(figure, "") for figure in labels)) for run, cells in runs.items()]
+        grid = [("", *self.labels.values())]
+        grid += [(run, *(cells.get(figure, "") for figure in self.labels)) for run, cells in runs.items()]
         if not self.run_per_row:
             grid = list(zip(*grid, strict=True))
         return f"{markdown_table(grid[0], grid[1:])}\n\n{provenance(lines, self.csv, self.command)}"
