@@ -22,11 +22,6 @@ from pubsub_cluster.coordinator.activity.turns import TurnTimer
 from pubsub_cluster.coordinator.compilation import Compilation
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
-from pubsub_cluster.coordinator.delivery.durable.figures import queue_status
-from pubsub_cluster.coordinator.delivery.durable.outbox_store import OutboxStore
-from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
-from pubsub_cluster.coordinator.delivery.durable.service import DurableService
-from pubsub_cluster.coordinator.delivery.durable.webhook_feed import WebhookFeed
 from pubsub_cluster.coordinator.delivery.multicast.groups import GroupManager
 from pubsub_cluster.coordinator.delivery.multicast.sender import Multicast
 from pubsub_cluster.coordinator.events.batches import BatchService
@@ -51,6 +46,11 @@ from pubsub_cluster.coordinator.maintenance.jobs import Job, MaintenanceService,
 from pubsub_cluster.coordinator.maintenance.layout_import import open_store
 from pubsub_cluster.coordinator.maintenance.scrub import ScrubSchedule
 from pubsub_cluster.coordinator.notifications.match_counters import MatchCounters
+from pubsub_cluster.coordinator.queues.backlog.quotas import OutboxQuotas
+from pubsub_cluster.coordinator.queues.consuming.webhook_feed import WebhookFeed
+from pubsub_cluster.coordinator.queues.figures import queue_status
+from pubsub_cluster.coordinator.queues.service import DurableService
+from pubsub_cluster.coordinator.queues.store.outbox_store import OutboxStore
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.runner import Runner
 from pubsub_cluster.coordinator.scheduling.instructions import CarryOut

@@ -11,7 +11,7 @@ import numpy as np
 from pubsub_cluster.alerts.columns import Mask
 from pubsub_cluster.base.arrays import I4, U4, U8
 from pubsub_cluster.base.errors import StoreError
-from pubsub_cluster.coordinator.delivery.durable.deduplication.expiry import RemovedTest
+from pubsub_cluster.coordinator.queues.deduplication.expiry import RemovedTest
 from pubsub_cluster.coordinator.storage.summary_reader import SummaryReader
 from pubsub_cluster.coordinator.subscriptions.rule_texts import compacted
 from pubsub_cluster.registry.registry import Registry

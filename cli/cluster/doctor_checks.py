@@ -253,7 +253,7 @@ def check_data_dir(data_dir: Path) -> Finding:
 
 def check_stored_data(config: ClusterConfig) -> Finding:
     """Run the checks for unknown formats and lost commits with which a start begins."""
-    from pubsub_cluster.coordinator.delivery.durable.outbox_store import check_outbox
+    from pubsub_cluster.coordinator.queues.store.outbox_store import check_outbox
     from pubsub_cluster.coordinator.storage.change_log import check_change_log
     from pubsub_cluster.coordinator.storage.settings_file import read_settings
 

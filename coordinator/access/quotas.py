@@ -13,7 +13,7 @@ from pubsub_cluster.base.arrays import I4
 from pubsub_cluster.base.errors import QuotaError
 from pubsub_cluster.base.tenants import Scope, prefix_of, tenant_of, unqualified
 from pubsub_cluster.coordinator.access.accounts import Accounts
-from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox
+from pubsub_cluster.coordinator.queues.backlog.outbox import Outbox
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog
 from pubsub_cluster.coordinator.storage.summary_reader import SummaryReader
 from pubsub_cluster.protocol.access import QUOTAS

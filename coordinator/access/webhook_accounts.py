@@ -11,9 +11,9 @@ from msgspec.structs import replace
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.coordinator.access.accounts import Accounts
 from pubsub_cluster.coordinator.access.rules import Principal
-from pubsub_cluster.coordinator.delivery.durable.queues import NO_ACCOUNT, Definition, Queue
-from pubsub_cluster.coordinator.delivery.durable.service import DurableService
-from pubsub_cluster.coordinator.delivery.durable.webhook_feed import WebhookFeed
+from pubsub_cluster.coordinator.queues.backlog.queues import NO_ACCOUNT, Definition, Queue
+from pubsub_cluster.coordinator.queues.consuming.webhook_feed import WebhookFeed
+from pubsub_cluster.coordinator.queues.service import DurableService
 from pubsub_cluster.system.log_setup import event
 
 log = logging.getLogger("pubsub_cluster.coordinator")

@@ -2,7 +2,7 @@
 
 Live delivery is best effort. Each connection has a bounded queue; notifications that do not fit are dropped,
 and the next delivered one carries the drop count. Notifications for durable receivers are stored instead
-(`coordinator.delivery.durable.service`).
+(`coordinator.queues.service`).
 """
 
 from __future__ import annotations

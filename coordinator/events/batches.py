@@ -18,9 +18,6 @@ from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.base.tenants import DEFAULT_TENANT, prefix_of, unqualified
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
-from pubsub_cluster.coordinator.delivery.durable.endings import Endings
-from pubsub_cluster.coordinator.delivery.durable.intake import Matched, Member
-from pubsub_cluster.coordinator.delivery.durable.service import DurableService
 from pubsub_cluster.coordinator.delivery.multicast.groups import GroupManager
 from pubsub_cluster.coordinator.events.clear_when import ClearWhenService, PublishedConditions
 from pubsub_cluster.coordinator.events.event_keys import BatchKeys
@@ -33,6 +30,9 @@ from pubsub_cluster.coordinator.events.publish_queue import (
     tenant_fields,
 )
 from pubsub_cluster.coordinator.notifications.notifications import Merged
+from pubsub_cluster.coordinator.queues.routing.endings import Endings
+from pubsub_cluster.coordinator.queues.routing.intake import Matched, Member
+from pubsub_cluster.coordinator.queues.service import DurableService
 from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
 from pubsub_cluster.protocol.batch import events_as_json

@@ -16,7 +16,7 @@ from pubsub_cluster.base.arrays import I4, I8, U4
 from pubsub_cluster.base.errors import ClusterError, PoisonBatchError, PubSubError
 from pubsub_cluster.base.grouping import run_starts
 from pubsub_cluster.base.tenants import tenant_of, unqualified
-from pubsub_cluster.coordinator.delivery.durable.endings import NO_ROW
+from pubsub_cluster.coordinator.queues.routing.endings import NO_ROW
 from pubsub_cluster.coordinator.scheduling.instructions import CarryOut
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
 from pubsub_cluster.coordinator.scheduling.worker_pool import Work

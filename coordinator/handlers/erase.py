@@ -9,12 +9,12 @@ from functools import partial
 
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.tenants import Scope, unqualified
-from pubsub_cluster.coordinator.delivery.durable.erasure import erase_some
-from pubsub_cluster.coordinator.delivery.durable.service import DurableService
-from pubsub_cluster.coordinator.delivery.durable.stored import Command
 from pubsub_cluster.coordinator.handlers.queues import TASK_SIZE_BYTES, QueueHandler
 from pubsub_cluster.coordinator.handlers.receivers import ReceiverHandler
 from pubsub_cluster.coordinator.maintenance.scrub import ScrubSchedule
+from pubsub_cluster.coordinator.queues.backlog.stored import Command
+from pubsub_cluster.coordinator.queues.consuming.erasure import erase_some
+from pubsub_cluster.coordinator.queues.service import DurableService
 from pubsub_cluster.coordinator.runner import Line
 from pubsub_cluster.coordinator.steps import Steps, awaited
 from pubsub_cluster.coordinator.transport.reply_cache import Reply

@@ -28,20 +28,20 @@ from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.base.tenants import Scope, check_label, qualified
 from pubsub_cluster.coordinator.access.rules import Principal
 from pubsub_cluster.coordinator.access.webhook_accounts import WebhookAccounts
-from pubsub_cluster.coordinator.delivery.durable.command_log import digest_of
-from pubsub_cluster.coordinator.delivery.durable.figures import describe
-from pubsub_cluster.coordinator.delivery.durable.open_alarms import AlarmListing
-from pubsub_cluster.coordinator.delivery.durable.queues import (
+from pubsub_cluster.coordinator.queues.backlog.queues import (
     NO_SECRET,
     Definition,
     LastCommand,
     Queue,
     unknown_queue,
 )
-from pubsub_cluster.coordinator.delivery.durable.searches import Search
-from pubsub_cluster.coordinator.delivery.durable.service import DurableService, line_of
-from pubsub_cluster.coordinator.delivery.durable.stored import Command
-from pubsub_cluster.coordinator.delivery.durable.webhook_feed import WebhookFeed
+from pubsub_cluster.coordinator.queues.backlog.stored import Command
+from pubsub_cluster.coordinator.queues.consuming.searches import Search
+from pubsub_cluster.coordinator.queues.consuming.webhook_feed import WebhookFeed
+from pubsub_cluster.coordinator.queues.deduplication.open_alarms import AlarmListing
+from pubsub_cluster.coordinator.queues.figures import describe
+from pubsub_cluster.coordinator.queues.service import DurableService, line_of
+from pubsub_cluster.coordinator.queues.store.command_log import digest_of
 from pubsub_cluster.coordinator.runner import Line
 from pubsub_cluster.coordinator.steps import Steps, awaited, guarded
 from pubsub_cluster.coordinator.transport.command_replies import KEPT_S

@@ -8,9 +8,9 @@ from typing import Any
 
 from pubsub_cluster.base.errors import ProtocolError, PubSubError, StoreError
 from pubsub_cluster.base.tenants import unqualified
-from pubsub_cluster.coordinator.delivery.durable.queues import Queue
-from pubsub_cluster.coordinator.delivery.durable.service import Done, DurableService
-from pubsub_cluster.coordinator.delivery.durable.stored import Command
+from pubsub_cluster.coordinator.queues.backlog.queues import Queue
+from pubsub_cluster.coordinator.queues.backlog.stored import Command
+from pubsub_cluster.coordinator.queues.service import Done, DurableService
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
 from pubsub_cluster.protocol.messages import ACKNOWLEDGED_MAX, WINDOW_DEFAULT, WINDOW_MAX, Buffer
 from pubsub_cluster.protocol.replies import Forgotten, Listening

@@ -24,10 +24,10 @@ import orjson
 
 from pubsub_cluster.base.errors import LimitError, StartError, StoreError
 from pubsub_cluster.base.limits import Limits
-from pubsub_cluster.coordinator.delivery.durable.outbox_store import OutboxStore
 from pubsub_cluster.coordinator.maintenance import service_state
 from pubsub_cluster.coordinator.maintenance.scrub import ERASED_FILE
 from pubsub_cluster.coordinator.maintenance.task import MaintenanceTask
+from pubsub_cluster.coordinator.queues.store.outbox_store import OutboxStore
 from pubsub_cluster.coordinator.storage.admin_log import ADMIN_LOG_FILE
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE
 from pubsub_cluster.coordinator.storage.change_log_format import LogState, Row, insert_rows

@@ -14,11 +14,11 @@ import msgspec
 
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.coordinator.access.account_file import ACCOUNTS_FILE, read_accounts, read_server_key
-from pubsub_cluster.coordinator.delivery.durable import command_log, outbox_format
-from pubsub_cluster.coordinator.delivery.durable.alert_migration import scan_log
-from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE, check_outbox
-from pubsub_cluster.coordinator.delivery.durable.state import reading
-from pubsub_cluster.coordinator.delivery.durable.state.jobs import Correction, Reset
+from pubsub_cluster.coordinator.queues.store import command_log, outbox_format
+from pubsub_cluster.coordinator.queues.store.alert_migration import scan_log
+from pubsub_cluster.coordinator.queues.store.outbox_store import OUTBOX_FILE, check_outbox
+from pubsub_cluster.coordinator.queues.store.state import reading
+from pubsub_cluster.coordinator.queues.store.state.jobs import Correction, Reset
 from pubsub_cluster.coordinator.storage.change_log import check_change_log
 from pubsub_cluster.coordinator.storage.change_log_format import Damage, scan_rows
 from pubsub_cluster.coordinator.storage.poison_file import POISON_DIR, POISON_PATTERN, read_poison_file

@@ -32,12 +32,12 @@ from pubsub_cluster.base.errors import (
     error_from_dict,
 )
 from pubsub_cluster.coordinator.config import LAYOUT_ENGINE, ClusterConfig
-from pubsub_cluster.coordinator.delivery.durable.state.jobs import Removal
 from pubsub_cluster.coordinator.maintenance.backup import exchange
 from pubsub_cluster.coordinator.maintenance.checksum_upgrade import add_checksums
 from pubsub_cluster.coordinator.maintenance.damage import DamageReport
 from pubsub_cluster.coordinator.maintenance.scrub import ScrubSchedule
 from pubsub_cluster.coordinator.maintenance.task import UNREADABLE_LOG, MaintenanceTask
+from pubsub_cluster.coordinator.queues.store.state.jobs import Removal
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.runner import Line, Runner
 from pubsub_cluster.coordinator.scheduling.generations import Generation

@@ -23,15 +23,15 @@ from pubsub_cluster.coordinator.access.account_file import (
     write_accounts,
     write_server_key,
 )
-from pubsub_cluster.coordinator.delivery.durable import outbox_format
-from pubsub_cluster.coordinator.delivery.durable.outbox_store import (
+from pubsub_cluster.coordinator.queues.backlog.queues import NO_SECRET, Definition
+from pubsub_cluster.coordinator.queues.backlog.stored import StoredQueue
+from pubsub_cluster.coordinator.queues.store import outbox_format
+from pubsub_cluster.coordinator.queues.store.outbox_store import (
     OUTBOX_FILE,
     AddQueue,
     OutboxStore,
     check_outbox,
 )
-from pubsub_cluster.coordinator.delivery.durable.queues import NO_SECRET, Definition
-from pubsub_cluster.coordinator.delivery.durable.stored import StoredQueue
 from pubsub_cluster.coordinator.storage.sqlite_checks import read_state
 from pubsub_cluster.protocol.queues import Webhook
 from pubsub_cluster.shm.files.packed_file import PackedFile, PackedWriter

@@ -10,8 +10,8 @@ from msgspec.structs import asdict
 
 from pubsub_cluster.base.errors import ProtocolError
 from pubsub_cluster.coordinator.access import rules
-from pubsub_cluster.coordinator.delivery.durable.command_log import digest_of
 from pubsub_cluster.coordinator.handlers.resize import resize
+from pubsub_cluster.coordinator.queues.store.command_log import digest_of
 from pubsub_cluster.coordinator.requests.declaration import Call, Declaration, Effect, Request
 from pubsub_cluster.coordinator.requests.fields import (
     integer,

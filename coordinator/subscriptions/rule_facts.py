@@ -18,15 +18,15 @@ from pubsub_cluster.alerts.keys import event_keys
 from pubsub_cluster.base.arrays import I4, U4, U8
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.tenants import qualified, tenant_of, unqualified
-from pubsub_cluster.coordinator.delivery.durable.endings import Endings
-from pubsub_cluster.coordinator.delivery.durable.intake import Matched
-from pubsub_cluster.coordinator.delivery.durable.retest import Named, StoredMatch
 from pubsub_cluster.coordinator.events.clear_when import (
     TASK_SIZE_BYTES,
     ClearWhenService,
     PublishedConditions,
 )
 from pubsub_cluster.coordinator.notifications.notifications import Merged
+from pubsub_cluster.coordinator.queues.deduplication.retest import Named, StoredMatch
+from pubsub_cluster.coordinator.queues.routing.endings import Endings
+from pubsub_cluster.coordinator.queues.routing.intake import Matched
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.steps import Steps, slices_of
 from pubsub_cluster.coordinator.subscriptions.rule_texts import RuleTextCache

@@ -12,23 +12,13 @@ import pytest
 from pubsub_cluster.client.client import run
 from pubsub_cluster.client.following import changed_ids
 from pubsub_cluster.coordinator import identities
-from pubsub_cluster.coordinator.delivery.durable import (
-    chunk_cache,
-    consumers,
-    dead_letters,
-    erasure,
-    gathering,
-    intake,
-    lanes,
-    open_alarms,
-    outbox,
-    searches,
-    timers,
-)
-from pubsub_cluster.coordinator.delivery.durable.deduplication import expiry, memory
-from pubsub_cluster.coordinator.delivery.durable.state import table
-from pubsub_cluster.coordinator.delivery.durable.storm import buckets, deduplication, writer
 from pubsub_cluster.coordinator.handlers import describe, search
+from pubsub_cluster.coordinator.queues.backlog import dead_letters, lanes, outbox
+from pubsub_cluster.coordinator.queues.consuming import consumers, erasure, gathering, searches
+from pubsub_cluster.coordinator.queues.deduplication import expiry, memory, open_alarms, table, timers
+from pubsub_cluster.coordinator.queues.recording.storm import buckets, deduplication, writer
+from pubsub_cluster.coordinator.queues.routing import intake
+from pubsub_cluster.coordinator.queues.store import chunk_cache
 from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.protocol.queues import ACTIONS
 from tests.simulation.cluster import SimulatedCluster

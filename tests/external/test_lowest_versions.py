@@ -19,7 +19,7 @@ TESTS = (
     "cli/output",
     "cli/test_arguments.py",
     "compatibility/test_released_queues.py",  # stored hashes must not depend on NumPy's promotion of types
-    "coordinator/delivery/durable/test_outbox_losses.py",
+    "coordinator/queues/test_outbox_losses.py",
     "coordinator/events/test_event_keys.py",
     "gateway/test_api.py",
     "gateway/test_prometheus.py",

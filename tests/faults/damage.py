@@ -31,11 +31,11 @@ from pubsub_cluster.alerts.packing import pack
 from pubsub_cluster.base.errors import StartError, StoreError
 from pubsub_cluster.base.grouping import mixed
 from pubsub_cluster.coordinator.access.accounts import Accounts
-from pubsub_cluster.coordinator.delivery.durable.deduplication.memory import Change
-from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
-from pubsub_cluster.coordinator.delivery.durable.state.jobs import Update
-from pubsub_cluster.coordinator.delivery.durable.stored import RecordHeader
 from pubsub_cluster.coordinator.maintenance.damage import find_damage
+from pubsub_cluster.coordinator.queues.backlog.quotas import OutboxQuotas
+from pubsub_cluster.coordinator.queues.backlog.stored import RecordHeader
+from pubsub_cluster.coordinator.queues.deduplication.memory import Change
+from pubsub_cluster.coordinator.queues.store.state.jobs import Update
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog, Origin
 from pubsub_cluster.coordinator.storage.poison_file import read_poison_file, write_poison_file
 from pubsub_cluster.coordinator.storage.request_origins import RecoveredRequests

@@ -260,7 +260,7 @@ def test_only_listed_modules_read_the_wall_clock() -> None:
                 # `view.time` is the kind of a time column.
                 # The alert state's `now` comes from `registry/clock.py`.
                 is_member = isinstance(node, ast.Attribute) and not ast.unparse(node).startswith("view.")
-                is_member = is_member and not (node.attr == "now" and "durable" in path.parts)
+                is_member = is_member and not (node.attr == "now" and "queues" in path.parts)
                 if is_member and node.attr in ("time", "time_ns", "now", "utcnow"):
                     users.append(f"{path.relative_to(PACKAGE)}: {ast.unparse(node)}")
     # The others show operators when counting began and when statistics were imported.
@@ -271,18 +271,18 @@ def test_only_listed_modules_read_the_wall_clock() -> None:
     others = ("access/accounts", "access/control", "access/control", "activity/recorder")
     # Digests and rotated secrets outlast restarts, and a queue's last error has its time of day.
     others += (
-        "delivery/durable/service",
-        *["delivery/durable/recorder"] * 2,
-        "delivery/durable/webhook_feed",
+        "queues/service",
+        *["queues/recording/recorder"] * 2,
+        "queues/consuming/webhook_feed",
     )
     # Recent commands are recognised after a restart, too.
-    others += (*["handlers/queues"] * 3, "delivery/durable/service", "delivery/durable/stored")
+    others += (*["handlers/queues"] * 3, "queues/service", "queues/backlog/stored")
     others += ("storage/admin_log",) * 3 + ("maintenance/scrub",) * 2
     expected += [f"coordinator/{module}.py: time.time" for module in others]
-    expected.append("coordinator/delivery/durable/consumers.py: time.time_ns")
+    expected.append("coordinator/queues/consuming/consumers.py: time.time_ns")
     expected.append("client/operations/calls.py: time.time_ns")  # `explain` judges a validity window
     # A daily digest is due at a time of day, and an event must not come from the future.
     readers = ("deduplication/lateness.py: time.time_ns",)
-    readers += ("digest_times.py: time.time",) * 2
-    expected += [f"coordinator/delivery/durable/{reader}" for reader in readers]
+    readers += ("backlog/digest_times.py: time.time",) * 2
+    expected += [f"coordinator/queues/{reader}" for reader in readers]
     assert sorted(users) == sorted([*expected, "client/operations/accounts.py: time.time"])

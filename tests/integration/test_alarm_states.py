@@ -9,8 +9,8 @@ import pytest
 from pubsub_cluster import Engine
 from pubsub_cluster.api.encoding import publication_of
 from pubsub_cluster.base.errors import LimitError
-from pubsub_cluster.coordinator.delivery.durable.deduplication import memory
-from pubsub_cluster.coordinator.delivery.durable.storm import buckets
+from pubsub_cluster.coordinator.queues.deduplication import memory
+from pubsub_cluster.coordinator.queues.recording.storm import buckets
 from pubsub_cluster.coordinator.subscriptions import change_queue
 from pubsub_cluster.protocol.batch import payload_from_dicts
 from pubsub_cluster.protocol.health import health

@@ -6,10 +6,9 @@ from contextlib import closing
 import pytest
 
 from pubsub_cluster.base.errors import BusyError, StoreError
-from pubsub_cluster.coordinator.delivery.durable.deduplication import expiry
-from pubsub_cluster.coordinator.delivery.durable.outbox_format import StoredRecord
-from pubsub_cluster.coordinator.delivery.durable.state import table
 from pubsub_cluster.coordinator.maintenance import damage, jobs
+from pubsub_cluster.coordinator.queues.deduplication import expiry, table
+from pubsub_cluster.coordinator.queues.store.outbox_format import StoredRecord
 from pubsub_cluster.coordinator.storage.reserve import Reserve
 from pubsub_cluster.protocol.health import health
 from tests.simulation.cluster import SimulatedCluster

@@ -5,8 +5,8 @@ from itertools import permutations
 import pytest
 
 from pubsub_cluster.base.errors import ReplyTimeoutError
-from pubsub_cluster.coordinator.delivery.durable.deduplication import memory
-from pubsub_cluster.coordinator.delivery.durable.retest import Retest
+from pubsub_cluster.coordinator.queues.deduplication import memory
+from pubsub_cluster.coordinator.queues.deduplication.retest import Retest
 from tests.simulation.cluster import SimulatedCluster
 
 

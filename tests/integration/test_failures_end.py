@@ -6,8 +6,8 @@ import pytest
 
 from pubsub_cluster.base.errors import BusyError, ClusterError, PoisonBatchError
 from pubsub_cluster.coordinator.activity import ledger
-from pubsub_cluster.coordinator.delivery.durable import intake
 from pubsub_cluster.coordinator.handlers import publish
+from pubsub_cluster.coordinator.queues.routing import intake
 from pubsub_cluster.coordinator.transport import reply_cache
 from pubsub_cluster.protocol.health import health
 from pubsub_cluster.protocol.messages import Op, parse_message, request_frames

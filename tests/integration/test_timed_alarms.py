@@ -12,10 +12,8 @@ import numpy as np
 import pytest
 
 from pubsub_cluster.base.errors import CallerError
-from pubsub_cluster.coordinator.delivery.durable import timers
-from pubsub_cluster.coordinator.delivery.durable.deduplication import memory
-from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE
-from pubsub_cluster.coordinator.delivery.durable.state import newest
+from pubsub_cluster.coordinator.queues.deduplication import memory, newest, timers
+from pubsub_cluster.coordinator.queues.store.outbox_store import OUTBOX_FILE
 from pubsub_cluster.protocol.health import health
 from tests.simulation import limits
 from tests.simulation.cluster import SimulatedCluster

@@ -5,9 +5,9 @@ import os
 import sqlite3
 from unittest import mock
 
-from pubsub_cluster.coordinator.delivery.durable import outbox_store
-from pubsub_cluster.coordinator.delivery.durable.state import reading
 from pubsub_cluster.coordinator.maintenance.scrub import ERASED_FILE
+from pubsub_cluster.coordinator.queues.store import outbox_store
+from pubsub_cluster.coordinator.queues.store.state import reading
 from pubsub_cluster.coordinator.storage import change_log, commit_thread, reserve
 from pubsub_cluster.coordinator.storage.commit_thread import CommitThread
 

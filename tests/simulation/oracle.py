@@ -12,11 +12,11 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from pubsub_cluster.client.queue_items import items_of
-from pubsub_cluster.coordinator.delivery.durable.chunks import decode_chunk
-from pubsub_cluster.coordinator.delivery.durable.deduplication.origins import origins_of
-from pubsub_cluster.coordinator.delivery.durable.outbox_store import AddChunks, AddQueue, StoredRecord
-from pubsub_cluster.coordinator.delivery.durable.state.jobs import Update
-from pubsub_cluster.coordinator.delivery.durable.stored import Checkpoint, MergeRecords
+from pubsub_cluster.coordinator.queues.backlog.chunks import decode_chunk
+from pubsub_cluster.coordinator.queues.backlog.stored import Checkpoint, MergeRecords
+from pubsub_cluster.coordinator.queues.deduplication.origins import origins_of
+from pubsub_cluster.coordinator.queues.store.outbox_store import AddChunks, AddQueue, StoredRecord
+from pubsub_cluster.coordinator.queues.store.state.jobs import Update
 from pubsub_cluster.language.reference import naive
 from pubsub_cluster.protocol.multipart import parse_replies
 from pubsub_cluster.shm.files.change_groups import decode_changes

@@ -3,9 +3,9 @@
 import contextlib
 import sqlite3
 
-from pubsub_cluster.coordinator.delivery.durable.deduplication import expiry
-from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE
-from pubsub_cluster.coordinator.delivery.durable.state import reading
+from pubsub_cluster.coordinator.queues.deduplication import expiry
+from pubsub_cluster.coordinator.queues.store.outbox_store import OUTBOX_FILE
+from pubsub_cluster.coordinator.queues.store.state import reading
 from pubsub_cluster.protocol.health import health
 from tests.simulation import churn
 from tests.simulation.actors import pause

@@ -4,9 +4,9 @@ from collections import Counter
 
 import pytest
 
-from pubsub_cluster.coordinator.delivery.durable import outbox_format
-from pubsub_cluster.coordinator.delivery.durable.deduplication.memory import Memory
-from pubsub_cluster.coordinator.delivery.durable.timers import Timers
+from pubsub_cluster.coordinator.queues.deduplication.memory import Memory
+from pubsub_cluster.coordinator.queues.deduplication.timers import Timers
+from pubsub_cluster.coordinator.queues.store import outbox_format
 from pubsub_cluster.coordinator.requests import DECLARATIONS
 from pubsub_cluster.protocol.queues import ACTIONS
 from tests.simulation import run

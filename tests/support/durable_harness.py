@@ -14,13 +14,11 @@ import orjson
 
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
-from pubsub_cluster.coordinator.delivery.durable import (
-    outbox_format,
-)
-from pubsub_cluster.coordinator.delivery.durable.outbox_store import OutboxStore
-from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
-from pubsub_cluster.coordinator.delivery.durable.service import DurableService
 from pubsub_cluster.coordinator.handlers.receivers import ReceiverHandler
+from pubsub_cluster.coordinator.queues.backlog.quotas import OutboxQuotas
+from pubsub_cluster.coordinator.queues.service import DurableService
+from pubsub_cluster.coordinator.queues.store import outbox_format
+from pubsub_cluster.coordinator.queues.store.outbox_store import OutboxStore
 from pubsub_cluster.coordinator.runner import Runner
 from tests.support.outbox_driver import keep
 

@@ -15,16 +15,16 @@ import orjson
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.base.tenants import unqualified
 from pubsub_cluster.client.queue_items import QueueItems, items_of
-from pubsub_cluster.coordinator.delivery.durable import outbox_store
-from pubsub_cluster.coordinator.delivery.durable.chunks import chunk_of
-from pubsub_cluster.coordinator.delivery.durable.intake import Routed
-from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox
-from pubsub_cluster.coordinator.delivery.durable.outbox_store import OutboxStore
-from pubsub_cluster.coordinator.delivery.durable.queues import Definition
-from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
-from pubsub_cluster.coordinator.delivery.durable.service import DurableService
-from pubsub_cluster.coordinator.delivery.durable.stored import RecordHeader, StoredShare
 from pubsub_cluster.coordinator.handlers.receivers import ReceiverHandler
+from pubsub_cluster.coordinator.queues.backlog.chunks import chunk_of
+from pubsub_cluster.coordinator.queues.backlog.outbox import Outbox
+from pubsub_cluster.coordinator.queues.backlog.queues import Definition
+from pubsub_cluster.coordinator.queues.backlog.quotas import OutboxQuotas
+from pubsub_cluster.coordinator.queues.backlog.stored import RecordHeader, StoredShare
+from pubsub_cluster.coordinator.queues.routing.intake import Routed
+from pubsub_cluster.coordinator.queues.service import DurableService
+from pubsub_cluster.coordinator.queues.store import outbox_store
+from pubsub_cluster.coordinator.queues.store.outbox_store import OutboxStore
 from pubsub_cluster.coordinator.runner import Runner
 from pubsub_cluster.protocol.blocks import Block, Row
 from pubsub_cluster.protocol.messages import Message, parse_message

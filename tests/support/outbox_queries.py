@@ -4,7 +4,7 @@ import sqlite3
 from contextlib import closing
 from pathlib import Path
 
-from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE
+from pubsub_cluster.coordinator.queues.store.outbox_store import OUTBOX_FILE
 
 
 def query(folder, statement):

@@ -9,8 +9,8 @@ import orjson
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.coordinator.access.accounts import Accounts
 from pubsub_cluster.coordinator.access.webhook_accounts import WebhookAccounts
-from pubsub_cluster.coordinator.delivery.durable.webhook_feed import WebhookFeed
 from pubsub_cluster.coordinator.handlers import queues
+from pubsub_cluster.coordinator.queues.consuming.webhook_feed import WebhookFeed
 from pubsub_cluster.protocol.messages import Message, Op
 from tests.support.requests import handled
 

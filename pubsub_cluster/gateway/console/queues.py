@@ -11,7 +11,7 @@ import msgspec
 
 from pubsub_cluster.client.aio import AsyncClient
 from pubsub_cluster.client.queue_items import QueueItems
-from pubsub_cluster.coordinator.delivery.durable.digest_times import next_local_time
+from pubsub_cluster.coordinator.queues.backlog.digest_times import next_local_time
 
 QUEUES_SHOWN = 100
 NOTIFICATIONS_SHOWN, ALARMS_SHOWN = 20, 100

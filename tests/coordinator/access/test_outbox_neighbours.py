@@ -12,11 +12,11 @@ from msgspec.structs import replace
 from pubsub_cluster.base.errors import BusyError, LimitError, QuotaError
 from pubsub_cluster.base.tenants import qualified
 from pubsub_cluster.coordinator.access.quotas import PublishQuotas
-from pubsub_cluster.coordinator.delivery.durable.digest_room import Refused, needs_room
-from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox
-from pubsub_cluster.coordinator.delivery.durable.queues import Definition
-from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
-from pubsub_cluster.coordinator.delivery.durable.stored import RecordHeader, StoredShare
+from pubsub_cluster.coordinator.queues.backlog.digest_room import Refused, needs_room
+from pubsub_cluster.coordinator.queues.backlog.outbox import Outbox
+from pubsub_cluster.coordinator.queues.backlog.queues import Definition
+from pubsub_cluster.coordinator.queues.backlog.quotas import OutboxQuotas
+from pubsub_cluster.coordinator.queues.backlog.stored import RecordHeader, StoredShare
 from pubsub_cluster.protocol.queues import QueueSettings
 from tests.support.outbox_driver import OutboxDriver
 from tests.support.steps import finished

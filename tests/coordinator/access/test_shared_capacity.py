@@ -11,9 +11,9 @@ from pubsub_cluster.base.errors import LimitError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.base.tenants import qualified
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
-from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox
-from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.notifications import listeners
+from pubsub_cluster.coordinator.queues.backlog.outbox import Outbox
+from pubsub_cluster.coordinator.queues.backlog.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.transport.reply_cache import REPLIES_MAX, Reply, ReplyCache
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.protocol.batch import payload_from_dicts

@@ -11,9 +11,9 @@ import pytest
 from pubsub_cluster.base.errors import PreconditionError, UnknownQueueError
 from pubsub_cluster.base.tenants import Scope
 from pubsub_cluster.coordinator.access.rules import LOCAL_OWNER
-from pubsub_cluster.coordinator.delivery.durable import command_log, outbox_store
-from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE
 from pubsub_cluster.coordinator.maintenance.damage import find_damage
+from pubsub_cluster.coordinator.queues.store import command_log, outbox_store
+from pubsub_cluster.coordinator.queues.store.outbox_store import OUTBOX_FILE
 from pubsub_cluster.protocol.queues import ACTIONS, READING_ACTIONS
 from tests.support.outbox_driver import OutboxDriver
 from tests.support.webhook_accounts import HERS, Running

@@ -16,15 +16,15 @@ from msgspec.structs import replace
 from pubsub_cluster import Engine, StoreError
 from pubsub_cluster.client.transport.credentials import new_secrets
 from pubsub_cluster.coordinator.access.accounts import Accounts
-from pubsub_cluster.coordinator.delivery.durable.outbox_store import (
+from pubsub_cluster.coordinator.maintenance import backup, process, service_state
+from pubsub_cluster.coordinator.queues.backlog.queues import Definition
+from pubsub_cluster.coordinator.queues.backlog.stored import StoredQueue
+from pubsub_cluster.coordinator.queues.store.outbox_store import (
     OUTBOX_FILE,
     AddQueue,
     OutboxStore,
     RemoveQueue,
 )
-from pubsub_cluster.coordinator.delivery.durable.queues import Definition
-from pubsub_cluster.coordinator.delivery.durable.stored import StoredQueue
-from pubsub_cluster.coordinator.maintenance import backup, process, service_state
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog
 from pubsub_cluster.protocol.queues import QueueSettings, Webhook, new_webhook_secret
 from pubsub_cluster.protocol.webhook_policy import AddressPolicy

@@ -11,7 +11,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from pubsub_cluster.coordinator.delivery.durable import outbox_store
+from pubsub_cluster.coordinator.queues.store import outbox_store
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog
 from pubsub_cluster.coordinator.storage.reserve import RESERVE_FILE, Reserve
 from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, Change

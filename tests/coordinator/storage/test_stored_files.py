@@ -11,9 +11,9 @@ import pytest
 
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
-from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE, AddQueue, OutboxStore
-from pubsub_cluster.coordinator.delivery.durable.stored import StoredQueue
 from pubsub_cluster.coordinator.maintenance import backup, process
+from pubsub_cluster.coordinator.queues.backlog.stored import StoredQueue
+from pubsub_cluster.coordinator.queues.store.outbox_store import OUTBOX_FILE, AddQueue, OutboxStore
 from pubsub_cluster.coordinator.storage import log_compaction, sqlite_file
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE, ChangeLog
 from pubsub_cluster.coordinator.storage.settings_file import read_settings, write_settings

@@ -1,4 +1,0 @@
-"""Stores notifications in queues until they are acknowledged.
-
-Start with `service`.
-"""

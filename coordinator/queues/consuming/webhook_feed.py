@@ -1,0 +1,91 @@
+"""Tells the webhook process which queues need its attention, so that idle ones cost it nothing."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Sequence
+from typing import Any
+
+import msgspec
+
+from pubsub_cluster.coordinator.queues.backlog.queues import Queue, Queues
+from pubsub_cluster.coordinator.transport.reply_cache import Reply
+from pubsub_cluster.protocol.messages import Buffer
+
+WAIT_S = 1.0
+
+
+class WebhookFeed:
+    """Numbers the changes of queues with a webhook, and answers ``queue watch`` requests."""
+
+    def __init__(self, queues: Queues, reply: Callable[[bytes, Sequence[Buffer]], None]) -> None:
+        self._queues, self._reply = queues, reply
+        self._webhooks = {(one.tenant, one.name) for one in queues if _has_webhook(one)}
+        self._changed: dict[tuple[str, str], int] = {}  # revisions by tenant and name
+        self._revision = 1
+        self._waiting: tuple[bytes, str, float] | None = None
+
+    @property
+    def has_webhooks(self) -> bool:
+        """Whether any queue has a webhook."""
+        return bool(self._webhooks)
+
+    def touch(self, queue: Queue) -> None:
+        """Note that a queue was changed or deleted, or may have something to hand out again."""
+        key = queue.tenant, queue.name
+        if queue in self._queues and _has_webhook(queue):
+            self._webhooks.add(key)
+        elif key in self._webhooks:
+            self._webhooks.remove(key)
+        else:
+            return
+        self._revision += 1
+        self._changed[key] = self._revision
+        self._answer()
+
+    def watch(self, identity: bytes, request: str, after: int, now_s: float) -> None:
+        """Answer with the changes since a revision once there are any; after 0, with every backlog."""
+        self._answer()
+        self._changed = {key: revision for key, revision in self._changed.items() if revision > after}
+        if not after:
+            queues = [self._queues.named(*key) for key in self._webhooks]
+            with_backlog = [one for one in queues if one is not None and one.waiting_count > one.dead_count]
+            self._changed = {(one.tenant, one.name): self._revision for one in with_backlog}
+        self._waiting = identity, request, now_s + WAIT_S
+        if self._changed:
+            self._answer()
+
+    def tick(self, now_s: float) -> None:
+        """End a wait that is over."""
+        if self._waiting is not None and now_s >= self._waiting[2]:
+            self._answer()
+
+    def _answer(self) -> None:
+        if self._waiting is not None:
+            (identity, request, _), self._waiting = self._waiting, None
+            result = {"revision": self._revision, "queues": [self._target(*key) for key in self._changed]}
+            self._reply(identity, Reply({"result": result}).frames(request))
+
+    def _target(self, tenant: str, name: str) -> dict[str, Any]:
+        queue = self._queues.named(tenant, name)
+        if queue is None or not queue.is_open or not _has_webhook(queue):
+            return {"tenant": tenant, "name": name, "webhook": None}
+        found = queue.defined
+        previous = [found.previous_secret] if time.time() < found.previous_until else []
+        return {
+            "tenant": tenant,
+            "name": name,
+            "token": found.token,
+            "version": queue.version,
+            "webhook": msgspec.to_builtins(found.settings.webhook),
+            "secrets": [found.secret, *previous] if found.secret else [],  # see `NO_SECRET`
+            "previous_until": found.previous_until,
+            "attempts_max": found.settings.attempts_max,
+            "digest_s": found.settings.digest_s,
+            "digest_at": found.settings.digest_at,
+            "suspended": found.suspended,
+        }
+
+
+def _has_webhook(queue: Queue) -> bool:
+    return queue.definition is not None and queue.definition.settings.webhook is not None

@@ -1,0 +1,109 @@
+"""Deletes the alerts that no longer matter: of expired keys, removed subscriptions and deleted queues.
+
+SQL cannot tell which they are, since `key_ttl_s` can be changed and a digest keeps its keys. So a *pass*
+reads all rows, the oldest first. The larger the state, the rarer the passes, which bounds their cost.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+from collections.abc import Callable
+from functools import partial
+
+import numpy as np
+
+from pubsub_cluster.alerts.columns import Alerts, Mask
+from pubsub_cluster.base.arrays import U4
+from pubsub_cluster.base.errors import StoreError
+from pubsub_cluster.coordinator.queues.deduplication.memory import Memory
+from pubsub_cluster.coordinator.queues.store.state.jobs import Read
+from pubsub_cluster.coordinator.runner import Line, Runner
+from pubsub_cluster.coordinator.steps import Condition, Steps
+
+INTERVAL_S, PAUSE_S = 600.0, 1.0  # between passes; the second if one is requested
+FULL_INTERVAL_S = 60.0
+# A pass is due once it has earned all alerts: so many for each second, and for each added or orphaned alert.
+ALERTS_PER_S, ALERTS_PER_ADDED = 10_000, 4
+PAGE_ROWS, PAGE_SIZE_BYTES, PAGE_PAUSE_S = 512, 256 << 10, 0.002
+TIGHT_PAGE_ROWS = 64  # on a full disk, the pages that a deletion writes must fit the reserve
+LINE = Line("sweep")
+
+RemovedTest = Callable[[U4], Mask]
+"""Says which handles, given by their low halves, belong to subscriptions that have been removed."""
+
+
+class Expiry:
+    """Runs one pass at a time.
+
+    `removed` makes a `RemovedTest` for the subscriptions that no batch can match any more.
+    """
+
+    def __init__(
+        self,
+        memory: Memory,
+        runner: Runner,
+        removed: Callable[[], Steps[RemovedTest]],
+        is_disk_full: Condition,
+    ) -> None:
+        self._memory, self._runner, self._removed, self._is_disk_full = memory, runner, removed, is_disk_full
+        self._began: tuple[float, int] | None = None  # on the monotonic clock, and on that of the lifetimes
+        self._added_count = -math.inf  # at that time. The first pass is owed: the last one's age is unknown
+        self._is_requested, self._orphaned_count = memory.has_orphans(), 0.0
+        if self._is_requested:
+            self._orphaned_count = math.inf
+
+    def request(self, orphaned_count: int = 0) -> None:
+        """Have the next pass begin early if it is cheap, given the alerts of a queue that is gone."""
+        self._is_requested = True
+        self._orphaned_count += orphaned_count
+
+    def tick(self, now_s: float) -> None:
+        """Begin a pass, if one is due."""
+        memory, table = self._memory, self._memory.table
+        if not table.size or LINE in self._runner:
+            return
+        now_us = memory.now().at_us
+        began_s, began_us = self._began = self._began or (now_s, now_us)
+        if self._is_due(max(now_s - began_s, (now_us - began_us) / 1e6)):
+            self._began, self._added_count = (now_s, now_us), table.added_count
+            self._is_requested, self._orphaned_count = False, 0.0
+            self._runner.start(LINE, self._pass())
+
+    def _is_due(self, elapsed_s: float) -> bool:
+        table = self._memory.table
+        added_count = table.added_count - self._added_count
+        if self._is_disk_full():
+            return self._is_requested or added_count == math.inf or elapsed_s >= FULL_INTERVAL_S
+        earned = ALERTS_PER_S * elapsed_s + ALERTS_PER_ADDED * self._orphaned_count
+        if elapsed_s < INTERVAL_S:
+            return (self._is_requested or self._memory.is_filling) and earned >= table.size
+        return self._memory.is_filling or earned + ALERTS_PER_ADDED * added_count >= table.size
+
+    def _pass(self) -> Steps[None]:
+        yield from self.delete_all(StoreError)  # the store reports it
+        yield PAUSE_S
+
+    def delete_all(self, *retried: type[Exception]) -> Steps[None]:
+        """Make a pass, which may run beside another; raises `StoreError` unless that is to be retried."""
+        table, is_removed = self._memory.table, (yield from self._removed())
+        last = table.totals().last_number
+        after: int | None = 0
+        while after is not None and after < last:
+            rows, pause_s = TIGHT_PAGE_ROWS if self._is_disk_full() else PAGE_ROWS, PAUSE_S
+            with contextlib.suppress(*retried):
+                page = yield from table.read(Read(None, PAGE_SIZE_BYTES, after, rows))
+                yield from table.trim(page, partial(self._is_needed, is_removed))
+                after, pause_s = page.following, PAGE_PAUSE_S
+            yield pause_s
+
+    def _is_needed(self, is_removed: RemovedTest, alerts: Alerts) -> Mask:
+        policies, now = self._memory.policies, self._memory.now()
+        slots = policies.slots(alerts.queue)
+        is_needed = policies.is_matching(alerts, slots, now.at_us) | policies.is_cooling(alerts, slots, now)
+        held = np.flatnonzero(
+            ~is_needed & (alerts.seen > 0) & (alerts.sequence > 0) & policies.is_digest[slots]
+        )
+        is_needed[held] = self._memory.is_waiting(alerts.queue[held], alerts.sequence[held])
+        # A digest does not need these alerts: it looks for removed subscriptions when it is leased.
+        return is_needed & ~is_removed(alerts.handles())

@@ -1,0 +1,94 @@
+"""Makes the decision for some events of a publication, and asks workers where `clear_when` matters."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from typing import NamedTuple
+
+import numpy as np
+
+from pubsub_cluster.alerts.columns import OPEN, Alerts, Mask
+from pubsub_cluster.alerts.decision import Decision, decide, decide_new
+from pubsub_cluster.alerts.policies import Now
+from pubsub_cluster.alerts.timeline import NEVER, Gaps, Offers, Timeline
+from pubsub_cluster.base.arrays import I4, I8, U4, U8
+from pubsub_cluster.base.grouping import distinct
+from pubsub_cluster.coordinator.queues.deduplication.lateness import Lateness
+from pubsub_cluster.coordinator.queues.deduplication.notes import add_notes
+from pubsub_cluster.coordinator.queues.deduplication.policies import QueuePolicies
+from pubsub_cluster.coordinator.queues.routing.endings import NO_ROW
+from pubsub_cluster.coordinator.queues.routing.intake import Matched, QueueIntake, Reports
+from pubsub_cluster.coordinator.steps import Steps
+
+
+class Judge(NamedTuple):
+    """What all decisions about one publication share."""
+
+    matched: Matched
+    intake: QueueIntake
+    policies: QueuePolicies
+    now: Now
+    is_waiting: Callable[[U4, I8], Mask]
+    within_limit: Callable[[Decision], Mask]
+    lateness: Lateness = Lateness()
+
+    def decide(
+        self, known: Alerts, keys: U8, events: I8, offers: Offers, gap_count_max: float = math.inf
+    ) -> Steps[tuple[Decision, Reports | None] | None]:
+        """Return the decision and its clearings, or None if the subscriptions of too many gaps are needed.
+
+        `events` has the index in the publication for each of the `keys`. No offer may be late.
+        """
+        policies, lateness = self.policies, self.lateness
+        is_new = not known.size and np.count_nonzero(distinct(keys)) == len(keys)
+        if is_new and not policies.has_alarms[offers.slot].any():
+            return decide_new(keys, offers, policies, self.now), None
+        if lateness.late:
+            keys, events, offers = lateness.apart(keys, events, offers, policies.order[offers.slot])
+            known = lateness.toggled(known, policies)
+        if (found := (yield from self._decide(known, keys, events, offers, gap_count_max))) is None:
+            return None
+        decision, cleared = found
+        if lateness.late:
+            before, after = (lateness.toggled(one, policies) for one in (decision.before, decision.after))
+            decision = decision._replace(before=before, after=after)
+        self._report_unkept(decision)
+        add_notes(decision, events[offers.event], self.matched, policies)
+        return decision, cleared
+
+    def _report_unkept(self, decision: Decision) -> None:
+        """An alarm for whose timer there is no room is reported at once, or it would never be."""
+        if (is_pending := decision.after.is_pending()).any():
+            unkept = is_pending & ~self.within_limit(decision)
+            decision.is_notified[decision.noted[unkept]], decision.after.alarm[unkept] = True, OPEN
+
+    def _decide(
+        self, known: Alerts, keys: U8, events: I8, offers: Offers, gap_count_max: float
+    ) -> Steps[tuple[Decision, Reports | None] | None]:
+        line, endings = (
+            Timeline(known, keys, offers, self.policies, self.now, self.is_waiting),
+            self.matched.endings,
+        )
+        gaps = line.gaps
+        notifies = self.policies.notifies_cleared[self.policies.slots(gaps.queue)]
+        if endings is None or not len(gaps.start) or not (endings.conditions.exist or notifies.any()):
+            return decide(line, gaps.start), None
+        if len(gaps.start) > gap_count_max:
+            return None
+        ends, rows = yield from endings.find(gaps := gaps._replace(events=events[gaps.events]))
+        # That a paused rule has no match says nothing about the key, so its owner must not hear "cleared".
+        stays = notifies & ~line.begins_pending()
+        ends = np.where(self._is_active(gaps, rows), ends, np.where(stays, NEVER, gaps.start))
+        decision = decide(line, ends)
+        if not len(due := decision.cleared):
+            return decision, None
+        due = due[gaps.handle[due].argsort(kind="stable")]
+        return decision, Reports(
+            gaps.events[ends[due]], rows[due], gaps.queue[due], np.ones(len(due), np.bool_)
+        )
+
+    def _is_active(self, gaps: Gaps, rows: I4) -> Mask:
+        is_active: Mask = rows != NO_ROW
+        is_active[is_active] = self.intake.takes(self.matched, gaps.queue[is_active], rows[is_active])
+        return is_active

@@ -1,0 +1,462 @@
+"""What queues with a key or a cooldown remember, and its changes between a decision and its commit.
+
+A publication is first planned, which changes nothing, because a full queue may still refuse it. When its
+record is staged, the plan is applied, so that the next publication sees it. A failed write takes it back.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
+from itertools import compress
+from typing import NamedTuple
+
+import numpy as np
+
+from pubsub_cluster.alerts.columns import NO_ALERTS, NO_KEY, Alerts, Mask, counts_by_queue, joined
+from pubsub_cluster.alerts.decision import NO_DECISION, Decision
+from pubsub_cluster.alerts.packing import pack
+from pubsub_cluster.alerts.policies import Now
+from pubsub_cluster.alerts.timeline import Offers, needed_keys
+from pubsub_cluster.base.arrays import I4, I8, U4, U8
+from pubsub_cluster.base.grouping import distinct, is_among, lengths_of, mixed
+from pubsub_cluster.base.limits import INT64_MAX
+from pubsub_cluster.base.tenants import tenant_of
+from pubsub_cluster.coordinator.queues.backlog.leases import Leases
+from pubsub_cluster.coordinator.queues.backlog.queues import Queue, Queues
+from pubsub_cluster.coordinator.queues.backlog.stored import StoredShare
+from pubsub_cluster.coordinator.queues.deduplication.digested import Successors, digest_changes
+from pubsub_cluster.coordinator.queues.deduplication.judging import Judge
+from pubsub_cluster.coordinator.queues.deduplication.key_types import check_key_types
+from pubsub_cluster.coordinator.queues.deduplication.lateness import Lateness, find_lateness
+from pubsub_cluster.coordinator.queues.deduplication.newest import NewestRanks
+from pubsub_cluster.coordinator.queues.deduplication.origins import Origins, origins_of
+from pubsub_cluster.coordinator.queues.deduplication.policies import KeySource, QueuePolicies
+from pubsub_cluster.coordinator.queues.deduplication.table import AlertTable
+from pubsub_cluster.coordinator.queues.routing.intake import Matched, QueueIntake, QueueMatches, Reports
+from pubsub_cluster.coordinator.queues.store.state.jobs import Update, Withdrawal
+from pubsub_cluster.coordinator.queues.store.state.reading import Restored
+from pubsub_cluster.coordinator.steps import Steps
+from pubsub_cluster.registry.clock import AHEAD_US_MAX, Clock
+from pubsub_cluster.shm.catalogue import CatalogueReader
+
+AT_ONCE_ALERTS_MAX = 1 << 15  # a publication with more events, or whose keys have more, is a storm
+AT_ONCE_GAPS_MAX = 1 << 13  # and so is one that must look up the subscriptions of more
+AT_ONCE_KEYS_MAX = 1 << 11  # or that changes more keys, each of which writes a page of the index
+RECENT_OFFERS = 1_000
+WARNING_SHARE = 0.7  # of the limit
+OPEN_SHARE = 0.8  # of the limit; the rest is kept for queues that have less than an equal share
+FIGURES = ("suppressed", "withdrawn", "without_key", "not_remembered", "late", "without_order")
+RuleIdentities = Callable[[CatalogueReader, I4], U8]
+"""Returns `Alerts.rule` for catalogue rows."""
+
+
+class DeduplicationPlan(NamedTuple):
+    """A decision about a publication, and the matches that it lets through. See `Update` for the rest."""
+
+    reports: Reports | None
+    decision: Decision
+    known: Alerts
+    changed_keys: U8
+    origins: list[int]
+    passed: list[int]
+    offered: U4
+    without_key: U4
+    lateness: Lateness = Lateness()
+    rows: Sequence[int] = ()
+
+
+class Change(NamedTuple):
+    """An update, its figures, and by queue the alerts that it writes and those of them that are new."""
+
+    update: Update
+    figures: Sequence[tuple[str, int, int]] = ()
+    written: Sequence[tuple[int, int]] = ()
+    added: Sequence[tuple[int, int]] = ()
+
+
+class Memory:
+    """The alerts of all queues.
+
+    Attributes
+    ----------
+    figures : dict of int to Counter of str
+        The counts of `FIGURES` since the start, by queue number.
+    totals : dict of str to Counter of str
+        The same by tenant, including deleted queues.
+    recent : dict of int to Counter of str
+        A keyed queue's latest matches: about `RECENT_OFFERS` ``offered``, and those ``without_key``.
+    withdrawn_nonces : list of int
+        Of the publications whose withdrawals are carried out, but still stored.
+    warnings : dict of str to str
+        By tenant, for the reply to the publication that is being delivered.
+    """
+
+    def __init__(
+        self,
+        queues: Queues,
+        leases_of: Callable[[Queue], Leases],
+        identities: RuleIdentities,
+        size_max: int,
+        clock: Clock,
+        table: AlertTable,
+        origins: Origins,
+        newest: NewestRanks,
+    ) -> None:
+        self._queues, self._leases_of, self.identities = queues, leases_of, identities
+        self._size_max, self._clock = size_max, clock
+        self.table, self.origins, self.newest = table, origins, newest
+        self.figures: defaultdict[int, Counter[str]] = defaultdict(Counter)
+        self.totals: defaultdict[str, Counter[str]] = defaultdict(Counter)
+        self.recent: defaultdict[int, Counter[str]] = defaultdict(Counter)
+        self.withdrawn_nonces: list[int] = []
+        self.warnings: dict[str, str] = {}
+        self._staged: dict[int, tuple[Change, Callable[[], None]]] = {}  # by record; see `Origins.stage`
+        self._staged_counts, self._staged_added = Counter[int](), Counter[int]()  # the sums of their alerts
+        self._policies, self._revision = QueuePolicies((), table.totals()), -1
+
+    @property
+    def policies(self) -> QueuePolicies:
+        """The present settings of the open queues."""
+        if self._revision != self._queues.filter_revision:
+            queues = list(self._queues.filtering())
+            self._policies = QueuePolicies(
+                [one for one in queues if one.is_open], self.table.totals(), self._policies
+            )
+            self._revision = self._queues.filter_revision if len(self._policies) == len(queues) else -1
+        return self._policies
+
+    @property
+    def is_filling(self) -> bool:
+        """Whether the alerts are near their limit."""
+        return self.table.size > WARNING_SHARE * self._size_max
+
+    def has_orphans(self) -> bool:
+        """Return whether there are alerts of a queue that is deleted, or no longer remembers."""
+        return bool(self.table.counts.keys() - {queue.number for queue in self._queues.filtering()})
+
+    def restore(self, restored: Restored) -> None:
+        """Repeat the withdrawals that the last checkpoint may lack."""
+        for nonce, withdrawals in restored.withdrawals:
+            self.withdrawn_nonces.append(nonce)
+            for withdrawal in withdrawals or ():
+                self._withdraw(withdrawal)
+
+    # ---- publications --------------------------------------------------------------------------
+
+    def now(self, matched_at: int = INT64_MAX) -> Now:
+        """Return the time for cooldowns and lifetimes, by default the present.
+
+        It follows the system's clock. The time of publications stands still after that has been set back.
+        """
+        now_us = self._clock.certain_us()
+        return Now(min(matched_at, now_us), INT64_MAX if self._clock.is_injected else now_us + AHEAD_US_MAX)
+
+    def unseen_origins(self, matched: Matched) -> list[int] | None:
+        """Return the origins that have not counted yet; None if no queue deduplicates."""
+        tenant = tenant_of(matched.publisher)
+        if not self._queues.filtering_count(tenant) or tenant not in self.policies.sources:
+            return None
+        return [one for one in origins_of(matched) if not self.origins.is_resent(one)]
+
+    def judge(self, matched: Matched, intake: QueueIntake, added: Mapping[int, int]) -> Steps[Judge]:
+        """Return what decides about a publication, at the present time; for `added`, see `within_limit`."""
+        policies, now = self.policies, self.now(matched.matched_at)
+        lateness = yield from find_lateness(matched, policies, self.newest, now.at_us)
+        return Judge(
+            matched, intake, policies, now, self.is_waiting, partial(self._fitting, added=added), lateness
+        )
+
+    def plan(
+        self,
+        matched: Matched,
+        origins: list[int],
+        intake: QueueIntake,
+        report_due: Callable[[U8, Now], Steps[None]],
+    ) -> Steps[DeduplicationPlan | None]:
+        """Decide which matches are reported; None if that is too much for one step, or not for a group.
+
+        It may wait for the disk and for a worker. The plan is valid unless a write has failed meanwhile.
+        It first calls `report_due` with the keys whose timers have run out: its events may end their alarms.
+        """
+        policies, tenant, matches = self.policies, tenant_of(matched.publisher), matched.matches
+        offered, count = intake.offered(matched, matches.rows), len(matches.offsets) - 1
+        if not (len(offered.match) or self.table.size or self._staged or tenant in policies.orders):
+            return DeduplicationPlan(
+                None, NO_DECISION, NO_ALERTS, NO_ALERTS.key, [], origins, offered.queue, offered.queue
+            )
+        if count > AT_ONCE_ALERTS_MAX:
+            return None
+        judge = yield from self.judge(matched, intake, {})
+        slots, event = (
+            policies.slots(offered.queue),
+            np.arange(count).repeat(lengths_of(matches.offsets))[offered.match],
+        )
+        if not (
+            counts := (slots < len(policies)) & judge.lateness.counts(policies.order[slots], event)
+        ).all():
+            offered, slots, event = (
+                QueueMatches(offered.match[counts], offered.queue[counts]),
+                slots[counts],
+                event[counts],
+            )
+        keys = yield from self._keys(matched, policies, slots, count)
+        if matched.members and self._may_replace_each_other(tenant, keys):
+            return None
+        rows = matches.rows[offered.match]
+        key_idx = event + policies.source[slots] * count if len(keys) > count else event
+        offers = Offers(key_idx, self.identities(matched.catalogue, rows), offered.queue, slots)
+        known = yield from self.table.find(needed := needed_keys(keys, offers), AT_ONCE_ALERTS_MAX)
+        if known is not None and len(due := _due_keys(known, judge)):
+            yield from report_due(due, judge.now)
+            known = yield from self.table.find(needed, AT_ONCE_ALERTS_MAX)
+        if known is None:
+            return None
+        events = np.arange(len(keys)) % max(count, 1)
+        if (found := (yield from judge.decide(known, keys, events, offers, AT_ONCE_GAPS_MAX))) is None:
+            return None
+        decision, cleared = found
+        if len(changed_keys := distinct(decision.after.key)) > AT_ONCE_KEYS_MAX:
+            return None
+        told = decision.is_notified.nonzero()[0]
+        reports = Reports(event[told], rows[told], offered.queue[told], np.zeros(len(told), np.bool_))
+        if cleared is not None:
+            reports = Reports._make(
+                np.append(getattr(reports, one), getattr(cleared, one)) for one in Reports._fields
+            )
+        has_effect = np.zeros(len(origins), np.bool_)
+        if matched.members:
+            has_effect[matched.members_of(np.append(reports.event, events[is_among(keys, changed_keys)]))] = (
+                True
+            )
+        else:
+            has_effect[0] = len(reports.event) or len(changed_keys)
+        stored, passed = list(compress(origins, has_effect)), list(compress(origins, ~has_effect))
+        without_key = offered.queue[keys[key_idx] == NO_KEY]
+        return DeduplicationPlan(
+            reports, decision, known, changed_keys, stored, passed, offered.queue, without_key, judge.lateness
+        )
+
+    def _may_replace_each_other(self, tenant: str, keys: U8) -> bool:
+        """Within one decision a replacement leaves no trace, so a digest's figures would depend on timing."""
+        if np.count_nonzero(distinct(keys)) == np.count_nonzero(keys):
+            return False
+        return any(queue.is_keyed_digest for queue in self._queues.of_tenant(tenant))
+
+    def _keys(self, matched: Matched, policies: QueuePolicies, offered_slots: I8, count: int) -> Steps[U8]:
+        """Return the events' keys for each of a tenant's sources in turn. Reading one decodes the batch."""
+        sources, needed = policies.sources[tenant_of(matched.publisher)], {0}
+        if len(sources) > 1:  # one without matches or alerts has nothing to decide
+            used = self.table.counts.keys() | self._staged_counts.keys()
+            needed = set(policies.source[offered_slots].tolist())
+            needed.update(at for at, source in enumerate(sources) if not used.isdisjoint(source.queues))
+        keys = np.zeros((len(sources), count), np.uint64)
+        for at in needed:
+            keys[at] = yield from self.keys_by(sources[at], matched)
+        return keys.ravel()
+
+    def keys_by(self, source: KeySource, matched: Matched) -> Steps[U8]:
+        """Return `Alerts.key` for each event."""
+        if source.key is None:
+            return np.zeros(len(matched.matches.offsets) - 1, np.uint64)
+        keys = yield from matched.keys_of(source.key)
+        if warning := check_key_types(source, keys, matched):
+            self.warnings[tenant_of(matched.publisher)] = warning
+        return source.salted(keys)
+
+    def change_of(
+        self, plan: DeduplicationPlan, shares: Sequence[StoredShare], offsets: I8, now_s: float
+    ) -> Change:
+        """Complete a plan for the shares that are about to be staged.
+
+        `offsets` has, for each report, the place of its notification in its queue's share.
+        """
+        decision, after = plan.decision, plan.decision.after
+        withdrawals = []
+        if (digested := digest_changes(decision)) is not None:
+            successors = self.successors(shares, now_s)
+            successors.add(after, digested, offsets)
+            withdrawals = list(successors.take_withdrawals())
+            successors.finish()
+        is_kept = self.within_limit(decision, {})
+        figures = [
+            *self.figures_of(decision, plan.offered, plan.without_key, is_kept),
+            *plan.lateness.figures,
+        ]
+        after = after if is_kept.all() else after.take(is_kept)
+        if (known := plan.known).size:  # the whole state of a key is written
+            is_unchanged = is_among(known.key, plan.changed_keys)
+            is_unchanged[decision.replaced] = False
+            after = joined([known.take(is_unchanged), after])
+        update = Update(plan.changed_keys.tolist(), pack(after), withdrawals, 0, plan.origins, plan.passed)
+        update.rows, update.ranks = plan.rows, plan.lateness.ranks
+        return Change(update, figures, counts_by_queue(after.queue), added_counts(decision, is_kept))
+
+    def successors(self, shares: Sequence[StoredShare], now_s: float) -> Successors:
+        """Return what links the digested alerts to these shares."""
+        return Successors(self._queues, shares, now_s)
+
+    @staticmethod
+    def figures_of(
+        decision: Decision, offered: U4, without_key: U4, is_kept: Mask
+    ) -> list[tuple[str, int, int]]:
+        """Return the names of figures, each with a queue and a count."""
+        found = [
+            ("offered", offered),
+            ("suppressed", offered[~decision.is_notified]),
+            ("without_key", without_key),
+            ("not_remembered", decision.after.queue[~is_kept]),
+        ]
+        return [(name, *one) for name, queues in found for one in counts_by_queue(queues)]
+
+    def needs_record(self, plan: DeduplicationPlan) -> bool:
+        """Return whether a publication without notifications must wait for a commit.
+
+        It must even if it changes nothing, while a change that it has seen may yet be taken back.
+        """
+        return bool(plan.decision.after.size or plan.rows or plan.lateness.ranks or self._staged)
+
+    def stage(self, record: int, change: Change) -> None:
+        """Apply a change that is about to be written with a record."""
+        self.table.stage(change.update)
+        self.newest.stage(change.update)
+        self._staged[record] = change, self.origins.stage(change.update)
+        self._count_staged(change, 1)
+
+    def _count_staged(self, change: Change, sign: int) -> None:
+        for sums, counts in ((self._staged_counts, change.written), (self._staged_added, change.added)):
+            for number, count in counts:
+                if total := sums.pop(number, 0) + sign * count:
+                    sums[number] = total
+
+    def committed(self, record: int) -> None:
+        """Withdraw what a durable change takes out of digests."""
+        if record not in self._staged:
+            return
+        change, _ = self._staged.pop(record)
+        self.table.committed(change.update)
+        self.newest.committed(change.update)
+        self._count_staged(change, -1)
+        self.count(change)
+        if change.update.withdrawals:
+            self.withdraw(change.update.withdrawals)
+            self.withdrawn_nonces.append(change.update.nonce)
+
+    def withdraw(self, withdrawals: Iterable[Withdrawal]) -> None:
+        """Take notifications out of digests."""
+        for one in withdrawals:
+            if is_withdrawn := self._withdraw(one):
+                self.add_figure("withdrawn", one.queue, 1)
+            if one.is_update and (queue := self._queues.get(one.queue)) is not None:
+                self._leases_of(queue).note_update(one.sequence, one.successor, is_withdrawn)
+
+    def failed(self) -> None:
+        """Take back all staged changes, because the oldest record that is being written has failed."""
+        if self._staged:
+            self.table.failed()
+            self.newest.failed()
+        while self._staged:
+            _, (change, take_back) = self._staged.popitem()
+            take_back()
+            self._count_staged(change, -1)
+
+    def count(self, change: Change) -> None:
+        """Add a change's figures."""
+        for figure in change.figures:
+            self.add_figure(*figure)
+
+    def add_figure(self, name: str, number: int, count: int) -> None:
+        """Add to one of `FIGURES` of a queue, or to its ``offered`` matches."""
+        if (queue := self._queues.get(number)) is None:
+            return
+        if name in ("offered", "without_key"):
+            if queue.defined.settings.key is None:
+                return
+            recent = self.recent[number]
+            if name == "offered" and (earlier := recent[name]) > 2 * RECENT_OFFERS:
+                recent[name], recent["without_key"] = (
+                    RECENT_OFFERS,
+                    recent["without_key"] * RECENT_OFFERS // earlier,
+                )
+            recent[name] += count
+        self.figures[number][name] += count
+        self.totals[queue.tenant][name] += count
+
+    def lacks_keys(self, queue: Queue) -> bool:
+        """Return whether most of a queue's recent matches had no key."""
+        recent = self.recent.get(queue.number)
+        return recent is not None and 2 * recent["without_key"] > recent["offered"]
+
+    def within_limit(self, decision: Decision, added: Mapping[int, int]) -> Mask:
+        """Return which of the changed alerts may be stored. Those that are known already always may.
+
+        `added` counts, by queue, the new alerts of a storm that are not in the table yet.
+        """
+        return self._fitting(decision, added) | decision.after.is_pending()  # `Judge` has admitted these
+
+    def _fitting(self, decision: Decision, added: Mapping[int, int]) -> Mask:
+        table, queues = self.table, decision.after.queue
+        is_kept = np.ones(len(queues), np.bool_)
+        size = table.size + self._staged_added.total() + sum(added.values())
+        if size + len(queues) <= OPEN_SHARE * self._size_max:
+            return is_kept
+        is_new = decision.before.is_blank() & ~decision.after.is_blank()
+        for number, count in counts_by_queue(queues[is_new]):
+            held = table.counts[number] + self._staged_added[number] + added.get(number, 0)
+            own_room = self._size_max // len(self.policies) - held
+            room = min(self._size_max - size, max(int(OPEN_SHARE * self._size_max) - size, own_room), count)
+            is_kept[np.flatnonzero(is_new & (queues == number))[max(room, 0) :]] = False
+            size += max(room, 0)
+        return is_kept
+
+    # ---- digests -------------------------------------------------------------------------------
+
+    def forget(self, queue: Queue, keys: U8, sequences: Sequence[int], handles: Sequence[int]) -> Steps[None]:
+        """Delete the alerts of some notifications, each with one subscription; raises `StoreError`.
+
+        It must run in the tenant's delivery line.
+        """
+        last = next(reversed(self._staged), 0)
+        yield lambda: last not in self._staged
+        wanted = distinct(
+            mixed(np.array(sequences, np.uint64)) + np.array(handles, np.uint64).astype(np.uint32)
+        )
+
+        def is_needed(alerts: Alerts) -> Mask:
+            is_wanted = is_among(mixed(alerts.sequence.view(np.uint64)) + alerts.handles(), wanted)
+            found: Mask = ~is_wanted | (alerts.queue != queue.number)
+            return found
+
+        for source in self.policies.sources.get(queue.tenant, ()):
+            if queue.number in source.queues:
+                trim = partial(self.table.trim, is_needed=is_needed)
+                yield from self.table.visit(distinct(source.salted(keys)), trim)
+
+    def is_waiting(self, queues: U4, sequences: I8) -> Mask:
+        """Return which notifications can still be updated."""
+        is_waiting = np.zeros(len(queues), np.bool_)
+        for number, _ in counts_by_queue(queues):
+            queue = self._queues[number]
+            own = np.flatnonzero((queues == number) & (sequences >= queue.head))
+            is_waiting[own] = list(map(self._leases_of(queue).can_update, sequences[own].tolist()))
+        return is_waiting
+
+    def _withdraw(self, withdrawal: Withdrawal) -> bool:
+        if (queue := self._queues.get(withdrawal.queue)) is None:
+            return False
+        leases = self._leases_of(queue)
+        has_lost_successor = withdrawal.successor and leases.deliverable(withdrawal.successor) is None
+        return not has_lost_successor and leases.withdraw(withdrawal.sequence)
+
+
+def _due_keys(alerts: Alerts, judge: Judge) -> U8:
+    if not alerts.is_pending().any():
+        return NO_ALERTS.key
+    return distinct(alerts.key[judge.policies.is_due(alerts, judge.policies.slots(alerts.queue), judge.now)])
+
+
+def added_counts(decision: Decision, is_kept: Mask) -> list[tuple[int, int]]:
+    """Return the number of new alerts by queue, given the result of `Memory.within_limit`."""
+    after = decision.after
+    return counts_by_queue(after.queue[is_kept & decision.before.is_blank() & ~after.is_blank()])

@@ -1,0 +1,46 @@
+"""What is stored of an alarm's event, as `Alerts.note`."""
+
+from __future__ import annotations
+
+import msgspec
+import numpy as np
+
+from pubsub_cluster.alerts.attributes import key_json
+from pubsub_cluster.alerts.columns import OPEN
+from pubsub_cluster.alerts.decision import NO_OFFER, Decision
+from pubsub_cluster.base.arrays import I8
+from pubsub_cluster.coordinator.queues.deduplication.policies import QueuePolicies
+from pubsub_cluster.coordinator.queues.routing.intake import Matched
+
+
+class Note(msgspec.Struct, array_like=True, gc=False):
+    """The JSON of a pending alarm's latest event, or of an open alarm's key.
+
+    It counts while its queue has these `key_changes`. The event was matched at this `version`; see `Block`.
+    """
+
+    key_changes: int
+    text: bytes
+    version: int = 0
+
+
+_encode, decode_note = msgspec.msgpack.Encoder().encode, msgspec.msgpack.Decoder(Note).decode
+
+
+def add_notes(decision: Decision, events: I8, matched: Matched, policies: QueuePolicies) -> None:
+    """Fill in the notes that a decision asks for, given each offer's event in the publication."""
+    if not len(at := (decision.noted != NO_OFFER).nonzero()[0]):
+        return
+    after, event = decision.after, events[decision.noted[at]]
+    wanted = list(zip(event.tolist(), after.queue[at].tolist(), after.alarm[at].tolist(), strict=True))
+    indices = np.unique(event).tolist()
+    texts = dict(zip(indices, matched.events_json(indices), strict=True))
+    notes, shared = {}, dict[object, bytes]()  # many queues must not mean many copies of an event
+    for index, queue, alarm in set(wanted):
+        defined = policies.definitions[queue]
+        key = defined.settings.key if alarm == OPEN else None
+        if (own := (index, key, defined.key_changes)) not in shared:
+            rest = (texts[index], matched.version) if key is None else (key_json(texts[index], key), 0)
+            shared[own] = _encode(Note(defined.key_changes, *rest))
+        notes[index, queue, alarm] = shared[own]
+    after.note[at] = np.fromiter(map(notes.__getitem__, wanted), np.object_, len(wanted))

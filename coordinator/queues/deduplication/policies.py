@@ -1,0 +1,70 @@
+"""The policies of all tenants' queues, and the keys that they use."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import NamedTuple
+
+import numpy as np
+
+from pubsub_cluster.alerts.columns import NO_KEY
+from pubsub_cluster.alerts.policies import Policies
+from pubsub_cluster.base.arrays import U8
+from pubsub_cluster.base.grouping import mixed
+from pubsub_cluster.coordinator.queues.backlog.queues import Queue
+from pubsub_cluster.coordinator.queues.store.state.schema import Totals, stable_hash
+from pubsub_cluster.protocol.queues import Key
+
+
+class KeySource(NamedTuple):
+    """A key that some queues of one tenant share: its attributes, if any, and what enters its hashes."""
+
+    key: Key | None
+    salt: np.uint64
+    mask: np.uint64
+    queues: list[int]
+    types: set[tuple[str, bool]]  # see `key_types`
+
+    def salted(self, keys: U8) -> U8:
+        """Return `Alerts.key` for the hashes of events' keys."""
+        return np.where(keys == NO_KEY, keys, mixed(keys ^ self.salt) ^ self.mask)
+
+
+class Order(NamedTuple):
+    """A `key` and an `order_by` that some queues of one tenant share; `salt` also identifies it."""
+
+    key: Key
+    attribute: str
+    salt: np.uint64
+    queues: list[int]
+
+
+class QueuePolicies(Policies):
+    """`sources` lists the keys of each tenant, and `source` has each slot's index in its tenant's list.
+
+    `orders` has those of each tenant by their salts, and `order` has each slot's salt, or 0.
+    """
+
+    def __init__(self, queues: Iterable[Queue], totals: Totals, before: QueuePolicies | None = None) -> None:
+        types = {one.salt: one.types for own in before.sources.values() for one in own} if before else {}
+        ordered = sorted(queues, key=lambda queue: queue.number)
+        super().__init__({queue.number: queue.defined.settings for queue in ordered})
+        self.sources: dict[str, list[KeySource]] = {}
+        self.source = np.zeros(len(ordered) + 1, np.int64)
+        self.definitions = {queue.number: queue.defined for queue in ordered}
+        self.orders: dict[str, dict[int, Order]] = {}
+        self.order = np.zeros(len(ordered) + 1, np.uint64)
+        indexes: dict[tuple[str, Key | None, int], int] = {}
+        for slot, queue in enumerate(ordered):
+            own = self.sources.setdefault(queue.tenant, [])
+            name = queue.tenant, queue.defined.settings.key, queue.defined.key_changes
+            self.source[slot] = at = indexes.setdefault(name, len(own))
+            if at == len(own):
+                mask = totals.mask_of(queue.tenant)
+                named = np.uint64(stable_hash(*name))
+                own.append(KeySource(name[1], named, np.uint64(mask), [], types.get(named, set())))
+            own[at].queues.append(queue.number)
+            if (settings := queue.defined.settings).key is not None and settings.order_by is not None:
+                self.order[slot] = salt = stable_hash(totals.secret, queue.tenant, queue.defined.order_token)
+                order = Order(settings.key, settings.order_by, np.uint64(salt), [])
+                self.orders.setdefault(queue.tenant, {}).setdefault(salt, order).queues.append(queue.number)

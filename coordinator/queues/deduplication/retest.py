@@ -1,0 +1,118 @@
+"""Checks a leased digest of a keyed queue against the present subscriptions."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import compress
+from typing import NamedTuple, Protocol, TypeAlias
+
+from msgspec.structs import replace
+
+from pubsub_cluster.base.arrays import U4, U8
+from pubsub_cluster.base.errors import StoreError
+from pubsub_cluster.base.limits import INT64_MAX
+from pubsub_cluster.coordinator.queues.backlog.queues import Queue
+from pubsub_cluster.coordinator.queues.deduplication.memory import Memory
+from pubsub_cluster.coordinator.queues.routing.intake import Matched
+from pubsub_cluster.coordinator.runner import Line, Runner
+from pubsub_cluster.coordinator.steps import Steps, awaited, slices_of
+from pubsub_cluster.protocol.blocks import Block
+from pubsub_cluster.protocol.queues import Key
+
+STEP_ROWS, STEP_MATCHES = 512, 1_024
+STEP_SIZE_BYTES = 1 << 20  # of the events whose keys are read
+Named: TypeAlias = tuple[tuple[int, ...], tuple[str, ...]]  # the handles and ids of a notification
+
+
+class StoredMatch(NamedTuple):
+    """One subscription of a notification. It needs a new test if it was edited after `version`."""
+
+    id: str
+    handle: int
+    version: int
+    event: bytes
+    sequence: int
+
+
+class Rules(Protocol):
+    """What keyed digests and alarms need to know; see `RuleFacts`."""
+
+    def publication(self, tenant: str, events: Sequence[bytes], now_us: int) -> Matched:
+        """Return stored events as a new publication without matches."""
+
+    def names(self, tenant: str, handles: U4) -> list[tuple[str, str] | None]:
+        """Return the id and the owner for the low half of each handle; None if it is removed."""
+
+    def keys(self, events: Sequence[bytes], key: Key) -> U8:
+        """Return the hashes of the keys of stored events."""
+
+    def any_changed(self, tenant: str, named: Iterable[Named], versions: set[int]) -> Steps[bool]:
+        """Return whether any of some subscriptions is gone, or has been edited after any of the versions."""
+
+    def stale(self, tenant: str, matches: Sequence[StoredMatch]) -> Steps[list[StoredMatch]]:
+        """Return the matches whose subscriptions are gone, or edited and not matching."""
+
+
+class Retest:
+    """Takes stale subscriptions out of notifications."""
+
+    def __init__(self, rules: Rules, memory: Memory, runner: Runner) -> None:
+        self._rules, self._memory, self._runner = rules, memory, runner
+
+    def run(self, queue: Queue, blocks: Sequence[Block], sequences: Sequence[int]) -> Steps[set[int]]:
+        """Replace rows of the blocks, given each row's sequence.
+
+        A row may be left without subscriptions. Return the sequences of those that have changed.
+        """
+        # A digest has many matches of few subscriptions, which have mostly not changed.
+        named = {(row.handles, row.ids) for block in blocks for row in block.rows}
+        if not (yield from self._rules.any_changed(queue.tenant, named, {block.version for block in blocks})):
+            return set()
+        defined, numbers, matches = queue.defined, iter(sequences), list[StoredMatch]()
+        for block, must_pause in in_steps(blocks):
+            if must_pause:
+                yield None
+            for row, sequence in zip(block.rows, numbers, strict=False):
+                if sequence > defined.moved_through:
+                    # A clearing's event never matched, and a match stays if its clearing may follow.
+                    is_final = defined.settings.notify_cleared or (block.cleared and block.is_cleared(row))
+                    rest = INT64_MAX if is_final else block.version, block.events[row.event_index], sequence
+                    matches += [
+                        StoredMatch(name, handle, *rest)
+                        for name, handle in zip(row.ids, row.handles, strict=True)
+                    ]
+        if not (stale := (yield from self._rules.stale(queue.tenant, matches))):
+            return set()
+        line = Line("delivery", queue.tenant)
+        yield from awaited(lambda done: self._runner.start(line, self._forget(queue, stale, done), 0, done))
+        left_out, numbers = {(one.sequence, one.handle) for one in stale}, iter(sequences)
+        for block, must_pause in in_steps(blocks):
+            if must_pause:
+                yield None
+            for at, (row, sequence) in enumerate(zip(block.rows, numbers, strict=False)):
+                is_kept = [(sequence, handle) not in left_out for handle in row.handles]
+                if not all(is_kept):
+                    handles, ids = tuple(compress(row.handles, is_kept)), tuple(compress(row.ids, is_kept))
+                    block.rows[at] = replace(row, handles=handles, ids=ids)
+                    self._memory.add_figure("withdrawn", queue.number, not ids)
+        return {one.sequence for one in stale}
+
+    def _forget(
+        self, queue: Queue, stale: Sequence[StoredMatch], done: Callable[[None], None]
+    ) -> Steps[None]:
+        """Their owners were not told, so they must be reported if an edit is undone."""
+        for some in slices_of(stale, lambda one: len(one.event), STEP_MATCHES, STEP_SIZE_BYTES):
+            if (key := queue.defined.settings.key) is not None:  # unless it has changed meanwhile
+                _, handles, _, events, sequences = zip(*some, strict=True)
+                with contextlib.suppress(StoreError):
+                    yield from self._memory.forget(queue, self._rules.keys(events, key), sequences, handles)
+        done(None)
+
+
+def in_steps(blocks: Sequence[Block]) -> Iterator[tuple[Block, bool]]:
+    """Yield each block, and whether a step's worth of rows has come since the last pause."""
+    count = 0
+    for block in blocks:
+        yield block, count >= STEP_ROWS
+        count = len(block.rows) + (count if count < STEP_ROWS else 0)

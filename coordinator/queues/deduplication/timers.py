@@ -1,0 +1,247 @@
+"""Reports the pending alarms of queues with `hold_s` once they are due.
+
+Their stored events are delivered as a publication of their own, in their tenant's line. It replaces some rows
+of the alert state rather than whole keys, so its size is bounded however many alerts a key has.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from functools import partial
+
+import numpy as np
+
+from pubsub_cluster.alerts.columns import COOLING, HELD, NO_ALERTS, Alerts
+from pubsub_cluster.alerts.decision import decide_due, refiled
+from pubsub_cluster.alerts.packing import unpack
+from pubsub_cluster.alerts.policies import Now
+from pubsub_cluster.base.arrays import I4, I8, U8
+from pubsub_cluster.base.errors import BusyError, PubSubError
+from pubsub_cluster.base.grouping import distinct
+from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
+from pubsub_cluster.base.tenants import tenant_of, unqualified
+from pubsub_cluster.coordinator.queues.backlog.queues import Queue, Queues
+from pubsub_cluster.coordinator.queues.deduplication.memory import DeduplicationPlan, Memory
+from pubsub_cluster.coordinator.queues.deduplication.notes import Note, add_notes, decode_note
+from pubsub_cluster.coordinator.queues.deduplication.retest import Rules, StoredMatch
+from pubsub_cluster.coordinator.queues.routing.endings import NO_ROW
+from pubsub_cluster.coordinator.queues.routing.intake import Matched, QueueIntake, Reports, Routed
+from pubsub_cluster.coordinator.queues.store.state.jobs import Page, Ranges, Read, Waits
+from pubsub_cluster.coordinator.runner import Line, Runner
+from pubsub_cluster.coordinator.steps import Condition, Steps, awaited
+
+CHECK_S, CHECKED_QUEUES, RETRY_S = 0.1, 1_000, 1.0  # with more queues than that, checks are rarer
+PAGE_ROWS, PAGE_SIZE_BYTES = 256, 48 << 10
+REPORTED_SIZE_BYTES_MAX = 4 << 20  # of the events and included texts in one record
+
+
+@dataclass(kw_only=True, eq=False, repr=False)
+class Timers:
+    """The timers of all queues. Only `waits` is in memory; for the callables, see `Recorder`."""
+
+    waits: Waits
+    queues: Queues
+    memory: Memory
+    intake: QueueIntake
+    rules: Rules | None
+    runner: Runner
+    is_injected: bool
+    keep: Callable[[Matched, Routed, DeduplicationPlan], Steps[None]]
+    earlier_have_ended: Callable[[], Condition]
+    accepted_are_answered: Callable[[str], Condition]
+    _reporting: dict[str, object] = field(default_factory=dict)  # by tenant
+    _check_s: float = 0.0
+
+    def tick(self, now_s: float) -> None:
+        """Begin to report for the tenants that have something due."""
+        if self.waits and now_s >= self._check_s:
+            self._check_s = now_s + CHECK_S * (1 + len(self.waits) // CHECKED_QUEUES)
+            for tenant, queues in self._due(self.memory.now()).items():
+                if (line := Line("sweep", name=("timers", tenant))) not in self.runner:
+                    self.runner.start(line, self._report_in_turns(tenant, queues))
+
+    def have_reported(self, tenant: str) -> Condition:
+        """Return the condition that what timers have decided so far is in the queues, or has failed."""
+        present = self._reporting.get(tenant)
+        return lambda: present is None or self._reporting.get(tenant) is not present
+
+    def _due(self, now: Now) -> dict[str, dict[Queue, None]]:
+        found: dict[str, dict[Queue, None]] = {}
+        for (number, alarm), (first, last) in list(self.waits.items()):
+            if (queue := self.queues.get(number)) is None:
+                del self.waits[number, alarm]
+            elif first + _wait_us(queue, alarm) <= now.at_us or last > now.latest_us:
+                found.setdefault(queue.tenant, {})[queue] = None
+        return found
+
+    def _report_in_turns(self, tenant: str, queues: dict[Queue, None]) -> Steps[None]:
+        """Each page waits in the tenant's line by itself, so that publications and other queues go on."""
+        line, now, has_failed, more = Line("delivery", tenant), self.memory.now(), False, list[Queue]()
+
+        def turn(queue: Queue, done: Callable[[Exception | None], None]) -> Steps[None]:
+            if (yield from self._report_page(queue, self.memory.now(now.at_us))):
+                more.append(queue)
+            done(None)
+
+        def begin(queue: Queue, done: Callable[[Exception | None], None]) -> None:
+            self.runner.start(line, turn(queue, done), 0, done)
+
+        while queues:
+            yield self.accepted_are_answered(tenant)  # these may end an alarm in time
+            more.clear()
+            for queue in queues:
+                try:
+                    yield from awaited(partial(begin, queue))
+                except PubSubError:  # a full queue or the store has reported it, and the alarms stay pending
+                    has_failed = True
+            queues = self._due(now := self.memory.now()).get(tenant, {}) if more else {}
+        if has_failed:
+            yield RETRY_S
+
+    # ---- in a tenant's delivery line; each call raises as `Recorder.keep` does -----------------
+
+    def follow_injected(self, matched: Matched) -> Steps[None]:
+        """Report what a publication's own time makes due, so that a test need not wait for it."""
+        if self.is_injected and self.waits:
+            now = self.memory.now(matched.matched_at)
+            for queue in self._due(now).get(tenant_of(matched.publisher), ()):
+                with contextlib.suppress(BusyError):  # a full queue holds back only its own keys
+                    while (yield from self._report_page(queue, now)):
+                        pass
+
+    def report_before(self, matched: Matched) -> Steps[None]:
+        """Do `report_keys` for all keys of a storm."""
+        tenant = tenant_of(matched.publisher)
+        yield self.earlier_have_ended()
+        if tenant in self._due(now := self.memory.now(matched.matched_at)):
+            for source in self.memory.policies.sources.get(tenant, ()):
+                if source.key is not None:
+                    keys = source.salted((yield from matched.keys_of(source.key)))
+                    yield from self.report_keys(tenant, distinct(keys), now)
+
+    def report_keys(self, tenant: str, keys: U8, now: Now) -> Steps[None]:
+        """Report the due alarms of some keys."""
+        has_more = True
+
+        def report(page: Page) -> Steps[None]:
+            nonlocal has_more
+            has_more |= yield from self._report(tenant, page, None, now)
+
+        yield self.earlier_have_ended()
+        while has_more:
+            has_more = False
+            yield from self.memory.table.visit(keys, report, PAGE_SIZE_BYTES)
+
+    def _report_page(self, queue: Queue, now: Now) -> Steps[bool]:
+        """Report some due alarms of a queue; return whether it may have more."""
+        yield self.earlier_have_ended()
+        job = Read(None, PAGE_SIZE_BYTES, row_count_max=PAGE_ROWS, due=_ranges(queue, now))
+        page = yield from self.memory.table.read(job)
+        for own in _kinds(queue):  # only this line adds timers, so the page knows of all
+            self.waits.pop(own, None)
+        self.waits.widen(page.waits)
+        if not page.numbers or queue not in self.queues:
+            return False
+        return (yield from self._report(queue.tenant, page, queue, now)) or page.following is not None
+
+    def _report(self, tenant: str, page: Page, queue: Queue | None, now: Now) -> Steps[bool]:
+        """Report a page's due alarms, of one queue or all; return whether some had to be left."""
+        alerts, policies = unpack(page.packs), self.memory.policies
+        slots = policies.slots(alerts.queue)
+        is_due = policies.is_due(alerts, slots, now) | (alerts.is_pending() & ~policies.has_key[slots])
+        due = (is_due if queue is None else is_due & (alerts.queue == queue.number)).nonzero()[0]
+        if not (count := len(due)) and queue is None:
+            return False
+        alerts, self._reporting[tenant] = refiled(alerts, policies, now), object()
+        try:
+            while True:
+                matched, plan = yield from self._plan(tenant, page, alerts, due[:count], now)
+                routed = (yield from self.intake.route(matched, plan.reports)) or Routed([], [])
+                if count <= 1 or self._fits(routed):
+                    yield from self.keep(matched, routed, plan)
+                    return count < len(due)
+                count //= 2
+                yield None
+        finally:
+            del self._reporting[tenant]
+
+    def _fits(self, routed: Routed) -> bool:
+        """A queue that is never empty would refuse more than its `backlog_max` for ever."""
+        for share in routed.shares:
+            queue = self.queues[share.queue]
+            if (
+                queue.refuses
+                and (held := queue.held_count)
+                and held + share.count > queue.defined.settings.backlog_max
+            ):
+                return False
+        return sum([one.text_bytes for one in routed.chunks]) <= REPORTED_SIZE_BYTES_MAX
+
+    def _plan(
+        self, tenant: str, page: Page, alerts: Alerts, due: I8, now: Now
+    ) -> Steps[tuple[Matched, DeduplicationPlan]]:
+        assert self.rules is not None
+        due = due[alerts.handles()[due].argsort(kind="stable")]
+        pending, numbers = (
+            alerts.take(due),
+            {one: at for at, one in enumerate(dict.fromkeys(alerts.note[np.sort(due)]))},
+        )
+        event = np.fromiter(map(numbers.__getitem__, pending.note), np.int64, pending.size)
+        notes = list(map(decode_note, numbers))
+        matched = self.rules.publication(tenant, [one.text for one in notes], now.at_us)
+        matched = matched._replace(version=max([matched.version, *[one.version for one in notes]]))
+        rows = yield from self._rows(matched, pending, [notes[at] for at in event.tolist()])
+        is_told, policies = rows != NO_ROW, self.memory.policies
+        decision = decide_due(pending, is_told, policies, now)._replace(replaced=due)
+        add_notes(decision, event[is_told], matched, policies)
+        reports = Reports(event[is_told], rows[is_told], pending.queue[is_told], ~decision.is_notified)
+        plan = DeduplicationPlan(
+            reports, decision, alerts, distinct(alerts.key), [], [], reports.queue, NO_ALERTS.queue
+        )
+        return matched, plan._replace(rows=page.numbers)
+
+    def _rows(self, matched: Matched, pending: Alerts, notes: list[Note]) -> Steps[I4]:
+        """Return the row of each alert whose event would be a match for its queue now, or `NO_ROW`.
+
+        The alert of an edited subscription becomes that of its present expression.
+        """
+        assert self.rules is not None and matched.endings is not None
+        handles, at = np.unique(pending.handles(), return_inverse=True)
+        rows: I4 = (yield from matched.endings.conditions.of(handles))[0][at]
+        catalogue, definitions = matched.catalogue, self.memory.policies.definitions
+        for index, (number, note) in enumerate(zip(pending.queue.tolist(), notes, strict=True)):
+            if number not in definitions or definitions[number].key_changes != note.key_changes:
+                rows[index] = NO_ROW
+        live = (rows != NO_ROW).nonzero()[0]
+        rows[live[~self.intake.takes(matched, pending.queue[live], rows[live])]] = NO_ROW
+        live = (rows != NO_ROW).nonzero()[0]
+        identities = self.memory.identities(catalogue, rows[live])
+        edited, pending.rule[live] = live[identities != pending.rule[live]], identities
+        matches = []
+        for index, row in zip(edited.tolist(), rows[edited].tolist(), strict=True):
+            name, note = unqualified(catalogue.subscription_id(row)), notes[index]
+            # Versions from before a restore say nothing, so each event that can be tested is.
+            version = note.version if note.version == INT64_MAX else 0
+            matches.append(StoredMatch(name, catalogue.columns.handle.item(row), version, note.text, index))
+        if matches:
+            stale = yield from self.rules.stale(tenant_of(matched.publisher), matches)
+            rows[[one.sequence for one in stale]] = NO_ROW
+        return rows
+
+
+def _kinds(queue: Queue) -> list[tuple[int, int]]:
+    return [(queue.number, HELD), (queue.number, COOLING)]
+
+
+def _wait_us(queue: Queue, alarm: int) -> int:
+    settings = queue.defined.settings
+    return round(1e6 * (settings.cooldown_s if alarm == COOLING else settings.hold_s or 0))
+
+
+def _ranges(queue: Queue, now: Now) -> Ranges:
+    """Return when the waits began that are over: long enough ago, or before the clock was set back."""
+    found = [(*own, INT64_MIN, now.at_us - _wait_us(queue, own[1])) for own in _kinds(queue)]
+    found += [(*own, now.latest_us + 1, INT64_MAX) for own in _kinds(queue)]
+    return [one if one[2] <= one[3] else (one[0], one[1], 1, 0) for one in found]  # SQLite has 64 bits

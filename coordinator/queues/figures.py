@@ -1,0 +1,95 @@
+"""Describes named queues for ``queue get``, ``queue list`` and ``status``. No secret appears here."""
+
+from __future__ import annotations
+
+import heapq
+from collections import Counter
+from typing import Any
+
+import msgspec
+
+from pubsub_cluster.coordinator.queues.backlog.digest_room import is_filling
+from pubsub_cluster.coordinator.queues.backlog.queues import Queue
+from pubsub_cluster.coordinator.queues.deduplication.memory import FIGURES
+from pubsub_cluster.coordinator.queues.service import DurableService
+from pubsub_cluster.protocol.queues import described_key
+
+SHOWN_MAX = 100
+_NONE: Counter[str] = Counter()
+
+
+def describe(
+    durable: DurableService, queue: Queue, now_s: float, with_owners: bool = False
+) -> dict[str, Any]:
+    """Return a queue's settings and figures."""
+    consumed, settings = durable.consumers.of(queue), msgspec.structs.asdict(queue.defined.settings)
+    if (webhook := settings["webhook"]) is not None:
+        settings["webhook"] = msgspec.structs.asdict(webhook) | {"headers": sorted(webhook.headers)}
+    if not with_owners:
+        owners = settings.pop("owners")
+        settings["owner_count"] = None if owners is None else len(owners)
+    return {
+        "tenant": queue.tenant,
+        "name": queue.name,
+        **settings,
+        **described_key(queue.defined.settings.key),
+        "suspended": queue.defined.suspended,
+        "backlog": queue.waiting_count - queue.dead_count,
+        "leased": consumed.leases.leased_count,
+        "dead_letters": queue.dead_count,
+        "size_bytes": queue.size_bytes,
+        "oldest_age_s": _oldest_age_s(durable, queue, now_s),
+        "consumers": consumed.consumer_count(now_s),
+        "dropped": queue.dropped,
+        **consumed.totals(),
+        "refused": consumed.refused,
+        **{name: durable.memory.figures.get(queue.number, _NONE)[name] for name in FIGURES},
+        "remembered": durable.memory.table.counts[queue.number],
+        "queued_per_s": round(consumed.queued.per_s(now_s), 2),
+        "acknowledged_per_s": round(consumed.acknowledged.per_s(now_s), 2),
+        "last_error": consumed.last_error,
+    }
+
+
+def queue_status(durable: DurableService, tenant: str | None, now_s: float) -> dict[str, Any]:
+    """Return the totals of one tenant's named queues or of all, and the largest of them."""
+    chosen = durable.outbox.queues if tenant is None else durable.outbox.queues.of_tenant(tenant)
+    queues = [one for one in chosen if one.is_open and one.definition is not None]
+    waiting = [one for one in queues if one.waiting_count > one.dead_count]
+    ages = [_oldest_age_s(durable, one, now_s) or 0.0 for one in waiting]
+    late = [
+        now_s - durable.outbox.digest_clock.due_s(one.defined.settings, now_s - age_s)
+        for one, age_s in zip(waiting, ages, strict=True)
+    ]
+    filtered = [one for name, one in durable.memory.totals.items() if tenant in (None, name)]
+    largest = heapq.nlargest(SHOWN_MAX, queues, lambda one: (bool(one.defined.suspended), one.waiting_count))
+    consumed = [durable.consumers.of(one) for one in queues]
+    # Deleted queues count too: a total that falls would look like a restart to Prometheus.
+    totals = [one for name, one in durable.consumers.removed_totals.items() if tenant in (None, name)]
+    counts = [*totals, *(one.totals() for one in consumed)]
+    return {
+        "count": len(queues),
+        "suspended": sum(one.defined.suspended is not None for one in queues),
+        "leased": sum(one.leases.leased_count for one in consumed),
+        "consumers": sum(one.consumer_count(now_s) for one in consumed),
+        "size_bytes": sum(one.size_bytes for one in queues),
+        **{key: sum(one[key] for one in counts) for key in ("queued", "delivered", "acknowledged", "failed")},
+        "backlog": sum(one.waiting_count - one.dead_count for one in queues),
+        "dead_letters": sum(one.dead_count for one in queues),
+        "dropped": sum(one.dropped for one in queues),
+        "refused": durable.recorder.refused.total() if tenant is None else durable.recorder.refused[tenant],
+        **{name: sum(one[name] for one in filtered) for name in FIGURES},
+        "remembered": sum(durable.memory.table.counts[one.number] for one in queues),
+        "oldest_age_s": max(ages, default=None),
+        "overdue_s": round(max([0.0, *late]), 3),
+        "digests_filling": sum(is_filling(durable.outbox, one) for one in waiting),
+        "remembered_filling": int(durable.memory.is_filling),
+        "disk_filling": int(durable.is_disk_filling()),
+        "keys_missing": sum(map(durable.memory.lacks_keys, queues)),
+        "queues": [describe(durable, one, now_s) for one in largest],
+    }
+
+
+def _oldest_age_s(durable: DurableService, queue: Queue, now_s: float) -> float | None:
+    queued_s = durable.consumers.of(queue).leases.ages.oldest_s()
+    return None if queued_s is None else round(max(0.0, now_s - queued_s), 3)

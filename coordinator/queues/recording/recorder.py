@@ -1,0 +1,417 @@
+"""Turns matched publications into records, and follows these until their commit. Start at `keep`."""
+
+from __future__ import annotations
+
+import contextlib
+import copy
+import secrets
+import time
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
+from functools import partial
+from itertools import accumulate
+from typing import NamedTuple
+
+from pubsub_cluster.alerts.decision import NO_DECISION
+from pubsub_cluster.base.errors import BusyError, StoreError
+from pubsub_cluster.base.tenants import tenant_of
+from pubsub_cluster.coordinator.queues.backlog.chunks import chunk_of
+from pubsub_cluster.coordinator.queues.backlog.digest_room import Refused
+from pubsub_cluster.coordinator.queues.backlog.outbox import Outbox
+from pubsub_cluster.coordinator.queues.backlog.queues import Queue
+from pubsub_cluster.coordinator.queues.backlog.stored import (
+    RecordHeader,
+    StoredMember,
+)
+from pubsub_cluster.coordinator.queues.consuming.consumers import Consumers
+from pubsub_cluster.coordinator.queues.consuming.sender import DurableSender
+from pubsub_cluster.coordinator.queues.deduplication.memory import Change, DeduplicationPlan, Memory
+from pubsub_cluster.coordinator.queues.deduplication.timers import Timers
+from pubsub_cluster.coordinator.queues.recording.storm.budget import Budget
+from pubsub_cluster.coordinator.queues.recording.storm.deduplication import StormDeduplication
+from pubsub_cluster.coordinator.queues.recording.storm.record import StormRecord
+from pubsub_cluster.coordinator.queues.recording.storm.writer import StormWriter
+from pubsub_cluster.coordinator.queues.routing.intake import (
+    Matched,
+    QueueIntake,
+    Routed,
+    check_record_size,
+)
+from pubsub_cluster.coordinator.queues.store import outbox_format
+from pubsub_cluster.coordinator.queues.store.chunk_cache import ChunkCache
+from pubsub_cluster.coordinator.queues.store.outbox_format import StoredRecord
+from pubsub_cluster.coordinator.queues.store.outbox_store import (
+    Job,
+    OutboxStore,
+)
+from pubsub_cluster.coordinator.runner import Line, Runner
+from pubsub_cluster.coordinator.steps import Condition, Steps, awaited
+from pubsub_cluster.protocol.blocks import Block
+
+OUTSTANDING_MAX = 4_096
+OUTSTANDING_SIZE_BYTES_MAX = 64 << 20
+AT_ONCE_SIZE_BYTES_MAX = 4 << 20  # a larger record is written in steps, so that others need not wait for it
+DECISIONS_MAX = 3  # then a publication is stored as a storm, which waits for the writes before it
+BUSY_RETRY_AFTER_S = 0.02
+JOINT_SIZE_BYTES_MAX = 256 << 10
+_NO_ROWS = chunk_of(Block("", "", 0, {}, []))  # for a record that only changes what queues remember
+
+
+class _Built(NamedTuple):
+    """What identifies a storm, its notifications by queue, and its size."""
+
+    content: object
+    counts: list[tuple[int, int]]
+    size_bytes: int
+
+
+@dataclass(kw_only=True, eq=False, repr=False)
+class Recorder:
+    """The records that are being built or written.
+
+    Attributes
+    ----------
+    refused : Counter of str
+        Publications refused by full queues, by tenant.
+    """
+
+    store: OutboxStore
+    outbox: Outbox
+    intake: QueueIntake
+    memory: Memory
+    cache: ChunkCache
+    timers: Timers
+    consumers: Consumers
+    sender: DurableSender
+    runner: Runner
+    run: Callable[[Job], Steps[None]]  # carries out a job of the store, and raises its error
+    turn_s: Callable[[], float]
+    on_small_record: Callable[[float], None]  # a checkpoint may share its commit
+    on_backlog: Callable[[Queue], None]
+    on_kept: Callable[[int, StoreError | None], None]
+
+    def __post_init__(self) -> None:
+        self._storms: dict[str, Budget] = {}  # by tenant
+        self._refused_storms: dict[str, _Built] = {}  # the latest of each tenant
+        self._when_shown: dict[int, Callable[[StoreError | None], None]] = {}  # by the record of a storm
+        self._when_kept: dict[int, Callable[[StoreError | None], None]] = {}  # by that of some timers
+        self._outstanding: dict[int, int] = {}  # sizes of uncommitted records
+        self._outstanding_bytes = 0
+        self._failure: StoreError | None = None  # while later records have yet to fail with it
+        self.refused: Counter[str] = Counter()
+
+    @property
+    def is_writing(self) -> bool:
+        """Whether any record waits for its commit."""
+        return bool(self._outstanding)
+
+    def keep(self, matched: Matched) -> Steps[int]:
+        """Store a publication's notifications; return the record its reply must wait for, or 0.
+
+        It must run in its tenant's line. A small record leaves the line before its commit, so that the next
+        can share that. A storm is committed when this returns.
+
+        Raises
+        ------
+        BusyError
+            A refusing queue or the write queue is full.
+        LimitError
+            The record is too large.
+        StoreError
+            A storm, or an earlier record, could not be written.
+        """
+        if not self.outbox.queues.of_tenant(tenant_of(matched.publisher)):
+            return 0
+        if (small := (yield from self._build_small(matched))) is None:
+            yield from self.keep_storm(matched)
+            return 0
+        return self._store_small(matched, *small)
+
+    def keep_group(self, matched: Matched) -> Steps[int | None]:
+        """Do `keep` for several publications, which share one decision and one record.
+
+        If this returns None or raises, nothing has changed, and each must be kept by itself.
+        """
+        if not self.outbox.queues.of_tenant(tenant_of(matched.publisher)):
+            return 0
+        # While writes fail, a publication that needs none must still succeed.
+        if self.store.health.write_error or any(
+            [self.outbox.queues_with(*one[:3]) for one in matched.members]
+        ):
+            return None
+        if (small := (yield from self._build_small(matched))) is None or small[0].left_out:
+            return None
+        if any([self.outbox.queues[share.queue].definition is None for share in small[0].shares]):
+            return None  # a push to a durable receiver is of one record, and names one publication
+        return self._store_small(matched, *small)
+
+    def keep_planned(self, matched: Matched, routed: Routed, plan: DeduplicationPlan) -> Steps[None]:
+        """Store what timers report, and wait for the commit; raises as `keep` does."""
+        yield from awaited(partial(self._when_kept.__setitem__, self._store_small(matched, routed, plan)))
+
+    def earlier_have_ended(self) -> Condition:
+        """Return the condition that the records staged so far are committed, or have failed."""
+        last = next(reversed(self._outstanding), 0)
+        return lambda: last not in self._outstanding
+
+    def _store_small(self, matched: Matched, routed: Routed, plan: DeduplicationPlan | None) -> int:
+        if self._failure is not None and (plan is not None or routed.chunks):
+            # Even if it changes nothing: its publisher's last batch may be taken back, but not yet refused.
+            raise copy.copy(self._failure)
+        if not routed.chunks and (
+            plan is None
+            or (
+                plan.decision is NO_DECISION and not (plan.lateness.figures or self.memory.needs_record(plan))
+            )
+        ):
+            if plan is not None:
+                self.memory.origins.pass_over(plan.origins + plan.passed)
+            return 0
+        if matched.members and not routed.members:
+            routed = routed._replace(members=[StoredMember(*one[:3], []) for one in matched.members])
+        number = self.store_routed(*matched[:3], routed, plan)
+        for share in routed.left_out:
+            self.outbox.not_stored(self.outbox.queues[share.queue], share.count)
+        return number
+
+    def _build_small(self, matched: Matched) -> Steps[tuple[Routed, DeduplicationPlan | None] | None]:
+        """Decide and build a publication as a whole, which changes nothing; return None if it is a storm."""
+        memory, intake, tenant = self.memory, self.intake, tenant_of(matched.publisher)
+        yield from self.timers.follow_injected(matched)
+        if intake.is_storm(matched):
+            return None
+        origins, plan = memory.unseen_origins(matched), None
+        if origins is not None and len(origins) < len(matched.members):
+            return None
+        report_due = partial(self.timers.report_keys, tenant)
+        for _ in range(DECISIONS_MAX):
+            failure_count = memory.table.failure_count
+            if origins:
+                if (plan := (yield from memory.plan(matched, origins, intake, report_due))) is None:
+                    return None
+                if memory.table.failure_count != failure_count:
+                    continue
+            routed = (yield from intake.route(matched, plan and plan.reports)) or Routed([], [])
+            if sum([one.text_bytes for one in routed.chunks]) > AT_ONCE_SIZE_BYTES_MAX:
+                return None
+            if plan is None or memory.table.failure_count == failure_count:
+                return routed, plan
+        return None
+
+    def store_routed(
+        self,
+        publisher: str,
+        batch_id: str,
+        fingerprint: int,
+        routed: Routed,
+        plan: DeduplicationPlan | None = None,
+    ) -> int:
+        """Do what `keep` does once the notifications are built."""
+        nonce, built = _new_nonce(), routed.chunks or [_NO_ROWS]
+        for chunk in routed.chunks:
+            chunk.nonce = nonce
+        chunks = list(map(outbox_format.encode, built))
+        sizes, ends = list(map(len, chunks)), list(accumulate([one.row_count for one in built]))
+        size_bytes = sum(sizes)
+        check_record_size(size_bytes)
+        self._check_write_queue(size_bytes)
+        header = RecordHeader(
+            0,
+            publisher,
+            batch_id,
+            fingerprint,
+            routed.shares,
+            ends,
+            sizes,
+            time.time(),
+            members=routed.members,
+        )
+        header, now_s = self.outbox.without_known(header), time.monotonic()
+        change = plan and self.memory.change_of(plan, header.shares, routed.report_offsets, now_s)
+        if not (header.shares or (plan and self.memory.needs_record(plan))):
+            if plan is not None and change is not None:
+                self.memory.count(change)
+                self.memory.origins.pass_over(plan.origins + plan.passed)
+            return 0
+        if self.outbox.queues.named_count:
+            withdrawals = change.update.withdrawals if change else ()
+            withdrawn = Counter(one.queue for one in withdrawals) if withdrawals else {}
+            counts = [(one.queue, one.count) for one in header.shares]
+            self._check_room(counts, size_bytes, withdrawn, is_group=bool(routed.members))
+        if change is not None:
+            change.update.nonce = nonce
+        number = self._write(header, chunks, change, now_s)
+        for at, stored in enumerate(chunks if header.shares else ()):
+            self.cache.put((number, at), stored)
+        return number
+
+    def _write(self, header: RecordHeader, chunks: list[bytes], change: Change | None, now_s: float) -> int:
+        self.store.check_room()
+        header = self.outbox.stage(header, now_s)
+        if change is not None:
+            self.memory.stage(header.number, change)
+        self.store.put(StoredRecord(header, chunks, change and change.update))
+        size_bytes = sum(header.chunk_sizes)
+        if header.shares and size_bytes <= JOINT_SIZE_BYTES_MAX:
+            self.on_small_record(self.turn_s())  # at once, before the thread can take the record alone
+        if change is not None:
+            size_bytes += change.update.size_bytes
+        self._outstanding[header.number] = size_bytes
+        self._outstanding_bytes += size_bytes
+        return header.number
+
+    def _check_write_queue(self, size_bytes: int) -> None:
+        if len(self._outstanding) >= OUTSTANDING_MAX or (
+            self._outstanding and self._outstanding_bytes + size_bytes > OUTSTANDING_SIZE_BYTES_MAX
+        ):
+            raise BusyError(
+                "the outbox write queue is full",
+                seen=len(self._outstanding),
+                limit=OUTSTANDING_MAX,
+                remedy="Retry after `retry_after_s`.",
+                retry_after_s=BUSY_RETRY_AFTER_S,
+            )
+
+    def _check_room(
+        self,
+        counts: Iterable[tuple[int, int]],
+        size_bytes: int,
+        withdrawn: Mapping[int, int],
+        is_group: bool = False,
+    ) -> None:
+        outbox = self.outbox
+        for number, added in counts:
+            if (queue := outbox.queues[number]).refuses:
+                count = added - withdrawn.get(number, 0)
+                if is_group:  # its members are tried alone, and only their refusals count
+                    if queue.held_count + added > queue.defined.settings.backlog_max:
+                        raise BusyError("the group does not fit")  # an empty queue takes any one batch
+                    outbox.usage.check_room(outbox.bounds, outbox.queues, queue, added, size_bytes)
+                    continue
+                try:
+                    outbox.usage.check_room(outbox.bounds, outbox.queues, queue, count, size_bytes)
+                except BusyError:
+                    consumed = self.consumers.of(queue)
+                    consumed.refused += 1
+                    consumed.last_refused = Refused(count, size_bytes, self.turn_s())
+                    if consumed.take_found_empty():  # a digest may now have something for its webhook
+                        self.on_backlog(queue)
+                    self.refused[queue.tenant] += 1
+                    outbox.overflowing.add(queue)
+                    raise
+
+    # ---- storms --------------------------------------------------------------------------------
+
+    def keep_storm(self, matched: Matched) -> Steps[None]:
+        """Do `keep` for a publication of any size, and wait for the commit."""
+        tenant = tenant_of(matched.publisher)
+        yield from self.timers.report_before(matched)
+        budget = self._storms[tenant] = Budget(
+            self.outbox.bounds.routing_bytes_max, lambda: sum(one.size_bytes for one in self._storms.values())
+        )
+        writer = StormWriter(self.outbox.reserve_number(), _new_nonce(), self.run, self.cache)
+        try:
+            yield self.earlier_have_ended()  # what it builds on must not be taken back
+            yield from self._write_storm(matched, budget, writer)
+        except Exception:
+            self._end_storm(tenant)
+            yield from self._discard(writer)
+            raise
+        self._end_storm(tenant)
+        yield from self._discard(writer)
+
+    def _write_storm(self, matched: Matched, budget: Budget, writer: StormWriter) -> Steps[None]:
+        outbox, dedup = self.outbox, StormDeduplication(matched, self.intake, self.memory, budget)
+        record = StormRecord(matched, self.intake, dedup, budget)
+        yield from record.plan()
+        tenant, content = tenant_of(matched.publisher), (matched[:3], record.counts, outbox.queues.revision)
+        # Check now, or a batch that waits for room would be written with each retry. Only an earlier attempt
+        # knows the size with events and texts, and whether a resent batch has the same matches as before.
+        if (refused := self._refused_storms.get(tenant)) is not None and refused.content == content:
+            self._check_room(refused.counts, refused.size_bytes, dedup.withdrawn)
+        known = outbox.queues_with(*matched[:3])
+        counts = [one for one in (+record.counts).items() if one[0] not in known]
+        self._check_room(counts, record.size_bytes_min, dedup.withdrawn)
+        yield from record.build(writer.add)
+        yield from writer.flush() if writer.ends else writer.add(copy.copy(_NO_ROWS))
+        header = RecordHeader(
+            writer.number, *matched[:3], record.shares, writer.ends, writer.sizes, time.time()
+        )
+        header, now_s = outbox.without_known(header), time.monotonic()
+        yield from dedup.complete(header.shares, record.report_offsets)
+        if is_stored := bool(header.shares or dedup.updates or dedup.ranks):
+            counts = [(one.queue, one.count) for one in header.shares]
+            self._refused_storms[tenant] = _Built(content, counts, writer.size_bytes)
+            self._check_room(counts, writer.size_bytes, dedup.withdrawn)
+            del self._refused_storms[tenant]
+            if dedup.updates:
+                self.consumers.paused_tenants.add(tenant)
+                yield from writer.add_alerts(dedup.updates, self.memory.table.written_ahead)
+            yield from self._commit_storm(
+                StoredRecord(header, [writer.first], dedup.last_update(writer.nonce)), now_s
+            )
+            writer.committed()
+        yield from dedup.apply(writer.nonce if is_stored else None)
+        outbox.apply_bounds(outbox.queues[share.queue] for share in header.shares)
+        for share in record.left_out:
+            outbox.not_stored(outbox.queues[share.queue], share.count)
+
+    def _commit_storm(self, record: StoredRecord, now_s: float) -> Steps[None]:
+        self.store.check_room()
+        number = self.outbox.stage(record.header, now_s).number
+        if record.alerts is not None:
+            self.memory.stage(number, Change(record.alerts))
+        self.store.put(record)
+        self._outstanding[number] = 0
+        yield from awaited(partial(self._when_shown.__setitem__, number))
+
+    def _discard(self, writer: StormWriter) -> Steps[None]:
+        if not (yield from writer.discard()):  # its tenant must not wait for the disk to recover
+            with contextlib.suppress(BusyError):  # after thousands, the next start deletes the rest
+                self.runner.check_room(line := Line("sweep", name="chunks"))
+                self.runner.start(line, writer.discard_later())
+
+    def _end_storm(self, tenant: str) -> None:
+        self.consumers.resume(tenant)
+        del self._storms[tenant]
+
+    # ---- commits -------------------------------------------------------------------------------
+
+    def on_record(self, number: int, error: StoreError | None) -> None:
+        """Show a committed record to its queues, or take back one that has failed."""
+        self._outstanding_bytes -= self._outstanding.pop(number)
+        if error is None:
+            now_s = time.monotonic()
+            if number in self._when_shown:
+                grown = self.outbox.show(number)
+                self.memory.committed(number)
+            else:
+                grown = self.outbox.committed(number, lambda: self.memory.committed(number))
+            for queue, count in grown:
+                if queue.definition is None:
+                    self.sender.wake(queue)
+                    continue
+                consumed = self.consumers.of(queue)
+                consumed.queued.add(count, now_s)
+                consumed.leases.ages.note_successors()
+                if 0 < consumed.last_refused.added_count <= count:
+                    consumed.last_refused = Refused()
+                self.consumers.wake(queue)
+                if consumed.take_found_empty() or queue.waiting_count - queue.dead_count <= count:
+                    self.on_backlog(queue)
+        else:
+            self._failure = error if self._outstanding else None
+            self.memory.failed()
+            self.outbox.failed(number)
+            self.cache.forget(number)
+            if not self._outstanding:
+                self.store.resume()
+        if (done := self._when_shown.pop(number, None) or self._when_kept.pop(number, None)) is not None:
+            done(error)
+        else:
+            self.on_kept(number, error)
+
+
+def _new_nonce() -> int:
+    return 1 << 62 | secrets.randbits(62)

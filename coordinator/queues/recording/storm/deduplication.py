@@ -1,0 +1,239 @@
+"""Decides in steps which matches of a storm are reported.
+
+Each alert of a key and a subscription is judged by itself, from all events of that key. So a bucket has some
+keys, or some subscriptions of one key, and `decide` gives the same result as for the whole publication.
+The new state counts only from the commit, so nothing ever has to be taken back.
+"""
+
+from __future__ import annotations
+
+import time
+from array import array
+from collections import Counter, deque
+from collections.abc import Sequence
+from itertools import islice
+from typing import NamedTuple
+
+import numpy as np
+
+from pubsub_cluster.alerts.columns import NO_KEY, Alerts, Mask
+from pubsub_cluster.alerts.decision import Decision
+from pubsub_cluster.alerts.packing import pack
+from pubsub_cluster.alerts.timeline import Offers
+from pubsub_cluster.base import grouping
+from pubsub_cluster.base.arrays import I4, I8, U8
+from pubsub_cluster.base.grouping import lengths_of, with_end
+from pubsub_cluster.base.tenants import tenant_of
+from pubsub_cluster.coordinator.queues.backlog.stored import StoredShare
+from pubsub_cluster.coordinator.queues.deduplication.digested import Digested, digest_changes
+from pubsub_cluster.coordinator.queues.deduplication.memory import Memory, added_counts
+from pubsub_cluster.coordinator.queues.recording.storm.buckets import (
+    Bucket,
+    Buckets,
+    ranges,
+    sorted_into,
+)
+from pubsub_cluster.coordinator.queues.recording.storm.budget import Budget
+from pubsub_cluster.coordinator.queues.recording.storm.known import ALERT_SIZE_BYTES, KnownAlerts
+from pubsub_cluster.coordinator.queues.routing.intake import Matched, QueueIntake, Reports
+from pubsub_cluster.coordinator.queues.store.state.jobs import Update
+from pubsub_cluster.coordinator.steps import Steps
+
+OFFER_SIZE_BYTES = 150  # while `decide` runs
+REPORT_SIZE_BYTES = 16  # its match, its queue, and its places in the order of buckets and in its share
+CLEARED_SIZE_BYTES = REPORT_SIZE_BYTES + 8
+WITHDRAWAL_SIZE_BYTES = 160
+KEY_SIZE_BYTES = 120  # of a pack's Python objects
+STEP_WITHDRAWALS = 1_024
+KEY_MATCHES = 4  # reading or packing a key's state is as much work as so many matches
+
+
+class _Part(NamedTuple):
+    """The changed alerts of a bucket that concerns digests, packed once their sequences are known."""
+
+    bucket: Bucket
+    after: Alerts
+    is_kept: Mask
+    digested: Digested
+
+
+class StormDeduplication:
+    """What one storm means to the queues that deduplicate.
+
+    Attributes
+    ----------
+    updates : list of Update
+        To be written ahead, after `complete`.
+    withdrawn : Counter of int
+        The notifications that leave each queue, after `decide`.
+    ranks : bytes
+        See `Update`.
+    """
+
+    def __init__(self, matched: Matched, intake: QueueIntake, memory: Memory, budget: Budget) -> None:
+        self._matched, self._intake, self._memory, self._budget = matched, intake, memory, budget
+        self._origins, self.ranks = memory.unseen_origins(matched) or [], b""
+        # A clearing has no match, but the complement of its index among the cleared events and rows.
+        self._match, self._queue = array("i"), array("I")
+        self._cleared_event, self._cleared_row = array("i"), array("i")
+        self._parts: deque[_Part] = deque()
+        self._figures: Counter[tuple[str, int]] = Counter()
+        self._added: Counter[int] = Counter()  # new alerts by queue
+        self._leaves: dict[tuple[int, int], bool] = {}  # by queue and sequence, for the present keys
+        self.updates: list[Update] = []
+        self.withdrawn: Counter[int] = Counter()
+
+    def __len__(self) -> int:
+        return len(self._match)
+
+    def take(self, indices: I8) -> Reports:
+        """Return some of the reports, which are in no order."""
+        matches, match = self._matched.matches, np.frombuffer(self._match, np.int32)[indices].astype(np.int64)
+        event, row, is_cleared = matches.events_of(match), np.empty(len(match), np.int32), match < 0
+        row[~is_cleared], cleared = matches.rows[match[~is_cleared]], ~match[is_cleared]
+        event[is_cleared] = np.frombuffer(self._cleared_event, np.int32)[cleared]
+        row[is_cleared] = np.frombuffer(self._cleared_row, np.int32)[cleared]
+        return Reports(event, row, np.frombuffer(self._queue, np.uint32)[indices], is_cleared)
+
+    def decide(self, offer_counts: I8) -> Steps[None]:
+        """Find the reports, given each event's number of offers."""
+        if not self._origins:
+            return
+        self._judge = judge = yield from self._memory.judge(self._matched, self._intake, self._added)
+        self._figures.update({one[:2]: one[2] for one in judge.lateness.figures})
+        self.ranks = judge.lateness.ranks
+        for source_idx, source in enumerate(judge.policies.sources[tenant_of(self._matched.publisher)]):
+            keys = yield from self._memory.keys_by(source, self._matched)
+            yield None
+            yield from self._decide_by(source_idx, keys, offer_counts)
+
+    def _decide_by(self, source_idx: int, keys: U8, offer_counts: I8) -> Steps[None]:
+        matches, handles = self._matched.matches, self._matched.catalogue.columns.handle
+        distinct, key_idx, counts = np.unique(keys, return_inverse=True, return_counts=True)
+        by_key, starts = key_idx.argsort(kind="stable"), counts.cumsum() - counts
+        of_events = 1 + np.maximum(offer_counts, lengths_of(matches.offsets))
+        weights, bounds = np.add.reduceat(of_events[by_key], starts), with_end(starts, len(keys))
+        stored = np.zeros(len(distinct), np.int64)
+        for some in ranges(len(distinct)):
+            stored[some] = yield from self._memory.table.count_bounds(distinct[some])
+            yield None
+        weights += stored + KEY_MATCHES * (weights > counts)
+        buckets = Buckets(weights)
+        by_bucket = yield from sorted_into(
+            buckets,
+            len(matches.rows),
+            lambda match: buckets.of(key_idx[matches.events_of(match)], handles.take(matches.rows[match])),
+        )
+        for bucket in buckets:
+            if not bucket.part:
+                self._leaves, known = {}, KnownAlerts(self._memory.table, self._budget)
+                own = distinct[bucket.items][stored[bucket.items] > 0]
+                yield from known.read(own, int(stored[bucket.items].sum()), bucket.part_count)
+            events = np.sort(by_key[bounds[bucket.items.start] : bounds[bucket.items.stop]])
+            yield from self._decide_bucket(
+                bucket, known, source_idx, events, keys[events], by_bucket.of(bucket)
+            )
+            yield None
+            if bucket.part == bucket.part_count - 1:
+                for unchanged in known.rewritten():
+                    self._add_update(unchanged)
+                    yield None
+
+    def _decide_bucket(
+        self, bucket: Bucket, known: KnownAlerts, source_idx: int, events: I8, keys: U8, chosen: I8
+    ) -> Steps[None]:
+        matched, memory, policies = self._matched, self._memory, self._judge.policies
+        rows = matched.matches.rows[chosen]
+        self._budget.check(OFFER_SIZE_BYTES * int(self._intake.queue_counts(matched, rows, True).sum()))
+        at, queue = self._intake.offered(matched, rows)
+        slots = policies.slots(queue)
+        is_own = (slots < len(policies)) & (policies.source[slots] == source_idx)
+        if self._judge.lateness.late:
+            is_own &= self._judge.lateness.counts(
+                policies.order[slots], matched.matches.events_of(chosen)[at]
+            )
+        at, queue, slots = at[is_own], queue[is_own], slots[is_own]
+        event = events.searchsorted(matched.matches.events_of(chosen))[at]
+        offers = Offers(event, memory.identities(matched.catalogue, rows[at]), queue, slots)
+        alerts = yield from known.of(bucket.part, keys, offers)
+        found = yield from self._judge.decide(alerts, keys, events, offers)
+        assert found is not None  # a bucket has no limit of its own
+        decision, cleared = found
+        known.take(bucket.part, decision)
+        is_kept = memory.within_limit(decision, self._added)
+        for name, number, count in memory.figures_of(decision, queue, queue[keys[event] == NO_KEY], is_kept):
+            self._figures[name, number] += count
+        if decision.after.size:
+            self._add_part(bucket, decision, is_kept)
+        self._budget.take(REPORT_SIZE_BYTES * int(decision.is_notified.sum()))
+        self._match.frombytes(chosen[at[decision.is_notified]].astype(np.int32).tobytes())
+        self._queue.frombytes(queue[decision.is_notified].tobytes())
+        if cleared is not None:
+            self._budget.take(CLEARED_SIZE_BYTES * len(cleared.row))
+            self._match.frombytes(
+                (~len(self._cleared_row) - np.arange(len(cleared.row), dtype=np.int32)).tobytes()
+            )
+            self._queue.frombytes(cleared.queue.tobytes())
+            self._cleared_event.frombytes(cleared.event.astype(np.int32).tobytes())
+            self._cleared_row.frombytes(cleared.row.tobytes())
+
+    def _add_part(self, bucket: Bucket, decision: Decision, is_kept: Mask) -> None:
+        after = decision.after
+        self._added.update(dict(added_counts(decision, is_kept)))
+        if (digested := digest_changes(decision, len(self))) is None:
+            self._add_update(after.take(is_kept))
+            return
+        size_bytes = (ALERT_SIZE_BYTES + 1) * after.size + sum(column.nbytes for column in digested)
+        self._budget.take(size_bytes + WITHDRAWAL_SIZE_BYTES * len(digested.earlier))
+        self._count_withdrawn(after, digested)
+        self._parts.append(_Part(bucket, after, is_kept, digested))
+
+    def _add_update(self, alerts: Alerts) -> None:
+        if alerts.size:
+            update = Update(array("Q", grouping.distinct(alerts.key).tobytes()), pack(alerts))
+            self._budget.take(update.size_bytes + KEY_SIZE_BYTES * len(update.packs.keys))
+            self.updates.append(update)
+
+    def _count_withdrawn(self, after: Alerts, digested: Digested) -> None:
+        """A notification leaves unless one of its alerts stays, which may be in another bucket of its key."""
+        columns = after.queue[digested.was_waiting], digested.earlier, after.sequence[digested.was_waiting]
+        for number, sequence, kept in zip(*(column.tolist() for column in columns), strict=True):
+            before = self._leaves.get((number, sequence))
+            leaves = self._leaves[number, sequence] = before is not False and kept != sequence
+            self.withdrawn[number] += leaves - bool(before)
+
+    def complete(self, shares: Sequence[StoredShare], offsets: I4) -> Steps[None]:
+        """Make the rest of the `updates`, given the place of each report in its queue's share."""
+        successors, parts = self._memory.successors(shares, time.monotonic()), self._parts
+        while parts:
+            part = parts.popleft()
+            successors.add(part.after, part.digested, offsets)
+            self._budget.release(ALERT_SIZE_BYTES * part.after.size)
+            self._add_update(part.after.take(part.is_kept))
+            yield None
+            # One notification may have subscriptions in several buckets of its key.
+            if not parts or parts[0].bucket.items != part.bucket.items:
+                withdrawals = successors.take_withdrawals()
+                while some := list(islice(withdrawals, STEP_WITHDRAWALS)):
+                    self.updates.append(Update(withdrawals=some))
+                    yield None
+        successors.finish()
+
+    def last_update(self, nonce: int) -> Update | None:
+        """Return the update that is stored with the record, if any queue deduplicates."""
+        return Update(nonce=nonce, origins=self._origins, ranks=self.ranks) if self._origins else None
+
+    def apply(self, nonce: int | None) -> Steps[None]:
+        """Change the digests once the record with this nonce is committed, or if none is needed."""
+        memory, has_withdrawn = self._memory, False
+        for (name, number), count in self._figures.items():
+            memory.add_figure(name, number, count)
+        if nonce is None:
+            memory.origins.pass_over(self._origins)
+            return
+        while self.updates:
+            has_withdrawn |= bool(withdrawals := self.updates.pop().withdrawals)
+            memory.withdraw(withdrawals)
+            yield None
+        if has_withdrawn:
+            memory.withdrawn_nonces.append(nonce)

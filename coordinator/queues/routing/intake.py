@@ -1,0 +1,566 @@
+"""Turns a publication's matches into a record: finds the queues of each owner, and builds the chunks."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from itertools import accumulate, compress, pairwise
+from typing import NamedTuple
+
+import numpy as np
+import numpy.typing as npt
+
+from pubsub_cluster.alerts.ordering import Positions
+from pubsub_cluster.base.arrays import I4, I8, U4, U8
+from pubsub_cluster.base.errors import LimitError
+from pubsub_cluster.base.grouping import (
+    distinct_by_queue,
+    is_uniform,
+    lengths_of,
+    mixed,
+    run_starts,
+    with_end,
+)
+from pubsub_cluster.base.tenants import prefix_of, tenant_of, unqualified
+from pubsub_cluster.coordinator.notifications.notifications import Merged
+from pubsub_cluster.coordinator.notifications.rows import build_rows
+from pubsub_cluster.coordinator.queues.backlog.chunks import Chunk, cut_rows, texts_of
+from pubsub_cluster.coordinator.queues.backlog.queues import Queue, Queues
+from pubsub_cluster.coordinator.queues.backlog.stored import StoredMember, StoredShare
+from pubsub_cluster.coordinator.queues.routing.endings import Endings
+from pubsub_cluster.coordinator.queues.routing.routes import Routes
+from pubsub_cluster.coordinator.steps import Steps
+from pubsub_cluster.protocol.pushes import split_text
+from pubsub_cluster.protocol.queues import Key
+from pubsub_cluster.shm.catalogue import CatalogueReader
+
+RECORD_SIZE_BYTES_MAX = 256 << 20  # an event for a million owners with UUID names and ids takes a third
+PERSONAL_TEXT_BYTES_MAX = 64 << 20  # of one record, for the `include` of personal queues
+CHUNK_SIZE_BYTES = 8 << 10  # what reading one notification costs, and what a dead letter keeps on the disk
+MATCH_SIZE_BYTES = 32
+# An event with more owners than this is spread over chunks, if its rows in each are that many times its size.
+SPLIT_ROWS, SPLIT_SIZE_RATIO = 1_024, 16
+_INCLUDED = ("metadata", "expr")  # in the order of `RuleTexts`
+AT_ONCE_MATCHES_MAX = 1 << 15  # a publication that is more work than this is a storm
+# These take about as long as one match: a row's places in so many queues, and so many bytes of events.
+PLACES_PER_MATCH, EVENT_BYTES_PER_MATCH = 16, 64
+_INTEGER_BOUNDS, _INTEGER_SIZES = np.array([1 << 7, 1 << 8, 1 << 16]), np.array([1, 2, 3, 5])  # MessagePack
+RuleTexts = Callable[[CatalogueReader, I4, bool], Iterable[tuple[bytes | None, bytes | None] | None]]
+"""Yields the metadata and the expression of catalogue rows, and None at the end of a step of reading."""
+
+
+def _no_keys(_: Key) -> Steps[U8]:
+    yield from ()
+    return np.zeros(0, np.uint64)
+
+
+class Member(NamedTuple):
+    """One of several publications that are delivered together, and the index of its first event among all."""
+
+    publisher: str
+    batch_id: str
+    fingerprint: int
+    first_event: int
+
+
+class Matched(NamedTuple):
+    """A matched publication.
+
+    Attributes
+    ----------
+    publisher : str
+        Qualified.
+    fingerprint : int
+        Of the batch's content. Other content under a used batch id is a new publication.
+    owner_count : int
+        Of the catalogue.
+    events_json : callable
+        Returns the JSON of events by their indices.
+    version : int
+        Of the catalogue.
+    keys_of : callable
+        Returns a hash of each event's key, or 0.
+    size_bytes : int
+        Of all events, as they were published.
+    members : sequence of Member
+        If it stands for several publications of one tenant. It is then named after the first.
+    positions_of : callable
+        Returns where each event stands in the order of an attribute, given the present time.
+    """
+
+    publisher: str
+    batch_id: str
+    fingerprint: int
+    matched_at: int
+    matches: Merged
+    catalogue: CatalogueReader
+    owner_count: int
+    events_json: Callable[[list[int]], list[bytes]]
+    version: int = 0
+    keys_of: Callable[[Key], Steps[U8]] = _no_keys
+    size_bytes: int = 0
+    endings: Endings | None = None
+    members: Sequence[Member] = ()
+    positions_of: Callable[[str, int], Steps[Positions]] | None = None
+
+    def publications(self) -> Sequence[Member]:
+        """Return the members, or the one publication as such."""
+        return self.members or [Member(*self[:3], 0)]
+
+    def first_events(self) -> I8:
+        """Return the first event of each member."""
+        return np.array([one.first_event for one in self.members])
+
+    def members_of(self, events: I8) -> I8:
+        """Return the index of each event's member."""
+        return self.first_events().searchsorted(events, "right") - 1
+
+
+class QueueMatches(NamedTuple):
+    """Indices of a publication's matches, ascending, each with the number of a queue that deduplicates."""
+
+    match: I8
+    queue: U4
+
+
+class Reports(NamedTuple):
+    """What the queues that deduplicate get. Of one event and state, handles ascend."""
+
+    event: I8
+    row: I4
+    queue: U4
+    is_cleared: npt.NDArray[np.bool_]
+
+
+class Routed(NamedTuple):
+    """The notifications of a publication that some queue takes, and each queue's part.
+
+    The parts in `left_out` are too large to store, and count as dropped. `report_offsets` has, for each
+    report, the place of its notification in its queue's part.
+    """
+
+    chunks: list[Chunk]
+    shares: list[StoredShare]
+    left_out: Sequence[StoredShare] = ()
+    report_offsets: I8 = np.zeros(0, np.int64)
+    members: Sequence[StoredMember] = ()
+
+
+class QueueIntake:
+    """Routes matches to queues.
+
+    Queues that take every match share one row for each event and owner. A queue that deduplicates has rows
+    of its own, because they list fewer subscriptions.
+    """
+
+    def __init__(self, queues: Queues, rule_texts: RuleTexts) -> None:
+        self._queues, self._rule_texts = queues, rule_texts
+        self._routes = Routes(queues, lambda owner: tuple(q for q in queues.taking(owner) if not q.filters))
+        self._filtering = Routes(queues, lambda owner: tuple(q for q in queues.taking(owner) if q.filters))
+
+    def is_storm(self, matched: Matched) -> bool:
+        """Return whether a publication has too many matches, or queues for them, to be routed at once."""
+        rows, queue_count = matched.matches.rows, len(self._queues.of_tenant(tenant_of(matched.publisher)))
+        if len(rows) * queue_count <= AT_ONCE_MATCHES_MAX:
+            return False
+        return bool(
+            len(rows) > AT_ONCE_MATCHES_MAX
+            or self.queue_counts(matched, rows, filters=True).sum() > AT_ONCE_MATCHES_MAX
+            or self.queue_counts(matched, rows, filters=False).sum() > AT_ONCE_MATCHES_MAX * PLACES_PER_MATCH
+        )
+
+    def queue_counts(self, matched: Matched, rows: I4, filters: bool) -> I8:
+        """Return how many queues take each catalogue row: of those that deduplicate, or of the others."""
+        queues, tenant = self._queues, tenant_of(matched.publisher)
+        count = queues.filtering_count(tenant)
+        count, routes = (
+            (count, self._filtering) if filters else (len(queues.of_tenant(tenant)) - count, self._routes)
+        )
+        of_all = sum(queue.filters == filters for queue in queues.taking_all(tenant))
+        if count == of_all:
+            return np.full(len(rows), of_all)
+        owner = matched.catalogue.columns.owner.take(rows)
+        return of_all + routes.sizes(routes.of_owners(owner, matched.catalogue, matched.owner_count))
+
+    def measure(self, matched: Matched, plain: I8, reports: Reports) -> tuple[int, dict[int, int]]:
+        """Return a close lower bound of the bytes of some matches' rows, without building them.
+
+        Also return the notifications of each queue.
+        """
+        matches, catalogue, tenant = matched.matches, matched.catalogue, tenant_of(matched.publisher)
+        plain = plain[self.queue_counts(matched, matches.rows[plain], filters=False) > 0]
+        size_bytes, skip_bytes = 0, len(prefix_of(tenant))
+        for event, rows in (reports[:2], (matches.events_of(plain), matches.rows[plain])):
+            key = np.sort((event << 32) + catalogue.columns.owner.take(rows))
+            key = key[run_starts(key)]
+            numbers = np.append(key >> 32, catalogue.columns.handle.take(rows).view(np.int64))
+            size_bytes += int(_INTEGER_SIZES[_INTEGER_BOUNDS.searchsorted(numbers, "right")].sum())
+            size_bytes += int(catalogue.id_sizes(rows).sum()) + (1 - skip_bytes) * len(rows)
+            size_bytes += int(catalogue.columns.owner_name_size.take(key & 0xFFFFFFFF).sum())
+            size_bytes += (4 - skip_bytes) * len(key)
+        counts = dict.fromkeys(self._plain_of_all(tenant), len(key))
+        if len(key) and len(self._queues.of_tenant(tenant)) - self._queues.filtering_count(tenant) > len(
+            counts
+        ):
+            route = self._routes.of_owners(key.astype(np.int32), catalogue, matched.owner_count)
+            numbers, selected = np.unique(self._routes.expand(route)[1], return_counts=True)
+            counts.update(zip(numbers.tolist(), selected.tolist(), strict=True))
+        notification = (
+            2 * ((reports.event << 32) + catalogue.columns.owner.take(reports.row)) + reports.is_cleared
+        )
+        return size_bytes, counts | distinct_by_queue(reports.queue, notification)
+
+    def _plain_of_all(self, tenant: str) -> list[int]:
+        return [one.number for one in self._queues.taking_all(tenant) if one.is_open and not one.filters]
+
+    def has_personal_texts(self, matched: Matched) -> bool:
+        """Return whether any personal queue of the publisher's tenant has `include`."""
+        queues = self._queues.of_tenant(tenant_of(matched.publisher))
+        return any(one.definition and one.definition.settings.include and one.is_personal for one in queues)
+
+    def offered(self, matched: Matched, rows: I4) -> QueueMatches:
+        """Return which of some matched rows concern the queues that deduplicate."""
+        tenant = tenant_of(matched.publisher)
+        of_all = np.array([q.number for q in self._queues.taking_all(tenant) if q.filters], np.uint32)
+        match, queue = np.arange(len(rows)).repeat(len(of_all)), of_all[None].repeat(len(rows), 0).ravel()
+        if len(rows) and self._queues.filtering_count(tenant) > len(of_all):
+            owner = matched.catalogue.columns.owner.take(rows)
+            selected = self._filtering.expand(
+                self._filtering.of_owners(owner, matched.catalogue, matched.owner_count)
+            )
+            match, queue = np.append(match, selected[0]), np.append(queue, selected[1])
+            order = match.argsort(kind="stable")
+            match, queue = match[order], queue[order]
+        return QueueMatches(match, queue)
+
+    def takes(self, matched: Matched, queue: U4, rows: I4) -> npt.NDArray[np.bool_]:
+        """Return whether each of some queues, which deduplicate, takes the owner of its row."""
+        tenant, routes = tenant_of(matched.publisher), self._filtering
+        of_all = {one.number for one in self._queues.taking_all(tenant) if one.filters}
+        if not len(rows) or self._queues.filtering_count(tenant) == len(of_all):
+            return np.ones(len(rows), np.bool_)
+        owner = matched.catalogue.columns.owner.take(rows)
+        route = routes.of_owners(owner, matched.catalogue, matched.owner_count).tolist()
+        own = {number: {one.number for one in routes[number]} for number in set(route)}
+        return np.array(
+            [one in of_all or one in own[at] for one, at in zip(queue.tolist(), route, strict=True)]
+        )
+
+    def route(self, matched: Matched, reports: Reports | None = None) -> Steps[Routed | None]:
+        """Return what is to be stored, if anything; raises `LimitError`."""
+        if not (len(matched.matches.rows) or (reports and len(reports.row))):
+            return None
+        everything, text_bytes = np.arange(len(matched.matches.rows)), dict[str | None, int]()
+        routed = yield from self.route_some(matched, everything, reports, (), text_bytes)
+        if text_bytes and (excluded := too_large(text_bytes)):
+            routed = yield from self.route_some(matched, everything, reports, excluded, {})
+        return routed
+
+    def route_some(
+        self,
+        matched: Matched,
+        plain: I8,
+        reports: Reports | None,
+        excluded: Collection[str | None],
+        text_bytes: dict[str | None, int],
+    ) -> Steps[Routed | None]:
+        """Route the matches `plain` to the queues that take every match, and `reports` to their own.
+
+        Personal queues with `include` are left out if their owner is `excluded`. For the others, the size of
+        their texts is added to `text_bytes`, by owner.
+        """
+        matches, catalogue, tenant = matched.matches, matched.catalogue, tenant_of(matched.publisher)
+        queues = self._queues
+        plain_count = len(queues.of_tenant(tenant)) - queues.filtering_count(tenant)
+        reports = reports if reports is not None and len(reports.row) else None
+        if not (reports or (plain_count and len(plain))):
+            return None
+        of_all = self._plain_of_all(tenant)
+        chosen, route = plain if of_all else plain[:0], None
+        if plain_count > len(of_all):
+            owner = catalogue.columns.owner.take(matches.rows[plain])
+            route = self._routes.of_owners(owner, catalogue, matched.owner_count)
+            if not of_all:
+                chosen, route = plain[route > 0], route[route > 0]
+        plain_size = len(chosen)
+        is_one_queue = reports is not None and not plain_size and is_uniform(reports.queue)
+        is_cleared = None
+        if reports is not None and reports.is_cleared.any():
+            is_cleared = np.append(np.zeros(plain_size, np.bool_), reports.is_cleared)
+        if reports is not None and is_one_queue:  # it has all rows, as a queue that takes every match does
+            event, rows, of_all, route, reports = (
+                reports.event,
+                reports.row,
+                [reports.queue.item(0)],
+                None,
+                None,
+            )
+        else:
+            event, rows = matches.events_of(chosen), matches.rows[chosen]
+        if reports is not None:
+            event, rows = np.concatenate((event, reports.event)), np.concatenate((rows, reports.row))
+            route = None if route is None else np.append(route, np.zeros(len(reports.row), np.int32))
+        if not len(rows):
+            return None
+        owner = catalogue.columns.owner.take(rows)
+        key = (event << 32) + owner
+        if is_cleared is not None:  # an event's clearings precede its matches, in a notification of their own
+            key = 2 * key - is_cleared
+        if reports is None:
+            order = key.argsort(kind="stable")  # so that handles stay ascending
+            first = run_starts(key[order])
+        else:
+            queue_of = np.append(np.zeros(plain_size, np.uint32), reports.queue)  # 0 for the shared rows
+            order = np.lexsort((queue_of, key))
+            first = run_starts(key[order], queue_of[order])
+        event, offsets, rows = event[order[first]], with_end(first, len(rows)), rows[order]
+
+        starts = run_starts(event)
+        indices, counts = event[starts].tolist(), lengths_of(with_end(starts, len(event)))
+        texts, member = matched.events_json(indices), np.zeros(len(starts), np.int64)
+        if matched.members:  # from here on, events are numbered within their own publications
+            member = matched.members_of(event[starts])
+            event = event - matched.first_events()[member].repeat(counts)
+            indices = event[starts].tolist()
+        event_bytes = np.fromiter(map(len, texts), np.int64, len(texts))
+        match_counts = lengths_of(offsets)
+        row_bytes = MATCH_SIZE_BYTES * match_counts
+        totals = event_bytes + np.add.reduceat(row_bytes, starts)
+        hashes = mixed(
+            event.astype(np.uint64) + np.add.reduceat(mixed(catalogue.columns.handle.take(rows)), first)
+        )
+        size_bytes, digest = int(totals.sum()), int(hashes.sum())
+        shares = [StoredShare(number, len(event), size_bytes, None, digest) for number in of_all]
+        row_offsets = np.arange(len(first)) if is_one_queue else None
+        if route is not None or reports is not None:
+            sizes = np.repeat(event_bytes, counts) + row_bytes
+            route = None if route is None else route[order[first]]
+        if reports is not None:
+            row_queue = queue_of[order[first]]
+            shares, row_offsets = _shares_by_queue(row_queue, of_all, sizes, hashes, size_bytes)
+        report_offsets = np.empty(0 if row_offsets is None else len(order), np.int64)
+        if row_offsets is not None:
+            report_offsets[order] = row_offsets.repeat(match_counts)
+        if route is not None and route.any():
+            shares += self._selected(route, sizes, hashes, size_bytes)
+        if not shares:
+            return None
+
+        skip_bytes = len(prefix_of(tenant))
+        built = build_rows(event, owner[order[first]], offsets, rows, catalogue, skip_bytes)
+        origins = [(unqualified(one[0]), one[1], matched.matched_at) for one in matched.publications()]
+        chunks = [
+            Chunk(
+                *origins[member.item(events.start)],
+                dict(zip(indices[events], texts[events], strict=True)),
+                *cut_rows(*built, own),
+                version=matched.version,
+            )
+            for events, own in _chunks(starts, counts, event_bytes, totals, member)
+        ]
+        if is_cleared is not None:
+            handles = catalogue.columns.handle.take(rows)
+            _mark_cleared(chunks, is_cleared[order].nonzero()[0], offsets, event, handles)
+        left_out = yield from self._include(
+            chunks, shares, catalogue, rows, skip_bytes, offsets, excluded, text_bytes
+        )
+        members = (
+            _stored_members(matched.members, shares, member.repeat(counts), hashes) if matched.members else ()
+        )
+        return Routed(chunks, shares, left_out, report_offsets[plain_size:], members)
+
+    def _selected(self, route: I4, sizes: I8, hashes: np.ndarray, size_bytes_max: int) -> list[StoredShare]:
+        """Return the shares of the queues that select owners, given each notification's route."""
+        order = np.argsort(route, kind="stable")
+        starts = run_starts(route[order])
+        places = order.astype(np.uint32).tobytes()
+        by_queue: dict[Queue, list[tuple[bytes, int, int]]] = {}
+        for number, (start, stop), size_bytes, digest in zip(
+            route[order[starts]].tolist(),
+            pairwise([*(4 * starts).tolist(), len(places)]),
+            np.add.reduceat(sizes[order], starts).tolist(),
+            np.add.reduceat(hashes[order], starts).tolist(),
+            strict=True,
+        ):
+            for queue in self._routes[number]:
+                by_queue.setdefault(queue, []).append((places[start:stop], size_bytes, digest))
+        shares = []
+        for queue, parts in by_queue.items():
+            own, size_bytes, digest = parts[0]
+            if len(parts) > 1:
+                own = np.sort(np.frombuffer(b"".join([part[0] for part in parts]), np.uint32)).tobytes()
+                size_bytes, digest = sum(part[1] for part in parts), sum(part[2] for part in parts) % 2**64
+            if queue.is_open:
+                shares.append(
+                    StoredShare(queue.number, len(own) // 4, min(size_bytes, size_bytes_max), own, digest)
+                )
+        return shares
+
+    def _include(
+        self,
+        chunks: list[Chunk],
+        shares: list[StoredShare],
+        catalogue: CatalogueReader,
+        rows: I4,
+        skip_bytes: int,
+        offsets: I8,
+        excluded: Collection[str | None],
+        text_bytes: dict[str | None, int],
+    ) -> Steps[list[StoredShare]]:
+        """Add the texts that queues include; return the excluded shares, which are removed from `shares`."""
+        including, left_out, personal = [], {}, dict[str | None, int]()
+        for share in shares if self._queues.named_count else ():
+            queue = self._queues[share.queue]
+            if queue.definition is None or not (include := queue.definition.settings.include):
+                continue
+            if queue.is_personal and queue.sole_owner in excluded:
+                left_out[share.queue] = share
+            else:
+                including.append((share, include))
+        if left_out:
+            shares[:] = [share for share in shares if share.queue not in left_out]
+        if including:
+            added = yield from self._add_texts(chunks, including, catalogue, rows, skip_bytes, offsets)
+            for share, _ in including:
+                share.size_bytes += (size_bytes := int(added[_places(share)].sum()))
+                if (queue := self._queues[share.queue]).is_personal:  # one owner's queues share their texts
+                    personal[queue.sole_owner] = max(personal.get(queue.sole_owner, 0), size_bytes)
+            for owner, size_bytes in personal.items():
+                text_bytes[owner] = text_bytes.get(owner, 0) + size_bytes
+        return list(left_out.values())
+
+    def _add_texts(
+        self,
+        chunks: list[Chunk],
+        including: Sequence[tuple[StoredShare, Sequence[str]]],
+        catalogue: CatalogueReader,
+        rows: I4,
+        skip_bytes: int,
+        offsets: I8,
+    ) -> Steps[I8]:
+        """Put the texts into the chunks; return the bytes that each notification has added."""
+        match_counts = np.diff(offsets)
+        wanted = np.zeros((len(_INCLUDED), len(match_counts)), np.bool_)  # by field and notification
+        for share, include in including:
+            for field in include:
+                wanted[_INCLUDED.index(field), _places(share)] = True
+        needs_expr = bool(wanted[_INCLUDED.index("expr")].any())
+        wanted = wanted.repeat(match_counts, axis=1)  # now by match
+        id_bounds, id_text = catalogue.subscription_ids(rows, skip_bytes)
+        ids = split_text(id_bounds.tolist(), id_text)
+        match, read = np.flatnonzero(wanted.any(axis=0)), []
+        for one in self._rule_texts(catalogue, rows[match], needs_expr):
+            if one is None:
+                yield None
+            else:
+                read.append(one)
+        chunk_of_match, added = _chunks_of(chunks, offsets, match).tolist(), [0] * len(rows)
+        for index, field in enumerate(_INCLUDED):
+            kept: list[dict[str, bytes]] = [{} for _ in chunks]
+            found = zip(match.tolist(), chunk_of_match, read, strict=True)
+            for at, chunk, texts in compress(found, wanted[index, match].tolist()):
+                if (text := texts[index]) is not None and ids[at] not in kept[chunk]:
+                    kept[chunk][ids[at]] = text
+                    added[at] += len(text)
+            for holder, own in zip(chunks, kept, strict=True):
+                setattr(holder, field, texts_of(own))
+        return np.add.reduceat(np.array(added, np.int64), offsets[:-1])
+
+
+def _chunks_of(chunks: Sequence[Chunk], offsets: I8, match: I8) -> I8:
+    """Return the chunk of each of some matches, given the first match of each row."""
+    return offsets[list(accumulate([one.row_count for one in chunks]))].searchsorted(match, "right")
+
+
+def _mark_cleared(chunks: Sequence[Chunk], match: I8, offsets: I8, event: I8, handles: U8) -> None:
+    """Enter some matches as clearings, given each row's first match and event, and each match's handle."""
+    columns = (
+        _chunks_of(chunks, offsets, match),
+        event[offsets.searchsorted(match, "right") - 1],
+        handles[match],
+    )
+    for chunk, index, handle in zip(*[one.tolist() for one in columns], strict=True):
+        chunks[chunk].cleared.setdefault(index, set()).add(handle)
+
+
+def too_large(text_bytes: Mapping[str | None, int]) -> set[str | None]:
+    """Return the owners to exclude, so that personal queues add at most `PERSONAL_TEXT_BYTES_MAX`.
+
+    One owner's queue must not make a publication too large to store.
+    """
+    excess, excluded = sum(text_bytes.values()) - PERSONAL_TEXT_BYTES_MAX, set[str | None]()
+    for owner in sorted(text_bytes, key=text_bytes.__getitem__, reverse=True) if excess > 0 else ():
+        excluded.add(owner)
+        if (excess := excess - text_bytes[owner]) <= 0:
+            break
+    return excluded
+
+
+def rows_per_copy(event_bytes: int) -> int:
+    """Return for how many rows it is worth storing an event once more."""
+    return max(SPLIT_ROWS, SPLIT_SIZE_RATIO * event_bytes // MATCH_SIZE_BYTES)
+
+
+def _shares_by_queue(
+    row_queue: U4, of_all: Sequence[int], sizes: I8, hashes: U8, size_bytes_max: int
+) -> tuple[list[StoredShare], I8]:
+    """Return the shares of rows by their queue, where 0 is `of_all`; and each row's place in its share."""
+    order = np.argsort(row_queue, kind="stable")
+    starts = run_starts(row_queue[order])
+    places, shares = order.astype(np.uint32), []
+    for number, (start, stop), size_bytes, digest in zip(
+        row_queue[order[starts]].tolist(),
+        pairwise([*starts.tolist(), len(order)]),
+        np.minimum(np.add.reduceat(sizes[order], starts), size_bytes_max).tolist(),
+        np.add.reduceat(hashes[order], starts).tolist(),
+        strict=True,
+    ):
+        own = places[start:stop].tobytes() if len(starts) > 1 else None
+        for queue in [number] if number else of_all:
+            shares.append(StoredShare(queue, stop - start, size_bytes, own, digest))
+    offsets = np.empty(len(order), np.int64)
+    offsets[order] = np.arange(len(order)) - starts.repeat(lengths_of(with_end(starts, len(order))))
+    return shares, offsets
+
+
+def _stored_members(
+    members: Sequence[Member], shares: Sequence[StoredShare], member: I8, hashes: U8
+) -> list[StoredMember]:
+    """Return what recognises each member if it is resent alone, given each row's member and hash."""
+    stored, every = [StoredMember(*one[:3], []) for one in members], np.arange(len(member), dtype=np.uint32)
+    places = np.frombuffer(b"".join([one.places or every.tobytes() for one in shares]), np.uint32)
+    queue = np.array([one.queue for one in shares]).repeat([one.count for one in shares])
+    starts = run_starts(queue, member[places])
+    columns = member[places[starts]], queue[starts], np.add.reduceat(hashes[places], starts)
+    for at, number, digest in zip(*[column.tolist() for column in columns], strict=True):
+        stored[at].digests.append((number, digest))
+    return stored
+
+
+def _places(share: StoredShare) -> slice | np.ndarray:
+    """Return the index of a share's notifications among those of its record."""
+    return slice(None) if share.places is None else np.frombuffer(share.places, np.uint32)
+
+
+def _chunks(starts: I8, counts: I8, event_bytes: I8, totals: I8, member: I8) -> Iterator[tuple[slice, slice]]:
+    """Yield the events and rows of each chunk, given each event's first row, row count, sizes and member."""
+    cuts = [*run_starts((totals.cumsum() - totals) // CHUNK_SIZE_BYTES, member).tolist(), len(starts)]
+    bounds = [*starts.tolist(), int(starts[-1] + counts[-1])]
+    for first, stop in pairwise(cuts):
+        last, start, end = stop - 1, bounds[first], bounds[stop]  # a large event ends its chunk
+        step = rows_per_copy(int(event_bytes[last]))
+        for cut in range(bounds[last] + step, end, step):
+            yield slice(first, stop), slice(start, cut)
+            first, start = last, cut
+        yield slice(first, stop), slice(start, end)
+
+
+def check_record_size(size_bytes: int) -> None:
+    """Raise `LimitError` if a record of at least this size cannot be stored."""
+    if size_bytes > RECORD_SIZE_BYTES_MAX:
+        raise LimitError(
+            "the batch's durable notifications exceed the size limit",
+            seen=size_bytes,
+            limit=RECORD_SIZE_BYTES_MAX,
+            remedy="Publish fewer events at a time. What queues `include` counts too.",
+            limit_name="RECORD_SIZE_BYTES_MAX",
+        )

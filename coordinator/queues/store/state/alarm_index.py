@@ -1,0 +1,83 @@
+"""The table ``alarms``, which finds the rows of ``alerts`` that have a queue's open or pending alarms.
+
+Its entries follow from the rows, and change with them. The *place* of open alarms is their key. That of
+pending ones is when their wait began, and not when it ends, so a change of the settings changes no entry.
+A damaged row leaves its entries behind, so only those of existing rows count.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Iterable, Sequence
+
+from pubsub_cluster.alerts.columns import COOLING, HELD, OPEN
+from pubsub_cluster.alerts.packing import Packs, alarms_of
+from pubsub_cluster.coordinator.queues.store.state.jobs import Ranges, Waits
+from pubsub_cluster.coordinator.queues.store.state.schema import (
+    IS_VISIBLE,
+    Totals,
+    as_json,
+    decode_integers,
+    integers,
+    signed,
+)
+from pubsub_cluster.coordinator.storage.sqlite_checks import insert_rows
+
+Entry = tuple[int, int, int, int]
+_FIELDS = ", ".join(f"json_extract(value, '$[{at}]')" for at in range(4))
+_IS_LISTED = f"(queue, alarm, place, row) IN (SELECT {_FIELDS} FROM json_each(?))"
+_OWN = f"alarms CROSS JOIN alerts ON number = row WHERE queue = ? AND alarm = ? AND {IS_VISIBLE}"
+
+
+def entries_of(numbers: Sequence[int], packs: Packs) -> list[Entry]:
+    """Return the entries of some rows."""
+    keys = signed(packs.keys)
+    return [
+        (queue, alarm, keys[at] if alarm == OPEN else began, numbers[at])
+        for at, queue, alarm, began in alarms_of(packs.values)
+    ]
+
+
+def insert(connection: sqlite3.Connection, entries: list[Entry], waits: Waits) -> None:
+    """Store entries, and add those of pending alarms to `waits`."""
+    insert_rows(connection, "alarms", entries)
+    for queue, alarm, began in {entry[:3] for entry in entries if entry[1] != OPEN}:
+        waits.widen({(queue, alarm): (began, began)})
+
+
+def delete(connection: sqlite3.Connection, entries: list[Entry]) -> None:
+    """Delete entries."""
+    if entries:
+        connection.execute(f"DELETE FROM alarms WHERE {_IS_LISTED}", [as_json(entries)])
+
+
+def has_all(connection: sqlite3.Connection, entries: list[Entry]) -> bool:
+    """Return whether these entries can be found."""
+    query = f"SELECT count(*) FROM alarms WHERE {_IS_LISTED}"
+    return not entries or connection.execute(query, [as_json(entries)]).fetchone()[0] == len(entries)
+
+
+def waits_of(connection: sqlite3.Connection, queues: Iterable[int], totals: Totals) -> Waits:
+    """Return the waits of some queues."""
+    first, found = f"SELECT CAST(place AS INTEGER) FROM {_OWN} ORDER BY place", Waits()
+    for own in [(queue, alarm) for queue in queues for alarm in (HELD, COOLING)]:
+        parameters = 2 * (*own, as_json(totals.open_storms))
+        if None not in (
+            ends := connection.execute(f"SELECT ({first}), ({first} DESC)", parameters).fetchone()
+        ):
+            found[own] = ends
+    return found
+
+
+def select(
+    connection: sqlite3.Connection, column: str, ranges: Ranges, count_max: int, totals: Totals
+) -> list[int]:
+    """Return a column of the first entries in some ranges."""
+    query = f"SELECT {column} FROM {_OWN} AND place BETWEEN ? AND ? ORDER BY place LIMIT ?"
+    found: list[int] = []
+    for queue, alarm, low, high in ranges:
+        parameters = queue, alarm, as_json(totals.open_storms), low, high, count_max - len(found)
+        found += decode_integers(
+            connection.execute(f"SELECT {integers(column)} FROM ({query})", parameters).fetchone()[0]
+        )
+    return found

@@ -1,0 +1,76 @@
+"""The stored form of the newest rank of each key, and its statements; see `newest`."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Sequence
+
+import numpy as np
+
+from pubsub_cluster.base.arrays import I8, U8
+from pubsub_cluster.base.grouping import mixed
+from pubsub_cluster.coordinator.queues.store.state.jobs import DropNewest, MoveNewest
+from pubsub_cluster.coordinator.queues.store.state.schema import LISTED, as_json
+
+# SQL compares the bytes of `until`, the last second in which an entry counts, so it is big-endian and first.
+ENTRY = np.dtype([("until", ">u4"), ("check", "<u4"), ("key", "<i8"), ("rank", "<i8")])
+_SIZE = ENTRY.itemsize
+
+
+def entries_of(keys: I8, ranks: I8, until_s: int) -> bytes:
+    """Return the entries of some signed keys."""
+    entries = np.empty(len(keys), ENTRY)
+    entries["until"], entries["key"], entries["rank"] = until_s, keys, ranks
+    entries["check"] = _checks(entries)
+    return entries.tobytes()
+
+
+def by_key(data: bytes) -> dict[int, bytes]:
+    """Split entries; of several for one key, the last counts."""
+    return dict(
+        zip(
+            np.frombuffer(data, ENTRY)["key"].tolist(), np.frombuffer(data, f"V{_SIZE}").tolist(), strict=True
+        )
+    )
+
+
+def intact(data: bytes) -> tuple[bytes, int]:
+    """Return the entries that are not damaged, and how many are."""
+    entries = np.frombuffer(data, ENTRY, len(data) // _SIZE)
+    kept = entries[entries["check"] == _checks(entries)]
+    return kept.tobytes(), len(entries) - len(kept) + bool(len(data) % _SIZE)
+
+
+def _checks(entries: np.ndarray) -> U8:
+    key, rank, until = (entries[name].astype(np.uint64) for name in ("key", "rank", "until"))
+    return ~mixed(mixed(mixed(key) + rank) + until) >> np.uint64(32)
+
+
+def read(connection: sqlite3.Connection, keys: Sequence[int]) -> bytes:
+    """Return the table's entries of some keys, unchecked."""
+    query = f"SELECT group_concat(hex(value), '') FROM newest WHERE key IN {LISTED}"
+    return bytes.fromhex(connection.execute(query, [as_json(keys)]).fetchone()[0] or "")
+
+
+def read_journal(connection: sqlite3.Connection) -> list[tuple[int, bytes]]:
+    """Return the journal's rows, the oldest first and unchecked."""
+    query = "SELECT number, ifnull(CAST(value AS BLOB), x'') FROM newest_journal ORDER BY number"
+    return connection.execute(query).fetchall()
+
+
+def move(connection: sqlite3.Connection, job: MoveNewest) -> None:
+    """Put entries into the table, and delete the journal's rows that it now covers."""
+    connection.execute(
+        f"INSERT OR REPLACE INTO newest "
+        f"SELECT value, substr(?, 1 + {_SIZE} * key, {_SIZE}) FROM json_each(?)",
+        (job.entries, as_json(np.frombuffer(job.entries, ENTRY)["key"].tolist())),
+    )
+    connection.execute("DELETE FROM newest_journal WHERE number <= ?", (job.through,))
+
+
+def drop(connection: sqlite3.Connection, job: DropNewest) -> None:
+    """Delete the expired entries among some keys."""
+    some = "SELECT key FROM newest WHERE key >= ? ORDER BY key LIMIT "
+    (job.following,) = connection.execute(f"SELECT ({some} 1 OFFSET ?)", (job.first, job.count)).fetchone()
+    statement = f"DELETE FROM newest WHERE key IN ({some} ?) AND value < ?"
+    connection.execute(statement, (job.first, job.count, job.now_s.to_bytes(4)))

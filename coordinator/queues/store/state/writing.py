@@ -1,0 +1,226 @@
+"""Changes the alert state within a transaction of the outbox."""
+
+from __future__ import annotations
+
+import contextlib
+import copy
+import sqlite3
+from collections import Counter
+from collections.abc import Iterator, Sequence
+
+import msgspec
+
+from pubsub_cluster.alerts.packing import Packs, alert_counts
+from pubsub_cluster.coordinator.queues.store.state import alarm_index, newest_rows
+from pubsub_cluster.coordinator.queues.store.state.jobs import (
+    Correction,
+    DropNewest,
+    DropWithdrawals,
+    EndStorm,
+    Page,
+    Removal,
+    Tally,
+    Trim,
+    Update,
+)
+from pubsub_cluster.coordinator.queues.store.state.schema import (
+    IS_VISIBLE,
+    LISTED,
+    MARK_CHECKSUM,
+    ORIGINS_KEPT,
+    Totals,
+    as_json,
+    read_rows,
+    sealed,
+    signed,
+)
+from pubsub_cluster.coordinator.storage.sqlite_checks import (
+    SQLITE_ERRORS,
+    DamagedError,
+    insert_rows,
+    is_damage,
+)
+
+# Of one `EndStorm`. The pages that it writes must fit the reserve.
+DELETED_ROWS, DELETED_SIZE_BYTES, DELETED_MARKS = 1_024, 1 << 20, 16_384
+
+_MARK = (
+    f"INSERT OR REPLACE INTO alert_marks SELECT *, {MARK_CHECKSUM} "
+    "FROM (SELECT number, ? AS nonce, ? AS is_new FROM alerts WHERE {})"
+)
+_COUNT = (
+    "INSERT INTO alert_counts SELECT CAST(key AS INTEGER), value FROM json_each(?) WHERE true "
+    "ON CONFLICT (queue) DO UPDATE SET count = count + excluded.count"
+)
+
+
+class MalformedError(DamagedError):
+    """The tables of the alert state cannot be written. The transaction can be repeated after a `Reset`."""
+
+
+@contextlib.contextmanager
+def writing(connection: sqlite3.Connection, totals: Totals, tally: Tally) -> Iterator[Writer]:
+    """Yield a writer, whose `totals` the caller must store afterwards; raises `MalformedError`."""
+    try:
+        yield (writer := Writer(connection, copy.copy(totals), tally))
+        writer.store_counts()
+    except SQLITE_ERRORS as error:
+        if is_damage(error) or isinstance(error, sqlite3.IntegrityError):  # a row has a number of the future
+            raise MalformedError(str(error)) from error
+        raise
+
+
+class Writer:
+    """The changes of one transaction. Counts follow the rows that are really added and deleted."""
+
+    def __init__(self, connection: sqlite3.Connection, totals: Totals, tally: Tally) -> None:
+        self._connection, self.totals, self._tally = connection, totals, tally
+
+    def update(self, updates: Sequence[Update]) -> None:
+        """Store the updates of records. Of a key that changes again, only the last state is written."""
+        replaced, keys, values = set[int](), list[int](), list[bytes]()
+        for update in reversed(updates):
+            for key, value in zip(*update.packs, strict=True):
+                if key not in replaced:
+                    keys.append(key)
+                    values.append(value)
+            if update.rows:
+                self._delete(f"number IN {LISTED}", as_json(update.rows))
+            else:
+                replaced.update(update.keys)
+        if replaced:
+            self._delete(f"key IN {LISTED}", as_json(signed(replaced)))
+        self._append(Packs(keys, values))
+        insert_rows(
+            self._connection,
+            "newest_journal",
+            [(one.ranks_number, one.ranks) for one in updates if one.ranks],
+        )
+        for update in updates:
+            self._add_withdrawals(update)
+            self._close_storm(update.nonce)
+        self._add_origins(
+            [one for update in updates for one in update.origins],
+            [one for update in updates for one in update.passed],
+        )
+
+    def write_ahead(self, update: Update) -> None:
+        """Store a storm's update, which does not count yet."""
+        totals, nonce, last = self.totals, update.nonce, self.totals.last_number
+        if nonce not in totals.open_storms:
+            totals.open_storms += (nonce,)
+        parameters = nonce, False, as_json(signed(update.keys)), as_json(totals.open_storms)
+        self._connection.execute(_MARK.format(f"key IN {LISTED} AND {IS_VISIBLE}"), parameters)
+        self._append(update.packs)
+        self._connection.execute(_MARK.format("number > ?"), (nonce, True, last))
+        self._add_withdrawals(update)
+
+    def remove(self, job: Removal) -> None:
+        """Carry out a job that adds no data. The store does a `Reset` itself, outside the transaction."""
+        match job:
+            case Trim():
+                self._trim(job)
+            case Correction(self.totals.reset_count, rows, alerts):
+                self.totals.row_count += rows
+                self._tally.alerts.update(dict(alerts))
+            case DropNewest():
+                newest_rows.drop(self._connection, job)
+            case EndStorm():
+                job.is_done = self._end_storm(job.nonce)
+            case DropWithdrawals(nonces):
+                self._connection.execute(
+                    f"DELETE FROM withdrawals WHERE nonce IN {LISTED}", [as_json(nonces)]
+                )
+
+    def recount(self, counts: Counter[int]) -> None:
+        """Replace the stored counts."""
+        self._connection.execute("DELETE FROM alert_counts")
+        self.totals.pair_count = self.totals.counts_checksum = 0
+        self._tally.alerts, self._tally.is_reset = counts, True
+
+    def store_counts(self) -> None:
+        """Add the tally to the stored counts, once and last."""
+        if changes := {queue: count for queue, count in self._tally.alerts.items() if count}:
+            self._connection.execute(_COUNT, [as_json(changes)])
+            self.totals.pair_count += sum(changes.values())
+            self.totals.counts_checksum += sum([queue * count for queue, count in changes.items()])
+        if fewer := [queue for queue, count in changes.items() if count < 0]:
+            statement = f"DELETE FROM alert_counts WHERE queue IN {LISTED} AND count = 0"
+            self._connection.execute(statement, [as_json(fewer)])
+
+    def _append(self, packs: Packs) -> None:
+        first = self.totals.last_number + 1
+        self.totals.last_number += len(packs.keys)
+        self._insert(range(first, first + len(packs.keys)), packs)
+
+    def _insert(self, numbers: Sequence[int], packs: Packs) -> None:
+        if numbers:
+            rows = list(zip(numbers, signed(packs.keys), map(sealed, packs.keys, packs.values), strict=True))
+            insert_rows(self._connection, "alerts", rows)
+            alarm_index.insert(self._connection, alarm_index.entries_of(numbers, packs), self._tally.waits)
+            self.totals.row_count += len(rows)
+            self._tally.alerts.update(alert_counts(packs.values))
+
+    def _delete(self, condition: str, *parameters: object) -> Page:
+        """Delete rows, and return them."""
+        page = read_rows(self._connection, condition, parameters)
+        if numbers := page.numbers + page.damaged:
+            self._connection.execute(f"DELETE FROM alerts WHERE number IN {LISTED}", [as_json(numbers)])
+            alarm_index.delete(self._connection, alarm_index.entries_of(page.numbers, page.packs))
+            self.totals.row_count -= len(numbers)
+            self._tally.alerts.subtract(alert_counts(page.packs.values))
+            self._tally.damaged_count += len(page.damaged)
+        return page
+
+    def _trim(self, job: Trim) -> None:
+        page = self._delete(f"number IN {LISTED}", as_json(list(job.values)))
+        numbers, keys, values = [], [], []
+        for number, key, stored in zip(page.numbers, *page.packs, strict=True):
+            is_current = job.sizes.get(number, len(stored)) == len(stored)
+            job.has_conflict |= not is_current
+            if (value := job.values.get(number) if is_current else stored) is not None:
+                numbers.append(number)
+                keys.append(key)
+                values.append(value)
+        self._insert(numbers, Packs(keys, values))
+
+    def _end_storm(self, nonce: int) -> bool:
+        connection, has_failed = self._connection, nonce in self.totals.open_storms
+        some = "number IN (SELECT number FROM alert_marks WHERE nonce = ? AND is_new = ? ORDER BY 1 LIMIT ?)"
+        query = f"SELECT total(length(value)), count(*) FROM alerts WHERE {some}"
+        size_bytes, found = connection.execute(query, (nonce, has_failed, DELETED_ROWS)).fetchone()
+        count = (
+            DELETED_ROWS
+            if size_bytes <= DELETED_SIZE_BYTES
+            else 1 + int(found * DELETED_SIZE_BYTES / size_bytes)
+        )
+        self._delete(some, nonce, has_failed, count)
+        connection.execute(f"DELETE FROM alert_marks WHERE {some}", (nonce, has_failed, count))
+        connection.execute(f"DELETE FROM alert_marks WHERE {some}", (nonce, not has_failed, DELETED_MARKS))
+        if connection.execute("SELECT 1 FROM alert_marks WHERE nonce = ? LIMIT 1", (nonce,)).fetchone():
+            return False
+        if has_failed:
+            self.remove(DropWithdrawals([nonce]))
+            self._close_storm(nonce)
+        return True
+
+    def _close_storm(self, nonce: int) -> None:
+        if nonce in self.totals.open_storms:
+            self.totals.open_storms = tuple(one for one in self.totals.open_storms if one != nonce)
+
+    def _add_withdrawals(self, update: Update) -> None:
+        if update.withdrawals:
+            value = sealed(update.nonce, msgspec.msgpack.encode(update.withdrawals))
+            self._connection.execute("INSERT INTO withdrawals VALUES (?, ?)", (update.nonce, value))
+
+    def _add_origins(self, origins: list[int], passed: list[int]) -> None:
+        counts = self.totals.origin_counts
+        slots = {
+            2 * (at % ORIGINS_KEPT) + kind: origin
+            for kind, own in enumerate((origins, passed))
+            for at, origin in enumerate(signed(own), counts[kind])
+        }
+        if slots:
+            statement = "INSERT OR REPLACE INTO origins SELECT CAST(key AS INTEGER), value FROM json_each(?)"
+            self._connection.execute(statement, [as_json(slots)])
+            self.totals.origin_counts = counts[0] + len(origins), counts[1] + len(passed)
