@@ -28,6 +28,7 @@ from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.base.tenants import Scope, check_label, qualified
 from pubsub_cluster.coordinator.access.rules import Principal
 from pubsub_cluster.coordinator.access.webhook_accounts import WebhookAccounts
+from pubsub_cluster.coordinator.queues import commands
 from pubsub_cluster.coordinator.queues.backlog.queues import (
     NO_SECRET,
     Definition,
@@ -36,9 +37,7 @@ from pubsub_cluster.coordinator.queues.backlog.queues import (
     unknown_queue,
 )
 from pubsub_cluster.coordinator.queues.backlog.stored import Command
-from pubsub_cluster.coordinator.queues.consuming.searches import Search
 from pubsub_cluster.coordinator.queues.consuming.webhook_feed import WebhookFeed
-from pubsub_cluster.coordinator.queues.deduplication.open_alarms import AlarmListing
 from pubsub_cluster.coordinator.queues.figures import describe
 from pubsub_cluster.coordinator.queues.service import DurableService, line_of
 from pubsub_cluster.coordinator.queues.store.command_log import digest_of
@@ -122,9 +121,9 @@ class QueueHandler:
                     identity, message, queue, consumers.dead_letters(queue, identity, message.request, page)
                 )
             case "replay" | "purge":
-                leases = consumers.of(queue := self.find(asked.name, scope)).leases
-                change = (leases.replay if action == "replay" else leases.purge)(page.sequences)
-                steps = self._change_dead(identity, message, queue, change, digest)
+                queue = self.find(asked.name, scope)
+                change = commands.change_dead(self.durable, queue, action == "replay", page.sequences)
+                steps = self._change_dead(identity, message, change, digest)
                 self._start(identity, message, queue, steps, line_of(queue))
             case "active":
                 queue = self.find(asked.name, scope)
@@ -210,22 +209,11 @@ class QueueHandler:
         digest: str,
     ) -> Steps[None]:
         """List, skip or discard waiting notifications. A change is answered once it is stored."""
-        durable, only_asks_end = self.durable, action == "skip" and not options.sequences
-        if options.through is None and (action == "discard" or only_asks_end):
-            yield durable.accepted_are_answered(queue.tenant)  # or they would refill what is discarded
-            yield durable.timers.have_reported(queue.tenant)
-        if action == "discard" and queue.filters:  # the owner may have left
-            durable.expiry.request()
-        search = Search(durable.consumers.of(queue).leases, durable.cache, action, options)
-        try:
-            yield from search.run()
-        finally:
-            if search.count and queue in durable.outbox.queues:
-                self._wake(queue)
+        search = yield from commands.search(self.durable, queue, action, options)
         result = {"count": search.count, "next": search.next, "through": search.through}
         if action == "waiting":
-            durable.consumers.list_waiting(queue, identity, message.request, search)
-        elif only_asks_end:
+            self.durable.consumers.list_waiting(queue, identity, message.request, search)
+        elif commands.asks_only_for_end(action, options):
             self._respond(identity, message, result, None)
         else:
             self._answer_when_stored(identity, message, Command(digest, result))
@@ -233,28 +221,18 @@ class QueueHandler:
     def _list_alarms(
         self, identity: bytes, message: Message, queue: Queue, options: Waiting, scope: Scope
     ) -> Steps[None]:
-        durable = self.durable
-        assert durable.rules is not None
         if scope.owner is not None:  # a reported subscription may have been given to another owner since
             if options.owner not in (None, scope.owner):
                 raise ForbiddenError(
                     "this account is bound to another owner", limit=scope.owner, remedy="Omit `owner`."
                 )
             options = replace(options, owner=scope.owner)
-        listing = AlarmListing(queue, options, durable.memory, durable.rules)
-        result = yield from listing.run(durable.runner, durable.recorder.earlier_have_ended)
+        result = yield from commands.open_alarms(self.durable, queue, options)
         self._respond(identity, message, result, None)
 
-    def _change_dead(
-        self, identity: bytes, message: Message, queue: Queue, change: Steps[int], digest: str
-    ) -> Steps[None]:
+    def _change_dead(self, identity: bytes, message: Message, change: Steps[int], digest: str) -> Steps[None]:
         count = yield from change
-        self._wake(queue)
         self._answer_when_stored(identity, message, Command(digest, {"count": count}))
-
-    def _wake(self, queue: Queue) -> None:
-        self.durable.consumers.wake(queue)
-        self.feed.touch(queue)
 
     # ---- changes, which are answered once they are stored --------------------------------------
 
@@ -418,7 +396,7 @@ class QueueHandler:
             self.accounts.suspend_if_revoked(queue)
             if action == "resume" or has_new_timing:
                 self.durable.reschedule(queue, ends_delays=True)
-            self._wake(queue)
+            self.durable.wake(queue)
 
         def answer() -> None:
             result = self._changed(queue, before.secret)
@@ -429,7 +407,7 @@ class QueueHandler:
     def _changed(self, queue: Queue, known_secret: str | None) -> dict[str, Any]:
         """Return the description of a changed queue, with its secret if that is new."""
         self.accounts.suspend_if_revoked(queue)  # while the change was being stored
-        self._wake(queue)
+        self.durable.wake(queue)
         result, secret = describe(self.durable, queue, time.monotonic(), True), queue.defined.secret
         return result if secret in (None, known_secret) else result | {"secret": secret}
 

@@ -119,7 +119,7 @@ class DurableService:
     Attributes
     ----------
     on_backlog : callable
-        Called with a named queue that had no backlog and now has one.
+        Called with a named queue that has changed, or had no backlog and now has one.
     accepted_are_answered : callable
         See `PublishHandler`.
     """
@@ -375,10 +375,14 @@ class DurableService:
         def steps(leases: Leases) -> Steps[None]:
             yield from leases.lanes.reschedule(ends_delays)
             if queue in self.outbox.queues:
-                self.consumers.wake(queue)
-                self.on_backlog(queue)
+                self.wake(queue)
 
         self.runner.start(line_of(queue), steps(self.consumers.of(queue).leases))
+
+    def wake(self, queue: Queue) -> None:
+        """Tell a named queue's consumers, or its webhook's sender, that it has changed."""
+        self.consumers.wake(queue)
+        self.on_backlog(queue)
 
     def follow_injected(self, at_us: int) -> Steps[None]:
         """Release the digests that a batch's injected time makes due, before the batch is answered."""

@@ -52,7 +52,7 @@ TINY = {
     "events.batches": {"LIVE_MATCHES_MAX": (16,)},
     "events.clear_when": {"TASK_EVENTS": (4,)},
     "events.publish_queue": {"SMALL_EVENTS_MAX": (3,), "WAITING_MAX": (8,)},
-    "handlers.erase": {"REQUEST_S_MAX": (0.002,)},
+    "queues.commands": {"ERASURE_S_MAX": (0.002,)},
     "handlers.publish": {"COUNTED_MATCHES_MAX": (40,)},
     "identities": {"SLICE_ROWS": (8,)},
     "notifications.rows": {"SCATTERED_ROWS_MIN": (1,)},
