@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import logging
 import math
 import time
 from collections.abc import Callable, Iterator
@@ -50,6 +51,7 @@ from pubsub_cluster.coordinator.queues.backlog.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.queues.consuming.webhook_feed import WebhookFeed
 from pubsub_cluster.coordinator.queues.figures import queue_status
 from pubsub_cluster.coordinator.queues.service import DurableService
+from pubsub_cluster.coordinator.queues.store.catalogue_mark import CatalogueMark
 from pubsub_cluster.coordinator.queues.store.outbox_store import OutboxStore
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.runner import Runner
@@ -82,6 +84,8 @@ from pubsub_cluster.protocol.webhook_policy import AddressPolicy
 from pubsub_cluster.registry.clock import Clock
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.system.cpus import pinnable_cpus
+
+log = logging.getLogger("pubsub_cluster.coordinator")
 
 
 class Transports(NamedTuple):
@@ -215,6 +219,8 @@ class Components:
         """Open the outbox, and complete a restore before any client can connect."""
         data_dir, policy = self.resources.data_dir, AddressPolicy(self.config.webhook_allow)
         outbox = OutboxStore(data_dir, self.config.durability, self.store.was_interrupted)
+        registry, lineage = self.registry, self.store.lineage
+        outbox.catalogue_now = lambda: CatalogueMark(lineage, registry.version, registry.next_handle)
         if (summary := finish_restore(data_dir, self.store.lineage, outbox, policy.check)) is not None:
             self.access = AccessControl(Accounts(data_dir))
             report_restore(self._jobs, summary, self.admin_log)
@@ -240,6 +246,9 @@ class Components:
             clock,
         )
         self.durable.accepted_are_answered = lambda tenant: self.publishing.accepted_are_answered(tenant)
+        self._earlier_mark = mark = outbox.catalogue
+        if mark is not None and mark.lineage != self.store.lineage:
+            self._earlier_mark, is_log_new = None, True
         if is_log_new:
             self.durable.note_new_change_log()
         self.receivers = ReceiverHandler(self.durable, self.delivery.keep, self.commands.send)
@@ -335,6 +344,19 @@ class Components:
             layouts=self.layouts,
             multicast=self.multicast,
         )
+
+    def skip_lost_changes(self) -> None:
+        """After recovery, keep the handles and versions that the outbox knows from being used again."""
+        if (mark := self._earlier_mark) is None:
+            return
+        if mark.version > self.registry.version:
+            log.warning(
+                "the change log ends at version %d, but the outbox has seen version %d: the later changes of "
+                "subscriptions are lost, and so are their alerts. Use `backup --full` for copies",
+                self.registry.version,
+                mark.version,
+            )
+        self.registry.continue_after(mark.version, mark.next_handle)
 
     def _is_publishing(self, now_s: float) -> bool:
         return self.publishing.is_in_use(now_s)

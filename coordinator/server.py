@@ -115,6 +115,7 @@ class Coordinator:
         parts.backend.spawn(TUNER, 0.0)
         self._spawn_due(time.monotonic())  # workers start up during recovery
         is_indexed = parts.building.resume(parts.maintenance.recover(self._serve_children))
+        parts.skip_lost_changes()
         parts.store.start()
         self._read_ahead()
         parts.durable.start()

@@ -266,6 +266,7 @@ def finish_restore(
             if file.facts.get("lineage") != lineage:  # it was never installed, and recovery removes it
                 return None
             summary = service_state.install(service_state.state_in(file), data_dir, outbox, check_webhook)
+            outbox.store_catalogue_mark()  # or the next start would take the new lineage for a foreign one
     except StoreError as error:
         raise StoreError(
             f"the queues and accounts of a restore could not be added: {error.condition}",

@@ -533,6 +533,10 @@ class Registry:
     def start_at(self, version: int, next_handle: int) -> None:
         """Set the current version, and prevent reuse of earlier versions and handles."""
         self.version = version
+        self.continue_after(version, next_handle)
+
+    def continue_after(self, version: int, next_handle: int) -> None:
+        """Give new changes later versions than this, and new subscriptions no earlier handle."""
         self.staging.next_version = max(self.staging.next_version, version + 1)
         self.staging.next_handle = max(self.staging.next_handle, next_handle)
 

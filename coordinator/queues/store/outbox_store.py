@@ -40,11 +40,13 @@ from pubsub_cluster.coordinator.queues.backlog.stored import (
 )
 from pubsub_cluster.coordinator.queues.store import (
     alert_reset,
+    catalogue_mark,
     command_log,
     outbox_format,
     outbox_migration,
     thinning,
 )
+from pubsub_cluster.coordinator.queues.store.catalogue_mark import CatalogueMark
 from pubsub_cluster.coordinator.queues.store.outbox_format import CHUNK_BITS, OutboxState, StoredRecord
 from pubsub_cluster.coordinator.queues.store.state import newest_rows, reading
 from pubsub_cluster.coordinator.queues.store.state.jobs import (
@@ -134,7 +136,7 @@ class Shrink(NamedTuple):
 
 Addition: TypeAlias = StoredRecord | AddQueue | Definition | AddChunks | Update | MoveNewest
 Deletion: TypeAlias = RemoveQueue | Checkpoint | RemoveChunks | Removal
-_Write: TypeAlias = Addition | Deletion | MergeRecords
+_Write: TypeAlias = Addition | Deletion | MergeRecords | CatalogueMark
 _OfAlerts: TypeAlias = Update | MoveNewest | Removal
 Job: TypeAlias = Addition | Deletion | ReadChunks | ThinChunks | MergeRecords | Shrink | Vacuum | Read
 
@@ -190,6 +192,8 @@ class OutboxStore:
         Releasable pages after the last deletion.
     state : OutboxState
         As of the last commit.
+    catalogue : CatalogueMark or None
+        As of the last commit. Each commit stores what `catalogue_now` returns, if that is newer.
     health : StoreHealth
         While writes fail, it has the error "the outbox of durable receivers could not be written".
 
@@ -210,6 +214,7 @@ class OutboxStore:
         self.free_pages, self._has_lost_alerts = 0, False
         self._alerts_lock = threading.Lock()  # their tables must not vanish during a read
         self._tallies: list[Tally] = []  # not yet reported
+        self.catalogue_now: Callable[[], CatalogueMark] | None = None
         if not self.path.exists():
             self._marks.outbox_committed(0)
         with self._file.explained("opened"), contextlib.ExitStack() as on_failure:
@@ -219,6 +224,7 @@ class OutboxStore:
             if not outbox_migration.prepare(connection):
                 self.alerts_damaged(1)
             self.state = read_state(connection, OutboxState)
+            self.catalogue = catalogue_mark.read(connection)
             self._marks.outbox_committed(self.state.commit)
             if not self.state.record_count:
                 _let_it_shrink(connection)
@@ -373,6 +379,11 @@ class OutboxStore:
             with self._file.explained("written"):
                 self._commit(queues)
 
+    def store_catalogue_mark(self) -> None:
+        """Store `catalogue_now` at once, before `start`; raises `StoreError`."""
+        with self._file.explained("written"):
+            self._commit([])
+
     def start(self) -> None:
         """Start the threads."""
         self._file.check_room()
@@ -456,11 +467,15 @@ class OutboxStore:
     def _commit(self, jobs: Sequence[_Write]) -> None:
         if any(isinstance(job, Reset) and job.reset_count == self.state.alerts.reset_count for job in jobs):
             self._abandon_alerts()
+        mark = self.catalogue_now().following(self.catalogue) if self.catalogue_now else self.catalogue
+        if mark is not None and mark != self.catalogue:
+            jobs = [*jobs, mark]
         try:
             tally = self._write(jobs)
         except MalformedError:
             self._abandon_alerts()
             tally = self._write(jobs)
+        self.catalogue = mark
         if tally.alerts or tally.damaged_count or tally.is_reset:
             self._tallies.append(tally)
         self._marks.outbox_committed(self.state.commit)
@@ -662,6 +677,8 @@ def _write(
                     state.last_receiver = max(state.last_receiver, queue.number)
                 case Definition():
                     outbox_format.put_definition(connection, job)
+                case CatalogueMark():
+                    catalogue_mark.write(connection, job)
                 case AddChunks():
                     outbox_format.insert_chunks(connection, *job)
                     state.chunk_count += len(job.chunks)
