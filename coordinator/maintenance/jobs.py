@@ -45,7 +45,6 @@ from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
 from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.coordinator.storage.admin_log import AdminLog
 from pubsub_cluster.coordinator.storage.change_log import DAMAGE_REMEDY, ChangeLog
-from pubsub_cluster.coordinator.storage.sqlite_file import Vacuum
 from pubsub_cluster.coordinator.subscriptions.engine_support import check_stored
 from pubsub_cluster.coordinator.tuning.tuner_state import TunerState
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
@@ -400,10 +399,10 @@ class MaintenanceService:
     @fault_point("keeper.spawn")
     def _start(self, job: Job, now_s: float) -> None:
         job.attempts += 1
-        if job.kind == "scrub":
-            self.scrubs.begin(now_s)
-            self._scrubbed, self._cached_version, self._cached_rows = ("", self.registry.version), 0, 0
         try:
+            if job.kind == "scrub":
+                self.scrubs.begin(now_s)
+                self._scrubbed, self._cached_version, self._cached_rows = ("", self.registry.version), 0, 0
             self._process = _spawned(self._task(job), job.kind)
         except StoreError as error:  # for example, the log file was removed
             self._failed(job, error.to_dict(), now_s)
@@ -510,10 +509,7 @@ class MaintenanceService:
     def _finish_scrub(self, job: Job) -> Steps[None]:
         """Do the part that belongs to the commit threads."""
         try:
-            self.store.vacuum(vacuum := Vacuum())
-            yield lambda: vacuum.is_done
-            if vacuum.error is not None:
-                raise vacuum.error
+            yield from self.store.rewrite()
             yield from self.scrub_outbox()
             self.scrubs.succeed()
             job.state, job.seconds = "done", round(time.monotonic() - self._started_s, 3)

@@ -20,6 +20,7 @@ from typing import NamedTuple
 import msgspec
 
 from pubsub_cluster.base.errors import StoreError
+from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.coordinator.storage.change_log_format import (
     READABLE_FORMATS,
     LogState,
@@ -317,9 +318,12 @@ class ChangeLog:
         self._next_group_id += 1
         return group_id
 
-    def vacuum(self, job: Vacuum) -> None:
-        """Queue a job, which `poll` does not report; raises `StoreError`."""
-        self._thread.put(job)
+    def rewrite(self) -> Steps[None]:
+        """Leave nothing in the file of what has been deleted; raises `StoreError`."""
+        self._thread.put(job := Vacuum())
+        yield lambda: job.is_done
+        if job.error is not None:
+            raise job.error
 
     def poll(self) -> list[Committed]:
         """Return the groups completed since the last call."""
