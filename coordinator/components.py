@@ -210,6 +210,7 @@ class Components:
             runner=self.runner,
             scrubs=ScrubSchedule(self.resources.data_dir),
             scrub_outbox=self.durable.scrub,
+            after_checkpoint=self.durable.after_checkpoint,
             restart=self._restart,
             take_statistics=self.runtime_settings.take_statistics,
             outbox_damage_found=lambda *found: self.durable.damage_found(*found),

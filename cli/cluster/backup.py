@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
+import os
+import shlex
 import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -16,15 +19,26 @@ from pubsub_cluster.cli.common import (
     json_option,
     note,
 )
-from pubsub_cluster.cli.output.render import counted
+from pubsub_cluster.cli.output.progress import Progress
+from pubsub_cluster.cli.output.render import counted, size
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from pubsub_cluster.client import Client
 
-FILE = click.Path(path_type=Path, dir_okay=False)
-WAIT_S_MAX = 3_600.0
+
+class _FileUnlessFull(click.Path):
+    """A file, or the directory of a full backup. For `restore`, the cluster says how to use that."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        is_full = (ctx is not None and ctx.params.get("full")) or os.path.exists(Path(value, MARKER_FILE))
+        return Path(value) if is_full else super().convert(value, param, ctx)
+
+
+FILE = _FileUnlessFull(path_type=Path, dir_okay=False)
+MARKER_FILE = "backup.json"  # as in the coordinator, which is too slow to import
+WAIT_S_MAX, FULL_WAIT_S_MAX = 3_600.0, 86_400.0
 
 
 def _named(ctx: click.Context, _: click.Parameter, file: Path) -> Path:
@@ -37,27 +51,43 @@ def _named(ctx: click.Context, _: click.Parameter, file: Path) -> Path:
 @click.command()
 @click.argument("file", type=FILE, callback=_named)
 @click.option(
+    "--full",
+    is_flag=True,
+    is_eager=True,
+    help="Write a data directory, which also has waiting notifications, alert state and settings.",
+)
+@click.option(
     "--no-credentials", is_flag=True, help="Leave out accounts, webhook secrets and webhook header values."
 )
 @cluster_options
 @json_option
-def backup(connect: Callable[[], Client], file: Path, no_credentials: bool, as_json: bool) -> None:
-    """Write subscriptions, queue definitions and accounts to FILE.
+def backup(
+    connect: Callable[[], Client], file: Path, full: bool, no_credentials: bool, as_json: bool
+) -> None:
+    """Write subscriptions, queue definitions and accounts to FILE, or with --full all stored data.
 
-    The backup has the subscriptions, sets, queue definitions, webhook secrets, accounts and quotas of all
-    tenants, so only the file's owner can read it. It has no waiting notifications, durable receivers,
-    retained events or tuning settings.
+    With --full, FILE becomes a data directory with all that was acknowledged before the backup began. To
+    recover, run `start --data` on it. Without --full, FILE is a file for `restore`, and has no waiting
+    notifications, alert state, durable receivers or tuning settings.
 
-    The subscriptions are a consistent snapshot, even while they change. FILE is a path on the running
-    cluster's machine. An existing file is replaced only once the new backup is complete.
+    The cluster serves meanwhile, and FILE is a path on its machine. A backup has the data and secrets of all
+    tenants, so only its owner can read it. A previous one is replaced only once the new one is complete.
 
     \b
     Example:
+      pubsub-cluster backup --full /var/backups/alerts
       pubsub-cluster backup /var/backups/subscriptions.packed
     """
+    if full and no_credentials:
+        raise click.UsageError(
+            "--full cannot be used with --no-credentials: a cluster that started on it would accept anyone"
+        )
     earlier = _identity(file)
     with connect() as client, continues_after_interrupt("backup"):
-        found = client.backup(file, credentials=not no_credentials, timeout_s=WAIT_S_MAX)
+        if full:
+            found = _full_backup(client, file)
+        else:
+            found = client.backup(file, credentials=not no_credentials, timeout_s=WAIT_S_MAX)
     _print_result(found, "Backed up", file, as_json)
     is_remote = str(click.get_current_context().params["endpoint"]).startswith("tcp://")
     if not is_remote and earlier is not None and _identity(file) == earlier:
@@ -65,9 +95,31 @@ def backup(connect: Callable[[], Client], file: Path, no_credentials: bool, as_j
             f"Warning: the new backup is not visible here: the cluster has its own {file.absolute().parent}, "
             "which may be deleted when it stops. Choose another folder: see docs/operations/deploy.md."
         )
-    if not as_json and "queues" in found:  # a cluster of an earlier release does not report them
+    if full and not as_json:
+        note(
+            f"It has {size(found['size_bytes'])}, with {counted(found['queues'], 'queue')} and "
+            f"{counted(found['accounts'], 'account')}, and all waiting notifications and alert state."
+        )
+        _note_omissions(found)
+        note(f"To recover: pubsub-cluster start --data {shlex.quote(found['directory'])}")
+    elif not as_json and "queues" in found:  # a cluster of an earlier release does not report them
         note(f"It also has {counted(found['queues'], 'queue')} and {counted(found['accounts'], 'account')}.")
         _note_omissions(found)
+    for warning in found.get("warnings", ()):
+        note(f"Warning: {warning}")
+
+
+def _full_backup(client: Client, directory: Path) -> dict[str, Any]:
+    with contextlib.ExitStack() as shown:
+        bar, done_bytes = None, 0
+
+        def show(progress: dict[str, Any]) -> None:
+            nonlocal bar, done_bytes
+            bar = bar or shown.enter_context(Progress("backup", progress["total_bytes"], "B"))
+            bar.advance(progress["done_bytes"] - done_bytes, progress["stage"])
+            done_bytes = progress["done_bytes"]
+
+        return client.backup(directory, full=True, on_progress=show, timeout_s=FULL_WAIT_S_MAX)
 
 
 @click.command()
@@ -89,7 +141,7 @@ def restore(connect: Callable[[], Client], file: Path, yes: bool, as_json: bool)
     Example:
       pubsub-cluster restore /var/backups/subscriptions.packed --yes
     """
-    if not yes and not as_json:
+    if not yes and not as_json and not file.is_dir():  # the cluster refuses a directory
         _confirm()
     with connect() as client, continues_after_interrupt("restore"):
         found = client.restore(file, timeout_s=WAIT_S_MAX)
@@ -186,8 +238,7 @@ def _print_result(found: dict[str, Any], verb: str, file: Path, as_json: bool) -
 def scrub(connect: Callable[[], Client], as_json: bool) -> None:
     """Rewrite the files without the data of erased owners.
 
-    The cluster does this by itself within a week of an erasure. Writes wait while their file is copied, so
-    run it at a quiet time.
+    The cluster does this by itself within a week of an erasure, and serves meanwhile.
 
     \b
     Example:

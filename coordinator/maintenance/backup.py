@@ -25,6 +25,7 @@ import orjson
 from pubsub_cluster.base.errors import LimitError, StartError, StoreError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.coordinator.maintenance import service_state
+from pubsub_cluster.coordinator.maintenance.full_backup.marker import check_not_full_backup
 from pubsub_cluster.coordinator.maintenance.scrub import ERASED_FILE
 from pubsub_cluster.coordinator.maintenance.task import MaintenanceTask
 from pubsub_cluster.coordinator.queues.store.outbox_store import OutboxStore
@@ -130,6 +131,7 @@ def prepare_restore(task: MaintenanceTask) -> dict[str, Any]:
         It cannot be restored here; nothing was changed.
     """
     _check_not_reserved(task)
+    check_not_full_backup(Path(task.path))
     data_dir = Path(task.data_dir)
     with opened(Path(task.path), BACKUP_KIND) as file:
         check_groups(file)

@@ -60,6 +60,8 @@ class DamageReport(msgspec.Struct):
     alert_repair : Reset, Correction or None
     is_partial : bool
         Some of the outbox was skipped.
+    is_outbox_unreadable : bool
+        The damage is not confined to single records.
     """
 
     change_log: int = 0
@@ -69,6 +71,7 @@ class DamageReport(msgspec.Struct):
     outbox_records: list[int] = []
     alert_repair: Reset | Correction | None = None
     is_partial: bool = False
+    is_outbox_unreadable: bool = False
 
     @property
     def total(self) -> int:
@@ -94,6 +97,7 @@ class DamageReport(msgspec.Struct):
             yield
         except StoreError as error:
             self.add(part, f"{error.condition}: {error.seen}")
+            self.is_outbox_unreadable |= part == "outbox"
 
 
 def find_damage(data_dir: Path, may_skip_alerts: bool = False, may_stop: bool = False) -> DamageReport:

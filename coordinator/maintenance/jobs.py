@@ -17,7 +17,7 @@ from collections.abc import Callable
 from dataclasses import asdict, dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
 
 import msgspec
 import orjson
@@ -35,6 +35,7 @@ from pubsub_cluster.coordinator.config import LAYOUT_ENGINE, ClusterConfig
 from pubsub_cluster.coordinator.maintenance.backup import exchange
 from pubsub_cluster.coordinator.maintenance.checksum_upgrade import add_checksums
 from pubsub_cluster.coordinator.maintenance.damage import DamageReport
+from pubsub_cluster.coordinator.maintenance.full_backup.progress import read_progress
 from pubsub_cluster.coordinator.maintenance.scrub import ScrubSchedule
 from pubsub_cluster.coordinator.maintenance.task import UNREADABLE_LOG, MaintenanceTask
 from pubsub_cluster.coordinator.queues.store.state.jobs import Removal
@@ -42,7 +43,7 @@ from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.runner import Line, Runner
 from pubsub_cluster.coordinator.scheduling.generations import Generation
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
-from pubsub_cluster.coordinator.steps import Steps
+from pubsub_cluster.coordinator.steps import Steps, awaited
 from pubsub_cluster.coordinator.storage.admin_log import AdminLog
 from pubsub_cluster.coordinator.storage.change_log import DAMAGE_REMEDY, ChangeLog
 from pubsub_cluster.coordinator.subscriptions.engine_support import check_stored
@@ -106,11 +107,13 @@ class Job:
     path: str = ""
     sample: int = 0
     credentials: bool = True
+    is_full: bool = False
     state: str = "waiting"
     attempts: int = 0
     seconds: float = 0.0
     answer: dict[str, Any] = field(default_factory=dict)
     error: dict[str, Any] | None = None
+    warnings: list[str] = field(default_factory=list)
 
     def facts(self) -> JobState:
         """Return the job's state for a client."""
@@ -141,6 +144,7 @@ class MaintenanceService:
     runner: Runner
     scrubs: ScrubSchedule
     scrub_outbox: Callable[[], Steps[None]]
+    after_checkpoint: Callable[[Callable[[Exception | None], None]], None]  # see `DurableService`
     restart: Callable[[], None]
     take_statistics: Callable[[dict[str, Any]], None]
     outbox_damage_found: Callable[[int, list[int], Removal | None], None]  # see `DurableService.damage_found`
@@ -152,6 +156,7 @@ class MaintenanceService:
         self._waiting = deque(job for job in self.jobs.values() if job.state == "waiting")
         self._running: Job | None = None
         self._process: subprocess.Popen[bytes] | None = None
+        self._progress: IO[bytes] | None = None  # the process writes it
         self._started_s = 0.0
         self.restoring: Job | None = None
         # While the catalogue has rows that a scrub has taken out of the files: its name, and that version.
@@ -266,7 +271,13 @@ class MaintenanceService:
     # ---- tasks ---------------------------------------------------------------------------------
 
     def submit(
-        self, kind: str, request: str, path: Any = None, sample: Any = None, credentials: Any = True
+        self,
+        kind: str,
+        request: str,
+        path: Any = None,
+        sample: Any = None,
+        credentials: Any = True,
+        is_full: bool = False,
     ) -> Job:
         """Queue a client's job; a retried request, known by its digest, returns the existing job.
 
@@ -300,7 +311,7 @@ class MaintenanceService:
                 retry_after_s=1.0,
             )
         last = max(self.jobs, default=random.randrange(JOB_NUMBERS))
-        job = Job(last + 1, kind, request, path or "", sample, credentials)
+        job = Job(last + 1, kind, request, path or "", sample, credentials, is_full)
         self.jobs[job.number] = job
         for number in list(self.jobs)[:-JOBS_KEPT]:
             del self.jobs[number]
@@ -324,7 +335,11 @@ class MaintenanceService:
                 seen=number,
                 remedy="The job has expired, or the cluster has restarted since it was submitted.",
             )
-        return self.jobs[number].facts()
+        facts = self.jobs[number].facts()
+        file = self._progress if self.jobs[number] is self._running else None
+        if file is not None and (progress := read_progress(file.fileno())) is not None:
+            facts["progress"] = progress
+        return facts
 
     @property
     def pid(self) -> int | None:
@@ -355,7 +370,10 @@ class MaintenanceService:
             return
         if self._running is not None:  # the rest of a scrub; a reader would keep it from emptying the logs
             return
-        if self._waiting:
+        if self._waiting and self._waiting[0].is_full:
+            self._running = self._waiting[0]
+            self.runner.start(Line("sweep", name="backup"), self._start_after_checkpoint(self._running))
+        elif self._waiting:
             self._start(self._waiting.popleft(), now_s)
         elif self.scrubs.is_due(now_s):
             self._start(Job(0, "scrub"), now_s)
@@ -396,6 +414,16 @@ class MaintenanceService:
         # While the layout is far behind, as in a bulk load, a better one follows soon.
         return layout is not None and layout.version - self._cached_version >= gain > version - layout.version
 
+    def _start_after_checkpoint(self, job: Job) -> Steps[None]:
+        """Start the first waiting job once the files have what consumers have acknowledged."""
+        job.warnings = []
+        try:
+            yield from awaited(self.after_checkpoint)
+        except StoreError as error:  # a failing disk is a reason for a backup, not against it
+            job.warnings = [f"Notifications that were acknowledged lately will repeat: {error.condition}."]
+        self._running = None
+        self._start(self._waiting.popleft(), time.monotonic())
+
     @fault_point("keeper.spawn")
     def _start(self, job: Job, now_s: float) -> None:
         job.attempts += 1
@@ -403,6 +431,8 @@ class MaintenanceService:
             if job.kind == "scrub":
                 self.scrubs.begin(now_s)
                 self._scrubbed, self._cached_version, self._cached_rows = ("", self.registry.version), 0, 0
+            self._close_progress()
+            self._progress = anonymous_file("progress") if job.is_full else None
             self._process = _spawned(self._task(job), job.kind)
         except StoreError as error:  # for example, the log file was removed
             self._failed(job, error.to_dict(), now_s)
@@ -444,7 +474,14 @@ class MaintenanceService:
             self.config.queues_max,
             self.tuner.summary if is_cached else None,
             is_after_start=not self._has_checked,
+            is_full=job.is_full,
+            progress_fd=None if self._progress is None else self._progress.fileno(),
         )
+
+    def _close_progress(self) -> None:
+        if self._progress is not None:
+            self._progress.close()
+            self._progress = None
 
     @fault_point("keeper.message")
     def _finish(self, now_s: float) -> None:
@@ -453,6 +490,7 @@ class MaintenanceService:
         with process.stdout as pipe:
             text = pipe.read()
         self._running = self._process = None
+        self._close_progress()
         job.seconds = round(now_s - self._started_s, 3)
         try:
             said = orjson.loads(text)
@@ -477,6 +515,8 @@ class MaintenanceService:
     def _done(self, job: Job, answer: dict[str, Any], now_s: float) -> None:
         log.info("%s job ran for %.1f s", job.kind, job.seconds, extra=event("job_finished", kind=job.kind))
         job.answer = answer
+        if job.warnings:
+            answer["warnings"] += job.warnings
         if job.number == 0:
             self.damage = None
         if job.kind == "check":
@@ -580,6 +620,7 @@ class MaintenanceService:
 
     def close(self) -> None:
         """Kill the maintenance process, abandoning its job."""
+        self._close_progress()
         if self._process is not None:
             self._process.kill()
             self._process.wait(STOP_S)
@@ -609,6 +650,7 @@ def _spawned(task: MaintenanceTask, kind: str) -> subprocess.Popen[bytes]:
                 with contextlib.suppress(FileNotFoundError):  # the process reports it
                     descriptors[name] = opened.enter_context(Path(SHM_DIRECTORY, name).open("rb")).fileno()
             task = msgspec.structs.replace(task, descriptors=descriptors)
+        progress = () if task.progress_fd is None else (task.progress_fd,)
         file.write(msgspec.json.encode(task))
         file.seek(0)
         module = VERIFIER_MODULE if kind == "verify" else MAINTENANCE_MODULE
@@ -618,7 +660,7 @@ def _spawned(task: MaintenanceTask, kind: str) -> subprocess.Popen[bytes]:
             stdout=subprocess.PIPE,
             env=child_environment(),
             process_group=0,
-            pass_fds=tuple(descriptors.values()),
+            pass_fds=(*descriptors.values(), *progress),
         )
     lower_child_priority(process.pid, MAINTENANCE_NICENESS)
     return process

@@ -23,6 +23,7 @@ import orjson
 from pubsub_cluster.base.errors import PubSubError, StoreError
 from pubsub_cluster.coordinator.maintenance import backup
 from pubsub_cluster.coordinator.maintenance.damage import EXAMPLES_MAX, find_damage
+from pubsub_cluster.coordinator.maintenance.full_backup.writing import write_full_backup
 from pubsub_cluster.coordinator.maintenance.task import UNREADABLE_LOG, MaintenanceTask
 from pubsub_cluster.coordinator.storage.log_compaction import LiveChanges, compact, live_changes
 from pubsub_cluster.coordinator.storage.sqlite_checks import SQLITE_ERRORS
@@ -73,6 +74,8 @@ def do(task: MaintenanceTask) -> dict[str, Any]:
             return dict(
                 msgspec.to_builtins(find_damage(Path(task.data_dir), task.is_after_start, may_stop=True))
             )
+        case "backup" if task.is_full:
+            return write_full_backup(task)
         case "backup":
             with table(task.store_path) as connection:
                 found = live_changes(connection, task.store_path, task.version)

@@ -45,6 +45,10 @@ class MaintenanceTask(msgspec.Struct, frozen=True):
         A check then leaves a large alert state for later.
     descriptors : dict of str to int
         Of the segments, by name; the process inherits them.
+    is_full : bool
+        A backup then is a data directory.
+    progress_fd : int or None
+        An inherited file for `write_progress`.
     """
 
     kind: str
@@ -68,6 +72,8 @@ class MaintenanceTask(msgspec.Struct, frozen=True):
     layout_summary: dict[str, Any] | None = None
     is_after_start: bool = False
     descriptors: dict[str, int] = {}
+    is_full: bool = False
+    progress_fd: int | None = None
 
     @property
     def store_path(self) -> Path:

@@ -96,9 +96,17 @@ class Backup(Request[replies.JobStarted], frozen=True):
 
     path: object
     credentials: object = True
+    full: object = False
 
     def handle(self, call: Call) -> replies.JobStarted:
-        return _start_job(call, path=self.path, credentials=self.credentials)
+        if type(self.full) is not bool:
+            raise ProtocolError("`full` must be true or false", seen=self.full)
+        if self.full and self.credentials is False:
+            raise ProtocolError(
+                "a full backup cannot leave out the credentials",
+                remedy="A cluster that started on it would accept anyone. Choose one of the two options.",
+            )
+        return _start_job(call, path=self.path, credentials=self.credentials, is_full=self.full)
 
 
 @Declaration(Op.RESTORE, rules.NO_ACCOUNT, Effect.COMMAND)
@@ -165,7 +173,7 @@ class Stop(Request[replies.Done], frozen=True):
         return {}
 
 
-def _start_job(call: Call, **options: object) -> replies.JobStarted:
+def _start_job(call: Call, **options: Any) -> replies.JobStarted:
     return {"job": call.parts.maintenance.submit(call.message.op, _digest(call), **options).number}
 
 

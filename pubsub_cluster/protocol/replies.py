@@ -196,6 +196,14 @@ class JobStarted(TypedDict):
     job: int
 
 
+class JobProgress(TypedDict):
+    """How far a full backup has come; `stage` is ``copying``, then ``checking``."""
+
+    stage: str
+    done_bytes: int
+    total_bytes: int
+
+
 class JobState(TypedDict):
     """The progress or outcome of a maintenance job."""
 
@@ -205,6 +213,7 @@ class JobState(TypedDict):
     seconds: float
     answer: dict[str, Any] | None
     error: dict[str, Any] | None
+    progress: NotRequired[JobProgress]
 
 
 class QueueReply(TypedDict, total=False):

@@ -37,7 +37,8 @@ _MODULES = {
 }
 _MAINTENANCE_POINTS = (
     "keeper.task keeper.send packed.add packed.sync packed.finish packed.rename packed.names "
-    "snapshot.write snapshot.prune compaction.write compaction.replace backup.write"
+    "snapshot.write snapshot.prune compaction.write compaction.replace backup.write "
+    "full.database full.checkpoint full.file full.replace full.discard"
 )
 POINTS = {
     WORKER: (
@@ -207,6 +208,8 @@ class Killer:
                 client.temporary_token(1.0)
             elif name.partition(".")[0] in ("keeper", "packed", "backup"):
                 client.backup(self.cluster.data_dir.parent / "nudged.backup", timeout_s=0.0)
+            elif name.startswith("full."):
+                client.backup(self.cluster.data_dir.parent / "nudged.full", full=True, timeout_s=0.0)
             else:
                 client.tune_now()
 

@@ -116,7 +116,13 @@ class AdminCalls:
         await self._session.ask(Op.TUNE, {"action": "clear_statistics"})
 
     async def backup(
-        self, path: str | os.PathLike[str], *, credentials: bool = True, timeout_s: float = JOB_TIMEOUT_S
+        self,
+        path: str | os.PathLike[str],
+        *,
+        credentials: bool = True,
+        timeout_s: float = JOB_TIMEOUT_S,
+        full: bool = False,
+        on_progress: Callable[[dict[str, Any]], None] | None = None,
     ) -> dict[str, Any]:
         """Write subscriptions, queue definitions, accounts and quotas to a file on the cluster's machine.
 
@@ -127,16 +133,34 @@ class AdminCalls:
         ----------
         credentials : bool
             False leaves out accounts, webhook secrets and the values of webhook headers.
+        full : bool
+            Write a data directory instead, on which a cluster can start. It also has the waiting
+            notifications, alert state and settings, and always the credentials. The summary adds the
+            ``directory`` and ``warnings``.
+        on_progress : callable, optional
+            Called during a full backup with a dict of ``stage``, ``done_bytes`` and ``total_bytes``.
 
         Raises
         ------
         StoreError
-            The file cannot be written, or the stored data is damaged.
+            The backup cannot be written, or the stored data is damaged. A previous one is unchanged.
+        ProtocolError
+            `full` was given with ``credentials=False``, or to a cluster before release 0.5.0.
         ReplyTimeoutError
             The backup is still running.
         """
         options = {} if credentials else {"credentials": False}
-        return await self._job(Op.BACKUP, {"path": os.path.abspath(path), **options}, timeout_s)
+        fields = {"path": os.path.abspath(path), **options, **({"full": full} if full else {})}
+        try:
+            return await self._job(Op.BACKUP, fields, timeout_s, on_progress)
+        except ProtocolError as error:
+            if not error.condition.endswith("has no field `full`"):
+                raise
+            raise ProtocolError(
+                "this cluster cannot take a full backup",
+                limit="release 0.5.0 or later",
+                remedy="Nothing was written. Upgrade it, or stop it and copy its data directory.",
+            ) from error
 
     async def restore(
         self, path: str | os.PathLike[str], *, timeout_s: float = JOB_TIMEOUT_S
@@ -173,11 +197,17 @@ class AdminCalls:
     async def scrub(self, *, timeout_s: float = JOB_TIMEOUT_S) -> dict[str, Any]:
         """Rewrite the data directory's files without what `erase_owner` has removed; return ``seconds``.
 
-        Changes of subscriptions, and then durable notifications, wait while their file is copied.
+        The cluster serves meanwhile.
         """
         return {"seconds": (await self._job(Op.SCRUB, {}, timeout_s))["seconds"]}
 
-    async def _job(self, op: Op, fields: dict[str, Any], timeout_s: float) -> dict[str, Any]:
+    async def _job(
+        self,
+        op: Op,
+        fields: dict[str, Any],
+        timeout_s: float,
+        on_progress: Callable[[dict[str, Any]], None] | None = None,
+    ) -> dict[str, Any]:
         deadline_s = time.monotonic() + timeout_s
         number = (await self._session.ask(op, fields)).header["job"]
         answered_s = time.monotonic()
@@ -196,6 +226,8 @@ class AdminCalls:
                 raise error_from_dict(found["error"])
             if found["state"] == "done":
                 return {**found["answer"], "seconds": found["seconds"]}
+            if on_progress is not None and "progress" in found:
+                on_progress(found["progress"])
             if time.monotonic() > deadline_s:
                 raise ReplyTimeoutError(
                     f"the {op.value} is not done yet",

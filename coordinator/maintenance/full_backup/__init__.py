@@ -1,0 +1,4 @@
+"""Full backups: a copy of a running cluster's data directory, on which ``start`` runs.
+
+`writing` has the steps. `live_database` reads the SQLite files, and `target` puts the copy in place.
+"""
