@@ -11,11 +11,16 @@ import time
 from pathlib import Path
 
 from pubsub_cluster.base.errors import StoreError
+from pubsub_cluster.coordinator.queues.store.outbox_store import OUTBOX_FILE
+from pubsub_cluster.coordinator.storage.change_log import STORE_FILE
+from pubsub_cluster.coordinator.storage.rewrite import room_needed_bytes
+from pubsub_cluster.coordinator.storage.sqlite_file import SqliteFile
 from pubsub_cluster.protocol.paths import sync_directory
 
 ERASED_FILE = "erased"
-DELAY_S = 6 * 86_400.0  # the manual promises a week. Writes wait during a scrub, so it should be rare
+DELAY_S = 6 * 86_400.0  # the manual promises a week. A scrub copies all data, so it should be rare
 RETRY_S = 3_600.0
+_DAMAGE_REMEDY = "The file is damaged. Run `pubsub-cluster verify` for details."
 
 
 class ScrubSchedule:
@@ -51,8 +56,22 @@ class ScrubSchedule:
         )
 
     def begin(self, now_s: float) -> None:
-        """Take note that a scrub covers the erasures so far."""
+        """Take note that a scrub covers the erasures so far; raise `StoreError` if it has no room.
+
+        Finding that out later would cost the stored index, and a snapshot at each attempt.
+        """
         self._later_at, self._retry_s = None, now_s + RETRY_S
+        for name in (STORE_FILE, OUTBOX_FILE):
+            file = SqliteFile(self._path.with_name(name), "full", f"file {name}", _DAMAGE_REMEDY)
+            with file.peeking() as connection:
+                size_bytes = room_needed_bytes(connection)
+            if lacking_bytes := file.reserve.lacking_bytes(0, size_bytes):
+                raise StoreError(
+                    "the disk is too full for a scrub",
+                    seen=f"{lacking_bytes:,} more bytes needed",
+                    limit=f"room for a copy of {file.path}, {size_bytes:,} bytes",
+                    remedy="Free disk space, or let consumers take their backlog; then scrub again.",
+                )
 
     def succeed(self) -> None:
         """Take note that it has ended; raises `StoreError`."""

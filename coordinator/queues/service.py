@@ -64,7 +64,6 @@ from pubsub_cluster.coordinator.queues.store.outbox_store import (
 from pubsub_cluster.coordinator.queues.store.state.jobs import DropWithdrawals, Removal, Tally
 from pubsub_cluster.coordinator.runner import Line, Runner
 from pubsub_cluster.coordinator.steps import Condition, Steps, awaited, one_step
-from pubsub_cluster.coordinator.storage.sqlite_file import Vacuum
 from pubsub_cluster.coordinator.transport.command_replies import KEPT_S
 from pubsub_cluster.protocol.messages import Buffer
 from pubsub_cluster.registry.clock import Clock
@@ -447,7 +446,7 @@ class DurableService:
             yield from thin_all(self.outbox, checkpoint, self._run)
         finally:
             self._is_scrubbing = False
-        yield from self._run(Vacuum())
+        yield from self._store.rewrite()
 
     def damage_found(self, count: int, numbers: Sequence[int], repair: Removal | None = None) -> None:
         """Take the result of a check: `count` damaged or missing rows, with these records among them."""

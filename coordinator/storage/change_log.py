@@ -11,11 +11,12 @@ from __future__ import annotations
 
 import contextlib
 import sqlite3
+import threading
 import uuid
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -34,13 +35,14 @@ from pubsub_cluster.coordinator.storage.change_log_format import (
     stored_end,
 )
 from pubsub_cluster.coordinator.storage.commit_thread import CommitThread
+from pubsub_cluster.coordinator.storage.rewrite import Call, Rewriter
 from pubsub_cluster.coordinator.storage.sqlite_checks import (
     DamagedError,
     read_state,
     transaction,
     write_state,
 )
-from pubsub_cluster.coordinator.storage.sqlite_file import SqliteFile, Vacuum, write_lock
+from pubsub_cluster.coordinator.storage.sqlite_file import SqliteFile, write_lock
 from pubsub_cluster.shm.files.change_groups import (
     GROUP_CHANGES,
     Change,
@@ -186,6 +188,15 @@ class ChangeLog:
         self.marks.committed(self.end.version)
         self.marks.schema_committed(state.schema_writes)
         self._thread = CommitThread("changes", QUEUED_GROUPS_MAX, self._commit_all, self._file.is_failing)
+        self._open_lock = threading.Lock()  # a rewrite must not replace the file while it is being opened
+        self._rewriter = Rewriter(
+            file=self._file,
+            put=self._thread.put,
+            wake_fd=self._thread.wake_fd,
+            writer=self._own_connection,
+            alone=self._alone,
+            disconnect=self._disconnect,
+        )
 
     @property
     def uses_thread(self) -> bool:
@@ -320,10 +331,7 @@ class ChangeLog:
 
     def rewrite(self) -> Steps[None]:
         """Leave nothing in the file of what has been deleted; raises `StoreError`."""
-        self._thread.put(job := Vacuum())
-        yield lambda: job.is_done
-        if job.error is not None:
-            raise job.error
+        return self._rewriter.run()
 
     def poll(self) -> list[Committed]:
         """Return the groups completed since the last call."""
@@ -336,26 +344,21 @@ class ChangeLog:
     def close(self) -> None:
         """Commit what is queued and end the thread; `poll` still gives the last reports."""
         self._thread.close()
-        if self._connection is not None:
-            self._connection.close()
+        self._rewriter.close()
+        self._disconnect()
 
-    def _commit_all(self, jobs: list[_Group | Vacuum]) -> list[Committed]:
-        assert self._connection is not None
-        for job in [one for one in jobs if isinstance(one, Vacuum)]:
-            try:
-                with self._file.explained("rewritten"), write_lock(self.path):
-                    self._file.vacuum(self._connection)
-            except StoreError as error:
-                job.error = error.detached()
-            job.is_done = True
+    def _commit_all(self, jobs: list[_Group | Call[Any]]) -> list[Committed]:
+        for job in jobs:
+            if isinstance(job, Call):
+                job.run()
         groups = [one for one in jobs if isinstance(one, _Group)]
         if self._failure is None and groups:
             rows = self._rows(groups)
             size_bytes = sum(len(row.body) for row in rows)
             try:
                 with self._file.writing(size_bytes), write_lock(self.path):
-                    self._file.admit(self._connection, size_bytes)
-                    _write(self._connection, rows)
+                    self._file.admit(self._own_connection(), size_bytes)
+                    _write(self._own_connection(), rows)
                 self._last_version = rows[-1].last_version
                 self.passed_bytes += size_bytes
                 self.marks.committed(self._last_version)
@@ -363,7 +366,7 @@ class ChangeLog:
                 self._failure = error.detached()
         elif self._file.is_probe_due():
             with contextlib.suppress(sqlite3.Error), write_lock(self.path):
-                self._file.probe(self._connection)
+                self._file.probe(self._own_connection())
         return self._reports(groups)
 
     def _rows(self, groups: list[_Group]) -> list[Row]:
@@ -382,12 +385,30 @@ class ChangeLog:
     def _connect(self) -> sqlite3.Connection:
         return self._file.connect()
 
+    def _own_connection(self) -> sqlite3.Connection:
+        if self._connection is None:
+            self._connection = self._connect()
+        return self._connection
+
+    def _disconnect(self) -> None:
+        if self._connection is not None:
+            self._connection.close()
+            self._connection = None
+
+    @contextlib.contextmanager
+    def _alone(self) -> Iterator[None]:
+        with write_lock(self.path), self._open_lock:
+            yield
+
     @contextlib.contextmanager
     def reading(self) -> Iterator[sqlite3.Connection]:
         """Yield a read connection; raises `StoreError` if the file is unreadable or was replaced."""
-        self._file.check()  # SQLite would silently create a missing file
-        with self._file.explained("read"), contextlib.closing(self._connect()) as connection:
-            yield connection
+        with self._file.explained("read"):
+            with self._open_lock:
+                self._file.check()  # SQLite would silently create a missing file
+                connection = self._connect()
+            with contextlib.closing(connection):
+                yield connection
 
 
 @fault_point("store.write")

@@ -37,14 +37,14 @@ class Reserve:
         self.size_bytes = min(RESERVE_SIZE_BYTES_MAX, volume.f_blocks * volume.f_frsize // VOLUME_SHARE_MAX)
         self.checkpoint_size_bytes = (self.size_bytes or RESERVE_SIZE_BYTES_MAX) // 2
 
-    def lacking_bytes(self, write_size_bytes: int) -> int:
-        """Return how much more free space a write of this size needs; 0 if it may go ahead."""
+    def lacking_bytes(self, write_size_bytes: int, copy_size_bytes: int = 0) -> int:
+        """Return how much more free space a write, or a copy in a new file, needs; 0 if it may go ahead."""
         if not self.size_bytes:
             return 0
         with _lock:
             missing_bytes = self._refill()
             # The data goes to the write-ahead log, and from there to the database.
-            needed_bytes = missing_bytes + 2 * write_size_bytes + self.checkpoint_size_bytes
+            needed_bytes = missing_bytes + 2 * write_size_bytes + copy_size_bytes + self.checkpoint_size_bytes
             return max(0, needed_bytes - self.free_bytes())
 
     def release_if_needed(self) -> None:

@@ -6,9 +6,9 @@ import contextlib
 import logging
 import os
 import sqlite3
+import threading
 import time
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
 
@@ -31,6 +31,9 @@ BUSY_TIMEOUT_S = 5.0
 PAGE_SIZE_BYTES = 4_096
 WAL_SIZE_BYTES_KEPT = 64 << 20  # long reads can make the WAL grow
 PROBE_SIZE_BYTES_MAX = 1 << 20
+COPY_FILE = "scrub.part"
+COPY_LOCK = threading.Lock()  # held while that file is open
+COPY_WAIT_S = 1.0
 log = logging.getLogger("pubsub_cluster.coordinator")
 
 
@@ -47,14 +50,6 @@ def write_lock(path: Path) -> Iterator[None]:
         except OSError as error:
             raise sqlite3.OperationalError(error.strerror) from error
         yield
-
-
-@dataclass(slots=True)
-class Vacuum:
-    """Asks a file's commit thread for `SqliteFile.vacuum`, so that other writes wait instead of failing."""
-
-    is_done: bool = False
-    error: StoreError | None = None
 
 
 class SqliteFile:
@@ -79,7 +74,7 @@ class SqliteFile:
         self.path = path
         self.health = StoreHealth(what)
         self._durability = durability
-        self._what = what
+        self.what = what
         self._damage_remedy = damage_remedy
         self._inode = -1
         self._probe_size_bytes, self._probe_at_s = 0, 0.0
@@ -125,7 +120,7 @@ class SqliteFile:
             raise DamagedError("the format record is missing")
         if (text := found.decode(errors="replace")) not in readable:
             raise StoreError(
-                f"the {self._what} has an unsupported format",
+                f"the {self.what} has an unsupported format",
                 seen=text,
                 limit=readable[-1],
                 remedy="Start the version of pubsub-cluster that wrote this data directory.",
@@ -172,7 +167,7 @@ class SqliteFile:
         except Exception as error:  # even a defect must not end the commit thread
             if not isinstance(error, StoreError):
                 # The same name: Python unbinds it after the block, so this frame and the error form no cycle.
-                error = StoreError(f"the {self._what} could not be written", seen=repr(error))
+                error = StoreError(f"the {self.what} could not be written", seen=repr(error))
             if added_bytes is not None:
                 self._probe_size_bytes = min(added_bytes, PROBE_SIZE_BYTES_MAX)
             self._probe_at_s = time.monotonic() + RETRY_S
@@ -189,30 +184,33 @@ class SqliteFile:
         """Within `writing`, refuse to add data for which the disk has no room beside the reserve."""
         if self.reserve.lacking_bytes(added_bytes):
             truncate_wal(connection)
-            self._require_room(added_bytes)
+            if self.reserve.lacking_bytes(added_bytes):
+                self.discard_copy()  # a scrub can wait
+            self.require_room(added_bytes)
 
-    def vacuum(self, connection: sqlite3.Connection) -> None:
-        """Write the file anew, and empty its write-ahead log; raises one of `SQLITE_ERRORS`.
+    @cached_property
+    def copy_path(self) -> Path:
+        """Where `rewrite` makes its copy. The files of a directory take turns."""
+        return self.path.resolve().with_name(COPY_FILE)
 
-        Even ``secure_delete`` can leave copies of deleted rows in the unused parts of pages.
-        """
-        truncate_wal(connection)
-        (page_count,) = connection.execute("PRAGMA page_count").fetchone()
-        self._require_room(2 * page_count * PAGE_SIZE_BYTES)  # a temporary copy, and the log
-        try:
-            connection.execute("VACUUM")
-        finally:
-            is_busy, *_ = connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()
-        if is_busy:
-            raise sqlite3.OperationalError("another program is reading the file")
+    def discard_copy(self) -> None:
+        """Delete the copy of a rewrite, which then fails; best effort."""
+        for suffix in ("-wal", "-shm"):
+            with contextlib.suppress(OSError):
+                os.unlink(f"{self.copy_path}{suffix}")
+        with contextlib.suppress(OSError):
+            self.copy_path.unlink()
+            if COPY_LOCK.acquire(timeout=COPY_WAIT_S):  # its space is free once it is closed
+                COPY_LOCK.release()
 
     def check_room(self) -> None:
         """Take the reserve, and record it in `health` if the disk is full."""
         with contextlib.suppress(StoreError), self.writing(0, count=0):
-            self._require_room(0)
+            self.require_room(0)
 
-    def _require_room(self, added_bytes: int) -> None:
-        if lacking_bytes := self.reserve.lacking_bytes(added_bytes):
+    def require_room(self, added_bytes: int, copied_bytes: int = 0) -> None:
+        """Raise one of `SQLITE_ERRORS` if the disk is too full; see `Reserve.lacking_bytes`."""
+        if lacking_bytes := self.reserve.lacking_bytes(added_bytes, copied_bytes):
             raise sqlite3.OperationalError(f"the disk is full: {lacking_bytes:,} more bytes needed")
 
     def is_probe_due(self) -> bool:
@@ -236,7 +234,7 @@ class SqliteFile:
             found = -1
         if found != self._inode:
             raise StoreError(
-                f"the {self._what} was removed or replaced while the cluster was running",
+                f"the {self.what} was removed or replaced while the cluster was running",
                 seen=str(self.path),
                 remedy="The write was not acknowledged. Put the file back, or restart the cluster.",
             )
@@ -254,7 +252,7 @@ class SqliteFile:
             else:
                 remedy = "Free disk space, or restore the file. Committed data was not modified."
             raise StoreError(
-                f"the {self._what} could not be {verb}",
+                f"the {self.what} could not be {verb}",
                 seen=f"{error} ({self.path})",
                 remedy=remedy,
             ) from error

@@ -80,3 +80,7 @@ def thin_all(
         for part in slices_of(sparse, lambda one: one[1], CHECKPOINT_CHUNKS, thinning.STEP_SIZE_BYTES):
             yield from run(ThinChunks([one for one, _ in part]))
     yield from checkpoint()
+    after: int | None = 0
+    while after is not None:
+        yield from run(job := thinning.DropOldErrors(after))
+        after = job.following

@@ -18,6 +18,7 @@ from typing import Any, NamedTuple, TypeVar
 import msgspec
 from msgspec.structs import replace
 
+from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.coordinator.queues.backlog.queues import Definition
 from pubsub_cluster.coordinator.queues.backlog.stored import (
     JournalEntry,
@@ -279,15 +280,28 @@ def read_queues(
     return intact
 
 
+def read_queue(connection: sqlite3.Connection, number: int) -> StoredQueue | None:
+    """Return a queue's progress, or None if it is deleted; raises `DamagedError`."""
+    row = connection.execute(f"SELECT {_COLUMNS} FROM receivers WHERE number = ?", (number,)).fetchone()
+    if row is None:
+        return None
+    if (queue := _checked(_QUEUES, *row)) is None:
+        raise DamagedError(f"queue {number} is damaged")
+    return queue
+
+
 def scan_headers(connection: sqlite3.Connection) -> Iterator[tuple[int, RecordHeader | None]]:
     """Yield each record's number and its header, or None if that is damaged; oldest first."""
     return _scan(connection, "records", _HEADERS)
 
 
-def scan_progress(connection: sqlite3.Connection) -> Iterator[Progress | None]:
-    """Yield the progress rows; None for a damaged one."""
+def scan_progress(
+    connection: sqlite3.Connection, after: int = INT64_MIN, through: int = INT64_MAX
+) -> Iterator[Progress | None]:
+    """Yield the progress rows, or those between two ``rowid``; None for a damaged one."""
     for record, queue, checksum, value in connection.execute(
-        "SELECT record, queue, checksum, CAST(value AS BLOB) FROM progress"
+        "SELECT record, queue, checksum, CAST(value AS BLOB) FROM progress WHERE rowid > ? AND rowid <= ?",
+        (after, through),
     ):
         found = _PROGRESS.decode(zlib.decompress(value)) if value and zlib.crc32(value) == checksum else None
         yield found if found is not None and found[:2] == (record, queue) else None

@@ -24,7 +24,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
-from typing import NamedTuple, TypeAlias
+from typing import Any, NamedTuple, TypeAlias
 
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.coordinator.queues.backlog.queues import Definition
@@ -59,7 +59,11 @@ from pubsub_cluster.coordinator.queues.store.state.jobs import (
 )
 from pubsub_cluster.coordinator.queues.store.state.schema import Totals
 from pubsub_cluster.coordinator.queues.store.state.writing import MalformedError, writing
+from pubsub_cluster.coordinator.queues.store.thinning import DropOldErrors
+from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.coordinator.storage.commit_thread import CommitThread
+from pubsub_cluster.coordinator.storage.live_copy import pragma
+from pubsub_cluster.coordinator.storage.rewrite import Call, Rewriter
 from pubsub_cluster.coordinator.storage.sqlite_checks import (
     SQLITE_ERRORS,
     DamagedError,
@@ -69,7 +73,7 @@ from pubsub_cluster.coordinator.storage.sqlite_checks import (
     truncate_wal,
     write_state,
 )
-from pubsub_cluster.coordinator.storage.sqlite_file import PAGE_SIZE_BYTES, SqliteFile, Vacuum
+from pubsub_cluster.coordinator.storage.sqlite_file import PAGE_SIZE_BYTES, SqliteFile
 from pubsub_cluster.shm.files.watermarks import MARKS_FILE, Watermarks, read_marks
 from pubsub_cluster.system.fault_points import fault_point
 
@@ -138,7 +142,7 @@ Addition: TypeAlias = StoredRecord | AddQueue | Definition | AddChunks | Update 
 Deletion: TypeAlias = RemoveQueue | Checkpoint | RemoveChunks | Removal
 _Write: TypeAlias = Addition | Deletion | MergeRecords | CatalogueMark
 _OfAlerts: TypeAlias = Update | MoveNewest | Removal
-Job: TypeAlias = Addition | Deletion | ReadChunks | ThinChunks | MergeRecords | Shrink | Vacuum | Read
+Job: TypeAlias = Addition | Deletion | ReadChunks | ThinChunks | MergeRecords | Shrink | DropOldErrors | Read
 
 
 class JobResult(NamedTuple):
@@ -228,10 +232,10 @@ class OutboxStore:
             self._marks.outbox_committed(self.state.commit)
             if not self.state.record_count:
                 _let_it_shrink(connection)
-            self._read_connection = self._file.connect()
+            self._read_connection: sqlite3.Connection | None = self._file.connect()
             on_failure.pop_all()
         self._file.opened()
-        self._thread: CommitThread[Job, JobResult] = CommitThread(
+        self._thread: CommitThread[Job | Call[Any], JobResult] = CommitThread(
             "records for durable receivers",
             QUEUED_JOBS_MAX,
             self._do,
@@ -239,6 +243,14 @@ class OutboxStore:
         )
         self._reader: CommitThread[Read, JobResult] = CommitThread(
             "reads of the alert state", QUEUED_JOBS_MAX, self._read_alerts, bool, self._thread.wake_fd
+        )
+        self._rewriter = Rewriter(
+            file=self._file,
+            put=self._thread.put,
+            wake_fd=self._thread.wake_fd,
+            writer=self._own_connection,
+            alone=lambda: self._alerts_lock,
+            disconnect=self._disconnect,
         )
 
     def _warn_of_missing_files(self, last_commit: int, after_crash: bool) -> None:
@@ -397,6 +409,10 @@ class OutboxStore:
         else:
             self._thread.put(job)
 
+    def rewrite(self) -> Steps[None]:
+        """Leave nothing in the file of what has been deleted; raises `StoreError`."""
+        return self._rewriter.run()
+
     def check_room(self) -> None:
         """Raise what `put` would for a write."""
         self._thread.check_room()
@@ -415,18 +431,29 @@ class OutboxStore:
         `last_jobs` is called once all others are done, and may `put` some more writes.
         """
         self._reader.close()
-        self._read_connection.close()
         self._thread.close()
+        self._rewriter.close()
         if last_jobs is not None:
             last_jobs()
             self._thread.do_rest()
-        if self._connection is not None:
-            self._connection.close()
+        self._disconnect()
+
+    def _disconnect(self) -> None:
+        for connection in filter(None, (self._read_connection, self._connection)):
+            connection.close()
+        self._read_connection = self._connection = None
 
     def _connect(self) -> sqlite3.Connection:
         return self._file.connect()
 
-    def _do(self, jobs: list[Job]) -> list[JobResult]:
+    def _do(self, queued: list[Job | Call[Any]]) -> list[JobResult]:
+        results = self._do_jobs([one for one in queued if not isinstance(one, Call)])
+        for one in queued:
+            if isinstance(one, Call):
+                one.run()
+        return results
+
+    def _do_jobs(self, jobs: list[Job]) -> list[JobResult]:
         records = [job for job in jobs if isinstance(job, StoredRecord)] if self._failure is None else []
         additions: list[Addition] = [
             *records,
@@ -573,8 +600,8 @@ class OutboxStore:
                 found.append(self._thin(job))
             elif isinstance(job, MergeRecords):
                 found.append(self._merge(job))
-            elif isinstance(job, Vacuum):
-                found.append(self._vacuum(job))
+            elif isinstance(job, DropOldErrors):
+                found.append(self._drop_old_errors(job))
             elif isinstance(job, StoredRecord):
                 found.append(JobResult(job, self._failure))
             else:
@@ -592,12 +619,10 @@ class OutboxStore:
             return JobResult(job, error)
         return JobResult(job, None, found)
 
-    def _vacuum(self, job: Vacuum) -> JobResult:
+    def _drop_old_errors(self, job: DropOldErrors) -> JobResult:
         try:
-            with self._file.explained("rewritten"), self._alerts_lock:
-                with self._own_connection() as connection:
-                    thinning.drop_old_errors(connection, self.state)
-                self._file.vacuum(connection)
+            with self._file.explained("written"), self._own_connection() as connection:
+                thinning.drop_old_errors(connection, job)
         except StoreError as error:
             return JobResult(job, error.detached())
         return JobResult(job, None)
@@ -639,6 +664,7 @@ class OutboxStore:
             try:
                 with self._file.explained("read"), self._alerts_lock:
                     if self.state.alerts.has_tables:
+                        self._read_connection = self._read_connection or self._file.connect()
                         job.page = reading.read_page(self._read_connection, job, self.state.alerts)
                 found.append(JobResult(job, None))
             except StoreError as error:
@@ -756,15 +782,11 @@ def _shrink(connection: sqlite3.Connection, pages: int) -> None:
 
 def _free_pages(connection: sqlite3.Connection) -> int:
     """Return the number of releasable pages."""
-    return _pragma(connection, "freelist_count") if _pragma(connection, "auto_vacuum") == _INCREMENTAL else 0
+    return pragma(connection, "freelist_count") if pragma(connection, "auto_vacuum") == _INCREMENTAL else 0
 
 
 def _let_it_shrink(connection: sqlite3.Connection) -> None:
     """Enable incremental vacuum, which rewrites the file."""
-    if _pragma(connection, "auto_vacuum") != _INCREMENTAL:
+    if pragma(connection, "auto_vacuum") != _INCREMENTAL:
         connection.execute(f"PRAGMA auto_vacuum = {_INCREMENTAL}")
         connection.execute("VACUUM")
-
-
-def _pragma(connection: sqlite3.Connection, name: str) -> int:
-    return int(connection.execute(f"PRAGMA {name}").fetchone()[0])

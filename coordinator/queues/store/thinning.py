@@ -8,14 +8,23 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Sequence
+from dataclasses import dataclass
 
 from pubsub_cluster.coordinator.queues.backlog.chunks import BLANK, chunk_of, decode_chunk
 from pubsub_cluster.coordinator.queues.backlog.stored import Thinned
 from pubsub_cluster.coordinator.queues.store import outbox_format
-from pubsub_cluster.coordinator.queues.store.outbox_format import OutboxState
 from pubsub_cluster.protocol.blocks import Block
 
 STEP_SIZE_BYTES = 512 << 10  # of one transaction
+STEP_PROGRESS_ROWS = 64
+
+
+@dataclass(slots=True)
+class DropOldErrors:
+    """Go through some rows of ``progress``. `following` is the next `after`, or None at the end."""
+
+    after: int
+    following: int | None = None
 
 
 def thin(connection: sqlite3.Connection, chunks: Sequence[Thinned]) -> dict[tuple[int, int], bytes | None]:
@@ -34,11 +43,14 @@ def thin(connection: sqlite3.Connection, chunks: Sequence[Thinned]) -> dict[tupl
     }
 
 
-def drop_old_errors(connection: sqlite3.Connection, state: OutboxState) -> None:
+def drop_old_errors(connection: sqlite3.Connection, job: DropOldErrors) -> None:
     """Delete the errors of dead letters that their queue has passed, whose progress is no longer written."""
-    heads = {queue.number: queue.head for queue, _ in outbox_format.read_queues(connection, state)}
-    for one in [one for one in outbox_format.scan_progress(connection) if one and one.errors]:
-        kept = {at: text for at, text in (one.errors or {}).items() if at >= heads.get(one.queue, at + 1)}
+    query = "SELECT max(rowid) FROM (SELECT rowid FROM progress WHERE rowid > ? ORDER BY rowid LIMIT ?)"
+    (job.following,) = connection.execute(query, (job.after, STEP_PROGRESS_ROWS)).fetchone()
+    found = outbox_format.scan_progress(connection, job.after, job.following or job.after)
+    for one in [one for one in found if one and one.errors]:
+        queue = outbox_format.read_queue(connection, one.queue)
+        kept = {at: text for at, text in (one.errors or {}).items() if queue and at >= queue.head}
         if kept != one.errors:
             outbox_format.put_progress(connection, [one._replace(errors=kept)])
 
