@@ -33,7 +33,7 @@ from pubsub_cluster.coordinator.queues.backlog.stored import (
     StoredQueue,
 )
 from pubsub_cluster.coordinator.queues.consuming.consumers import Consumers
-from pubsub_cluster.coordinator.queues.consuming.erasure import thin_all
+from pubsub_cluster.coordinator.queues.consuming.scrubbing import thin_all
 from pubsub_cluster.coordinator.queues.consuming.sender import DurableSender
 from pubsub_cluster.coordinator.queues.deduplication.expiry import Expiry, RemovedTest
 from pubsub_cluster.coordinator.queues.deduplication.memory import Memory

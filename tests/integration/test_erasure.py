@@ -8,6 +8,9 @@ from pubsub_cluster import search
 from pubsub_cluster.base.errors import CallerError, StoreError
 from pubsub_cluster.client.client import run
 from pubsub_cluster.coordinator.maintenance import jobs
+from pubsub_cluster.coordinator.queues.consuming import erasure
+from pubsub_cluster.coordinator.queues.store import chunk_cache, outbox_format
+from pubsub_cluster.coordinator.storage import rewrite
 from pubsub_cluster.protocol.health import health
 from pubsub_cluster.protocol.messages import Op
 from tests.simulation import limits
@@ -149,3 +152,96 @@ def test_it_spares_other_tenants_and_a_queue_with_other_owners_notifications(clu
     assert mine.erase_owner("ann") == {"subscriptions": 1, "notifications": 1, "queues_kept": ["q"]}
     assert mine.queue_get("q")["remembered"] == 1
     assert [[one.owner for one in drain(client, "q")] for client in clients] == [["anna"], ["ann", "anna"]]
+
+
+@pytest.fixture
+def reads(cluster, monkeypatch):
+    """The chunks that have been read from the disk, where no cache keeps them."""
+    found, read = [], outbox_format.read_chunks
+    monkeypatch.setattr(chunk_cache, "CACHE_SIZE_BYTES_MAX", 0)
+    monkeypatch.setattr(chunk_cache, "READ_CHUNKS_MAX", 1)
+    monkeypatch.setattr(outbox_format, "read_chunks", lambda own, keys: found.extend(keys) or read(own, keys))
+    return found
+
+
+@pytest.mark.parametrize("kind", ["digest", "plain", "dead letters"])
+def test_erasures_do_not_each_read_the_backlog(cluster, reads, kind):
+    client = cluster.client()
+    client.queue_put("q", digest_s=3_600 if kind == "digest" else 0)
+    client.subscribe_many({"owner": f"u{n}", "expr": f"town = {n}"} for n in range(50))
+    for _ in range(2):
+        client.publish([{"town": n, "text": "x" * 9_000} for n in range(50)])
+    if kind == "digest":
+        assert not client.queue_receive("q")  # a larger one is sorted into lanes without this
+    elif kind == "dead letters":
+        client.queue_skip("q", client.queue_waiting("q", max=100))
+    counts = []
+    for owner in ("u7", "u8", "nobody"):
+        reads.clear()
+        counts.append((client.erase_owner(owner)["notifications"], len(reads)))
+    assert counts == ([(2, 0), (2, 0), (0, 0)] if kind == "digest" else [(2, 100), (2, 2), (0, 0)])
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_an_erasure_finds_a_notification_in_every_state(seed, monkeypatch):
+    def stored(name):
+        found = [*client.queue_waiting(name, max=10_000), *client.queue_dead_letters(name, max=10_000)]
+        return sorted((one.sequence, one.owner) for one in found)
+
+    draw, owners = random.Random(seed), [f"u{n}" for n in range(6)]
+    limits.shrink(monkeypatch, draw)
+    monkeypatch.setattr(erasure, "STEP_ROWS", draw.choice((1, 3)))
+    monkeypatch.setattr(erasure, "STEP_STRETCHES", 2)
+    with SimulatedCluster(seed=seed, has_tuner=False, workers=1) as cluster:
+        client, queues = cluster.client(), {"plain": {}, "digest": {"digest_s": 0.5}}
+        for name, settings in queues.items():
+            client.queue_put(name, attempts_max=2, **settings)
+        client.subscribe_many({"owner": one, "expr": f"n >= {at}"} for at, one in enumerate(owners))
+        for leaver in draw.sample(owners, 4):
+            for _ in range(8):
+                name = draw.choice(list(queues))
+                client.publish([{"n": draw.randrange(6)} for _ in range(draw.choice((1, 9)))])
+                items = client.queue_receive(name, max=draw.randint(1, 6), lease_s=600, wait_s=draw.random())
+                match draw.randrange(6):
+                    case 0:
+                        client.queue_ack(name, items)
+                    case 1:
+                        client.queue_nack(name, items[:2], delay_s=draw.choice((0, 600)))
+                    case 2:
+                        client.queue_skip(name, client.queue_waiting(name, max=draw.randint(1, 20)))
+                    case 3:
+                        client.queue_replay(name)
+            before = {name: stored(name) for name in queues}
+            count = client.erase_owner(leaver)["notifications"]
+            for name, own in before.items():
+                assert stored(name) == [one for one in own if one[1] != leaver]
+            assert count == sum(owner == leaver for own in before.values() for _, owner in own)
+        cluster.advance(1_300)
+        for name in queues:
+            waiting = sorted(one.sequence for one in client.queue_waiting(name, max=10_000))
+            assert sorted(one.sequence for one in drain(client, name)) == waiting
+
+
+@pytest.mark.parametrize("step_count", range(0, 130, 18))
+def test_a_scrub_beside_a_publisher_survives_a_kill(cluster, monkeypatch, step_count):
+    monkeypatch.setattr(rewrite, "STEP_ROWS", 3)
+    client = cluster.client()
+    client.queue_put("q", key="n", notify_cleared=True)
+    client.subscribe("n >= 0", owner="ann")
+    subscribe_leaver(client)
+    client.publish([{"n": n} for n in range(10)])
+    client.erase_owner(LEAVER)
+    with client._session:
+        run(client._session.ask(Op.SCRUB, {}))
+    cluster.run_until((cluster.data_dir / "scrub.part").exists)
+    for n in range(10, 10 + step_count):
+        client.publish({"n": n})
+        if n % 5 == 0:
+            client.subscribe(f"n = {-n}", owner="bob")
+    cluster.crash()
+    cluster.start().advance(7 * DAY_S, idle_turns=300)
+    assert not traces(cluster) and not (cluster.data_dir / "scrub.part").exists()
+    assert [one.event["n"] for one in drain(client, "q")] == list(range(10 + step_count))
+    assert len(list(client.queue_active("q"))) == 10 + step_count
+    assert len(list(client.subscriptions())) == 1 + (step_count + 4) // 5
+    assert client.verify()["differences"] == 0

@@ -361,6 +361,26 @@ class Lanes:
         """Return the owners that have a lane."""
         return list(self._lanes)
 
+    def sequences_of(self, owner: str) -> list[int]:
+        """Return what an owner's lane has; some may be settled."""
+        lane = self._lanes.get(owner)
+        return [] if lane is None else [*(lane.returned or ()), *lane.pending[lane.start :]]
+
+    def take_front(self, owner: str, through: int, count: int) -> list[int]:
+        """Remove so many notifications from a longer lane, unless one is above `through`; then return none.
+
+        The caller must settle them. Unlike `withdraw`, this does not go through the whole lane.
+        """
+        lane = self._lanes.get(owner)
+        if lane is None or len(lane.pending) - lane.start <= count:
+            return []
+        front = lane.pending[lane.start : lane.start + count].tolist()
+        if max(front) > through:
+            return []
+        lane.start += count
+        self._ready_count -= count * lane.is_ready
+        return front
+
     def tidy(self, owner: str, through: int, now_s: float) -> None:
         """Take what has been deleted, up to a sequence, out of an owner's lane."""
         if (first := self.queue.first_waiting(0)) is None or first[

@@ -331,6 +331,20 @@ class Leases:
             self.lanes.withdraw(owner, own.__contains__, now_s)
         return count
 
+    def discard_indexed(self, owner: str, through: int, count_max: int, now_s: float) -> tuple[int, bool]:
+        """Delete what an owner's lane and lease have up to a sequence, or about `count_max` of that.
+
+        Return how many, and whether it must be called again.
+        """
+        if front := self.lanes.take_front(owner, through, count_max):
+            return self._outbox.settle(self.queue, sorted(front)), True
+        own = self.lanes.sequences_of(owner)
+        for lease in self._leases.values() if owner in self.lanes.leased else ():
+            if owner in lease.owners.values():
+                own += [sequence for sequence, name in lease.owners.items() if name == owner]
+        found = set(filter(through.__ge__, own))
+        return self.discard({owner: found}, now_s) if found else 0, False
+
     def discard_share(self, share: Share) -> int:
         """Delete a share's waiting notifications; return how many. Lanes keep them until `Lanes.tidy`."""
         return self._outbox.settle_waiting(self.queue, share)

@@ -566,6 +566,7 @@ class Outbox:
         self.usage.add_share(queue, share, -1)
         share.open_count = share.dead_count = 0
         share.states = share.places = share.held_s = share.errors = None  # the log may keep it for a while
+        share.owner_tags = None
         queue.shares.one_closed()
         self._progress.closed(share)
         del record.shares[queue.number]

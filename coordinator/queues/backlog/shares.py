@@ -115,6 +115,8 @@ class Share:
         It is counted as a refusing queue's. That follows a change of the queue's ``on_full`` in steps.
     offsets : array of uint32, or None
         If settled notifications have been left out (`narrow`): the sequences of the others, less `first`.
+    owner_tags : uint32[n] or None
+        For each notification, a hash of its owner if an erasure has read that, or 0.
     """
 
     record: OutboxRecord
@@ -129,6 +131,7 @@ class Share:
     held_s: bytes | None = None
     is_refusing: bool = False
     offsets: array[int] | None = None
+    owner_tags: U4 | None = None
 
     @classmethod
     def of(cls, record: OutboxRecord, stored: StoredShare) -> Share:
@@ -298,6 +301,8 @@ class Share:
         self.states = array("H", states[kept].tobytes())
         self.offsets = array("I", _entries(self.offsets, kept).tobytes())
         self.places = _entries(self.places, kept).tobytes()
+        if self.owner_tags is not None:
+            self.owner_tags = self.owner_tags[kept]
         if self.held_s is not None:
             self.held_s = np.frombuffer(self.held_s, "<f8")[kept].tobytes()
 

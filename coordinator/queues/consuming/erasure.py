@@ -1,86 +1,107 @@
-"""Deletes one owner's notifications, and takes all settled ones out of the stored chunks."""
+"""Deletes one owner's notifications, without reading those of the others each time.
+
+Lanes and leases know their owners, and a digest has nearly all its notifications in lanes. The rest are dead
+letters and a plain queue's backlog. The first erasure to meet these reads their chunks, and leaves a hash of
+each owner in `Share.owner_tags`. Later ones read only the chunks that have their owner's hash.
+"""
 
 from __future__ import annotations
 
 import time
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable, Iterator
-from itertools import takewhile
+from collections.abc import Iterator, Sequence
+from itertools import islice
+from typing import NamedTuple
 
+import numpy as np
+
+from pubsub_cluster.base.arrays import I8, U4
 from pubsub_cluster.coordinator.queues.backlog.leases import Leases
-from pubsub_cluster.coordinator.queues.backlog.outbox import Outbox
-from pubsub_cluster.coordinator.queues.backlog.queues import Queue
-from pubsub_cluster.coordinator.queues.backlog.shares import SETTLED, Share
-from pubsub_cluster.coordinator.queues.store import thinning
+from pubsub_cluster.coordinator.queues.backlog.shares import DEAD, SETTLED, OutboxRecord, Share
 from pubsub_cluster.coordinator.queues.store.chunk_cache import ChunkCache
-from pubsub_cluster.coordinator.queues.store.outbox_store import Job, ThinChunks
-from pubsub_cluster.coordinator.steps import Steps, slices_of
+from pubsub_cluster.coordinator.steps import Steps
 
 STEP_ROWS = 2_048
-CHECKPOINT_SIZE_BYTES, CHECKPOINT_CHUNKS = 8 << 20, 2_048  # thinned after one checkpoint
+STEP_STRETCHES, STRETCH_RATIO = 32, 8  # comparing hashes is much quicker than reading rows
+_NO_POSITIONS = np.zeros(0, np.int64)
+
+
+class _Stretch(NamedTuple):
+    """A share's notifications up to the sequence `last`; those at `positions` may be the owner's."""
+
+    share: Share
+    last: int
+    positions: I8
 
 
 def erase_some(
     leases: Leases, cache: ChunkCache, owner: str, after: int, through: int
 ) -> Steps[tuple[int, int]]:
-    """Delete an owner's notifications in the next chunk; return their number, and the next `after`.
+    """Delete some notifications of an owner; return their number, and the next `after`.
 
-    Waiting ones and dead letters go in one pass, since each can turn into the other meanwhile.
+    Each step first empties the lane. A notification can move between that and the dead letters at any time.
     """
-    queue = leases.queue
-    chunks = _open_chunks(queue, start := max(after + 1, queue.head), min(through, queue.kept))
-    if (found := next(chunks, None)) is None:
-        return 0, through
-    share, index = found
-    first = share.position(max(start, share.first))
-    stop = min(bisect_left(share.rows(), share.record.chunk_ends[index]), first + STEP_ROWS)
-    own = list(map(share.sequence_at, range(first, stop)))
-    if not (unsettled := [one for one in own if share.state(one) != SETTLED]):
-        return 0, own[-1]
+    count, has_more = leases.discard_indexed(owner, through, STEP_ROWS, time.monotonic())
+    if has_more:
+        yield None
+        return count, after
+    stretches = _stretches(leases, owner, after + 1, through)
+    for _ in range(STEP_STRETCHES):
+        if (stretch := next(stretches, None)) is None:
+            return count, through
+        if len(stretch.positions):
+            break
+    else:
+        return count, stretch.last
+    share, first = stretch.share, stretch.positions.item(0)
+    rows, ends = share.rows(), share.record.chunk_ends
+    index = bisect_right(ends, rows[first])
     if (chunk := cache.get(share.record, index)) is None:
-        following = ((one.record, at) for one, at in chunks)
-        yield from cache.fetch(
-            share.record, index, takewhile(lambda one: one[0].chunk_sizes[one[1]], following)
-        )
-        return 0, after  # its record may have been merged meanwhile
-    if owner.encode() not in chunk.rows:
-        return 0, own[-1]
-    (run,) = queue.shares.runs(unsettled)
-    erased = {one for one, name in zip(run.sequences, chunk.owners(run.rows), strict=True) if name == owner}
-    return leases.discard({owner: erased}, time.monotonic()) if erased else 0, own[-1]
+        following = _chunks([stretch, *islice(stretches, STEP_STRETCHES)])
+        yield from cache.fetch(share.record, index, following)
+        return count, max(after, share.sequence_at(first) - 1)  # its record may have been merged meanwhile
+    stop = min(bisect_left(rows, ends[index], first), first + STEP_ROWS, share.position(through + 1))
+    base = ends[index - 1] if index else 0
+    owners = chunk.owners([row - base for row in rows[first:stop]])
+    if share.owner_tags is None:
+        share.owner_tags = np.zeros(share.entry_count, np.uint32)
+    share.owner_tags[first:stop] = _tags(owners)
+    erased = {share.sequence_at(at) for at, name in enumerate(owners, first) if name == owner}
+    last = share.sequence_at(stop - 1)
+    return count + (leases.discard({owner: erased}, time.monotonic()) if erased else 0), last
 
 
-def _open_chunks(queue: Queue, start: int, through: int) -> Iterator[tuple[Share, int]]:
-    """Yield the chunks of the open shares between two sequences."""
+def _tags(owners: Sequence[str]) -> U4:
+    """Return a hash of each owner, which is never 0."""
+    return np.fromiter(map(hash, owners), np.int64, len(owners)).astype(np.uint32) | np.uint32(1)
+
+
+def _stretches(leases: Leases, owner: str, start: int, through: int) -> Iterator[_Stretch]:
+    """Go through a queue between two sequences, except for what its lanes and leases have."""
+    queue, (tag,) = leases.queue, _tags([owner])
+    unindexed = 0 if leases.lanes.is_replaying else leases.lanes.indexed
+    start = max(start, queue.head, 0 if queue.dead_count else unindexed)
+    through = min(through, queue.kept)
     for share in queue.shares.since(start):
         if share.first > through:
             return
-        at, rows, ends = share.position(max(start, share.first)), share.rows(), share.record.chunk_ends
-        while at < share.entry_count:
-            yield share, (chunk := bisect_right(ends, rows[at]))
-            at = bisect_left(rows, ends[chunk], at)
+        if share.last < unindexed and not share.dead_count:
+            yield _Stretch(share, min(share.last, through), _NO_POSITIONS)
+            continue
+        end, size = min(share.position(through + 1), share.entry_count), STRETCH_RATIO * STEP_ROWS
+        for first in range(share.position(start), end, size):
+            own = slice(first, min(first + size, end))
+            is_open = np.arange(own.start, own.stop) >= share.position(unindexed)
+            if share.states is not None:
+                states = np.frombuffer(share.states, np.uint16)[own]
+                is_open = (is_open | (states >= DEAD)) & (states != SETTLED)
+            if share.owner_tags is not None:
+                is_open &= (share.owner_tags[own] == tag) | (share.owner_tags[own] == 0)
+            yield _Stretch(share, share.sequence_at(own.stop - 1), is_open.nonzero()[0] + first)
 
 
-def thin_all(
-    outbox: Outbox, checkpoint: Callable[[], Steps[None]], run: Callable[[Job], Steps[None]]
-) -> Steps[None]:
-    """Leave nothing of settled notifications in the tables. No records may be merged meanwhile."""
-    chunks = ((record, at) for record in outbox.committed_records() for at in range(len(record.chunk_ends)))
-    for some in slices_of(
-        chunks, lambda one: one[0].chunk_sizes[one[1]], CHECKPOINT_CHUNKS, CHECKPOINT_SIZE_BYTES
-    ):
-        sparse = []
-        for record, at in some:
-            if not at:
-                outbox.save_progress(record)  # the journal has the errors of former dead letters
-            if record.shares and record.chunk_sizes[at] and (thinned := outbox.thinned(record, at, 1.0)):
-                sparse.append((thinned, record.chunk_sizes[at]))
-            yield None
-        yield from checkpoint()  # or a crash could make a blank wait again
-        for part in slices_of(sparse, lambda one: one[1], CHECKPOINT_CHUNKS, thinning.STEP_SIZE_BYTES):
-            yield from run(ThinChunks([one for one, _ in part]))
-    yield from checkpoint()
-    after: int | None = 0
-    while after is not None:
-        yield from run(job := thinning.DropOldErrors(after))
-        after = job.following
+def _chunks(stretches: Sequence[_Stretch]) -> Iterator[tuple[OutboxRecord, int]]:
+    for share, _, positions in stretches:
+        rows = positions if share.places is None else np.frombuffer(share.places, np.uint32)[positions]
+        for index in np.unique(np.searchsorted(share.record.chunk_ends, rows, "right")).tolist():
+            yield share.record, index

@@ -18,7 +18,7 @@ MARK = b"zqxjw"
 TABLES = {
     "numbered": "CREATE TABLE numbered (a INTEGER PRIMARY KEY, b INTEGER, value BLOB)",
     "paired": "CREATE TABLE paired (a INTEGER, b INTEGER, value BLOB, PRIMARY KEY (b, a))",
-    "clustered": "CREATE TABLE clustered (a INTEGER, b INTEGER, value BLOB, PRIMARY KEY (a, b)) WITHOUT ROWID",
+    "packed": "CREATE TABLE packed (a INTEGER, b INTEGER, value BLOB, PRIMARY KEY (a, b)) WITHOUT ROWID",
     "listed": "CREATE TABLE listed (a INTEGER, b INTEGER, value BLOB)",
 }
 
