@@ -3,6 +3,7 @@
 One wrong value must not silence its key. So a time in the future has no position. A number may be a version,
 or a time in any unit, so numbers are compared only within a *scale*: they lie on the same side of the
 present, whether that is counted in seconds, milliseconds, microseconds or nanoseconds.
+A number that looks like a time since 2001 is also compared, to the second, with times in the other forms.
 Scales and ranks are stored, so their meaning must not change.
 """
 
@@ -26,6 +27,8 @@ _DAY_S, _PRESENT_S_MIN = 86_400, 10**9  # an injected clock near 0 must not divi
 _UNITS = (1, 10**3, 10**6, 10**9)
 _EXACT_SCALE_MIN = _FIRST_NUMBERS + 6  # above the present in microseconds, floats soon skip integers
 _DIGITS_MAX = 19
+_NUMBER_UNITS = {_FIRST_NUMBERS + 2 * at: unit for at, unit in enumerate(_UNITS)}  # up to the present
+TIME_SCALES = (_TIME, *_NUMBER_UNITS)
 
 
 class Positions(NamedTuple):
@@ -84,6 +87,25 @@ def _of_numbers(floats: np.ndarray, integers: I8, now_us: int) -> Positions:
     scale, bits = _FIRST_NUMBERS + bounds.searchsorted(floats), np.abs(floats).view(np.int64)
     rank = np.where(scale >= _EXACT_SCALE_MIN, integers, np.where(floats < 0, -bits, bits))
     return Positions(scale.astype(np.uint64), rank)
+
+
+def times_s(scale: U8, rank: I8) -> I8:
+    """Return the whole second since the epoch of each position that is a time in any form, or `NO_RANK`."""
+    seconds = np.where(scale == _TIME, rank // 10**6, NO_RANK)
+    for own, unit in _NUMBER_UNITS.items():
+        if len(at := ((scale == own) & (rank > 0)).nonzero()[0]):
+            numbers = rank[at] if own >= _EXACT_SCALE_MIN else rank[at].view(np.float64).astype(np.int64)
+            seconds[at] = np.where(numbers // unit >= _PRESENT_S_MIN, numbers // unit, NO_RANK)
+    seconds[rank == NO_RANK] = NO_RANK
+    return seconds
+
+
+def find_late_across(key_idx: I8, seconds: I8, newest_s: I8) -> Mask:
+    """Return which events are older than a time of their key in any form, given the results of `times_s`."""
+    is_late, timed = np.zeros(len(key_idx), np.bool_), (seconds != NO_RANK).nonzero()[0]
+    keys, series = np.unique(key_idx[timed], return_inverse=True)
+    is_late[timed] = find_late(series, seconds[timed], newest_s[keys])[0]
+    return is_late
 
 
 def find_late(series: I8, rank: I8, newest: I8) -> tuple[Mask, I8]:

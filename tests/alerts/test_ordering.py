@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 import numpy as np
 import pytest
 
-from pubsub_cluster.alerts.ordering import NO_RANK, NO_SCALE, find_late, positions_of
+from pubsub_cluster.alerts.ordering import NO_RANK, NO_SCALE, find_late, positions_of, times_s
 
 NOW_S = 1_800_000_000  # 2027-01-15 08:00 UTC
 
@@ -64,3 +64,11 @@ def test_a_batch_gives_what_its_events_do_in_turn(seed):
         assert was_late == (rank < newest[own])
         newest[own] = max(newest[own], rank)
     assert after.tolist() == newest
+
+
+def test_times_have_the_same_second_in_every_form():
+    at_s = NOW_S - 3_600
+    times = ["2027-01-15T07:00:00.9Z", at_s, at_s + 0.5, str(at_s), *[at_s * 10**n + 7 for n in (3, 6, 9)]]
+    others = [None, 0, -at_s, 7, 20270115, 20270115070000, NOW_S + 3_600, at_s * 100, "2027-02-01"]
+    found = times_s(*positions_of(times + others, NOW_S * 10**6)).tolist()
+    assert found == [at_s] * len(times) + [NO_RANK] * len(others)

@@ -4,20 +4,28 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
+from itertools import compress
 from typing import NamedTuple
 
 import numpy as np
 
 from pubsub_cluster.alerts.columns import NO_KEY, Alerts, Mask
-from pubsub_cluster.alerts.ordering import NO_SCALE, find_late
+from pubsub_cluster.alerts.ordering import (
+    NO_RANK,
+    NO_SCALE,
+    TIME_SCALES,
+    find_late,
+    find_late_across,
+    times_s,
+)
 from pubsub_cluster.alerts.policies import SECONDS_MAX, seconds_of
 from pubsub_cluster.alerts.timeline import Offers
 from pubsub_cluster.base.arrays import I8, U8
-from pubsub_cluster.base.grouping import mixed
+from pubsub_cluster.base.grouping import distinct, mixed
 from pubsub_cluster.base.limits import INT64_MIN
 from pubsub_cluster.base.tenants import tenant_of
 from pubsub_cluster.coordinator.queues.deduplication.newest import NewestRanks
-from pubsub_cluster.coordinator.queues.deduplication.policies import QueuePolicies
+from pubsub_cluster.coordinator.queues.deduplication.policies import Order, QueuePolicies
 from pubsub_cluster.coordinator.queues.routing.intake import Matched
 from pubsub_cluster.coordinator.queues.store.state.newest_rows import entries_of
 from pubsub_cluster.coordinator.steps import Steps
@@ -75,18 +83,63 @@ def find_lateness(
         present_us = time.time_ns() // 1_000 if now_us == INT64_MIN else now_us
         scale, rank = yield from matched.positions_of(order.attribute, present_us)
         usable = ((keys != NO_KEY) & (scale != NO_SCALE)).nonzero()[0]
-        named = mixed(mixed(keys[usable] ^ order.salt) + scale[usable]).view(np.int64)
-        names, series = np.unique(named, return_inverse=True)
+        counts = {"without_order": int(np.count_nonzero(keys)) - len(usable)}
+        is_late, forms = np.zeros(len(keys), np.bool_), _forms_in(order, scale[usable], rank[usable])
+        if forms:
+            own = keys[usable], scale[usable], rank[usable]
+            is_late[usable] = yield from _late_in_other_forms(order, forms, *own, newest, seconds_of(now_us))
+            usable = usable[~is_late[usable]]
+        names, series = np.unique(_names(order, keys[usable], scale[usable]), return_inverse=True)
         before = yield from newest.find(names, seconds_of(now_us))
-        is_late, has_counted = np.zeros(len(keys), np.bool_), np.zeros(len(names), np.bool_)
+        has_counted = np.zeros(len(names), np.bool_)
         is_late[usable], after = find_late(series, rank[usable], before)
         has_counted[series[~is_late[usable]]] = True
         ttl_s = int(policies.ttl_s[policies.order == order.salt].max())
-        ranks.append(
-            entries_of(names[has_counted], after[has_counted], min(seconds_of(now_us) + ttl_s, SECONDS_MAX))
-        )
-        counts = {"late": int(is_late.sum()), "without_order": int(np.count_nonzero(keys)) - len(usable)}
+        until_s = min(seconds_of(now_us) + ttl_s, SECONDS_MAX)
+        ranks.append(entries_of(names[has_counted], after[has_counted], until_s))
+        if forms and has_counted.any():
+            ranks[-1] += entries_of(_form_names(order, forms), np.zeros(len(forms), np.int64), until_s)
+        counts["late"] = int(is_late.sum())
         figures += [(name, queue, count) for name, count in counts.items() if count for queue in order.queues]
         if counts["late"]:
             late.append((order.salt, is_late))
     return Lateness(late, b"".join(ranks), figures)
+
+
+def _names(order: Order, keys: U8, scales: U8) -> I8:
+    """Return under which names the newest ranks of some keys are stored."""
+    return mixed(mixed(keys ^ order.salt) + scales).view(np.int64)
+
+
+def _form_names(order: Order, forms: Sequence[int]) -> I8:
+    """Return the names of the entries that say in which scales an order has had times."""
+    return _names(order, np.full(len(forms), NO_KEY, np.uint64), np.array(forms, np.uint64))
+
+
+def _forms_in(order: Order, scale: U8, rank: I8) -> list[int]:
+    """Return those of the events' scales in which there are times, or have been."""
+    scales = distinct(scale)
+    if order.forms.issuperset(known := scales.tolist()):
+        return list(known)
+    highest = np.array([rank[scale == one].max() for one in scales], np.int64)
+    forms: list[int] = scales[times_s(scales, highest) != NO_RANK].tolist()
+    return forms
+
+
+def _late_in_other_forms(
+    order: Order, forms: list[int], keys: U8, scale: U8, rank: I8, newest: NewestRanks, now_s: int
+) -> Steps[Mask]:
+    """Compare times across their forms. Most queues only ever see one, and then this reads nothing."""
+    if not (seen := order.forms):
+        stored = yield from newest.find(_form_names(order, TIME_SCALES), now_s)
+        seen.update(compress(TIME_SCALES, (stored != NO_RANK).tolist()))
+    seen.update(forms)
+    if len(seen) == 1:
+        return np.zeros(len(keys), np.bool_)
+    keys, key_idx = np.unique(keys, return_inverse=True)
+    newest_s = np.full(len(keys), NO_RANK)
+    for form in sorted(seen):
+        scales = np.full(len(keys), form, np.uint64)
+        stored = yield from newest.find(_names(order, keys, scales), now_s)
+        newest_s = np.maximum(newest_s, times_s(scales, stored))
+    return find_late_across(key_idx, times_s(scale, rank), newest_s)

@@ -37,6 +37,7 @@ class Order(NamedTuple):
     attribute: str
     salt: np.uint64
     queues: list[int]
+    forms: set[int]  # the scales in which it has had times; empty until `lateness` has read that
 
 
 class QueuePolicies(Policies):
@@ -66,5 +67,5 @@ class QueuePolicies(Policies):
             own[at].queues.append(queue.number)
             if (settings := queue.defined.settings).key is not None and settings.order_by is not None:
                 self.order[slot] = salt = stable_hash(totals.secret, queue.tenant, queue.defined.order_token)
-                order = Order(settings.key, settings.order_by, np.uint64(salt), [])
+                order = Order(settings.key, settings.order_by, np.uint64(salt), [], set())
                 self.orders.setdefault(queue.tenant, {}).setdefault(salt, order).queues.append(queue.number)

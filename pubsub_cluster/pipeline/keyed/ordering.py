@@ -9,7 +9,7 @@ import numpy as np
 import pyarrow as pa
 
 from pubsub_cluster.alerts.columns import NO_KEY
-from pubsub_cluster.alerts.ordering import NO_RANK, NO_SCALE, find_late
+from pubsub_cluster.alerts.ordering import NO_RANK, NO_SCALE, find_late, find_late_across, times_s
 from pubsub_cluster.base.arrays import I8, U8
 from pubsub_cluster.base.grouping import mixed
 from pubsub_cluster.pipeline.keyed.event_rows import HASH, LANE, RANK, SCALE
@@ -39,16 +39,30 @@ def in_order(
         figures["unordered"] += int((is_spread & has_key).sum())
         return key_idx.argsort(kind="stable"), newest, newest[:0]
     scale, rank = events[SCALE].to_numpy(), events[RANK].to_numpy()
-    order = np.lexsort((rank * is_spread, scale * is_spread, (scale == NO_SCALE) & is_spread, key_idx))
+    seconds, checksum = times_s(scale, rank), zlib.crc32(order_by.encode())
+    # Where a key has times in several forms, these come last, in the order of their seconds.
+    is_time, form = seconds != NO_RANK, np.zeros(len(first), scale.dtype)
+    form[key_idx[is_time]] = scale[is_time]
+    is_other_form = is_time & (scale != form[key_idx])
+    by_time = np.where(np.isin(key_idx, key_idx[is_other_form]), seconds, NO_RANK)
+    columns = rank, scale, by_time, scale == NO_SCALE
+    order = np.lexsort((*[column * is_spread for column in columns], key_idx))
     usable = order[(has_key & (scale != NO_SCALE))[order]]
-    seen = records_of(keys[usable], birth=scale[usable], checksum=zlib.crc32(order_by.encode()), seen=now_s)
+    figures["without_order"] += int(has_key.sum()) - len(usable)
+    is_late, stored = np.zeros(len(keys), np.bool_), newest[newest["checksum"] == checksum]
+    stored, newest_s = stored[np.isin(stored["key"], keys)], np.full(len(first), NO_RANK)
+    stored_s = times_s(stored["birth"].astype(np.uint64), stored["told"].copy())
+    np.maximum.at(newest_s, keys[first].searchsorted(stored["key"]), stored_s)
+    is_late[usable] = find_late_across(key_idx[usable], seconds[usable], newest_s)
+    usable = usable[~is_late[usable]]
+    seen = records_of(keys[usable], birth=scale[usable], checksum=checksum, seen=now_s)
     names, first, series = np.unique(_series(seen), return_index=True, return_inverse=True)
     before, is_known = np.full(len(names), NO_RANK), np.isin(known := _series(newest), names)
     before[names.searchsorted(known[is_known])] = newest["told"][is_known]
-    is_late, renewed = np.zeros(len(keys), np.bool_), seen[first]
+    renewed = seen[first]
     is_late[usable], renewed["told"] = find_late(series, rank[usable], before)
     counted = np.unique(series[~is_late[usable]])
-    figures.update(late=int(is_late.sum()), without_order=int(has_key.sum()) - len(usable))
+    figures["late"] += int(is_late.sum())
     return order[~is_late[order]], newest[~np.isin(known, names[counted])], renewed[counted]
 
 
