@@ -68,8 +68,11 @@ def page(queue: dict[str, Any]) -> str:
     if queue.get("key") or queue.get("cooldown_s"):
         counts = ["suppressed", "withdrawn", "without_key", "not_remembered"]
         counts += ["late", "without_order"] if queue.get("order_by") else []
+        counts += ["reported_early"] if queue.get("reported_early") else []
         shown["filtered"] = ", ".join(f"{queue[key]:,} {key.replace('_', ' ')}" for key in counts)
         shown["remembered"] = counted(queue["remembered"], "pair")
+        if queue.get("pending_bytes") or (queue.get("hold_s") is not None and "pending_bytes" in queue):
+            shown["pending_events"] = size(queue["pending_bytes"])
     if error := queue["last_error"]:
         shown["last_error"] = f"{_second(error['at'])}  {error['message']}"
     return fields(shown)

@@ -193,6 +193,7 @@ class PublishQuotas:
             "events": self._events[tenant],
             "durable_backlog": others.count + personal.count,
             "durable_bytes": others.size_bytes + personal.size_bytes,
+            "pending_bytes": self._outbox.pending_bytes_of(tenant),
         }
 
     def blocked_count(self) -> int:

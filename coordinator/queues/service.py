@@ -156,7 +156,7 @@ class DurableService:
         self.cache = ChunkCache(store.put)
         self.sender = DurableSender(self.outbox, send, self.cache, on_pushed)
         restored, clock = store.alerts(), clock or Clock(injected=False)
-        table = AlertTable(self._run, lambda: store.state.alerts, restored.counts)
+        table = AlertTable(self._run, lambda: store.state.alerts, restored.counts, restored.pending_bytes)
         self.memory = Memory(
             self.outbox.queues,
             lambda queue: self.consumers.of(queue).leases,
@@ -167,6 +167,8 @@ class DurableService:
             Origins(restored.origins, restored.passed),
             NewestRanks(table, runner, restored.ranks, restored.has_moved_ranks, store.alerts_damaged),
         )
+        self.memory.quotas_of = lambda tenant: self.outbox.quotas_of(tenant)
+        self.outbox.pending_bytes_of = self.memory.pending_bytes
         retest = None if rules is None else Retest(rules, self.memory, runner)
         self.consumers: Consumers = Consumers(self.outbox, self.cache, runner, reply or send, retest)
         self.memory.restore(restored)
@@ -591,6 +593,7 @@ class DurableService:
 
         def finish() -> None:
             self.poll()  # a checkpoint must know the outcome of the one before, and of a merge
+            self.consumers.end_updates()
             self._checkpoint(is_final=True)
 
         self._is_closing = True

@@ -18,6 +18,7 @@ DTYPES = (np.uint64, np.uint64, np.uint32, np.uint32, np.int64, np.int64, np.int
 UNKNOWN_TIME = 2**63 - 1
 # The values of `Alerts.alarm`, which are stored. A pending alarm waits for `hold_s`, or for a cooldown.
 NO_ALARM, OPEN, HELD, COOLING = range(4)
+UPDATED = -1
 
 
 class Alerts(NamedTuple):
@@ -37,7 +38,9 @@ class Alerts(NamedTuple):
     sequence : int64[n]
         Of the notification that has the alert in a digest; or 0.
     alarm : int8[n]
-        `OPEN` if it is reported and will be cleared; `HELD` or `COOLING` if a timer will report it.
+        `OPEN` if it is reported and will be cleared; `HELD` or `COOLING` if a timer will report it. `UPDATED`
+        if it has matched again while its digest was leased or dead. Should an edit of the subscription take
+        it out of that digest, the later event is reported instead.
     since : int64[n]
         When an alarm began, in microseconds since the epoch, or `UNKNOWN_TIME`; without an alarm, 0.
     note : bytes[n]
@@ -87,6 +90,11 @@ class Alerts(NamedTuple):
     def is_pending(self) -> Mask:
         """Return which alerts wait for a timer."""
         return self.alarm >= HELD
+
+    def has_event(self) -> Mask:
+        """Return which alerts have a whole event as their note."""
+        found: Mask = self.is_pending() | (self.alarm == UPDATED)
+        return found
 
     def handles(self) -> U4:
         """Return the low half of each subscription's handle."""

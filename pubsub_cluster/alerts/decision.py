@@ -6,7 +6,17 @@ from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.alerts.columns import COOLING, HELD, NO_ALARM, NO_ALERTS, OPEN, UNKNOWN_TIME, Alerts, Mask
+from pubsub_cluster.alerts.columns import (
+    COOLING,
+    HELD,
+    NO_ALARM,
+    NO_ALERTS,
+    OPEN,
+    UNKNOWN_TIME,
+    UPDATED,
+    Alerts,
+    Mask,
+)
 from pubsub_cluster.alerts.policies import Now, Policies
 from pubsub_cluster.alerts.timeline import NEVER, Offers, Timeline
 from pubsub_cluster.alerts.transitions import (
@@ -135,6 +145,22 @@ def decide_due(pending: Alerts, is_told: Mask, policies: Policies, now: Now) -> 
     return Decision(is_told[is_told], _NO_INDICES, every, pending, after, digested, none, is_told, noted)
 
 
+def report_early(decision: Decision, is_early: Mask, policies: Policies, now: Now) -> None:
+    """Report some of the changed alerts at once, instead of keeping the events of their `noted` offers."""
+    after, offer = decision.after, decision.noted[is_early]
+    slots = policies.slots(after.queue[is_early])
+    state = MATCH.state[_modes(policies, slots, policies.has_key[slots]), _DUE]
+    is_open = policies.notifies_cleared[slots]
+    decision.is_notified[offer] = decision.is_told[is_early] = True
+    decision.digested[is_early] = np.where(PHASE[state] == Phase.WAITING.value, offer, NO_OFFER)
+    decision.noted[is_early] = np.where(is_open, offer, NO_OFFER)
+    after.told[is_early] = IS_COOLING[state] * (now.at_us or 1)
+    after.sequence[is_early] = 0
+    after.alarm[is_early] = is_open * OPEN
+    after.since[is_early] *= is_open
+    after.note[is_early] = b""
+
+
 def refiled(alerts: Alerts, policies: Policies, now: Now) -> Alerts:
     """Let each pending alert say what it waits for now."""
     waits_for = np.where(policies.has_lasted(alerts, policies.slots(alerts.queue), now), COOLING, HELD)
@@ -236,7 +262,7 @@ def _with_alarms(line: Timeline, after: Alerts, phase: Codes, has_ended: Mask) -
     """Fill in the columns about alarms; also return `Decision.noted` for all alerts."""
     before, policies, size = line.before, line.policies, after.size
     last = np.full(size, NO_OFFER)
-    if not (policies.has_alarms[line.slots].any() or before.alarm.any()):
+    if not (policies.has_alarms[line.slots].any() or before.alarm.any() or line.is_unsettled.any()):
         return after, last
     last[: len(line.tails)] = line.order[line.tails]
     goes_on = line.was_matching & ~has_ended[:size]
@@ -246,6 +272,9 @@ def _with_alarms(line: Timeline, after: Alerts, phase: Codes, has_ended: Mask) -
     is_open &= was_open | (last != NO_OFFER)  # one from before `notify_cleared` needs an event for its note
     alarm = np.where(is_pending, np.where(goes_on, before.alarm, HELD), is_open * OPEN).astype(np.int8)
     since = np.where(goes_on, np.where(before.alarm, before.since, UNKNOWN_TIME), line.now.at_us)
+    stays_updated = (before.alarm == UPDATED) & (line.is_unsettled | line.was_waiting)
+    is_updated = (after.sequence > 0) & (stays_updated | (line.is_unsettled & (last != NO_OFFER)))
+    alarm[is_updated], since[is_updated] = UPDATED, UNKNOWN_TIME
     (note := before.note.copy())[alarm == NO_ALARM] = b""
     after = after._replace(alarm=alarm, since=since * (alarm != NO_ALARM), note=note)
-    return after, np.where(is_pending | (is_open & ~was_open), last, NO_OFFER)
+    return after, np.where(is_pending | is_updated | (is_open & ~was_open), last, NO_OFFER)

@@ -26,6 +26,7 @@ _ALARM = np.dtype([("alarm", "i1"), ("since", "<i8")])  # one for each run
 _iter_runs, _iter_alarms = struct.Struct("<HIIqI").iter_unpack, struct.Struct("<bq").iter_unpack
 _LOW_BITS = 16
 _WITH_ALARMS = 0x94  # the first byte of an array of four
+_FRAME_SIZE_BYTES = 16
 ALERT_SIZE_BYTES = _ALERT.itemsize
 
 
@@ -131,6 +132,13 @@ def alarms_of(values: Sequence[bytes]) -> Iterator[tuple[int, int, int, int]]:
             found[queue, alarm] = min(began, found.get((queue, alarm), began))
         for (queue, alarm), began in found.items():
             yield at, queue, alarm, began
+
+
+def alarms_size_bytes(count: int, note_size_bytes: int) -> int:
+    """Return the most that so many alarms of one key and note take, if each pack has a checksum."""
+    pack_count = -(-count // PACK_ALERTS_MAX)
+    own_bytes = _RUN.itemsize + _ALERT.itemsize + _ALARM.itemsize
+    return pack_count * (note_size_bytes + _FRAME_SIZE_BYTES) + count * own_bytes
 
 
 def alert_counts(values: Sequence[bytes]) -> dict[int, int]:

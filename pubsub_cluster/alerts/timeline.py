@@ -68,12 +68,14 @@ class Timeline:
     """The alerts that a batch concerns, with their offers and gaps.
 
     `known` has the alerts of the `needed_keys`. ``is_waiting(queues, sequences)`` says which notifications
-    can still leave their digests.
+    can still leave their digests. Of the others, `is_unsettled` finds those that are leased or dead.
 
     Attributes
     ----------
     before : Alerts
         The offered alerts, then the other known ones. `source` has their indices in `known`, or -1.
+    is_unsettled : bool[alerts]
+        Its notification has left the digest, but may come back.
     is_edited : bool[alerts]
         The subscription has another expression now, whose alert in `heirs` takes over at its first offer.
     order : int64[m]
@@ -92,14 +94,18 @@ class Timeline:
         policies: Policies,
         now: Now,
         is_waiting: Callable[[U4, I8], Mask],
+        is_unsettled: Callable[[U4, I8], Mask] | None = None,
     ) -> None:
         self.policies, self.now = policies, now
         self._group(known, keys[offers.event], offers)
         before = self.before
         self.slots = policies.slots(before.queue)
         self.was_waiting = held = (before.seen > 0) & policies.is_digest[self.slots] & (before.sequence > 0)
-        if held.any():
-            held[held] = is_waiting(before.queue[held], before.sequence[held])
+        self.is_unsettled = left = np.zeros(before.size, np.bool_)
+        if len(at := held.nonzero()[0]):
+            held[at] = is_waiting(before.queue[at], before.sequence[at])
+            if is_unsettled is not None and len(at := at[~held[at]]):
+                left[at] = is_unsettled(before.queue[at], before.sequence[at])
         # A key does not expire while it is in a digest.
         self.was_matching = policies.is_matching(before, self.slots, now.at_us) | held
         self.heirs = heirs = _heirs(before, len(self.heads))

@@ -55,9 +55,11 @@ QUEUE_FIGURES = (
     ("withdrawn_total", "Notifications that left a digest as out of date", "withdrawn"),
     ("without_key_total", "Matches of events that lack the key", "without_key"),
     ("not_remembered_total", "Matches that will repeat because of remembered_max", "not_remembered"),
+    ("reported_early_total", "Alarms that there was no room to keep pending", "reported_early"),
     ("late_total", "Events that order_by has ignored", "late"),
     ("without_order_total", "Events without a usable value of order_by", "without_order"),
     ("remembered", "Remembered pairs of a key and a subscription", "remembered"),
+    ("pending_bytes", "Bytes of the events that pending alarms keep", "pending_bytes"),
 )
 QUEUE_TOTALS = (
     Metric("queues", "Queues", ("count",)),

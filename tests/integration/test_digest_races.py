@@ -83,7 +83,7 @@ def test_an_update_during_an_unsent_lease_arrives_instead(cluster, client, cause
 
 
 @pytest.mark.parametrize("order", list(permutations(["update", "edit", "nack"])), ids=" ".join)
-def test_an_update_is_a_duplicate_only_while_a_consumer_has_the_key_for_the_same_rule(cluster, client, order):
+def test_an_update_a_narrowing_edit_and_a_failed_mail_in_any_order_report_the_update(cluster, client, order):
     items = client.queue_receive("q")
     steps = {
         "update": lambda: client.publish({"id": 1, "price": 40}),
@@ -93,8 +93,63 @@ def test_an_update_is_a_duplicate_only_while_a_consumer_has_the_key_for_the_same
     for name in order:
         steps[name]()
     cluster.advance(60)
-    is_duplicate = order[0] == "update"
-    assert told(cluster, client) == ([] if is_duplicate else [40])
+    assert told(cluster, client) == [40]
     client.publish({"id": 1, "price": 30})
-    is_first_since_edit = order.index("update") < order.index("edit")
+    is_first_since_edit = order == ("nack", "update", "edit")  # the others were reported for the new rule
     assert told(cluster, client) == ([30] if is_first_since_edit else [])
+
+
+@pytest.mark.parametrize("restart", [None, "stop", "crash"])
+@pytest.mark.parametrize(
+    ("fate", "updates", "limit", "expected"),
+    [
+        ("nack", [60, 40], 50, [40]),
+        ("nack", [40, 60], 50, []),
+        ("nack", [40, 200], 50, []),
+        ("nack", [40], 95, [90]),
+        ("skip", [40], 50, [40]),
+        ("ack", [40], 50, []),
+    ],
+)
+def test_the_latest_update_of_a_leased_or_dead_notification_counts_after_an_edit(
+    cluster, client, restart, fate, updates, limit, expected
+):
+    items = client.queue_receive("q")
+    if fate == "skip":
+        client.queue_skip("q", items)
+    for price in updates:
+        client.publish({"id": 1, "price": price})
+    figures = client.queue_get("q")
+    assert figures["backlog"] + figures["dead_letters"] == 1
+    assert bool(figures["pending_bytes"]) == (updates[-1] < 100)
+    if fate != "skip":
+        (client.queue_ack if fate == "ack" else client.queue_nack)("q", items)
+    if restart:
+        cluster.advance(1)
+        getattr(cluster, restart)()
+        cluster.start()
+    client.update("cheap", f"price < {limit}")
+    client.queue_replay("q")
+    cluster.advance(60)
+    assert told(cluster, client) == expected
+    cluster.advance(1_300)
+    assert not client.queue_get("q")["pending_bytes"]
+
+
+@pytest.mark.parametrize(("end", "expected"), [("ack", []), ("nack", [40]), ("stop", [40])])
+def test_an_update_that_is_stored_as_its_digest_is_leased_is_kept(cluster, client, end, expected):
+    cluster.disk.is_paused = True
+    client.publish_soon({"id": 1, "price": 40})
+    cluster.advance(0.1)
+    cluster.clock.after(0.5, setattr, cluster.disk, "is_paused", False)
+    items = client.queue_receive("q")
+    cluster.advance(2)
+    assert [one.event["price"] for one in items] == [90]
+    if end == "stop":
+        cluster.stop()
+        cluster.start()
+    else:
+        (client.queue_ack if end == "ack" else client.queue_nack)("q", items)
+    client.update("cheap", "price < 50")
+    cluster.advance(60)
+    assert told(cluster, client) == expected

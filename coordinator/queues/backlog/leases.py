@@ -25,7 +25,7 @@ from pubsub_cluster.coordinator.queues.backlog.dead_letters import still_dead, v
 from pubsub_cluster.coordinator.queues.backlog.lanes import Lane, Lanes
 from pubsub_cluster.coordinator.queues.backlog.outbox import Outbox
 from pubsub_cluster.coordinator.queues.backlog.queues import Queue
-from pubsub_cluster.coordinator.queues.backlog.shares import DEAD, Share
+from pubsub_cluster.coordinator.queues.backlog.shares import DEAD, SETTLED, Share
 from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.protocol.queues import ATTEMPTS_MAX, RECEIVE_MAX
 
@@ -66,9 +66,8 @@ class Leases:
         Now, and since the start.
     is_reviving : bool
         A `replay` is in progress, so a digest would lack some of its notifications.
-    unsent : dict of int to dict of int to int
-        By the number of each lease whose reply is not sent yet: the updates that were stored meanwhile, each
-        with the leased notification that it would have replaced. See `resolve_updates`.
+    unsent : set of int
+        The numbers of the leases whose replies are not sent yet.
     """
 
     def __init__(self, outbox: Outbox, queue: Queue) -> None:
@@ -77,7 +76,9 @@ class Leases:
         self._is_turn_of_retries = True
         self._retry_success_count = 0  # since the last failure
         self._leases: dict[int, Lease] = {}
-        self.unsent: dict[int, dict[int, int]] = {}
+        self.unsent: set[int] = set()
+        # Updates that were stored as their predecessors were leased, each with that one. They wait behind it.
+        self._updates: dict[int, int] = {}
         self._deadlines: list[tuple[float, int]] = []
         self._numbers = itertools.count(secrets.randbits(40))  # not those of an earlier run
         self.is_reviving = False
@@ -247,6 +248,8 @@ class Leases:
         open_count = self._outbox.settle(
             self.queue, sorted(sequences if len(held) == len(sequences) else set(sequences))
         )
+        for update, _ in self._take_updates(set(sequences)) if self._updates else ():
+            self.withdraw(update)
         for attempt in filter(None, map(attempts.get, held)) if attempts else ():
             self._retry_success_count += 1
             self._is_turn_of_retries |= attempt < self.queue.defined.settings.attempts_max
@@ -290,6 +293,8 @@ class Leases:
             lane.due_s = max(lane.due_s, now_s + delay_s)
         for state, own in by_state.items():
             self._outbox.set_states(self.queue, own, state, error)
+        for _, sequence in self._take_updates(held) if self._updates else ():
+            self.withdraw(sequence)
         self.lanes.release(held.values(), now_s, not self._leases)
         return len(held)
 
@@ -362,33 +367,36 @@ class Leases:
 
     def can_update(self, sequence: int) -> bool:
         """Return whether a notification is waiting, and no consumer has it."""
-        return self.can_withdraw(sequence) or self._updates_for(sequence) is not None
+        return self.can_withdraw(sequence) or self._is_in(self.unsent, sequence)
 
-    def _updates_for(self, sequence: int) -> dict[int, int] | None:
-        for number, updates in self.unsent.items():
-            if (lease := self._leases.get(number)) is not None and sequence in lease.owners:
-                return updates
-        return None
+    def _is_in(self, numbers: Iterable[int], sequence: int) -> bool:
+        return any(sequence in lease.owners for lease in filter(None, map(self._leases.get, numbers)))
 
     def note_update(self, sequence: int, update: int, has_replaced: bool) -> None:
-        """Take in a stored update without a report. It goes if a consumer has the earlier notification."""
+        """Take in a stored update without a report. It goes if the owner gets the earlier notification."""
         if has_replaced:
-            for own in self.unsent.values():
-                if sequence in own:
-                    own[update] = own.pop(sequence)
-        elif (updates := self._updates_for(sequence)) is not None:
-            updates[update] = sequence
-        else:
+            if sequence in self._updates:
+                self._updates[update] = self._updates.pop(sequence)
+        elif (state := self.queue.state(sequence)) == SETTLED:
             self.withdraw(update)
+        elif state < DEAD:
+            self._updates[update] = sequence
 
-    def resolve_updates(self, lease: Lease, stale: Container[int]) -> None:
-        """Withdraw the updates of what a lease has sent, or let them replace what it has handed back.
+    def keep_updates(self, stale: Container[int]) -> None:
+        """Let the updates of some leased notifications stay: they may match an edited subscription."""
+        self._updates = {update: one for update, one in self._updates.items() if one not in stale}
 
-        The update of a `stale` notification stays, because it may match the edited subscription.
-        """
-        for update, sequence in self.unsent.pop(lease.number, {}).items():
-            if self.deliverable(update) is not None and not self.withdraw(sequence) and sequence not in stale:
-                self.withdraw(update)
+    def _take_updates(self, sequences: Container[int]) -> list[tuple[int, int]]:
+        """Return the waiting updates of some notifications whose lease ends, each with its predecessor."""
+        found = [one for one in self._updates.items() if one[1] in sequences]
+        self.keep_updates(sequences)
+        return [one for one in found if self.deliverable(one[0]) is not None]
+
+    def end_updates(self) -> None:
+        """Before a stop, which ends all leases, let the updates replace their predecessors."""
+        self._outbox.settle(
+            self.queue, sorted({one for _, one in self._take_updates({*self._updates.values()})})
+        )
 
     # ---- dead letters --------------------------------------------------------------------------
 

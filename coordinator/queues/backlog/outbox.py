@@ -74,6 +74,8 @@ class Outbox:
         Those that have dropped or refused something since the caller cleared it.
     quotas_of : callable
         Returns a tenant's quotas, which `PublishQuotas` enforces.
+    pending_bytes_of : callable
+        Returns what counts against a tenant's quota ``pending_bytes``.
     """
 
     def __init__(self, bounds: OutboxQuotas) -> None:
@@ -82,6 +84,7 @@ class Outbox:
         self.usage = Usage()
         self.digest_clock = DigestClock()
         self.quotas_of: Callable[[str], Mapping[str, int]] = lambda _: {}
+        self.pending_bytes_of: Callable[[str], int] = lambda _: 0
         self.dropped: Counter[str] = Counter()
         self.overflowing: set[Queue] = set()
         self._records: OrderedDict[int, OutboxRecord] = OrderedDict()  # the staged ones last, in order

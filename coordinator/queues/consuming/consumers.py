@@ -179,6 +179,11 @@ class Consumers:
         self.removed_totals[queue.tenant].update(consumed.totals())
         return consumed.leases
 
+    def end_updates(self) -> None:
+        """See `Leases.end_updates`."""
+        for consumed in self._consumed.values():
+            consumed.leases.end_updates()
+
     # ---- requests ------------------------------------------------------------------------------
 
     def receive(self, queue: Queue, identity: bytes, request: str, options: Receive, now_s: float) -> None:

@@ -44,9 +44,8 @@ class Gathering:
         self._attempts = lease.attempts if lease else {one: leases.queue.state(one) & ~DEAD for one in wanted}
         self._blocks: list[Block | Excerpt] = []
         self.sequences: list[int] = []
-        self._stale: set[int] = set()
         if lease is not None and wanted and self._is_retested:
-            leases.unsent[lease.number] = {}
+            leases.unsent.add(lease.number)
 
     def read(self, cache: ChunkCache, retest: Retest | None) -> Steps[None]:
         """Read the notifications; raises `StoreError`."""
@@ -65,8 +64,9 @@ class Gathering:
             yield from cache.fetch(*first, others)
         if self._is_retested and queue.is_keyed_digest:
             assert retest is not None
-            self._stale = yield from retest.run(queue, self._decoded(), self.sequences)
-            if self._stale:
+            stale = yield from retest.run(queue, self._decoded(), self.sequences)
+            if stale:
+                self._leases.keep_updates(stale)
                 yield from self._drop_stale()
         if len(self.sequences) < len(self._wanted):
             self.release(sorted(set(self._wanted).difference(self.sequences)))
@@ -123,7 +123,7 @@ class Gathering:
     def finish(self) -> None:
         """Call this once the reply is sent, or all is released."""
         if self.lease is not None:
-            self._leases.resolve_updates(self.lease, self._stale)
+            self._leases.unsent.discard(self.lease.number)
 
     def reply(self, more: bool, **fields: Any) -> Reply:
         """Return the reply, with further fields."""

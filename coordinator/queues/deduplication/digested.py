@@ -7,9 +7,10 @@ from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.alerts.columns import Alerts, Mask
+from pubsub_cluster.alerts.columns import HELD, UPDATED, Alerts, Mask
 from pubsub_cluster.alerts.decision import NO_OFFER, Decision
 from pubsub_cluster.base.arrays import F8, I4, I8
+from pubsub_cluster.base.grouping import distinct, is_among, mixed
 from pubsub_cluster.coordinator.queues.backlog.queues import Queues
 from pubsub_cluster.coordinator.queues.backlog.stored import StoredShare
 from pubsub_cluster.coordinator.queues.store.state.jobs import Withdrawal
@@ -91,3 +92,36 @@ class Successors:
         """Let each successor count as held for as long as its predecessor."""
         for number, seconds in self._held_s.items():
             self._shares[number].held_s = seconds.tobytes()
+
+
+class StaleAlerts:
+    """The alerts of some notifications, each with one subscription, that an edit has taken out of a digest.
+
+    Their owners were not told, so they are deleted. One that has a later event becomes due instead: a timer
+    then tests that event against the edited subscription, and reports it.
+    """
+
+    def __init__(self, queue: int, sequences: Sequence[int], handles: Sequence[int]) -> None:
+        self._queue = queue
+        low_halves = np.array(handles, np.uint64).astype(np.uint32)
+        self._names = distinct(mixed(np.array(sequences, np.uint64)) + low_halves)
+
+    def is_needed(self, alerts: Alerts) -> Mask:
+        """Return which alerts stay."""
+        found: Mask = ~self._is_stale(alerts) | (alerts.alarm == UPDATED)
+        return found
+
+    def revised(self, alerts: Alerts) -> Alerts:
+        """Return the alerts as they stay."""
+        is_due = self._is_stale(alerts) & (alerts.alarm == UPDATED)
+        return alerts._replace(
+            told=alerts.told * ~is_due,
+            sequence=alerts.sequence * ~is_due,
+            alarm=np.where(is_due, np.int8(HELD), alerts.alarm),
+            since=alerts.since * ~is_due,
+        )
+
+    def _is_stale(self, alerts: Alerts) -> Mask:
+        names = mixed(alerts.sequence.view(np.uint64)) + alerts.handles()
+        found: Mask = is_among(names, self._names) & (alerts.queue == self._queue)
+        return found

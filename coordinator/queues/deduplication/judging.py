@@ -8,14 +8,15 @@ from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.alerts.columns import OPEN, Alerts, Mask
-from pubsub_cluster.alerts.decision import Decision, decide, decide_new
+from pubsub_cluster.alerts.columns import Alerts, Mask, counts_by_queue
+from pubsub_cluster.alerts.decision import NO_OFFER, Decision, decide, decide_new, report_early
 from pubsub_cluster.alerts.policies import Now
 from pubsub_cluster.alerts.timeline import NEVER, Gaps, Offers, Timeline
 from pubsub_cluster.base.arrays import I4, I8, U4, U8
 from pubsub_cluster.base.grouping import distinct
 from pubsub_cluster.coordinator.queues.deduplication.lateness import Lateness
 from pubsub_cluster.coordinator.queues.deduplication.notes import add_notes
+from pubsub_cluster.coordinator.queues.deduplication.pending_room import PendingRoom
 from pubsub_cluster.coordinator.queues.deduplication.policies import QueuePolicies
 from pubsub_cluster.coordinator.queues.routing.endings import NO_ROW
 from pubsub_cluster.coordinator.queues.routing.intake import Matched, QueueIntake, Reports
@@ -30,7 +31,9 @@ class Judge(NamedTuple):
     policies: QueuePolicies
     now: Now
     is_waiting: Callable[[U4, I8], Mask]
+    is_unsettled: Callable[[U4, I8], Mask]
     within_limit: Callable[[Decision], Mask]
+    room: PendingRoom
     lateness: Lateness = Lateness()
 
     def decide(
@@ -53,23 +56,29 @@ class Judge(NamedTuple):
         if lateness.late:
             before, after = (lateness.toggled(one, policies) for one in (decision.before, decision.after))
             decision = decision._replace(before=before, after=after)
-        self._report_unkept(decision)
-        add_notes(decision, events[offers.event], self.matched, policies)
+        self._keep_events(decision, events[offers.event])
         return decision, cleared
 
-    def _report_unkept(self, decision: Decision) -> None:
-        """An alarm for whose timer there is no room is reported at once, or it would never be."""
+    def _keep_events(self, decision: Decision, events: I8) -> None:
+        """Add the notes. An alarm that there is no room to keep is reported at once, or it never would be."""
         if (is_pending := decision.after.is_pending()).any():
-            unkept = is_pending & ~self.within_limit(decision)
-            decision.is_notified[decision.noted[unkept]], decision.after.alarm[unkept] = True, OPEN
+            self._report_early(decision, is_pending & ~self.within_limit(decision))
+        add_notes(decision, events, self.matched, self.policies)
+        if (is_excess := self.room.take(decision)).any():
+            self._report_early(decision, is_excess)
+            early = decision._replace(noted=np.where(is_excess, decision.noted, NO_OFFER))
+            add_notes(early, events, self.matched, self.policies)
+
+    def _report_early(self, decision: Decision, is_early: Mask) -> None:
+        if is_early.any():
+            report_early(decision, is_early, self.policies, self.now)
+            self.room.early_counts.update(dict(counts_by_queue(decision.after.queue[is_early])))
 
     def _decide(
         self, known: Alerts, keys: U8, events: I8, offers: Offers, gap_count_max: float
     ) -> Steps[tuple[Decision, Reports | None] | None]:
-        line, endings = (
-            Timeline(known, keys, offers, self.policies, self.now, self.is_waiting),
-            self.matched.endings,
-        )
+        line = Timeline(known, keys, offers, self.policies, self.now, self.is_waiting, self.is_unsettled)
+        endings = self.matched.endings
         gaps = line.gaps
         notifies = self.policies.notifies_cleared[self.policies.slots(gaps.queue)]
         if endings is None or not len(gaps.start) or not (endings.conditions.exist or notifies.any()):

@@ -9,29 +9,38 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
-from itertools import compress
+from itertools import compress, repeat
 from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.alerts.columns import NO_ALERTS, NO_KEY, Alerts, Mask, counts_by_queue, joined
+from pubsub_cluster.alerts.columns import (
+    NO_ALERTS,
+    NO_KEY,
+    Alerts,
+    Mask,
+    counts_by_queue,
+    joined,
+)
 from pubsub_cluster.alerts.decision import NO_DECISION, Decision
 from pubsub_cluster.alerts.packing import pack
 from pubsub_cluster.alerts.policies import Now
 from pubsub_cluster.alerts.timeline import Offers, needed_keys
 from pubsub_cluster.base.arrays import I4, I8, U4, U8
-from pubsub_cluster.base.grouping import distinct, is_among, lengths_of, mixed
+from pubsub_cluster.base.grouping import distinct, is_among, lengths_of
 from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.base.tenants import tenant_of
 from pubsub_cluster.coordinator.queues.backlog.leases import Leases
 from pubsub_cluster.coordinator.queues.backlog.queues import Queue, Queues
+from pubsub_cluster.coordinator.queues.backlog.shares import SETTLED
 from pubsub_cluster.coordinator.queues.backlog.stored import StoredShare
-from pubsub_cluster.coordinator.queues.deduplication.digested import Successors, digest_changes
+from pubsub_cluster.coordinator.queues.deduplication.digested import StaleAlerts, Successors, digest_changes
 from pubsub_cluster.coordinator.queues.deduplication.judging import Judge
 from pubsub_cluster.coordinator.queues.deduplication.key_types import check_key_types
 from pubsub_cluster.coordinator.queues.deduplication.lateness import Lateness, find_lateness
 from pubsub_cluster.coordinator.queues.deduplication.newest import NewestRanks
 from pubsub_cluster.coordinator.queues.deduplication.origins import Origins, origins_of
+from pubsub_cluster.coordinator.queues.deduplication.pending_room import PendingRoom
 from pubsub_cluster.coordinator.queues.deduplication.policies import KeySource, QueuePolicies
 from pubsub_cluster.coordinator.queues.deduplication.table import AlertTable
 from pubsub_cluster.coordinator.queues.routing.intake import Matched, QueueIntake, QueueMatches, Reports
@@ -47,7 +56,15 @@ AT_ONCE_KEYS_MAX = 1 << 11  # or that changes more keys, each of which writes a 
 RECENT_OFFERS = 1_000
 WARNING_SHARE = 0.7  # of the limit
 OPEN_SHARE = 0.8  # of the limit; the rest is kept for queues that have less than an equal share
-FIGURES = ("suppressed", "withdrawn", "without_key", "not_remembered", "late", "without_order")
+FIGURES = (
+    "suppressed",
+    "withdrawn",
+    "without_key",
+    "not_remembered",
+    "reported_early",
+    "late",
+    "without_order",
+)
 RuleIdentities = Callable[[CatalogueReader, I4], U8]
 """Returns `Alerts.rule` for catalogue rows."""
 
@@ -64,6 +81,7 @@ class DeduplicationPlan(NamedTuple):
     offered: U4
     without_key: U4
     lateness: Lateness = Lateness()
+    room: PendingRoom | None = None
     rows: Sequence[int] = ()
 
 
@@ -74,6 +92,7 @@ class Change(NamedTuple):
     figures: Sequence[tuple[str, int, int]] = ()
     written: Sequence[tuple[int, int]] = ()
     added: Sequence[tuple[int, int]] = ()
+    room: PendingRoom | None = None
 
 
 class Memory:
@@ -91,6 +110,8 @@ class Memory:
         Of the publications whose withdrawals are carried out, but still stored.
     warnings : dict of str to str
         By tenant, for the reply to the publication that is being delivered.
+    quotas_of : callable
+        Returns a tenant's quotas.
     """
 
     def __init__(
@@ -114,6 +135,8 @@ class Memory:
         self.warnings: dict[str, str] = {}
         self._staged: dict[int, tuple[Change, Callable[[], None]]] = {}  # by record; see `Origins.stage`
         self._staged_counts, self._staged_added = Counter[int](), Counter[int]()  # the sums of their alerts
+        self._staged_pending_bytes = Counter[str]()  # by tenant
+        self.quotas_of: Callable[[str], Mapping[str, int]] = lambda _: {}
         self._policies, self._revision = QueuePolicies((), table.totals()), -1
 
     @property
@@ -164,9 +187,16 @@ class Memory:
         """Return what decides about a publication, at the present time; for `added`, see `within_limit`."""
         policies, now = self.policies, self.now(matched.matched_at)
         lateness = yield from find_lateness(matched, policies, self.newest, now.at_us)
+        tenant, fitting = tenant_of(matched.publisher), partial(self._fitting, added=added)
+        room = PendingRoom(tenant, self.quotas_of(tenant).get("pending_bytes"), self.pending_bytes)
         return Judge(
-            matched, intake, policies, now, self.is_waiting, partial(self._fitting, added=added), lateness
+            matched, intake, policies, now, self.is_waiting, self.is_unsettled, fitting, room, lateness
         )
+
+    def pending_bytes(self, tenant: str) -> int:
+        """Return the size of the events that a tenant's alerts keep, including those being written."""
+        numbers = [number for source in self.policies.sources.get(tenant, ()) for number in source.queues]
+        return sum(map(self.table.pending_bytes.get, numbers, repeat(0))) + self._staged_pending_bytes[tenant]
 
     def plan(
         self,
@@ -235,7 +265,16 @@ class Memory:
         stored, passed = list(compress(origins, has_effect)), list(compress(origins, ~has_effect))
         without_key = offered.queue[keys[key_idx] == NO_KEY]
         return DeduplicationPlan(
-            reports, decision, known, changed_keys, stored, passed, offered.queue, without_key, judge.lateness
+            reports,
+            decision,
+            known,
+            changed_keys,
+            stored,
+            passed,
+            offered.queue,
+            without_key,
+            judge.lateness,
+            judge.room,
         )
 
     def _may_replace_each_other(self, tenant: str, keys: U8) -> bool:
@@ -283,6 +322,7 @@ class Memory:
         figures = [
             *self.figures_of(decision, plan.offered, plan.without_key, is_kept),
             *plan.lateness.figures,
+            *(plan.room.figures if plan.room else ()),
         ]
         after = after if is_kept.all() else after.take(is_kept)
         if (known := plan.known).size:  # the whole state of a key is written
@@ -291,7 +331,9 @@ class Memory:
             after = joined([known.take(is_unchanged), after])
         update = Update(plan.changed_keys.tolist(), pack(after), withdrawals, 0, plan.origins, plan.passed)
         update.rows, update.ranks = plan.rows, plan.lateness.ranks
-        return Change(update, figures, counts_by_queue(after.queue), added_counts(decision, is_kept))
+        return Change(
+            update, figures, counts_by_queue(after.queue), added_counts(decision, is_kept), plan.room
+        )
 
     def successors(self, shares: Sequence[StoredShare], now_s: float) -> Successors:
         """Return what links the digested alerts to these shares."""
@@ -325,6 +367,8 @@ class Memory:
         self._count_staged(change, 1)
 
     def _count_staged(self, change: Change, sign: int) -> None:
+        if change.room is not None and change.room.growth_bytes:
+            self._staged_pending_bytes[change.room.tenant] += sign * change.room.growth_bytes
         for sums, counts in ((self._staged_counts, change.written), (self._staged_added, change.added)):
             for number, count in counts:
                 if total := sums.pop(number, 0) + sign * count:
@@ -413,34 +457,37 @@ class Memory:
     # ---- digests -------------------------------------------------------------------------------
 
     def forget(self, queue: Queue, keys: U8, sequences: Sequence[int], handles: Sequence[int]) -> Steps[None]:
-        """Delete the alerts of some notifications, each with one subscription; raises `StoreError`.
+        """Apply `StaleAlerts` to the stored ones; raises `StoreError`.
 
         It must run in the tenant's delivery line.
         """
         last = next(reversed(self._staged), 0)
         yield lambda: last not in self._staged
-        wanted = distinct(
-            mixed(np.array(sequences, np.uint64)) + np.array(handles, np.uint64).astype(np.uint32)
-        )
-
-        def is_needed(alerts: Alerts) -> Mask:
-            is_wanted = is_among(mixed(alerts.sequence.view(np.uint64)) + alerts.handles(), wanted)
-            found: Mask = ~is_wanted | (alerts.queue != queue.number)
-            return found
-
+        stale = StaleAlerts(queue.number, sequences, handles)
         for source in self.policies.sources.get(queue.tenant, ()):
             if queue.number in source.queues:
-                trim = partial(self.table.trim, is_needed=is_needed)
+                trim = partial(self.table.trim, is_needed=stale.is_needed, revised=stale.revised)
                 yield from self.table.visit(distinct(source.salted(keys)), trim)
 
     def is_waiting(self, queues: U4, sequences: I8) -> Mask:
         """Return which notifications can still be updated."""
         is_waiting = np.zeros(len(queues), np.bool_)
         for number, _ in counts_by_queue(queues):
-            queue = self._queues[number]
+            if (queue := self._queues.get(number)) is None:
+                continue
             own = np.flatnonzero((queues == number) & (sequences >= queue.head))
             is_waiting[own] = list(map(self._leases_of(queue).can_update, sequences[own].tolist()))
         return is_waiting
+
+    def is_unsettled(self, queues: U4, sequences: I8) -> Mask:
+        """Return which notifications that are not `is_waiting` are leased, or dead letters."""
+        found = np.zeros(len(queues), np.bool_)
+        for number, _ in counts_by_queue(queues):
+            queue = self._queues.get(number)
+            if queue is not None and (queue.dead_count or self._leases_of(queue).leased_count):
+                own = np.flatnonzero((queues == number) & (sequences >= queue.head))
+                found[own] = np.fromiter(map(queue.state, sequences[own].tolist()), np.uint16) != SETTLED
+        return found
 
     def _withdraw(self, withdrawal: Withdrawal) -> bool:
         if (queue := self._queues.get(withdrawal.queue)) is None:

@@ -14,7 +14,7 @@ from pubsub_cluster.coordinator.queues.routing.intake import Matched
 
 
 class Note(msgspec.Struct, array_like=True, gc=False):
-    """The JSON of a pending alarm's latest event, or of an open alarm's key.
+    """The JSON of a pending or updated alert's latest event, or of an open alarm's key.
 
     It counts while its queue has these `key_changes`. The event was matched at this `version`; see `Block`.
     """

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import compress
 from typing import NamedTuple, Protocol, TypeAlias
@@ -10,7 +9,6 @@ from typing import NamedTuple, Protocol, TypeAlias
 from msgspec.structs import replace
 
 from pubsub_cluster.base.arrays import U4, U8
-from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.coordinator.queues.backlog.queues import Queue
 from pubsub_cluster.coordinator.queues.deduplication.memory import Memory
@@ -101,12 +99,14 @@ class Retest:
     def _forget(
         self, queue: Queue, stale: Sequence[StoredMatch], done: Callable[[None], None]
     ) -> Steps[None]:
-        """Their owners were not told, so they must be reported if an edit is undone."""
+        """Their owners were not told, so they must be reported if an edit is undone.
+
+        If that cannot be stored, the lease fails: an alert may have a later event that must be reported.
+        """
         for some in slices_of(stale, lambda one: len(one.event), STEP_MATCHES, STEP_SIZE_BYTES):
             if (key := queue.defined.settings.key) is not None:  # unless it has changed meanwhile
                 _, handles, _, events, sequences = zip(*some, strict=True)
-                with contextlib.suppress(StoreError):
-                    yield from self._memory.forget(queue, self._rules.keys(events, key), sequences, handles)
+                yield from self._memory.forget(queue, self._rules.keys(events, key), sequences, handles)
         done(None)
 
 

@@ -48,6 +48,8 @@ class AlertTable:
     ----------
     counts : Counter of int
         Committed alerts by queue; `size` is their sum.
+    pending_bytes : Counter of int
+        By queue, its part of the committed rows that keep an event.
     added_count : int
         Alerts that commits have added since the start.
     failure_count : int
@@ -59,7 +61,9 @@ class AlertTable:
         run: Callable[[Read | MoveNewest | Removal], Steps[None]],
         totals: Callable[[], Totals],
         counts: Counter[int],
+        pending_bytes: Counter[int],
     ) -> None:
+        self.pending_bytes = pending_bytes
         self.run, self.totals, self.counts, self.size = run, totals, counts, counts.total()
         self.added_count = self.failure_count = self._trim_count = self._cached_bytes = 0
         self._filter = KeyFilter(is_empty=not totals().row_count)
@@ -176,36 +180,45 @@ class AlertTable:
         self._filter.add(update.packs.keys)
         self._evict(update.keys)
 
-    def trim(self, page: Page, is_needed: Callable[[Alerts], Mask]) -> Steps[None]:
-        """Delete some alerts of a page's rows; raises `StoreError`. `is_needed` does not get their keys."""
-        alerts = unpack(Packs(page.numbers, page.packs.values))
-        if (is_kept := is_needed(alerts)).all():
+    def trim(
+        self,
+        page: Page,
+        is_needed: Callable[[Alerts], Mask],
+        revised: Callable[[Alerts], Alerts] = lambda alerts: alerts,
+    ) -> Steps[None]:
+        """Delete some alerts of a page's rows; raises `StoreError`. The callables get row numbers as keys.
+
+        `revised` may give others another `Alerts.alarm`, as long as each row stays one pack.
+        """
+        before = unpack(Packs(page.numbers, page.packs.values))
+        is_kept, alerts = is_needed(before), revised(before)
+        if not len(numbers := distinct(alerts.key[~is_kept | (alerts.alarm != before.alarm)])):
             return
-        numbers = distinct(alerts.key[~is_kept])
         values: dict[int, bytes | None] = dict.fromkeys(numbers.tolist())
         values.update(zip(*pack(alerts.take(is_kept & is_among(alerts.key, numbers))), strict=True))
-        yield from self.run(
-            job := Trim(values, dict(zip(page.numbers, map(len, page.packs.values), strict=True)))
-        )
+        yield from self.run(job := Trim(values, dict(zip(page.numbers, page.packs.values, strict=True))))
         self._trim_count += 1
         self._evict(
             key for number, key in zip(page.numbers, page.packs.keys, strict=True) if number in values
         )
         if job.has_conflict:
             keys = distinct(np.array(page.packs.keys, np.uint64))
-            yield from self.visit(keys, lambda again: self.trim(again, is_needed))
+            yield from self.visit(keys, lambda again: self.trim(again, is_needed, revised))
 
     def count(self, tally: Tally) -> None:
         """Take what a transaction has done."""
         if tally.is_reset:
             self.counts, self.size, self._cache, self._cached_bytes = Counter(), 0, OrderedDict(), 0
+            self.pending_bytes = Counter()
             self._trim_count += 1
+        self.pending_bytes.update(tally.pending_bytes)
         for queue, count in tally.alerts.items():
             self.size += count
             self.added_count += max(count, 0)
             self.counts[queue] += count
             if not self.counts[queue]:
                 del self.counts[queue]
+                del self.pending_bytes[queue]  # the size of a damaged row is unknown, so it may have stayed
         if self._filter.bit_count > 2 * (self.totals().row_count + len(self._staged)) + STALE_BITS_MIN:
             self._filter = KeyFilter(is_empty=False)
             self._filter.add(list(self._staged))

@@ -89,8 +89,8 @@ class AccountCalls:
         ----------
         tenant : str
         **limits : int or None
-            ``subscriptions``, ``bytes``, ``event_rate``, ``durable_backlog`` or ``durable_bytes``. None
-            removes the quota.
+            ``subscriptions``, ``bytes``, ``event_rate``, ``durable_backlog``, ``durable_bytes`` or
+            ``pending_bytes``. None removes the quota.
         """
         return await self._account_request("quota", tenant, limits)
 

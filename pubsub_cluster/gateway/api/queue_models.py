@@ -126,9 +126,11 @@ class QueueSummary(Struct, kw_only=True):
     withdrawn: Annotated[int, Meta(description="Notifications that left a digest as out of date.")]
     without_key: Annotated[int, Meta(description="Matches of events that lack the key.")]
     not_remembered: Annotated[int, Meta(description="Matches beyond `remembered_max`, which will repeat.")]
+    reported_early: Annotated[int, Meta(description="Alarms that there was no room to keep pending.")] = 0
     late: Annotated[int, Meta(description="Events that `order_by` has ignored.")] = 0
     without_order: Annotated[int, Meta(description="Events without a usable value of `order_by`.")] = 0
     remembered: Annotated[int, Meta(description="Alerts: one for each key and subscription.")]
+    pending_bytes: Annotated[int, Meta(description="The size of the events that its alerts keep.")] = 0
     queued_per_s: float
     acknowledged_per_s: float
     last_error: LastError | None

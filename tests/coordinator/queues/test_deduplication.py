@@ -131,7 +131,7 @@ def test_new_keys_for_many_owners_are_handled_together(tmp_path, monkeypatch):
         "leases.Leases._take",
         "lanes.Lanes._add",
     ):
-        monkeypatch.setattr(f"{outbox_store.__package__}.{name}", None)
+        monkeypatch.setattr(f"pubsub_cluster.coordinator.queues.{name}", None)
     with Site(tmp_path) as site:
         site.driver.create_queue("q", key="k")
         site.publish([event(n, n, n, n + 3) | {"text": "x" * 5_000} for n in range(3)])

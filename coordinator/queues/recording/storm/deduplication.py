@@ -106,6 +106,7 @@ class StormDeduplication:
             keys = yield from self._memory.keys_by(source, self._matched)
             yield None
             yield from self._decide_by(source_idx, keys, offer_counts)
+        self._figures.update({one[:2]: one[2] for one in judge.room.figures})
 
     def _decide_by(self, source_idx: int, keys: U8, offer_counts: I8) -> Steps[None]:
         matches, handles = self._matched.matches, self._matched.catalogue.columns.handle

@@ -8,13 +8,16 @@ A damaged row leaves its entries behind, so only those of existing rows count.
 from __future__ import annotations
 
 import sqlite3
+from collections import Counter
 from collections.abc import Iterable, Sequence
 
-from pubsub_cluster.alerts.columns import COOLING, HELD, OPEN
+from pubsub_cluster.alerts.columns import COOLING, HELD, OPEN, UPDATED
 from pubsub_cluster.alerts.packing import Packs, alarms_of
 from pubsub_cluster.coordinator.queues.store.state.jobs import Ranges, Waits
 from pubsub_cluster.coordinator.queues.store.state.schema import (
+    CRC_SIZE_BYTES,
     IS_VISIBLE,
+    LISTED,
     Totals,
     as_json,
     decode_integers,
@@ -41,14 +44,34 @@ def entries_of(numbers: Sequence[int], packs: Packs) -> list[Entry]:
 def insert(connection: sqlite3.Connection, entries: list[Entry], waits: Waits) -> None:
     """Store entries, and add those of pending alarms to `waits`."""
     insert_rows(connection, "alarms", entries)
-    for queue, alarm, began in {entry[:3] for entry in entries if entry[1] != OPEN}:
+    for queue, alarm, began in {entry[:3] for entry in entries if entry[1] in (HELD, COOLING)}:
         waits.widen({(queue, alarm): (began, began)})
 
 
 def delete(connection: sqlite3.Connection, entries: list[Entry]) -> None:
     """Delete entries."""
-    if entries:
-        connection.execute(f"DELETE FROM alarms WHERE {_IS_LISTED}", [as_json(entries)])
+    connection.execute(f"DELETE FROM alarms WHERE {_IS_LISTED}", [as_json(entries)])
+
+
+def pending_bytes(entries: list[Entry], numbers: Sequence[int], packs: Packs) -> Counter[int]:
+    """Return the stored size of those of some rows that keep an event. A row's queues have equal parts."""
+    values, found = dict(zip(numbers, packs.values, strict=True)), Counter[int]()
+    uses = {(queue, row) for queue, alarm, _, row in entries if alarm != OPEN}
+    queue_counts = Counter([row for _, row in uses])
+    for queue, row in uses:
+        found[queue] += (CRC_SIZE_BYTES + len(values[row])) // queue_counts[row]
+    return found
+
+
+def all_pending_bytes(connection: sqlite3.Connection, queues: Iterable[int]) -> Counter[int]:
+    """Return `pending_bytes` of the whole table for some queues. It reads no event."""
+    query = (
+        "SELECT queue, ifnull(sum(length(value) / queue_count), 0) FROM "
+        "(SELECT *, count(*) OVER (PARTITION BY row) AS queue_count FROM (SELECT DISTINCT queue, row "
+        f"FROM alarms WHERE queue IN {LISTED} AND alarm IN ({UPDATED}, {HELD}, {COOLING}))) "
+        "CROSS JOIN alerts ON number = row GROUP BY queue"
+    )
+    return Counter(dict(connection.execute(query, [as_json(list(queues))])))
 
 
 def has_all(connection: sqlite3.Connection, entries: list[Entry]) -> bool:

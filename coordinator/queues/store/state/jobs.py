@@ -68,11 +68,11 @@ class Update(msgspec.Struct):
 class Trim:
     """Replace packs by smaller ones or by None, by row number. A row that is gone stays so.
 
-    `sizes` are those that were read. A row that another job has trimmed since stays too, and `has_conflict`.
+    `read` has them as they were read. A row that another job has trimmed since stays too, and `has_conflict`.
     """
 
     values: dict[int, bytes | None]
-    sizes: dict[int, int]
+    read: dict[int, bytes]
     has_conflict: bool = False
 
 
@@ -146,6 +146,7 @@ class Tally:
     """What transactions have done: the change of each queue's alerts, and the damaged rows that they met."""
 
     alerts: Counter[int] = field(default_factory=Counter)
+    pending_bytes: Counter[int] = field(default_factory=Counter)  # see `alarm_index.pending_bytes`
     damaged_count: int = 0
     is_reset: bool = False  # `alerts` counts from nothing
     waits: Waits = field(default_factory=Waits)

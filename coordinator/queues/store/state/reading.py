@@ -40,7 +40,7 @@ _decode_withdrawals = msgspec.msgpack.Decoder(list[Withdrawal]).decode
 
 
 def read_page(connection: sqlite3.Connection, job: Read, totals: Totals) -> Page:
-    """Carry out a read. Its statements need no common snapshot, since a row can only shrink or go."""
+    """Carry out a read. Its statements need no common snapshot, since a row can only be trimmed or go."""
     try:
         page = _read_rows(connection, job, totals) if job.keys is None or job.keys else Page()
         if job.due:
@@ -117,6 +117,8 @@ class Restored(NamedTuple):
         Those that need `EndStorm`.
     ranks, has_moved_ranks
         See `NewestRanks`.
+    pending_bytes : Counter of int
+        See `AlertTable`.
     """
 
     counts: Counter[int]
@@ -127,12 +129,13 @@ class Restored(NamedTuple):
     waits: Waits
     ranks: list[tuple[int, bytes]]
     has_moved_ranks: bool
+    pending_bytes: Counter[int]
 
 
 def restore(connection: sqlite3.Connection, totals: Totals) -> Restored:
     """Read the small tables; raises `DamagedError` if it is unknown which rows count."""
     if not totals.has_tables:
-        return Restored(Counter(), [], [], [], [], Waits(), [], False)
+        return Restored(Counter(), [], [], [], [], Waits(), [], False, Counter())
     if connection.execute(f"SELECT 1 FROM alert_marks WHERE checksum IS NOT {MARK_CHECKSUM}").fetchone():
         raise DamagedError("the marks of a storm are damaged")
     connection.execute("SELECT 1 FROM alerts INDEXED BY alert_keys WHERE key = 0")
@@ -158,6 +161,7 @@ def restore(connection: sqlite3.Connection, totals: Totals) -> Restored:
         alarm_index.waits_of(connection, queues, totals),
         newest_rows.read_journal(connection),
         bool(connection.execute("SELECT 1 FROM newest LIMIT 1").fetchone()),
+        alarm_index.all_pending_bytes(connection, counts),
     )
 
 

@@ -157,7 +157,9 @@ class Writer:
         if numbers:
             rows = list(zip(numbers, signed(packs.keys), map(sealed, packs.keys, packs.values), strict=True))
             insert_rows(self._connection, "alerts", rows)
-            alarm_index.insert(self._connection, alarm_index.entries_of(numbers, packs), self._tally.waits)
+            if entries := alarm_index.entries_of(numbers, packs):
+                alarm_index.insert(self._connection, entries, self._tally.waits)
+                self._tally.pending_bytes.update(alarm_index.pending_bytes(entries, numbers, packs))
             self.totals.row_count += len(rows)
             self._tally.alerts.update(alert_counts(packs.values))
 
@@ -166,7 +168,11 @@ class Writer:
         page = read_rows(self._connection, condition, parameters)
         if numbers := page.numbers + page.damaged:
             self._connection.execute(f"DELETE FROM alerts WHERE number IN {LISTED}", [as_json(numbers)])
-            alarm_index.delete(self._connection, alarm_index.entries_of(page.numbers, page.packs))
+            if entries := alarm_index.entries_of(page.numbers, page.packs):
+                alarm_index.delete(self._connection, entries)
+                self._tally.pending_bytes.subtract(
+                    alarm_index.pending_bytes(entries, page.numbers, page.packs)
+                )
             self.totals.row_count -= len(numbers)
             self._tally.alerts.subtract(alert_counts(page.packs.values))
             self._tally.damaged_count += len(page.damaged)
@@ -176,7 +182,7 @@ class Writer:
         page = self._delete(f"number IN {LISTED}", as_json(list(job.values)))
         numbers, keys, values = [], [], []
         for number, key, stored in zip(page.numbers, *page.packs, strict=True):
-            is_current = job.sizes.get(number, len(stored)) == len(stored)
+            is_current = job.read.get(number, stored) == stored
             job.has_conflict |= not is_current
             if (value := job.values.get(number) if is_current else stored) is not None:
                 numbers.append(number)

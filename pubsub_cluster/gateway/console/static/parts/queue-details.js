@@ -180,6 +180,9 @@ function factsOf(queue) {
     Key: queue.key && `${queue.key_parts.join(" + ")}, forgotten after ${duration(queue.key_ttl_s)}`,
     Cooldown: queue.cooldown_s > 0 && duration(queue.cooldown_s) + (queue.repeat ? ", then repeat" : ""),
     Hold: queue.hold_s !== null && (queue.hold_s ? duration(queue.hold_s) : "Until the cooldown ends"),
+    "Pending events":
+      (queue.hold_s !== null || queue.pending_bytes > 0) &&
+      `${bytes(queue.pending_bytes)} (${integer(queue.reported_early)} reported early)`,
     "Ordered by":
       queue.order_by &&
       `${queue.order_by} (${integer(queue.late)} late, ${integer(queue.without_order)} without it)`,
