@@ -89,7 +89,7 @@ def _highlighted(body: HighlightRequest, schema: Schema, limits: Limits) -> dict
     with _time_limit():
         each = body.expr if isinstance(body.expr, list) else [body.expr]
         markers = (_marker(in_dialect(one, body.dialect), schema, limits) for one in each if one is not None)
-        found = highlights.Document(body.event, schema, limits).highlights(markers)
+        found = highlights.Document(body.event, schema, limits).highlights(markers, HIGHLIGHTS_MAX + 1)
         shown, by_attribute, excerpts = found[:HIGHLIGHTS_MAX], dict[str, list[highlights.Highlight]](), {}
         for one in shown:
             by_attribute.setdefault(one.attribute, []).append(one)

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache, partial
+from itertools import groupby, islice
+from operator import itemgetter
 from typing import Any, NamedTuple, TypeAlias
 
 import msgspec
@@ -18,8 +20,7 @@ from pubsub_cluster.language.dialects.search_box import (
     query_of,
 )
 from pubsub_cluster.language.dialects.search_query import Group, Query, Words
-from pubsub_cluster.language.documents import repair_key
-from pubsub_cluster.language.event_tree import DocumentValues, element_values, tree_of, tree_of_document
+from pubsub_cluster.language.event_tree import element_values
 from pubsub_cluster.language.events import event_reader
 from pubsub_cluster.language.expression import (
     WORD_OPERATORS,
@@ -33,16 +34,16 @@ from pubsub_cluster.language.expression import (
     full_name,
     with_full_names,
 )
+from pubsub_cluster.language.places.event_strings import EventStrings
 from pubsub_cluster.language.places.finders import Finder, finder_of
 from pubsub_cluster.language.places.offsets import Span, merged
-from pubsub_cluster.language.places.text import Text
 from pubsub_cluster.language.places.words import word_finder
 from pubsub_cluster.language.reference.naive import Values, compile_expression
 from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.language.values import Value
 
 FINDERS_KEPT_MAX, KEPT_PATTERN_LENGTH_MAX = 16_384, 40
 _STEP = "highlighting"
+_PLACE_S = 1e-6  # to sort one
 
 
 class Highlight(msgspec.Struct, frozen=True, gc=False):
@@ -64,20 +65,13 @@ class Highlight(msgspec.Struct, frozen=True, gc=False):
     path: Path
 
 
-class _String(NamedTuple):
-    number: int
-    attribute: str
-    path: Path
-    canonical: Value
-    text: Text
-
-
 class _Scope(NamedTuple):
     """An event, or an element of one. `numbers` has the same structure, with each string's number."""
 
     values: Values
     numbers: Values
-    strings: dict[str | None, list[_String]]  # by attribute; None has all
+    by_attribute: Mapping[str | None, Sequence[int]]  # the numbers of its strings; None has all
+    strings: EventStrings
 
 
 _Names: TypeAlias = tuple[str | None, ...]
@@ -87,50 +81,30 @@ Marker: TypeAlias = Callable[[_Scope, _Places], bool]
 
 
 class Document:
-    """An event whose texts are read at most once. Raises `EventError` if it is not valid."""
+    """An event that is read once for any number of expressions. Raises `EventError` if it is not valid."""
 
     def __init__(self, event: Any, schema: Schema, limits: Limits) -> None:
-        self._reader = event_reader(schema, limits)
-        values, numbers = self._reader.flatten(event), DocumentValues()
-        tree_of(values)  # now, because the caller may change the event later
-        self._strings: list[_String] = []
-        numbered = self._numbered(event, ())
-        numbers.build_tree = lambda: tree_of_document(numbered, lambda _, number: number)
-        self._scope = _Scope(values, numbers, _by_attribute(self._strings))
+        self._strings = strings = EventStrings(event, event_reader(schema, limits))
+        self._scope = _Scope(strings.values, strings.numbers, strings.by_attribute, strings)
 
-    def _numbered(self, value: Any, path: Path) -> Any:
-        if isinstance(value, dict):
-            return {key: self._numbered(one, (*path, key)) for key, one in value.items()}
-        if isinstance(value, list | tuple):
-            return [self._numbered(one, (*path, at)) for at, one in enumerate(value)]
-        if not isinstance(value, str):
-            return None if value is None else -1
-        name = repair_key(full_name(path))
-        canonical = self._reader.scalar(name, value)
-        text = Text(canonical if isinstance(canonical, str) else value)
-        self._strings.append(_String(len(self._strings), name, path, canonical, text))
-        return len(self._strings) - 1
-
-    def highlights(self, markers: Iterable[Marker]) -> list[Highlight]:
-        """Return the places of those expressions that match, in the event's order and without overlaps."""
+    def highlights(self, markers: Iterable[Marker], count_max: int | None = None) -> list[Highlight]:
+        """Return the first places of the expressions that match, in the event's order, without overlaps."""
         places: _Places = []
         for marker in markers:
             marker(self._scope, places)
-        by_string: dict[int, list[Span]] = {}
-        for number, spans in places:
-            by_string.setdefault(number, []).extend(spans)
-        found = []
-        for number in sorted(by_string):
-            _, attribute, path, _, _ = self._strings[number]
-            found += [Highlight(attribute, start, end, path) for start, end in merged(by_string[number])]
-        return found
+        return list(islice(self._in_order(places), count_max))
 
-
-def _by_attribute(strings: list[_String]) -> dict[str | None, list[_String]]:
-    found: dict[str | None, list[_String]] = {None: strings}
-    for one in strings:
-        found.setdefault(one.attribute, []).append(one)
-    return found
+    def _in_order(self, places: _Places) -> Iterator[Highlight]:
+        check_deadline(_STEP, _PLACE_S * len(places))
+        places.sort(key=itemgetter(0))
+        for number, own in groupby(places, itemgetter(0)):
+            spans: set[Span] = set()  # many terms may have found the same ones
+            for _, some in own:
+                check_deadline(_STEP)
+                spans.update(some)
+            check_deadline(_STEP, _PLACE_S * len(spans))
+            attribute, path = self._strings.attributes[number], self._strings.path(number)
+            yield from (Highlight(attribute, start, end, path) for start, end in merged(spans))
 
 
 def marker_of(node: Expression, schema: Schema, scope: str | None = None, wanted: bool = True) -> Marker:
@@ -204,11 +178,13 @@ def _any(markers: list[Marker], within: _Scope, places: _Places) -> bool:
 
 
 def _elements(within: _Scope, path: Path, scope: str | None) -> Iterator[_Scope]:
-    known: dict[Value, _String] = {one.number: one for one in within.strings[None]}
     each = element_values(within.values, path, scope), element_values(within.numbers, path, scope)
     for values, numbers in zip(*each, strict=True):
-        strings = [known[one] for some in numbers.values() for one in some if one in known]
-        yield _Scope(values, numbers, _by_attribute(strings))
+        own = [one for some in numbers.values() for one in some if type(one) is int and one >= 0]
+        by_attribute: dict[str | None, list[int]] = {None: own}
+        for number in own:
+            by_attribute.setdefault(within.strings.attributes[number], []).append(number)
+        yield _Scope(values, numbers, by_attribute, within.strings)
 
 
 def _atom_marker(atom: Atom, schema: Schema, wanted: bool) -> Marker:
@@ -226,9 +202,11 @@ def _atom_marker(atom: Atom, schema: Schema, wanted: bool) -> Marker:
         if test(within.values) is not wanted:
             return False
         if find is not None:
-            for one in within.strings.get(name, ()):
-                if test({one.attribute: (one.canonical,)}):
-                    places.append((one.number, list(find(one.text))))
+            strings = within.strings
+            for number in within.by_attribute.get(name, ()):
+                check_deadline(_STEP)
+                if test({strings.attributes[number]: (strings.canonical[number],)}):
+                    places.append((number, _listed(find(strings.text(number)))))
         return True
 
     return mark
@@ -245,16 +223,21 @@ def _new_word_marker(names: _Names, predicate: WordPredicate, wanted: bool) -> M
 
 def _words(names: _Names, find: Finder, wanted: bool, within: _Scope, places: _Places) -> bool:
     """Decide from the places alone, because the naive matcher would read the text again."""
-    is_found = False
+    is_found, strings = False, within.strings
     for name in names:
-        check_deadline(_STEP)
-        for one in within.strings.get(name, ()):
-            if type(one.canonical) is str and (spans := list(find(one.text))):
+        for number in within.by_attribute.get(name, ()):
+            check_deadline(_STEP)
+            if type(strings.canonical[number]) is str and (spans := _listed(find(strings.text(number)))):
                 if not wanted:
                     return False
-                places.append((one.number, spans))
+                places.append((number, spans))
                 is_found = True
     return is_found is wanted
+
+
+def _listed(spans: Iterable[Span]) -> Sequence[Span]:
+    """Do not copy the list that a text has for a word: every term with that word would hold a copy."""
+    return spans if isinstance(spans, list | tuple) else list(spans)
 
 
 _kept_word_marker = lru_cache(FINDERS_KEPT_MAX)(_new_word_marker)
