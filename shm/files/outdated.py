@@ -20,6 +20,9 @@ _HIDDEN_SIGN = re.compile(rf"[(\[{{\uff08]\+?[{_MINUS}{_QUOTES}]|[{_QUOTES}][)\]
 _VERSIONS_OF_0_3_0 = {"snapshot": 3, "layout": 4}
 # It may be an excluded number without its end mark, or a negative one that was taken for an exclusion.
 _OUTER_NUMBER = re.compile(r"^\W*+[\d¼-¾]|\d[\W_]*+$")
+_VERSIONS_OF_0_4_0 = {"snapshot": 4, "layout": 5}
+# It may be the other spelling of an abbreviation, without the mark that asks for its points.
+_UNMARKED_POINTS = re.compile(rb"[A-Z](?:\.[A-Z]){1,4}")
 
 
 def has_outdated_phrases(file: PackedFile, prefix: str = "") -> bool:
@@ -27,7 +30,7 @@ def has_outdated_phrases(file: PackedFile, prefix: str = "") -> bool:
     shapes = list(_texts(file, prefix, SHAPE))
     if any(map(has_split_phrase, shapes)):
         return True
-    if file.version > _VERSIONS_OF_0_3_0[file.kind]:
+    if file.version > _VERSIONS_OF_0_4_0[file.kind]:
         return False
     operators: list[str] = [*WORD_OPERATORS]
     if any(operator.encode() in shape for shape in shapes for operator in WORD_OPERATORS):
@@ -35,9 +38,10 @@ def has_outdated_phrases(file: PackedFile, prefix: str = "") -> bool:
     full = (
         ["matches words", CONSTANTS] if any(b"matches words" in one for one in shapes) else ["matches words"]
     )
-    if any(
-        ABBREVIATION.search(text.decode()) for operator in full for text in _texts(file, prefix, operator)
-    ):
+    of_full_syntax = (text for operator in full for text in _texts(file, prefix, operator))
+    if file.version > _VERSIONS_OF_0_3_0[file.kind]:
+        return any(map(_UNMARKED_POINTS.fullmatch, of_full_syntax))
+    if any(ABBREVIATION.search(text.decode()) for text in of_full_syntax):
         return True
     patterns = [_HIDDEN_SIGN] if file.version <= _VERSIONS_OF_0_2_0[file.kind] else []
     if file.version >= _VERSIONS_OF_0_2_0[file.kind]:  # earlier ones have no searches

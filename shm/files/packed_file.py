@@ -34,7 +34,7 @@ from pubsub_cluster.system.fault_points import fault_point
 MAGIC = b"PSCPACK\n"
 END_MAGIC = b"PSCDONE\n"
 PACKED_FORMAT = 1
-CONTENT_VERSIONS = {"backup": 2, "snapshot": 4, "layout": 5, "changes": 2}
+CONTENT_VERSIONS = {"backup": 2, "snapshot": 5, "layout": 6, "changes": 2}
 """By kind; 1 where none is given. Raise one when older code would misread the contents."""
 CLEAR_WHEN_VERSIONS = {"backup": 3, "changes": 3}
 """Only for files that have a ``clear_when``, so that a rollback can use all others."""

@@ -28,6 +28,7 @@ from pubsub_cluster.shm.files.outdated import has_outdated_phrases
         ("U.S. trad*", 3, True),
         ("us trad*", 3, False),
         ("US trad*", 4, False),
+        ("U.S. trad*", 4, False),
         ("b2b", 3, False),
         ("6", 4, False),
         ("(-kids)", 3, False),

@@ -11,6 +11,7 @@ from itertools import combinations
 
 from pubsub_cluster.base.limits import WORD_PATTERN_LENGTH_MAX
 from pubsub_cluster.language.dialects.search_query import Group, Query, Words, group_of, side_condition
+from pubsub_cluster.language.strings.spellings import NUMBER_END
 from pubsub_cluster.language.strings.words import HYPHENS
 
 _START, _END = r"(?<![^\W_])(?<![.&'\u2019])", r"(?!\.?(?:[^\W_]|\*)|&|-\d)"  # not in ASP.NET, AT&T or MIG-29
@@ -71,13 +72,13 @@ def _near(words: Words) -> Query:
 
 
 def _respelt(words: Words) -> dict[str, Query]:
-    """The other spellings need capitals, or ``U.S.`` would find "us", and ``AT`` "a T-shirt"."""
+    """The other spellings need capitals and their points, or ``U.S.`` would find "us", and ``ML`` "M/L"."""
     found: dict[str, Query] = {}
     for chosen in _choices(words.pattern):
         pattern = words.pattern
         for one in reversed(chosen):
             pattern = pattern[: one.start()] + _other_spelling(one) + pattern[one.end() :]
-        capitals = group_of("AND", [_cased(_other_spelling(one), words.field) for one in chosen])
+        capitals = group_of("AND", [_cased(_strictly(_other_spelling(one)), words.field) for one in chosen])
         if chosen[0][0] == words.pattern:
             found[pattern] = capitals
         elif len(pattern) <= WORD_PATTERN_LENGTH_MAX:
@@ -96,6 +97,11 @@ def _choices(phrase: str) -> list[tuple[re.Match[str], ...]]:
 
 def _other_spelling(found: re.Match[str]) -> str:
     return found[0].replace(".", "").upper() if "." in found[0] else ".".join(found[0])
+
+
+def _strictly(spelling: str) -> str:
+    """Return the pattern that `spellings.WITH_POINTS` describes, if there are points."""
+    return spelling + NUMBER_END if "." in spelling else spelling
 
 
 def _cased(pattern: str, field: str | None) -> Words:

@@ -26,6 +26,7 @@ from pubsub_cluster.language.strings.accents import unaccented, unaccented_like,
 from pubsub_cluster.language.strings.spellings import (
     LEGAL_SIGNS,
     NUMBER_END,
+    WITH_POINTS,
     at_hyphens,
     may_regroup,
     needs_apostrophe,
@@ -59,6 +60,7 @@ class Reading(NamedTuple):
     # A stem may be shorter than a prefix, so a pattern with both kinds reads "panels/panel".
     keeps_endings: bool = False
     whole_numbers: bool = False
+    points: bool = False  # they are words; only with `compounds`
 
     @property
     def joins(self) -> bool:
@@ -67,7 +69,7 @@ class Reading(NamedTuple):
 
     def spaced(self, text: str) -> str:
         """Return the words of a text, not yet rewritten."""
-        return spaced_words(text, self.joins, self.compounds)
+        return spaced_words(text, self.joins, self.compounds, self.points)
 
     def text(self, text: str) -> str:
         """Return a text as it is searched."""
@@ -225,6 +227,8 @@ def reading_of(predicate: Predicate) -> Reading:
 def reading_for(operator: str, pattern: str, ignore_accents: bool, stemmed: str | None) -> Reading:
     """Return the reading of a text operator. A phrase such as "™" needs one that keeps those signs."""
     if operator == "matches words":
+        if WITH_POINTS.fullmatch(pattern):
+            return _reading(True, ignore_accents, stemmed, compounds=True, points=True)
         keeps_endings = stemmed is not None and "*" in pattern
         # Prefixes need no stems, and need the language only for the capitals of "i" with and without a dot.
         if keeps_endings and ignore_accents and _ONLY_PREFIXES.fullmatch(pattern):

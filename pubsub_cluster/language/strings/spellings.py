@@ -13,6 +13,8 @@ LEGAL_SIGNS = "©®℗℠™"
 
 NUMBER_END = "\u2016"
 """At the end of a phrase: it must not end within a number. Otherwise it is a separator like any other."""
+WITH_POINTS = re.compile(rf"[A-Z](?:\.[A-Z]){{1,4}}{NUMBER_END}")
+"""A whole pattern in which that mark asks for the points, so that "M/L" does not have it."""
 SPLIT_POINT, JOINED_POINT = " ,", ",,"
 """They have the same length, so that a batch's texts keep their offsets."""
 

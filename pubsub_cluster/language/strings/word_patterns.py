@@ -194,6 +194,8 @@ def _spellings(phrase: str, reading: Reading) -> list[str]:
     gap_count = min(sum(f"{GAP} " in versions for versions in distinct), OPTIONAL_GAPS_MAX)
     may_mix = math.prod(map(float, map(len, distinct))) * 2**gap_count <= MIXED_SPELLINGS_MAX
     found = [f" {''.join(one)}" for one in (product(*distinct) if may_mix else zip(*words, strict=True))]
+    if reading.points:  # they look like gaps, but are not optional
+        return found
     found += list(map(with_split_thousands, found))
     if reading.whole_numbers:
         found = list(map(with_whole_numbers, found))

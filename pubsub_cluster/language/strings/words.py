@@ -23,6 +23,8 @@ separators; part of the preceding word; invisible."""
 
 APOSTROPHES = "'`\u00b4\u05f3\u2018\u2019\uff07"  # many people type an accent for one
 NUMBER_SEPARATORS = ".,\u066b\u066c\uff0e\uff0c"
+POINTS = ".\uff0e"
+"""Where an abbreviation is looked for with its points, each of these is a word."""
 MIDDLE_DOTS = "\u00b7\u30fb\uff65"
 HYPHENS = f"{MIDDLE_DOTS}\u05be\u2010\u2011\uff0d-"
 PATTERN_SIGNS = "~|\uff5e\uff5c"
@@ -55,15 +57,16 @@ _JOINERS = APOSTROPHES + NUMBER_SEPARATORS
 _DOTS_IN_NAME = re.compile(f"(?<=[{KATAKANA}]\f)[{MIDDLE_DOTS}](?=\v)")
 
 
-def _loose_joiners(between_letters: str) -> re.Pattern[str]:
-    joiners = NUMBER_SEPARATORS + between_letters
+def _loose_joiners(between_letters: str, between_digits: str = NUMBER_SEPARATORS) -> re.Pattern[str]:
+    joiners = between_digits + between_letters
     return re.compile(
         rf"[{between_letters}](?:(?<![^\s{joiners}].)|(?![^\s\0{joiners}]))"
-        rf"|[{NUMBER_SEPARATORS}](?:(?<!\d.)|(?!\d))"
+        rf"|[{between_digits}](?:(?<!\d.)|(?!\d))"
     )
 
 
 _LOOSE_JOINERS, _LOOSE_IN_COMPOUNDS = _loose_joiners(APOSTROPHES), _loose_joiners(APOSTROPHES + HYPHENS)
+_LOOSE_BESIDE_POINTS = _loose_joiners(APOSTROPHES + HYPHENS, re.sub(f"[{POINTS}]", "", NUMBER_SEPARATORS))
 
 
 def class_of(code_point: int) -> int:
@@ -99,6 +102,8 @@ _JOINING.update({ord(char): char for char in _JOINERS})
 _COMPOUNDING = _ByClass(_TEMPLATES)
 _COMPOUNDING.update({ord(char): char for char in _JOINERS + HYPHENS})
 _COMPOUNDING.update({ord(char): " " for char in PATTERN_SIGNS})
+_WITH_POINTS = _ByClass(_TEMPLATES)
+_WITH_POINTS.update(_COMPOUNDING | {ord(char): _TEMPLATES[SINGLE].format(char) for char in POINTS})
 _VISIBLE = _ByClass(("{}",) * IGNORED + ("",))
 
 
@@ -107,10 +112,12 @@ def visible(text: str) -> str:
     return text.translate(_VISIBLE)
 
 
-def spaced_words(text: str, joins: bool = False, compounds: bool = False) -> str:
+def spaced_words(text: str, joins: bool = False, compounds: bool = False, points: bool = False) -> str:
     """Return the words of `text` in NFC, with one space before, between and after them."""
     spacing = _COMPOUNDING if compounds else _JOINING if joins else _SPACING
     loose = _LOOSE_IN_COMPOUNDS if compounds else _LOOSE_JOINERS
+    if points:
+        spacing, loose = _WITH_POINTS, _LOOSE_BESIDE_POINTS
     if text.isascii():
         marked = text.translate(spacing)
         return spaced((loose.sub(" ", marked) if joins else marked).split())

@@ -82,6 +82,20 @@ def test_the_simple_syntax_closes_up_every_contraction():
         ("trade -US -U.K.", ["U.S. trade", "UK trade"], ["US trade", "U.K. trade"]),
         ("NOT (trade -US)", ["U.S. trade"], ["trade"]),
         ("title:US", [], ["U.S."]),
+        (
+            "ML",
+            ["ML engineer", "M.L.", "size M/L by M.L"],
+            ["Jacket, size M/L", "M L", "M,L", "HTM.L"],
+        ),
+        ("AT", ["A.T. Kearney"], ["Buy A T-Shirt"]),
+        (
+            "US",
+            ["U. S. Steel", "U.S.A.", "anti-U.S.-led", "the U.S.'s", "\uff35\uff0e\uff33"],
+            ["U..S", "u.s."],
+        ),
+        ('"ML jacket"', ["M.L. jacket"], ["M/L jacket"]),
+        ("ML W/2 jacket", ["jacket by M.L."], ["Jacket, size M/L"]),
+        ("US", ["日本 語 " * 200 + "2.5 U.S."], ["U/S 日本 語. " * 200]),
     ],
 )
 def test_an_abbreviation_is_found_with_and_without_points(typed, found, missed):

@@ -58,6 +58,7 @@ def rewritten_texts(texts, how, words=table.WORD_TABLE):
         Reading(True, compounds=True),
         Reading(True, True, "french", compounds=True, keeps_endings=True),
         Reading(True, True, whole_numbers=True),
+        Reading(True, True, compounds=True, points=True),
     ],
     ids=str,
 )

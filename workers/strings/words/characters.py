@@ -17,7 +17,9 @@ from pubsub_cluster.language.strings.words import (
     MIDDLE_DOTS,
     NUMBER_SEPARATORS,
     PATTERN_SIGNS,
+    POINTS,
     SEPARATOR,
+    SINGLE,
     class_of,
 )
 from pubsub_cluster.shm.index.layout import frozen
@@ -65,7 +67,7 @@ def character_classes() -> U2:
 
 
 @cache
-def classes_for(joins: bool, compounds: bool) -> U2:
+def classes_for(joins: bool, compounds: bool, points: bool) -> U2:
     """Return the table with which the kernel splits as `spaced_words` does with these arguments."""
     if not joins:
         return character_classes()
@@ -78,4 +80,6 @@ def classes_for(joins: bool, compounds: bool) -> U2:
         table[list(map(ord, PATTERN_SIGNS))] = SEPARATOR
         table[list(map(ord, HYPHENS))] = kernels.APOSTROPHE  # they join in the same places
         table[list(map(ord, KATAKANA + MIDDLE_DOTS))] |= kernels.IN_NAME
+    if points:
+        table[list(map(ord, POINTS))] = SINGLE
     return frozen(table)

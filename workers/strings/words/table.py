@@ -67,7 +67,7 @@ class WordTable:
 
     def numbered(self, texts: Texts, size_bytes: int, reading: Reading, known: dict[Any, Any]) -> Numbered:
         """Return the words of some texts. `known` has what other searches made of the same data."""
-        splitting = reading.joins, reading.compounds
+        splitting = reading.joins, reading.compounds, reading.points
         key = splitting, texts[0].tobytes(), texts[1].tobytes()
         found: Numbered | None = known.get(key)
         if found is not None and found[2] == self._epoch:
