@@ -19,8 +19,8 @@ import numpy as np
 import orjson
 
 from pubsub_cluster.api.encoding import payload_of
-from pubsub_cluster.base.errors import PubSubError
-from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN, Limits
+from pubsub_cluster.base.errors import CallerError, PubSubError
+from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN, Limits, for_stored_rules
 from pubsub_cluster.base.tenants import tenant_key, tenant_of
 from pubsub_cluster.coordinator.maintenance.process import main as run_task
 from pubsub_cluster.coordinator.maintenance.process import table
@@ -156,7 +156,12 @@ class _Verification:
             yield PAUSED
             return
         tenant = tenant_of(change.owner)
-        yield restricted(self._expressions.normalised(msgspec.json.decode(change.expression or b"")), tenant)
+        written = msgspec.json.decode(change.expression or b"")
+        try:
+            form = self._expressions.normalised(written)
+        except CallerError:  # as in `stored_form_of`
+            form = ExpressionReader(self._schema, for_stored_rules(self._limits)).normalised(written)
+        yield restricted(form, tenant)
         yield restricted(
             normalise(self._expression(change), self._schema, self._limits, is_compact=False), tenant
         )
@@ -218,7 +223,9 @@ class _Verification:
         return found
 
     def _expression(self, change: Change) -> Expression:
-        return expression_from_any(msgspec.json.decode(change.expression or b""), self._limits, self._schema)
+        return expression_from_any(
+            msgspec.json.decode(change.expression or b""), for_stored_rules(self._limits), self._schema
+        )
 
 
 def verify(task: MaintenanceTask) -> dict[str, Any]:

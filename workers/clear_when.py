@@ -10,7 +10,7 @@ import numpy as np
 from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.base.deadline import Watch, check_deadline
 from pubsub_cluster.base.errors import LimitError
-from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.base.limits import Limits, for_stored_rules
 from pubsub_cluster.language.documents import decode_json
 from pubsub_cluster.language.reference.naive import Test, compile_expression
 from pubsub_cluster.language.schema import Schema
@@ -27,7 +27,8 @@ def compile_condition(condition: bytes, schema: Schema, limits: Limits) -> Test:
     # Most workers never need the parsers.
     from pubsub_cluster.language.syntax.json_form import expression_from_any
 
-    return compile_expression(expression_from_any(decode_json(condition), limits, schema), schema)
+    tree = expression_from_any(decode_json(condition), for_stored_rules(limits), schema)
+    return compile_expression(tree, schema)
 
 
 class ClearTester:

@@ -197,6 +197,8 @@ def encode_item(item: Mapping[str, Any], fields: Fields, size_bytes_max: int) ->
         raise ProtocolError("an item is not a mapping", seen=item, remedy='Give {"expr": ..., "id": ...}.')
     body = standard_update(item) if "id" in fields.required else standard_item(item)
     check_field_names("an item", body.keys(), fields)
+    if "join" in body and "set" in item and "id" not in fields.required:  # see `plans.joining`
+        body["set"] = item["set"]
     for name in WINDOW_KEYS:
         if isinstance(body.get(name), float):  # JSON says null for a NaN, and that is unbounded
             raise WindowError(f"{name} is not an integer of microseconds since the epoch", seen=body[name])

@@ -218,7 +218,10 @@ def joining(item: Any, default: str | None = None) -> Any:
     if not (type(item) is dict or isinstance(item, Mapping)) or (default is None and "set" not in item):
         return item
     name = item.get("set") if item.keys().isdisjoint(("handle", "revision", "state")) else None
+    own = {} if name is None else {"set": name}  # it stays, so that the cluster can warn of an unnoticed one
     if name is None and (name := default) is None:
         return item
     rule = without_reported(dict(item))
-    return rule | {"join": [name, next(iter(Definition("", [_sorted(rule)], None).digests.values()), 1)]}
+    return (
+        rule | own | {"join": [name, next(iter(Definition("", [_sorted(rule)], None).digests.values()), 1)]}
+    )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from pubsub_cluster.base.errors import LimitError
 
@@ -25,6 +25,7 @@ When RE2's state cache misses, each costs about 15 ns per input character.
 """
 
 _COLUMNS_DEFAULT = 4_096
+_LIFTED = 1 << 40
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,6 +36,7 @@ class Limits:
     ----------
     nodes_per_subscription_max : int
         Connectives and predicates of one expression (list members count, the size of its DNF never does).
+        A search counts as typed. No stored expression is refused for its size.
     nesting_depth_max : int
         Levels of connectives in an expression, and of objects and arrays inside an event's own object.
     clauses_max : int
@@ -88,6 +90,17 @@ class Limits:
 
 
 DEFAULT_LIMITS = Limits()
+
+
+def for_stored_rules(limits: Limits) -> Limits:
+    """Lift the limits on an expression's size. It was accepted once, and may be counted differently now."""
+    return replace(
+        limits,
+        nodes_per_subscription_max=_LIFTED,
+        nesting_depth_max=_LIFTED,
+        string_size_bytes_max=_LIFTED,
+        name_size_bytes_max=_LIFTED,
+    )
 
 
 def check_limit(limit_name: str, seen: int, limit: int, what: str, remedy: str) -> None:

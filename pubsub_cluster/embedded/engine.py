@@ -521,9 +521,10 @@ class Engine:
     ) -> Self:
         """Return a new engine from a file of `save`, or from a cluster's backup.
 
-        `limits` and `rows_max` default to the saved ones. Without `cache`, or if the file's cache is damaged
-        or from another release, the expressions are compiled again. Of a backup, only the subscriptions of
-        `tenant` are loaded; without it, those of the default tenant, with a warning if there are others.
+        `limits` and `rows_max` default to the saved ones. No saved expression is too large for `limits`.
+        Without `cache`, or if the file's cache is damaged or from another release, the expressions are
+        compiled again. Of a backup, only the subscriptions of `tenant` are loaded; without it, those of the
+        default tenant, with a warning if there are others.
 
         Raises
         ------

@@ -13,7 +13,7 @@ import numpy as np
 
 from pubsub_cluster.base.arrays import I4
 from pubsub_cluster.base.errors import LimitError, PubSubError, SegmentError, StartError
-from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.base.limits import Limits, for_stored_rules
 from pubsub_cluster.embedded.compaction import IDS_AT_ONCE, Ids, TableCopy, make_room
 from pubsub_cluster.embedded.interrupts import interrupt_deferred
 from pubsub_cluster.embedded.locks import Locks
@@ -220,9 +220,8 @@ class SubscriptionTable:
 
     def expressions(self, rows: Sequence[int]) -> list[Expression]:
         """Return the expression trees of some rows."""
-        return [
-            expression_from_any(decoded(one), self.limits, self.schema) for one in self.sources.take(rows)
-        ]
+        limits = for_stored_rules(self.limits)
+        return [expression_from_any(decoded(one), limits, self.schema) for one in self.sources.take(rows)]
 
     def is_enabled(self, row: int) -> bool:
         """Return whether a live row is not paused."""

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Iterator
-from dataclasses import dataclass, fields, replace
+from dataclasses import dataclass, field, fields, replace
 from operator import attrgetter
 from typing import Any, TypeAlias, TypedDict, cast
 
@@ -128,6 +128,8 @@ class And:
     """True when every child is; true without children."""
 
     children: tuple[Expression, ...]
+    # Of a search that got further spellings: its tree without them, which is what the limits count.
+    typed: Expression | None = field(default=None, compare=False, repr=False, kw_only=True)
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,6 +137,7 @@ class Or:
     """True when some child is; false without children."""
 
     children: tuple[Expression, ...]
+    typed: Expression | None = field(default=None, compare=False, repr=False, kw_only=True)  # as in `And`
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from functools import cached_property
 from typing import Any, TypeAlias
 
 import msgspec
 
 from pubsub_cluster.base.budget import Budget
-from pubsub_cluster.base.errors import ExpressionError
-from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
+from pubsub_cluster.base.errors import CallerError, ExpressionError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits, for_stored_rules
 from pubsub_cluster.base.tenants import MARK, TENANT_ATTRIBUTE, tenant_key, tenant_of
 from pubsub_cluster.language.compiler.from_json import JsonCompiler
 from pubsub_cluster.language.compiler.from_pattern import PatternCompiler
@@ -50,7 +51,7 @@ class ExpressionReader:
         return self._conjunctions.read(expression) or self._patterns.read(expression)
 
     def form_of(self, expression: bytes) -> Form:
-        """Compile a stored expression: the text or JSON form, encoded as JSON.
+        """Compile an expression: the text or JSON form, encoded as JSON.
 
         Raises
         ------
@@ -58,6 +59,17 @@ class ExpressionReader:
             It is not well formed, or not allowed by schema or limits.
         """
         return ExpressionReader.conjunction(self, expression) or self.normalised(decoded(expression))
+
+    def stored_form_of(self, expression: bytes) -> Form:
+        """Do what `form_of` does for an expression that was accepted once: it is never too large."""
+        try:
+            return self.form_of(expression)  # first, because the limits also decide between equal forms
+        except CallerError:
+            return self.supported(self._unlimited.normalised(decoded(expression)))
+
+    @cached_property
+    def _unlimited(self) -> ExpressionReader:
+        return ExpressionReader(self._schema, for_stored_rules(self._limits))
 
     def normalised(self, given: Any) -> NormalForm:
         """Return the normal form of an expression as it was given: text or JSON."""

@@ -8,7 +8,7 @@ from typing import Any, TypeAlias
 
 from pubsub_cluster.api.changes import expression_json
 from pubsub_cluster.base.errors import EventError
-from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.base.limits import Limits, for_stored_rules
 from pubsub_cluster.language.dialects import in_dialect
 from pubsub_cluster.language.record import state_of
 from pubsub_cluster.language.reference.naive import Test, compile_expression
@@ -52,5 +52,5 @@ def _test_of(item: Item, schema: Schema, limits: Limits, now_us: int) -> Test:
         window = (validity_us(name, item.get(name)) for name in ("valid_from", "valid_until"))
         if state_of(item.get("enabled", True), next(window), next(window), now_us) == "active":
             written = decoded(expression_json(in_dialect(item["expr"], item.get("dialect"))))
-            return compile_expression(expression_from_any(written, limits, schema), schema)
+            return compile_expression(expression_from_any(written, for_stored_rules(limits), schema), schema)
     return lambda event: False

@@ -17,6 +17,7 @@ import numpy as np
 from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.base.errors import CallerError, PubSubError, StartError, UnknownIdError
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN, Limits
+from pubsub_cluster.base.progress import Progress
 from pubsub_cluster.base.tenants import DEFAULT_SCOPE, MARK, Scope, qualified, tenant_key, tenant_of
 from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.names import check_name
@@ -117,6 +118,7 @@ class Registry:
             self._live.__len__,
             make_reader,
         )
+        self.staging.has_set = lambda name: name in self.details.sets
 
     def summaries(self) -> RowSummaries:
         """Return those of the present epoch. They are kept from the first call on; an engine needs none."""
@@ -259,7 +261,9 @@ class Registry:
         """Reconstruct the result of a committed change."""
         answer: Answer = {"ok": True, "id": change.subscription_id, "handle": change.handle}
         if change.expression is not None:
-            answer = self.staging.answer_of(change, self.staging.expressions.form_of(change.expression))
+            answer = self.staging.answer_of(
+                change, self.staging.expressions.stored_form_of(change.expression)
+            )
             answer["revision"] = change.version
         return answer
 
@@ -561,13 +565,14 @@ class Registry:
         Raises
         ------
         StartError
-            A subscription is incompatible with the schema or limits.
+            A subscription is incompatible with the schema, or there is no room for it.
         """
-        last = self._changed_again(changes())
-        form_of = self.staging.expressions.form_of
+        reading = Progress("reading the stored changes")
+        last = self._changed_again(changes(), reading)
+        form_of = self.staging.expressions.stored_form_of
         waiting: list[Change] = []
         forms: list[Form] = []
-        for change in changes():
+        for change in Progress("compiling the stored rules", reading.done).over(changes()):
             if last:
                 if change.operation == UNSUBSCRIBE:
                     self._forget(change)
@@ -598,19 +603,22 @@ class Registry:
 
     def check_conditions(self, go_on: Callable[[], bool]) -> None:
         """Raise `StartError` if a ``clear_when`` does not compile. A snapshot has them only as written."""
-        for number, (condition, names) in enumerate(self.details.ids_by_condition().items()):
+        conditions = self.details.ids_by_condition()
+        progress = Progress("compiling the stored conditions", len(conditions))
+        for number, (condition, names) in enumerate(progress.over(conditions.items())):
             if number % REPLAY_GROUP == 0 and not go_on():
                 return
             try:
-                self.staging.expressions.form_of(condition)
+                self.staging.expressions.stored_form_of(condition)
             except CallerError as error:
                 raise _cannot_take_over(names[0], about_clear_when(error)) from error
 
-    def _changed_again(self, changes: Iterable[Change]) -> dict[str, int]:
+    def _changed_again(self, changes: Iterable[Change], progress: Progress) -> dict[str, int]:
         """Advance the version and handle counters; return the last version of each id changed again."""
         staging, all_changes = self.staging, iter(changes)
         last: dict[str, int] = {}
         while group := list(itertools.islice(all_changes, REPLAY_GROUP)):
+            progress.advance(len(group))
             staging.next_handle = max(staging.next_handle, max(map(_handle_of, group)) + 1)
             staging.next_version = max(staging.next_version, group[-1].version + 1)
             if not last and set(map(_operation_of, group)) == {SUBSCRIBE}:
@@ -635,5 +643,5 @@ def _cannot_take_over(name: str, error: PubSubError) -> StartError:
         f"the stored subscription {name!r} cannot be loaded: {error.condition}",
         seen=error.seen,
         limit=error.limit,
-        remedy="Start with the schema it was created with, and the same or larger limits.",
+        remedy="Start with the schema, the engine and the `subscriptions_max` that it was created with.",
     )

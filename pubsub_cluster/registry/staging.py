@@ -35,7 +35,7 @@ from pubsub_cluster.base.tenants import MARK, check_label, qualified, tenant_of
 from pubsub_cluster.language.checks.storage import has_check
 from pubsub_cluster.language.compiler.normalise import never
 from pubsub_cluster.language.compiler.vocabulary import Conjunction
-from pubsub_cluster.language.lint.findings import Finding, findings_to_json
+from pubsub_cluster.language.lint.findings import SET_CODE, Finding, findings_to_json
 from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.names import check_name
 from pubsub_cluster.language.predicate import NormalForm
@@ -155,6 +155,15 @@ def body_of(item: Any, keys: frozenset[str]) -> dict[str, Any]:
     return members_of(item.body() if type(item) is ChangeItem else item, keys)
 
 
+def _joined_by_item(set_name: str) -> Finding:
+    """An item that was copied from a member has that member's ``set``, which is easily overlooked."""
+    return Finding(
+        SET_CODE,
+        f"the item's `set` has added it to the set {set_name!r}, whose next `apply` removes it unless it has "
+        "this id too. Omit `set` for a copy that stays, or pass it to the call to avoid this warning.",
+    )
+
+
 def _member_of(join: Any) -> tuple[str, int]:
     match join:
         case [name, int(digest)] if EDITED < digest < 1 << DIGEST_BITS:
@@ -248,6 +257,8 @@ class Staging:
         Expressions so far that took more than looking their predicates up.
     guard : callable or None
         Sees each valid change just before it is staged, and may raise to refuse it.
+    has_set : callable
+        Returns whether a set, by its qualified name, has applied members.
     leftovers : list
         The lists and dictionaries that a large set has left, which the coordinator frees in slices.
     """
@@ -273,6 +284,7 @@ class Staging:
         self.linter = Linter(schema, real_clock=False)
         self.conditions = ClearConditions(self.linter)
         self.guard: Callable[[Change], None] | None = None
+        self.has_set: Callable[[str], bool] = lambda _: False
         self.pace = UNHURRIED
         self.general_count = 0
         self._budget = QuickBudget(limits)
@@ -318,7 +330,9 @@ class Staging:
         if change.clear_when is not None:
             found = [
                 *found,
-                *self.conditions.check(change.clear_when, self.expressions.form_of, change.owner, form),
+                *self.conditions.check(
+                    change.clear_when, self.expressions.stored_form_of, change.owner, form
+                ),
             ]
         if found:
             answer["warnings"] = findings_to_json(found)
@@ -541,6 +555,10 @@ class Staging:
         """
         change, form = self.new_subscription(item, compiled, member)
         answer = self._stage_row(change, form, is_linted=compiled is not None)
+        if change.member and isinstance(item, dict) and "set" in item and "join" in item:
+            name = change.member[0]
+            if self.has_set(qualified(tenant_of(change.owner), name)):
+                answer["warnings"] = [*answer.get("warnings", ()), *findings_to_json([_joined_by_item(name)])]
         self.next_handle += 1
         return change, answer
 

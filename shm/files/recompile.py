@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from pubsub_cluster.base.progress import Progress
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.subscription import PAUSED, ExpressionReader
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
@@ -18,7 +19,11 @@ def recompile(groups: Iterable[list[Change]], row_count: int, schema: Schema) ->
     """Return the catalogue of `row_count` subscribe changes, sorted by handle."""
     writer = CatalogueWriter.in_memory(max(row_count, CAPACITY_ROWS_MIN))
     reader = ExpressionReader(schema)
+    progress = Progress("compiling the rules of a layout folder", row_count)
     for changes in groups:
-        forms = [reader.form_of(one.expression or b"") if one.enabled else PAUSED for one in changes]
+        forms = [
+            reader.stored_form_of(one.expression or b"") if one.enabled else PAUSED
+            for one in progress.over(changes)
+        ]
         writer.append_rows(new_rows(changes, forms))
     return pack_catalogue(CatalogueReader.of(writer).columns, writer.counts(), 0)

@@ -143,9 +143,11 @@ def test_the_key_covers_the_compiler_and_the_builder():
     }
 
 
-def test_other_limits_are_applied_to_the_expressions(path):
-    with pytest.raises(StoreError, match="cannot be loaded"):
-        Engine.load(path, limits=Limits(nodes_per_subscription_max=2))
+def test_other_limits_are_applied_to_new_expressions(path):
+    engine = Engine.load(path, limits=Limits(nodes_per_subscription_max=2))
+    assert len(engine) == len(Engine.load(path))
+    with pytest.raises(LimitError, match="connectives"):
+        engine.subscribe("a = 1 AND b = 2")
     with pytest.raises(LimitError, match="rows_max"):
         Engine.load(path, rows_max=1_000)
 

@@ -4,7 +4,7 @@ from itertools import permutations
 
 import pytest
 
-from pubsub_cluster import Engine, attr, search
+from pubsub_cluster import Engine, SubscriptionWarning, attr, search
 from pubsub_cluster.base.errors import CallerError, DuplicateIdError
 from tests.simulation.cluster import SimulatedCluster
 
@@ -24,6 +24,7 @@ def row(id):
     return {"id": id, "owner": 5, "expr": "n > 0"}
 
 
+@pytest.mark.filterwarnings("ignore:.*joins_set")
 def test_a_rule_that_has_joined_a_set_is_kept_or_removed_by_apply(cluster, client):
     client.subscribe("n > 0", id=1, owner=5, set="s")
     client.subscribe_many([row(2) | {"set": "s", "enabled": False}, row(3), row(4)])
@@ -37,6 +38,21 @@ def test_a_rule_that_has_joined_a_set_is_kept_or_removed_by_apply(cluster, clien
     plan = client.apply("s", [row(1), row(3)])
     assert (sorted(plan.removed), plan.unchanged_count) == (["2", "5"], 2)
     assert sorted(one.id for one in client.subscriptions()) == ["1", "3", "4", "6"]
+
+
+def test_an_item_that_adds_an_id_to_an_applied_set_gets_a_warning(client):
+    def codes(*items, **options):
+        return [[one.code for one in made.warnings] for made in client.subscribe_many(items, **options)]
+
+    client.apply("templates", [row("template")])
+    whole = client.describe("template", expression=True)
+    copy = {name: one for name, one in whole.items() if name not in ("handle", "revision", "state")}
+    with pytest.warns(SubscriptionWarning, match="'copy'.*next `apply` removes it"):
+        assert codes(copy | {"id": "copy"}, whole | {"id": "control"}) == [["joins_set"], []]
+    with pytest.warns(SubscriptionWarning, match="joins_set"):
+        assert codes(copy, copy | {"id": "second"}, replace=True) == [[], ["joins_set"]]
+    assert codes(row("asked"), row("new") | {"set": "other"}, set="templates") == [[], []]
+    assert sorted(client.apply("templates", [row("template")]).removed) == ["asked", "copy", "second"]
 
 
 def test_integer_ids_work_in_every_call(client):

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from pubsub_cluster.base.budget import NotQuick
-from pubsub_cluster.base.errors import StartError, TextSyntaxError
+from pubsub_cluster.base.errors import TextSyntaxError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.protocol.change_items import ChangeItem
@@ -81,7 +81,9 @@ def test_an_expensive_one_waits_for_the_compiler(condition):
     assert change(registry, Op.SUBSCRIBE, RULE | {"clear_when": condition}) == []
 
 
-def test_a_replay_refuses_one_beyond_the_limits():
+def test_a_replay_takes_one_beyond_the_limits():
     [(made, _)] = change(new_registry(), Op.SUBSCRIBE, RULE | {"clear_when": f"c IN {tuple(range(50))}"})
-    with pytest.raises(StartError, match="'a' cannot be loaded: in `clear_when`"):
-        new_registry(replace(DEFAULT_LIMITS, nodes_per_subscription_max=10)).replay(lambda: [made])
+    registry = new_registry(replace(DEFAULT_LIMITS, nodes_per_subscription_max=10))
+    registry.replay(lambda: [made])
+    registry.check_conditions(lambda: True)
+    assert registry.details.clear_when["a"] == made.clear_when

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from dataclasses import replace
 from random import Random
 from typing import Any, cast
 
@@ -24,7 +23,7 @@ from pubsub_cluster.base.errors import (
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.coordinator.handlers.describe import describe
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog
-from pubsub_cluster.language.schema import EMPTY_SCHEMA
+from pubsub_cluster.language.schema import EMPTY_SCHEMA, Attribute, Schema
 from pubsub_cluster.protocol.change_items import parse_change
 from pubsub_cluster.protocol.messages import MAGIC, Op
 from pubsub_cluster.registry import registry as registry_module
@@ -406,10 +405,8 @@ def test_replay_of_many_updates_replaces_the_originals_that_were_loaded(loaded: 
 
 def test_a_stored_subscription_that_does_not_fit_is_named() -> None:
     registry = new_registry()
-    change, _ = registry.stage_subscribe({"id": "wide", "expr": {"or": [EXPR] * 30}})
-    small = Registry(
-        CatalogueWriter.in_memory(100), EMPTY_SCHEMA, replace(DEFAULT_LIMITS, nodes_per_subscription_max=5)
-    )
+    change, _ = registry.stage_subscribe({"id": "wide", "expr": "a = 'text'"})
+    small = Registry(CatalogueWriter.in_memory(100), Schema([Attribute("a", "integer")]), DEFAULT_LIMITS)
     with pytest.raises(StartError, match="wide"):
         small.replay(lambda: [change])
 

@@ -32,6 +32,7 @@ from pubsub_cluster.api.reporting import report_refused
 from pubsub_cluster.api.splitting import ATOMIC_TYPES, is_splittable, joined_matches, split_batch
 from pubsub_cluster.api.timestamp_units import UnitCheck
 from pubsub_cluster.base.errors import CallerError, EventError, PubSubError, UnknownQueueError
+from pubsub_cluster.base.limits import for_stored_rules
 from pubsub_cluster.client import at_exit
 from pubsub_cluster.client.catalogue import CatalogueCalls
 from pubsub_cluster.client.coalescing import PARTS_IN_FLIGHT, BatchPublisher, publish_list
@@ -353,7 +354,9 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         found = await self.describe(id, expression=True)
         schema, limits, _ = await self.sample()
         tree = await self._compute(
-            lambda: explain_event(expression_from_any(found["expr"], limits, schema), payload, schema, limits)
+            lambda: explain_event(
+                expression_from_any(found["expr"], for_stored_rules(limits), schema), payload, schema, limits
+            )
         )
         in_window = state_of(True, found["valid_from"], found["valid_until"], now_us) == "active"
         return Explanation(name_text(id), in_window, tree, found["enabled"])

@@ -58,6 +58,9 @@ FALSE_NODE: Final = -2
 
 _test_of: Final = attrgetter("constants", "text_operator", "ignore_case", "ignore_accents", "stemmed")
 
+SEARCH_LEVELS_MAX = 128
+"""More than any search has, with all that its spellings add."""
+
 _Clauses: TypeAlias = tuple[tuple[int, ...], ...]
 
 
@@ -154,6 +157,8 @@ class Predicates:
         if type(expression) is Atom:
             return self.code(self.literal_of(expression), negated)
         if type(expression) is And or type(expression) is Or:
+            if expression.typed is not None:  # its levels were checked as typed
+                depth = -SEARCH_LEVELS_MAX
             check_depth(depth + 1, self.limits)
             if type(expression) is Or and self.is_compact:
                 children = self.alternatives(expression.children, negated, depth + 1)

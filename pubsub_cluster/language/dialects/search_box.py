@@ -8,10 +8,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
+from dataclasses import replace
 from typing import Annotated, Any, Literal
 
 import msgspec
 
+from pubsub_cluster.base.budget import spend_spellings
 from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.base.limits import Limits, check_limit
 from pubsub_cluster.language.dialects.search_forms import with_abbreviations, with_capitals
@@ -25,12 +27,12 @@ from pubsub_cluster.language.dialects.search_tokens import (
     tidied,
 )
 from pubsub_cluster.language.dialects.trees import all_of, any_of
-from pubsub_cluster.language.expression import Atom, Expression, Not, Operator
+from pubsub_cluster.language.expression import And, Atom, Expression, Not, Operator, Or
 from pubsub_cluster.language.names import check_name
 from pubsub_cluster.language.strings.stems import check_language
 
 RESPELT_TERMS_MAX = 4_000
-"""Abbreviations stay as typed if a search would get more terms, so that a stored one stays within limits."""
+"""Abbreviations stay as typed if a search would get more terms, which bounds the work for one."""
 
 _MAY_ABBREVIATE = re.compile(r"[A-Z]{2}|\.[A-Za-z]")
 _NEGATIVE_NUMBER = rf"[{MINUS}][{CURRENCIES}]?\.?[\d¼-¾]"  # as in "sleeping bag (-10°C)"
@@ -96,20 +98,38 @@ def translate_search(given: Any, limits: Limits) -> Expression:
         The text has thousands of different terms.
     """
     search = read_search(given)
-    return tree_of(query_of(search), search, limits)
+    typed = _typed_query(search)
+    tree, query = tree_of(typed, search, limits), _respelt(typed, search)
+    if query == typed:
+        return tree
+    fields = _fields_of(search)
+    spend_spellings(_atom_count(query, len(fields)) - _atom_count(typed, len(fields)))
+    return _standing_for(_tree(query, search, fields), tree)
+
+
+def _standing_for(wider: Expression, typed: Expression) -> Expression:
+    """Return a tree that counts for the limits as the typed one does."""
+    if isinstance(wider, Not) and isinstance(typed, Not):
+        return Not(_standing_for(wider.child, typed.child))
+    return replace(wider, typed=typed) if isinstance(wider, And | Or) else wider
 
 
 def query_of(search: Search) -> Query:
     """Return what a search looks for."""
+    return _respelt(_typed_query(search), search)
+
+
+def _typed_query(search: Search) -> Query:
     if search.syntax == "full":
-        query = parse_query(search.text, search.fields or (), search.exact_quotes)[0]
-        if _MAY_ABBREVIATE.search(search.text):
-            wider = with_abbreviations(query)
-            query = wider if _atom_count(wider, len(search.fields or "*")) <= RESPELT_TERMS_MAX else query
-    else:
-        query = Group(
-            "AND", tuple([_either(group) for group in term_groups(search.text, search.exact_quotes)])
-        )
+        return parse_query(search.text, search.fields or (), search.exact_quotes)[0]
+    return Group("AND", tuple([_either(group) for group in term_groups(search.text, search.exact_quotes)]))
+
+
+def _respelt(query: Query, search: Search) -> Query:
+    """Add the terms that nobody has typed. No limit counts them, so a correction that adds some goes here."""
+    if search.syntax == "full" and _MAY_ABBREVIATE.search(search.text):
+        wider = with_abbreviations(query)
+        query = wider if _atom_count(wider, len(search.fields or "*")) <= RESPELT_TERMS_MAX else query
     return with_capitals(query) if search.may_be_exact else query
 
 
@@ -124,7 +144,7 @@ def _either(terms: Iterable[Term]) -> Query:
 def tree_of(query: Query, search: Search, limits: Limits) -> Expression:
     """Return the tree of a query with the options of a search; raises as `translate_search` does."""
     check_options(search, limits)
-    fields: list[str | None] = [*dict.fromkeys(search.fields)] if search.fields else [None]
+    fields = _fields_of(search)
     check_limit(
         "nodes_per_subscription_max",
         _atom_count(query, len(fields)),
@@ -133,6 +153,10 @@ def tree_of(query: Query, search: Search, limits: Limits) -> Expression:
         "Limit the length of the search box.",
     )
     return _tree(query, search, fields)
+
+
+def _fields_of(search: Search) -> list[str | None]:
+    return [*dict.fromkeys(search.fields)] if search.fields else [None]
 
 
 def predicate_of(words: Words, search: Search) -> WordPredicate:

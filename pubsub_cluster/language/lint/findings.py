@@ -10,12 +10,13 @@ from pubsub_cluster.language.syntax.text_lexer import quoted
 QUOTED_LENGTH_MAX = 60
 COST_CODE = "unindexed"
 """The one finding that is about speed and not about a mistake."""
-CLEAR_CODE = "may_never_clear"
+CLEAR_CODE, SET_CODE = "may_never_clear", "joins_set"
 ADVICE_CODES = frozenset(
     {
         COST_CODE,
         "ascii_boundary",
         CLEAR_CODE,
+        SET_CODE,
         "field_value",
         "network_as_string",
         "open_repeat",

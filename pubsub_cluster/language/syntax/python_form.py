@@ -500,7 +500,7 @@ def _tree_of(pending: _Pending) -> Expression:
     connective, *sides = pending
     operands: list[Expression] = []
     for tree in map(_tree_of, sides):
-        operands += tree.children if isinstance(tree, connective) else (tree,)
+        operands += tree.children if isinstance(tree, connective) and tree.typed is None else (tree,)
     return connective(tuple(operands))
 
 

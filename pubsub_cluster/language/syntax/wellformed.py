@@ -257,6 +257,8 @@ def check_tree(expression: Expression, limits: Limits = DEFAULT_LIMITS, depth: i
     pending: list[tuple[Any, int]] = [(expression, depth)]
     while pending:
         node, depth = pending.pop()
+        if isinstance(node, And | Or) and node.typed is not None:
+            node = node.typed
         node_count += 1
         if isinstance(node, Atom):
             check_atom(node, limits)
