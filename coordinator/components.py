@@ -77,6 +77,7 @@ from pubsub_cluster.coordinator.tuning.rebuild_policy import RebuildPolicy
 from pubsub_cluster.coordinator.tuning.self_check import SelfCheck
 from pubsub_cluster.coordinator.tuning.settings import RuntimeSettings
 from pubsub_cluster.coordinator.tuning.tuner_state import TunerState
+from pubsub_cluster.coordinator.upgrade_trial import keep_trial, try_upgrade
 from pubsub_cluster.coordinator.watchdog import Watchdog, Watched
 from pubsub_cluster.coordinator.webhook_process import WebhookProcess
 from pubsub_cluster.language.schema import Schema
@@ -126,12 +127,16 @@ class Components:
 
     def _open(self, transports: Transports) -> None:
         resources = self.resources
+        tried = try_upgrade(resources)  # first: the next steps convert the files
         self.access = AccessControl(Accounts(resources.data_dir))
         self.admin_log = AdminLog(resources.data_dir)
         had_log = (resources.data_dir / STORE_FILE).exists()  # a new one may get a layout folder's changes
         self.store = open_store(self.config, resources.data_dir)
         given_schema = self.config.schema
         self.config = config = with_stored_schema(resources.config, self.store)
+        if tried is not None:
+            keep_trial(tried, resources.data_dir, self.store)
+            del tried
         self.registry = Registry(resources.catalogue, config.schema, limits_of(config), reader_of(config))
         self.registry.expression_of = partial(row_expression, self.registry, self.store)
         self.registry.linter.real_clock = not config.injected_clock

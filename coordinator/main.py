@@ -2,13 +2,14 @@
 
 Used by `pubsub_cluster.Cluster` and ``pubsub-cluster start --detach``. Reads the settings as JSON from
 standard input and writes one JSON line to ``--ready-fd``: the status once all workers are ready, or the
-start-up error. Exits with 0 after a requested stop, `CANNOT_START` after a start-up error, and another status
-after a failure.
+start-up error. While a long step of the start advances, spaces precede that line. Exits with 0 after a
+requested stop, `CANNOT_START` after a start-up error, and another status after a failure.
 """
 
 from __future__ import annotations
 
 import argparse
+import contextlib
 import logging
 import os
 import sys
@@ -17,6 +18,7 @@ from typing import Any
 import orjson
 
 from pubsub_cluster.base.errors import PubSubError
+from pubsub_cluster.base.progress import signs_of_life_to
 from pubsub_cluster.system.log_setup import configure_logging
 from pubsub_cluster.system.process import lasting_imports
 
@@ -46,9 +48,15 @@ def main(argv: list[str] | None = None) -> int:
         with os.fdopen(options.ready_fd, "wb") as pipe:
             pipe.write(orjson.dumps(body) + b"\n")
 
+    def show_life() -> None:
+        if not reported:
+            with contextlib.suppress(OSError):  # nobody waits any more
+                os.write(options.ready_fd, b" ")
+
     try:
         config = ClusterConfig.from_json(orjson.loads(sys.stdin.buffer.read()))
-        return run_coordinator(config, lambda found: report({"ready": found}), options.parent)
+        with signs_of_life_to(show_life):
+            return run_coordinator(config, lambda found: report({"ready": found}), options.parent)
     except PubSubError as error:
         if reported:
             logging.getLogger("pubsub_cluster.coordinator").error("%s", error)

@@ -257,6 +257,11 @@ class Resources:
         )
         return Broadcast([self._records_endpoint, *remote], ring, life)
 
+    def spare_catalogue(self) -> CatalogueWriter:
+        """Return an empty catalogue like the first one, which no other process knows; `unlink` it."""
+        rows_max = rows_for(self.config.limits.subscriptions_max)
+        return CatalogueWriter(CatalogueStore.create(rows_max, self.owner, FIRST_EPOCH + 1))
+
     def take_catalogue(self, catalogue: CatalogueWriter) -> None:
         """Switch to a new catalogue."""
         self.catalogue = catalogue

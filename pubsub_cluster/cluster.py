@@ -45,6 +45,7 @@ class Cluster:
         Shards times replicas. It sets those of the two that are not given, as ``start --workers`` does.
     schema : Schema
     start_timeout_s : float
+        How long the start may show no progress. Compiling stored rules and converting files are progress.
     **settings : object
         Other fields of `ClusterConfig`.
 
@@ -171,7 +172,7 @@ def _read_ready(descriptor: int, timeout_s: float) -> dict[str, Any]:
         piece = os.read(descriptor, 1 << 16)
         if not piece:
             raise StartError("the coordinator ended before it was ready", remedy="See standard error.")
-        text += piece
+        text = (text + piece).lstrip()  # spaces are signs of life
     body = orjson.loads(text)
     if "error" in body:
         error: PubSubError = error_from_dict(body["error"])

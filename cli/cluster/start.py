@@ -191,7 +191,7 @@ def _run_supervised(config: ClusterConfig, as_json: bool) -> int:
 
     def read_report() -> None:
         with os.fdopen(read_fd, "rb") as pipe:
-            report.update(json.loads(pipe.readline() or b"{}"))
+            report.update(json.loads(pipe.readline().strip() or b"{}"))
         if "ready" in report:
             _print_ready(config, report["ready"], as_json, "Ctrl-C stops it.")
 
@@ -257,22 +257,27 @@ def _await_report(pipe: BinaryIO, log: Path) -> bytes | None:
     """Return the line that the coordinator writes when it is ready or cannot start.
 
     The line is empty if the coordinator has ended without one, and None after a timeout.
-    Meanwhile the workers' compile progress is copied from the log to standard error.
+    Meanwhile the progress is copied from the log to standard error.
     """
+    from pubsub_cluster.base import progress
     from pubsub_cluster.system.compiling import PREFIX, write_progress
 
     deadline_s = time.monotonic() + READY_WAIT_S_MAX
-    shown = set()
+    shown, report = set(), b""
     with log.open(errors="replace") as lines:
         while time.monotonic() < deadline_s:
             is_readable = select.select([pipe], [], [], POLL_S)[0]
             for line in lines.readlines():
-                if PREFIX in line and line not in shown:
+                if (PREFIX in line or progress.PREFIX in line) and line not in shown:
                     shown.add(line)
                     write_progress(printable(line.rstrip()))
                     deadline_s = time.monotonic() + READY_WAIT_S_MAX
             if is_readable:
-                return pipe.readline()
+                piece = os.read(pipe.fileno(), 1 << 16)
+                report = (report + piece).lstrip()  # spaces are signs of life
+                if not piece or report.endswith(b"\n"):
+                    return report
+                deadline_s = time.monotonic() + READY_WAIT_S_MAX
     return None
 
 

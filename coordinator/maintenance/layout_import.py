@@ -67,13 +67,19 @@ def open_store(config: ClusterConfig, data_dir: Path) -> ChangeLog:
         is_new, known = store.is_empty(), store.state().layout_folder
     if is_new:
         _take(open_folder(Path(folder)), folder, config, data_dir)
-    elif known != folder:
+    else:
+        check_same_folder(config, known)
+    return ChangeLog(data_dir, config.durability)
+
+
+def check_same_folder(config: ClusterConfig, known: str | None) -> None:
+    """Raise `StartError` if another layout folder is given than the one that filled a change log."""
+    if config.layout is not None and os.path.realpath(config.layout) != known:
         raise StartError(
             "cannot import a layout folder: the data directory already contains subscriptions",
-            seen=str(data_dir),
+            seen=str(config.data_dir),
             remedy="Start without --layout to keep them, or choose a new directory with --data.",
         )
-    return ChangeLog(data_dir, config.durability)
 
 
 def _take(found: LayoutGeneration, folder: str, config: ClusterConfig, data_dir: Path) -> None:

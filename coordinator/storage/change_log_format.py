@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from pubsub_cluster.base.progress import Progress
 from pubsub_cluster.coordinator.storage.sqlite_checks import (
     META_TABLE,
     DamagedError,
@@ -170,10 +171,17 @@ def prepare(connection: sqlite3.Connection) -> None:
             write_meta(connection, "format", STORE_FORMAT)
 
 
-def _migrate(connection: sqlite3.Connection) -> None:
+def is_of_earlier_format(connection: sqlite3.Connection) -> bool:
+    """Return whether `prepare` would make the file unreadable for the release that wrote it."""
+    return bool(table_definitions(connection)) and _format(connection) != STORE_FORMAT
+
+
+def unprepared_state(connection: sqlite3.Connection) -> LogState:
+    """Return the state of a log in any of `READABLE_FORMATS`. If it has no lineage yet, it gets any."""
+    if _format(connection) in CHECKSUMMED_FORMATS:
+        return read_state(connection, LogState)
     old = dict(connection.execute("SELECT key, value FROM meta"))
-    version = read_number(connection, "version")
-    state = LogState(
+    return LogState(
         old.get("lineage") or uuid.uuid4().hex,
         old.get("schema"),
         int("schema" in old),
@@ -181,11 +189,29 @@ def _migrate(connection: sqlite3.Connection) -> None:
         old.get("layout_folder"),
         old.get("layout_build"),
     )
+
+
+def unprepared_bodies(connection: sqlite3.Connection, after: int) -> Iterator[bytes]:
+    """Yield the groups that end after a version, in any of `READABLE_FORMATS`; raises `DamagedError`."""
+    if _format(connection) in CHECKSUMMED_FORMATS:
+        yield from (intact(row).body for row in scan_rows(connection, after))
+        return
+    cursor = connection.execute("SELECT * FROM changes WHERE last_version > ? ORDER BY 1", (after,))
+    for values in cursor:
+        row = dict(zip([column[0] for column in cursor.description], values, strict=True))
+        body = row.get("body")
+        if not isinstance(body, bytes) or row.get("crc") not in (None, zlib.crc32(body)):
+            raise DamagedError(f"the record at version {values[0]} has a wrong checksum")
+        yield body
+
+
+def _migrate(connection: sqlite3.Connection) -> None:
+    version, state = read_number(connection, "version"), unprepared_state(connection)
     connection.execute("DROP TABLE meta")
     connection.execute("ALTER TABLE changes RENAME TO old_changes")
     create_tables(connection, TABLES, STORE_FORMAT, state)
     reached = 0
-    for columns in _take_old_rows(connection):
+    for columns in Progress("upgrading the records of the change log").over(_take_old_rows(connection)):
         origin = columns.get("request"), columns.get("first_item") or 0, columns.get("refused")
         row = Row(reached + 1, columns["last_version"], columns["body"], *origin)
         # The old checksum is carried over, so that a damaged body stays recognisable.

@@ -21,6 +21,7 @@ from pubsub_cluster.alerts.columns import DTYPES, Alerts, counts_by_queue, joine
 from pubsub_cluster.alerts.packing import pack
 from pubsub_cluster.alerts.timeline import own_keys
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
+from pubsub_cluster.base.progress import show_life
 from pubsub_cluster.coordinator.queues.store.outbox_format import LogRange, OutboxState, read_queues
 from pubsub_cluster.coordinator.queues.store.state.jobs import Tally, Update, Withdrawal
 from pubsub_cluster.coordinator.queues.store.state.writing import writing
@@ -81,6 +82,7 @@ def move_log(connection: sqlite3.Connection) -> bool:
     if (rows := state.pairs).first <= rows.last:
         log.info("upgrading the alert state: reading %s log entries", f"{rows.last - rows.first + 1:,}")
     for number, entry in enumerate(scan_log(connection, rows), rows.first):
+        show_life()
         if entry is None:  # it may have ended any match, so all that precedes it must be reported again
             rows = LogRange(number + 1, rows.last)
         else:
@@ -121,6 +123,7 @@ def _move_alerts(
         order = alerts.key.view(np.int64).argsort(kind="stable")
         keys, start = alerts.key.view(np.int64)[order], 0
         while start < len(keys):
+            show_life()
             if time.monotonic() >= due_s:
                 due_s = time.monotonic() + PROGRESS_S
                 log.info("upgrading the alert state: %d%% done", 100 * (keys.item(start) - INT64_MIN) >> 64)
@@ -136,6 +139,7 @@ def _changes_between(entries: Iterator[Entry], masks: Mapping[int, int], low: in
     """Return the changes, in order, of the signed keys from `low` to `high`."""
     parts = []
     for some in slices_of(entries, lambda entry: entry.alert_count, STEP_ALERTS, STEP_ALERTS):
+        show_life()
         columns = (
             np.frombuffer(
                 b"".join([one.columns[at] or bytes(one.alert_count * kind.itemsize) for one in some]), kind

@@ -17,6 +17,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from pubsub_cluster.base.progress import Progress
 from pubsub_cluster.base.tenants import unqualified
 from pubsub_cluster.coordinator.queues.backlog.stored import RecordHeader, StoredQueue, StoredShare
 from pubsub_cluster.coordinator.queues.store import outbox_format
@@ -90,6 +91,11 @@ def last_commit(connection: sqlite3.Connection) -> int:
     return read_number(connection, "commit") if found == "1" else read_state(connection, OutboxState).commit
 
 
+def is_of_earlier_format(connection: sqlite3.Connection) -> bool:
+    """Return whether `prepare` would make the file unreadable for the release that wrote it."""
+    return bool(table_definitions(connection)) and _format(connection) != OUTBOX_FORMAT
+
+
 def prepare(connection: sqlite3.Connection) -> bool:
     """Bring the file to the current format; return False if alert state was lost to damage."""
     if not table_definitions(connection):
@@ -109,9 +115,11 @@ def prepare(connection: sqlite3.Connection) -> bool:
     if "old_records" in table_definitions(connection):
         queues = outbox_format.read_queues(connection, read_state(connection, OutboxState))
         owners = {queue.number: queue.owner for queue, _ in queues}
+        progress = Progress("upgrading the outbox, in steps of 4 MiB")
         while "old_records" in table_definitions(connection):
             with transaction(connection):
                 _move_records(connection, owners)
+            progress.advance()
     return "pair_log" not in table_definitions(connection) or move_log(connection)
 
 
