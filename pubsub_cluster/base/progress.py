@@ -51,7 +51,8 @@ class Progress:
         if now_s >= self._line_due_s:
             self._line_due_s = now_s + LINE_S
             of = "" if self._total is None else f" of {self._total:,}"
-            log.info("%s%s: %s%s", PREFIX, self._what, f"{self.done:,}", of)
+            # A warning, because `Cluster` shows nothing less.
+            log.warning("%s%s: %s%s", PREFIX, self._what, f"{self.done:,}", of)
 
     def over(self, items: Iterable[T]) -> Iterator[T]:
         """Yield items, and count each when the next is asked for."""
