@@ -34,6 +34,7 @@ class VirtualClock:
         self.wall_offset_s = WALL_START_S - START_S
         self.reading_s = 20e-6
         self.is_in_turn = False
+        self.turn_began_s = START_S
         self._events = []
         self._numbers = itertools.count()
 

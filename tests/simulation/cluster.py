@@ -296,7 +296,7 @@ class SimulatedCluster:
             if clock.now_s >= end_s:
                 raise _WaitIsOver
             clock.jump(min(until_s, end_s))
-        self._poll_ends_s, clock.is_in_turn = math.inf, True
+        self._poll_ends_s, clock.is_in_turn, clock.turn_began_s = math.inf, True, clock.now_s
         if self._profile is not None:
             self._turn_calls.append(0)
             sys.setprofile(self._profile)

@@ -25,6 +25,10 @@ class Disk:
         Writes that add data are refused; deletions work.
     failure_rate, slow_rate : float
         The shares of transactions that fail, and that take about `slow_s`.
+    failure_count : int
+        Of the failures that `failure_rate` has caused.
+    troubled_until_s : float
+        The end of the latest write that has failed or was slow.
     on_outbox_commit, on_log_commit : callable
         Get the jobs, or the rows, of each committed transaction.
     on_read : callable
@@ -36,6 +40,7 @@ class Disk:
         self.write_s, self.slow_s = 500e-6, 0.5
         self.failure_rate = self.slow_rate = 0.0
         self.is_paused = self.is_full = False
+        self.failure_count, self.troubled_until_s = 0, 0.0
         self.on_outbox_commit = self.on_log_commit = self.on_read = lambda written: None
         self._idle_since_s = {}  # by running thread
         self._taken = {}  # by thread: work that is not yet written
@@ -59,6 +64,8 @@ class Disk:
     def _faulty(self, write, observer):
         def faulty(connection, written, *more):
             if self._idle_since_s and self._clock.chance(self.failure_rate):
+                self.failure_count += 1
+                self.troubled_until_s = max(self.troubled_until_s, self._clock.now_s)
                 raise sqlite3.OperationalError("disk I/O error")
             result = write(connection, written, *more)
             getattr(self, observer)(written)
@@ -74,7 +81,10 @@ class Disk:
                 continue
             if thread.is_working or (thread._is_failing() and clock.now_s >= since_s + commit_thread.RETRY_S):
                 self._take(thread)
-                write_s = self.slow_s if clock.chance(self.slow_rate) else self.write_s
+                write_s = self.write_s
+                if clock.chance(self.slow_rate):
+                    write_s = self.slow_s
+                    self.troubled_until_s = max(self.troubled_until_s, clock.now_s + 2 * write_s)
                 # A crash can come before the commit, or between it and its report.
                 commit_s = clock.about(write_s / 2)
                 clock.after(commit_s, self._write, thread)

@@ -10,6 +10,7 @@ from collections import defaultdict
 from typing import NamedTuple
 
 from pubsub_cluster.base.tenants import tenant_of, unqualified
+from tests.simulation.history import Span
 from tests.support.deduplication_model import ACTIONS, END, MATCH, MATCH_IN_COOLDOWN
 
 STEP_BACK_S = 1.0  # a cooldown that began further in the future is over
@@ -51,15 +52,6 @@ class Catalogue:
     def since(self, version, handle):
         """Return each form that a rule has had from a version on; None once it is removed."""
         return {rules.get(handle) for number, rules in self.at.items() if number >= version}
-
-
-class Span(NamedTuple):
-    """The lowest and highest readings of the wall clock during some time, and its steps before and after."""
-
-    low_s: float
-    high_s: float
-    steps_before: int
-    steps_after: int
 
 
 class Alert(NamedTuple):

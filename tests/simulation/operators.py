@@ -5,15 +5,20 @@ import itertools
 
 from pubsub_cluster.base.errors import ProtocolError, PubSubError
 from pubsub_cluster.protocol.messages import Op
+from tests.simulation import quotas
 from tests.simulation.actors import pause
-from tests.simulation.queues import require
 from tests.simulation.users import PASSING_ERRORS, User
+from tests.simulation.violation import require
 
 
 class Operator(User):
     def __init__(self, world):
         super().__init__(world, None)
         self._numbers = itertools.count(1)
+
+    async def set_up(self):
+        if limits := self.oracle.quotas.limits:
+            await self.calls.quota(quotas.TENANT, **limits)
 
     async def run(self):
         chores = [
@@ -86,7 +91,7 @@ class Operator(User):
 
     async def _resend(self, op, fields, undo, is_undone):
         """Make a request, undo its effect, and send it again, perhaps after a restart."""
-        steps = len(self.oracle.offsets)
+        steps = len(self.world.history.offsets)
         first = await self.session.finish(await self.session.send(op, fields))
         if first.error is None:
             await undo(first.reply.header)
@@ -98,7 +103,7 @@ class Operator(User):
             holds, error = again.error is None and await is_undone(again.reply.header), again.error
         else:
             holds, error = False, first.error
-        if steps == len(self.oracle.offsets) and not isinstance(
+        if steps == len(self.world.history.offsets) and not isinstance(
             error, PASSING_ERRORS
         ):  # a step ages requests
             require(holds, f"a resent {op.value} request has no second effect", fields, error)
@@ -112,12 +117,16 @@ class Operator(User):
         async def exists(_):
             return name in [one["name"] for one in await self.calls.account_list()]
 
-        steps = len(self.oracle.offsets)
+        steps = len(self.world.history.offsets)
         try:
             await add(None)
             await self._resend(Op.ACCOUNT, {"action": "revoke", "name": name}, add, exists)
         except PubSubError as error:
-            require(steps < len(self.oracle.offsets), "a resent account request has no second effect", error)
+            require(
+                steps < len(self.world.history.offsets),
+                "a resent account request has no second effect",
+                error,
+            )
 
     async def _resend_tune(self):
         async def is_undone(_):

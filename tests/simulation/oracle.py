@@ -11,6 +11,8 @@ from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from pubsub_cluster.base.errors import QuotaError
+from pubsub_cluster.base.tenants import tenant_of
 from pubsub_cluster.client.queue_items import items_of
 from pubsub_cluster.coordinator.queues.backlog.chunks import decode_chunk
 from pubsub_cluster.coordinator.queues.backlog.stored import Checkpoint, MergeRecords
@@ -21,8 +23,12 @@ from pubsub_cluster.language.reference import naive
 from pubsub_cluster.protocol.multipart import parse_replies
 from pubsub_cluster.shm.files.change_groups import decode_changes
 from pubsub_cluster.workers.tasks import payload_of
-from tests.simulation.model import Catalogue, Span
-from tests.simulation.queues import Notification, Violation, require
+from tests.simulation.history import Moment
+from tests.simulation.model import Catalogue
+from tests.simulation.notification import Notification
+from tests.simulation.quotas import Quotas
+from tests.simulation.records import rows_of
+from tests.simulation.violation import Violation, require
 
 
 class Attempt(NamedTuple):
@@ -30,7 +36,12 @@ class Attempt(NamedTuple):
 
     life: int
     arrived_s: float
+    turn_s: float
     version: int
+
+    @property
+    def moment(self):
+        return Moment(self.life, self.arrived_s)
 
 
 @dataclass(eq=False)
@@ -50,7 +61,7 @@ class Batch:
 class Oracle(logging.Handler):
     """The coordinator would catch a hook's exception, so it is kept in `failures`."""
 
-    def __init__(self, cluster, evicts_replies, trace):
+    def __init__(self, cluster, history, chance, evicts_replies, trace):
         super().__init__()
         self._cluster, self._clock, self._evicts_replies, self.trace = (
             cluster,
@@ -58,19 +69,18 @@ class Oracle(logging.Handler):
             evicts_replies,
             trace,
         )
-        self.catalogue = Catalogue()
+        self._history, self.catalogue, self.quotas = history, Catalogue(), Quotas(chance, self, history)
+        self.followers = {}  # by tenant: what gets the id and the rows of each of its committed batches
         self.queues, self.batches = {}, {}  # by name, and by id
         self.gone = set()  # owners who have left
         self.failures = []
         self.seen = Counter()  # requests, and situations that a run should reach
         self.refusals = []  # of batches: the life, and the reason
-        self.life = 0
         self.are_tests_reliable = True
-        self.offsets = [(0.0, self._clock.wall_offset_s)]  # of the wall clock, each from a time on
-        self._confirmed_version = 0
+        self.confirmed_version = 0
         self._names = {}  # of queues, by number
         self._chunks = defaultdict(dict)  # written ahead, by record
-        self._publishes, self._receives = {}, {}  # by request
+        self._publishes, self._receives, self._acks = {}, {}, {}  # by request
         self._leases, self._built, self._storms = set(), set(), set()
         network, disk = cluster.network, cluster.disk
         network.on_request, network.on_reply = self._kept(self._on_request), self._kept(self._on_reply)
@@ -107,11 +117,9 @@ class Oracle(logging.Handler):
         if record.exc_info:
             self.failures.append(Violation("no exception is logged", self.format(record)))
 
-    def span_since(self, start_s):
-        now_s = self._clock.now_s
-        first = max(at for at, (from_s, _) in enumerate(self.offsets) if from_s <= start_s)
-        offsets = [offset_s for _, offset_s in self.offsets[first:]]
-        return Span(start_s + min(offsets), now_s + max(offsets), first, len(self.offsets) - 1)
+    @property
+    def life(self):
+        return self._history.life
 
     def queues_of(self, tenant):
         return [one for one in self.queues.values() if one.tenant == tenant]
@@ -119,18 +127,29 @@ class Oracle(logging.Handler):
     def _on_request(self, identity, request):
         self.trace("request", request.header)
         self.seen[request.op] += 1
-        now = Attempt(self.life, self._clock.now_s, self._confirmed_version)
+        now = Attempt(self.life, self._clock.now_s, self._history.turn_s, self.confirmed_version)
         if request.op == "publish":
             if (batch := self.batches.get(request.header.batch_id)) is not None:
                 self._publishes[request.request] = batch
                 if batch.arrival is None or batch.arrival.life != self.life:
                     batch.arrival, batch.has_chunks = now, False
+                    self.quotas.arrived(batch)
         elif request.op == "receive":
-            self._receives.setdefault(
-                (self.life, request.request), (self.queues.get(request.header["name"]), now)
-            )
+            queue, lease_s = self.queues.get(request.header["name"]), request.header["lease_s"]
+            self._receives.setdefault((self.life, request.request), (queue, now, lease_s))
         elif "action" in request.header:
             self.seen[f"{request.op} {request.header['action']}"] += 1
+            if request.op in ("settle", "queue") and request.header.get("name") in self.queues:
+                self._on_queue_request(request, self.queues[request.header["name"]])
+
+    def _on_queue_request(self, request, queue):
+        header = request.header
+        if request.op == "settle":
+            queue.deliveries.settling(**header)
+            if header["action"] == "ack":
+                self._acks[request.request] = queue, header["receipts"]
+        elif header["action"] == "discard":
+            queue.discard(header["owner"], header["through"])
 
     def _on_task(self, task, slab):
         names = set(re.findall(rb'"batch":"([^"]+)"', bytes(payload_of(task, slab)[1][-1])))
@@ -138,6 +157,8 @@ class Oracle(logging.Handler):
         for name in names:
             batch = self.batches[name.decode()]
             if batch.arrival is not None:  # otherwise another shard has failed it
+                if not batch.attempts or batch.attempts[-1].moment != batch.arrival.moment:
+                    self.quotas.admitted(batch)
                 batch.attempts.append(batch.arrival._replace(version=task.version))
 
     def _on_changes(self, rows):
@@ -145,6 +166,7 @@ class Oracle(logging.Handler):
             for change in decode_changes(row.body, self._cluster.data_dir):
                 self.trace("change", change)
                 self.catalogue.apply(change)
+                self.quotas.check_rules()
 
     def _on_reply(self, identity, frames):
         for reply in parse_replies(frames):
@@ -154,13 +176,16 @@ class Oracle(logging.Handler):
             require("This is a bug" not in str(error), "no request meets a defect", error)
             if (batch := self._publishes.get(reply.request)) is not None:
                 self._on_published(batch, header, error)
+            elif reply.request in self._acks and not error:
+                queue, receipts = self._acks[reply.request]
+                queue.deliveries.acknowledged(receipts)
             elif "results" in header and "version" in header:
-                self._confirmed_version = max(self._confirmed_version, header["version"])
+                self.confirmed_version = max(self.confirmed_version, header["version"])
             elif header.get("receipts") and header["receipts"][0] not in self._leases:
                 self._leases.add(header["receipts"][0])
-                queue, asked = self._receives[self.life, reply.request]
+                queue, asked, lease_s = self._receives[self.life, reply.request]
                 if queue is not None:
-                    queue.leased(items_of(reply), asked, self.are_tests_reliable)
+                    queue.leased(items_of(reply), asked, lease_s, self.are_tests_reliable)
 
     def _on_published(self, batch, header, error):
         if error.get("condition") == "the cluster is stopping":
@@ -168,6 +193,8 @@ class Oracle(logging.Handler):
         if error.get("limit_name") == "backlog_max":
             self.seen["full queue"] += 1
             self.refusals.append((self.life, "full queue"))
+            for queue in self.queues_of(batch.tenant):
+                queue.deliveries.may_lack_room |= f"`{queue.name}`" in error["condition"]
             if batch.has_chunks:
                 # Only building it shows whether a batch from before the start has the same matches again.
                 built = batch.id, self.life, batch.attempts[-1].version
@@ -176,6 +203,8 @@ class Oracle(logging.Handler):
                     is_resent and built not in self._built, "a refused storm writes nothing", batch, error
                 )
                 self._built.add(built)
+        elif error.get("code") == QuotaError.code:
+            self.quotas.refused(batch.tenant, error["limit_name"], error["limit"])
         elif error.get("code") == "store_failed":
             self.seen["failed write"] += 1
             self.refusals.append((self.life, "failed write"))
@@ -199,6 +228,7 @@ class Oracle(logging.Handler):
             elif isinstance(job, MergeRecords):
                 self.seen["merge"] += 1
             elif isinstance(job, Checkpoint):
+                self._history.checkpoint_committed()
                 self.seen.update(name for name in ("journal", "narrowed") if getattr(job, name))
             elif isinstance(job, Update):
                 self._storms.add(job.nonce)
@@ -210,38 +240,31 @@ class Oracle(logging.Handler):
         chunks = self._chunks.pop(record.header.number, {}) | dict(enumerate(record.chunks))
         self.seen["shared record"] += len(members) > 1
         has_update = update is not None and bool(update.keys or update.nonce in self._storms)
+        rows = rows_of(record.header, chunks, self._names)
         for member, origin in zip(members, origins_of(record.header), strict=True):
+            own = rows[member.batch_id]
+            self.trace("stored", member.batch_id, {name: list(one.items()) for name, one in own.items()})
             if (batch := self.batches.get(member.batch_id)) is not None:
-                stored = self._notifications(batch, record.header, chunks)
-                self._count(batch, stored, has_update and origin in update.origins)
+                self._count(batch, self._notifications(batch, own), has_update and origin in update.origins)
+            elif (follow := self.followers.get(tenant_of(member.publisher))) is not None:
+                follow(member.batch_id, own)
 
-    def _notifications(self, batch, header, chunks):
+    def _notifications(self, batch, rows_by_queue):
         attempt, found = batch.attempts[-1], {}
-        blocks = [decode_chunk(chunks[at]).whole() for at in range(len(header.chunk_ends))]
-        rows = [
-            (row.owner, row.handles, batch.events[row.event_index], block.is_cleared(row))
-            if block.batch_id == batch.id
-            else None
-            for block in blocks
-            for row in block.rows
-        ]
-        now = self.span_since(attempt.arrived_s)
-        for share in header.shares:
-            own = rows if share.places is None else [rows[at] for at in memoryview(share.places).cast("I")]
-            if any(own) and (queue := self.queues.get(self._names[share.queue])) is not None:
-                require(queue.tenant == batch.tenant, "tenants are apart", queue, batch)
-                require(
-                    self.gone.isdisjoint(row[0] for row in own if row),
-                    "nothing waits for a leaver",
-                    queue,
-                    batch,
+        times = self._history.span_since(attempt.arrived_s), attempt.arrived_s, attempt.arrived_s
+        for name, rows in rows_by_queue.items():
+            if (queue := self.queues.get(name)) is None:
+                continue
+            require(queue.tenant == batch.tenant, "tenants are apart", queue, batch)
+            for row in rows.values():
+                require(row.owner not in self.gone, "nothing waits for a leaver", queue, batch)
+                require(row.event in batch.events, "events are stored as published", queue, batch, row)
+            found[queue] = [
+                Notification(
+                    at, row.owner, row.handles, row.event, row.is_cleared, attempt.version, *times, batch
                 )
-                found[queue] = [
-                    Notification(at, *row, attempt.version, now)
-                    for at, row in enumerate(own, share.first)
-                    if row
-                ]
-                self.trace("stored", queue.name, share.first, own)
+                for at, row in rows.items()
+            ]
         return found
 
     def _count(self, batch, stored, changes_alerts):
@@ -276,13 +299,13 @@ class Oracle(logging.Handler):
     def _checked(self, queue, batch, notifications, has_effect):
         *others, last = batch.attempts
         try:
-            return queue.count(batch, last, self.span_since(last.arrived_s), notifications)
+            return queue.count(batch, last, self._history.span_since(last.arrived_s), notifications)
         except Violation as violation:
             # A batch that changed nothing may have counted just before a crash, without a record or a reply.
             for attempt in others if queue.model and not has_effect else ():
                 try:
                     if attempt.life != last.life:
-                        return queue.count(batch, attempt, self.span_since(attempt.arrived_s), [])
+                        return queue.count(batch, attempt, self._history.span_since(attempt.arrived_s), [])
                 except Violation:
                     continue
             raise violation

@@ -1,56 +1,28 @@
 """Follows each notification of a queue from its commit to its consumer."""
 
+import math
 from collections import defaultdict
-from dataclasses import dataclass, field
 
-from tests.simulation.model import Alert, KeyedModel, Span, by_key
-
-
-class Violation(AssertionError):
-    """Its arguments are the name of an invariant, and what was seen."""
-
-
-def require(holds, invariant, *seen):
-    if not holds:
-        raise Violation(invariant, *seen)
-
-
-@dataclass(eq=False)
-class Notification:
-    sequence: int
-    owner: str
-    handles: tuple
-    event: dict
-    is_cleared: bool
-    version: int
-    stored: Span
-    received: set = field(default_factory=set)  # handles
-    excused: set = field(default_factory=set)  # handles that need not arrive
-    replaced: list = field(default_factory=list, repr=False)  # what it updates in a digest
-    was_leased: bool = False
-    is_disturbed: bool = False  # by a skip or a discard
-    acknowledged: tuple | None = None  # the life, and the time
-    withdrawn_by: object = field(default=None, repr=False)  # a batch
-
-    @property
-    def may_have_left(self):
-        return self.was_leased or self.is_disturbed or any(one.may_have_left for one in self.replaced)
+from tests.simulation.deliveries import Deliveries
+from tests.simulation.model import Alert, KeyedModel, by_key
+from tests.simulation.violation import require
 
 
 class QueueLedger:
     """One queue, whose key and owners stay the same for a whole run."""
 
-    def __init__(self, tenant, name, settings, catalogue):
+    def __init__(self, tenant, name, settings, catalogue, history):
         self.tenant, self.name, self.settings, self._catalogue = tenant, name, settings, catalogue
         self.model = KeyedModel(**settings) if "key" in settings else None
         self.replaces = self.model is not None and self.model.replaces
         self.is_digest = "digest_s" in settings or "digest_at" in settings
         self.drops = settings.get("on_full") == "drop_oldest"
         self.stored = {}  # by sequence
-        self.discarding = set()  # owners
+        self._history, self.deliveries = history, Deliveries(self, history)
+        self.erasing = set()  # owners
         self.is_receiving = False
         self._latest = {}  # notifications, by key and handle
-        self._last_leased = defaultdict(int)  # sequences, by owner
+        self._tested_versions = set()  # of the rules, while a receive was open
 
     def __repr__(self):
         return f"{self.tenant}/{self.name} {self.settings}"
@@ -95,19 +67,20 @@ class QueueLedger:
         return lambda: self._take(batch, fitting, notifications)
 
     def _possible(self, key, attempt):
+        """In a digest, `model.alerts` keeps an alert as waiting. Its notification decides the rest."""
         alerts = self.model.alerts[key]
         if not self.replaces or (latest := self._latest.get(key)) is None:
             return alerts
         reported = {one._replace(state="reported") if one.state == "waiting" else one for one in alerts}
-        if self._was_edited(latest, key[1]):  # a digest that leaves it out forgets the alert
-            return alerts | reported | {Alert()}
-        life, at_s = latest.acknowledged or (None, None)
-        if life == attempt.life and at_s < attempt.arrived_s:
-            return reported
-        return alerts | reported if self._may_have_left(latest) else alerts
-
-    def _may_have_left(self, notification):
-        return self.is_receiving or notification.may_have_left
+        history = self._history
+        if history.has_lasted(latest.acknowledged, attempt.moment) or latest.is_held(
+            attempt.moment, history.now
+        ):
+            alerts = reported
+        elif latest.was_away(attempt.arrived_s, math.inf) or latest.rivals():
+            alerts = alerts | reported
+        # A digest that leaves it out settles it, and forgets the alert.
+        return alerts | reported | {Alert()} if self._was_edited(latest, key[1]) else alerts
 
     def _was_edited(self, notification, handle):
         return (
@@ -115,38 +88,61 @@ class QueueLedger:
         )
 
     def _is_stale(self, notification, handle):
-        forms = self._catalogue.since(notification.version, handle)
+        """Return whether a receive may have tested it against an expression that it does not match."""
+        versions = [one for one in self._tested_versions if one >= notification.version]
+        forms = [self._catalogue.at[one].get(handle) for one in versions]
         return any(rule and notification.event["v"] <= rule.above for rule in forms)
 
     def _take(self, batch, fitting, notifications):
         new = {(one.event["room"], handle): one for one in notifications for handle in one.handles}
         for key, outcomes in fitting.items():
-            # If nothing has touched a waiting alert, the loss of an acknowledgement can bring it back.
-            before = {one for one in self.model.alerts[key] if one.state == "waiting"}
             after = {one.alert for one in outcomes}
-            self.model.alerts[key] = after | {
-                one for one in before if one._replace(state="reported") in after
-            }
+            if self.replaces:
+                after = {one._replace(state="waiting") if one.state == "reported" else one for one in after}
+            self.model.alerts[key] = after
             if self.replaces and (earlier := self._latest.get(key)) is not None:
                 takes_out = [one.actions[:1] in (("replace",), ("withdraw",)) for one in outcomes]
-                if any(takes_out) or self._was_edited(earlier, key[1]):
-                    earlier.excused.add(key[1])
-                if all(takes_out) and len(earlier.handles) == 1 and not self._may_have_left(earlier):
+                is_told_anew = self._was_edited(earlier, key[1]) and any(one.actions for one in outcomes)
+                if any(takes_out) or is_told_anew:
+                    earlier.outdated.add(key[1])
+                may_have_left = self.is_receiving or earlier.absences or earlier.is_disturbed
+                if all(takes_out) and len(earlier.handles) == 1 and not may_have_left:
                     earlier.withdrawn_by = batch
                 if key in new and any("report" not in one.actions for one in outcomes):
-                    new[key].replaced.append(earlier)
+                    new[key].replaced += [earlier, *earlier.replaced]
+                if key in new and (any(takes_out) or is_told_anew):
+                    new[key].waits_since_s = min(new[key].waits_since_s, earlier.waits_since_s)
         self._latest |= new
         for one in notifications:
             require(one.sequence not in self.stored, "sequences are unique", self, one)
             self.stored[one.sequence] = one
-        for owner in self.discarding:
-            self.excuse(owner)
+        for owner in self.erasing:
+            self.discard(owner, math.inf)
+        self.deliveries.note_size()
 
-    def excuse(self, owner):
+    def discard(self, owner, through):
         for one in self.stored.values():
-            if one.owner == owner:
-                one.is_disturbed = True
-                one.excused.update(one.handles)
+            if one.owner == owner and one.sequence <= through:
+                one.is_disturbed = one.is_deleted = True
+
+    def certain_count(self):
+        """Return how many notifications the queue holds at least."""
+        if self.model is not None and self.is_digest:
+            return 0
+        return sum(not (one.received or one.is_deleted or one.may_be_dropped) for one in self.stored.values())
+
+    def remembered_bounds(self):
+        """Return the least and the most alerts that the queue needs once all cooldowns are over."""
+        rules, least, most = self._rules(self._catalogue.version), 0, 0
+        for key, alerts in self.model.alerts.items():
+            if (handle := key[1]) in rules:
+                are_needed = [one.state != "normal" for one in alerts]
+                may_be_forgotten = (
+                    self.replaces and key in self._latest and self._was_edited(self._latest[key], handle)
+                )
+                least += all(are_needed) and not may_be_forgotten
+                most += any(are_needed)
+        return least, most
 
     def find(self, item):
         """Return the notification that a client has been shown."""
@@ -162,32 +158,19 @@ class QueueLedger:
             require(item.expr == wanted, "expressions are those of the match", self, item, wanted)
         return one
 
-    def leased(self, items, asked, are_tests_reliable):
+    def leased(self, items, asked, lease_s, are_tests_reliable):
         """Check the reply to a receive as it is sent."""
-        for item in items:
-            one = self.find(item)
-            life, at_s = one.acknowledged or (None, None)
-            require(life != asked.life or at_s > asked.arrived_s, "acknowledged ones stay away", self, one)
-            if not one.was_leased and not one.is_disturbed and item.attempt == 1:
-                batch = one.withdrawn_by
-                require(
-                    batch is None or batch.answered_s > asked.arrived_s,
-                    "digests are current",
-                    self,
-                    one,
-                    batch,
-                )
-                require(one.sequence > self._last_leased[one.owner], "an owner's order is kept", self, one)
-                self._last_leased[one.owner] = one.sequence
-            one.was_leased = True
-            for handle in item.handles if self.replaces and are_tests_reliable else ():
+        self.deliveries.leased(items, asked, lease_s)
+        for item in items if self.replaces and are_tests_reliable else ():
+            one = self.stored[item.sequence]
+            for handle in item.handles:
                 forms = self._catalogue.since(max(asked.version, one.version), handle)
-                require(
-                    any(rule and one.event["v"] > rule.above for rule in forms),
-                    "digests follow edits",
-                    self,
-                    one,
-                )
+                is_match = any(rule and one.event["v"] > rule.above for rule in forms)
+                require(is_match, "digests follow edits", self, one)
+
+    def tested_since(self, version):
+        """Note that a receive has been open from this version of the rules on."""
+        self._tested_versions.update(one for one in self._catalogue.at if one >= version)
 
     def missing(self):
         """Return the notifications that a consumer has still to get."""
@@ -196,11 +179,11 @@ class QueueLedger:
         ]
 
     def _is_owed(self, one, handle):
-        if handle in one.received or handle in one.excused:
+        if handle in one.received or handle in one.outdated or one.is_deleted:
             return False
         if not (self.is_digest and self.model):
             return True
         forms = self._catalogue.since(one.version, handle)
         if None in forms or (self.replaces and self._is_stale(one, handle)):
             return False
-        return not any(earlier.may_have_left for earlier in one.replaced)
+        return not any(handle in rival.received or rival.is_deleted for rival in one.rivals())

@@ -9,12 +9,15 @@ from pubsub_cluster.coordinator.queues.store.state import reading
 from pubsub_cluster.protocol.health import health
 from tests.simulation import churn
 from tests.simulation.actors import pause
-from tests.simulation.queues import require
+from tests.simulation.deliveries import DAY_S, next_digest_at
 from tests.simulation.users import LEASE_S
+from tests.simulation.violation import require
 
 RECOVERY_S = 90.0
 VERDICT_S = 1.3  # incidents are sampled once a second
-DAY_S, DIGEST_AT_S = 86_400, 9 * 3_600
+KEY_TTL_S = 1.5 * DAY_S  # beyond the clock steps of a run, and within the days that its end skips
+OUTAGE_S = 0.3
+OUTAGE_SHARE, RESTART_SHARE, PUBLISHED_AGAIN_SHARE = 0.5, 0.15, 0.15  # of the runs
 REASONS = {"full queue": "full queue", "failed write": "writes"}
 
 
@@ -38,17 +41,30 @@ def recover(world, users, consumers):
         world, world.begin(one.publish(1) for one in world.publishers), "new batches are accepted"
     )
     world.cluster.advance(LEASE_S + 0.5, idle_turns=3)
+    if "failed writes" in world.faults and world.random.random() < OUTAGE_SHARE:
+        _begin_outage(world)
     _check_arrivals(world, _is_due)
+    world.cluster.run_until(lambda: not world.cluster.disk.failure_rate)
+    if world.random.random() < RESTART_SHARE:  # the next drain shows what this repeats
+        world.restart(world.random.choice(("stop", "stop", "crash")))
     _finish(world, world.begin(one.check() for one in world.sensors), "timers run out")
     world.cluster.client(tenant=churn.TENANT).queue_delete(churn.QUEUE)  # its timers may wait for room
     world.cluster.patch.setattr(expiry, "INTERVAL_S", DAY_S)  # a tiny one would leave no idle time to skip
     world.cluster.advance(2 * DAY_S, idle_turns=3)
     _check_arrivals(world, lambda *_: True)
+    _check_expiry(world)
     with world.cluster.client() as client:
         _check_space(world, client)
         if world.random.random() < 0.05:
             _check_backup(world, client)
     world.wait_for([])
+
+
+def _begin_outage(world):
+    """Fail the checkpoints of the drain that follows. Few random failures hit one that matters."""
+    disk = world.cluster.disk
+    disk.failure_rate = 1.0
+    world.clock.after(OUTAGE_S, setattr, disk, "failure_rate", 0.0)
 
 
 def _finish(world, actors, invariant, timeout_s=RECOVERY_S):
@@ -73,13 +89,13 @@ def _is_due(queue, first, wall_s):
     """Return whether an owner's first missing notification is due, even if it waits behind an earlier one."""
     if "digest_at" not in queue.settings:
         return True
-    may_be_replayed = first.was_leased or first.is_disturbed  # then it joins the digest of later ones
+    may_be_replayed = first.absences or first.is_disturbed  # then it joins the digest of later ones
     latest_s = max(
         one.stored.high_s
         for one in queue.stored.values()
         if one.owner == first.owner and (may_be_replayed or one.sequence <= first.sequence)
     )
-    return wall_s > latest_s + (DIGEST_AT_S - latest_s) % DAY_S
+    return wall_s > next_digest_at(latest_s)
 
 
 def _check_arrivals(world, is_due):
@@ -91,10 +107,28 @@ def _check_arrivals(world, is_due):
             with world.cluster.client(tenant=queue.tenant) as client:
                 dropped = client.queue_get(queue.name)["dropped"]
             require(len(missing) <= dropped, "dropped notifications are counted", queue, dropped, missing)
-            continue
+            missing = [one for one in missing if not one.may_be_dropped]
         invariant = "digests arrive when due" if queue.is_digest else "every notification arrives"
         for first in {one.owner: one for one in reversed(missing)}.values():
             require(not is_due(queue, first, wall_s), invariant, queue, first)
+
+
+def _check_expiry(world):
+    """Keys are forgotten after `key_ttl_s` and not before, and the alerts of removed rules are deleted."""
+    keyed = [one for one in world.oracle.queues.values() if one.model is not None]
+    if not keyed:
+        return
+    world.cluster.advance(DAY_S + 1, idle_turns=1)  # until now, a digest may have kept its keys
+    for queue in keyed:
+        if "key_ttl_s" in queue.settings:
+            world.oracle.seen["expired key"] += queue.remembered_bounds()[0]
+            queue.model.alerts.clear()
+    _finish(world, world.begin(one.check_remembered() for one in world.consumers), "state expires")
+    if world.random.random() < PUBLISHED_AGAIN_SHARE:
+        publishers = world.begin(one.publish(1) for one in world.publishers)
+        _drain_until_done(world, publishers, "new batches are accepted")
+        world.cluster.advance(DAY_S, idle_turns=3)
+        _check_arrivals(world, lambda *_: True)
 
 
 def _check_space(world, client):

@@ -11,7 +11,10 @@ import traceback
 from collections import Counter, defaultdict
 from functools import partial
 
-from tests.simulation.queues import Violation
+import pytest
+
+from tests.simulation.plants import PLANTS
+from tests.simulation.violation import Violation
 from tests.simulation.world import run_seed
 
 SEEDS_SHOWN = 10
@@ -27,8 +30,9 @@ def _give_up(*_):
     raise EndlessRun
 
 
-def command_for(seed):
-    return f"python -m tests.simulation.run --seed {seed} --seeds 1 --trace"
+def command_for(seed, plant=None):
+    planted = f" --plant {plant}" if plant else ""
+    return f"python -m tests.simulation.run --seed {seed} --seeds 1 --trace{planted}"
 
 
 def _outcome(seed, trace):
@@ -56,24 +60,34 @@ def main(argv=None):
     )
     parser.add_argument("--processes", type=int, default=1)
     parser.add_argument("--trace", action="store_true", help="print every request, task, commit and reply")
+    parser.add_argument("--plant", choices=PLANTS, help="plant this fault, and stop at the first failure")
+    parser.add_argument("--stop", action="store_true", help="stop at the first failure")
     options = parser.parse_args(argv)
     seeds, started_s = range(options.seed, options.seed + options.seeds), time.monotonic()
-    seen, failed = Counter(), defaultdict(list)
+    seen, failed, run_count = Counter(), defaultdict(list), 0
     with contextlib.ExitStack() as stack:
+        if options.plant:
+            PLANTS[options.plant].apply(stack.enter_context(pytest.MonkeyPatch.context()))
         each = (
             map
             if options.processes == 1
-            else stack.enter_context(multiprocessing.Pool(options.processes)).imap
+            else stack.enter_context(multiprocessing.get_context("fork").Pool(options.processes)).imap
         )
         for seed, counts, failure in each(partial(_outcome, trace=print if options.trace else None), seeds):
             seen.update(counts)
+            run_count += 1
             if failure is not None:
                 name, description = failure
                 if name not in failed:
-                    print(f"violated: {description}\nrepeat with: {command_for(seed)}\n", flush=True)
+                    print(
+                        f"violated: {description}\nrepeat with: {command_for(seed, options.plant)}\n",
+                        flush=True,
+                    )
                 failed[name].append(seed)
+                if options.plant or options.stop:
+                    break
     print(
-        f"{len(seeds):,} seeds from {options.seed} in {time.monotonic() - started_s:.0f} s: "
+        f"{run_count:,} seeds from {options.seed} in {time.monotonic() - started_s:.0f} s: "
         f"{seen['publish']:,} publish requests, {seen['notified'] + seen['cleared']:,} notifications, "
         f"{seen['restart by crash']:,} crashes, {sum(map(len, failed.values())):,} violations"
     )

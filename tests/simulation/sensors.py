@@ -1,14 +1,15 @@
 """A tenant whose readings arrive in any order, and repeatedly, at queues with `hold_s` and `order_by`.
 
-It asserts the owner's view: once timers have run out, the last message gives the state of the newest reading.
+Each commit is compared with `alarms`. At the end it asserts the owner's view: once timers have run out, the
+last message gives the state of the newest reading.
 """
 
 import contextlib
-from collections import defaultdict
 
 from tests.simulation.actors import pause
-from tests.simulation.queues import require
+from tests.simulation.alarms import AlarmLedger, Waits
 from tests.simulation.users import PASSING_ERRORS, RETRY_S, User
+from tests.simulation.violation import require
 
 TENANT, ROOMS, THRESHOLDS = "sensors", 6, range(2, 8)
 WAITS_S, SETTLED_S = (0, 0.1, 0.4), 3.0
@@ -22,22 +23,30 @@ class Sensors(User):
             {"event_type": "reading", "batch": "", "room": str(some(ROOMS)), "n": n, "v": some(10)}
             for n in range(200)
         ]
-        self._queues, self._sent = ["held", "other"][: 1 + some(2)], set()
+        names = ["held", "other"][: 1 + some(2)]
+        self._queues = [AlarmLedger(name, THRESHOLDS, world.history) for name in names]
+        self._sent = set()  # the numbers of readings
+        self._batches = {}  # by id: the readings, and when they were sent
+        self._newest = {}  # the number of the newest committed reading, by room
+        self.oracle.followers[TENANT] = self._on_commit
 
     async def set_up(self):
-        for name in self._queues:
-            await self._put(name)
+        for queue in self._queues:
+            await self._put(queue)
         for above in THRESHOLDS:
             clear_when = self.random.choice((None, None, f"v < {above + 1}"))
             await self.calls.subscribe(
                 f"v > {above}", id=str(above), owner=f"o{above % 2}", clear_when=clear_when
             )
 
-    async def _put(self, name):
+    async def _put(self, queue):
         hold_s, cooldown_s = self.random.choices(WAITS_S, k=2)
+        queue.waits.append(Waits(hold_s, cooldown_s, self.world.clock.now_s))
         await self.calls.queue_put(
-            name, key="room", notify_cleared=True, order_by="n", hold_s=hold_s, cooldown_s=cooldown_s
+            queue.name, key="room", notify_cleared=True, order_by="n", hold_s=hold_s, cooldown_s=cooldown_s
         )
+        for earlier in queue.waits[:-1]:
+            earlier.until_s = min(earlier.until_s, self.world.clock.now_s)
 
     def programs(self):
         return [self._tend(), *(self._publish(self.world.session(TENANT).calls) for _ in range(2))]
@@ -45,43 +54,62 @@ class Sensors(User):
     async def _tend(self):
         while await self.world.next_burst():
             with contextlib.suppress(*PASSING_ERRORS):
-                await self.random.choice((self._put, self.calls.queue_active_page))(self._queues[0])
+                if self.random.random() < 0.3:
+                    await self._put(self._queues[0])
+                else:
+                    await self.calls.queue_active_page(self._queues[0].name)
 
     async def _publish(self, calls):
         while await self.world.next_burst():
             for size in self.random.choices((1, 3, 10), k=2):
                 numbers = self.random.choices(range(200)[: max(self._sent, default=0) + 12][-24:], k=size)
                 self._sent.update(numbers)
-                while True:
-                    with contextlib.suppress(*PASSING_ERRORS):
-                        await calls.publish([self._readings[n] for n in numbers])
-                        break
-                    await pause(RETRY_S)
+                await self._publish_until_accepted(calls, [self._readings[n] for n in numbers])
+
+    async def _publish_until_accepted(self, calls, readings):
+        while True:
+            name = f"readings-{len(self._batches)}"
+            self._batches[name] = readings, self.world.clock.now_s
+            with contextlib.suppress(*PASSING_ERRORS):
+                await calls.publish(readings, batch_id=name)
+                break
+            await pause(RETRY_S)
+        lost = [one for one in readings if one["n"] > self._newest.get(one["room"], -1)]
+        require(not lost, "only a reading behind a stored one is late", lost, self._newest)
+
+    def _on_commit(self, batch_id, rows_by_queue):
+        readings, sent_s = self._batches.get(batch_id, ((), None))
+        in_time = []
+        for reading in readings:
+            if reading["n"] >= self._newest.get(reading["room"], -1):
+                self._newest[reading["room"]] = reading["n"]
+                in_time.append(reading)
+        for queue in self._queues:
+            messages = [
+                (row.event["room"], int(rule), row.event["n"], row.is_cleared)
+                for row in rows_by_queue.get(queue.name, {}).values()
+                for rule in row.ids
+            ]
+            if sent_s is None:
+                self.oracle.seen["timer"] += len(messages)
+                queue.count_timers(messages)
+            else:
+                queue.count(in_time, sent_s, messages)
 
     async def check(self):
         await pause(SETTLED_S)
         newest = {self._readings[n]["room"]: self._readings[n]["v"] for n in sorted(self._sent)}
-        warm = sorted((room, str(above)) for room, v in newest.items() for above in THRESHOLDS if v > above)
-        for name in self._queues:
-            told = defaultdict(list)
-            for item in await self.calls.queue_waiting(name, max=10_000):
-                self.oracle.seen.update(["timer"] * (item.publisher == "timer"))
-                for rule in item.ids:
-                    told[item.event["room"], rule].append((item.event["n"], item.state))
-                    require(
-                        (item.event["v"] > int(rule)) == (item.state == "matched"),
-                        "a message fits its event",
-                        item,
-                    )
-            for own in told.values():
-                expected = zip(sorted({n for n, _ in own}), ["matched", "cleared"] * len(own), strict=False)
-                require(
-                    own == list(expected),
-                    "reports and clearings alternate, in the order of the readings",
-                    own,
-                )
-            last = sorted(pair for pair, own in told.items() if own[-1][1] == "matched")
-            require(last == warm, "the last message gives the state of the newest reading", last, warm)
-            listed = sorted([(one.key, one.id) async for one in self.calls.queue_active(name)])
+        warm = sorted((room, above) for room, v in newest.items() for above in THRESHOLDS if v > above)
+        for queue in self._queues:
+            told = [
+                (item.event["room"], int(rule), item.event["n"], item.state == "cleared")
+                for item in await self.calls.queue_waiting(queue.name, max=10_000)
+                for rule in item.ids
+            ]
+            require(told == queue.messages, "notifications arrive as stored", queue, told, queue.messages)
+            last = {(room, above): is_cleared for room, above, _, is_cleared in told}
+            is_open = sorted(pair for pair, is_cleared in last.items() if not is_cleared)
+            require(is_open == warm, "the last message gives the state of the newest reading", is_open, warm)
+            listed = sorted([(one.key, int(one.id)) async for one in self.calls.queue_active(queue.name)])
             require(listed == warm, "the open alarms are listed", listed, warm)
-            await self.calls.queue_delete(name)
+            await self.calls.queue_delete(queue.name)

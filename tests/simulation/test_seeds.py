@@ -10,14 +10,14 @@ from pubsub_cluster.coordinator.queues.store import outbox_format
 from pubsub_cluster.coordinator.requests import DECLARATIONS
 from pubsub_cluster.protocol.queues import ACTIONS
 from tests.simulation import run
-from tests.simulation.queues import Violation
+from tests.simulation.violation import Violation
 from tests.simulation.world import run_seed
 
 SEEDS, GROUP = 200, 25
 SITUATIONS = (
     "storm", "full queue", "failed write", "repeated batch", "leaver", "notified", "cleared",
     "restart by crash", "restart by stop", "shared record", "read of state", "merge", "journal", "narrowed",
-    "timer",
+    "timer", "quota subscriptions", "quota event_rate", "quota durable_backlog", "expired key",
 )  # fmt: skip
 
 

@@ -2,6 +2,7 @@
 
 import contextlib
 import itertools
+import math
 
 import orjson
 
@@ -10,6 +11,7 @@ from pubsub_cluster.base.errors import (
     ClusterError,
     DuplicateIdError,
     PoisonBatchError,
+    QuotaError,
     StoreError,
     UnknownIdError,
 )
@@ -17,11 +19,13 @@ from pubsub_cluster.protocol.batch.payload import payload_from_documents
 from pubsub_cluster.protocol.messages import Op
 from tests.simulation.actors import pause
 from tests.simulation.oracle import Batch
-from tests.simulation.queues import require
+from tests.simulation.violation import require
 
 PASSING_ERRORS = (BusyError, ClusterError, PoisonBatchError, StoreError)
 RETRY_S = 0.15
 LEASE_S = 1.0
+EXPIRY_LOOKS = 20  # a pass may still be running
+DELAYS_S = (0, 0.2, 0.45)  # the longest outlasts the next burst
 
 
 async def retried(call, *arguments, **options):
@@ -88,7 +92,11 @@ class Publisher(User):
                 await pause(self.random.choice((0.0, 0.0, 0.001)))
             errors = [(await self.session.finish(request)).error for request in requests]
             for error in filter(None, errors):
-                require(isinstance(error, PASSING_ERRORS), "only faults refuse a batch", error)
+                require(
+                    isinstance(error, (*PASSING_ERRORS, QuotaError)),
+                    "only faults and quotas refuse a batch",
+                    error,
+                )
             del waiting[: next((at for at, error in enumerate(errors) if error), len(errors))]
             if waiting:
                 self.last_error = next(filter(None, errors))
@@ -121,28 +129,37 @@ class Consumer(User):
             choice = random.random()
             if not items or choice < 0.05:
                 continue
-            if choice < 0.15:
-                await calls.queue_nack(name, items, delay_s=random.choice((0, 0.2)))
-            elif choice < 0.25:
-                await calls.queue_release(name, items)
+            if choice < 0.25:
+                hand_back = calls.queue_nack if choice < 0.17 else calls.queue_release
+                await hand_back(name, items, delay_s=random.choice(DELAYS_S))
             else:
                 if choice < 0.35:
                     await calls.queue_extend(name, items, lease_s=LEASE_S)
                 await self._acknowledge(items if choice < 0.9 else items[::2])
+                if "restarts" in self.world.faults and random.random() < 0.1:
+                    self.world.ask_for_restart()  # before a checkpoint has the acknowledgement
 
     async def _receive(self, **options):
-        self.queue.is_receiving = True
+        self.queue.is_receiving, version = True, self.oracle.confirmed_version
         items = await retried(self.calls.queue_receive, self.queue.name, lease_s=LEASE_S, **options)
         self.queue.is_receiving = False
+        self.queue.tested_since(version)
         return items
 
     async def _acknowledge(self, items):
-        life, notifications = self.oracle.life, list(map(self.queue.find, items))
         await self.calls.queue_ack(self.queue.name, items)
-        for item, one in zip(items, notifications, strict=True):
-            one.received.update(item.handles)
-            one.acknowledged = life, self.world.clock.now_s
-            self.oracle.seen["cleared" if one.is_cleared else "notified"] += 1
+        self.oracle.seen.update("cleared" if item.state == "cleared" else "notified" for item in items)
+
+    async def check_remembered(self):
+        if self.queue.model is None:
+            return
+        least, most = self.queue.remembered_bounds()
+        for _ in range(EXPIRY_LOOKS):
+            if (count := (await self.calls.queue_get(self.queue.name))["remembered"]) <= most:
+                break
+            await pause(RETRY_S)
+        require(count <= most, "state expires", self.queue, count, most)
+        require(count >= least, "state lasts until it expires", self.queue, count, least)
 
     async def drain(self):
         while True:
@@ -174,6 +191,7 @@ class Steward(User):
     async def set_up(self):
         for queue in self.oracle.queues_of(self.tenant):
             await self.calls.queue_put(queue.name, **queue.settings)
+            queue.deliveries.may_lack_room |= bool(self.oracle.quotas.limit(self.tenant, "durable_backlog"))
         for _ in range(self.random.randint(2, 6)):
             await self._subscribe()
 
@@ -195,7 +213,11 @@ class Steward(User):
     async def _subscribe(self):
         name = f"r{next(self._numbers)}"
         owner = self._rules[name] = self.random.choice(self._owners)
-        await self.calls.subscribe(self._expression(), id=name, owner=owner, clear_when=self._condition())
+        try:
+            await self.calls.subscribe(self._expression(), id=name, owner=owner, clear_when=self._condition())
+        except QuotaError as error:
+            del self._rules[name]
+            self.oracle.quotas.refused(self.tenant, error.fields["limit_name"], error.limit)
 
     async def _edit(self):
         await self.calls.update(self._some_rule(), self._expression())
@@ -210,13 +232,16 @@ class Steward(User):
         del self._rules[name]
 
     @contextlib.contextmanager
-    def _discarding(self, queues, owner):
-        for queue in queues:
-            queue.excuse(owner)
-            queue.discarding.add(owner)
-        yield
-        for queue in queues:
-            queue.discarding.remove(owner)
+    def _discarding(self, queues, erased=None):
+        """The oracle sees which notifications a discard names, but an erasure takes all that come."""
+        with contextlib.ExitStack() as stack:
+            for queue in queues:
+                stack.enter_context(queue.deliveries.ending_delays())
+                if erased is not None:
+                    queue.discard(erased, math.inf)
+                    queue.erasing.add(erased)
+                    stack.callback(queue.erasing.remove, erased)
+            yield
 
     async def _leave(self):
         owner, queues, life = (
@@ -226,8 +251,9 @@ class Steward(User):
         )
         self._owners[self._owners.index(owner)] = self._new_owner(owner[0])
         self._rules = {name: one for name, one in self._rules.items() if one != owner}
-        with self._discarding(queues, owner):
-            if is_erased := self.random.random() < 0.5:
+        is_erased = self.random.random() < 0.5
+        with self._discarding(queues, owner if is_erased else None):
+            if is_erased:
                 await retried(self.calls.erase_owner, owner)
             else:
                 await retried(self.calls.unsubscribe_owner, owner, discard=True)
@@ -244,22 +270,37 @@ class Steward(User):
             require(not (items and is_settled), "nothing waits for a leaver", queue, items)
 
     async def _discard(self, queue):
-        with self._discarding([queue], owner := self.random.choice(self._owners)):
-            await retried(self.calls.queue_discard, queue.name, owner=owner)
+        life, before = self.oracle.life, await self._dead_letters(queue)
+        with self._discarding([queue]):
+            await retried(self.calls.queue_discard, queue.name, owner=self.random.choice(self._owners))
+        if before and not queue.drops:
+            lost = before - await self._dead_letters(queue)
+            # A crash may undo a death, and the recovery replays dead letters.
+            is_comparable = life == self.oracle.life and self.world.has_faults
+            require(not (lost and is_comparable), "a discard keeps dead letters", queue, lost)
+
+    async def _dead_letters(self, queue):
+        items = await self.calls.queue_dead_letters(queue.name, max=1_000)
+        # A late acknowledgement settles even a dead letter.
+        return {item.sequence for item in items if not queue.find(item).absences}
 
     async def _skip(self, queue):
         items = await self.calls.queue_waiting(queue.name, max=3)
         for item in items:
             queue.find(item).is_disturbed = True
-        await self.calls.queue_skip(queue.name, items)
+        with queue.deliveries.ending_delays():
+            await self.calls.queue_skip(queue.name, items)
 
     async def _tend_dead_letters(self, queue):
         purged = [queue.find(item) for item in await self.calls.queue_dead_letters(queue.name, max=2)]
         for one in purged:
-            one.excused.update(one.handles)
+            one.is_deleted = True
         await self.calls.queue_purge(queue.name, [one.sequence for one in purged])
         await self.calls.queue_replay(queue.name)
 
     async def _put_again(self, queue):
-        await self.calls.queue_put(queue.name, **queue.settings | {"attempts_max": self.random.randint(2, 9)})
-        await self.calls.queue_resume(queue.name)
+        attempts_max, deliveries = self.random.randint(2, 9), queue.deliveries
+        deliveries.lowest_attempts_max = min(deliveries.lowest_attempts_max, attempts_max)
+        await self.calls.queue_put(queue.name, **queue.settings | {"attempts_max": attempts_max})
+        with deliveries.ending_delays():
+            await self.calls.queue_resume(queue.name)

@@ -18,6 +18,7 @@ from tests.simulation import limits, recovery
 from tests.simulation.actors import Actor, ActorSession, pause
 from tests.simulation.churn import Churn
 from tests.simulation.cluster import SimulatedCluster
+from tests.simulation.history import History
 from tests.simulation.operators import Operator
 from tests.simulation.oracle import Oracle
 from tests.simulation.queues import QueueLedger
@@ -90,7 +91,8 @@ class World:
     def __init__(self, cluster, chance, tiny, trace):
         self.cluster, self.clock, self.random = cluster, cluster.clock, chance
         self.trace = (lambda *parts: trace(f"{self.clock.now_s:.6f}", *parts)) if trace else lambda *_: None
-        self.oracle = Oracle(cluster, "REPLIES_MAX" in tiny, self.trace)
+        self.history = History(cluster.clock, cluster.disk)
+        self.oracle = Oracle(cluster, self.history, chance, "REPLIES_MAX" in tiny, self.trace)
         self.faults = [name for name in FAULTS if chance.random() < 0.3]
         self.has_faults = self._wants_restart = False
         self._sessions, self._actors = [], []
@@ -101,8 +103,10 @@ class World:
             settings = {
                 name: value for name, value in OPTIONS.items() if chance.random() < 0.2
             } | chance.choice(QUEUES)
+            if "key" in settings and chance.random() < 0.5:
+                settings["key_ttl_s"] = recovery.KEY_TTL_S
             self.oracle.queues[f"q{number}"] = QueueLedger(
-                tenant, f"q{number}", settings, self.oracle.catalogue
+                tenant, f"q{number}", settings, self.oracle.catalogue, self.history
             )
         self.trace("world", self.faults, sorted(tiny), self.oracle.queues)
         tenants = [*TENANTS, *chance.choices(TENANTS, k=chance.randint(0, 1))]
@@ -126,10 +130,12 @@ class World:
         churn = [Churn(self, QUEUES)] if self.random.random() < 0.2 else []
         self.sensors = [Sensors(self)] if self.random.random() < 0.3 else []
         churn += self.sensors
+        operator = Operator(self)
+        assert self.wait_for(self.begin([operator.set_up()]))
         assert self.wait_for(self.begin(one.set_up() for one in stewards + churn))
         self._set_faults(self.faults)
         self.has_faults = True
-        users = self.begin(one.run() for one in [*self.publishers, *stewards, Operator(self)])
+        users = self.begin(one.run() for one in [*self.publishers, *stewards, operator])
         users += self.begin(program for one in churn for program in one.programs())
         consumers = self.begin(one.run() for one in self.consumers)
         self.wait_for(self.begin([self._disturb(), recovery.watch_verdict(self)])[:1])
@@ -176,10 +182,13 @@ class World:
     def restart(self, way):
         self.trace(way)
         self.oracle.seen[f"restart by {way}"] += 1
+        disk = self.cluster.disk
+        failure_count = disk.failure_count
         getattr(self.cluster, way)()
         self._wants_restart = False
-        self.oracle.life += 1
-        disk = self.cluster.disk
+        self.history.end_life(is_clean=way == "stop" and disk.failure_count == failure_count)
+        for queue in self.oracle.queues.values():
+            queue.deliveries.note_size()
         rate, disk.failure_rate = disk.failure_rate, 0.0
         self.cluster.start()
         disk.failure_rate = rate
@@ -204,8 +213,7 @@ class World:
             await pause(self.random.choice((0.0, 0.01, 0.1)))
             self.cluster.disk.is_full = happens("full disk")
             if happens("clock steps"):
-                self.clock.step_wall(step_s := self.random.choice(CLOCK_STEPS_S))
-                self.oracle.offsets.append((self.clock.now_s, self.clock.wall_offset_s))
+                self.history.step_wall(step_s := self.random.choice(CLOCK_STEPS_S))
                 self.trace("clock step", step_s)
             children = [
                 one

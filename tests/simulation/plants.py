@@ -1,0 +1,56 @@
+"""One-line faults that can be planted in the running process, to see whether the simulation notices them."""
+
+import functools
+import importlib
+import inspect
+import types
+from typing import NamedTuple
+
+QUEUES = "coordinator.queues"
+
+
+class Plant(NamedTuple):
+    """Replaces a text that occurs once in a function."""
+
+    module: str
+    function: str
+    correct: str
+    faulty: str
+
+    def apply(self, patch):
+        module = importlib.import_module(f"pubsub_cluster.{self.module}")
+        function = functools.reduce(getattr, self.function.split("."), module)
+        source = inspect.getsource(function)
+        assert source.count(self.correct) == 1, f"{self.function} has changed; adapt {self}"
+        changed = inspect.getsource(module).replace(source, source.replace(self.correct, self.faulty))
+        codes = _codes_in(compile(changed, module.__file__, "exec", dont_inherit=True))
+        # Unlike a new function, new code also reaches the modules that have imported the old one.
+        patch.setattr(function, "__code__", next(one for one in codes if one.co_qualname == self.function))
+
+
+def _codes_in(code):
+    for inner in code.co_consts:
+        if isinstance(inner, types.CodeType):
+            yield inner
+            yield from _codes_in(inner)
+
+
+PLANTS = {
+    "hold-in-milliseconds": Plant("alerts.policies", "Policies.__init__", "or 0) * 1e6", "or 0) * 1e3"),
+    "delay-ignored": Plant(f"{QUEUES}.backlog.leases", "Leases.nack", "now_s + delay_s", "now_s"),
+    "expired-keys-kept": Plant(
+        f"{QUEUES}.deduplication.expiry",
+        "Expiry._is_needed",
+        "is_matching(alerts, slots, now.at_us)",
+        "is_matching(alerts, slots, 0)",
+    ),
+    "no-final-checkpoint": Plant(
+        f"{QUEUES}.service", "DurableService.close", "self._checkpoint(is_final=True)", "pass"
+    ),
+    "failed-checkpoint-forgotten": Plant(
+        f"{QUEUES}.backlog.outbox", "Outbox.checkpoint_again", "self._failed = checkpoint", "pass"
+    ),
+    "newest-kept-after-failure": Plant(
+        f"{QUEUES}.deduplication.memory", "Memory.failed", "self.newest.failed()", "pass"
+    ),
+}
