@@ -62,6 +62,8 @@ class SimulatedCluster:
     coordinator : Coordinator or None
     patch : pytest.MonkeyPatch
         Undone at the end.
+    on_job_done : callable
+        Gets the task of each maintenance job that has succeeded, before the coordinator knows.
     """
 
     def __init__(self, data_dir=None, seed=0, *, has_tuner=True, workers=None, **settings):
@@ -74,6 +76,7 @@ class SimulatedCluster:
         self.network, self.disk = Network(self.clock), Disk(self.clock)
         self.workers = children.WorkerFaults(self.clock)
         self.coordinator = self.patch = None
+        self.on_job_done = lambda task: None
         self._pids = itertools.count(FIRST_PID)
         self._is_running = False  # the simulation, and not the test
         self._goal = None  # the condition and the deadline that the test waits for
@@ -113,7 +116,7 @@ class SimulatedCluster:
         children.install(patch)
         patch.setattr(session, "Transport", partial(MemoryTransport, self.network, self.run_until))
         patch.setattr(shared_session.SharedSession, "keep_reading", lambda _: None)
-        patch.setattr(jobs, "_spawned", lambda task, kind: InlineJob(self.clock, task))
+        patch.setattr(jobs, "_spawned", lambda task, kind: InlineJob(self.clock, task, self._job_done))
         patch.setattr(catalogue_compaction, "_release_later", lambda move: None)
         patch.setattr(garbage.Collector, "__init__", lambda *_: None)
         patch.setattr(garbage.Collector, "collect", lambda *_: None)
@@ -183,6 +186,9 @@ class SimulatedCluster:
             WEBHOOKS: children.Child,
         }
         return kinds[key](*arguments) if key in kinds else children.Worker(*arguments, key, self.workers)
+
+    def _job_done(self, task):
+        self.on_job_done(task)
 
     def _kill_child(self, pid, number):
         assert number == signal.SIGKILL

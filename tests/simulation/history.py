@@ -1,6 +1,5 @@
 """The coordinator's lives and the steps of the wall clock: what a restart must keep, and what time it was."""
 
-import math
 from typing import NamedTuple
 
 SAVED_AFTER_S = 0.5  # the manual's "about 0.2 s", and room for the simulation's slowest turns
@@ -55,12 +54,11 @@ class History:
     def checkpoint_committed(self):
         self._checkpoints_s = [self._checkpoints_s[1], self._clock.now_s]
 
-    def end_life(self, is_clean):
+    def end_life(self, promised_s=None):
+        """`promised_s` is a time before which the way that it has ended must have saved all progress."""
         # Checkpoints are made one at a time, so the last has all that came before the one that it follows.
-        saved_s, now_s = self._checkpoints_s[0], self._clock.now_s
-        if is_clean:
-            saved_s = math.inf
-        elif self._disk.troubled_until_s < now_s - DISK_RECOVERY_S:
+        saved_s, now_s = max(self._checkpoints_s[0], promised_s or 0.0), self._clock.now_s
+        if self._disk.troubled_until_s < now_s - DISK_RECOVERY_S:
             saved_s = max(saved_s, now_s - SAVED_AFTER_S)
         self._saved_s.append(saved_s)
         self.life += 1

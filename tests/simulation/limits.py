@@ -57,6 +57,7 @@ TINY = {
     "identities": {"SLICE_ROWS": (8,)},
     "notifications.rows": {"SCATTERED_ROWS_MIN": (1,)},
     "runner": {"WORK_S": (1e-5,), "START_S": (1e-4,)},
+    "storage.rewrite": {"STEP_SIZE_BYTES": (500,), "STEP_ROWS": (3,), "STEP_KEYS": (2,)},
     "subscriptions.rule_facts": {"STEP_MATCHES": (2,)},
     "subscriptions.rule_texts": {"CACHE_SIZE_BYTES_MAX": (2_000,), "STEP_SIZE_BYTES": (1_000,)},
     "transport.reply_cache": {"REPLIES_MAX": (4,)},

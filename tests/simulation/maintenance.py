@@ -16,8 +16,8 @@ class InlineJob:
 
     pid = returncode = None
 
-    def __init__(self, clock, task):
-        self.stdout = io.BytesIO()
+    def __init__(self, clock, task, on_done):
+        self.stdout, self._on_done = io.BytesIO(), on_done
         clock.after(clock.about(JOB_S), self._run, task)
 
     def _run(self, task):
@@ -37,6 +37,8 @@ class InlineJob:
                 patch.setattr(process, name, lambda _: None)
             self.returncode = process.main(do, ["--parent", "0"])
         self.stdout.seek(0)
+        if msgspec.json.decode(self.stdout.getvalue())["ok"]:
+            self._on_done(task)
 
     def poll(self):
         return self.returncode

@@ -89,9 +89,13 @@ class Operator(User):
             Op.RESIZE, {"shards": self.random.randint(1, 2), "replicas": self.random.randint(1, 2)}
         )
 
+    def _epoch(self):
+        """This changes when results may be forgotten: a clock step ages them, and a backup lacks them."""
+        return len(self.world.history.offsets), self.oracle.seen["start from a full backup"]
+
     async def _resend(self, op, fields, undo, is_undone):
         """Make a request, undo its effect, and send it again, perhaps after a restart."""
-        steps = len(self.world.history.offsets)
+        epoch = self._epoch()
         first = await self.session.finish(await self.session.send(op, fields))
         if first.error is None:
             await undo(first.reply.header)
@@ -103,9 +107,7 @@ class Operator(User):
             holds, error = again.error is None and await is_undone(again.reply.header), again.error
         else:
             holds, error = False, first.error
-        if steps == len(self.world.history.offsets) and not isinstance(
-            error, PASSING_ERRORS
-        ):  # a step ages requests
+        if epoch == self._epoch() and not isinstance(error, PASSING_ERRORS):
             require(holds, f"a resent {op.value} request has no second effect", fields, error)
 
     async def _resend_account(self):
@@ -117,13 +119,13 @@ class Operator(User):
         async def exists(_):
             return name in [one["name"] for one in await self.calls.account_list()]
 
-        steps = len(self.world.history.offsets)
+        epoch = self._epoch()
         try:
             await add(None)
             await self._resend(Op.ACCOUNT, {"action": "revoke", "name": name}, add, exists)
         except PubSubError as error:
             require(
-                steps < len(self.world.history.offsets),
+                epoch != self._epoch(),
                 "a resent account request has no second effect",
                 error,
             )

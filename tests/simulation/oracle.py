@@ -76,6 +76,7 @@ class Oracle(logging.Handler):
         self.failures = []
         self.seen = Counter()  # requests, and situations that a run should reach
         self.refusals = []  # of batches: the life, and the reason
+        self.commit_count = 0  # of both stores
         self.are_tests_reliable = True
         self.confirmed_version = 0
         self._names = {}  # of queues, by number
@@ -162,6 +163,7 @@ class Oracle(logging.Handler):
                 batch.attempts.append(batch.arrival._replace(version=task.version))
 
     def _on_changes(self, rows):
+        self.commit_count += 1
         for row in rows:
             for change in decode_changes(row.body, self._cluster.data_dir):
                 self.trace("change", change)
@@ -216,6 +218,7 @@ class Oracle(logging.Handler):
         batch.arrival, batch.has_chunks = None, False
 
     def _on_jobs(self, jobs):
+        self.commit_count += 1
         self.trace("commit", [type(job).__name__ for job in jobs])
         for job in jobs:
             if isinstance(job, AddQueue):

@@ -46,7 +46,7 @@ def recover(world, users, consumers):
     _check_arrivals(world, _is_due)
     world.cluster.run_until(lambda: not world.cluster.disk.failure_rate)
     if world.random.random() < RESTART_SHARE:  # the next drain shows what this repeats
-        world.restart(world.random.choice(("stop", "stop", "crash")))
+        world.restart(world.random.choice(("stop", "stop", "crash", "backup")))
     _finish(world, world.begin(one.check() for one in world.sensors), "timers run out")
     world.cluster.client(tenant=churn.TENANT).queue_delete(churn.QUEUE)  # its timers may wait for room
     world.cluster.patch.setattr(expiry, "INTERVAL_S", DAY_S)  # a tiny one would leave no idle time to skip

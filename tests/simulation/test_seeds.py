@@ -10,6 +10,7 @@ from pubsub_cluster.coordinator.queues.store import outbox_format
 from pubsub_cluster.coordinator.requests import DECLARATIONS
 from pubsub_cluster.protocol.queues import ACTIONS
 from tests.simulation import run
+from tests.simulation.plants import PLANTS
 from tests.simulation.violation import Violation
 from tests.simulation.world import run_seed
 
@@ -18,7 +19,17 @@ SITUATIONS = (
     "storm", "full queue", "failed write", "repeated batch", "leaver", "notified", "cleared",
     "restart by crash", "restart by stop", "shared record", "read of state", "merge", "journal", "narrowed",
     "timer", "quota subscriptions", "quota event_rate", "quota durable_backlog", "expired key",
+    "start from a full backup",
 )  # fmt: skip
+# Each with the seed to try first. Any change of the coordinator may move it, which only costs time.
+NOTICED = {
+    "hold-in-milliseconds": 0,
+    "delay-ignored": 15,
+    "expired-keys-kept": 0,
+    "no-final-checkpoint": 1,
+    "failed-checkpoint-forgotten": 4,
+    "newest-kept-after-failure": 6,
+}
 
 
 def checked(seed, trace=None):
@@ -63,8 +74,16 @@ def test_alerts_that_outlive_a_failed_write_are_noticed(monkeypatch):
 
 def test_a_wrong_last_message_is_noticed(monkeypatch):
     monkeypatch.setattr(Timers, "tick", lambda *_: None)
-    with pytest.raises(Violation, match="newest reading"):
+    with pytest.raises(Violation, match=r"newest reading|reports what is due"):
         for seed in range(SEEDS):
+            run_seed(seed)
+
+
+@pytest.mark.parametrize(("name", "likely_seed"), NOTICED.items())
+def test_a_planted_fault_is_noticed(monkeypatch, name, likely_seed):
+    PLANTS[name].apply(monkeypatch)
+    with pytest.raises(Violation):
+        for seed in (likely_seed, *range(SEEDS)):
             run_seed(seed)
 
 

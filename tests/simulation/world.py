@@ -6,6 +6,7 @@ Each seed leaves out most kinds of faults and queues, so that the others get far
 import contextlib
 import hashlib
 import logging
+import math
 import random
 import warnings
 
@@ -19,6 +20,7 @@ from tests.simulation.actors import Actor, ActorSession, pause
 from tests.simulation.churn import Churn
 from tests.simulation.cluster import SimulatedCluster
 from tests.simulation.history import History
+from tests.simulation.lost_host import lose_host
 from tests.simulation.operators import Operator
 from tests.simulation.oracle import Oracle
 from tests.simulation.queues import QueueLedger
@@ -167,7 +169,7 @@ class World:
                 raise failures[0]
             if not self._wants_restart:
                 return not left
-            self.restart(self.random.choice(("crash", "crash", "stop")))
+            self.restart(self.random.choice(("crash", "crash", "stop", "backup")))
 
     async def next_burst(self):
         """Wait until all users act at nearly the same time; return False once the faults are over."""
@@ -183,15 +185,23 @@ class World:
         self.trace(way)
         self.oracle.seen[f"restart by {way}"] += 1
         disk = self.cluster.disk
-        failure_count = disk.failure_count
-        getattr(self.cluster, way)()
+        self.history.end_life(
+            {"crash": self.cluster.crash, "stop": self._stop, "backup": self._lose_host}[way]()
+        )
         self._wants_restart = False
-        self.history.end_life(is_clean=way == "stop" and disk.failure_count == failure_count)
         for queue in self.oracle.queues.values():
             queue.deliveries.note_size()
         rate, disk.failure_rate = disk.failure_rate, 0.0
         self.cluster.start()
         disk.failure_rate = rate
+
+    def _stop(self):
+        failure_count = self.cluster.disk.failure_count
+        self.cluster.stop()
+        return math.inf if self.cluster.disk.failure_count == failure_count else None
+
+    def _lose_host(self):
+        return lose_host(self)
 
     def _set_faults(self, faults):
         network, disk = self.cluster.network, self.cluster.disk
