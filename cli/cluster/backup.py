@@ -82,6 +82,8 @@ def backup(
         raise click.UsageError(
             "--full cannot be used with --no-credentials: a cluster that started on it would accept anyone"
         )
+    if not full and os.path.isdir(file):
+        raise click.UsageError(f"{file} is a full backup: give --full to replace it, or choose another path")
     earlier = _identity(file)
     with connect() as client, continues_after_interrupt("backup"):
         if full:
@@ -141,7 +143,7 @@ def restore(connect: Callable[[], Client], file: Path, yes: bool, as_json: bool)
     Example:
       pubsub-cluster restore /var/backups/subscriptions.packed --yes
     """
-    if not yes and not as_json and not file.is_dir():  # the cluster refuses a directory
+    if not yes and not as_json and not os.path.isdir(file):  # the cluster refuses a directory
         _confirm()
     with connect() as client, continues_after_interrupt("restore"):
         found = client.restore(file, timeout_s=WAIT_S_MAX)
