@@ -9,6 +9,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+import msgspec
 import numpy as np
 import pytest
 from msgspec.structs import replace
@@ -238,7 +239,13 @@ def test_backups_and_saved_engines_remain_interchangeable(old: Path, new: Path) 
 
 def test_a_backup_has_only_the_new_fields_that_it_needs(old: Path) -> None:
     path = old.parent / "backup"
-    assert b"notify_cleared" not in path.read_bytes()
+    with opened(path, "backup") as file:
+        queues = msgspec.msgpack.decode(file.column(service_state.COLUMN).tobytes())["queues"]
+    of_0_2_0 = (
+        "owners owner_prefix include attempts_max on_full backlog_max digest_s webhook key key_ttl_s "
+        "cooldown_s digest_at time_zone"
+    )
+    assert {" ".join(definition["settings"]) for _, definition in queues} == {of_0_2_0}
     engine = Engine()
     for clear_when, version in (None, 2), ("a < 0", 3):
         engine.subscribe("a > 1", clear_when=clear_when)
