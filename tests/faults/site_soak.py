@@ -1,18 +1,24 @@
 """Months of a saved-search site on an injected clock, against a plain model. It is part of ``make soak``.
 
 Each day, listings are added, saved again, repriced and sold, and some return after the queues have forgotten
-them. Users edit their searches. An instant queue and a daily mail must deliver exactly what the model says,
-and memory and disk must be level after `key_ttl_s`, which is a third of the run.
+them. Users edit their searches, and some leave and are erased. An instant queue and a daily mail must deliver
+exactly what the model says, and memory and disk must be level after `key_ttl_s`, which is a third of the run.
+
+The data is on a volume of the advised size, where a scrub must remove the leavers' names every six days.
+Once the host is lost, and the site continues from a full backup that was taken under load.
 """
 
 from __future__ import annotations
 
 import argparse
 import gc
+import re
+import shutil
 import tempfile
 import time
 from collections import Counter, defaultdict
 from collections.abc import Iterable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -21,14 +27,16 @@ from statistics import median
 from typing import Any
 
 import psutil
+from site_volume import Volume, enter_mount_namespace, new_volume
 
 from pubsub_cluster import Client, Cluster
 
 MINUTE_US, HOUR_US, DAY_US = 60 * 10**6, 3_600 * 10**6, 86_400 * 10**6
 FIRST_DAY_US = 20_000 * DAY_US
 SEARCHES_PER_USER, USERS_PER_TOPIC = 4, 50
-USERS_PER_LISTING, USERS_PER_EDIT = 250, 500  # of one day
+USERS_PER_LISTING, USERS_PER_EDIT, USERS_PER_LEAVER = 250, 500, 10_000  # of one day
 RECENT_DAYS, DEAD_LETTER_DAYS, BOUNCING_EVERY = 3, 7, 199
+SCRUB_DAYS, OWNER_PATTERN = 6, re.compile(rb"user\d+@site")
 BATCH_EVENTS, PAGE_ITEMS, DIGEST_S, WAIT_S_MAX = 100, 5_000, 0.05, 300
 EXPIRY_POLLS_MAX, EXPIRY_POLL_S = 540, 0.25  # each adds a minute, and they end before more keys expire
 CHECKPOINT_S = 1.0
@@ -60,6 +68,10 @@ class Search:
         return {"id": self.id, "owner": self.owner, "expr": expression}
 
 
+def owner_name(number: int) -> str:
+    return f"user{number}@site"
+
+
 def notices(event: Event, searches: Iterable[Search]) -> list[Notice]:
     ids = defaultdict(list)
     for search in searches:
@@ -85,6 +97,7 @@ class Model:
 
     def __init__(self) -> None:
         self.searches: dict[str, Search] = {}
+        self.erased: set[str] = set()
         self._by_topic: dict[int, set[Search]] = defaultdict(set)
         self._matching: dict[str, tuple[int, list[Search]]] = {}  # with the day of the last event
         self._waiting: dict[str, tuple[Event, set[Search]]] = {}
@@ -94,6 +107,11 @@ class Model:
             self._by_topic[old.topic].remove(old)
         self.searches[search.id] = search
         self._by_topic[search.topic].add(search)
+
+    def erase(self, owner: str, ids: list[str]) -> None:
+        self.erased.add(owner)
+        for old in map(self.searches.pop, ids):
+            self._by_topic[old.topic].remove(old)
 
     def forget_until(self, day: int) -> None:
         self._matching = {key: state for key, state in self._matching.items() if state[0] > day}
@@ -115,20 +133,23 @@ class Model:
         """Empty the digests. A listing must match a search as that is now."""
         waiting, self._waiting, found = self._waiting, {}, []
         for event, searches in waiting.values():
-            found += notices(event, (one for one in searches if self.searches[one.id].matches(event)))
+            staying = (one for one in searches if one.owner not in self.erased)
+            found += notices(event, (one for one in staying if self.searches[one.id].matches(event)))
         return found
 
 
 class Site:
     """Gives the cluster and the model the same days."""
 
-    def __init__(self, cluster: Cluster, client: Client, users: int, ttl_days: int, seed: int) -> None:
+    def __init__(
+        self, cluster: Cluster, client: Client, volume: Volume, users: int, ttl_days: int, seed: int
+    ) -> None:
         self.counts: Counter[str] = Counter()
         self._cluster, self._client, self._users, self._ttl_days = cluster, client, users, ttl_days
-        self._rng, self._model = Random(seed), Model()
+        self._rng, self._model, self._volume = Random(seed), Model(), volume
         self._topics, self._per_day = max(1, users // USERS_PER_TOPIC), max(20, users // USERS_PER_LISTING)
         self._listings: list[Event] = []
-        self._bouncing = {f"u{user}" for user in range(0, users, BOUNCING_EVERY)}
+        self._bouncing = {owner_name(user) for user in range(0, users, BOUNCING_EVERY)}
         self._dead: list[Notice] = []
 
     def open(self) -> None:
@@ -136,25 +157,28 @@ class Site:
         self._client.queue_put("instant", key="id", key_ttl_s=ttl_s, attempts_max=1)
         self._client.queue_put("daily", key="id", key_ttl_s=ttl_s, digest_s=DIGEST_S)
         self._subscribe(
-            [
-                Search(f"u{user}.{number}", f"u{user}", user % self._topics, self._rng.randrange(400, 1_000))
-                for user in range(self._users)
-                for number in range(SEARCHES_PER_USER)
-            ]
+            [one for user in range(self._users) for one in self._searches(user, owner_name(user))]
         )
 
     def live(self, day: int, restart: str | None) -> None:
-        """Run one day. A restart comes at noon, while both queues have a backlog."""
+        """Run one day. Restarts, erasures and scrubs come at noon, while both queues have a backlog."""
         self._model.forget_until(day - self._ttl_days)
         if restart == "kill":
             # Acknowledgements are stored lazily, and a kill may rightly repeat the latest. After this pause,
             # the morning's commits come behind their checkpoint.
             time.sleep(CHECKPOINT_S)
         expected = self._publish(self._new_listings(), day, hour=0)
-        if restart:
+        if restart == "backup":
+            self._lose_host(day)
+        elif restart:
             (self._cluster.kill if restart == "kill" else self._cluster.stop)()
             self._cluster.start()
             self.counts["restarts"] += 1
+        self._replace_leavers()
+        expected = [one for one in expected if one[0] not in self._model.erased]
+        self._volume.follow_peak()
+        if day % SCRUB_DAYS == 0:
+            self._scrub(day)
         expected += self._publish(self._changed_listings(), day, hour=1)
         self._dead += [one for one in expected if one[0] in self._bouncing]
         delivered = [one for one in expected if one[0] not in self._bouncing]
@@ -164,6 +188,7 @@ class Site:
         compare(f"day {day}, mail", self._send_mails(day), self._model.mail())
         if day % DEAD_LETTER_DAYS == 0:
             self._purge_dead_letters(day)
+        self._volume.follow_peak()
 
     def close(self, day: int) -> None:
         """Check the last dead letters, and that every expired pair is deleted."""
@@ -178,6 +203,68 @@ class Site:
 
     def remembered(self) -> int:
         return sum(queue["remembered"] for queue in self._client.queue_list())
+
+    def _searches(self, user: int, owner: str) -> list[Search]:
+        return [
+            Search(f"u{user}.{number}", owner, user % self._topics, self._rng.randrange(400, 1_000))
+            for number in range(SEARCHES_PER_USER)
+        ]
+
+    def _replace_leavers(self) -> None:
+        """Erase some users. A newcomer takes each one's place, so that the site keeps its size."""
+        for user in self._rng.sample(range(self._users), max(1, self._users // USERS_PER_LEAVER)):
+            leaver = self._model.searches[f"u{user}.0"].owner
+            newcomer = owner_name(self._users + self.counts["leavers"])
+            searches = self._searches(user, newcomer)
+            self._client.erase_owner(leaver)
+            self._model.erase(leaver, [one.id for one in searches])
+            self._dead = [one for one in self._dead if one[0] != leaver]
+            if leaver in self._bouncing:
+                self._bouncing.add(newcomer)
+            self._subscribe(searches)
+            self.counts["leavers"] += 1
+
+    def _scrub(self, day: int) -> None:
+        """The cluster's own schedule follows the real clock, so ask for it."""
+        self._client.scrub(timeout_s=WAIT_S_MAX)
+        for path in self._cluster.data_dir.rglob("*"):
+            with suppress(FileNotFoundError):
+                names = set(OWNER_PATTERN.findall(path.read_bytes())) if path.is_file() else set()
+                if left := self._model.erased.intersection(map(bytes.decode, names)):
+                    raise Violation(f"day {day}: after the scrub, {path.name} has {sorted(left)[:3]}")
+        self.counts["scrubs"] += 1
+
+    def _lose_host(self, day: int) -> None:
+        """Continue from a backup. Its load is another tenant's, so the model knows what the site has."""
+        data_dir, backup = self._cluster.data_dir, self._volume.folder.with_name("backup")
+        with self._cluster.client(tenant="load", timeout_s=WAIT_S_MAX) as load, ThreadPoolExecutor(1) as pool:
+
+            def publish(number: int) -> None:
+                load.subscribe(f"n = {number}", owner=f"o{number}")
+                load.publish({"n": number}, at=FIRST_DAY_US + day * DAY_US)
+
+            load.queue_put("numbers")
+            publish(0)
+            count, job = 1, pool.submit(self._client.backup, backup, full=True, timeout_s=WAIT_S_MAX)
+            while not job.done():
+                publish(count)
+                count += 1
+            job.result()
+            self._cluster.kill()
+            shutil.rmtree(data_dir)
+            shutil.copytree(backup, data_dir)
+            shutil.rmtree(backup)
+            self._cluster.start()
+            found = []
+            while items := load.queue_receive("numbers", max=PAGE_ITEMS, lease_s=WAIT_S_MAX):
+                found += [(item.owner, item.event["n"]) for item in items]
+                load.queue_ack("numbers", items)
+            if not found or found != [(f"o{number}", number) for number in range(len(found))]:
+                raise Violation(f"day {day}: the backup has {found[:3]} to {found[-3:]} of {count} events")
+            if len(list(load.subscriptions())) < len(found):
+                raise Violation(f"day {day}: the backup has mail for rules that it lacks")
+            load.queue_delete("numbers")
+        self.counts["starts from a backup"] += 1
 
     def _set_evening(self, day: int, minutes: int = 0) -> None:
         at_us = FIRST_DAY_US + day * DAY_US + 2 * HOUR_US + minutes * MINUTE_US
@@ -297,16 +384,17 @@ def growth(days: list[dict[str, float]]) -> list[str]:
     return found
 
 
-def run(folder: Path, users: int, days: int, seed: int = 1, restarts: int = 3) -> Counter[str]:
+def run(volume: Volume, users: int, days: int, seed: int = 1, restarts: int = 3) -> Counter[str]:
     """Return what has happened; raise `Violation` at the first fault."""
     ttl_days, sizes, started_s = days // 3, [], time.monotonic()
     # None falls among the days that must be level, where it would hide a leak.
     restart_on = dict([(days, "kill"), (ttl_days + 1, "stop"), (ttl_days // 2, "kill")][:restarts])
+    restart_on[ttl_days], folder = "backup", volume.folder / "data"
     with (
         Cluster(folder, injected_clock=True, start_timeout_s=WAIT_S_MAX) as cluster,
         cluster.client(timeout_s=WAIT_S_MAX) as client,
     ):
-        site = Site(cluster, client, users, ttl_days, seed)
+        site = Site(cluster, client, volume, users, ttl_days, seed)
         site.open()
         for day in range(1, days + 1):
             site.live(day, restart_on.get(day))
@@ -322,17 +410,25 @@ def run(folder: Path, users: int, days: int, seed: int = 1, restarts: int = 3) -
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    for name, default in (("users", 100_000), ("days", 90), ("seed", 1)):
+    for name, default in (("users", 100_000), ("days", 90), ("seed", 1), ("restarts", 3)):
         parser.add_argument(f"--{name}", type=int, default=default, help="default: %(default)s")
     options = parser.parse_args()
     if options.users < 1 or options.days < 6:
         parser.error("it needs at least 1 user and 6 days")
+    enter_mount_namespace()
     gc.disable()  # the model has no cycles, and scanning it would take much of the time
-    with tempfile.TemporaryDirectory(prefix="psc-site-") as folder:
+    with (
+        tempfile.TemporaryDirectory(prefix="psc-site-") as folder,
+        new_volume(Path(folder, "volume")) as volume,
+    ):
+        if not volume.is_mounted:
+            print("No file system can be mounted here, so the volume has no limit.", flush=True)
         try:
-            counts = run(Path(folder, "data"), options.users, options.days, options.seed)
+            counts = run(volume, options.users, options.days, options.seed, options.restarts)
         except Violation as violation:
             raise SystemExit(f"wrong: {violation}") from None
+    if volume.is_mounted:
+        counts["MiB of volume"] = volume.size_bytes >> 20
     print("right: " + ", ".join(f"{count:,} {name}" for name, count in counts.items()))
 
 

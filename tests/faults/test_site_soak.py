@@ -1,14 +1,23 @@
 """A short run of `site_soak`, and its checks."""
 
+import subprocess
+import sys
+
 import pytest
 import site_soak
 
 
 @pytest.mark.cluster
 @pytest.mark.long
-def test_the_mails_equal_those_of_the_model(tmp_data_dir):
-    counts = site_soak.run(tmp_data_dir, users=200, days=9, restarts=1)
-    assert all(counts[name] for name in ("mails", "instant notifications", "dead letters", "restarts"))
+def test_the_mails_equal_those_of_the_model():
+    # It is a process of its own, which can enter a mount namespace.
+    command = [sys.executable, site_soak.__file__, "--users=200", "--days=9", "--restarts=1"]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=600)
+    assert done.returncode == 0, done.stderr
+    counts = done.stdout.splitlines()[-1].removeprefix("right: ").split(", ")
+    happened = {name for count, name in (one.split(" ", 1) for one in counts) if count != "0"}
+    assert happened >= {"mails", "instant notifications", "dead letters", "restarts"}
+    assert happened >= {"leavers", "scrubs", "starts from a backup"}
 
 
 @pytest.mark.parametrize("versions", [[], [1, 1], [2]], ids=["missing", "repeated", "outdated"])
