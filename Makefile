@@ -28,7 +28,7 @@
 #   make kafka-faults         kill Kafka bridge and coordinator; BRIDGE_KILLS=50     make bench-kafka   its rate
 #   make durable-faults       kill coordinator and durable receivers, look for what is lost
 #   make queue-faults         500 kills around four queues, with poison, quotas, resets and restores
-#   make site-soak            90 days of a site's alerts and mails, against a model; SITE_FLAGS='--users 10000'
+#   make site-soak            90 days of a site's mails, leavers and a lost host; SITE_FLAGS='--users 10000'
 #   make soak                 that, and 30 minutes beside a tenant with storms and large rules; SOAK_FLAGS=--help
 #
 # Variables: PYTHON=python3.12 (interpreter for .venv), DEMO_FLAGS='--flights 40000', PYTEST_FLAGS='-k name'.
@@ -224,6 +224,7 @@ SHARED_DATA = $(or $(PUBSUB_CLUSTER_SHARED),../shared)/data
 FIGURES_service = benchmarks.service --seconds 20
 FIGURES_month = benchmarks.service --phases capacity --sites marketplace --sizes 1000000 --rounds 1 --pairs 120000000
 FIGURES_bystander = benchmarks.bystander
+FIGURES_maintenance = benchmarks.maintenance
 FIGURES_neighbours = benchmarks.neighbours
 FIGURES_cluster = pubsub_cluster.benchmarks.suite --only-cluster
 FIGURES_send = benchmarks.send

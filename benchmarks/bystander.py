@@ -7,6 +7,7 @@ Extra memory is the peak of the coordinator's resident size, less that before th
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 import multiprocessing
 import threading
@@ -164,10 +165,9 @@ def stand_by(data_dir: Path, pipe: Connection) -> None:
                 waits_s, peak_bytes = [], 0
 
 
-def measure(
-    rounds_of: Callable[[Client, int], Rounds], size: int, count: int, shards: int
-) -> tuple[list[Reading], int]:
-    """Return each round's reading and the extra bytes, in a new cluster, which has no freed memory."""
+@contextlib.contextmanager
+def standing_by(data_dir: Path) -> Iterator[Callable[[], Reading]]:
+    """Run a bystander, and yield a function that returns its reading of the time since the last call."""
     context = multiprocessing.get_context("spawn")  # a thread would also wait for this process's GIL
     pipe, theirs = context.Pipe()
 
@@ -176,23 +176,31 @@ def measure(
         pipe.send(None)
         return Reading(*pipe.recv())
 
+    bystander = context.Process(target=stand_by, args=(data_dir, theirs))
+    bystander.start()
+    theirs.close()
+    try:
+        yield reading
+    finally:
+        bystander.kill()
+        bystander.join()
+
+
+def measure(
+    rounds_of: Callable[[Client, int], Rounds], size: int, count: int, shards: int
+) -> tuple[list[Reading], int]:
+    """Return each round's reading and the extra bytes, in a new cluster, which has no freed memory."""
     with (
         Cluster(shards=shards, replicas=1) as cluster,
         cluster.client(tenant="loud", timeout_s=TIMEOUT_S) as loud,
     ):
-        bystander = context.Process(target=stand_by, args=(cluster.config.data_dir, theirs))
-        bystander.start()
-        theirs.close()
         before, during = [], []
-        try:
+        with standing_by(cluster.config.data_dir) as reading:
             for operation in itertools.islice(rounds_of(loud, size), count):
                 before.append(reading())
                 if not operation():
                     raise AssertionError("the operation's result is wrong")
                 during.append(reading())
-        finally:
-            bystander.kill()
-            bystander.join()
         with cluster.client() as client:
             note(f"size {size:,}: the longest turn, with the set-up, was {client.status()['longest_turn']}")
     return during, max(one.peak_bytes for one in during) - before[0].peak_bytes

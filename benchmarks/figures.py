@@ -131,6 +131,19 @@ BLOCKS: dict[str, Callable[[], str]] = {
         },
         run_per_row=True,
     ),
+    "maintenance": Table(
+        "maintenance",
+        _part("maintenance"),
+        {
+            "time, usual size": "time at the usual size, s",
+            "time, ten times the size": "at ten times the size, s",
+            "longest wait, usual size": "a bystander's longest wait at the usual size, ms",
+            "longest wait, ten times the size": "at ten times the size, ms",
+            "longest bare sync, ten times the size": "longest disk sync outside the cluster at that size, ms",
+            "peak extra disk / the data, ten times the size": "extra disk there / the data",
+        },
+        run_per_row=True,
+    ),
     "articles": Table(
         "articles",
         _part("articles"),
