@@ -69,6 +69,8 @@ def test_an_upgrade_with_pip_continues_open_alarms_and_a_waiting_digest(source, 
 
 def test_systemd_accepts_the_unit(tmp_path):
     assert shutil.which("systemd-analyze"), "it is not installed: apt-get install systemd"
-    unit = (ROOT / "deploy/pubsub-cluster.service").read_text().replace("#Exec", "Exec")
-    (tmp_path / "a.service").write_text(unit.replace("/opt/alerts/bin/pubsub-cluster", sys.executable))
-    assert not run("systemd-analyze", "verify", "./a.service", folder=tmp_path).stderr
+    units = [*ROOT.glob("deploy/*.service"), *ROOT.glob("deploy/*.timer")]
+    for path in units:
+        unit = path.read_text().replace("#ExecReload", "ExecReload")
+        (tmp_path / path.name).write_text(unit.replace("/opt/alerts/bin/pubsub-cluster", sys.executable))
+    assert not run("systemd-analyze", "verify", *(f"./{one.name}" for one in units), folder=tmp_path).stderr

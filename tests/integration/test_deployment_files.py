@@ -17,6 +17,7 @@ from tests.support.services import COMMAND, started
 ROOT = Path(__file__).parents[2]
 DOCKERFILE = (ROOT / "deploy/Dockerfile").read_text()
 UNIT = (ROOT / "deploy/pubsub-cluster.service").read_text()
+BACKUP = re.search(r"ExecStart=(.+)", (ROOT / "deploy/pubsub-cluster-backup.service").read_text())[1].split()
 _, CONFIG_MAP, STATEFUL_SET = yaml.safe_load_all((ROOT / "deploy/kubernetes.yaml").read_text())
 [CONTAINER] = STATEFUL_SET["spec"]["template"]["spec"]["containers"]
 HEALTH_CHECK, DOCKER_START = map(json.loads, re.findall(r"CMD (\[.*\])", DOCKERFILE))
@@ -59,6 +60,9 @@ def test_the_service_serves_http_and_logs_no_login_link(name, tmp_data_dir, tmp_
             assert all(http.get(one["httpGet"]["path"]).is_success for one in probes if "httpGet" in one)
         commands = [one["exec"]["command"] for one in probes if "exec" in one]
         assert not any(run(command).returncode for command in commands)
+        if name == "systemd":
+            done = run([one.replace("/var/lib/alerts-backups", str(tmp_path)) for one in BACKUP])
+            assert done.returncode == 0 and (tmp_path / "full/backup.json").exists(), done.stderr
     assert process.returncode == 0 and "#login=" not in log.read_text()
     assert all(run(command).returncode for command in commands)
 
@@ -75,8 +79,8 @@ def test_the_image_gets_every_folder_of_the_package():
 def test_the_manual_uses_the_folders_of_the_deployment_files():
     manual = (ROOT / "docs/operations/deploy.md").read_text()
     assert f"{re.search('Environment=(.+)', UNIT)[1]} /opt/alerts/bin/pubsub-cluster precompile" in manual
-    [folder] = set(re.findall(r"(?:backup|restore) /var/lib/([\w-]+)/", manual))
-    assert folder in re.search("StateDirectory=(.+)", UNIT)[1].split()
+    [backup] = [Path(one) for one in BACKUP if "backups" in one]
+    assert f"`{backup}`" in manual and backup.parent.name in re.search("StateDirectory=(.+)", UNIT)[1].split()
     assert "WORKDIR /volume\n" in DOCKERFILE and "--restart unless-stopped" in manual
 
 
