@@ -180,7 +180,7 @@ def test_damaged_data_does_not_replace_a_good_backup(data_dir, path, name):
     back_up(data_dir, path)
     with contextlib.closing(sqlite3.connect(data_dir / name)) as connection, connection:
         connection.execute("UPDATE meta SET value = '{}' WHERE key = 'state'")
-    with pytest.raises(StoreError, match="damaged"):
+    with pytest.raises(StoreError, match="might not start on its copy"):
         back_up(data_dir, path)
     assert not find_damage(path).total
     (data_dir / name).unlink()
