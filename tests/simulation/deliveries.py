@@ -66,6 +66,7 @@ class Deliveries:
         if queue.is_digest and not self.may_lack_room:
             for owner in dict.fromkeys(item.owner for item in items):
                 self._check_digest(owner)
+        self._check_turns(items)
         for item in items:
             one = queue.find(item)
             is_settled = self._history.has_lasted(one.acknowledged, asked.moment)
@@ -82,6 +83,16 @@ class Deliveries:
             one.absences.append(Absence(asked.arrived_s, math.inf))
             one.leased, one.leased_until_s, one.delayed_until_s = now, asked.turn_s + lease_s, 0.0
             self._leased[item.receipt] = item, now
+
+    def _check_turns(self, items):
+        queue, now = self._queue, self._history.now
+        sequences, last = {item.sequence for item in items}, {item.owner: item.sequence for item in items}
+        for one in self.unsettled():
+            if one.owner in last and one.sequence not in sequences and not (one.received or one.is_disturbed):
+                require(not one.is_held(now, now), "an owner has one lease at a time", queue, one)
+                is_back = len(one.absences) == 1 and one.absences[0].until_s < math.inf
+                if is_back and not (one.may_be_dropped or (queue.is_digest and queue.model)):
+                    require(one.sequence > last[one.owner], "a retry keeps its owner's order", queue, one)
 
     def _check_first(self, one, asked):
         queue, batch = self._queue, one.withdrawn_by

@@ -57,6 +57,11 @@ class Batch:
     has_chunks: bool = False  # written since its arrival
     answered_s: float = math.inf
 
+    @property
+    def is_admitted(self):
+        """Whether it has gone to a worker since its arrival, and is unanswered."""
+        return bool(self.arrival and self.attempts) and self.attempts[-1].moment == self.arrival.moment
+
 
 class Oracle(logging.Handler):
     """The coordinator would catch a hook's exception, so it is kept in `failures`."""
@@ -158,7 +163,7 @@ class Oracle(logging.Handler):
         for name in names:
             batch = self.batches[name.decode()]
             if batch.arrival is not None:  # otherwise another shard has failed it
-                if not batch.attempts or batch.attempts[-1].moment != batch.arrival.moment:
+                if not batch.is_admitted:
                     self.quotas.admitted(batch)
                 batch.attempts.append(batch.arrival._replace(version=task.version))
 

@@ -47,7 +47,9 @@ class Quotas:
         require(self.limit(tenant, name) == limit, "only a tenant's own quota refuses", tenant, name, limit)
         if name == "durable_backlog":
             count = sum(len(one.deliveries.unsettled()) for one in oracle.queues_of(TENANT))
-            require(count >= limit, "a quota refuses only at its limit", name, count, limit)
+            # The backlog also has the notifications whose commit is under way.
+            is_storing = any(one.tenant == TENANT and one.is_admitted for one in oracle.batches.values())
+            require(count >= limit or is_storing, "a quota refuses only at its limit", name, count, limit)
         elif name == "subscriptions":
             require(self._rule_count() == limit, "a quota refuses only at its limit", name, limit)
 
