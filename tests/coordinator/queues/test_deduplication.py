@@ -127,9 +127,9 @@ def test_a_checkpoint_waits_for_the_next_record_but_not_for_long(tmp_path, monke
 def test_new_keys_for_many_owners_are_handled_together(tmp_path, monkeypatch):
     for name in (
         "deduplication.judging.Timeline",
-        "intake._shares_by_queue",
-        "leases.Leases._take",
-        "lanes.Lanes._add",
+        "routing.intake._shares_by_queue",
+        "backlog.leases.Leases._take",
+        "backlog.lanes.Lanes._add",
     ):
         monkeypatch.setattr(f"pubsub_cluster.coordinator.queues.{name}", None)
     with Site(tmp_path) as site:
