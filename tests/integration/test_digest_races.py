@@ -153,3 +153,10 @@ def test_an_update_that_is_stored_as_its_digest_is_leased_is_kept(cluster, clien
     client.update("cheap", "price < 50")
     cluster.advance(60)
     assert told(cluster, client) == expected
+
+
+def test_a_kept_update_is_not_listed_as_a_key_once_the_queue_notifies_of_clearing(client):
+    client.queue_receive("q")
+    client.publish({"id": 1, "price": 40})
+    client.queue_put("q", key="id", digest_s=1, notify_cleared=True)
+    assert [(one.key, one.since) for one in client.queue_active("q")] == [(None, None)]

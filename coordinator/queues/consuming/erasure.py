@@ -51,8 +51,9 @@ def erase_some(
             return count, through
         if len(stretch.positions):
             break
+        after = stretch.last
     else:
-        return count, stretch.last
+        return count, after
     share, first = stretch.share, stretch.positions.item(0)
     rows, ends = share.rows(), share.record.chunk_ends
     index = bisect_right(ends, rows[first])

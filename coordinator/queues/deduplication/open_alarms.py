@@ -13,7 +13,7 @@ from typing import Any
 import numpy as np
 import orjson
 
-from pubsub_cluster.alerts.columns import UNKNOWN_TIME
+from pubsub_cluster.alerts.columns import OPEN, UNKNOWN_TIME
 from pubsub_cluster.alerts.packing import unpack
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.base.grouping import distinct
@@ -99,6 +99,7 @@ class AlarmListing:
         alerts = alerts.take(is_open & (alerts.queue == queue.number) & ~alerts.is_pending())
         places = zip(alerts.key.view(np.int64).tolist(), alerts.handles().tolist(), strict=True)
         named = self._rules.names(queue.tenant, alerts.handles())
+        alerts.note[alerts.alarm != OPEN] = b""  # a digest may have left an event there
         notes = {one: decode_note(one) for one in set(alerts.note) if one}
         for place, names, note, since in zip(
             places, named, map(notes.get, alerts.note), alerts.since.tolist(), strict=True
