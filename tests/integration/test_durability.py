@@ -30,7 +30,7 @@ def snapshot_version(client: Client) -> int:
     return int(client.status()["durable"]["snapshot_version"])
 
 
-def test_clear_when_is_recovered_unless_the_limits_forbid_it(tmp_data_dir: Path) -> None:
+def test_clear_when_is_recovered_whatever_the_limits(tmp_data_dir: Path) -> None:
     data_dir, backup, condition = tmp_data_dir / "data", tmp_data_dir / "backup", f"x IN {tuple(range(50))}"
     cluster = Cluster(data_dir)
     with cluster, cluster.client() as client:
