@@ -6,7 +6,7 @@ report that is certainly due must come.
 """
 
 import math
-from collections import defaultdict, deque
+from collections import Counter, defaultdict, deque
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -46,6 +46,8 @@ class AlarmLedger:
         self.waits = []
         self.alarms = defaultdict(Alarm)  # by room and threshold
         self.messages = []
+        self.may_lack_room = False  # under a quota `pending_bytes`
+        self.early_counts = Counter()  # of the reports that were certainly not due, by life
 
     def __repr__(self):
         return f"{self.name} {self.waits}"
@@ -83,7 +85,7 @@ class AlarmLedger:
                 require(is_told or not is_due, "an alarm that need not wait is reported at once", *seen)
             alarm.kept = reading["n"]
             if is_told:
-                self._report(alarm, now)
+                self._report(alarm, now, self.may_lack_room)
 
     def count_timers(self, messages):
         for room, above, number, is_cleared in messages:
@@ -96,15 +98,17 @@ class AlarmLedger:
             self._report(alarm, Period(alarm.began.from_s + hold_s * is_steady, self._history.now.at_s))
         self.messages += messages
 
-    def _report(self, alarm, now):
-        longest_s, waits = self._history.longest_since_s, self._waits_since(alarm.began.from_s)
-        has_lasted = longest_s(alarm.began.from_s) >= min(one.hold_s for one in waits)
-        require(has_lasted, "no alarm is reported before hold_s", self, alarm, now)
-        if alarm.told is not None:  # a queue without a cooldown does not keep the time
-            cooldown_s = min(one.cooldown_s for one in self._waits_since(alarm.told.from_s))
-            has_cooled = longest_s(alarm.told.from_s) >= cooldown_s
-            require(has_cooled, "no alarm is reported during its cooldown", self, alarm, now)
+    def _report(self, alarm, now, may_be_early=False):
+        has_lasted = self._may_be_over(alarm.began, "hold_s")
+        require(has_lasted or may_be_early, "no alarm is reported before hold_s", self, alarm, now)
+        has_cooled = alarm.told is None or self._may_be_over(alarm.told, "cooldown_s")
+        require(has_cooled or may_be_early, "no alarm is reported during its cooldown", self, alarm, now)
+        self.early_counts[self._history.life] += not (has_lasted and has_cooled)
         alarm.state, alarm.told = "reported", now
+
+    def _may_be_over(self, began, setting):
+        wait_s = min(getattr(one, setting) for one in self._waits_since(began.from_s))
+        return self._history.longest_since_s(began.from_s) >= wait_s
 
     def _is_due(self, alarm, now):
         hold_s = max(one.hold_s for one in self._waits_since(now.from_s))

@@ -32,7 +32,7 @@ class Deliveries:
         self._queue, self._history = queue, history
         self.lowest_attempts_max = queue.settings.get("attempts_max", ATTEMPTS_DEFAULT)
         self.may_lack_room = False
-        self._leased = {}  # items, by receipt
+        self._leased = {}  # by receipt: the item, when it was sent, and its absence
         self._last_leased = defaultdict(int)  # sequences, by owner
         self._are_delays_ending = False
 
@@ -82,7 +82,7 @@ class Deliveries:
                 absence.until_s = min(absence.until_s, now.at_s)
             one.absences.append(Absence(asked.arrived_s, math.inf))
             one.leased, one.leased_until_s, one.delayed_until_s = now, asked.turn_s + lease_s, 0.0
-            self._leased[item.receipt] = item, now
+            self._leased[item.receipt] = item, now, one.absences[-1]
 
     def _check_turns(self, items):
         queue, now = self._queue, self._history.now
@@ -120,14 +120,15 @@ class Deliveries:
         """Take a request as it arrives: it has its effect even if the reply cannot be sent."""
         now, turn_s = self._history.now, self._history.turn_s
         for receipt in receipts:
-            item, leased = self._leased[receipt]
+            item, leased, absence = self._leased[receipt]
             one = self._queue.stored[item.sequence]
             if action == "ack":
                 one.received.update(item.handles)
+                absence.received.update(item.handles)
             if one.leased == leased and one.is_held(now, now):
                 one.leased_until_s = turn_s + lease_s if action == "extend" else 0.0
                 if action == "release" or (action == "nack" and item.attempt < self.lowest_attempts_max):
-                    one.delayed_until_s, one.absences[-1].until_s = turn_s + delay_s, now.at_s
+                    one.delayed_until_s, absence.until_s = turn_s + delay_s, now.at_s
 
     def acknowledged(self, receipts):
         for receipt in receipts:

@@ -256,6 +256,10 @@ class Oracle(logging.Handler):
                 self._count(batch, self._notifications(batch, own), has_update and origin in update.origins)
             elif (follow := self.followers.get(tenant_of(member.publisher))) is not None:
                 follow(member.batch_id, own)
+            else:
+                for name in sorted(own.keys() & self.queues.keys()):
+                    self.seen["kept event"] += len(own[name])
+                    self.queues[name].count_timers(own[name])
 
     def _notifications(self, batch, rows_by_queue):
         attempt, found = batch.attempts[-1], {}

@@ -53,4 +53,7 @@ PLANTS = {
     "newest-kept-after-failure": Plant(
         f"{QUEUES}.deduplication.memory", "Memory.failed", "self.newest.failed()", "pass"
     ),
+    "kept-event-deleted": Plant(
+        f"{QUEUES}.deduplication.digested", "StaleAlerts.is_needed", " | (alerts.alarm == UPDATED)", ""
+    ),
 }

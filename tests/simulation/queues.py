@@ -5,6 +5,7 @@ from collections import defaultdict
 
 from tests.simulation.deliveries import Deliveries
 from tests.simulation.model import Alert, KeyedModel, by_key
+from tests.simulation.notification import Notification
 from tests.simulation.violation import require
 
 
@@ -20,8 +21,9 @@ class QueueLedger:
         self.stored = {}  # by sequence
         self._history, self.deliveries = history, Deliveries(self, history)
         self.erasing = set()  # owners
-        self.is_receiving = False
+        self.receiving_count = 0
         self._latest = {}  # notifications, by key and handle
+        self._once_kept = set()  # the numbers of events, each with a handle
         self._tested_versions = set()  # of the rules, while a receive was open
 
     def __repr__(self):
@@ -64,7 +66,7 @@ class QueueLedger:
                     seen,
                     outcomes,
                 )
-        return lambda: self._take(batch, fitting, notifications)
+        return lambda: self._take(batch, attempt.version, fitting, notifications)
 
     def _possible(self, key, attempt):
         """In a digest, `model.alerts` keeps an alert as waiting. Its notification decides the rest."""
@@ -93,7 +95,7 @@ class QueueLedger:
         forms = [self._catalogue.at[one].get(handle) for one in versions]
         return any(rule and notification.event["v"] <= rule.above for rule in forms)
 
-    def _take(self, batch, fitting, notifications):
+    def _take(self, batch, version, fitting, notifications):
         new = {(one.event["room"], handle): one for one in notifications for handle in one.handles}
         for key, outcomes in fitting.items():
             after = {one.alert for one in outcomes}
@@ -105,14 +107,67 @@ class QueueLedger:
                 is_told_anew = self._was_edited(earlier, key[1]) and any(one.actions for one in outcomes)
                 if any(takes_out) or is_told_anew:
                     earlier.outdated.add(key[1])
-                may_have_left = self.is_receiving or earlier.absences or earlier.is_disturbed
+                self._keep(earlier, key, batch, version, outcomes)
+                may_have_left = self.receiving_count or earlier.absences or earlier.is_disturbed
                 if all(takes_out) and len(earlier.handles) == 1 and not may_have_left:
                     earlier.withdrawn_by = batch
                 if key in new and any("report" not in one.actions for one in outcomes):
                     new[key].replaced += [earlier, *earlier.replaced]
                 if key in new and (any(takes_out) or is_told_anew):
                     new[key].waits_since_s = min(new[key].waits_since_s, earlier.waits_since_s)
-        self._latest |= new
+        self._store(notifications)
+
+    def _keep(self, earlier, key, batch, version, outcomes):
+        """Note the latest match that has come while a notification was away."""
+        room, handle = key
+        rule = self._catalogue.at[version][handle]
+        if matches := [one for one in batch.events if one["room"] == room and rule.matches(one)]:
+            earlier.kept[handle] = matches[-1], version
+            self._once_kept.add((matches[-1]["n"], handle))
+        if any(one.actions for one in outcomes if set(one.actions) != {"repeat"}):
+            earlier.kept.pop(handle, None)
+
+    def count_timers(self, rows):
+        """Check the kept events that enter a digest, in place of notifications that an edit has taken out."""
+        notifications = []
+        for sequence, row in rows.items():
+            since_s = math.inf
+            for handle in row.handles:
+                key = row.event["room"], handle
+                require(
+                    (row.event["n"], handle) in self._once_kept, "a timer reports a kept event", self, row
+                )
+                earlier = self._latest[key]
+                require(self._was_edited(earlier, handle), "only an edit brings a kept event", self, row)
+                since_s = min(since_s, earlier.arrived_s)
+                forms = filter(None, self._catalogue.since(row.version, handle))
+                span = self._history.span_since(since_s)
+                self.model.alerts[key] = {Alert(one.expression, "waiting", span) for one in forms}
+            times = self._history.span_since(since_s), since_s, since_s
+            notifications.append(
+                Notification(sequence, row.owner, row.handles, row.event, False, row.version, *times, None)
+            )
+        self._store(notifications)
+
+    @property
+    def may_bring_kept_events(self):
+        return self.replaces and bool(self._once_kept)
+
+    def unreported(self):
+        """Return the kept events that match a rule whose edit has taken their key out of a digest."""
+        return [
+            (one, handle)
+            for (_, handle), one in self._latest.items()
+            if handle in one.kept
+            and not (handle in one.received or one.is_deleted or one.has_lost_to_rival(handle))
+            and all(
+                rule and rule.matches(one.kept[handle][0])
+                for rule in self._catalogue.since(one.kept[handle][1], handle)
+            )
+        ]
+
+    def _store(self, notifications):
+        self._latest |= {(one.event["room"], handle): one for one in notifications for handle in one.handles}
         for one in notifications:
             require(one.sequence not in self.stored, "sequences are unique", self, one)
             self.stored[one.sequence] = one
@@ -186,4 +241,4 @@ class QueueLedger:
         forms = self._catalogue.since(one.version, handle)
         if None in forms or (self.replaces and self._is_stale(one, handle)):
             return False
-        return not any(handle in rival.received or rival.is_deleted for rival in one.rivals())
+        return not one.has_lost_to_rival(handle)

@@ -14,6 +14,7 @@ class Row(NamedTuple):
     handles: tuple
     event: dict
     is_cleared: bool
+    version: int
 
 
 def rows_of(header, chunks, names):
@@ -30,4 +31,4 @@ def rows_of(header, chunks, names):
 
 def _row(block, row):
     event = orjson.loads(bytes(block.events[row.event_index]))
-    return Row(row.owner, row.ids, row.handles, event, block.is_cleared(row))
+    return Row(row.owner, row.ids, row.handles, event, block.is_cleared(row), block.version)

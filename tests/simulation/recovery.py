@@ -10,14 +10,15 @@ from pubsub_cluster.protocol.health import health
 from tests.simulation import churn
 from tests.simulation.actors import pause
 from tests.simulation.deliveries import DAY_S, next_digest_at
+from tests.simulation.narrowing import narrow_during_lease
 from tests.simulation.users import LEASE_S
 from tests.simulation.violation import require
 
 RECOVERY_S = 90.0
 VERDICT_S = 1.3  # incidents are sampled once a second
 KEY_TTL_S = 1.5 * DAY_S  # beyond the clock steps of a run, and within the days that its end skips
-OUTAGE_S = 0.3
-OUTAGE_SHARE, RESTART_SHARE, PUBLISHED_AGAIN_SHARE = 0.5, 0.15, 0.15  # of the runs
+OUTAGE_S, TIMERS_S = 0.3, 0.4
+NARROWING_SHARE, OUTAGE_SHARE, RESTART_SHARE, PUBLISHED_AGAIN_SHARE = 0.6, 0.5, 0.2, 0.15  # of the runs
 REASONS = {"full queue": "full queue", "failed write": "writes"}
 
 
@@ -40,6 +41,7 @@ def recover(world, users, consumers):
     _drain_until_done(
         world, world.begin(one.publish(1) for one in world.publishers), "new batches are accepted"
     )
+    _narrow_a_rule(world)
     world.cluster.advance(LEASE_S + 0.5, idle_turns=3)
     if "failed writes" in world.faults and world.random.random() < OUTAGE_SHARE:
         _begin_outage(world)
@@ -50,14 +52,21 @@ def recover(world, users, consumers):
     _finish(world, world.begin(one.check() for one in world.sensors), "timers run out")
     world.cluster.client(tenant=churn.TENANT).queue_delete(churn.QUEUE)  # its timers may wait for room
     world.cluster.patch.setattr(expiry, "INTERVAL_S", DAY_S)  # a tiny one would leave no idle time to skip
-    world.cluster.advance(2 * DAY_S, idle_turns=3)
-    _check_arrivals(world, lambda *_: True)
+    _check_last_arrivals(world)
     _check_expiry(world)
     with world.cluster.client() as client:
         _check_space(world, client)
         if world.random.random() < 0.05:
             _check_backup(world, client)
     world.wait_for([])
+
+
+def _narrow_a_rule(world):
+    digests = [one for one in world.consumers if one.queue.replaces and "digest_s" in one.queue.settings]
+    if digests and world.random.random() < NARROWING_SHARE:
+        world.cluster.advance(0.5, idle_turns=1)
+        actors = world.begin([narrow_during_lease(world, world.random.choice(digests))])
+        _drain_until_done(world, actors, "new batches are accepted")
 
 
 def _begin_outage(world):
@@ -87,6 +96,8 @@ def _drain_until_done(world, actors, invariant):
 
 def _is_due(queue, first, wall_s):
     """Return whether an owner's first missing notification is due, even if it waits behind an earlier one."""
+    if first.batch is None:  # a timer may just have stored it
+        return False
     if "digest_at" not in queue.settings:
         return True
     may_be_replayed = first.absences or first.is_disturbed  # then it joins the digest of later ones
@@ -111,6 +122,22 @@ def _check_arrivals(world, is_due):
         invariant = "digests arrive when due" if queue.is_digest else "every notification arrives"
         for first in {one.owner: one for one in reversed(missing)}.values():
             require(not is_due(queue, first, wall_s), invariant, queue, first)
+
+
+def _check_last_arrivals(world):
+    """A drain that leaves out a notification may bring its kept event, for a later digest."""
+    seen, queues, kept_count = world.oracle.seen, world.oracle.queues.values(), None
+    while kept_count != seen["kept event"]:
+        kept_count = seen["kept event"]
+        world.cluster.advance(2 * DAY_S, idle_turns=3)
+        _drain(world)
+        if any(one.may_bring_kept_events for one in queues):
+            world.cluster.advance(TIMERS_S)
+    _check_arrivals(world, lambda *_: True)
+    for queue in queues:
+        require(
+            not queue.unreported(), "a kept event replaces what an edit leaves out", queue, queue.unreported()
+        )
 
 
 def _check_expiry(world):

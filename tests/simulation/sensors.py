@@ -13,6 +13,8 @@ from tests.simulation.violation import require
 
 TENANT, ROOMS, THRESHOLDS = "sensors", 6, range(2, 8)
 WAITS_S, SETTLED_S = (0, 0.1, 0.4), 3.0
+AMPLE_BYTES = 100_000  # for all alarms at once
+PENDING_BYTES_MAX = (None, None, AMPLE_BYTES, 300, 700)
 
 
 class Sensors(User):
@@ -28,9 +30,14 @@ class Sensors(User):
         self._sent = set()  # the numbers of readings
         self._batches = {}  # by id: the readings, and when they were sent
         self._newest = {}  # the number of the newest committed reading, by room
+        self._pending_bytes_max = self.random.choice(PENDING_BYTES_MAX)
+        for queue in self._queues:
+            queue.may_lack_room = self._pending_bytes_max not in (None, AMPLE_BYTES)
         self.oracle.followers[TENANT] = self._on_commit
 
     async def set_up(self):
+        if self._pending_bytes_max is not None:
+            await self.world.session(None).calls.quota(TENANT, pending_bytes=self._pending_bytes_max)
         for queue in self._queues:
             await self._put(queue)
         for above in THRESHOLDS:
@@ -58,6 +65,13 @@ class Sensors(User):
                     await self._put(self._queues[0])
                 else:
                     await self.calls.queue_active_page(self._queues[0].name)
+                    await self._check_room()
+
+    async def _check_room(self):
+        """The figures of two queues would be of two moments."""
+        size_bytes = (await self.calls.queue_get(self._queues[0].name))["pending_bytes"]
+        limit = self._pending_bytes_max or AMPLE_BYTES
+        require(0 <= size_bytes <= limit, "the quota pending_bytes is kept", size_bytes, limit)
 
     async def _publish(self, calls):
         while await self.world.next_burst():
@@ -112,4 +126,12 @@ class Sensors(User):
             require(is_open == warm, "the last message gives the state of the newest reading", is_open, warm)
             listed = sorted([(one.key, int(one.id)) async for one in self.calls.queue_active(queue.name)])
             require(listed == warm, "the open alarms are listed", listed, warm)
+            figures, early_count = (
+                await self.calls.queue_get(queue.name),
+                queue.early_counts[self.oracle.life],
+            )
+            self.oracle.seen["reported early"] += early_count
+            require(not figures["pending_bytes"], "reported alarms keep no events", figures)
+            is_counted = early_count <= figures["reported_early"] <= len(told) * queue.may_lack_room
+            require(is_counted, "early reports are counted", figures, early_count)
             await self.calls.queue_delete(queue.name)

@@ -19,6 +19,7 @@ SITUATIONS = (
     "storm", "full queue", "failed write", "repeated batch", "leaver", "notified", "cleared",
     "restart by crash", "restart by stop", "shared record", "read of state", "merge", "journal", "narrowed",
     "timer", "quota subscriptions", "quota event_rate", "quota durable_backlog", "expired key",
+    "kept event", "reported early",
     "start from a full backup",
 )  # fmt: skip
 # Each with the seed to try first. Any change of the coordinator may move it, which only costs time.
@@ -49,7 +50,7 @@ def test_every_request_and_situation_occurs():
     missing = {*map(str, DECLARATIONS), *SITUATIONS, *(f"queue {action}" for action in ACTIONS)}
     missing |= {f"settle {action}" for action in ("ack", "nack", "release", "extend")}
     for seed in range(SEEDS, 2 * SEEDS):
-        missing -= checked(seed).keys()
+        missing -= (+checked(seed)).keys()
         if not missing:
             break
     assert not missing

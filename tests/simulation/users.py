@@ -125,7 +125,7 @@ class Consumer(User):
         while await self.world.next_burst():
             if random.random() > diligence:
                 continue
-            items = await self._receive(max=random.choice((2, 10, 100)), wait_s=random.choice((0, 0, 0.1)))
+            items = await self.receive(max=random.choice((2, 10, 100)), wait_s=random.choice((0, 0, 0.1)))
             choice = random.random()
             if not items or choice < 0.05:
                 continue
@@ -139,10 +139,11 @@ class Consumer(User):
                 if "restarts" in self.world.faults and random.random() < 0.1:
                     self.world.ask_for_restart()  # before a checkpoint has the acknowledgement
 
-    async def _receive(self, **options):
-        self.queue.is_receiving, version = True, self.oracle.confirmed_version
+    async def receive(self, **options):
+        version = self.oracle.confirmed_version
+        self.queue.receiving_count += 1
         items = await retried(self.calls.queue_receive, self.queue.name, lease_s=LEASE_S, **options)
-        self.queue.is_receiving = False
+        self.queue.receiving_count -= 1
         self.queue.tested_since(version)
         return items
 
@@ -163,7 +164,7 @@ class Consumer(User):
 
     async def drain(self):
         while True:
-            while items := await self._receive(max=1_000):
+            while items := await self.receive(max=1_000):
                 await self._acknowledge(items)
             if not (await self.calls.queue_get(self.queue.name))["dead_letters"]:
                 return
