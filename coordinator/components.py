@@ -433,6 +433,7 @@ class Components:
             "durable_dropped": self.durable.outbox.dropped.total(),
             "queue_refused": self.durable.recorder.refused.total(),
             "not_remembered": sum(one["not_remembered"] for one in self.durable.memory.totals.values()),
+            "reported_early": sum(one["reported_early"] for one in self.durable.memory.totals.values()),
             "dead_letters": self.durable.outbox.died_count,
             "write_failures": self.store.health.write_failures + self.durable.health.write_failures,
             "no_room": self.resources.own_counters()["changes_without_room"],

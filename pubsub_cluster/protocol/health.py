@@ -19,6 +19,7 @@ INCIDENTS = {
     "durable_dropped": "durable notifications dropped",
     "queue_refused": "publications refused by a full queue",
     "not_remembered": "matches that queues could not remember at remembered_max, and will repeat",
+    "reported_early": "alarms reported before their time, at the quota pending_bytes or at remembered_max",
     "dead_letters": "new dead letters",
     "write_failures": "failed writes",
     "no_room": "changes refused because shared memory or the catalogue is full",

@@ -5,6 +5,7 @@ import random
 import pytest
 
 from pubsub_cluster.coordinator.queues.deduplication import memory
+from pubsub_cluster.protocol.health import health
 from tests.simulation.cluster import SimulatedCluster
 from tests.support.queue_items import drain
 
@@ -45,6 +46,8 @@ def test_an_alarm_beyond_the_quota_is_reported_at_once_and_then_remembered(clust
     figures = shop.queue_get("q")
     assert 9_100 < figures["pending_bytes"] <= QUOTA_BYTES < other.queue_get("q")["pending_bytes"]
     assert (figures["reported_early"], figures["not_remembered"]) == (2, 0)
+    cluster.advance(2)
+    assert "before their time" in str(health(cluster.client().status()).problems)
     assert cluster.client().quota("shop")["usage"]["pending_bytes"] == figures["pending_bytes"]
     shop.publish([*unpaid([3]), {"order": 4}, {"order": 0}, *unpaid([6])])
     assert told(shop) == [(4, "cleared")]
