@@ -1201,6 +1201,11 @@ export interface components {
             order_by?: string | null;
             owner_count: number | null;
             owner_prefix: string | null;
+            /**
+             * @description The size of the events that its alerts keep.
+             * @default 0
+             */
+            pending_bytes?: number;
             queued: number;
             queued_per_s: number;
             /** @description Publications refused because it was full. */
@@ -1208,6 +1213,11 @@ export interface components {
             /** @description Alerts: one for each key and subscription. */
             remembered: number;
             repeat: boolean;
+            /**
+             * @description Alarms that there was no room to keep pending.
+             * @default 0
+             */
+            reported_early?: number;
             size_bytes: number;
             /** @description Matches that were duplicates, or came during a cooldown. */
             suppressed: number;
@@ -1648,6 +1658,11 @@ export interface components {
             order_by?: string | null;
             owner_prefix: string | null;
             owners: string[] | null;
+            /**
+             * @description The size of the events that its alerts keep.
+             * @default 0
+             */
+            pending_bytes?: number;
             queued: number;
             queued_per_s: number;
             /** @description Publications refused because it was full. */
@@ -1655,6 +1670,11 @@ export interface components {
             /** @description Alerts: one for each key and subscription. */
             remembered: number;
             repeat: boolean;
+            /**
+             * @description Alarms that there was no room to keep pending.
+             * @default 0
+             */
+            reported_early?: number;
             size_bytes: number;
             /** @description Matches that were duplicates, or came during a cooldown. */
             suppressed: number;
@@ -2094,6 +2114,11 @@ export interface components {
             order_by?: string | null;
             owner_prefix: string | null;
             owners: string[] | null;
+            /**
+             * @description The size of the events that its alerts keep.
+             * @default 0
+             */
+            pending_bytes?: number;
             queued: number;
             queued_per_s: number;
             /** @description Publications refused because it was full. */
@@ -2101,6 +2126,11 @@ export interface components {
             /** @description Alerts: one for each key and subscription. */
             remembered: number;
             repeat: boolean;
+            /**
+             * @description Alarms that there was no room to keep pending.
+             * @default 0
+             */
+            reported_early?: number;
             /**
              * @description Of a new webhook. It cannot be shown again.
              * @default
