@@ -64,11 +64,11 @@ spec:
             readOnlyRootFilesystem: true
             capabilities:
               drop: [ALL]
-          startupProbe: # ten minutes, for a large catalogue
+          startupProbe: # an hour: an upgrade may compile a large catalogue again
             httpGet: { path: /readyz, port: http }
             periodSeconds: 2
             timeoutSeconds: 2
-            failureThreshold: 300
+            failureThreshold: 1800
           readinessProbe:
             httpGet: { path: /readyz, port: http }
             timeoutSeconds: 5
