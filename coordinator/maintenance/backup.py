@@ -41,7 +41,7 @@ from pubsub_cluster.coordinator.storage.sqlite_checks import (
     transaction,
     write_state,
 )
-from pubsub_cluster.coordinator.storage.sqlite_file import write_lock
+from pubsub_cluster.coordinator.storage.sqlite_file import COPY_FILE, write_lock
 from pubsub_cluster.coordinator.storage.statistics_file import PREFIX as STATISTICS_PREFIX
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.schema.extensions import is_extension
@@ -113,7 +113,9 @@ def _check_not_reserved(task: MaintenanceTask) -> None:
     prefixes = (RESTORE_FILE, STATISTICS_PREFIX, SETTINGS_FILE, ADMIN_LOG_FILE, "coordinator.log")
     is_own = path.name.startswith(prefixes) or path.suffix.startswith((".sqlite-", ".sock", ".json", ".key"))
     is_snapshot = path.parent == data_dir / SNAPSHOT_DIR and path.match(f"{SNAPSHOT_PATTERN}*")
-    if is_snapshot or ((is_own or path.name in (RESERVE_FILE, ERASED_FILE)) and path.parent == data_dir):
+    if is_snapshot or (
+        (is_own or path.name in (RESERVE_FILE, ERASED_FILE, COPY_FILE)) and path.parent == data_dir
+    ):
         raise StoreError(
             "the cluster uses this name for its own files",
             seen=task.path,

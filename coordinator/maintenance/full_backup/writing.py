@@ -29,6 +29,7 @@ from pubsub_cluster.coordinator.maintenance.full_backup.target import checked_ta
 from pubsub_cluster.coordinator.maintenance.scrub import ERASED_FILE
 from pubsub_cluster.coordinator.maintenance.task import MaintenanceTask
 from pubsub_cluster.coordinator.queues.store.outbox_store import OUTBOX_FILE
+from pubsub_cluster.coordinator.storage.admin_log import ADMIN_LOG_FILE
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE, check_change_log
 from pubsub_cluster.coordinator.storage.change_log_format import last_version
 from pubsub_cluster.coordinator.storage.log_compaction import live_changes
@@ -39,10 +40,12 @@ from pubsub_cluster.protocol.paths import sync_directory
 from pubsub_cluster.registry.index_cache import CACHE_FILE
 from pubsub_cluster.registry.snapshots import SNAPSHOT_DIR, SNAPSHOT_PATTERN
 from pubsub_cluster.shm.files.watermarks import MARKS_FILE, Marks, Watermarks, read_marks
+from pubsub_cluster.shm.segments.anonymous_file import anonymous_file
 from pubsub_cluster.system.fault_points import fault_point
 
 # A file comes before those that it refers to, which the cluster writes first.
 COPIED_PATTERNS = (
+    ADMIN_LOG_FILE,
     ACCOUNTS_FILE,
     SERVER_KEY_FILE,
     SETTINGS_FILE,
@@ -122,11 +125,22 @@ def _copy(task: MaintenanceTask, part: Path, room: Room) -> int:
 
 
 def _other_files(data_dir: Path) -> Iterator[tuple[str, IO[bytes]]]:
-    """Open the files. The cluster only ever replaces them whole, so they then stay as they are."""
+    """Open the files. The cluster replaces them whole, so they then stay as they are.
+
+    The admin log grows instead. It is read at once, or it would have requests whose changes the others lack.
+    """
     for pattern in COPIED_PATTERNS:
         for path in sorted(data_dir.glob(pattern)):
             with contextlib.suppress(FileNotFoundError):
-                yield str(path.relative_to(data_dir)), path.open("rb")
+                file = _read_now(path) if pattern == ADMIN_LOG_FILE else path.open("rb")
+                yield str(path.relative_to(data_dir)), file
+
+
+def _read_now(path: Path) -> IO[bytes]:
+    contents, file = path.read_bytes(), anonymous_file("requests")
+    file.write(contents)
+    file.seek(0)
+    return file
 
 
 def _write_marks(part: Path, marks: Marks) -> None:
