@@ -89,13 +89,13 @@ class Operator(User):
             Op.RESIZE, {"shards": self.random.randint(1, 2), "replicas": self.random.randint(1, 2)}
         )
 
-    def _epoch(self):
-        """This changes when results may be forgotten: a clock step ages them, and a backup lacks them."""
-        return len(self.world.history.offsets), self.oracle.seen["start from a full backup"]
+    def _step_count(self):
+        """A step of the clock ages requests, so that their results may be forgotten."""
+        return len(self.world.history.offsets)
 
     async def _resend(self, op, fields, undo, is_undone):
         """Make a request, undo its effect, and send it again, perhaps after a restart."""
-        epoch = self._epoch()
+        step_count = self._step_count()
         first = await self.session.finish(await self.session.send(op, fields))
         if first.error is None:
             await undo(first.reply.header)
@@ -107,7 +107,7 @@ class Operator(User):
             holds, error = again.error is None and await is_undone(again.reply.header), again.error
         else:
             holds, error = False, first.error
-        if epoch == self._epoch() and not isinstance(error, PASSING_ERRORS):
+        if step_count == self._step_count() and not isinstance(error, PASSING_ERRORS):
             require(holds, f"a resent {op.value} request has no second effect", fields, error)
 
     async def _resend_account(self):
@@ -119,13 +119,13 @@ class Operator(User):
         async def exists(_):
             return name in [one["name"] for one in await self.calls.account_list()]
 
-        epoch = self._epoch()
+        step_count = self._step_count()
         try:
             await add(None)
             await self._resend(Op.ACCOUNT, {"action": "revoke", "name": name}, add, exists)
         except PubSubError as error:
             require(
-                epoch != self._epoch(),
+                step_count != self._step_count(),
                 "a resent account request has no second effect",
                 error,
             )

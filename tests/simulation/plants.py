@@ -56,4 +56,34 @@ PLANTS = {
     "kept-event-deleted": Plant(
         f"{QUEUES}.deduplication.digested", "StaleAlerts.is_needed", " | (alerts.alarm == UPDATED)", ""
     ),
+    # These are at or beside statements that were drawn at random. The seeds do not notice all of them.
+    "edited-alert-kept": Plant("alerts.decision", "decide", "state[line.is_edited] = 0", "pass"),
+    "due-when-indexed": Plant(
+        f"{QUEUES}.consuming.consumers", "Consumers._index_ahead", "-math.inf", "math.inf"
+    ),
+    "short-page-of-keys": Plant(
+        f"{QUEUES}.store.state.reading", "read_page", "LISTED_KEYS", "LISTED_KEYS - 1"
+    ),
+    "failed-record-confirmed": Plant(
+        f"{QUEUES}.recording.recorder",
+        "Recorder.on_record",
+        "self.on_kept(number, error)",
+        "self.on_kept(number, None)",
+    ),
+    "uncommitted-chunks-read": Plant(
+        f"{QUEUES}.store.chunk_cache", "chunks_since", "not share.record.is_committed", "False"
+    ),
+    "digest-never-split": Plant(
+        f"{QUEUES}.backlog.leases", "Leases._take", "self._last_whole_attempt()", "math.inf"
+    ),
+    "newest-not-moved": Plant(
+        f"{QUEUES}.store.outbox_store", "_write_alerts", "newest_rows.move(connection, job)", "pass"
+    ),
+    "thinned-before-checkpoint": Plant(
+        f"{QUEUES}.consuming.scrubbing", "thin_all", "yield from checkpoint()  # or", "pass  # or"
+    ),
+    "any-time-separator": Plant("alerts.ordering", "_time_us", 'value[10:11] not in ("T", " ", "")', "False"),
+    "skip-does-nothing": Plant(
+        f"{QUEUES}.consuming.searches", "Search._visit", '!= "waiting"', '== "discard"'
+    ),
 }

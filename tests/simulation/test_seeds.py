@@ -24,12 +24,13 @@ SITUATIONS = (
 )  # fmt: skip
 # Each with the seed to try first. Any change of the coordinator may move it, which only costs time.
 NOTICED = {
-    "hold-in-milliseconds": 0,
-    "delay-ignored": 15,
+    "hold-in-milliseconds": 5,
+    "delay-ignored": 40,
     "expired-keys-kept": 0,
-    "no-final-checkpoint": 1,
-    "failed-checkpoint-forgotten": 4,
-    "newest-kept-after-failure": 6,
+    "no-final-checkpoint": 16,
+    "failed-checkpoint-forgotten": 5,
+    "newest-kept-after-failure": 25,
+    "kept-event-deleted": 5,
 }
 
 

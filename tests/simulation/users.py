@@ -286,11 +286,17 @@ class Steward(User):
         return {item.sequence for item in items if not queue.find(item).absences}
 
     async def _skip(self, queue):
-        items = await self.calls.queue_waiting(queue.name, max=3)
+        life, items = self.oracle.life, await self.calls.queue_waiting(queue.name, max=3)
         for item in items:
             queue.find(item).is_disturbed = True
         with queue.deliveries.ending_delays():
             await self.calls.queue_skip(queue.name, items)
+        if items:
+            waiting = {item.sequence for item in await self.calls.queue_waiting(queue.name, max=3)}
+            left = [item for item in items if item.sequence in waiting]
+            # The recovery replays dead letters, and a crash may undo the acknowledgement of one of them.
+            is_comparable = life == self.oracle.life and self.world.has_faults
+            require(not (left and is_comparable), "skipped notifications do not wait", queue, left)
 
     async def _tend_dead_letters(self, queue):
         purged = [queue.find(item) for item in await self.calls.queue_dead_letters(queue.name, max=2)]
