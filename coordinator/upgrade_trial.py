@@ -1,7 +1,7 @@
 """Loads the rules of an earlier release's data directory on trial, before anything in it is converted.
 
 Opening the change log and the outbox converts them, after which that release refuses them. So what can refuse
-a start for the stored rules is tried first, read-only. The result becomes a snapshot, and the real recovery
+a start is tried first, read-only. The result becomes a snapshot, and the real recovery
 need not compile the rules again.
 """
 
@@ -26,6 +26,7 @@ from pubsub_cluster.coordinator.storage import change_log_format
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog, check_change_log
 from pubsub_cluster.coordinator.storage.schema_store import with_stored_schema
 from pubsub_cluster.coordinator.subscriptions.engine_support import check_stored, limits_of, reader_of
+from pubsub_cluster.coordinator.transport.sockets import check_bindable
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.registry.snapshots import Snapshot, SnapshotInfo, newest_snapshot, write_snapshot
 from pubsub_cluster.shm.catalogue import CatalogueWriter
@@ -73,6 +74,8 @@ def try_upgrade(resources: Resources) -> Snapshot | None:
     with file.peeking() as connection:
         if not (converts or change_log_format.is_of_earlier_format(connection)):
             return None
+        if config.listen is not None:  # the HTTP port is bound already
+            check_bindable(config.listen)
         if not (version := change_log_format.stored_end(connection)[0]):
             return None
         stored = _Log(connection, file.path, change_log_format.unprepared_state(connection), version)

@@ -1,8 +1,9 @@
-"""A start that is refused for the stored rules converts nothing, and a long one shows that it advances."""
+"""A start that is refused converts nothing, and a long one shows that it advances."""
 
 import logging
 import os
 import shutil
+import socket
 from contextlib import closing, nullcontext
 from io import BytesIO, TextIOWrapper
 from types import SimpleNamespace
@@ -55,6 +56,14 @@ def test_a_refused_start_changes_no_file(data_dir, refusal, with_snapshot):
     before = contents(data_dir)
     with pytest.raises(StartError):
         Coordinator(ClusterConfig(data_dir, pin=False, **REFUSALS[refusal])).parts.close()
+    assert contents(data_dir) == before
+
+
+def test_a_start_on_a_busy_port_changes_no_file(data_dir):
+    before = contents(data_dir)
+    with socket.create_server(("127.0.0.1", 0)) as busy, pytest.raises(StartError, match="bound"):
+        listen = f"tcp://127.0.0.1:{busy.getsockname()[1]}"
+        Coordinator(ClusterConfig(data_dir, pin=False, listen=listen)).parts.close()
     assert contents(data_dir) == before
 
 
