@@ -43,6 +43,7 @@ from pubsub_cluster.coordinator.identities import SubscriptionIdentities
 from pubsub_cluster.coordinator.incidents import Incidents
 from pubsub_cluster.coordinator.index_announcer import IndexAnnouncer
 from pubsub_cluster.coordinator.maintenance.backup import finish_restore
+from pubsub_cluster.coordinator.maintenance.full_backup.marker import take_into_use
 from pubsub_cluster.coordinator.maintenance.jobs import Job, MaintenanceService, report_restore
 from pubsub_cluster.coordinator.maintenance.layout_import import open_store
 from pubsub_cluster.coordinator.maintenance.scrub import ScrubSchedule
@@ -127,7 +128,8 @@ class Components:
 
     def _open(self, transports: Transports) -> None:
         resources = self.resources
-        tried = try_upgrade(resources)  # first: the next steps convert the files
+        take_into_use(resources.data_dir)
+        tried = try_upgrade(resources)  # now: the next steps convert the files
         self.access = AccessControl(Accounts(resources.data_dir))
         self.admin_log = AdminLog(resources.data_dir)
         had_log = (resources.data_dir / STORE_FILE).exists()  # a new one may get a layout folder's changes

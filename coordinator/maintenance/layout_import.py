@@ -23,7 +23,6 @@ import orjson
 from pubsub_cluster.base.errors import PubSubError, StartError, StoreError
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.maintenance.backup import replace_changes
-from pubsub_cluster.coordinator.maintenance.full_backup.marker import take_into_use
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
@@ -56,9 +55,8 @@ def open_store(config: ClusterConfig, data_dir: Path) -> ChangeLog:
     StoreError
         The log or the folder is unusable; the log is unchanged.
     StartError
-        The data directory is an incomplete backup or not empty, or the folder conflicts with the settings.
+        The data directory is not empty, or the folder conflicts with the settings.
     """
-    take_into_use(data_dir)
     store = ChangeLog(data_dir, config.durability)
     if config.layout is None:
         return store

@@ -120,6 +120,7 @@ def test_a_copy_of_it_that_lacks_the_log_does_not_start(cluster, backup):
 def test_an_incomplete_one_does_not_start(cluster):
     cluster.stop()
     (cluster.data_dir / "incomplete").touch()
+    (cluster.data_dir / "outbox.sqlite").write_bytes(b"half a copy")
     with pytest.raises(StartError, match="incomplete backup"):
         cluster.start()
 

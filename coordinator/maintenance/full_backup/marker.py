@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import logging
 import time
 from pathlib import Path
@@ -10,6 +9,7 @@ from pathlib import Path
 import msgspec
 
 from pubsub_cluster.base.errors import StartError, StoreError
+from pubsub_cluster.protocol.paths import sync_directory
 from pubsub_cluster.shm.files.checked_json import decode_checked, encode_checked
 from pubsub_cluster.shm.files.packed_file import write_atomically
 
@@ -52,8 +52,12 @@ def take_into_use(data_dir: Path) -> None:
             "starting from a backup of %s: what came later is lost, and what was delivered later may repeat",
             time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(marker.taken_at)),
         )
-        with contextlib.suppress(OSError):  # the lock file also shows that it is in use
+        try:
             (data_dir / MARKER_FILE).unlink()
+            sync_directory(data_dir)
+        except OSError as error:  # with the marker, a later backup would replace this directory
+            remedy = "Make the directory writable for the cluster's user."
+            raise StartError("the backup cannot be used", seen=str(error), remedy=remedy) from error
 
 
 def check_not_full_backup(path: Path) -> None:

@@ -22,7 +22,7 @@ from pubsub_cluster.coordinator.maintenance.full_backup.marker import (
 from pubsub_cluster.protocol.paths import LOCK_FILE, sync_directory
 from pubsub_cluster.shm.files.packed_file import PART_SUFFIX
 from pubsub_cluster.system.fault_points import fault_point
-from pubsub_cluster.system.file_lock import file_lock
+from pubsub_cluster.system.file_lock import file_lock, try_lock
 
 PREVIOUS_SUFFIX, LOCK_SUFFIX = f"{PART_SUFFIX}-previous", f"{PART_SUFFIX}-lock"
 LOCK_WAIT_S = 1.0  # for a killed process to end
@@ -81,7 +81,7 @@ def _check_replaceable(path: Path) -> None:
     is_directory = path.is_dir() and not path.is_symlink()
     if is_directory and not os.listdir(path):
         return
-    if is_directory and (path / LOCK_FILE).exists():
+    if is_directory and _has_been_started(path):
         remedy = "It may have newer data. Choose another path, or remove the directory."
         raise _refusal("a cluster runs on this directory, or has run on it", path, remedy)
     if not is_directory or (marker := read_marker(path)) is None:
@@ -90,9 +90,18 @@ def _check_replaceable(path: Path) -> None:
     for found in path.rglob("*"):
         name = str(found.relative_to(path))
         # A look with sqlite3 can leave these two behind.
-        if name.removesuffix("-wal").removesuffix("-shm") not in (*marker.files, MARKER_FILE):
+        if name.removesuffix("-wal").removesuffix("-shm") not in (*marker.files, MARKER_FILE, LOCK_FILE):
             remedy = "Move that file away, or choose another path."
             raise _refusal("the previous backup has a file that does not belong to it", found, remedy)
+
+
+def _has_been_started(directory: Path) -> bool:
+    """A start removes the marker. Commands that only look at the accounts leave the lock file too."""
+    try:
+        with (directory / LOCK_FILE).open("rb") as lock:
+            return not (try_lock(lock.fileno()) and (directory / MARKER_FILE).exists())
+    except FileNotFoundError:
+        return False
 
 
 def _refusal(condition: str, path: Path, remedy: str) -> StoreError:

@@ -1,5 +1,6 @@
 """What a full backup may replace, what a kill or a full disk leaves, and the log that grows meanwhile."""
 
+import asyncio
 import contextlib
 import errno
 import os
@@ -12,6 +13,7 @@ from types import SimpleNamespace
 import pytest
 
 from pubsub_cluster.base.errors import StartError, StoreError
+from pubsub_cluster.cli.cluster.accounts_offline import OfflineAccounts
 from pubsub_cluster.coordinator.maintenance.damage import find_damage
 from pubsub_cluster.coordinator.maintenance.full_backup import live_database, target
 from pubsub_cluster.coordinator.maintenance.full_backup.live_database import LiveDatabase
@@ -20,7 +22,7 @@ from pubsub_cluster.coordinator.maintenance.full_backup.room import Room
 from pubsub_cluster.coordinator.maintenance.full_backup.writing import write_full_backup
 from pubsub_cluster.coordinator.queues.store.outbox_store import OutboxStore
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog
-from pubsub_cluster.system.file_lock import file_lock
+from pubsub_cluster.system.file_lock import file_lock, try_lock
 
 MIB = 1 << 20
 
@@ -98,7 +100,6 @@ def test_a_kill_at_any_step_leaves_a_complete_backup(data_dir, path, monkeypatch
     ("name", "condition"),
     [
         ("full/notes.txt", "does not belong to it"),
-        ("full/owner.lock", "has run on it"),
         ("full.part/notes.txt", "is not a full backup"),
         ("full.part-previous/notes.txt", "is not a full backup"),
     ],
@@ -144,10 +145,18 @@ def test_a_link_to_an_empty_directory_stays_a_link(data_dir, path):
 
 def test_a_cluster_that_starts_on_the_previous_backup_meanwhile_keeps_it(data_dir, path, monkeypatch):
     back_up(data_dir, path)
-    monkeypatch.setattr(Room, "check_during", lambda *_: (path / "owner.lock").touch())
-    with pytest.raises(StoreError, match="has run on it"):
-        back_up(data_dir, path)
+    with (path / "owner.lock").open("wb") as lock:
+        monkeypatch.setattr(Room, "check_during", lambda *_: try_lock(lock.fileno()))
+        with pytest.raises(StoreError, match="has run on it"):
+            back_up(data_dir, path)
     assert os.listdir(path.parent) == ["full"] and (path / "owner.lock").exists()
+
+
+def test_a_look_at_the_accounts_of_a_backup_does_not_stop_the_next(data_dir, path):
+    back_up(data_dir, path)
+    assert asyncio.run(OfflineAccounts(path).account_list()) == []
+    back_up(data_dir, path)
+    assert is_complete(path) and not (path / "owner.lock").exists()
 
 
 def test_without_room_the_previous_backup_stays(data_dir, path, monkeypatch):
