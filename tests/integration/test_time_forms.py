@@ -9,6 +9,8 @@ import numpy as np
 import pytest
 
 from pubsub_cluster.alerts.ordering import positions_of
+from pubsub_cluster.coordinator.queues.backlog import queues
+from pubsub_cluster.coordinator.queues.deduplication import lateness
 from tests.simulation.cluster import SimulatedCluster
 from tests.support.queue_items import drain
 
@@ -84,3 +86,20 @@ def test_a_spark_task_ignores_the_same_events_and_sorts_those_of_several_partiti
     assert sorted(found) == counted
     everything = [one for batch in batches for one in batch]
     assert sorted(counting(everything, nothing, list(range(40)))[0]) == list(range(40))
+
+
+@pytest.mark.parametrize("has_other_event", [False, True])
+def test_a_time_that_0_4_0_stored_counts_for_other_forms(has_other_event):
+    with SimulatedCluster(has_tuner=False, workers=1) as cluster:
+        client, now_s = cluster.client(), int(time.time())
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(queues, "MARKED_ORDER", "")
+            patch.setattr(lateness, "_forms_in", lambda *_: [])
+            client.queue_put("q", key="door", order_by="time")
+            client.publish({"door": 1, "time": now_s})
+            cluster.stop()
+        cluster.start()
+        if has_other_event:
+            client.publish({"door": 2, "time": FORMS[0](now_s)})
+        client.publish({"door": 1, "time": FORMS[0](now_s - 60)})
+        assert client.queue_get("q")["late"] == 1

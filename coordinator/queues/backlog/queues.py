@@ -24,6 +24,8 @@ NO_ACCOUNT = ""
 """Recorded as the account of the cluster's owner, and of a client of an open TCP port."""
 NO_SECRET = "restored without its secret and header values; first rotate the secret and set the headers"
 """Why a webhook from a backup without credentials is suspended."""
+MARKED_ORDER = "m"
+"""Begins an `order_token` unless 0.4.0 made it, which did not store in which forms the times have come."""
 _Key = TypeVar("_Key")
 
 
@@ -102,7 +104,7 @@ class Definition(msgspec.Struct, frozen=True):
                 for one in others
                 if (one.settings.key, one.settings.order_by) == (settings.key, settings.order_by)
             )
-            token = next((one.order_token for one in alike), None) or secrets.token_hex(8)
+            token = next((one.order_token for one in alike), None) or MARKED_ORDER + secrets.token_hex(8)
         is_indexed = settings.notify_cleared and (before is None or before.has_indexed_alarms)
         return msgspec.structs.replace(self, order_token=token, has_indexed_alarms=is_indexed)
 

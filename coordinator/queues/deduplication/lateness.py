@@ -98,7 +98,8 @@ def find_lateness(
         until_s = min(seconds_of(now_us) + ttl_s, SECONDS_MAX)
         ranks.append(entries_of(names[has_counted], after[has_counted], until_s))
         if forms and has_counted.any():
-            ranks[-1] += entries_of(_form_names(order, forms), np.zeros(len(forms), np.int64), until_s)
+            marks = _form_names(order, sorted(order.forms))
+            ranks[-1] += entries_of(marks, np.zeros(len(marks), np.int64), until_s)
         counts["late"] = int(is_late.sum())
         figures += [(name, queue, count) for name, count in counts.items() if count for queue in order.queues]
         if counts["late"]:
@@ -130,9 +131,18 @@ def _late_in_other_forms(
     order: Order, forms: list[int], keys: U8, scale: U8, rank: I8, newest: NewestRanks, now_s: int
 ) -> Steps[Mask]:
     """Compare times across their forms. Most queues only ever see one, and then this reads nothing."""
-    if not (seen := order.forms):
+    seen = order.forms
+    if is_first := not seen:
         stored = yield from newest.find(_form_names(order, TIME_SCALES), now_s)
         seen.update(compress(TIME_SCALES, (stored != NO_RANK).tolist()))
+    if not order.is_marked:
+        # Forms from before the marks show in the first events after a start, and in keys that change theirs.
+        names, at = np.unique(_names(order, keys, scale), return_index=True)
+        own = yield from newest.find(names, now_s)
+        probed = distinct(keys[at] if is_first else keys[at[own == NO_RANK]])
+        scales = np.array([one for one in TIME_SCALES if one not in seen], np.uint64).repeat(len(probed))
+        stored = yield from newest.find(_names(order, np.resize(probed, len(scales)), scales), now_s)
+        seen.update(scales[times_s(scales, stored) != NO_RANK].tolist())
     seen.update(forms)
     if len(seen) == 1:
         return np.zeros(len(keys), np.bool_)

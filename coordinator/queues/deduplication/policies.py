@@ -11,7 +11,7 @@ from pubsub_cluster.alerts.columns import NO_KEY
 from pubsub_cluster.alerts.policies import Policies
 from pubsub_cluster.base.arrays import U8
 from pubsub_cluster.base.grouping import mixed
-from pubsub_cluster.coordinator.queues.backlog.queues import Queue
+from pubsub_cluster.coordinator.queues.backlog.queues import MARKED_ORDER, Queue
 from pubsub_cluster.coordinator.queues.store.state.schema import Totals, stable_hash
 from pubsub_cluster.protocol.queues import Key
 
@@ -38,6 +38,7 @@ class Order(NamedTuple):
     salt: np.uint64
     queues: list[int]
     forms: set[int]  # the scales in which it has had times; empty until `lateness` has read that
+    is_marked: bool  # see `MARKED_ORDER`
 
 
 class QueuePolicies(Policies):
@@ -67,5 +68,6 @@ class QueuePolicies(Policies):
             own[at].queues.append(queue.number)
             if (settings := queue.defined.settings).key is not None and settings.order_by is not None:
                 self.order[slot] = salt = stable_hash(totals.secret, queue.tenant, queue.defined.order_token)
-                order = Order(settings.key, settings.order_by, np.uint64(salt), [], set())
+                is_marked = queue.defined.order_token.startswith(MARKED_ORDER)
+                order = Order(settings.key, settings.order_by, np.uint64(salt), [], set(), is_marked)
                 self.orders.setdefault(queue.tenant, {}).setdefault(salt, order).queues.append(queue.number)
