@@ -36,6 +36,7 @@ from pubsub_cluster.coordinator.queues.consuming.consumers import Consumers
 from pubsub_cluster.coordinator.queues.consuming.scrubbing import thin_all
 from pubsub_cluster.coordinator.queues.consuming.sender import DurableSender
 from pubsub_cluster.coordinator.queues.deduplication.expiry import Expiry, RemovedTest
+from pubsub_cluster.coordinator.queues.deduplication.kept_updates import KeptUpdates
 from pubsub_cluster.coordinator.queues.deduplication.memory import Memory
 from pubsub_cluster.coordinator.queues.deduplication.newest import NewestRanks
 from pubsub_cluster.coordinator.queues.deduplication.origins import Origins
@@ -171,6 +172,7 @@ class DurableService:
         self.outbox.pending_bytes_of = self.memory.pending_bytes
         retest = None if rules is None else Retest(rules, self.memory, runner)
         self.consumers: Consumers = Consumers(self.outbox, self.cache, runner, reply or send, retest)
+        self.consumers.on_acknowledged = KeptUpdates(self.memory, runner).note_settled
         self.memory.restore(restored)
         for queue in self.outbox.queues:
             if queue.definition is not None and queue.shares:

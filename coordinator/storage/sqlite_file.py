@@ -249,6 +249,8 @@ class SqliteFile:
                 remedy = self._damage_remedy
             elif verb == "written":
                 remedy = "The write was not acknowledged. Free disk space or restore the file, then retry."
+            elif verb == "rewritten":
+                remedy = "If the disk is full, free some space. Then scrub again. No data was modified."
             else:
                 remedy = "Free disk space, or restore the file. Committed data was not modified."
             raise StoreError(

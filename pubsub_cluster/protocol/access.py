@@ -21,7 +21,7 @@ QUOTAS = {
     "event_rate": "published events per second",
     "durable_backlog": "unacknowledged durable notifications",
     "durable_bytes": "bytes of unacknowledged durable notifications",
-    "pending_bytes": "bytes of the events that pending alarms keep",
+    "pending_bytes": "bytes of the events that pending alarms and keyed digests keep",
 }
 
 

@@ -4,7 +4,8 @@ import random
 
 import pytest
 
-from pubsub_cluster.coordinator.queues.deduplication import memory
+from pubsub_cluster.coordinator.queues.deduplication import kept_updates, memory
+from pubsub_cluster.coordinator.queues.recording.storm import buckets
 from pubsub_cluster.protocol.health import health
 from tests.simulation.cluster import SimulatedCluster
 from tests.support.queue_items import drain
@@ -88,3 +89,29 @@ def test_the_quota_holds_and_each_lasting_match_is_reported_once(cluster, seed):
         found = sorted(one.event["order"] for one in drain(shop, name) for _ in one.ids)
         assert found == sorted([*range(40), *range(21, 40)])
     assert not cluster.client().quota("shop")["usage"]["pending_bytes"]
+
+
+def test_a_digest_s_kept_events_leave_the_quota_when_it_is_acknowledged(cluster):
+    cluster.patch.setattr(kept_updates, "STEP_ROWS", 2)
+    shop = cluster.client(tenant="shop")
+    shop.queue_put("daily", key="order", digest_s=1)
+    shop.subscribe("paid = false")
+    shop.publish(unpaid(range(7), 1))
+    items = shop.queue_receive("daily", wait_s=5)
+    shop.publish(unpaid(range(7), 1_000))
+    sizes = [shop.queue_get("daily")["pending_bytes"] // 1_000]
+    for some in (items[:5], items[5:]):
+        shop.queue_ack("daily", some)
+        cluster.advance(1)
+        sizes.append(shop.queue_get("daily")["pending_bytes"] // 1_000)
+    assert sizes == [7, 2, 0] and shop.queue_get("daily")["remembered"] == 7
+
+
+def test_the_steps_of_a_storm_do_not_each_count_one_replaced_event_as_freed(cluster):
+    shop = shop_with(cluster)
+    shop.subscribe_many({"expr": "paid = false"} for _ in range(40))
+    shop.publish(unpaid([1]))
+    cluster.patch.setattr(memory, "AT_ONCE_ALERTS_MAX", 0)
+    cluster.patch.setattr(buckets, "STEP_MATCHES", 8)
+    shop.publish(unpaid([1], 2_900))
+    assert 0 < shop.queue_get("q")["pending_bytes"] <= QUOTA_BYTES

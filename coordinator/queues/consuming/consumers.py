@@ -140,6 +140,7 @@ class Consumers:
         self._ready: dict[Consumed, None] = {}
         self._reading: dict[Consumed, None] = {}
         self.paused_tenants: set[str] = set()  # their keyed digests have outdated notifications
+        self.on_acknowledged: Callable[[Queue], None] = lambda _: None
         self.removed_totals: dict[str, Counter[str]] = defaultdict(Counter)  # of deleted queues, by tenant
 
     @property
@@ -209,6 +210,7 @@ class Consumers:
                 leased_count, open_count = leases.ack(number, sequences, now_s)
                 settled += leased_count
                 consumed.acknowledged.add(open_count, now_s)
+                self.on_acknowledged(queue)
             elif fields.action == "extend":
                 settled += leases.extend(number, sequences, now_s + fields.lease_s)
             else:

@@ -13,10 +13,10 @@ from functools import partial
 
 import numpy as np
 
-from pubsub_cluster.alerts.columns import NO_ALARM, UPDATED, Alerts, Mask
+from pubsub_cluster.alerts.columns import Alerts, Mask
 from pubsub_cluster.base.arrays import U4
 from pubsub_cluster.base.errors import StoreError
-from pubsub_cluster.base.grouping import distinct, is_among
+from pubsub_cluster.coordinator.queues.deduplication.kept_updates import without_updates
 from pubsub_cluster.coordinator.queues.deduplication.memory import Memory
 from pubsub_cluster.coordinator.queues.store.state.jobs import Read
 from pubsub_cluster.coordinator.runner import Line, Runner
@@ -94,18 +94,11 @@ class Expiry:
             rows, pause_s = TIGHT_PAGE_ROWS if self._is_disk_full() else PAGE_ROWS, PAUSE_S
             with contextlib.suppress(*retried):
                 page = yield from table.read(Read(None, PAGE_SIZE_BYTES, after, rows))
-                yield from table.trim(page, partial(self._is_needed, is_removed), self._without_updates)
+                yield from table.trim(
+                    page, partial(self._is_needed, is_removed), partial(without_updates, self._memory)
+                )
                 after, pause_s = page.following, PAGE_PAUSE_S
             yield pause_s
-
-    def _without_updates(self, alerts: Alerts) -> Alerts:
-        """Drop the later event from each row of alerts whose notifications are all settled."""
-        if not len(at := (alerts.alarm == UPDATED).nonzero()[0]):
-            return alerts
-        own, is_kept = (alerts.queue[at], alerts.sequence[at]), np.ones(alerts.size, np.bool_)
-        is_kept[at] = self._memory.is_waiting(*own) | self._memory.is_unsettled(*own)
-        is_kept = is_among(alerts.key, distinct(alerts.key[is_kept]))
-        return alerts._replace(alarm=np.where(is_kept, alerts.alarm, np.int8(NO_ALARM)))
 
     def _is_needed(self, is_removed: RemovedTest, alerts: Alerts) -> Mask:
         policies, now = self._memory.policies, self._memory.now()

@@ -32,6 +32,7 @@ class PendingRoom:
         self.tenant = tenant
         self._quota_bytes, self._used_bytes = quota_bytes, used_bytes
         self.growth_bytes = 0
+        self._freed: set[tuple[int, int]] = set()
         self.early_counts: Counter[int] = Counter()
 
     @property
@@ -51,7 +52,10 @@ class PendingRoom:
             return is_excess
         had_event, keeps = before.has_event(), after.has_event()
         is_replaced = decision.noted != NO_OFFER
-        self.growth_bytes -= sum(_sizes(before, had_event).values())
+        for (key, note), size_bytes in _sizes(before, had_event).items():
+            # Several steps of a storm may replace the alerts of one row, which has their note only once.
+            self.growth_bytes -= 0 if (key, hash(note)) in self._freed else size_bytes
+            self._freed.add((key, hash(note)))
         self.growth_bytes += sum(_sizes(after, keeps & ~is_replaced).values())
         keeps &= is_replaced
         refused = set[_Group]()

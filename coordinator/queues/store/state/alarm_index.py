@@ -1,7 +1,7 @@
 """The table ``alarms``, which finds the rows of ``alerts`` that have a queue's open or pending alarms.
 
-Its entries follow from the rows, and change with them. The *place* of open alarms is their key. That of
-pending ones is when their wait began, and not when it ends, so a change of the settings changes no entry.
+Its entries follow from the rows, and change with them. The *place* of pending alarms is when their wait
+began, and not when it ends, so a change of the settings changes no entry. That of others is their key.
 A damaged row leaves its entries behind, so only those of existing rows count.
 """
 
@@ -36,7 +36,7 @@ def entries_of(numbers: Sequence[int], packs: Packs) -> list[Entry]:
     """Return the entries of some rows."""
     keys = signed(packs.keys)
     return [
-        (queue, alarm, keys[at] if alarm == OPEN else began, numbers[at])
+        (queue, alarm, began if alarm in (HELD, COOLING) else keys[at], numbers[at])
         for at, queue, alarm, began in alarms_of(packs.values)
     ]
 

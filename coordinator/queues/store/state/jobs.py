@@ -9,6 +9,7 @@ from typing import NamedTuple, TypeAlias
 
 import msgspec
 
+from pubsub_cluster.alerts.columns import OPEN
 from pubsub_cluster.alerts.packing import Packs
 
 WITHDRAWAL_SIZE_BYTES = 16
@@ -179,7 +180,7 @@ class Read:
     due : Ranges
         Read the rows with these timers instead, and `Page.waits` of their queue.
     open_from : (int or None, int) or None
-        Find `Page.open_keys`: a queue's, or those of all rows, from a signed key on.
+        Find `Page.open_keys`: a queue's with `open_alarm`, or those of all rows, from a signed key on.
     ranked : sequence of int
         Find `Page.ranks` for these signed keys.
     """
@@ -191,5 +192,6 @@ class Read:
     list_from: int | None = None
     due: Ranges = ()
     open_from: tuple[int | None, int] | None = None
+    open_alarm: int = OPEN
     ranked: Sequence[int] = ()
     page: Page = field(default_factory=Page)

@@ -48,7 +48,7 @@ def read_page(connection: sqlite3.Connection, job: Read, totals: Totals) -> Page
         if job.ranked:
             page.ranks = newest_rows.read(connection, job.ranked)
         if job.open_from is not None:
-            page.open_keys = _list_keys(connection, *job.open_from, job.row_count_max, totals)
+            page.open_keys = _list_keys(connection, *job.open_from, job.row_count_max, totals, job.open_alarm)
         if job.list_from is not None:
             page.listed = _list_keys(connection, None, job.list_from, LISTED_KEYS, totals)
     except SQLITE_ERRORS as error:
@@ -59,13 +59,18 @@ def read_page(connection: sqlite3.Connection, job: Read, totals: Totals) -> Page
 
 
 def _list_keys(
-    connection: sqlite3.Connection, queue: int | None, first: int, count: int, totals: Totals
+    connection: sqlite3.Connection,
+    queue: int | None,
+    first: int,
+    count: int,
+    totals: Totals,
+    alarm: int = OPEN,
 ) -> list[int]:
     if queue is None:
         query = f"SELECT {integers('key')} FROM (SELECT key FROM alerts WHERE key >= ? ORDER BY key LIMIT ?)"
         keys = decode_integers(connection.execute(query, (first, count)).fetchone()[0])
     else:
-        keys = alarm_index.select(connection, "place", [(queue, OPEN, first, INT64_MAX)], count, totals)
+        keys = alarm_index.select(connection, "place", [(queue, alarm, first, INT64_MAX)], count, totals)
     if [first, *keys] != sorted([first, *keys]):
         raise DamagedError("the index of the alert state is out of order")
     return keys
