@@ -20,7 +20,7 @@ HARNESS = {
     "local_session": f"{PACKAGE}.pipeline.spark.session",
 }
 """Internal, but only the way in which tests run the commands and start Spark."""
-_SIMULATED = ("backend", "children", "clock", "cluster", "disk", "maintenance", "network")
+_SIMULATED = ("backend", "children", "clock", "cluster", "disk", "limits", "maintenance", "network")
 OF_TODAY = ("tests/conftest.py", "tests/pipeline/folders.py", "tests/support/layout_folders.py")
 OF_TODAY += tuple(f"tests/simulation/{name}.py" for name in _SIMULATED)
 """They need today's internals: to find leftovers, write a layout folder without Spark, and simulate."""
