@@ -52,12 +52,14 @@ def test_released_code_pages_are_reloaded_on_use() -> None:
 def test_releasing_memory_leaves_no_reference_cycles(request):
     """The coordinator calls it after every build, and seldom runs a full collection."""
     release_memory()
-    gc.collect()
     gc.disable()
     request.addfinalizer(gc.enable)
-    for _ in range(100):
-        release_memory()
-    assert gc.collect() < 100
+    counts = []
+    for _ in range(5):  # what earlier tests have left can take several collections; its own would recur
+        for _ in range(100):
+            release_memory()
+        counts.append(gc.collect())
+    assert min(counts) < 100
 
 
 THREAD_WORKS = """
