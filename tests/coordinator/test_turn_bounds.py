@@ -14,7 +14,7 @@ from pubsub_cluster.client.following import changed_ids
 from pubsub_cluster.coordinator import identities
 from pubsub_cluster.coordinator.handlers import describe, search
 from pubsub_cluster.coordinator.queues.backlog import dead_letters, lanes, outbox
-from pubsub_cluster.coordinator.queues.consuming import consumers, erasure, gathering, searches
+from pubsub_cluster.coordinator.queues.consuming import consumers, erasure, gathering, scrubbing, searches
 from pubsub_cluster.coordinator.queues.deduplication import expiry, memory, open_alarms, table, timers
 from pubsub_cluster.coordinator.queues.recording.storm import buckets, deduplication, writer
 from pubsub_cluster.coordinator.queues.routing import intake
@@ -40,7 +40,8 @@ STEPS = {
     memory: ["AT_ONCE_ALERTS_MAX"],
     expiry: ["PAGE_ROWS"],
     table: ["READ_KEYS"],
-    erasure: ["CHECKPOINT_CHUNKS", "STEP_ROWS"],
+    erasure: ["STEP_ROWS", "STEP_STRETCHES"],
+    scrubbing: ["CHECKPOINT_CHUNKS"],
     timers: ["PAGE_ROWS"],
     open_alarms: ["STEP_ROWS"],
     deduplication: ["STEP_WITHDRAWALS"],

@@ -9,6 +9,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
+import msgspec
 import pytest
 
 from pubsub_cluster.base.errors import ProtocolError
@@ -55,7 +56,8 @@ def test_task_that_cannot_start_fails_alone(
         store.path.unlink()
         monkeypatch.setattr(service, "_task", lambda job: store.stored_schema())
     else:
-        monkeypatch.setattr(service, "_task", lambda job: {})
+        task = msgspec.defstruct("Task", [("progress_fd", None)])(None)
+        monkeypatch.setattr(service, "_task", lambda job: task)
         monkeypatch.setattr(subprocess, "Popen", no_more_processes)
     job = service.submit("backup", "r1", "/a/file")
     service.tick(1.0)
