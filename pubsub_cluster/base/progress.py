@@ -1,4 +1,4 @@
-"""Progress of the long steps of a start: lines for the log, and signs of life for whoever waits for it."""
+"""Progress of the long steps of a start: lines for the log, and signs of life for the waiting process."""
 
 from __future__ import annotations
 
