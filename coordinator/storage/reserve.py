@@ -33,6 +33,7 @@ class Reserve:
 
     def __init__(self, data_dir: Path) -> None:
         self.path = data_dir / RESERVE_FILE
+        self._file, self._directory = str(self.path), str(data_dir)  # each commit asks about both
         volume = os.statvfs(data_dir)
         self.size_bytes = min(RESERVE_SIZE_BYTES_MAX, volume.f_blocks * volume.f_frsize // VOLUME_SHARE_MAX)
         self.checkpoint_size_bytes = (self.size_bytes or RESERVE_SIZE_BYTES_MAX) // 2
@@ -82,11 +83,11 @@ class Reserve:
 
     def _held_bytes(self) -> int:
         try:
-            return os.stat(self.path).st_blocks * BLOCK_SIZE_BYTES
+            return os.stat(self._file).st_blocks * BLOCK_SIZE_BYTES
         except FileNotFoundError:
             return 0
 
     def free_bytes(self) -> int:
         """Return the free space of the volume."""
-        volume = os.statvfs(self.path.parent)
+        volume = os.statvfs(self._directory)
         return volume.f_bavail * volume.f_frsize

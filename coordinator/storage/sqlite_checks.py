@@ -6,6 +6,7 @@ SQLite has no checksums. It reads a damaged page as other rows, fewer rows or va
 from __future__ import annotations
 
 import contextlib
+import functools
 import sqlite3
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import chain
@@ -41,17 +42,26 @@ def transaction(connection: sqlite3.Connection) -> Iterator[None]:
         yield
 
 
-def insert_rows(connection: sqlite3.Connection, table: str, rows: Sequence[tuple[Any, ...]]) -> None:
+def insert_rows(
+    connection: sqlite3.Connection, table: str, rows: Sequence[tuple[Any, ...]], on_conflict: str = ""
+) -> None:
     """Insert many rows with each statement, because every statement costs a wait for the GIL.
 
     The caller rolls back on an error, so ``OR FAIL`` spares SQLite a copy of each page that it changes.
+    `on_conflict` is what follows these two words in an upsert.
     """
     at = 0
     while at < len(rows):
         count = min(INSERTED_ROWS_MAX, 1 << (len(rows) - at).bit_length() - 1)  # few statements to prepare
-        values = ",".join([f"({','.join('?' * len(rows[0]))})"] * count)
-        connection.execute(f"INSERT OR FAIL INTO {table} VALUES {values}", [*chain(*rows[at : at + count])])
+        statement = _insertion(table, count, len(rows[0]), on_conflict)
+        connection.execute(statement, [*chain(*rows[at : at + count])])
         at += count
+
+
+@functools.cache
+def _insertion(table: str, row_count: int, column_count: int, on_conflict: str) -> str:
+    values = ",".join([f"({','.join('?' * column_count)})"] * row_count)
+    return f"INSERT OR FAIL INTO {table} VALUES {values}{on_conflict and ' ON CONFLICT '}{on_conflict}"
 
 
 def truncate_wal(connection: sqlite3.Connection) -> None:

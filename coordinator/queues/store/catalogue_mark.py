@@ -25,7 +25,7 @@ class CatalogueMark(msgspec.Struct, frozen=True):
 
     def following(self, earlier: CatalogueMark | None) -> CatalogueMark:
         """Return the mark to store, which within a lineage never goes back."""
-        if earlier is None or earlier.lineage != self.lineage:
+        if earlier is None or earlier.lineage != self.lineage or earlier == self:
             return self
         return CatalogueMark(
             self.lineage, max(self.version, earlier.version), max(self.next_handle, earlier.next_handle)

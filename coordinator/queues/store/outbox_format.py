@@ -162,10 +162,12 @@ def update_header(connection: sqlite3.Connection, header: RecordHeader, body: by
 
 def insert_records(connection: sqlite3.Connection, records: Iterable[StoredRecord]) -> int:
     """Store new records; return the rows added to ``chunks``."""
-    rows, others = [], list[tuple[int, int, bytes]]()
+    rows = []
+    others: list[tuple[int, int, bytes]] = []
     for header, (first, *rest), _ in records:
         rows.append((*_columns(header._replace(body_crc=zlib.crc32(first))), first))
-        others += _chunk_rows(header.number, 1, rest)
+        if rest:
+            others += _chunk_rows(header.number, 1, rest)
         if len(header.chunk_sizes) > 1 + len(rest):
             connection.execute("DELETE FROM progress WHERE record = ?", (header.number,))
     connection.executemany("INSERT INTO records VALUES (?, ?, ?, ?)", rows)

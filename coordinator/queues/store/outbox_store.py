@@ -16,7 +16,6 @@ with no records.
 from __future__ import annotations
 
 import contextlib
-import copy
 import logging
 import sqlite3
 import threading
@@ -25,6 +24,8 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple, TypeAlias
+
+from msgspec.structs import replace
 
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.coordinator.queues.backlog.queues import Definition
@@ -447,29 +448,30 @@ class OutboxStore:
         return self._file.connect()
 
     def _do(self, queued: list[Job | Call[Any]]) -> list[JobResult]:
-        results = self._do_jobs([one for one in queued if not isinstance(one, Call)])
-        for one in queued:
+        results = self._do_jobs(jobs := [one for one in queued if not isinstance(one, Call)])
+        for one in queued if len(jobs) < len(queued) else ():
             if isinstance(one, Call):
                 one.run()
         return results
 
     def _do_jobs(self, jobs: list[Job]) -> list[JobResult]:
-        records = [job for job in jobs if isinstance(job, StoredRecord)] if self._failure is None else []
-        additions: list[Addition] = [
-            *records,
-            *(
-                job
-                for job in jobs
-                if isinstance(job, AddQueue | Definition | AddChunks | Update | MoveNewest)
-            ),
-        ]
-        deletions = [job for job in jobs if isinstance(job, Deletion)]
+        records: list[Addition] = []
+        others: list[Addition] = []
+        deletions: list[Deletion] = []
+        is_shrinking, takes_records = False, self._failure is None
+        for job in jobs:
+            if isinstance(job, StoredRecord):
+                if takes_records:
+                    records.append(job)
+            elif isinstance(job, Addition):
+                others.append(job)
+            elif isinstance(job, Deletion):
+                deletions.append(job)
+            else:
+                is_shrinking |= isinstance(job, Shrink)
         add_error = delete_error = None
-        if additions:
-            with_chunks = [job for job in additions if isinstance(job, StoredRecord | AddChunks)]
-            size_bytes = sum(sum(map(len, job.chunks)) for job in with_chunks)
-            size_bytes += sum(record.alerts.size_bytes for record in records if record.alerts)
-            size_bytes += sum(job.size_bytes for job in additions if isinstance(job, Update | MoveNewest))
+        if additions := records + others:
+            size_bytes = sum(map(_added_bytes, additions))
             try:
                 with self._file.writing(size_bytes):
                     self._file.admit(self._own_connection(), size_bytes)
@@ -483,7 +485,7 @@ class OutboxStore:
                     self._delete(deletions)
             except StoreError as error:
                 delete_error = error.detached()
-        is_shrinking, is_probing = any(isinstance(job, Shrink) for job in jobs), self._file.is_probe_due()
+        is_probing = self._file.is_probe_due()
         if deletions or is_shrinking or is_probing:
             self._release_pages(is_shrinking)
         if is_probing and self._connection is not None:
@@ -492,7 +494,7 @@ class OutboxStore:
         return [JobResult(one, None) for one in tallies] + self._reports(jobs, add_error, delete_error)
 
     def _commit(self, jobs: Sequence[_Write]) -> None:
-        if any(isinstance(job, Reset) and job.reset_count == self.state.alerts.reset_count for job in jobs):
+        if self.state.alerts.reset_count in [job.reset_count for job in jobs if isinstance(job, Reset)]:
             self._abandon_alerts()
         mark = self.catalogue_now().following(self.catalogue) if self.catalogue_now else self.catalogue
         if mark is not None and mark != self.catalogue:
@@ -594,7 +596,9 @@ class OutboxStore:
     ) -> list[JobResult]:
         found: list[JobResult] = []
         for job in jobs:
-            if isinstance(job, ReadChunks):
+            if isinstance(job, StoredRecord):
+                found.append(JobResult(job, self._failure))
+            elif isinstance(job, ReadChunks):
                 found.append(self._read(job))
             elif isinstance(job, ThinChunks):
                 found.append(self._thin(job))
@@ -602,8 +606,6 @@ class OutboxStore:
                 found.append(self._merge(job))
             elif isinstance(job, DropOldErrors):
                 found.append(self._drop_old_errors(job))
-            elif isinstance(job, StoredRecord):
-                found.append(JobResult(job, self._failure))
             else:
                 is_addition = isinstance(job, Addition)
                 found.append(JobResult(job, add_error if is_addition else delete_error))
@@ -685,15 +687,16 @@ def _write(
     connection: sqlite3.Connection, jobs: Sequence[_Write], before: OutboxState, tally: Tally
 ) -> OutboxState:
     """Commit jobs and return the new state."""
-    state = copy.copy(before)
+    state = replace(before)
     records = [job for job in jobs if isinstance(job, StoredRecord)]
+    others = [job for job in jobs if not isinstance(job, StoredRecord)] if len(records) < len(jobs) else []
     state.commit += 1
     state.record_count += len(records)
     with connection:
         if records:
             state.chunk_count += outbox_format.insert_records(connection, records)
         state.alerts = _write_alerts(connection, jobs, state.alerts, tally)
-        for job in jobs:
+        for job in others:
             match job:
                 case AddQueue(queue, definition):
                     outbox_format.insert_queue(connection, queue)
@@ -730,7 +733,8 @@ def _write(
                     outbox_format.delete_records(connection, finished, state)
                     if has_loss:
                         outbox_format.delete_orphans(connection, state, spares_storms=True)
-        command_log.append(connection, [one for job in jobs for one in _commands_of(job)])
+        if others:
+            command_log.append(connection, [one for job in others for one in _commands_of(job)])
         write_state(connection, state)
     return state
 
@@ -755,8 +759,23 @@ def _write_alerts(
 
 def _of_alerts(jobs: Sequence[_Write]) -> tuple[list[Update], list[_OfAlerts]]:
     """Return the updates of records, and the other jobs for the alert state."""
-    updates = [job.alerts for job in jobs if isinstance(job, StoredRecord) and job.alerts is not None]
-    return updates, [job for job in jobs if isinstance(job, _OfAlerts)]
+    updates: list[Update] = []
+    others: list[_OfAlerts] = []
+    for job in jobs:
+        if isinstance(job, StoredRecord):
+            if job.alerts is not None:
+                updates.append(job.alerts)
+        elif isinstance(job, _OfAlerts):
+            others.append(job)
+    return updates, others
+
+
+def _added_bytes(job: Addition) -> int:
+    if isinstance(job, StoredRecord):
+        return sum(map(len, job.chunks)) + (job.alerts.size_bytes if job.alerts else 0)
+    if isinstance(job, AddChunks):
+        return sum(map(len, job.chunks))
+    return job.size_bytes if isinstance(job, Update | MoveNewest) else 0
 
 
 def _no_memory(what: str) -> StoreError:

@@ -136,7 +136,8 @@ _ROWS = f"SELECT {integers('number', 'key')}, group_concat(hex(value)) FROM aler
 def read_rows(connection: sqlite3.Connection, condition: str, parameters: Sequence[object]) -> Page:
     """Return the rows of ``alerts`` that satisfy a condition."""
     numbers, keys, texts = connection.execute(_ROWS + condition, parameters).fetchone()
-    found_keys, values = list[int](), list[bytes]()
+    found_keys: list[int] = []
+    values: list[bytes] = []
     page = Page(packs=Packs(found_keys, values))
     if numbers == "[]":
         return page

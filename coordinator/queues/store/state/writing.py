@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import copy
 import sqlite3
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -48,10 +47,8 @@ _MARK = (
     f"INSERT OR REPLACE INTO alert_marks SELECT *, {MARK_CHECKSUM} "
     "FROM (SELECT number, ? AS nonce, ? AS is_new FROM alerts WHERE {})"
 )
-_COUNT = (
-    "INSERT INTO alert_counts SELECT CAST(key AS INTEGER), value FROM json_each(?) WHERE true "
-    "ON CONFLICT (queue) DO UPDATE SET count = count + excluded.count"
-)
+_ADD_COUNT = "(queue) DO UPDATE SET count = count + excluded.count"
+_REPLACE_ORIGIN = "(slot) DO UPDATE SET origin = excluded.origin"
 
 
 class MalformedError(DamagedError):
@@ -62,7 +59,7 @@ class MalformedError(DamagedError):
 def writing(connection: sqlite3.Connection, totals: Totals, tally: Tally) -> Iterator[Writer]:
     """Yield a writer, whose `totals` the caller must store afterwards; raises `MalformedError`."""
     try:
-        yield (writer := Writer(connection, copy.copy(totals), tally))
+        yield (writer := Writer(connection, msgspec.structs.replace(totals), tally))
         writer.store_counts()
     except SQLITE_ERRORS as error:
         if is_damage(error) or isinstance(error, sqlite3.IntegrityError):  # a row has a number of the future
@@ -78,7 +75,8 @@ class Writer:
 
     def update(self, updates: Sequence[Update]) -> None:
         """Store the updates of records. Of a key that changes again, only the last state is written."""
-        replaced, keys, values = set[int](), list[int](), list[bytes]()
+        replaced: set[int] = set()
+        keys, values = [], []
         for update in reversed(updates):
             for key, value in zip(*update.packs, strict=True):
                 if key not in replaced:
@@ -88,21 +86,24 @@ class Writer:
                 self._delete(f"number IN {LISTED}", as_json(update.rows))
             else:
                 replaced.update(update.keys)
-        if replaced:
+        if len(replaced) == 1:  # for a list, SQLite makes a temporary table
+            self._delete("key = ?", *signed(replaced))
+        elif replaced:
             self._delete(f"key IN {LISTED}", as_json(signed(replaced)))
         self._append(Packs(keys, values))
-        insert_rows(
-            self._connection,
-            "newest_journal",
-            [(one.ranks_number, one.ranks) for one in updates if one.ranks],
-        )
+        ranks = []
+        origins: list[int] = []
+        passed: list[int] = []
         for update in updates:
             self._add_withdrawals(update)
             self._close_storm(update.nonce)
-        self._add_origins(
-            [one for update in updates for one in update.origins],
-            [one for update in updates for one in update.passed],
-        )
+            origins += update.origins
+            passed += update.passed
+            if update.ranks:
+                ranks.append((update.ranks_number, update.ranks))
+        if ranks:
+            insert_rows(self._connection, "newest_journal", ranks)
+        self._add_origins(origins, passed)
 
     def write_ahead(self, update: Update) -> None:
         """Store a storm's update, which does not count yet."""
@@ -140,11 +141,16 @@ class Writer:
 
     def store_counts(self) -> None:
         """Add the tally to the stored counts, once and last."""
-        if changes := {queue: count for queue, count in self._tally.alerts.items() if count}:
-            self._connection.execute(_COUNT, [as_json(changes)])
-            self.totals.pair_count += sum(changes.values())
-            self.totals.counts_checksum += sum([queue * count for queue, count in changes.items()])
-        if fewer := [queue for queue, count in changes.items() if count < 0]:
+        changes, fewer = [], []
+        for queue, count in self._tally.alerts.items():
+            if count:
+                changes.append((queue, count))
+                self.totals.pair_count += count
+                self.totals.counts_checksum += queue * count
+            if count < 0:
+                fewer.append(queue)
+        insert_rows(self._connection, "alert_counts", changes, _ADD_COUNT)
+        if fewer:
             statement = f"DELETE FROM alert_counts WHERE queue IN {LISTED} AND count = 0"
             self._connection.execute(statement, [as_json(fewer)])
 
@@ -221,12 +227,11 @@ class Writer:
 
     def _add_origins(self, origins: list[int], passed: list[int]) -> None:
         counts = self.totals.origin_counts
-        slots = {
-            2 * (at % ORIGINS_KEPT) + kind: origin
+        slots = [
+            (2 * (at % ORIGINS_KEPT) + kind, origin)
             for kind, own in enumerate((origins, passed))
+            if own
             for at, origin in enumerate(signed(own), counts[kind])
-        }
-        if slots:
-            statement = "INSERT OR REPLACE INTO origins SELECT CAST(key AS INTEGER), value FROM json_each(?)"
-            self._connection.execute(statement, [as_json(slots)])
-            self.totals.origin_counts = counts[0] + len(origins), counts[1] + len(passed)
+        ]
+        insert_rows(self._connection, "origins", slots, _REPLACE_ORIGIN)
+        self.totals.origin_counts = counts[0] + len(origins), counts[1] + len(passed)
