@@ -132,17 +132,18 @@ def events_as_json(
     """
     if header["format"] == "columns":
         views = column_views(header, buffers) if views is None else views
-        return [
-            msgspec.json.encode(_tag_infinities(event_of_columns(views, event_idx)))
-            for event_idx in event_idxs
-        ]
-    offsets = np.frombuffer(buffers[0], dtype="<i8")
-    data = memoryview(buffers[1])
-    documents = [bytes(data[offsets[event_idx] : offsets[event_idx + 1]]) for event_idx in event_idxs]
-    if header["format"] == "json":
-        return [repair_json(one.rstrip()) for one in documents]  # strict decoders refuse a lone surrogate
-    decode = DECODERS["msgpack"]
-    return [msgspec.json.encode(_tag_infinities(decode(document))) for document in documents]
+        return [_as_json(event_of_columns(views, event_idx)) for event_idx in event_idxs]
+    offsets, data = memoryview(buffers[0]).cast("B").cast("q"), memoryview(buffers[1])
+    documents = [data[offsets[event_idx] : offsets[event_idx + 1]] for event_idx in event_idxs]
+    if header["format"] == "json":  # strict decoders refuse a lone surrogate
+        return [repair_json(bytes(one).rstrip()) for one in documents]
+    return list(map(_as_json, map(DECODERS["msgpack"], documents)))
+
+
+def _as_json(event: Any) -> bytes:
+    text = msgspec.json.encode(event)
+    # An infinity is written as null, so most events need no walk through their values.
+    return msgspec.json.encode(_tag_infinities(event)) if b"null" in text else text
 
 
 def column_views(header: Mapping[str, Any], buffers: Sequence[Buffer]) -> list[ColumnView]:
