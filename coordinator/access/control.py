@@ -57,7 +57,8 @@ class AccessControl:
         known = self._publishers.get(identity) if type(message) is PublishRequest else None
         if known is not None and time.time() < known[1]:
             return known[0]
-        who = self.principal(split_identity(identity)[0])
+        credential = split_identity(identity)[0]
+        who = LOCAL_OWNER if credential == LOCAL else self.principal(credential)
         if who is None:
             raise AuthenticationError(
                 "the credentials are unknown, revoked or expired",

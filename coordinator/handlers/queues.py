@@ -142,13 +142,12 @@ class QueueHandler:
 
     def find(self, given: object, scope: Scope) -> Queue:
         """Return the queue of a name, if the scope may use it; raises `CallerError`."""
-        name = check_label(given, "queue")
-        queue = self.durable.outbox.queues.named(scope.tenant, name)
+        queue = self.durable.outbox.queues.named(scope.tenant, given) if isinstance(given, str) else None
         if queue is None or not queue.is_open:
-            raise unknown_queue(name)
+            raise unknown_queue(check_label(given, "queue"))
         if not _is_visible(queue, scope):
             raise ForbiddenError(
-                f"the queue `{name}` serves other owners", limit=scope.owner, remedy="Choose another name."
+                f"the queue `{given}` serves other owners", limit=scope.owner, remedy="Choose another name."
             )
         return queue
 

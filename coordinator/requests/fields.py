@@ -34,13 +34,13 @@ class HeaderReader:
     """The names of a struct's header fields, and the conversion of a header that has the right names."""
 
     def __init__(self, kind: type[msgspec.Struct]) -> None:
-        self._checks: dict[str, Callable[[Any], object]] = {}
+        self._checks: dict[str, Callable[[Any], object] | None] = {}
         self._inline: dict[str, Inline] = {}
         flat: list[msgspec.structs.FieldInfo] = []
         for field in msgspec.structs.fields(kind):
             if field.type is not object and not hasattr(field.type, "__metadata__"):
                 raise TypeError(f"nothing checks the type of {kind.__name__}.{field.name}")
-            inner, check = get_args(field.type) or (object, lambda value: value)
+            inner, check = get_args(field.type) or (object, None)
             if isinstance(check, Inline):
                 self._inline[field.name] = check
                 flat += [one for one in msgspec.structs.fields(inner) if one.name not in ENVELOPE]
@@ -52,7 +52,10 @@ class HeaderReader:
 
     def values(self, header: dict[str, Any]) -> dict[str, object]:
         """Return the struct's arguments; raises `CallerError`."""
-        values = {name: check(header[name]) for name, check in self._checks.items() if name in header}
+        values = {}
+        for name, check in self._checks.items():
+            if name in header:
+                values[name] = header[name] if check is None else check(header[name])
         for name, inline in self._inline.items():
             values[name] = inline.read(header)
         return values

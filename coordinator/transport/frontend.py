@@ -62,6 +62,7 @@ RECEIVE_QUEUE_MESSAGES_MAX = 32  # per connection; ZeroMQ counts messages, and e
 MESSAGES_PER_TURN = 256
 TURN_S = 0.002  # bounds receive time per iteration, so that worker results are not delayed
 MULTIPART_PEERS_MAX = 4_096
+_CONSUMERS_STARTS = b'{"op":"receive",', b'{"op":"settle",'
 
 
 class _Replies(msgspec.Struct):
@@ -261,6 +262,9 @@ def _router(limits: Limits) -> zmq.Socket[bytes]:
 
 def _requests_of(frames: list[Buffer]) -> list[Message | PublishRequest | PubSubError]:
     """Parse a message into one or more requests."""
+    # Each decoder that fails costs more than the one that succeeds.
+    if len(frames) == 2 and type(frames[1]) is bytes and frames[1].startswith(_CONSUMERS_STARTS):
+        return [_parse_other(frames, may_be_change=False)]
     try:
         publish = parse_publish(frames)
         if publish is not None:
@@ -285,10 +289,10 @@ def _parse_part(frames: list[Buffer]) -> Message | PublishRequest | PubSubError:
     )
 
 
-def _parse_other(frames: list[Buffer]) -> Message | PubSubError:
+def _parse_other(frames: list[Buffer], may_be_change: bool = True) -> Message | PubSubError:
     """Parse a request other than publish; return it or its error."""
     try:
-        return parse_change(frames) or parse_message(frames)
+        return (may_be_change and parse_change(frames)) or parse_message(frames)
     except PubSubError as error:
         error.fields.setdefault("request", "")
         return error.detached()

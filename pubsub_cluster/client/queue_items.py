@@ -94,6 +94,8 @@ class Alarm(msgspec.Struct, frozen=True):
 def items_of(reply: Message, raw: bool = False) -> QueueItems:
     """Decode a reply with notifications. With `raw`, JSON values stay encoded, as `msgspec.Raw`."""
     header, items = reply.header, QueueItems()
+    if not header["sequences"]:
+        return items
     decode: Callable[[bytes], Any] = msgspec.Raw if raw else msgspec.json.decode
     receipts = header.get("receipts") or [None] * len(header["sequences"])
     columns = zip(header["attempts"], header["sequences"], receipts, strict=True)

@@ -223,7 +223,7 @@ def parse_message(frames: Sequence[Buffer]) -> Message:
             seen=len(frames),
             limit=f"2 to {FRAME_COUNT_MAX} frames",
         )
-    if bytes(memoryview(frames[0])[:16]) != MAGIC:
+    if frames[0] != MAGIC:
         raise ProtocolError(
             "the first frame is not this protocol's magic",
             seen=repr(bytes(memoryview(frames[0])[:16])),

@@ -44,6 +44,7 @@ class _Replies(msgspec.Struct):
     replies: list[dict[str, Any]]
 
 
+_REPLY_START = b'{"op":"reply",'  # a decoder that fails costs more than one that succeeds
 _requests = msgspec.json.Decoder(_Requests).decode
 _replies = msgspec.json.Decoder(_Replies).decode
 
@@ -115,7 +116,7 @@ def parse_replies(frames: Sequence[Buffer]) -> list[Message]:
         The message is malformed.
     """
     header = None
-    if len(frames) == 3 and frames[0] == MAGIC:
+    if len(frames) == 3 and frames[0] == MAGIC and frames[1][: len(_REPLY_START)] != _REPLY_START:
         try:
             header = _replies(frames[1])
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):

@@ -101,6 +101,13 @@ class Lanes:
         """Whether any first attempt may be ready."""
         return bool(self.ready or self._fresh)
 
+    @property
+    def is_exhausted(self) -> bool:
+        """Whether all is indexed, and nothing is ready or held."""
+        return self.indexed > self.queue.kept and not (
+            self._ready_count or self.retries or self._held or self._replayed
+        )
+
     # ---- indexing ------------------------------------------------------------------------------
 
     @property

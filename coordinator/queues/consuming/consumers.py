@@ -195,7 +195,8 @@ class Consumers:
         consumed.was_found_empty = False
         consumed.seen_s.pop(identity, None)
         consumed.seen_s[identity] = now_s
-        consumed.consumer_count(now_s)
+        if len(consumed.seen_s) > 1:
+            consumed.consumer_count(now_s)
         consumed.waiters.append(Waiter(identity, request, options, now_s + options.wait_s, queue.kept))
         self._active[consumed] = None
         self._serve(consumed, now_s)
@@ -272,6 +273,8 @@ class Consumers:
         is_indexing |= leases.is_reviving and leases.queue.defined.settings.is_digest
         while waiters and not is_indexing and leases.queue.defined.suspended is None:
             waiter = waiters[0]
+            if leases.lanes.is_exhausted:
+                break
             try:
                 is_indexing = not self._index(consumed, waiter, now_s)
             except StoreError as error:
@@ -284,15 +287,23 @@ class Consumers:
             if lease.owners:
                 waiters.popleft()
                 self._gather(consumed, waiter.identity, waiter.request, lease, sorted(lease.owners))
-        end_s = now_s - is_indexing * INDEXING_S_MAX
-        if waiters and any(waiter.deadline_s <= end_s for waiter in waiters):
-            consumed.waiters = deque(waiter for waiter in waiters if waiter.deadline_s > end_s)
-            for waiter in waiters:
-                if waiter.deadline_s <= end_s:
-                    progress = {"indexed": leases.lanes.indexed} if is_indexing else {}
-                    reply = Gathering(leases, Lease(0, now_s), []).reply(is_indexing, **progress)
-                    self._offer(waiter.identity, reply.frames(waiter.request))
-                    consumed.was_found_empty = True
+        if waiters:
+            self._end_waits(consumed, is_indexing, now_s)
+
+    def _end_waits(self, consumed: Consumed, is_indexing: bool, now_s: float) -> None:
+        """Tell the waiters whose time is up that there is nothing, or nothing yet."""
+        leases, waiters, end_s = consumed.leases, consumed.waiters, now_s - is_indexing * INDEXING_S_MAX
+        if not (over := [waiter for waiter in waiters if waiter.deadline_s <= end_s]):
+            return
+        if len(over) == len(waiters):
+            waiters.clear()
+        else:
+            consumed.waiters = deque([waiter for waiter in waiters if waiter.deadline_s > end_s])
+        progress = {"indexed": leases.lanes.indexed} if is_indexing else {}
+        reply = Gathering(leases, Lease(0, now_s), []).reply(is_indexing, **progress)
+        for waiter in over:
+            self._offer(waiter.identity, reply.frames(waiter.request))
+        consumed.was_found_empty = True
 
     def _index(self, consumed: Consumed, waiter: Waiter, now_s: float) -> bool:
         """Index what a waiter needs; return False if that continues later."""

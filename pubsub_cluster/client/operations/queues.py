@@ -173,7 +173,7 @@ class QueueCalls:
                 request.on_finish = partial(self._hand_back, name, request)
                 self._hand_back(name, request)
                 raise
-            reply = await session.wait(request)
+            reply = request.reply or await session.wait(request)  # which raises its error
             items, wait_s = items_of(reply, raw), builtins.max(0.0, end_s - time.monotonic())
             if items or not (wait_s or reply.header["more"]):
                 return items
