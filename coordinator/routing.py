@@ -16,7 +16,7 @@ from pubsub_cluster.base.errors import (
 from pubsub_cluster.base.tenants import DEFAULT_TENANT
 from pubsub_cluster.coordinator.components import Components
 from pubsub_cluster.coordinator.requests import DECLARATIONS, check_request
-from pubsub_cluster.coordinator.requests.declaration import Call, Effect
+from pubsub_cluster.coordinator.requests.declaration import Call, Declaration, Effect
 from pubsub_cluster.coordinator.runner import Line
 from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.coordinator.subscriptions.engine_support import needs_layout_engine
@@ -25,7 +25,8 @@ from pubsub_cluster.protocol.messages import Message, Op, PublishRequest
 from pubsub_cluster.system.fault_points import fault_point
 
 SCAN_SIZE_BYTES = 32 << 10  # what a waiting request counts as
-_TO_PUBLISH = DECLARATIONS[Op.PUBLISH].permission({})
+_PUBLISH = DECLARATIONS[Op.PUBLISH]
+_TO_PUBLISH = _PUBLISH.permission({})
 log = logging.getLogger("pubsub_cluster.coordinator")
 
 
@@ -37,7 +38,7 @@ class RequestRouter:
     refuses_work : bool
         Set while the cluster stops.
     may_have_started_work : bool
-        Set by any request other than a publication; the loop clears it.
+        See `Declaration.starts_work`; a publication does not set it. The loop clears it.
     """
 
     def __init__(self, parts: Components, stop: Callable[[], None]) -> None:
@@ -50,15 +51,17 @@ class RequestRouter:
         if isinstance(message, PubSubError):
             self._refuse_unread(identity, message)
             return
+        declared, is_command = _PUBLISH, False
         if isinstance(message, Message):
             try:
-                check_request(message)
+                declared = check_request(message)
             except PubSubError as error:
                 error.fields["request"] = message.request
                 self._refuse_unread(identity, error)
                 return
+            is_command = declared.is_command(message.header)
         try:
-            reply = self._route(identity, message, now_s)
+            reply = self._route(identity, message, declared, is_command, now_s)
         except Exception as error:
             reply = self._refusal(identity, message.op, error)
         if reply is not None:
@@ -90,8 +93,15 @@ class RequestRouter:
             parts.access.denied(identity, op, error)
         return Reply({}, error=error)
 
-    def _route(self, identity: bytes, message: Message | PublishRequest, now_s: float) -> Reply | None:
-        parts, declared = self.parts, DECLARATIONS[message.op]
+    def _route(
+        self,
+        identity: bytes,
+        message: Message | PublishRequest,
+        declared: Declaration,
+        is_command: bool,
+        now_s: float,
+    ) -> Reply | None:
+        parts = self.parts
         permission = (
             _TO_PUBLISH if isinstance(message, PublishRequest) else declared.permission(message.header)
         )
@@ -102,9 +112,9 @@ class RequestRouter:
             raise BusyError("the cluster is stopping", remedy="Retry later.", retry_after_s=1.0)
         if isinstance(message, PublishRequest):
             return parts.publishing.submit(identity, message, now_s, who.scope)
-        if declared.is_command(message.header) and not parts.commands.begin(who, identity, message, now_s):
+        if is_command and not parts.commands.begin(who, identity, message, now_s):
             return None
-        self.may_have_started_work = True
+        self.may_have_started_work |= declared.starts_work
         if declared.needs_figures:
             parts.ledger.flush()
         log.debug("request %s: %s", message.request, message.op)

@@ -177,12 +177,11 @@ class Coordinator:
             log.warning("%s. %s", OPEN_TCP_WARNING, OPEN_TCP_REMEDY, extra=event("open_tcp"))
 
     def serve_once(self) -> None:
-        """Wait for something to do, and do it. Publications alone cost no look at the other components."""
+        """Wait for something to do, and do it. Publishing and consuming cost no look at other components."""
         parts, router = self.parts, self._router
-        backend, frontend, turn = parts.backend, parts.frontend, parts.turn
-        now_s = time.monotonic()
-        self._has_background |= bool(parts.runner)
-        ready = backend.poll(self._wait_ms(now_s) if self._has_background else TICK_MS, now_s)
+        backend, frontend, durable, turn = parts.backend, parts.frontend, parts.durable, parts.turn
+        now_s, has_queues = time.monotonic(), durable.active
+        ready = backend.poll(self._wait_ms(now_s) if self._has_background or has_queues else TICK_MS, now_s)
         now_s, others = time.monotonic(), len(ready)
         turn.begin(now_s)
         parts.runner.begin_turn(now_s)
@@ -198,12 +197,23 @@ class Coordinator:
                 for identity, message in frontend.receive(socket):
                     router.handle(identity, message, now_s)
                     turn.did(getattr(message, "op", "malformed"))
+        if others and durable.wake_fd in ready:
+            others -= 1
+            durable.poll()
+            turn.did("queues")
+            self._has_background |= self._has_begun_work()
         parts.publishing.place_waiting(now_s)
         turn.did("publish")
         is_timer_due = now_s >= self._timers_due_s or not ready
-        if others or is_timer_due or self._has_background or router.may_have_started_work:
+        if others or is_timer_due or self._has_background or router.may_have_started_work or parts.runner:
             self._work_in_background(ready, is_timer_due, now_s)
+        elif has_queues and durable.work(now_s):
+            turn.did("queues")
+            self._has_background = self._has_begun_work()
         turn.end()
+
+    def _has_begun_work(self) -> bool:
+        return bool(self.parts.runner) or not self.parts.changes.idle
 
     def _work_in_background(self, ready: Collection[object], is_timer_due: bool, now_s: float) -> None:
         parts = self.parts
@@ -221,9 +231,6 @@ class Coordinator:
         if (registry := parts.registry).is_holding and parts.publishing.has_publishers(now_s):
             self.carry_out(parts.scheduler.index_ahead(registry.catalogue.written_rows, registry.version))
         turn.did("changes")
-        if durable.wake_fd in ready:
-            durable.poll()
-            parts.publishing.send_replies()
         if any(socket in ready for socket in parts.multicast.sockets):
             parts.multicast.hear()
         durable.work(now_s)
@@ -242,18 +249,19 @@ class Coordinator:
             [*parts.frontend.sockets, parts.store.wake_fd, durable.wake_fd, *parts.multicast.sockets]
         )
         self._router.may_have_started_work = False
-        self._has_background = not changes.idle or durable.active
+        self._has_background = self._has_begun_work()
 
     def _wait_ms(self, now_s: float) -> int:
         """Return the poll timeout: the time until background work is due."""
         parts = self.parts
-        wait_s = min(TICK_MS / 1_000, parts.changes.wait_s(now_s), parts.runner.wait_s(now_s))
-        wait_ms = math.ceil(
-            1_000 * min(wait_s, parts.durable.wait_s(now_s), parts.publishing.linger.wait_s(now_s))
-        )
+        wait_s = min(TICK_MS / 1_000, parts.durable.wait_s(now_s), parts.publishing.linger.wait_s(now_s))
+        if self._has_background:
+            wait_s = min(wait_s, parts.changes.wait_s(now_s), parts.runner.wait_s(now_s))
+        if (wait_ms := math.ceil(1_000 * wait_s)) >= YIELD_MS:
+            return wait_ms
         # A bulk load always has a commit under way, and waits by itself when too many are.
         is_committing = parts.durable.uses_thread or (parts.store.uses_thread and not parts.changes.busy)
-        return max(wait_ms, YIELD_MS * is_committing)
+        return YIELD_MS if is_committing else wait_ms
 
     def _serve_children(self) -> bool:
         """Serve only child processes during recovery; return False to stop."""

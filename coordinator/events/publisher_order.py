@@ -129,8 +129,10 @@ class PublisherOrder:
         turn.delivery, turn.size_bytes = delivery, size_bytes
         self._held_bytes[turn.tenant] += size_bytes + ENTRY_SIZE_BYTES
 
-    def start_due(self) -> None:
-        """Start the held deliveries whose turn has come."""
+    def start_due(self) -> bool:
+        """Start the held deliveries whose turn has come; return False if there were none."""
+        if not self._due:
+            return False
         while self._due:
             turn = self._due.popleft()
             delivery, turn.delivery = turn.delivery, None
@@ -138,6 +140,7 @@ class PublisherOrder:
                 self._held_bytes[turn.tenant] -= turn.size_bytes + ENTRY_SIZE_BYTES
                 turn.is_in_line = True
                 delivery()
+        return True
 
     def end(self, publication: Publication, reply: Reply | None) -> None:
         """End a publication's turn, if it has one; without a reply, it was not accepted after all.

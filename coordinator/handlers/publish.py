@@ -202,9 +202,14 @@ class PublishHandler:
 
     def place_waiting(self, now_s: float) -> None:
         """Schedule queued publications while there is capacity, and deliver those whose turn has come."""
+        if self.linger.is_over(now_s) and self.publish_queue:
+            self._place_queued(now_s)
+        if self._order.start_due() or self._unsent:
+            self.send_replies()
+
+    def _place_queued(self, now_s: float) -> None:
         waiting, scheduler = self.publish_queue, self.scheduler
-        may_go = self.linger.is_over(now_s)
-        while may_go and waiting and self.resources.slab.free_count and scheduler.has_room(waiting.is_short):
+        while waiting and self.resources.slab.free_count and scheduler.has_room(waiting.is_short):
             if scheduler.slow_batches:  # their publishers wait for them, or they would take every chunk
                 slow = {self.batches.open[number].group[0].key[1] for number in scheduler.slow_batches}
                 group = waiting.take_except(slow)
@@ -213,8 +218,6 @@ class PublishHandler:
             if not group:
                 break
             self._place_or_refuse(group, now_s)
-        self._order.start_due()
-        self.send_replies()
 
     def _place_or_refuse(self, group: list[Publication], now_s: float, line: str | None = None) -> None:
         try:

@@ -283,13 +283,16 @@ class DurableService:
         for nonce in self._earlier_storms:
             self.runner.start(Line("sweep", name="chunks"), end_storm(nonce, self._run))
 
-    def work(self, now_s: float) -> None:
-        """Send what is ready, and write a checkpoint that has waited in vain for a record."""
+    def work(self, now_s: float) -> bool:
+        """Send what is ready, and write a checkpoint that has waited in vain for a record; False if idle."""
         self._turn_s = now_s
+        if self.wait_s(now_s):
+            return False
         self.sender.work()
         self.consumers.work(now_s)
         if not self._checkpoint_wait_s(now_s):
             self._checkpoint()
+        return True
 
     # ---- queues; each call raises `StoreError` if the write queue is full ----------------------
 
@@ -418,9 +421,13 @@ class DurableService:
     def poll(self) -> None:
         """Handle completed storage jobs."""
         for done in self._store.poll():
-            match done.job:
-                case StoredRecord(header):
-                    self.recorder.on_record(header.number, done.error)
+            match done.job:  # without sub-patterns, which are slow
+                case StoredRecord() as record:
+                    self.recorder.on_record(record.header.number, done.error)
+                case Tally() as tally:
+                    self.memory.table.count(tally)
+                    self.timers.waits.widen(tally.waits)
+                    self._store.alerts_damaged(tally.damaged_count)
                 case Checkpoint() as checkpoint:
                     self._is_checkpointing = False
                     if done.error is not None:
@@ -431,10 +438,6 @@ class DurableService:
                 case ThinChunks():
                     self._on_thinned(done)
                     self._when_done.pop(id(done.job), lambda _: None)(done.error)
-                case Tally() as tally:
-                    self.memory.table.count(tally)
-                    self.timers.waits.widen(tally.waits)
-                    self._store.alerts_damaged(tally.damaged_count)
                 case Shrink():
                     self._shrinking = False
                 case job:

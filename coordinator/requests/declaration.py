@@ -70,6 +70,8 @@ class Declaration:
         The variants of a command that change nothing.
     needs_figures : bool
         The counters are brought up to date first. Frequent requests that read none turn this off.
+    starts_work : bool
+        The loop then looks at all components. Frequent requests that use only the queues turn this off.
     """
 
     op: Op
@@ -80,6 +82,7 @@ class Declaration:
     variants: Mapping[str, Rule] = field(default_factory=dict)
     reading: tuple[str, ...] = ()
     needs_figures: bool = True
+    starts_work: bool = True
 
     def __call__(self, kind: _Kind) -> _Kind:
         if kind.handle is Request.handle:
@@ -92,7 +95,11 @@ class Declaration:
     def _reader(self) -> HeaderReader:
         return HeaderReader(self.kind)
 
-    @property
+    @cached_property
+    def _permission(self) -> Permission:
+        return Permission(self.op.value, self.rule)
+
+    @cached_property
     def fields(self) -> Fields:
         """The names of its header fields."""
         return self._reader.fields
@@ -111,7 +118,7 @@ class Declaration:
         for variant, rule in self.variants.items():
             if variant in header if self.variant_in is None else header.get(self.variant_in) == variant:
                 return Permission(f"{self.op} {variant}", rule)
-        return Permission(self.op.value, self.rule)
+        return self._permission
 
     def is_command(self, header: Mapping[str, Any]) -> bool:
         """Return whether a resend must get the first reply."""

@@ -97,7 +97,7 @@ class Orders(Request[replies.Result[list[str | None]]], frozen=True):
         return {"result": call.parts.queue_handler.durable.outbox.queues.orders_of(call.who.scope.tenant)}
 
 
-@Declaration(Op.RECEIVE, rules.SUBSCRIBER, Effect.COMMAND, needs_figures=False)
+@Declaration(Op.RECEIVE, rules.SUBSCRIBER, Effect.COMMAND, needs_figures=False, starts_work=False)
 class Receive(Request[replies.Leased], frozen=True):
     """Leases notifications, now or when there are some."""
 
@@ -113,7 +113,7 @@ class Receive(Request[replies.Leased], frozen=True):
         )
 
 
-@Declaration(Op.SETTLE, rules.SUBSCRIBER, Effect.COMMAND, needs_figures=False)
+@Declaration(Op.SETTLE, rules.SUBSCRIBER, Effect.COMMAND, needs_figures=False, starts_work=False)
 class Settle(Request[replies.Settled], frozen=True):
     """Ends or extends leases."""
 
