@@ -19,7 +19,7 @@
 #   make constraints          update constraints.txt, the versions that all other targets install
 #   make simulate SEEDS=1000  the coordinator in one process, under seeded faults
 #   make fuzz MINUTES=2       make simulate, then fuzz the protocol and the parsers (INPUTS=1000000 each), the event scanner, and the property tests
-#   make peers                speed beside other matchers and servers (needs JDK, Maven, Go, npm, nats-server); PEERS_FLAGS=--help
+#   make peers                speed beside other matchers and servers (needs JDK, Maven, Go, npm, nats-server, PostGIS); PEERS_FLAGS=--help
 #   make figures              record the manual's other tables on an idle machine, in hours; PARTS='cluster queues'
 #   make slow                 the tests that take minutes or gigabytes; not part of make test-all
 #   make matchers             only the tests of the papers' matchers and experiments, the slow ones too

@@ -14,10 +14,10 @@ from collections.abc import Callable
 from pathlib import Path
 
 from benchmarks import paper_figures, readme_claims
-from benchmarks.peers import churn, report, services
+from benchmarks.peers import alternatives, churn, report, services, ticks
 from benchmarks.peers.systems import CLUSTER, ENGINE
 from benchmarks.peers.workloads import WORKLOADS
-from benchmarks.tables import NOT_MEASURED, Table, markdown_table, provenance
+from benchmarks.tables import NOT_MEASURED, Line, Table, markdown_table, provenance
 from docgen.page import formatted
 from pubsub_cluster.benchmarks.record import ROOT, read
 from pubsub_cluster.language.lint.unindexed import UNINDEXED
@@ -54,6 +54,20 @@ def _nats() -> str:
         if lines
         else NOT_MEASURED
     )
+
+
+def _peers_part(name: str, labels: dict[str, str]) -> Callable[[], str]:
+    """Return a table of those figures that are recorded, which depends on the servers that have run."""
+
+    def shows(line: Line) -> bool:
+        return line["workload"].startswith(f"{name} ")
+
+    def table() -> str:
+        recorded = {line["figure"] for line in read(report.CSV) if shows(line)}
+        known = {figure: label for figure, label in labels.items() if figure in recorded}
+        return Table(report.CSV, "make peers", known, run_per_row=True, is_part=True, shows=shows)()
+
+    return table
 
 
 def _unindexed() -> str:
@@ -167,6 +181,35 @@ BLOCKS: dict[str, Callable[[], str]] = {
         shows=lambda line: int(line["subscriptions"]) > WORKLOADS[line["workload"]].rules,
     ),
     "nats": _nats,
+    "saved-searches": _peers_part(
+        alternatives.NAME,
+        {
+            **{kind: f"{kind}, µs" for kind in alternatives.KINDS},
+            alternatives.LOADING: "loading, s",
+            alternatives.MEMORY: "memory, MiB",
+        },
+    ),
+    "saved-searches-ratios": _peers_part(
+        alternatives.NAME,
+        {alternatives.ratio_of(kind): kind for kind in (*alternatives.KINDS, alternatives.LOADING)},
+    ),
+    "ticks": _peers_part(
+        ticks.NAME,
+        {
+            ticks.CLUSTER: "cluster, µs per tick",
+            ticks.PLAIN: "sorted lists, µs per tick",
+            ticks.RATIO: "cluster / sorted lists",
+            ticks.SHARES: "coordinator / workers",
+        },
+    ),
+    "ticks-sizing": _peers_part(
+        ticks.NAME,
+        {
+            ticks.RATE: "ticks a second",
+            ticks.MATCHES: "matches per tick",
+            ticks.TOLD: "notifications per tick",
+        },
+    ),
     "engine-churn": Table(
         "peers",
         "make peers",

@@ -1,6 +1,6 @@
 """The saved searches and listings of a marketplace like that of ``examples/marketplace.py``.
 
-Both ``benchmarks.service`` and the comparison with Lucene Monitor draw from here.
+Both ``benchmarks.service`` and ``benchmarks.peers`` draw from here.
 """
 
 from __future__ import annotations
@@ -37,10 +37,29 @@ class Search(NamedTuple):
         """A word that every matching listing has."""
         return self.words[0]
 
+    @property
+    def typed(self) -> str:
+        """The text in the search box."""
+        return " ".join(self.words + [f"-{word}" for word in self.without])
+
+    def box(self) -> tuple[float, float, float, float]:
+        """Return the west, south, east and north of a box around the circle, or else of the world."""
+        if not self.circle:
+            return -180, -90, 180, 90
+        lat, lon, km = self.circle
+        half_height = math.degrees(1.001 * km / EARTH_RADIUS_KM)
+        half_width = half_height / math.cos(math.radians(abs(lat) + half_height))
+        return lon - half_width, lat - half_height, lon + half_width, lat + half_height
+
+    def beyond_km(self, event: Event) -> float:
+        """Return how far a listing is outside the circle; negative within it."""
+        return (
+            _km(event["lat"], event["lon"], *self.circle[:2]) - self.circle[2] if self.circle else -math.inf
+        )
+
     def expression(self) -> Any:
         """Return the rule to subscribe."""
-        typed = " ".join(self.words + [f"-{word}" for word in self.without])
-        found = search(typed, fields=["title", "text"], stemmed="english") & (attr("status") == "live")
+        found = search(self.typed, fields=["title", "text"], stemmed="english") & (attr("status") == "live")
         if self.price:
             found &= attr("price") <= self.price
         if self.categories:
@@ -58,7 +77,7 @@ class Search(NamedTuple):
             and words.isdisjoint(self.without)
             and event["status"] == "live"
             and (not self.price or event["price"] <= self.price)
-            and (not self.circle or _km(event["lat"], event["lon"], *self.circle[:2]) <= self.circle[2])
+            and self.beyond_km(event) <= 0
         )
 
     def wanted(self) -> Event:

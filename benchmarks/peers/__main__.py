@@ -1,7 +1,11 @@
-"""Compare Engine and a cluster with event-ruler, quamina, Lucene Monitor, RE2, Hyperscan and nats-server.
+"""Compare Engine and a cluster with event-ruler, quamina, Lucene Monitor, RE2, Hyperscan and servers.
 
-A run is a workload, NATS (a cluster beside nats-server) or CHURN (an Engine's longest call under changes, and
-loading it from a file). docs/benchmarks.md describes the method.
+A run is a workload or one of these. docs/benchmarks.md describes the method.
+
+NATS      a cluster beside nats-server
+CHURN     an Engine's longest call under changes, and loading it from a file
+SEARCHES  saved searches in a cluster, PostgreSQL and OpenSearch
+TICKS     price alerts in a cluster, beside sorted thresholds
 """
 
 from __future__ import annotations
@@ -12,7 +16,7 @@ import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from benchmarks.peers import churn, services
+from benchmarks.peers import alternatives, churn, services, ticks
 from benchmarks.peers.comparison import Comparison, Settings
 from benchmarks.peers.fetch import MissingData
 from benchmarks.peers.process import DriverError
@@ -22,8 +26,8 @@ from benchmarks.peers.workloads import WORKLOADS
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.benchmarks.checksums import WrongAnswer
 from pubsub_cluster.benchmarks.runner import (
+    Measured,
     Options,
-    Results,
     UsageError,
     benchmark,
     note,
@@ -35,9 +39,11 @@ SIZES = {
     **{name: workload.rules for name, workload in WORKLOADS.items()},
     services.NAME: services.RULES,
     churn.NAME: churn.RULES,
+    alternatives.NAME: alternatives.RULES,
+    ticks.NAME: ticks.RULES,
 }
 LARGE_RUNS = ("W0:1000000", "NESTED:1000000")
-DEFAULT_RUNS = (*SIZES, *LARGE_RUNS)
+DEFAULT_RUNS = (*SIZES, *LARGE_RUNS, "SEARCHES:1000000", "TICKS:10000", "TICKS:1000000")
 PEER_RULES_MAX = 100_000
 """Larger runs measure only Engine, unless other systems are named."""
 LOADS = {("SERVICE", 100_000): 3}
@@ -57,7 +63,11 @@ def _checkout(text: str) -> Path:
     return Path(text)
 
 
-def _compare(name: str, size: int, options: Options) -> Results:
+def _compare(name: str, size: int, options: Options) -> Measured:
+    if name == alternatives.NAME:
+        return alternatives.measure(size, options.rounds, options.server)
+    if name == ticks.NAME:
+        return ticks.measure(size, options.rounds, options.mode)
     if name == services.NAME:
         return services.measure(size, options.rounds)
     if name == churn.NAME:
@@ -76,7 +86,7 @@ def _compare(name: str, size: int, options: Options) -> Results:
 
 
 def _default_runs(options: Options) -> Sequence[str]:
-    """Return the runs that the selected systems take part in; NATS and CHURN have no choice of systems."""
+    """Return the runs that the selected systems take part in; only workloads have a choice of systems."""
     if not options.system and not options.baseline:
         return DEFAULT_RUNS
     systems = options.system or SYSTEMS
@@ -90,12 +100,16 @@ def _default_runs(options: Options) -> Sequence[str]:
     ),
     option("--system", nargs="+", choices=SYSTEMS + VARIANTS, metavar="SYSTEM", help="any of %(choices)s"),
     option("--survey", dest="system", action="store_const", const=VARIANTS, help="all variants of the peers"),
+    option(
+        "--server", nargs="+", choices=alternatives.SERVERS, default=alternatives.SERVERS, help="of SEARCHES"
+    ),
+    option("--mode", nargs="+", choices=ticks.MODES, default=ticks.MODES, help="of TICKS"),
     option("--loads", type=positive, help="loads of engine and event-ruler (3 on SERVICE, otherwise 1)"),
     option("--load-budget", type=positive, default=Settings().load_budget_s, help="seconds per peer"),
     option("--baseline", type=_checkout, metavar="CHECKOUT", help="also run its engine and cluster"),
     rounds=Settings().rounds,
 )
-def main(options: Options) -> Iterator[Results]:
+def main(options: Options) -> Iterator[Measured]:
     """Run the selected comparisons. A failed one records nothing, and the others still run."""
     if options.baseline and (options.keep or BASELINES.keys().isdisjoint(options.system or SYSTEMS)):
         raise UsageError("--baseline needs the system engine or cluster, and cannot be combined with --keep")

@@ -30,6 +30,7 @@ JVM_FLAGS = ("-XX:+UseSerialGC", "-Xmn128m")  # concurrent collector threads wou
 HEAP_FLAGS = {
     "ruler": "-Xms4g",  # no full collections just to grow the heap
     "lucene": "-XX:-ShrinkHeapInSteps",  # loading leaves gigabytes of garbage, which would count as memory
+    "opensearch": "-Xmx1g",  # as in its distribution
 }
 
 
@@ -54,7 +55,7 @@ def java_command(name: str) -> tuple[str, ...]:
     if not built.exists() or any(path.stat().st_mtime > built.stat().st_mtime for path in source.iterdir()):
         shutil.rmtree(target, ignore_errors=True)
         _run("mvn", "-q", "-B", "-f", source / "pom.xml", COPY_JARS, f"-DoutputDirectory={target}")
-        _run("javac", "-cp", f"{target}/*", "-d", target, *source.glob("*.java"))
+        _run("javac", "-proc:none", "-cp", f"{target}/*", "-d", target, *source.glob("*.java"))
     return ("java", *JVM_FLAGS, HEAP_FLAGS[name], "-cp", f"{target}:{target}/*", "Driver")
 
 

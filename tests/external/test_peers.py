@@ -1,4 +1,4 @@
-"""The comparisons with Lucene Monitor, which Maven fetches, and with the installed nats-server."""
+"""The comparisons with Lucene Monitor and OpenSearch, which Maven fetches, and with installed servers."""
 
 from __future__ import annotations
 
@@ -6,8 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks.peers import report, services
+from benchmarks.peers import alternatives, report, services, sites, ticks
 from benchmarks.peers.comparison import EXTRA, MISSING, Comparison, Settings
+from benchmarks.peers.opensearch_site import OpenSearchSite
 from benchmarks.peers.sides import NATS
 from benchmarks.peers.systems import ENGINE, LUCENE, configure
 from benchmarks.peers.workloads import WORKLOADS
@@ -39,3 +40,19 @@ def test_nats_server_answers_and_delivers_everything(monkeypatch: pytest.MonkeyP
     values = {one.figure: one.value for one in services.measure(2_000, 1).figures()}
     assert all(values[f"{ours} / {NATS}, {kind}"] > 0 for ours, kind in report.SERVICE_ROWS.values())
     assert [values[f"{NATS}, {kind}, lost"] for kind in (services.LIVE, services.DURABLE)] == [0, 0]
+
+
+def test_all_servers_find_the_same_saved_searches(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(alternatives, "LISTINGS", 200)
+    monkeypatch.setattr(sites, "SETTLE_S", 0.2)
+    monkeypatch.setattr(OpenSearchSite, "warm_up_s", 0)
+    found = alternatives.measure(5_000, 1, alternatives.SERVERS).figures()
+    values = {(one.workload, one.figure): one.value for one in found}
+    assert values["SEARCHES in PostgreSQL", alternatives.ratio_of("tell once singly")] > 0
+    assert values["SEARCHES in OpenSearch", "matches per listing"] > 0
+
+
+def test_ticks_tell_the_expected_owners_in_every_mode(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sites, "SETTLE_S", 0.2)
+    told = [one.value for one in ticks.measure(5_000, 1, ticks.MODES).figures() if one.figure == ticks.TOLD]
+    assert len(told) == len(ticks.MODES) and min(told) > 0
