@@ -39,8 +39,8 @@ class Alerts(NamedTuple):
         Of the notification that has the alert in a digest; or 0.
     alarm : int8[n]
         `OPEN` if it is reported and will be cleared; `HELD` or `COOLING` if a timer will report it. `UPDATED`
-        if it has matched again while its digest was leased or dead. Should an edit of the subscription take
-        it out of that digest, the later event is reported instead.
+        if it has matched again while its digest was leased or dead, even if a cooldown held that back. Should
+        an edit of the subscription take it out of that digest, the later event is reported instead.
     since : int64[n]
         When an alarm began, in microseconds since the epoch, or `UNKNOWN_TIME`; without an alarm, 0.
     note : bytes[n]

@@ -155,6 +155,7 @@ def report_early(decision: Decision, is_early: Mask, policies: Policies, now: No
     decision.digested[is_early] = np.where(PHASE[state] == Phase.WAITING.value, offer, NO_OFFER)
     decision.noted[is_early] = np.where(is_open, offer, NO_OFFER)
     after.told[is_early] = IS_COOLING[state] * (now.at_us or 1)
+    after.seen[is_early] = policies.seen_again(after.take(is_early), slots, now)
     after.sequence[is_early] = 0
     after.alarm[is_early] = is_open * OPEN
     after.since[is_early] *= is_open
@@ -231,8 +232,10 @@ def _outcome(line: Timeline, state: Codes, is_report: Mask, cleared: I8, has_end
     after = before._replace(
         seen=(policies.seen_again(before, line.slots, now) * is_matching).astype(np.uint32),
         told=np.where(has_report, now.at_us or 1, before.told) * IS_COOLING[state],
-        sequence=before.sequence * (is_matching & ~has_report & ~is_digested),
+        sequence=before.sequence * (is_matching & (before.seen > 0) & ~has_report & ~is_digested),
     )
+    if line.is_unsettled.any():
+        after = _with_unconfirmed_cooldowns(line, after, has_ended)
     after, noted = _with_alarms(line, after, phase, has_ended)
     changed = (
         is_digested
@@ -258,6 +261,18 @@ def _outcome(line: Timeline, state: Codes, is_report: Mask, cleared: I8, has_end
     )
 
 
+def _with_unconfirmed_cooldowns(line: Timeline, after: Alerts, has_ended: Mask) -> Alerts:
+    """Keep the link to a notification that may never arrive, while its cooldown can hold back a match."""
+    before = line.before
+    has_held_back = (before.alarm == UPDATED) & ~has_ended[: before.size]
+    stays = line.is_unsettled & (after.seen == 0) & ((after.told != 0) | has_held_back & (before.seen == 0))
+    stays &= ~line.is_edited & ~line.policies.holds[line.slots]  # with `hold_s`, a timer reports the match
+    return after._replace(
+        told=np.where(stays, before.told, after.told),
+        sequence=np.where(stays, before.sequence, after.sequence),
+    )
+
+
 def _with_alarms(line: Timeline, after: Alerts, phase: Codes, has_ended: Mask) -> tuple[Alerts, I8]:
     """Fill in the columns about alarms; also return `Decision.noted` for all alerts."""
     before, policies, size = line.before, line.policies, after.size
@@ -274,6 +289,9 @@ def _with_alarms(line: Timeline, after: Alerts, phase: Codes, has_ended: Mask) -
     since = np.where(goes_on, np.where(before.alarm, before.since, UNKNOWN_TIME), line.now.at_us)
     stays_updated = (before.alarm == UPDATED) & (line.is_unsettled | line.was_waiting)
     is_updated = (after.sequence > 0) & (stays_updated | (line.is_unsettled & (last != NO_OFFER)))
+    has_just_ended = has_ended[:size].copy()
+    has_just_ended[: len(line.tails)] = has_ended[size + line.tails]
+    is_updated &= ~has_just_ended
     alarm[is_updated], since[is_updated] = UPDATED, UNKNOWN_TIME
     (note := before.note.copy())[alarm == NO_ALARM] = b""
     after = after._replace(alarm=alarm, since=since * (alarm != NO_ALARM), note=note)

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.alerts.columns import NO_KEY, Alerts, Mask, alert_identities
+from pubsub_cluster.alerts.columns import NO_KEY, UPDATED, Alerts, Mask, alert_identities
 from pubsub_cluster.alerts.policies import Now, Policies
 from pubsub_cluster.base.arrays import I8, U4, U8
 from pubsub_cluster.base.grouping import distinct, lengths_of, mixed, run_starts, with_end
@@ -75,7 +75,7 @@ class Timeline:
     before : Alerts
         The offered alerts, then the other known ones. `source` has their indices in `known`, or -1.
     is_unsettled : bool[alerts]
-        Its notification has left the digest, but may come back.
+        Its notification can no longer be updated, but may yet be tested against an edited subscription.
     is_edited : bool[alerts]
         The subscription has another expression now, whose alert in `heirs` takes over at its first offer.
     order : int64[m]
@@ -100,12 +100,14 @@ class Timeline:
         self._group(known, keys[offers.event], offers)
         before = self.before
         self.slots = policies.slots(before.queue)
-        self.was_waiting = held = (before.seen > 0) & policies.is_digest[self.slots] & (before.sequence > 0)
+        self.was_waiting = held = policies.is_digest[self.slots] & (before.sequence > 0)
         self.is_unsettled = left = np.zeros(before.size, np.bool_)
         if len(at := held.nonzero()[0]):
             held[at] = is_waiting(before.queue[at], before.sequence[at])
             if is_unsettled is not None and len(at := at[~held[at]]):
                 left[at] = is_unsettled(before.queue[at], before.sequence[at])
+            left |= held & (before.seen == 0)  # the match ended while it was leased, and it has come back
+            held &= before.seen > 0
         # A key does not expire while it is in a digest.
         self.was_matching = policies.is_matching(before, self.slots, now.at_us) | held
         self.heirs = heirs = _heirs(before, len(self.heads))
@@ -140,7 +142,8 @@ class Timeline:
         high[:count] = offered[self.heads]
         start = np.concatenate((ordered.searchsorted(before.key), offered + 1))
         stop = np.concatenate((high[heirs], following))
-        self.gap_idx = at = (np.concatenate((self.was_matching, self.has_key)) & (start < stop)).nonzero()[0]
+        can_end = np.concatenate((self.was_matching | (before.alarm == UPDATED), self.has_key))
+        self.gap_idx = at = (can_end & (start < stop)).nonzero()[0]
         own = np.concatenate((np.arange(before.size), self.alert))[at]
         self.gaps = Gaps(
             by_key, start[at], stop[at], before.key[own], before.handles()[own], before.queue[own]

@@ -160,3 +160,51 @@ def test_a_kept_update_is_not_listed_as_a_key_once_the_queue_notifies_of_clearin
     client.publish({"id": 1, "price": 40})
     client.queue_put("q", key="id", digest_s=1, notify_cleared=True)
     assert [(one.key, one.since) for one in client.queue_active("q")] == [(None, None)]
+
+
+@pytest.mark.parametrize("is_one_batch", [False, True])
+@pytest.mark.parametrize(
+    ("while_leased", "afterwards", "limit", "expected"),
+    [
+        ([200, 40], [], 50, [40]),
+        ([200], [40], 50, [40]),
+        ([200, 40], [30], 50, [30]),
+        ([200, 40, 200], [], 50, []),
+        ([200, 40], [200], 50, []),
+        ([200, 60], [], 50, []),
+        ([200, 40], [], 95, [90]),
+    ],
+)
+def test_the_cooldown_of_a_mail_that_an_edit_leaves_out_loses_no_match(
+    cluster, is_one_batch, while_leased, afterwards, limit, expected
+):
+    client = cluster.client()
+    client.queue_put("q", key="id", digest_s=1, cooldown_s=3_600)
+    client.subscribe("price < 100", id="cheap", owner="ann")
+    client.publish({"id": 1, "price": 90})
+    cluster.advance(2)
+    items = client.queue_receive("q")
+    events = [{"id": 1, "price": price} for price in while_leased]
+    for batch in [events] if is_one_batch else events:
+        client.publish(batch)
+    client.queue_nack("q", items)
+    for price in afterwards:
+        client.publish({"id": 1, "price": price})
+    client.update("cheap", f"price < {limit}")
+    cluster.advance(20)
+    assert told(cluster, client) == expected
+
+
+def test_a_match_that_a_delivered_mails_cooldown_held_back_is_reported_at_the_next_event_after_it(cluster):
+    client = cluster.client()
+    client.queue_put("q", key="id", digest_s=1, cooldown_s=30)
+    client.subscribe("price < 100", id="cheap", owner="ann")
+    client.publish({"id": 1, "price": 90})
+    cluster.advance(2)
+    items = client.queue_receive("q")
+    client.publish([{"id": 1, "price": 200}, {"id": 1, "price": 40}])
+    client.queue_ack("q", items)
+    cluster.advance(31)
+    assert told(cluster, client) == [] and not client.queue_get("q")["pending_bytes"]
+    client.publish({"id": 1, "price": 41})
+    assert told(cluster, client) == [41]

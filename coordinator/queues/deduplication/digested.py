@@ -115,6 +115,7 @@ class StaleAlerts:
         """Return the alerts as they stay."""
         is_due = self._is_stale(alerts) & (alerts.alarm == UPDATED)
         return alerts._replace(
+            seen=np.maximum(alerts.seen, is_due),  # or one that a cooldown has held back would be blank
             told=alerts.told * ~is_due,
             sequence=alerts.sequence * ~is_due,
             alarm=np.where(is_due, np.int8(HELD), alerts.alarm),
