@@ -30,7 +30,6 @@ from pubsub_cluster.alerts.transitions import (
     ModeCodes,
     Phase,
     State,
-    mode_codes,
     state_codes,
 )
 from pubsub_cluster.base.arrays import I8, U8
@@ -133,7 +132,7 @@ def decide_new(keys: U8, offers: Offers, policies: Policies, now: Now) -> Decisi
 def decide_due(pending: Alerts, is_told: Mask, policies: Policies, now: Now) -> Decision:
     """Report some alerts whose timers have run out, and end the others. Offer i is the i-th reported one."""
     slots, none = policies.slots(pending.queue), np.zeros(pending.size, np.bool_)
-    state = MATCH.state[_modes(policies, slots, ~none), _DUE] * is_told
+    state = MATCH.state[policies.modes(slots, ~none), _DUE] * is_told
     offer, is_open = is_told.cumsum() - 1, is_told & policies.notifies_cleared[slots]
     seen = (policies.seen_now(slots, now.at_us) * is_told).astype(np.uint32)
     after = Alerts.padded(
@@ -149,7 +148,7 @@ def report_early(decision: Decision, is_early: Mask, policies: Policies, now: No
     """Report some of the changed alerts at once, instead of keeping the events of their `noted` offers."""
     after, offer = decision.after, decision.noted[is_early]
     slots = policies.slots(after.queue[is_early])
-    state = MATCH.state[_modes(policies, slots, policies.has_key[slots]), _DUE]
+    state = MATCH.state[policies.modes(slots, policies.has_key[slots]), _DUE]
     is_open = policies.notifies_cleared[slots]
     decision.is_notified[offer] = decision.is_told[is_early] = True
     decision.digested[is_early] = np.where(PHASE[state] == Phase.WAITING.value, offer, NO_OFFER)
@@ -168,17 +167,6 @@ def refiled(alerts: Alerts, policies: Policies, now: Now) -> Alerts:
     return alerts._replace(alarm=np.where(alerts.is_pending(), waits_for, alerts.alarm).astype(np.int8))
 
 
-def _modes(policies: Policies, slots: I8, has_key: Mask) -> ModeCodes:
-    """Events without a key must neither silence nor replace each other."""
-    return mode_codes(
-        (policies.cooldown_us[slots] > 0) & (has_key | ~policies.has_key[slots]),
-        policies.repeats[slots],
-        policies.is_digest[slots] & has_key,
-        policies.holds[slots] & has_key,
-        policies.hold_us[slots] > 0,
-    )
-
-
 def _modes_and_states(line: Timeline) -> tuple[ModeCodes, Codes]:
     policies, slots, before = line.policies, line.slots, line.before
     has_key = np.ones(before.size, np.bool_)
@@ -188,7 +176,7 @@ def _modes_and_states(line: Timeline) -> tuple[ModeCodes, Codes]:
         phase[is_pending] = Phase.PENDING.value
         phase[policies.is_due(before, slots, line.now)] = Phase.DUE.value
     is_cooling = policies.is_cooling(before, slots, line.now) & (has_key | ~policies.has_key[slots])
-    return _modes(policies, slots, has_key), state_codes(phase, is_cooling)
+    return policies.modes(slots, has_key), state_codes(phase, is_cooling)
 
 
 def _states_before_offers(line: Timeline, first: Codes, mode: ModeCodes, has_ended: Mask) -> Codes:

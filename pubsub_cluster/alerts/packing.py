@@ -17,9 +17,11 @@ import msgspec
 import numpy as np
 
 from pubsub_cluster.alerts.columns import COOLING, NO_ALERTS, Alerts
+from pubsub_cluster.base.arrays import I8, U8
 from pubsub_cluster.base.grouping import lengths_of, run_starts, with_end
 
 PACK_ALERTS_MAX = 2_048
+SORTED_ALERTS_MIN = 64  # a run is compared with matches several times faster if its rules ascend, as these do
 _RUN = np.dtype([("count", "<u2"), ("queue", "<u4"), ("seen", "<u4"), ("told", "<i8"), ("high", "<u4")])
 _ALERT = np.dtype([("rule", "<u8"), ("low", "<u2")])
 _ALARM = np.dtype([("alarm", "i1"), ("since", "<i8")])  # one for each run
@@ -72,8 +74,9 @@ def _pack(alerts: Alerts, are_alarms: bool) -> Packs:
             np.fromiter(map(dict[bytes, int]().setdefault, alerts.note, count_up()), np.int64, size)
         )
         alike += alerts.alarm, alerts.since
-    if len(starts := run_starts(*shared, *alike)) > 1:
-        alerts = alerts.take(order := np.lexsort([*shared, *alike][::-1]))
+    if len(starts := run_starts(*shared, *alike)) > 1 or size >= SORTED_ALERTS_MIN:
+        order = np.lexsort([*shared, *alike][::-1])
+        alerts = alerts.take(order := _by_rule(alerts, order, [*shared, *alike]))
         shared, alike = [one[order] for one in shared], [one[order] for one in alike]
         starts = run_starts(*shared)
     if size > PACK_ALERTS_MAX:
@@ -94,32 +97,96 @@ def _pack(alerts: Alerts, are_alarms: bool) -> Packs:
     return Packs(alerts.key[starts].tolist(), list(map(_encode, zip(*parts, strict=True))))
 
 
+def _by_rule(alerts: Alerts, order: I8, alike: list[np.ndarray]) -> I8:
+    """Sort each long run of an order by rule."""
+    if alerts.size < SORTED_ALERTS_MIN:
+        return order
+    bounds = with_end(run_starts(*[one[order] for one in alike]), alerts.size)
+    for at in (lengths_of(bounds) >= SORTED_ALERTS_MIN).nonzero()[0].tolist():
+        own = order[bounds[at] : bounds[at + 1]]
+        own[:] = own[alerts.rule[own].argsort()]
+    return order
+
+
+class Runs(NamedTuple):
+    """The alerts of some packs, with what a run shares only once.
+
+    Attributes
+    ----------
+    shared : Alerts
+        One for each run, without a rule and the low bits of a sequence; `counts` has their lengths.
+    rules, lows : uint64[n], uint16[n]
+    run_bounds, pack_bounds : int64
+        Where the alerts of each run and of each pack begin and end.
+    """
+
+    packs: Packs
+    shared: Alerts
+    counts: I8
+    rules: U8
+    lows: np.ndarray
+    run_bounds: I8
+    pack_bounds: I8
+
+    @classmethod
+    def of(cls, packs: Packs) -> Runs:
+        """Decode packs."""
+        parts = list(map(_decode, packs.values))
+        runs = np.frombuffer(b"".join([one.runs for one in parts]), _RUN)
+        own = np.frombuffer(b"".join([one.alerts for one in parts]), _ALERT)
+        run_counts = np.array([len(one.runs) for one in parts], np.int64) // _RUN.itemsize
+        shared = Alerts.padded(
+            np.array(packs.keys, np.uint64).repeat(run_counts),
+            np.zeros(len(runs), np.uint64),
+            runs["queue"].copy(),
+            runs["seen"].copy(),
+            runs["told"].copy(),
+            runs["high"].astype(np.int64) << _LOW_BITS,
+        )
+        if any([one.alarms for one in parts]):
+            filled = [one.alarms or bytes(len(one.runs) // _RUN.itemsize * _ALARM.itemsize) for one in parts]
+            alarms = np.frombuffer(b"".join(filled), _ALARM)
+            notes = np.array([one.note for one in parts], np.object_).repeat(run_counts)
+            shared = shared._replace(alarm=alarms["alarm"].copy(), since=alarms["since"].copy(), note=notes)
+        counts, bounds = runs["count"].astype(np.int64), _bounds(runs["count"])
+        return cls(packs, shared, counts, own["rule"], own["low"], bounds, bounds[_bounds(run_counts)])
+
+    def alerts(self) -> Alerts:
+        """Return all alerts."""
+        shared = self.shared
+        if shared.size < len(self.rules):
+            shared = Alerts._make([column.repeat(self.counts) for column in shared])
+        return shared._replace(rule=self.rules.copy(), sequence=shared.sequence | self.lows)
+
+    def take(self, at: I8) -> Alerts:
+        """Return some of the alerts."""
+        shared = self.shared.take(self.run_bounds[1:].searchsorted(at, "right"))
+        return shared._replace(rule=self.rules[at], sequence=shared.sequence | self.lows[at])
+
+
+def _bounds(counts: np.ndarray) -> I8:
+    bounds = np.zeros(len(counts) + 1, np.int64)
+    counts.cumsum(out=bounds[1:])
+    return bounds
+
+
 def unpack(packs: Packs) -> Alerts:
     """Return the alerts, in the order of their packs."""
-    if not packs.values:
-        return NO_ALERTS
-    parts = list(map(_decode, packs.values))
-    runs = np.frombuffer(b"".join([one.runs for one in parts]), _RUN)
-    own, counts = (
-        np.frombuffer(b"".join([one.alerts for one in parts]), _ALERT),
-        runs["count"].astype(np.int64),
-    )
-    sizes = [len(one.alerts) // ALERT_SIZE_BYTES for one in parts]
-    alerts = Alerts.padded(
-        np.array(packs.keys, np.uint64).repeat(sizes),
-        own["rule"].copy(),
-        runs["queue"].repeat(counts),
-        runs["seen"].repeat(counts),
-        runs["told"].repeat(counts),
-        (runs["high"].astype(np.int64) << _LOW_BITS).repeat(counts) | own["low"],
-    )
-    if not any([one.alarms for one in parts]):
-        return alerts
-    filled = [one.alarms or bytes(len(one.runs) // _RUN.itemsize * _ALARM.itemsize) for one in parts]
-    alarms, notes = np.frombuffer(b"".join(filled), _ALARM), np.array([one.note for one in parts], np.object_)
-    return alerts._replace(
-        alarm=alarms["alarm"].repeat(counts), since=alarms["since"].repeat(counts), note=notes.repeat(sizes)
-    )
+    return Runs.of(packs).alerts() if packs.values else NO_ALERTS
+
+
+def without(value: bytes, gone: I8) -> bytes:
+    """Return a pack without some of its alerts, of which it must have more."""
+    one = _decode(value)
+    runs = np.frombuffer(one.runs, _RUN).copy()
+    counts = runs["count"].astype(np.int64)
+    runs["count"] = counts - np.bincount(counts.cumsum().searchsorted(gone, "right"), minlength=len(runs))
+    is_kept, stays = runs["count"] > 0, np.ones(len(one.alerts) // ALERT_SIZE_BYTES, np.bool_)
+    stays[gone] = False
+    parts = [runs[is_kept].tobytes(), np.frombuffer(one.alerts, f"V{ALERT_SIZE_BYTES}")[stays].tobytes()]
+    if one.alarms:
+        parts += np.frombuffer(one.alarms, _ALARM)[is_kept].tobytes(), one.note
+    return _encode(parts)
 
 
 def alarms_of(values: Sequence[bytes]) -> Iterator[tuple[int, int, int, int]]:

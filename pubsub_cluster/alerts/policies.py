@@ -9,6 +9,7 @@ from typing import NamedTuple
 import numpy as np
 
 from pubsub_cluster.alerts.columns import Alerts, Mask
+from pubsub_cluster.alerts.transitions import ModeCodes, mode_codes
 from pubsub_cluster.base.arrays import I8, U4
 from pubsub_cluster.protocol.queues import QueueSettings
 
@@ -63,6 +64,16 @@ class Policies:
         """Return the slot of each queue number."""
         slots = self._numbers.searchsorted(queues)
         return np.where(self._numbers[slots] == queues, slots, len(self))
+
+    def modes(self, slots: I8, has_key: Mask) -> ModeCodes:
+        """Return the code of each alert's mode. Events without a key never silence or replace each other."""
+        return mode_codes(
+            (self.cooldown_us[slots] > 0) & (has_key | ~self.has_key[slots]),
+            self.repeats[slots],
+            self.is_digest[slots] & has_key,
+            self.holds[slots] & has_key,
+            self.hold_us[slots] > 0,
+        )
 
     def is_matching(self, alerts: Alerts, slots: I8, now_us: int) -> Mask:
         """Return which alerts matched at their key's latest event, and have not been forgotten."""

@@ -15,7 +15,7 @@ import numpy as np
 from pubsub_cluster.alerts.columns import NO_KEY, UPDATED, Alerts, Mask, alert_identities
 from pubsub_cluster.alerts.policies import Now, Policies
 from pubsub_cluster.base.arrays import I8, U4, U8
-from pubsub_cluster.base.grouping import distinct, lengths_of, mixed, run_starts, with_end
+from pubsub_cluster.base.grouping import lengths_of, mixed, run_starts, with_end
 
 NEVER = -1
 
@@ -56,19 +56,11 @@ def own_keys(rule: U8, queue: U4) -> U8:
     return mixed(alert_identities(np.zeros_like(rule), rule, queue))
 
 
-def needed_keys(keys: U8, offers: Offers) -> U8:
-    """Return the keys whose alerts a decision needs, ascending. `keys` has each event's key or `NO_KEY`."""
-    if np.count_nonzero(keys) == len(keys):
-        return distinct(keys)
-    lacking = keys[offers.event] == NO_KEY
-    return distinct(np.append(keys[keys != NO_KEY], own_keys(offers.rule[lacking], offers.queue[lacking])))
-
-
 class Timeline:
     """The alerts that a batch concerns, with their offers and gaps.
 
-    `known` has the alerts of the `needed_keys`. ``is_waiting(queues, sequences)`` says which notifications
-    can still leave their digests. Of the others, `is_unsettled` finds those that are leased or dead.
+    `known` has the alerts of the keys and the `own_keys`. ``is_waiting(queues, sequences)`` says which
+    notifications can still leave their digests. Of the others, `is_unsettled` finds the leased and the dead.
 
     Attributes
     ----------

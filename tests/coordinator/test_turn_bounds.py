@@ -15,7 +15,13 @@ from pubsub_cluster.coordinator import identities
 from pubsub_cluster.coordinator.handlers import describe, search
 from pubsub_cluster.coordinator.queues.backlog import dead_letters, lanes, outbox
 from pubsub_cluster.coordinator.queues.consuming import consumers, erasure, gathering, scrubbing, searches
-from pubsub_cluster.coordinator.queues.deduplication import expiry, memory, open_alarms, table, timers
+from pubsub_cluster.coordinator.queues.deduplication import (
+    expiry,
+    open_alarms,
+    planning,
+    table,
+    timers,
+)
 from pubsub_cluster.coordinator.queues.recording.storm import buckets, deduplication, writer
 from pubsub_cluster.coordinator.queues.routing import intake
 from pubsub_cluster.coordinator.queues.store import chunk_cache
@@ -37,7 +43,7 @@ STEPS = {
     lanes: ["STEP_ITEMS"],
     outbox: ["STEP_SHARES"],
     searches: ["STEP_ROWS"],
-    memory: ["AT_ONCE_ALERTS_MAX"],
+    planning: ["AT_ONCE_ALERTS_MAX"],
     expiry: ["PAGE_ROWS"],
     table: ["READ_KEYS"],
     erasure: ["STEP_ROWS", "STEP_STRETCHES"],

@@ -196,7 +196,7 @@ def open_stores(data_dir: Path) -> Opened:
             )
             queues = {owner: outbox.receive(owner) for owner, _ in data["receivers"]}
             alerts = frozenset(
-                zip(*outbox.result_of(outbox.service.memory.table.find(KEYS, 1 << 20)), strict=True)
+                zip(*outbox.result_of(outbox.service.memory.table.find(KEYS, 1 << 20)).whole(), strict=True)
             )
             return Opened(data, queues, outbox.status()["dropped"], bool(warnings), alerts)
 

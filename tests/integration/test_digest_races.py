@@ -5,7 +5,7 @@ from itertools import permutations
 import pytest
 
 from pubsub_cluster.base.errors import ReplyTimeoutError
-from pubsub_cluster.coordinator.queues.deduplication import memory
+from pubsub_cluster.coordinator.queues.deduplication import planning
 from pubsub_cluster.coordinator.queues.deduplication.retest import Retest
 from tests.simulation.cluster import SimulatedCluster
 
@@ -14,7 +14,7 @@ from tests.simulation.cluster import SimulatedCluster
 def cluster(request):
     with SimulatedCluster() as cluster:
         if request.param == "storm":
-            cluster.patch.setattr(memory, "AT_ONCE_ALERTS_MAX", 0)
+            cluster.patch.setattr(planning, "AT_ONCE_ALERTS_MAX", 0)
         yield cluster
 
 

@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from pubsub_cluster.coordinator.queues.deduplication import kept_updates, memory
+from pubsub_cluster.coordinator.queues.deduplication import kept_updates, planning
 from pubsub_cluster.coordinator.queues.recording.storm import buckets
 from pubsub_cluster.protocol.health import health
 from tests.simulation.cluster import SimulatedCluster
@@ -17,7 +17,7 @@ QUOTA_BYTES = 10_000
 def cluster(request):
     with SimulatedCluster(has_tuner=False, workers=1) as cluster:
         if request.param == "storm":
-            cluster.patch.setattr(memory, "AT_ONCE_ALERTS_MAX", 0)
+            cluster.patch.setattr(planning, "AT_ONCE_ALERTS_MAX", 0)
         cluster.client().quota("shop", pending_bytes=QUOTA_BYTES)
         yield cluster
 
@@ -111,7 +111,7 @@ def test_the_steps_of_a_storm_do_not_each_count_one_replaced_event_as_freed(clus
     shop = shop_with(cluster)
     shop.subscribe_many({"expr": "paid = false"} for _ in range(40))
     shop.publish(unpaid([1]))
-    cluster.patch.setattr(memory, "AT_ONCE_ALERTS_MAX", 0)
+    cluster.patch.setattr(planning, "AT_ONCE_ALERTS_MAX", 0)
     cluster.patch.setattr(buckets, "STEP_MATCHES", 8)
     shop.publish(unpaid([1], 2_900))
     assert 0 < shop.queue_get("q")["pending_bytes"] <= QUOTA_BYTES

@@ -12,7 +12,7 @@ import numpy as np
 import pytest
 
 from pubsub_cluster.base.errors import CallerError
-from pubsub_cluster.coordinator.queues.deduplication import memory, newest, timers
+from pubsub_cluster.coordinator.queues.deduplication import newest, planning, timers
 from pubsub_cluster.coordinator.queues.store.outbox_store import OUTBOX_FILE
 from pubsub_cluster.protocol.health import health
 from tests.simulation import limits
@@ -164,7 +164,7 @@ def test_an_alarm_that_has_lasted_is_reported_even_if_its_end_comes_before_the_t
     cluster, client, is_storm
 ):
     cluster.patch.setattr(timers.Timers, "tick", lambda *_: None)
-    cluster.patch.setattr(memory, "AT_ONCE_ALERTS_MAX", 0 if is_storm else 100)
+    cluster.patch.setattr(planning, "AT_ONCE_ALERTS_MAX", 0 if is_storm else 100)
     put(client, hold_s=60)
     read(client, 9, 10)
     cluster.advance(61)

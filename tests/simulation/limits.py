@@ -17,7 +17,7 @@ TINY = {
     },
     "queues.backlog.lanes": {"REPLAYED_RUN_MAX": (2,), "STEP_ITEMS": (1, 3)},
     "queues.backlog.merging": {"UNMERGED_MAX": (1, 3), "MERGED_SHARES": (8,)},
-    "queues.deduplication.memory": {
+    "queues.deduplication.planning": {
         "AT_ONCE_ALERTS_MAX": (8,),
         "AT_ONCE_GAPS_MAX": (4,),
         "AT_ONCE_KEYS_MAX": (3,),
@@ -30,15 +30,22 @@ TINY = {
     "queues.consuming.searches": {"STEP_ROWS": (30,)},
     "queues.recording.recorder": {"OUTSTANDING_MAX": (2, 4)},
     "queues.backlog.shares": {"SEARCHED_STATES": (4,)},
+    "queues.deduplication.known_rows": {"KNOWN_SIZE_BYTES": (0, 500)},
     "queues.deduplication.key_filter": {"SIZE_BYTES": (4, 64)},
     "queues.store.state.reading": {"LISTED_KEYS": (3,)},
     "queues.deduplication.table": {
         "CACHE_SIZE_BYTES": (0, 2_000),
+        "CROWDED_SIZE_BYTES": (1, 60),
         "READ_KEYS": (3,),
         "READ_SIZE_BYTES": (200,),
         "STALE_BITS_MIN": (-40,),
     },
-    "queues.store.state.writing": {"DELETED_ROWS": (3,), "DELETED_MARKS": (6,)},
+    "queues.store.state.writing": {"DELETED_ROWS": (3,), "DELETED_MARKS": (6,), "KEPT_SIZE_BYTES": (1,)},
+    "queues.deduplication.difference": {
+        "MERGED_ALERTS_MAX": (0, 1),
+        "STEP_MATCHES": (4,),
+        "STORM_MATCHES_MIN": (0,),
+    },
     "queues.recording.storm.buckets": {"STEP_MATCHES": (8, 32)},
     "queues.recording.storm.deduplication": {"STEP_WITHDRAWALS": (2,)},
     "queues.recording.storm.writer": {"WRITE_SIZE_BYTES": (300, 2_000), "CACHED_SIZE_BYTES": (500,)},

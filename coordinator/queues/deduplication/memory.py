@@ -1,7 +1,7 @@
 """What queues with a key or a cooldown remember, and its changes between a decision and its commit.
 
-A publication is first planned, which changes nothing, because a full queue may still refuse it. When its
-record is staged, the plan is applied, so that the next publication sees it. A failed write takes it back.
+A publication is first planned (`planning`), which changes nothing, because a full queue may still refuse it.
+When its record is staged, the plan is applied, so that the next one sees it. A failed write takes it back.
 """
 
 from __future__ import annotations
@@ -9,25 +9,22 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
-from itertools import compress, repeat
+from itertools import repeat
 from typing import NamedTuple
 
 import numpy as np
 
 from pubsub_cluster.alerts.columns import (
-    NO_ALERTS,
-    NO_KEY,
     Alerts,
     Mask,
     counts_by_queue,
     joined,
 )
-from pubsub_cluster.alerts.decision import NO_DECISION, Decision
-from pubsub_cluster.alerts.packing import pack
+from pubsub_cluster.alerts.decision import Decision
+from pubsub_cluster.alerts.packing import Packs, pack
 from pubsub_cluster.alerts.policies import Now
-from pubsub_cluster.alerts.timeline import Offers, needed_keys
 from pubsub_cluster.base.arrays import I4, I8, U4, U8
-from pubsub_cluster.base.grouping import distinct, is_among, lengths_of
+from pubsub_cluster.base.grouping import distinct
 from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.base.tenants import tenant_of
 from pubsub_cluster.coordinator.queues.backlog.leases import Leases
@@ -37,22 +34,20 @@ from pubsub_cluster.coordinator.queues.backlog.stored import StoredShare
 from pubsub_cluster.coordinator.queues.deduplication.digested import StaleAlerts, Successors, digest_changes
 from pubsub_cluster.coordinator.queues.deduplication.judging import Judge
 from pubsub_cluster.coordinator.queues.deduplication.key_types import check_key_types
+from pubsub_cluster.coordinator.queues.deduplication.known_rows import KnownRows
 from pubsub_cluster.coordinator.queues.deduplication.lateness import Lateness, find_lateness
 from pubsub_cluster.coordinator.queues.deduplication.newest import NewestRanks
 from pubsub_cluster.coordinator.queues.deduplication.origins import Origins, origins_of
 from pubsub_cluster.coordinator.queues.deduplication.pending_room import PendingRoom
 from pubsub_cluster.coordinator.queues.deduplication.policies import KeySource, QueuePolicies
 from pubsub_cluster.coordinator.queues.deduplication.table import AlertTable
-from pubsub_cluster.coordinator.queues.routing.intake import Matched, QueueIntake, QueueMatches, Reports
+from pubsub_cluster.coordinator.queues.routing.intake import Matched, QueueIntake, Reports
 from pubsub_cluster.coordinator.queues.store.state.jobs import Update, Withdrawal
 from pubsub_cluster.coordinator.queues.store.state.reading import Restored
 from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.registry.clock import AHEAD_US_MAX, Clock
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
-AT_ONCE_ALERTS_MAX = 1 << 15  # a publication with more events, or whose keys have more, is a storm
-AT_ONCE_GAPS_MAX = 1 << 13  # and so is one that must look up the subscriptions of more
-AT_ONCE_KEYS_MAX = 1 << 11  # or that changes more keys, each of which writes a page of the index
 RECENT_OFFERS = 1_000
 WARNING_SHARE = 0.7  # of the limit
 OPEN_SHARE = 0.8  # of the limit; the rest is kept for queues that have less than an equal share
@@ -70,11 +65,14 @@ RuleIdentities = Callable[[CatalogueReader, I4], U8]
 
 
 class DeduplicationPlan(NamedTuple):
-    """A decision about a publication, and the matches that it lets through. See `Update` for the rest."""
+    """A decision about a publication, and the matches that it lets through.
+
+    The changed keys also have the alerts `unchanged`, and the packs `kept`. See `Update` for the rest.
+    """
 
     reports: Reports | None
     decision: Decision
-    known: Alerts
+    unchanged: Alerts
     changed_keys: U8
     origins: list[int]
     passed: list[int]
@@ -83,6 +81,8 @@ class DeduplicationPlan(NamedTuple):
     lateness: Lateness = Lateness()
     room: PendingRoom | None = None
     rows: Sequence[int] = ()
+    kept: Packs = Packs()
+    figures: Sequence[tuple[str, int, int]] = ()
 
 
 class Change(NamedTuple):
@@ -128,6 +128,7 @@ class Memory:
         self._queues, self._leases_of, self.identities = queues, leases_of, identities
         self._size_max, self._clock = size_max, clock
         self.table, self.origins, self.newest = table, origins, newest
+        self.known_rows = KnownRows()
         self.figures: defaultdict[int, Counter[str]] = defaultdict(Counter)
         self.totals: defaultdict[str, Counter[str]] = defaultdict(Counter)
         self.recent: defaultdict[int, Counter[str]] = defaultdict(Counter)
@@ -154,6 +155,11 @@ class Memory:
     def is_filling(self) -> bool:
         """Whether the alerts are near their limit."""
         return self.table.size > WARNING_SHARE * self._size_max
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether no alert is stored, or being written."""
+        return not (self.table.size or self._staged)
 
     def has_orphans(self) -> bool:
         """Return whether there are alerts of a queue that is deleted, or no longer remembers."""
@@ -198,101 +204,24 @@ class Memory:
         numbers = [number for source in self.policies.sources.get(tenant, ()) for number in source.queues]
         return sum(map(self.table.pending_bytes.get, numbers, repeat(0))) + self._staged_pending_bytes[tenant]
 
-    def plan(
-        self,
-        matched: Matched,
-        origins: list[int],
-        intake: QueueIntake,
-        report_due: Callable[[U8, Now], Steps[None]],
-    ) -> Steps[DeduplicationPlan | None]:
-        """Decide which matches are reported; None if that is too much for one step, or not for a group.
-
-        It may wait for the disk and for a worker. The plan is valid unless a write has failed meanwhile.
-        It first calls `report_due` with the keys whose timers have run out: its events may end their alarms.
-        """
-        policies, tenant, matches = self.policies, tenant_of(matched.publisher), matched.matches
-        offered, count = intake.offered(matched, matches.rows), len(matches.offsets) - 1
-        if not (len(offered.match) or self.table.size or self._staged or tenant in policies.orders):
-            return DeduplicationPlan(
-                None, NO_DECISION, NO_ALERTS, NO_ALERTS.key, [], origins, offered.queue, offered.queue
-            )
-        if count > AT_ONCE_ALERTS_MAX:
-            return None
-        judge = yield from self.judge(matched, intake, {})
-        slots, event = (
-            policies.slots(offered.queue),
-            np.arange(count).repeat(lengths_of(matches.offsets))[offered.match],
-        )
-        if not (
-            counts := (slots < len(policies)) & judge.lateness.counts(policies.order[slots], event)
-        ).all():
-            offered, slots, event = (
-                QueueMatches(offered.match[counts], offered.queue[counts]),
-                slots[counts],
-                event[counts],
-            )
-        keys = yield from self._keys(matched, policies, slots, count)
-        if matched.members and self._may_replace_each_other(tenant, keys):
-            return None
-        rows = matches.rows[offered.match]
-        key_idx = event + policies.source[slots] * count if len(keys) > count else event
-        offers = Offers(key_idx, self.identities(matched.catalogue, rows), offered.queue, slots)
-        known = yield from self.table.find(needed := needed_keys(keys, offers), AT_ONCE_ALERTS_MAX)
-        if known is not None and len(due := _due_keys(known, judge)):
-            yield from report_due(due, judge.now)
-            known = yield from self.table.find(needed, AT_ONCE_ALERTS_MAX)
-        if known is None:
-            return None
-        events = np.arange(len(keys)) % max(count, 1)
-        if (found := (yield from judge.decide(known, keys, events, offers, AT_ONCE_GAPS_MAX))) is None:
-            return None
-        decision, cleared = found
-        if len(changed_keys := distinct(decision.after.key)) > AT_ONCE_KEYS_MAX:
-            return None
-        told = decision.is_notified.nonzero()[0]
-        reports = Reports(event[told], rows[told], offered.queue[told], np.zeros(len(told), np.bool_))
-        if cleared is not None:
-            reports = Reports._make(
-                np.append(getattr(reports, one), getattr(cleared, one)) for one in Reports._fields
-            )
-        has_effect = np.zeros(len(origins), np.bool_)
-        if matched.members:
-            has_effect[matched.members_of(np.append(reports.event, events[is_among(keys, changed_keys)]))] = (
-                True
-            )
-        else:
-            has_effect[0] = len(reports.event) or len(changed_keys)
-        stored, passed = list(compress(origins, has_effect)), list(compress(origins, ~has_effect))
-        without_key = offered.queue[keys[key_idx] == NO_KEY]
-        return DeduplicationPlan(
-            reports,
-            decision,
-            known,
-            changed_keys,
-            stored,
-            passed,
-            offered.queue,
-            without_key,
-            judge.lateness,
-            judge.room,
-        )
-
-    def _may_replace_each_other(self, tenant: str, keys: U8) -> bool:
+    def may_replace_each_other(self, tenant: str, keys: U8) -> bool:
         """Within one decision a replacement leaves no trace, so a digest's figures would depend on timing."""
         if np.count_nonzero(distinct(keys)) == np.count_nonzero(keys):
             return False
         return any(queue.is_keyed_digest for queue in self._queues.of_tenant(tenant))
 
-    def _keys(self, matched: Matched, policies: QueuePolicies, offered_slots: I8, count: int) -> Steps[U8]:
-        """Return the events' keys for each of a tenant's sources in turn. Reading one decodes the batch."""
-        sources, needed = policies.sources[tenant_of(matched.publisher)], {0}
-        if len(sources) > 1:  # one without matches or alerts has nothing to decide
-            used = self.table.counts.keys() | self._staged_counts.keys()
-            needed = set(policies.source[offered_slots].tolist())
-            needed.update(at for at, source in enumerate(sources) if not used.isdisjoint(source.queues))
-        keys = np.zeros((len(sources), count), np.uint64)
-        for at in needed:
-            keys[at] = yield from self.keys_by(sources[at], matched)
+    def keys_with_alerts(self, matched: Matched, policies: QueuePolicies) -> Steps[U8]:
+        """Return the events' keys for each of a tenant's sources in turn.
+
+        Reading one decodes the batch. So of several, those that have no alerts get `NO_KEY`.
+        """
+        if len(sources := policies.sources[tenant_of(matched.publisher)]) == 1:
+            return (yield from self.keys_by(sources[0], matched))
+        used = self.table.counts.keys() | self._staged_counts.keys()
+        keys = np.zeros((len(sources), len(matched.matches.offsets) - 1), np.uint64)
+        for at, source in enumerate(sources):
+            if not used.isdisjoint(source.queues):
+                keys[at] = yield from self.keys_by(source, matched)
         return keys.ravel()
 
     def keys_by(self, source: KeySource, matched: Matched) -> Steps[U8]:
@@ -321,15 +250,15 @@ class Memory:
         is_kept = self.within_limit(decision, {})
         figures = [
             *self.figures_of(decision, plan.offered, plan.without_key, is_kept),
+            *plan.figures,
             *plan.lateness.figures,
             *(plan.room.figures if plan.room else ()),
         ]
         after = after if is_kept.all() else after.take(is_kept)
-        if (known := plan.known).size:  # the whole state of a key is written
-            is_unchanged = is_among(known.key, plan.changed_keys)
-            is_unchanged[decision.replaced] = False
-            after = joined([known.take(is_unchanged), after])
-        update = Update(plan.changed_keys.tolist(), pack(after), withdrawals, 0, plan.origins, plan.passed)
+        packs = pack(after := joined([plan.unchanged, after]))  # an update has the whole state of its keys
+        if plan.kept.keys:
+            packs = Packs([*plan.kept.keys, *packs.keys], [*plan.kept.values, *packs.values])
+        update = Update(plan.changed_keys.tolist(), packs, withdrawals, 0, plan.origins, plan.passed)
         update.rows, update.ranks = plan.rows, plan.lateness.ranks
         return Change(
             update, figures, counts_by_queue(after.queue), added_counts(decision, is_kept), plan.room
@@ -495,12 +424,6 @@ class Memory:
         leases = self._leases_of(queue)
         has_lost_successor = withdrawal.successor and leases.deliverable(withdrawal.successor) is None
         return not has_lost_successor and leases.withdraw(withdrawal.sequence)
-
-
-def _due_keys(alerts: Alerts, judge: Judge) -> U8:
-    if not alerts.is_pending().any():
-        return NO_ALERTS.key
-    return distinct(alerts.key[judge.policies.is_due(alerts, judge.policies.slots(alerts.queue), judge.now)])
 
 
 def added_counts(decision: Decision, is_kept: Mask) -> list[tuple[int, int]]:

@@ -10,10 +10,11 @@ from __future__ import annotations
 import contextlib
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Iterable, Sequence
+from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.alerts.columns import NO_ALERTS, Alerts, Mask
+from pubsub_cluster.alerts.columns import NO_ALERTS, Alerts, Mask, joined
 from pubsub_cluster.alerts.packing import ALERT_SIZE_BYTES, Packs, pack, unpack
 from pubsub_cluster.base.arrays import I8, U8
 from pubsub_cluster.base.errors import StoreError
@@ -35,10 +36,23 @@ from pubsub_cluster.coordinator.steps import Steps
 
 CACHE_SIZE_BYTES = 32 << 20
 ENTRY_SIZE_BYTES = 250  # of a cached key's Python objects
+CROWDED_SIZE_BYTES = 512  # of one key's packs, from which on comparing is cheaper than deciding
+COMPARED_PER_DECIDED = 32
 READ_KEYS, READ_SIZE_BYTES = 1_024, 256 << 10  # of one job, for which other tenants' reads wait
 STALE_BITS_MIN = 1 << 20  # of keys that are gone; the filter starts again once most bits are such
 
 _Values = tuple[bytes, ...]
+
+
+class Found(NamedTuple):
+    """The alerts of most keys, and the packs of those that are crowded; see `difference`."""
+
+    alerts: Alerts = NO_ALERTS
+    crowded: Packs = Packs()
+
+    def whole(self) -> Alerts:
+        """Return the alerts of all keys."""
+        return joined([self.alerts, unpack(self.crowded)])
 
 
 class AlertTable:
@@ -73,33 +87,38 @@ class AlertTable:
 
     # ---- reading; each call raises `StoreError` ------------------------------------------------
 
-    def find(self, keys: U8, count_max: int) -> Steps[Alerts | None]:
-        """Return the alerts of distinct keys, or None if there are more than about `count_max`."""
+    def find(self, keys: U8, count_max: int) -> Steps[Found | None]:
+        """Return the alerts of distinct keys, or None if they are more work than deciding `count_max`."""
         if not (wanted := keys[self._filter.may_have(keys)].tolist()):
-            return NO_ALERTS
+            return Found()
         if self._partly_staged and (awaited := self._partly_staged.intersection(wanted)):
             yield lambda: self._partly_staged.isdisjoint(awaited)
         found_keys, values, left_bytes = list[int](), list[bytes](), count_max * ALERT_SIZE_BYTES
+        crowded_keys, crowded = list[int](), list[bytes]()
         for first in range(0, len(wanted), READ_KEYS):
             if first:
                 yield None
             known, missing = self._look_up(wanted[first : first + READ_KEYS])
             if missing:
                 trim_count = self._trim_count
-                page = yield from self.read(Read(missing, left_bytes))
+                page = yield from self.read(Read(missing, COMPARED_PER_DECIDED * left_bytes))
                 if page.following is not None:
                     return None
                 known |= (read := _by_key(missing, page.packs))
                 if trim_count == self._trim_count:
                     self._keep(read.items())
             for key, own in known.items():
-                for value in own:
-                    found_keys.append(key)
-                    values.append(value)
-                    left_bytes -= len(value)
+                if (size_bytes := len(own[0]) if len(own) == 1 else sum(map(len, own))) >= CROWDED_SIZE_BYTES:
+                    crowded_keys += [key] * len(own)
+                    crowded += own
+                    left_bytes -= CROWDED_SIZE_BYTES + size_bytes // COMPARED_PER_DECIDED
+                elif own:
+                    found_keys += [key] * len(own)
+                    values += own
+                    left_bytes -= size_bytes
             if left_bytes < 0:
                 return None
-        return unpack(Packs(found_keys, values))
+        return Found(unpack(Packs(found_keys, values)), Packs(crowded_keys, crowded))
 
     def _look_up(self, keys: list[int]) -> tuple[dict[int, _Values], list[int]]:
         known, missing, cache = {}, [], self._cache

@@ -25,6 +25,7 @@ from pubsub_cluster.base.tenants import tenant_of, unqualified
 from pubsub_cluster.coordinator.queues.backlog.queues import Queue, Queues
 from pubsub_cluster.coordinator.queues.deduplication.memory import DeduplicationPlan, Memory
 from pubsub_cluster.coordinator.queues.deduplication.notes import Note, add_notes, decode_note
+from pubsub_cluster.coordinator.queues.deduplication.planning import unchanged_of
 from pubsub_cluster.coordinator.queues.deduplication.retest import Rules, StoredMatch
 from pubsub_cluster.coordinator.queues.routing.endings import NO_ROW
 from pubsub_cluster.coordinator.queues.routing.intake import Matched, QueueIntake, Reports, Routed
@@ -194,12 +195,11 @@ class Timers:
         matched = matched._replace(version=max([matched.version, *[one.version for one in notes]]))
         rows = yield from self._rows(matched, pending, [notes[at] for at in event.tolist()])
         is_told, policies = rows != NO_ROW, self.memory.policies
-        decision = decide_due(pending, is_told, policies, now)._replace(replaced=due)
+        decision = decide_due(pending, is_told, policies, now)
         add_notes(decision, event[is_told], matched, policies)
         reports = Reports(event[is_told], rows[is_told], pending.queue[is_told], ~decision.is_notified)
-        plan = DeduplicationPlan(
-            reports, decision, alerts, distinct(alerts.key), [], [], reports.queue, NO_ALERTS.queue
-        )
+        unchanged = unchanged_of(alerts, keys := distinct(alerts.key), due)
+        plan = DeduplicationPlan(reports, decision, unchanged, keys, [], [], reports.queue, NO_ALERTS.queue)
         return matched, plan._replace(rows=page.numbers)
 
     def _rows(self, matched: Matched, pending: Alerts, notes: list[Note]) -> Steps[I4]:

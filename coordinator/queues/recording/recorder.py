@@ -27,6 +27,7 @@ from pubsub_cluster.coordinator.queues.backlog.stored import (
 from pubsub_cluster.coordinator.queues.consuming.consumers import Consumers
 from pubsub_cluster.coordinator.queues.consuming.sender import DurableSender
 from pubsub_cluster.coordinator.queues.deduplication.memory import Change, DeduplicationPlan, Memory
+from pubsub_cluster.coordinator.queues.deduplication.planning import plan_publication
 from pubsub_cluster.coordinator.queues.deduplication.timers import Timers
 from pubsub_cluster.coordinator.queues.recording.storm.budget import Budget
 from pubsub_cluster.coordinator.queues.recording.storm.deduplication import StormDeduplication
@@ -162,7 +163,8 @@ class Recorder:
         if not routed.chunks and (
             plan is None
             or (
-                plan.decision is NO_DECISION and not (plan.lateness.figures or self.memory.needs_record(plan))
+                plan.decision is NO_DECISION
+                and not (plan.figures or plan.lateness.figures or self.memory.needs_record(plan))
             )
         ):
             if plan is not None:
@@ -179,7 +181,7 @@ class Recorder:
         """Decide and build a publication as a whole, which changes nothing; return None if it is a storm."""
         memory, intake, tenant = self.memory, self.intake, tenant_of(matched.publisher)
         yield from self.timers.follow_injected(matched)
-        if intake.is_storm(matched):
+        if intake.is_storm(matched, matched.matches.rows, filters=False):
             return None
         origins, plan = memory.unseen_origins(matched), None
         if origins is not None and len(origins) < len(matched.members):
@@ -188,7 +190,9 @@ class Recorder:
         for _ in range(DECISIONS_MAX):
             failure_count = memory.table.failure_count
             if origins:
-                if (plan := (yield from memory.plan(matched, origins, intake, report_due))) is None:
+                if (
+                    plan := (yield from plan_publication(memory, matched, origins, intake, report_due))
+                ) is None:
                     return None
                 if memory.table.failure_count != failure_count:
                     continue

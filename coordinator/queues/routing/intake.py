@@ -157,28 +157,35 @@ class QueueIntake:
         self._routes = Routes(queues, lambda owner: tuple(q for q in queues.taking(owner) if not q.filters))
         self._filtering = Routes(queues, lambda owner: tuple(q for q in queues.taking(owner) if q.filters))
 
-    def is_storm(self, matched: Matched) -> bool:
-        """Return whether a publication has too many matches, or queues for them, to be routed at once."""
-        rows, queue_count = matched.matches.rows, len(self._queues.of_tenant(tenant_of(matched.publisher)))
-        if len(rows) * queue_count <= AT_ONCE_MATCHES_MAX:
+    def is_storm(self, matched: Matched, rows: I4, filters: bool) -> bool:
+        """Return whether some matches are too many to route at once; for `filters`, see `queue_counts`."""
+        queues, tenant = self._queues, tenant_of(matched.publisher)
+        count = queues.filtering_count(tenant)
+        if len(rows) * (count if filters else len(queues.of_tenant(tenant)) - count) <= AT_ONCE_MATCHES_MAX:
             return False
-        return bool(
-            len(rows) > AT_ONCE_MATCHES_MAX
-            or self.queue_counts(matched, rows, filters=True).sum() > AT_ONCE_MATCHES_MAX
-            or self.queue_counts(matched, rows, filters=False).sum() > AT_ONCE_MATCHES_MAX * PLACES_PER_MATCH
+        count_max = AT_ONCE_MATCHES_MAX * (1 if filters else PLACES_PER_MATCH)
+        return len(rows) > AT_ONCE_MATCHES_MAX or bool(
+            self.queue_counts(matched, rows, filters).sum() > count_max
+        )
+
+    def common_queue_count(self, matched: Matched, filters: bool) -> int | None:
+        """Return the result of `queue_counts` for any row, unless a queue takes only some owners."""
+        queues, tenant = self._queues, tenant_of(matched.publisher)
+        count = queues.filtering_count(tenant)
+        count = count if filters else len(queues.of_tenant(tenant)) - count
+        return (
+            count if count == sum(queue.filters == filters for queue in queues.taking_all(tenant)) else None
         )
 
     def queue_counts(self, matched: Matched, rows: I4, filters: bool) -> I8:
         """Return how many queues take each catalogue row: of those that deduplicate, or of the others."""
-        queues, tenant = self._queues, tenant_of(matched.publisher)
-        count = queues.filtering_count(tenant)
-        count, routes = (
-            (count, self._filtering) if filters else (len(queues.of_tenant(tenant)) - count, self._routes)
+        if (count := self.common_queue_count(matched, filters)) is not None:
+            return np.full(len(rows), count)
+        of_all = sum(one.filters == filters for one in self._queues.taking_all(tenant_of(matched.publisher)))
+        routes, owner = (
+            self._filtering if filters else self._routes,
+            matched.catalogue.columns.owner.take(rows),
         )
-        of_all = sum(queue.filters == filters for queue in queues.taking_all(tenant))
-        if count == of_all:
-            return np.full(len(rows), of_all)
-        owner = matched.catalogue.columns.owner.take(rows)
         return of_all + routes.sizes(routes.of_owners(owner, matched.catalogue, matched.owner_count))
 
     def measure(self, matched: Matched, plain: I8, reports: Reports) -> tuple[int, dict[int, int]]:
@@ -235,21 +242,22 @@ class QueueIntake:
     def takes(self, matched: Matched, queue: U4, rows: I4) -> npt.NDArray[np.bool_]:
         """Return whether each of some queues, which deduplicate, takes the owner of its row."""
         tenant, routes = tenant_of(matched.publisher), self._filtering
-        of_all = {one.number for one in self._queues.taking_all(tenant) if one.filters}
-        if not len(rows) or self._queues.filtering_count(tenant) == len(of_all):
+        of_all = [one.number for one in self._queues.taking_all(tenant) if one.filters]
+        if not len(rows) or self.common_queue_count(matched, filters=True) is not None:
             return np.ones(len(rows), np.bool_)
         owner = matched.catalogue.columns.owner.take(rows)
-        route = routes.of_owners(owner, matched.catalogue, matched.owner_count).tolist()
-        own = {number: {one.number for one in routes[number]} for number in set(route)}
-        return np.array(
-            [one in of_all or one in own[at] for one, at in zip(queue.tolist(), route, strict=True)]
-        )
+        at, selecting = routes.expand(routes.of_owners(owner, matched.catalogue, matched.owner_count))
+        takes = np.isin(queue, of_all)
+        takes[at[selecting == queue[at]]] = True
+        return takes
 
     def route(self, matched: Matched, reports: Reports | None = None) -> Steps[Routed | None]:
         """Return what is to be stored, if anything; raises `LimitError`."""
         if not (len(matched.matches.rows) or (reports and len(reports.row))):
             return None
-        everything, text_bytes = np.arange(len(matched.matches.rows)), dict[str | None, int]()
+        queues, tenant, text_bytes = self._queues, tenant_of(matched.publisher), dict[str | None, int]()
+        has_plain = len(queues.of_tenant(tenant)) > queues.filtering_count(tenant)
+        everything = np.arange(len(matched.matches.rows) * has_plain)
         routed = yield from self.route_some(matched, everything, reports, (), text_bytes)
         if text_bytes and (excluded := too_large(text_bytes)):
             routed = yield from self.route_some(matched, everything, reports, excluded, {})

@@ -17,7 +17,7 @@ from pubsub_cluster.client.queue_items import items_of
 from pubsub_cluster.coordinator.queues.backlog.queues import Definition
 from pubsub_cluster.coordinator.queues.backlog.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.queues.backlog.stored import Checkpoint
-from pubsub_cluster.coordinator.queues.deduplication import memory, table
+from pubsub_cluster.coordinator.queues.deduplication import planning, table
 from pubsub_cluster.coordinator.queues.deduplication.judging import Judge
 from pubsub_cluster.coordinator.queues.recording.storm import buckets, deduplication, writer
 from pubsub_cluster.coordinator.queues.routing import intake
@@ -238,7 +238,7 @@ def test_the_largest_step_does_not_grow_with_the_storm(tmp_path, monkeypatch, na
 
 def test_many_queues_or_many_remembered_alerts_make_a_storm_of_few_matches(tmp_path, monkeypatch):
     monkeypatch.setattr(intake, "AT_ONCE_MATCHES_MAX", 20)
-    monkeypatch.setattr(memory, "AT_ONCE_ALERTS_MAX", 20)
+    monkeypatch.setattr(planning, "AT_ONCE_ALERTS_MAX", 20)
     with site_with(tmp_path, ["keyed", "digest"]) as site:
         for events, size in [([event(0, 0, *range(15))], 30), ([event(1, 0)], 0)]:
             service, storms = site.driver.service, {}

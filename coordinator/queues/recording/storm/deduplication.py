@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.alerts.columns import NO_KEY, Alerts, Mask
+from pubsub_cluster.alerts.columns import NO_ALERTS, NO_KEY, Alerts, Mask
 from pubsub_cluster.alerts.decision import Decision
 from pubsub_cluster.alerts.packing import pack
 from pubsub_cluster.alerts.timeline import Offers
@@ -25,6 +25,7 @@ from pubsub_cluster.base.arrays import I4, I8, U8
 from pubsub_cluster.base.grouping import lengths_of, with_end
 from pubsub_cluster.base.tenants import tenant_of
 from pubsub_cluster.coordinator.queues.backlog.stored import StoredShare
+from pubsub_cluster.coordinator.queues.deduplication.difference import difference_of_storm
 from pubsub_cluster.coordinator.queues.deduplication.digested import Digested, digest_changes
 from pubsub_cluster.coordinator.queues.deduplication.memory import Memory, added_counts
 from pubsub_cluster.coordinator.queues.recording.storm.buckets import (
@@ -39,6 +40,7 @@ from pubsub_cluster.coordinator.queues.routing.intake import Matched, QueueIntak
 from pubsub_cluster.coordinator.queues.store.state.jobs import Update
 from pubsub_cluster.coordinator.steps import Steps
 
+INDEX_SIZE_BYTES = 4
 OFFER_SIZE_BYTES = 150  # while `decide` runs
 REPORT_SIZE_BYTES = 16  # its match, its queue, and its places in the order of buckets and in its share
 CLEARED_SIZE_BYTES = REPORT_SIZE_BYTES + 8
@@ -55,6 +57,20 @@ class _Part(NamedTuple):
     after: Alerts
     is_kept: Mask
     digested: Digested
+
+
+def queue_counts_by_event(matched: Matched, intake: QueueIntake, filters: bool) -> Steps[I8]:
+    """Return the sum of `QueueIntake.queue_counts` over each event's matches."""
+    matches = matched.matches
+    if (count := intake.common_queue_count(matched, filters)) is not None:
+        return count * lengths_of(matches.offsets)
+    counts = np.zeros(len(matches.offsets) - 1, np.int64)
+    for match in ranges(len(matches.rows)):
+        np.add.at(
+            counts, matches.events_of(match), intake.queue_counts(matched, matches.rows[match], filters)
+        )
+        yield None
+    return counts
 
 
 class StormDeduplication:
@@ -76,6 +92,7 @@ class StormDeduplication:
         # A clearing has no match, but the complement of its index among the cleared events and rows.
         self._match, self._queue = array("i"), array("I")
         self._cleared_event, self._cleared_row = array("i"), array("i")
+        self._left_out = NO_ALERTS.key  # see `Difference.left_out`
         self._parts: deque[_Part] = deque()
         self._figures: Counter[tuple[str, int]] = Counter()
         self._added: Counter[int] = Counter()  # new alerts by queue
@@ -95,18 +112,34 @@ class StormDeduplication:
         row[is_cleared] = np.frombuffer(self._cleared_row, np.int32)[cleared]
         return Reports(event, row, np.frombuffer(self._queue, np.uint32)[indices], is_cleared)
 
-    def decide(self, offer_counts: I8) -> Steps[None]:
-        """Find the reports, given each event's number of offers."""
+    def decide(self) -> Steps[None]:
+        """Find the reports."""
         if not self._origins:
             return
         self._judge = judge = yield from self._memory.judge(self._matched, self._intake, self._added)
         self._figures.update({one[:2]: one[2] for one in judge.lateness.figures})
         self.ranks = judge.lateness.ranks
+        yield from self._leave_out_unchanged()
+        offer_counts = yield from queue_counts_by_event(self._matched, self._intake, filters=True)
+        # Suppressed offers take no memory, but their number must have a limit too.
+        self._budget.check(INDEX_SIZE_BYTES * int(offer_counts.sum()))
         for source_idx, source in enumerate(judge.policies.sources[tenant_of(self._matched.publisher)]):
             keys = yield from self._memory.keys_by(source, self._matched)
             yield None
             yield from self._decide_by(source_idx, keys, offer_counts)
         self._figures.update({one[:2]: one[2] for one in judge.room.figures})
+
+    def _leave_out_unchanged(self) -> Steps[None]:
+        difference = yield from difference_of_storm(self._judge, self._memory)
+        self._figures.update({one[:2]: one[2] for one in difference.figures})
+        if difference.stored is not None:
+            yield None
+            self._matched, self._left_out = (
+                self._matched._replace(matches=difference.matches),
+                difference.left_out(),
+            )
+            self._budget.take(self._left_out.nbytes + difference.matches.rows.nbytes)
+            yield None
 
     def _decide_by(self, source_idx: int, keys: U8, offer_counts: I8) -> Steps[None]:
         matches, handles = self._matched.matches, self._matched.catalogue.columns.handle
@@ -127,7 +160,7 @@ class StormDeduplication:
         )
         for bucket in buckets:
             if not bucket.part:
-                self._leaves, known = {}, KnownAlerts(self._memory.table, self._budget)
+                self._leaves, known = {}, KnownAlerts(self._memory.table, self._budget, self._left_out)
                 own = distinct[bucket.items][stored[bucket.items] > 0]
                 yield from known.read(own, int(stored[bucket.items].sum()), bucket.part_count)
             events = np.sort(by_key[bounds[bucket.items.start] : bounds[bucket.items.stop]])
@@ -160,7 +193,7 @@ class StormDeduplication:
         found = yield from self._judge.decide(alerts, keys, events, offers)
         assert found is not None  # a bucket has no limit of its own
         decision, cleared = found
-        known.take(bucket.part, decision)
+        known.take(decision)
         is_kept = memory.within_limit(decision, self._added)
         for name, number, count in memory.figures_of(decision, queue, queue[keys[event] == NO_KEY], is_kept):
             self._figures[name, number] += count

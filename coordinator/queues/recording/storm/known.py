@@ -22,10 +22,10 @@ ALERT_SIZE_BYTES = sum(np.dtype(one).itemsize for one in DTYPES)
 
 
 class KnownAlerts:
-    """Call `read`, then `of` and `take` for each part, then `rewritten`."""
+    """Call `read`, then `of` and `take` for each part, then `rewritten`; see `Difference.left_out`."""
 
-    def __init__(self, table: AlertTable, budget: Budget) -> None:
-        self._table, self._budget = table, budget
+    def __init__(self, table: AlertTable, budget: Budget, left_out: U8) -> None:
+        self._table, self._budget, self._left_out = table, budget, left_out
         self._alerts, self._changed_keys = NO_ALERTS, NO_ALERTS.key
         self._parts: buckets.Sorted | None = None
         self._notes: dict[bytes, bytes] = {}
@@ -57,7 +57,8 @@ class KnownAlerts:
 
     def of(self, part: int, keys: U8, offers: Offers) -> Steps[Alerts]:
         """Return a part's alerts, followed by the cooldowns of its offers that have no key."""
-        found, lacking = [self._alerts.take(self._indices(part))], keys[offers.event] == NO_KEY
+        self._decided = self._indices(part)
+        found, lacking = [self._alerts.take(self._decided)], keys[offers.event] == NO_KEY
 
         def add(page: Page) -> Steps[None]:
             found.append(unpack(page.packs))
@@ -66,9 +67,9 @@ class KnownAlerts:
         yield from self._table.visit(distinct(own_keys(offers.rule[lacking], offers.queue[lacking])), add)
         return joined(found)
 
-    def take(self, part: int, decision: Decision) -> None:
-        """Note what the decision about a part changes."""
-        indices, keys = self._indices(part), decision.after.key
+    def take(self, decision: Decision) -> None:
+        """Note what the decision about the latest part changes."""
+        indices, keys = self._decided, decision.after.key
         self._is_replaced[indices[decision.replaced[decision.replaced < len(indices)]]] = True
         self._changed_keys = distinct(np.append(self._changed_keys, keys[is_among(keys, self._keys)]))
 
@@ -89,6 +90,10 @@ class KnownAlerts:
 
     def _indices(self, part: int) -> I8:
         if self._parts is None:
-            return np.arange(self._alerts.size)
-        order, bounds = self._parts
-        return order[bounds[part] : bounds[part + 1]].astype(np.int64)
+            at = np.arange(self._alerts.size)
+        else:
+            order, bounds = self._parts
+            at = order[bounds[part] : bounds[part + 1]].astype(np.int64)
+        return (
+            at[~is_among(self._alerts.take(at).identities(), self._left_out)] if len(self._left_out) else at
+        )

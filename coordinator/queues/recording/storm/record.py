@@ -15,7 +15,11 @@ from pubsub_cluster.coordinator.queues.backlog.chunks import Chunk
 from pubsub_cluster.coordinator.queues.backlog.stored import StoredShare
 from pubsub_cluster.coordinator.queues.recording.storm import buckets
 from pubsub_cluster.coordinator.queues.recording.storm.budget import Budget
-from pubsub_cluster.coordinator.queues.recording.storm.deduplication import StormDeduplication
+from pubsub_cluster.coordinator.queues.recording.storm.deduplication import (
+    INDEX_SIZE_BYTES,
+    StormDeduplication,
+    queue_counts_by_event,
+)
 from pubsub_cluster.coordinator.queues.routing.intake import (
     EVENT_BYTES_PER_MATCH,
     PLACES_PER_MATCH,
@@ -31,7 +35,6 @@ from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.shm.catalogue.rows import HANDLE_BITS
 from pubsub_cluster.system.memory import untouched_zeros
 
-INDEX_SIZE_BYTES = 4
 PLACE_SIZE_BYTES = 12  # it is copied into the header, and that into SQLite
 
 
@@ -73,15 +76,8 @@ class StormRecord:
         """Find the reports and the buckets; raise `LimitError` if the record will be too large."""
         matched, matches, intake = self._matched, self._matched.matches, self._intake
         self._budget.take(2 * INDEX_SIZE_BYTES * len(matches.rows))  # the worker's result, and one order
-        offers, places = np.zeros((2, len(matches.offsets) - 1), np.int64)  # by event
-        for match in buckets.ranges(len(matches.rows)):
-            event, rows = matches.events_of(match), matches.rows[match]
-            np.add.at(offers, event, intake.queue_counts(matched, rows, filters=True))
-            np.add.at(places, event, intake.queue_counts(matched, rows, filters=False))
-            yield None
-        # Suppressed offers take no memory, but their number must have a limit too.
-        self._budget.check(INDEX_SIZE_BYTES * int(offers.sum()))
-        yield from self._dedup.decide(offers)
+        places = yield from queue_counts_by_event(matched, intake, filters=False)
+        yield from self._dedup.decide()
         yield from self._divide(places)
         for piece in self._pieces():
             size_bytes, counts = intake.measure(matched, piece.plain, piece.reports)

@@ -23,6 +23,7 @@ from pubsub_cluster.coordinator.queues.store.state.jobs import (
     Update,
 )
 from pubsub_cluster.coordinator.queues.store.state.schema import (
+    CRC_SIZE_BYTES,
     IS_VISIBLE,
     LISTED,
     MARK_CHECKSUM,
@@ -42,6 +43,8 @@ from pubsub_cluster.coordinator.storage.sqlite_checks import (
 
 # Of one `EndStorm`. The pages that it writes must fit the reserve.
 DELETED_ROWS, DELETED_SIZE_BYTES, DELETED_MARKS = 1_024, 1 << 20, 16_384
+KEPT_SIZE_BYTES = 1_024  # a smaller pack is written again without looking whether it has changed
+COMPARED_ROWS = 500  # in one statement
 
 _MARK = (
     f"INSERT OR REPLACE INTO alert_marks SELECT *, {MARK_CHECKSUM} "
@@ -49,6 +52,13 @@ _MARK = (
 )
 _ADD_COUNT = "(queue) DO UPDATE SET count = count + excluded.count"
 _REPLACE_ORIGIN = "(slot) DO UPDATE SET origin = excluded.origin"
+# A row that a storm has marked may be about to go.
+_PRESENT = (
+    f"SELECT json_group_array(json_array(number, key, hex(substr(value, 1, {CRC_SIZE_BYTES})))) FROM alerts "
+    f"WHERE key IN {LISTED} AND value IN ({{}}) "
+    "AND NOT EXISTS (SELECT 1 FROM alert_marks AS marks WHERE marks.number = alerts.number)"
+)
+_decode_present = msgspec.json.Decoder(list[tuple[int, int, str]]).decode
 
 
 class MalformedError(DamagedError):
@@ -86,7 +96,12 @@ class Writer:
                 self._delete(f"number IN {LISTED}", as_json(update.rows))
             else:
                 replaced.update(update.keys)
-        if len(replaced) == 1:  # for a list, SQLite makes a temporary table
+        if present := self._find_present(keys, values, replaced):
+            condition = f"key IN {LISTED} AND number NOT IN {LISTED}"
+            self._delete(condition, as_json(signed(replaced)), as_json(list(present.values())))
+            for at in sorted(present, reverse=True):
+                del keys[at], values[at]
+        elif len(replaced) == 1:  # for a list, SQLite makes a temporary table
             self._delete("key = ?", *signed(replaced))
         elif replaced:
             self._delete(f"key IN {LISTED}", as_json(signed(replaced)))
@@ -153,6 +168,24 @@ class Writer:
         if fewer:
             statement = f"DELETE FROM alert_counts WHERE queue IN {LISTED} AND count = 0"
             self._connection.execute(statement, [as_json(fewer)])
+
+    def _find_present(self, keys: list[int], values: list[bytes], replaced: set[int]) -> dict[int, int]:
+        """Return the rows that already have some large packs, by the index of the pack."""
+        large = [
+            at for at, value in enumerate(values) if len(value) >= KEPT_SIZE_BYTES and keys[at] in replaced
+        ]
+        present = {}
+        for first in range(0, len(large), COMPARED_ROWS):
+            some = {sealed(keys[at], values[at]): at for at in large[first : first + COMPARED_ROWS]}
+            # Of two with one checksum, only one is looked for, so that the checksum names what was found.
+            by_checksum = {value[:CRC_SIZE_BYTES].hex().upper(): value for value in some}
+            own = as_json(signed({keys[at] for at in some.values()}))
+            query = _PRESENT.format(", ".join("?" * len(by_checksum)))
+            (found,) = self._connection.execute(query, (own, *by_checksum.values())).fetchone()
+            for number, key, checksum in _decode_present(found):
+                if signed([keys[at := some[by_checksum[checksum]]]]) == [key]:
+                    present[at] = number
+        return present
 
     def _append(self, packs: Packs) -> None:
         first = self.totals.last_number + 1

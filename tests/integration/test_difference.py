@@ -1,0 +1,145 @@
+"""Leaving unchanged alerts out of the decision changes no notification, figure or stored alert."""
+
+import itertools
+import random
+
+import numpy as np
+import pytest
+
+from pubsub_cluster.alerts import packing
+from pubsub_cluster.alerts.packing import unpack
+from pubsub_cluster.coordinator.queues.deduplication import difference, judging, planning, table
+from pubsub_cluster.coordinator.queues.recording import recorder
+from pubsub_cluster.coordinator.queues.store.state import writing
+from pubsub_cluster.coordinator.queues.store.state.schema import read_rows
+from tests.simulation.cluster import SimulatedCluster
+from tests.support.queue_items import drain
+
+SETTINGS = [
+    {"key": "k", "key_ttl_s": 2_000} | cooldown | cleared | digest | hold | order
+    for cooldown, cleared, digest, hold, order in itertools.product(
+        [{}, {"cooldown_s": 30}, {"cooldown_s": 30, "repeat": True}],
+        [{}, {"notify_cleared": True}],
+        [{}, {"digest_s": 1e-6}],
+        [{}, {"hold_s": 0}, {"hold_s": 5}],
+        [{}, {"order_by": "t"}],
+    )
+    if not (hold == {"hold_s": 0} and not cooldown)
+]
+SEEDS = 24
+FIGURES = ("suppressed", "withdrawn", "without_key", "late", "remembered")
+
+
+def stored_alerts(cluster):
+    """Return each alert without what differs between data directories: its key's hash, and its sequence."""
+    alerts = unpack(read_rows(cluster.parts.durable.recorder.store._own_connection(), "1", ()).packs)
+    columns = (
+        alerts.queue,
+        alerts.rule,
+        alerts.seen,
+        alerts.told,
+        alerts.sequence > 0,
+        alerts.alarm,
+        alerts.since,
+    )
+    return sorted(zip(*[column.tolist() for column in columns], strict=True))
+
+
+def history(seed, crowded_size_bytes):
+    draw, seen, now_s, prices = random.Random(seed), [], 1_000, {"a": 5, "b": 5}
+    queues = {f"q{at}": dict(one) for at, one in enumerate(SETTINGS) if at % SEEDS == seed}
+    if seed % 3:
+        for settings, owners in zip(
+            queues.values(), [{"owner_prefix": "o1"}, {"owners": ["o0", "o2"]}], strict=False
+        ):
+            settings |= owners | {"key": draw.choice("kj")}
+    if seed % 4 == 0:
+        queues = {name: settings | {"order_by": "t"} for name, settings in queues.items()}
+    with (
+        SimulatedCluster(has_tuner=False, workers=1, injected_clock=True) as cluster,
+        cluster.client() as client,
+    ):
+        for module, name, value in [
+            (table, "CROWDED_SIZE_BYTES", crowded_size_bytes),
+            (writing, "KEPT_SIZE_BYTES", crowded_size_bytes),
+            (difference, "MERGED_ALERTS_MAX", 2),
+            (difference, "STORM_MATCHES_MIN", 0),
+            (packing, "PACK_ALERTS_MAX", 5),
+            (packing, "SORTED_ALERTS_MIN", 3),
+        ]:
+            cluster.patch.setattr(module, name, value)
+        for name, settings in queues.items():
+            client.queue_put(name, **settings)
+        for n in range(16):
+            clear_when = f"v < {n // 2 - 1}" if n % 3 == 0 else None
+            client.subscribe(f"v > {n // 2}", id=f"r{n}", owner=f"o{n % 5}", clear_when=clear_when)
+        for step in range(30):
+            now_s += draw.choice([0, 0, 1, 1, 6, 25])
+            cluster.patch.setattr(planning, "AT_ONCE_KEYS_MAX", draw.choice([-1, 99, 99]))
+            events = []
+            for key in draw.choices(["a", "a", "a", "b", None], k=draw.choice([1, 2, 6])):
+                prices[key] = min(max(prices.get(key, 1) + draw.choice([-1, 0, 0, 0, 1]), 0), 9)
+                events.append(
+                    {"k": key, "j": key == "a", "v": prices[key], "t": step - draw.choice([0] * 7 + [3])}
+                )
+            client.publish(events, at=now_s * 10**6)
+            if (choice := draw.random()) < 0.1:
+                client.update(f"r{draw.randrange(16)}", f"v > {draw.randrange(8)}")
+            elif choice < 0.2:
+                client.update(f"r{draw.randrange(16)}", enabled=draw.random() < 0.5)
+            elif choice < 0.25:
+                queues[name := draw.choice([*queues])].update(
+                    owners=None, owner_prefix=f"o{draw.randrange(2)}"
+                )
+                client.queue_put(name, **queues[name])
+            elif choice < 0.3:
+                cluster.kill()
+                cluster.start()
+            cluster.advance(0.3)
+            for name in queues:
+                if draw.random() < 0.7:
+                    items = drain(client, name)
+                    seen.append(
+                        sorted((one.owner, one.ids, one.state or "", str(one.event)) for one in items)
+                    )
+        seen.append([[client.queue_get(name)[one] for one in FIGURES] for name in queues])
+        return seen, stored_alerts(cluster)
+
+
+@pytest.mark.parametrize("seed", range(SEEDS))
+def test_generated_histories_give_the_same_with_and_without_the_comparison(seed):
+    assert history(seed, 1) == history(seed, 10**9)
+
+
+@pytest.mark.parametrize(
+    ("settings", "clear_when"),
+    [
+        ({}, None),
+        ({"cooldown_s": 60}, None),
+        ({"notify_cleared": True}, "v < 0"),
+        ({"hold_s": 0, "cooldown_s": 9}, None),
+    ],
+)
+def test_a_tick_decides_and_writes_only_what_it_changes(settings, clear_when):
+    with SimulatedCluster(has_tuner=False, workers=1) as cluster, cluster.client() as client:
+        cluster.patch.setattr(packing, "PACK_ALERTS_MAX", 200)
+        client.queue_put("q", key="k", **settings)
+        client.subscribe_many(
+            {"id": n, "owner": n, "expr": f"v > {n}", "clear_when": clear_when} for n in range(610)
+        )
+        client.publish({"k": 1, "v": 600})
+        assert len(drain(client, "q")) == 600
+        sizes, rows, timeline, insert = [], [], judging.Timeline, writing.Writer._insert
+        cluster.patch.setattr(
+            judging,
+            "Timeline",
+            lambda *all: (sizes.append(all[0].size + len(all[2].rule)), timeline(*all))[1],
+        )
+        cluster.patch.setattr(
+            writing.Writer, "_insert", lambda *all: (rows.extend(all[2].values), insert(*all))
+        )
+        cluster.patch.setattr(recorder.Recorder, "keep_storm", None)
+        client.publish([{"k": 1, "v": v} for v in [600] * 60 + [602, 603]])
+        assert [one.owner for one in drain(client, "q")] == ["600", "601", "602"]
+        assert np.sum(sizes) <= 5 and sum(packing.alert_counts(rows).values()) == 3
+        assert client.queue_get("q")["suppressed"] == 62 * 600 + 2
