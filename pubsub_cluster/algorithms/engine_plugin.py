@@ -77,6 +77,10 @@ class MatcherEngine(MatchEngine):
         self._version = 0  # of the latest batch: what was removed by then is not held
         self._shard = (0, 1)
 
+    def ordered_below(self, generation: int) -> int:
+        """Return 0, because the matcher's results are in no order."""
+        return 0
+
     def match_batch(
         self,
         batch: EventBatch,

@@ -36,6 +36,7 @@ from pubsub_cluster.workers.events.names import NameTable
 from pubsub_cluster.workers.events.scanner import Scanner
 from pubsub_cluster.workers.kernels._jit import FixedSignature, compile_cooperatively
 from pubsub_cluster.workers.kernels.delta import bitmaps as delta_kernels
+from pubsub_cluster.workers.kernels.matching.visible import ORDERED_MAX
 from pubsub_cluster.workers.matching.costs import CostScan, MeasuredCosts
 from pubsub_cluster.workers.matching.layout_index import LayoutIndex, Observation
 from pubsub_cluster.workers.matching.single_event import SingleEventMatcher, delta_share
@@ -44,6 +45,8 @@ from pubsub_cluster.workers.spent import Spent
 from pubsub_cluster.workers.strings.words.search import warm_up_words
 
 EMPTY_GENERATION = 0
+TAKEN_MAX = 2_048
+"""`take` starts sooner than a kernel, but first widens its indices."""
 
 _NONE = frozen(np.zeros(0, np.int32))
 _merge_pairs = FixedSignature(delta_kernels.merge_pairs)
@@ -56,7 +59,7 @@ class MatchResult(NamedTuple):
     ----------
     event_offsets : int64[n+1]
     rows : int32[event_offsets[n]]
-        Catalogue rows, event by event, in no particular order.
+        Catalogue rows, event by event, in no more order than `MatchEngine.ordered_below` promises.
     delta_us : int
         Time that the delta took, with its candidates' share of the checks.
     """
@@ -71,6 +74,14 @@ class _Generation(NamedTuple):
     delta: DeltaIndex
     base_rows: int
     confirmer: Confirmer
+
+
+def _sort_long_lists(start: I8, layout_rows: I4) -> None:
+    """Sort each event's many matches in place. A layout numbers its rows by handle, so no handle is read."""
+    events = (start[1:] - start[:-1] > ORDERED_MAX).nonzero()[0]
+    if len(events):
+        for first, stop in zip(start[events].tolist(), start[events + 1].tolist(), strict=True):
+            layout_rows[first:stop].sort()
 
 
 class MatchEngine:
@@ -136,6 +147,10 @@ class MatchEngine:
         if ~generation not in self._generations:
             self._attach(known.confirmer.checker.catalogue, ~generation, empty_layout(), 0, None)
         return ~generation
+
+    def ordered_below(self, generation: int) -> int:
+        """Return the row below which an event's matches come first and, unless they are few, by handle."""
+        return self._generations[generation].base_rows
 
     def drop_layout(self, generation: int) -> None:
         """Detach a layout, if it is attached."""
@@ -321,8 +336,10 @@ class MatchEngine:
             found = base.match(encoded, limit)
         else:
             encoded, found = None, base.match_batch(batch, limit)
+        if len(found[1]) > ORDERED_MAX:
+            _sort_long_lists(*found)
         if counts.rows <= base_rows:
-            return MatchResult(found[0], base.row_catalogue.take(found[1]), 0)
+            return self._merge(found, base.row_catalogue, (_NONE, _NONE), 0)
         started_ns = time.perf_counter_ns()
         pairs = delta.match(batch, encoded, counts, *shard, version).arrays()
         delta_us = (time.perf_counter_ns() - started_ns) // 1_000
@@ -417,7 +434,7 @@ class MatchEngine:
 
     @staticmethod
     def _merge(found: tuple[I8, I4], row_catalogue: I4, pairs: tuple[I4, I4], delta_us: int) -> MatchResult:
-        if not len(pairs[0]):
+        if not len(pairs[0]) and len(found[1]) <= TAKEN_MAX:
             return MatchResult(found[0], row_catalogue.take(found[1]), delta_us)
         offsets = np.zeros(len(found[0]), np.int64)
         rows = np.empty(len(found[1]) + len(pairs[0]), np.int32)

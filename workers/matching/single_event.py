@@ -22,7 +22,7 @@ from pubsub_cluster.workers.delta.pairs import too_many_matches
 from pubsub_cluster.workers.events.batch import EventBatch
 from pubsub_cluster.workers.kernels._jit import FixedSignature
 from pubsub_cluster.workers.kernels.matching.single_event import RowColumns, gather_visible
-from pubsub_cluster.workers.kernels.matching.visible import ORDERED_MAX
+from pubsub_cluster.workers.kernels.matching.visible import NEWER_ONE_IN, ORDERED_MAX
 from pubsub_cluster.workers.matching.layout_index import LayoutIndex
 
 _NO_ROWS: I4 = np.zeros(0, np.int32)
@@ -104,6 +104,8 @@ class SingleEventMatcher:
         layout_count = delta_count = 0
         if base is not None:
             encoded, layout_rows, layout_count = base.match_one(event, self._limit)
+            if layout_count > ORDERED_MAX:
+                layout_rows[:layout_count].sort()  # a layout numbers its rows by handle
         if counts.rows > self._base_rows:
             started_ns = perf_counter_ns()
             pairs = self._delta.match(event, encoded, counts, *self._shard, version)
@@ -127,4 +129,7 @@ class SingleEventMatcher:
             if delta_count:
                 self.delta_ns += delta_share(perf_counter_ns() - started_ns, rows, self._base_rows)
             rows = rows.take(kept)
-        return rows if count <= ORDERED_MAX else rows.take(self._columns.handle.take(rows).argsort())
+        if count <= ORDERED_MAX or not delta_count:
+            return rows
+        is_nearly_sorted = delta_count * NEWER_ONE_IN < count  # only the stable sort gains from that
+        return rows.take(self._columns.handle.take(rows).argsort(kind="stable" if is_nearly_sorted else None))

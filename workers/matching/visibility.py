@@ -21,6 +21,7 @@ BLOCK_MATCHES = 1 << 18
 
 _NO_EVENTS = frozen(np.zeros(0, np.int64))
 _keep_visible = FixedSignature(kernels.keep_visible)
+_place_newer = FixedSignature(kernels.place_newer)
 
 
 class Visibility:
@@ -47,11 +48,12 @@ class Visibility:
         version: int,
         now_us: int,
         refused: Collection[int] = (),
+        ordered_below: int = 0,
     ) -> MatchResult:
         """Return the matches that are live at `version` and valid at `now_us`, sorted by handle per event.
 
         `result` is modified in place. Events in `refused` match nothing, not even subscriptions that an empty
-        event would satisfy.
+        event would satisfy. `ordered_below` is that of the engine that made `result`.
         """
         offsets, rows, delta_us = result
         if len(rows):
@@ -62,8 +64,9 @@ class Visibility:
             if kept == len(rows) and not unordered:
                 return result
             rows = rows[:kept]
-            if unordered:
-                rows = rows[np.argsort(event_handle_keys(offsets, self._row_columns[0][rows]))]
+            handle = self._row_columns[0]
+            if unordered and not _place_newer(rows, offsets, ordered_below, handle, np.empty_like(rows)):
+                rows = rows.take(np.argsort(event_handle_keys(offsets, handle.take(rows))))
         return MatchResult(offsets, rows, delta_us)
 
     def keep_tenants(self, result: MatchResult, keys: I8) -> MatchResult:
@@ -83,6 +86,7 @@ class Visibility:
         return MatchResult(kept.searchsorted(offsets), rows[kept], delta_us)
 
     def warm_up(self) -> None:
-        """Compile or load the kernel."""
+        """Compile or load the kernels."""
         rows, offsets = np.zeros(0, np.int32), np.zeros(1, np.int64)
         _keep_visible(rows, offsets, (0, 0, 0, 0), self._row_columns, self._windows, _NO_EVENTS)
+        _place_newer(rows, offsets, 0, self._row_columns[0], rows)

@@ -120,12 +120,13 @@ class BatchRun(msgspec.Struct, gc=False):
         return events
 
     def _visible(self, piece: Payload, events: EventBatch) -> MatchResult:
+        generation = self.engine.generation_at(self.generation, self.now_us)
+
         def keep(found: MatchResult) -> MatchResult:
-            refused = {*events.refused, *piece.refused}
-            found = self.visibility.keep(found, self.counts, self.version, self.now_us, refused)
+            refused, below = {*events.refused, *piece.refused}, self.engine.ordered_below(generation)
+            found = self.visibility.keep(found, self.counts, self.version, self.now_us, refused, below)
             return found if events.tenants is None else self.visibility.keep_tenants(found, events.tenants)
 
-        generation = self.engine.generation_at(self.generation, self.now_us)
         return self.engine.match_batch(events, generation, self.counts, *self.shard, self.version, keep)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from types import ModuleType
 from typing import Any
 
@@ -10,6 +11,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from pubsub_cluster import Engine
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter, NewRow
 from pubsub_cluster.shm.index.layout import frozen
@@ -97,3 +99,29 @@ def test_events_with_many_rows_are_still_ordered() -> None:
     for event, mine in enumerate(found):
         expected = sorted((row for row in mine if row != 7), key=lambda row: handles[row])
         assert kept.rows[kept.event_offsets[event] : kept.event_offsets[event + 1]].tolist() == expected
+
+
+@pytest.mark.parametrize("older", [0, 20, 33, 700])
+@pytest.mark.parametrize("newer", [0, 1, 20, 150, 300])
+def test_the_deltas_rows_are_placed_among_the_layouts(older: int, newer: int) -> None:
+    """Updates give rows of any age any handle, before and after the build."""
+    rng, engine = random.Random(older + newer), Engine()
+    levels = {str(number): rng.randrange(100) for number in range(older)}
+
+    def update(count: int) -> None:
+        for name in rng.sample(sorted(levels), min(count, len(levels))):
+            levels[name] = rng.randrange(100)
+            engine.update(name, f"price > {levels[name]}")
+
+    engine.subscribe_many([{"id": name, "expr": f"price > {level}"} for name, level in levels.items()])
+    update(older // 10)
+    engine.rebuild()
+    for number in range(older, older + newer // 2):
+        levels[str(number)] = rng.randrange(100)
+        engine.subscribe(f"price > {levels[str(number)]}", id=str(number))
+    update(newer - newer // 2)
+    events = [{"price": price} for price in (100, 3, 50, 0, 100, 100, 99)]
+    expected = [[name for name, level in levels.items() if one["price"] > level] for one in events]
+    found = engine.publish(events, ids=True)
+    assert [found.ids_of(at) for at in range(len(events))] == expected
+    assert list(map(engine.match, events)) == expected

@@ -87,7 +87,7 @@ def write_result(
         for event in range(event_count + 1):
             words[offsets_at + event] = offsets[event]
         for match in range(match_count):
-            out.halves[2 * rows_at + match] = rows[match]
+            out.halves[uintp(2 * rows_at + match)] = rows[uintp(match)]
     first = 0
     for number in range(plan.shape[0] // PLAN_WORDS):
         entry = PLAN_WORDS * number
@@ -113,6 +113,8 @@ def measure_body(
 ) -> tuple[int, int]:
     """Return how many of ``rows[low:high]`` a reply shows, and the bytes of their ids."""
     kind, skip, owner = wanted
+    if owner == ALL_OWNERS and kind != HANDLES_AND_IDS:
+        return int64(high - low), int64(0)
     shown, id_bytes = int64(0), int64(0)
     for match in range(low, high):
         row = int64(rows[match])
@@ -156,6 +158,9 @@ def write_body(
         words[id_offsets_at] = 0
     for event in range(first, stop):
         before = count
+        if kind == COUNTS and owner == ALL_OWNERS:
+            words[at + event - first] = offsets[event + 1] - offsets[event]
+            continue
         for match in range(offsets[event], offsets[event + 1]):
             ahead = int64(rows[min(match + PREFETCH_AHEAD, rows.shape[0] - 1)])
             prefetch(columns.handle, ahead)
