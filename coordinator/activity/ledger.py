@@ -71,7 +71,8 @@ class Ledger:
         rows, handles = batch.matches(0, batch.event_count).rows, batch.catalogue.columns.handle
         batch.is_counted = True  # now, because its other publications may be delivered meanwhile
         for first in range(0, len(rows), STEP_MATCHES):
-            self.matched.add(handles.take(rows[first : first + STEP_MATCHES]), batch.now_us // 1_000_000)
+            some = rows[first : first + STEP_MATCHES]
+            self.matched.add_rows(some, handles, batch.event_count, batch.now_us // 1_000_000)
             yield None
 
     def tick(self, now_s: float) -> None:
@@ -112,12 +113,14 @@ class Ledger:
                 list(self.count_in_steps(batch))  # at once, but without copies of all its matches
         batches = [batch for batch in batches if not batch.is_counted]
         alike = groupby(batches, lambda batch: (batch.catalogue, batch.now_us // 1_000_000))
-        for (catalogue, second), some in alike:
+        for (catalogue, second), group in alike:
+            some = list(group)
             rows = b"".join(
                 [row_bytes_of(one.result, one.event_count, len(one.group), one.match_count) for one in some]
             )
             if rows:
-                self.matched.add(catalogue.columns.handle.take(np.frombuffer(rows, np.int32)), second)
+                handles, event_count = catalogue.columns.handle, sum([one.event_count for one in some])
+                self.matched.add_rows(np.frombuffer(rows, np.int32), handles, event_count, second)
 
     def _sample(self, finished: list[tuple[OpenBatch, Answered, float]]) -> None:
         resting: set[str] = set()

@@ -13,8 +13,12 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
+from pubsub_cluster.base.arrays import I4, U8
+
 COUNTED_MAX = 1 << 25
 SECOND_MAX = (1 << 32) - 1
+TALLIED_MIN, ROWS_PER_TALLIED_MAX = 4_096, 8
+"""A tally has a number for every row, so it pays only for so many matches."""
 
 
 class MatchCounters:
@@ -36,12 +40,28 @@ class MatchCounters:
         self._end = next_handle()  # slots are valid for smaller handles
         self._is_used = False
 
-    def add(self, handles: npt.NDArray[np.uint64], second: int) -> None:
-        """Count the matches of events that were accepted in a second since the epoch."""
+    def add_rows(self, rows: I4, handle_of_row: U8, event_count: int, second: int) -> None:
+        """Do `add` for the matches of some events, given as catalogue rows.
+
+        Events such as price ticks match the same rows again and again. A tally in the narrowest type stays
+        in the processor's cache, and then each row's handle and counters are visited once.
+        """
+        if len(rows) >= TALLIED_MIN and (row_count := int(rows.max()) + 1) <= ROWS_PER_TALLIED_MAX * len(
+            rows
+        ):
+            tally = np.zeros(row_count, np.min_scalar_type(event_count))  # an event matches a row once
+            np.add.at(tally, rows, tally.dtype.type(1))
+            matched = np.flatnonzero(tally != 0)
+            self.add(handle_of_row.take(matched), second, tally.take(matched).astype(np.uint64))
+        else:
+            self.add(handle_of_row.take(rows), second)
+
+    def add(self, handles: npt.NDArray[np.uint64], second: int, times: U8 | None = None) -> None:
+        """Count matches, once or `times` each, of events that were accepted in a second since the epoch."""
         self._make_room()
         self._is_used = True
-        places, _ = self._places(handles)
-        np.add.at(self._counts, places, np.uint64(1))
+        places, counted = self._places(handles)
+        np.add.at(self._counts, places, np.uint64(1) if times is None else times[counted])
         self._last_s[places] = min(max(second, 0), SECOND_MAX)  # an injected clock can have any time
 
     def of(self, handles: npt.NDArray[np.uint64]) -> tuple[npt.NDArray[np.uint64], npt.NDArray[np.int64]]:

@@ -44,6 +44,18 @@ def test_matches_are_counted_for_the_newest_subscriptions(
     assert last_s.tolist() == [last.get(one, 0) for one in asked.tolist()]
 
 
+@pytest.mark.parametrize("event_count", [1, 255, 256, 70_000])
+def test_rows_that_every_event_matches_are_tallied(event_count):
+    handles = np.random.default_rng(1).permutation(8_192).astype(np.uint64)
+    rows = np.concatenate([np.arange(3, 8_000), np.tile([0, 1, 2], event_count)]).astype(np.int32)
+    handles[:3], asked = (8_192, 8_193, 8_194), np.arange(8_195, dtype=np.uint64)
+    tallied, plain = (MatchCounters(lambda: 8_195, 4_096) for _ in range(2))
+    tallied.add_rows(rows, handles, event_count, 7)
+    plain.add(handles[rows], 7)
+    assert np.array_equal(tallied.of(asked), plain.of(asked))
+    assert tallied.of(handles[:1])[0] == event_count
+
+
 @pytest.mark.parametrize(("second", "stored"), [(-(1 << 43), 0), (1 << 43, (1 << 32) - 1)])
 def test_times_of_an_injected_clock_are_clamped(second, stored):
     counters, handles = MatchCounters(lambda: 100), np.array([7], np.uint64)
