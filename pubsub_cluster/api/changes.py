@@ -223,6 +223,31 @@ def encode_item(item: Mapping[str, Any], fields: Fields, size_bytes_max: int) ->
     return trimmed(data)
 
 
+def with_wire_values(item: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return an item with its condition encoded and its integer names as text, so `encode_items` takes it.
+
+    The condition is then freed at once. The garbage collector would scan those in flight again and again.
+    """
+    if type(item) is not dict:
+        return item
+    expression, name, owner = item.get("expr", ""), item.get("id"), item.get("owner")
+    if (
+        type(expression) in _CARRIED and type(name) is not int and type(owner) is not int
+    ) or "dialect" in item:
+        return item
+    body = item.copy()
+    if type(name) is int:
+        body["id"] = str(name)
+    if type(owner) is int:
+        body["owner"] = str(owner)
+    if type(expression) not in _CARRIED:
+        try:
+            body["expr"] = orjson.Fragment(expression_json(expression))
+        except PubSubError:  # `encode_item` knows which error comes first
+            return item
+    return body
+
+
 def encode_items(items: Sequence[Mapping[str, Any]], fields: Fields, size_bytes_max: int) -> bytes | None:
     """Encode simple items as one JSON list; return None if they need `encode_item` one by one."""
     if not {dict}.issuperset(map(type, items)):

@@ -21,6 +21,7 @@ from pubsub_cluster.api.changes import (
     results_of,
     subscriptions_from,
     with_restart_remedy,
+    with_wire_values,
 )
 from pubsub_cluster.api.changes import Listed as Listed  # a released import path
 from pubsub_cluster.api.reporting import report_findings
@@ -76,7 +77,7 @@ class _Parts:
         size_bytes_max: int,
         count_max: int,
     ) -> None:
-        self._coming = iter(items)
+        self._coming = map(with_wire_values, items)
         self._fields = fields
         self._size_bytes_max = size_bytes_max
         self._count_max = count_max

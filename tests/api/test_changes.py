@@ -8,7 +8,14 @@ from typing import Any
 import orjson
 import pytest
 
-from pubsub_cluster.api.changes import encode_item, encode_items, subscription_from, subscriptions_from
+from pubsub_cluster import attr, search
+from pubsub_cluster.api.changes import (
+    encode_item,
+    encode_items,
+    subscription_from,
+    subscriptions_from,
+    with_wire_values,
+)
 from pubsub_cluster.base.errors import CallerError, PubSubError
 from pubsub_cluster.language.expression import Atom, Operator
 from pubsub_cluster.protocol.messages import SUBSCRIBE_ITEM_FIELDS
@@ -45,6 +52,20 @@ def test_unusual_item_disables_bulk_encoding(item: Any) -> None:
         encode_item(item, SUBSCRIBE_ITEM_FIELDS, SIZE_BYTES_MAX)
     except PubSubError as error:
         assert error.condition
+
+
+def test_conditions_and_integer_names_are_encoded_in_bulk() -> None:
+    rules = (
+        search("bike -kids") & attr("a").is_in([1, 2]),
+        attr("a") < float("inf"),
+        Atom("a", Operator.EQ, 1),
+    )
+    items = [{"id": number, "owner": 7, "expr": one} for number, one in enumerate((*rules, "a = 1"))]
+    together = encode_items(list(map(with_wire_values, items)), SUBSCRIBE_ITEM_FIELDS, SIZE_BYTES_MAX)
+    alone = [encode_item(item, SUBSCRIBE_ITEM_FIELDS, SIZE_BYTES_MAX) for item in items]
+    assert together == b"[%b]" % b",".join(alone) and items[0]["id"] == 0
+    for item in ({"id": 1, "expr": 5}, {"id": True, "expr": "a"}, {"expr": rules[0], "dialect": "sql"}):
+        assert with_wire_values(item) is item
 
 
 def test_filters_are_wrapped_alike_in_a_list_and_alone() -> None:

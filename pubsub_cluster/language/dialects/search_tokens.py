@@ -81,7 +81,7 @@ class Token(NamedTuple):
 
 def encodable(text: str) -> str:
     """Return a text with a space in place of each lone surrogate, which UTF-8 cannot encode."""
-    return _SURROGATE.sub(" ", text)
+    return text if type(text) is str and text.isascii() else _SURROGATE.sub(" ", text)
 
 
 def tidied(text: str) -> str:

@@ -15,7 +15,6 @@ from pubsub_cluster.language.expression import (
     Expression,
     Is,
     Not,
-    Operator,
     Path,
     Reference,
     Term,
@@ -66,18 +65,19 @@ def _path_to_json(path: Path) -> Any:
 
 def _atom_to_json(atom: Atom) -> dict[str, Any]:
     obj: dict[str, Any] = {"any": True} if atom.attribute is None else {"attr": atom.attribute}
-    obj["op"] = atom.operator.value
+    obj["op"] = str(atom.operator)
+    value = atom.value
     if atom.other is not None:
         obj["value"] = {"$attr": atom.other}
-    elif isinstance(atom.value, tuple):
-        obj["value"] = [_constant_to_json(member) for member in atom.value]
-    elif atom.value is not None:
-        obj["value"] = _constant_to_json(atom.value)
-    if atom.operator is Operator.BETWEEN:
+    elif isinstance(value, tuple):
+        obj["value"] = list(map(_constant_to_json, value))
+    elif value is not None:
+        obj["value"] = _constant_to_json(value)
+    if obj["op"] == "between":
         obj.update(lo=_constant_to_json(atom.lo), hi=_constant_to_json(atom.hi))
-    for flag in ("lo_open", "hi_open", "ignore_case", "ignore_accents"):
-        if getattr(atom, flag):
-            obj[flag] = True
+    if atom.lo_open or atom.hi_open or atom.ignore_case or atom.ignore_accents:
+        flags = "lo_open", "hi_open", "ignore_case", "ignore_accents"
+        obj.update({flag: True for flag in flags if getattr(atom, flag)})
     if atom.stemmed is not None:
         obj["stemmed"] = atom.stemmed
     return obj

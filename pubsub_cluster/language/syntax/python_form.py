@@ -16,7 +16,7 @@ from collections.abc import Iterable
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
-from typing import Any, Literal, TypeAlias, Unpack, cast
+from typing import Any, Literal, TypeAlias, Unpack
 from uuid import UUID
 
 import msgspec
@@ -45,10 +45,11 @@ from pubsub_cluster.language.expression import (
     Within,
     at_path,
 )
+from pubsub_cluster.language.names import check_name
 from pubsub_cluster.language.syntax.comparisons import compare
 from pubsub_cluster.language.syntax.json_form import expression_from_any, expression_to_json
 from pubsub_cluster.language.syntax.text_form import format_text
-from pubsub_cluster.language.syntax.wellformed import check_atom, check_tree
+from pubsub_cluster.language.syntax.wellformed import check_atom, check_computed, check_tree, checked_constant
 from pubsub_cluster.language.timestamps import iso_text
 from pubsub_cluster.language.values import python_scalar
 
@@ -79,8 +80,9 @@ class Condition:
     @property
     def expression(self) -> Expression:
         """The tree."""
-        self.expression = tree = _tree_of(self._tree)
-        return tree
+        if self._pending_depth:
+            self.expression = _tree_of(self._tree)
+        return self._tree  # type: ignore[return-value]
 
     @expression.setter
     def expression(self, tree: Expression) -> None:
@@ -256,12 +258,16 @@ class Operand:
 class NamedAttribute(Operand, AnyAttribute):
     """One attribute by its name; made by `attr`."""
 
-    __slots__ = ("_path",)
+    __slots__ = ("_name", "_path")
     __iter__ = None  # `__getitem__` alone would make it an endless sequence
 
     def __init__(self, name: str, *steps: str | int) -> None:
         self._path: Path = (name, *steps)
-        super().__init__(Reference(self._path))
+        self._name = None if steps else name  # with it, an atom needs no `at_path`
+
+    @property
+    def _term(self) -> Term:  # type: ignore[override]
+        return Reference(self._path)
 
     def __getitem__(self, step: str | int) -> NamedAttribute:
         """An array position or a member: ``attr("items")[0]["sku"]``."""
@@ -287,32 +293,20 @@ class NamedAttribute(Operand, AnyAttribute):
         self, values: Iterable[ConstantLike], *, ignore_case: bool = False, ignore_accents: bool = False
     ) -> Condition:
         """The value equals one of `values`."""
-        return self._apply(
-            Atom(
-                None, Operator.IN, _constants(values), ignore_case=ignore_case, ignore_accents=ignore_accents
-            )
-        )
+        return self._listed(Operator.IN, values, ignore_case, ignore_accents)
 
     def not_in(
         self, values: Iterable[ConstantLike], *, ignore_case: bool = False, ignore_accents: bool = False
     ) -> Condition:
         """There is a value that differs, within its kind, from every one of `values`."""
-        return self._apply(
-            Atom(
-                None,
-                Operator.NOT_IN,
-                _constants(values),
-                ignore_case=ignore_case,
-                ignore_accents=ignore_accents,
-            )
-        )
+        return self._listed(Operator.NOT_IN, values, ignore_case, ignore_accents)
 
     def between(
         self, lo: ConstantLike, hi: ConstantLike, *, lo_open: bool = False, hi_open: bool = False
     ) -> Condition:
         """One value lies between `lo` and `hi`, the ends included unless they are open."""
         ends = {"lo": _bound(lo, not lo_open), "hi": _bound(hi, hi_open)}
-        return self._apply(Atom(None, Operator.BETWEEN, **ends, lo_open=lo_open, hi_open=hi_open))
+        return self._apply(Atom(self._name, Operator.BETWEEN, **ends, lo_open=lo_open, hi_open=hi_open))
 
     def exists(self) -> Condition:
         """The event has the attribute."""
@@ -366,8 +360,10 @@ class NamedAttribute(Operand, AnyAttribute):
         return f"attr({self._path[0]!r})" + "".join(f"[{step!r}]" for step in self._path[1:])
 
     def _compare(self, operator: Operator, value: Any, **modifiers: Unpack[Modifiers]) -> Condition:
-        if type(value) in _PLAIN and len(self._path) == 1:
-            return _checked(Atom(cast(str, self._path[0]), operator, value, **modifiers))
+        if type(value) in _PLAIN and self._name is not None:
+            if modifiers or type(value) is bool:
+                return _checked(Atom(self._name, operator, value, **modifiers))
+            return Condition(Atom(check_name(self._name), operator, checked_constant(value)))
         if isinstance(value, Operand):
             return super()._compare(operator, value, **modifiers)
         if operator in (Operator.EQ, Operator.NE) and len(_spellings(value)) > 1:
@@ -375,8 +371,12 @@ class NamedAttribute(Operand, AnyAttribute):
             return self._apply(Atom(None, listed, _spellings(value), **modifiers))
         return self._test(operator, _bound(value, operator in (Operator.GE, Operator.LT)), **modifiers)
 
+    def _listed(self, operator: Operator, values: Iterable[Any], case: bool, accents: bool) -> Condition:
+        members = _constants(values)
+        return self._apply(Atom(self._name, operator, members, ignore_case=case, ignore_accents=accents))
+
     def _apply(self, atom: Atom) -> Condition:
-        return _checked(at_path(self._path, atom))
+        return _checked(at_path(self._path, atom) if atom.attribute is None else atom)
 
     def _quantify(self, condition: Condition, every: bool) -> Condition:
         whole = _checked(Quantified(self._path, to_expression(condition), every))
@@ -393,14 +393,18 @@ class Point:
 
     def within(self, *, meters: float, lat: float, lon: float) -> Condition:
         """The point is at most `meters` from (`lat`, `lon`)."""
-        return _checked(Within(self._paths, _constant(lat), _constant(lon), _constant(meters)))
+        circle = Within(self._paths, _constant(lat), _constant(lon), _constant(meters))
+        check_computed(circle)
+        return Condition(circle)
 
 
 def point(latitude: str | NamedAttribute, longitude: str | NamedAttribute) -> Point:
     """The point in two attributes: ``point("lat", "lon").within(meters=500, lat=52.5, lon=13.4)``."""
-    return Point(
-        *(each._path if isinstance(each, NamedAttribute) else (each,) for each in (latitude, longitude))
-    )
+    return Point(_path_of(latitude), _path_of(longitude))
+
+
+def _path_of(name: str | NamedAttribute) -> Path:
+    return name._path if isinstance(name, NamedAttribute) else (name,)
 
 
 any_attribute = AnyAttribute()
@@ -517,7 +521,10 @@ def _constants(values: Iterable[Any]) -> tuple[Constant, ...]:
         raise ExpressionError(
             "a list of values is needed, not a single string", seen=values, remedy="Put it in a list."
         )
-    return tuple([constant for value in values for constant in _spellings(value)])
+    given = tuple(values)
+    if _PLAIN.issuperset(map(type, given)):
+        return given
+    return tuple([constant for value in given for constant in _spellings(value)])
 
 
 def _spellings(value: Any) -> tuple[Any, ...]:

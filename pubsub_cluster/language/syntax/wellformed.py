@@ -54,6 +54,7 @@ QUANTIFIER_LEVELS: Final = 2
 """Levels of nesting that ANY or ALL counts as."""
 PATH_STEPS_MAX: Final = 32
 POSITION_MAX: Final = 2**31 - 1
+_NUMBERS: Final = (int, float)
 
 
 def checked_constant(value: Any, limits: Limits = DEFAULT_LIMITS) -> Constant:
@@ -80,6 +81,8 @@ def checked_constant(value: Any, limits: Limits = DEFAULT_LIMITS) -> Constant:
             return value  # type: ignore[no-any-return]
         raise ExpressionError("NaN is not a constant", remedy="Nothing compares with NaN; use `exists`.")
     if kind is str:
+        if value.isascii() and len(value) <= limits.string_size_bytes_max:
+            return value  # type: ignore[no-any-return]
         size_bytes = utf8_size_bytes(value)
         if size_bytes < 0:
             raise ExpressionError(
@@ -232,14 +235,14 @@ def check_circle(node: Within) -> None:
             "a point is one GeoJSON attribute, or a latitude and a longitude", seen=node.point
         )
     for name, degrees, bound in (("latitude", node.latitude, 90), ("longitude", node.longitude, 180)):
-        if type(degrees) not in (int, float) or not -bound <= degrees <= bound:
+        if type(degrees) not in _NUMBERS or not -bound <= degrees <= bound:
             raise ExpressionError(
                 f"not a {name}",
                 seen=degrees,
                 limit=f"-{bound} to {bound}",
                 remedy="Give the centre in degrees, the latitude first.",
             )
-    if type(node.meters) not in (int, float) or not 0 <= node.meters <= INT64_MAX:
+    if type(node.meters) not in _NUMBERS or not 0 <= node.meters <= INT64_MAX:
         raise ExpressionError("not a distance", seen=node.meters, limit="a finite number, 0 or more")
 
 
