@@ -33,10 +33,10 @@ from pubsub_cluster.base.limits import Limits, check_limit
 from pubsub_cluster.base.split_dict import SplitDict
 from pubsub_cluster.base.tenants import MARK, check_label, qualified, tenant_of
 from pubsub_cluster.language.checks.storage import has_check
-from pubsub_cluster.language.compiler.normalise import never
 from pubsub_cluster.language.compiler.vocabulary import Conjunction
 from pubsub_cluster.language.lint.findings import SET_CODE, Finding, findings_to_json
 from pubsub_cluster.language.lint.linter import Linter
+from pubsub_cluster.language.lint.rules import NEVER
 from pubsub_cluster.language.names import check_name
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.record import (
@@ -324,9 +324,9 @@ class Staging:
             "clauses": 1,
             "never": False,
         }
-        if not isinstance(form, Conjunction):
-            answer["clauses"], answer["never"] = len(form.clauses or ()), never(form)
         found = self.linter.check(form, change.expression or b"", change.valid_from, change.valid_until)
+        if not isinstance(form, Conjunction):
+            answer["clauses"], answer["never"] = len(form.clauses or ()), NEVER in found
         if change.clear_when is not None:
             found = [
                 *found,

@@ -107,18 +107,35 @@ def capacity_needed(new_row: NewRow) -> CatalogueCounts:
 
 def forms_capacity(forms: Sequence[NormalForm]) -> CatalogueCounts:
     """Return the most space that the clauses and predicates of some forms can need."""
-    predicates = [predicate for form in forms for predicate in form.predicates]
-    values = [value for predicate in predicates for _, value in predicate.constants]
-    values += [end for predicate in predicates for end in (predicate.lo, predicate.hi) if end is not None]
-    values += [predicate.stemmed.encode() for predicate in predicates if predicate.stemmed is not None]
-    names = [name for one in predicates for name in (one.attribute, one.other) if name is not None]
-    further = [name for predicate in predicates for name in predicate.also_in]
-    names += further
-    heap = sum([len(value) for value in values if type(value) is bytes]) + len("".join(names).encode())
-    clauses = [one for form in forms for one in ((form.program,) if form.clauses is None else form.clauses)]
-    literal_count = sum(map(len, clauses))
+    clause_count = literal_count = predicate_count = value_count = heap = 0
+    names: list[str] = []
+    for predicates, clauses, program in forms:
+        predicate_count += len(predicates)
+        clause_count += 1 if clauses is None else len(clauses)
+        literal_count += len(program) if clauses is None else sum(map(len, clauses))
+        for _, name, _, lo, hi, _, _, constants, _, _, other, _, stemmed, also_in in predicates:
+            if name is not None:
+                names.append(name)
+            if other is not None:
+                names.append(other)
+            if also_in:
+                names += also_in
+                value_count += len(also_in)
+            if lo is not None:
+                value_count += 1
+                heap += len(lo) if type(lo) is bytes else 0
+            if hi is not None:
+                value_count += 1
+                heap += len(hi) if type(hi) is bytes else 0
+            if stemmed is not None:
+                value_count += 1
+                heap += len(stemmed.encode())
+            for _, value in constants:
+                value_count += 1
+                heap += len(value) if type(value) is bytes else 0
+    heap += len("".join(names).encode())
     return CatalogueCounts(
-        0, 0, 0, len(clauses), literal_count, len(predicates), len(values) + len(further), heap, len(names), 0
+        0, 0, 0, clause_count, literal_count, predicate_count, value_count, heap, len(names), 0
     )
 
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from operator import attrgetter
 from typing import Any
 
 import msgspec
@@ -55,6 +56,7 @@ _ANY_ATTRIBUTE = Predicate(
     text_operator="matches",
 )
 _RANGE, _BOOLEAN, _NUMBER, _TEXT = PredicateKind.RANGE, ValueKind.BOOLEAN, ValueKind.NUMBER, ValueKind.TEXT
+_operator_of = attrgetter("text_operator")
 _SPLIT_PHRASE = re.compile(rb',"contains words",true,')
 
 
@@ -87,7 +89,7 @@ def with_carriers(
     first = next(filter(None, [*filter(named.__contains__, names), *names]), ELEMENT)
     carriers = [
         _carrier(SHAPE, first, ((_TEXT, shape),)),
-        _carrier(CONSTANTS, first, tuple(map(_typed, constants))),
+        _carrier(CONSTANTS, first, typed_constants(constants)),
     ]
     for name in names:
         if name not in named and name != first:
@@ -99,9 +101,21 @@ def with_carriers(
     return NormalForm(predicates, ((*form.clauses[0], *literals), *form.clauses[1:]))
 
 
+def typed_constants(constants: Sequence[Any]) -> tuple[tuple[ValueKind, CanonicalConstant], ...]:
+    """Return the constants of a check as their carrier has them."""
+    return tuple(
+        [
+            (_TEXT, one.encode())
+            if isinstance(one, str)
+            else (_BOOLEAN if type(one) is bool else _NUMBER, one)
+            for one in constants
+        ]
+    )
+
+
 def has_check(form: NormalForm) -> bool:
     """Return whether a normal form carries a check."""
-    return SHAPE in [predicate.text_operator for predicate in form.predicates]
+    return SHAPE in map(_operator_of, form.predicates)
 
 
 def check_of(form: NormalForm) -> Expression | None:
@@ -132,12 +146,6 @@ def has_split_phrase(shape: bytes) -> bool:
 
 def _carrier(role: str, name: str, constants: tuple[tuple[ValueKind, CanonicalConstant], ...]) -> Predicate:
     return Predicate(_RANGE, name, _BOOLEAN, True, None, True, False, constants, role)
-
-
-def _typed(constant: Any) -> tuple[ValueKind, CanonicalConstant]:
-    if isinstance(constant, str):
-        return _TEXT, constant.encode()
-    return _BOOLEAN if isinstance(constant, bool) else _NUMBER, constant
 
 
 def _shape(node: Expression | Term, constants: list[Any]) -> list[Any]:

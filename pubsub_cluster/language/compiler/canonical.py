@@ -332,13 +332,20 @@ def _text_literal(name: str, atom: Atom) -> Literal | None:
 
 def with_phrase(predicate: Predicate, phrase: str) -> Predicate:
     """Return a predicate for words with another phrase, or raise `ExpressionError`."""
-    if predicate.text_operator == "matches words":
+    if phrase.isascii() and phrase.isalnum():
+        pass  # one word is valid for both operators
+    elif predicate.text_operator == "matches words":
         split_pattern(phrase)
     elif not _ASCII_WORD.search(phrase):
         options = predicate.ignore_case, predicate.ignore_accents, predicate.stemmed
         compile_operator(predicate.text_operator, phrase, *options)
+    return with_members(predicate, ((TEXT, phrase.encode()),))
+
+
+def with_members(predicate: Predicate, constants: tuple[TypedConstant, ...]) -> Predicate:
+    """Return a predicate with other `constants`."""
     fields = list(predicate)
-    fields[_CONSTANTS_FIELD] = ((TEXT, phrase.encode()),)
+    fields[_CONSTANTS_FIELD] = constants
     return tuple.__new__(Predicate, fields)  # `_replace` takes three times as long
 
 

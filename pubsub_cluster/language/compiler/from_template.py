@@ -31,7 +31,7 @@ from pubsub_cluster.language.dialects.search_box import (
     text_of,
     tree_of,
 )
-from pubsub_cluster.language.dialects.search_query import Group, with_patterns
+from pubsub_cluster.language.dialects.search_query import Group, Query, Words
 from pubsub_cluster.language.expression import (
     ARITHMETIC_OPERATORS,
     WORD_OPERATORS,
@@ -259,12 +259,7 @@ def _cut_search(search: Search, skeleton: list[Any], given: list[Any], room: int
     if room < 0:
         raise Unsuited
     if search.syntax == "full" or search.may_be_exact:
-
-        def cut(pattern: str) -> str:
-            given.append(pattern)
-            return ""
-
-        query = with_patterns(query_of(search), cut)
+        query = _cut_query(query_of(search), given)
         skeleton += Group, (query, search.fields, search.stemmed, search.ignore_accents, search.syntax)
         return room
     signs = []
@@ -274,6 +269,21 @@ def _cut_search(search: Search, skeleton: list[Any], given: list[Any], room: int
         given += phrases
     skeleton += Search, (tuple(signs), search.fields, search.stemmed, search.ignore_accents)
     return room
+
+
+def _cut_query(query: Query, given: list[Any]) -> Skeleton:
+    """Return a query without its patterns, and append these to `given` from left to right."""
+    if isinstance(query, Words):
+        given.append(query.pattern)
+        return query[1:]
+    return query.operator, tuple([_cut_query(one, given) for one in query.operands])
+
+
+def _joined_query(skeleton: Skeleton, stand_ins: list[Any]) -> Query:
+    """Undo `_cut_query`, with stand-ins for the patterns."""
+    if len(skeleton) != len(Group._fields):
+        return Words(_stand_in("text", stand_ins), *skeleton)
+    return Group(skeleton[0], tuple([_joined_query(one, stand_ins) for one in skeleton[1]]))
 
 
 def _joined_json(skeleton: Iterator[Any], stand_ins: list[Any], limits: Limits) -> Any:
@@ -288,7 +298,7 @@ def _joined_json(skeleton: Iterator[Any], stand_ins: list[Any], limits: Limits) 
         text = text_of([(sign, _stand_in("text", stand_ins)) for sign in group] for group in signs)
         return {"dialect": "search", "filter": asdict(Search(text, *options))}
     if kind is Group:
-        query = with_patterns(detail[0], lambda _: _stand_in("text", stand_ins))
+        query = _joined_query(detail[0], stand_ins)
         return expression_to_json(tree_of(query, Search("", *detail[1:]), limits))
     if kind is not None:
         return detail

@@ -119,7 +119,10 @@ def never(form: NormalForm) -> bool:
     """Whether no event of the schema can match: each clause was folded away, or excludes its own phrase."""
     if form.clauses is None:
         return False
-    return all(_excludes_own_phrase(form.predicates, clause) for clause in form.clauses)
+    for clause in form.clauses:  # noqa: SIM110 (a generator would cost more than most tests)
+        if not _excludes_own_phrase(form.predicates, clause):
+            return False
+    return True
 
 
 def _excludes_own_phrase(predicates: Sequence[Predicate], clause: Sequence[int]) -> bool:
@@ -129,8 +132,12 @@ def _excludes_own_phrase(predicates: Sequence[Predicate], clause: Sequence[int])
     ]
     if not negated:
         return False
+    phrases = {one.constants for one in negated}
+    wanted = [one for code in clause if not code & 1 and (one := predicates[code >> 1]).constants in phrases]
+    if not wanted:
+        return False
     excluded = {each for one in negated for each in one.by_attribute()}
-    return any(excluded.issuperset(predicates[code >> 1].by_attribute()) for code in clause if not code & 1)
+    return any(excluded.issuperset(one.by_attribute()) for one in wanted)
 
 
 class Predicates:

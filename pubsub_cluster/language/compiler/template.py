@@ -8,12 +8,21 @@ out once: the division into a necessary condition and a check, the clauses, and 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from functools import partial
 from itertools import groupby
+from operator import attrgetter
 from typing import Any, NamedTuple, cast
 
 from pubsub_cluster.base.limits import Limits
-from pubsub_cluster.language.checks.storage import names_read, shape_and_constants, with_carriers
-from pubsub_cluster.language.compiler.canonical import Literal, canonical_literal, with_phrase
+from pubsub_cluster.language.checks.storage import (
+    CARRIERS,
+    CONSTANTS,
+    names_read,
+    shape_and_constants,
+    typed_constants,
+    with_carriers,
+)
+from pubsub_cluster.language.compiler.canonical import Literal, canonical_literal, with_members, with_phrase
 from pubsub_cluster.language.compiler.normalise import FALSE_NODE, in_any_of, normalise_literals
 from pubsub_cluster.language.compiler.split import (
     checked_atom,
@@ -40,13 +49,16 @@ from pubsub_cluster.language.expression import (
 from pubsub_cluster.language.geometry import METERS_PER_UNIT, bounding_box, shared_box
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind
 from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.language.syntax.wellformed import check_atom, check_circle, checked_constant
+from pubsub_cluster.language.syntax.wellformed import check_atom, check_circle, checked_constant, common_type
 
 VARIANTS_MAX = 64
 """Arrangements of clauses, and shapes of the check, that one template keeps."""
 MEANINGS_MAX, MEANING_SIZE_MAX = 16_384, 256
 """Atoms that all templates together keep, and the characters of their constant."""
 _PLAIN_OPERATORS = COMPARISONS | {Operator.BETWEEN}
+_shape_of = attrgetter("shape")
+# These skip the constructors of the named tuples, which are Python functions.
+_new_literal, _new_form = partial(tuple.__new__, Literal), partial(tuple.__new__, NormalForm)
 
 
 class Unsuited(Exception):
@@ -113,7 +125,6 @@ class Template:
         self._parts: list[_Part] = []
         self._part_numbers: dict[str, int] = {}
         _, constants = shape_and_constants(undecided(probe, schema, self._marker))
-        self._checked_count = len(self._parts)
         # In the order of the stored constants: a slot, or the complement of a part's number.
         self._constants = [~one.start if type(one) is range else self._slot(one) for one in constants]
         self._leaves: list[int] = []  # the parts of the necessary condition, in order
@@ -122,7 +133,7 @@ class Template:
         self._has_check = has_computed(probe)
         if self._unused:
             raise Unsuited
-        self._arrangements: dict[tuple[int, ...], tuple[list[int], NormalForm]] = {}
+        self._arrangements: dict[tuple[int | bytes, ...], tuple[list[int], NormalForm]] = {}
         self._shapes: dict[tuple[bytes, ...], tuple[bytes, list[str | None]]] = {}
         self._ranges: dict[tuple[Any, ...], tuple[Expression, bytes]] = {}
 
@@ -144,40 +155,53 @@ class Template:
             values[first : first + 5] = circle.meters, *latitudes, *longitudes[0]
         for slot, members in self._lists:
             values[slot] = tuple([values[member] for member in members])
-        meanings = [self._meaning(number, values) for number in range(len(self._parts))]
+        literals, checked = self._literals(values)
         constants: list[Any] = []
         for slot in self._constants:
             if slot < 0:
-                constants += meanings[~slot].constants
+                constants += checked[~slot].constants
             else:
                 constants.append(checked_constant(values[slot], self._limits))
-        form = self._necessary_form(meanings, values)
-        if not self._has_check or form.clauses == ():
-            return form
-        shape, names = self._shape(meanings[: self._checked_count])
-        return with_carriers(form, shape, constants, names)
+        leaves = list(map(literals.__getitem__, self._leaves))
+        has_joined = self._neighbours and any(values[one] == values[other] for one, other in self._neighbours)
+        if has_joined or self._schema.has_unique:
+            necessary = normalise_literals(self._necessary, leaves, self._schema, self._limits)
+            return self._with_check(necessary, checked, constants)
+        return self._arranged(leaves, checked, constants)
 
-    def _meaning(self, number: int, values: list[Any]) -> _Meaning:
-        atom, value_slot, lo, hi, in_check, is_plain, test, phrase = self._parts[number]
-        value = values[value_slot]
-        kind = type(value)
-        if phrase is not None:  # too many differ for the cache, and they only need to be put in place
-            return _Meaning(Literal(with_phrase(phrase, cast(str, checked_constant(value, self._limits)))))
+    def _literals(self, values: list[Any]) -> tuple[list[Literal | None], list[_Meaning]]:
+        """Return the literal of each part, and the meanings of those in the check."""
+        literals: list[Literal | None] = []
+        checked, known = [], self._meanings.get
+        for number, (_, slot, lo_slot, hi_slot, in_check, _, test, phrase) in enumerate(self._parts):
+            value = values[slot]
+            if phrase is not None:  # too many differ for the cache, and they only need to be put in place
+                checked_constant(value, self._limits)
+                literals.append(_new_literal((with_phrase(phrase, value), False)))
+                continue
+            lo, hi = values[lo_slot], values[hi_slot]
+            key = test, value, lo, hi, type(value), type(lo), type(hi)  # because 1 and 1.0 are equal
+            meaning = known(key) or self._meaning(number, key)
+            literals.append(meaning.literal)
+            if in_check is not None:
+                checked.append(meaning)
+        return literals, checked
+
+    def _meaning(self, number: int, key: tuple[Any, ...]) -> _Meaning:
+        atom, _, _, _, in_check, is_plain, _, _ = self._parts[number]
+        _, value, lo, hi, kind, lo_kind, hi_kind = key
         if kind is tuple:
             is_kept = len(value) == 1 and type(value[0]) is str and len(value[0]) <= MEANING_SIZE_MAX
-        elif lo == hi:
+        elif lo is None:
             is_kept = kind is not str or len(value) <= MEANING_SIZE_MAX
         else:
-            is_kept = type(values[lo]) is type(values[hi]) is float
-        key = test, kind, value, values[lo], values[hi]  # with the type, because 1 and 1.0 are equal
-        if is_kept and (known := self._meanings.get(key)) is not None:
-            return known
-        atom = with_constants(atom, value, values[lo], values[hi])
+            is_kept = lo_kind is hi_kind is float
+        atom = with_constants(atom, value, lo, hi)
         if is_plain:  # the probe has shown that the name, the operator and the constants' types are right
             for constant in (atom.lo, atom.hi) if value is None else (value,):
                 checked_constant(constant, self._limits)
-        else:
-            check_atom(atom, self._limits)
+        elif kind is not tuple or common_type(value, self._limits.string_size_bytes_max) is not str:
+            check_atom(atom, self._limits)  # a list of short texts suits every atom that takes a list
         literal = canonical_literal(atom, self._schema)
         if in_check is None:
             meaning = _Meaning(literal)
@@ -204,26 +228,33 @@ class Template:
         self._ranges[key] = check, shape
         return _Meaning(literal, check, shape, constants)
 
-    def _necessary_form(self, meanings: list[_Meaning], values: list[Any]) -> NormalForm:
-        """Return the clauses. Unless predicates are joined, they depend only on which ones are equal."""
-        literals = [meanings[number].literal for number in self._leaves]
-        has_joined = self._neighbours and any(values[one] == values[other] for one, other in self._neighbours)
-        if has_joined or self._schema.has_unique:
-            return normalise_literals(self._necessary, literals, self._schema, self._limits)
+    def _arranged(
+        self, leaves: list[Literal | None], checked: list[_Meaning], constants: list[Any]
+    ) -> NormalForm:
+        """Return the form. Its clauses and carriers depend only on the shapes and on equal leaves."""
         found: dict[Predicate, int] = {}
-        codes = tuple(
-            [
-                FALSE_NODE if one is None else 2 * found.setdefault(one[0], len(found)) + one[1]
-                for one in literals
-            ]
-        )
-        if (known := self._arrangements.get(codes)) is not None:
-            (used, form), listed = known, list(found)
-            return NormalForm(tuple([listed[number] for number in used]), form.clauses, form.program)
-        form = normalise_literals(self._necessary, literals, self._schema, self._limits)
-        if len(self._arrangements) < VARIANTS_MAX:
-            self._arrangements[codes] = [found[one] for one in form.predicates], form
-        return form
+        key: list[int | bytes] = [
+            FALSE_NODE if one is None else 2 * found.setdefault(one[0], len(found)) + one[1] for one in leaves
+        ]
+        key += map(_shape_of, checked)
+        if (known := self._arrangements.get(tuple(key))) is None:
+            necessary = normalise_literals(self._necessary, leaves, self._schema, self._limits)
+            form = self._with_check(necessary, checked, constants)
+            if len(self._arrangements) < VARIANTS_MAX:
+                self._arrangements[tuple(key)] = [found[one] for one in necessary.predicates], form
+            return form
+        used, (earlier, clauses, program) = known
+        predicates = [*map(list(found).__getitem__, used), *earlier[len(used) :]]
+        if len(predicates) > len(used):
+            at = len(used) + CARRIERS.index(CONSTANTS)
+            predicates[at] = with_members(predicates[at], typed_constants(constants))
+        return _new_form((tuple(predicates), clauses, program))
+
+    def _with_check(self, necessary: NormalForm, checked: list[_Meaning], constants: list[Any]) -> NormalForm:
+        if not self._has_check or necessary.clauses == ():
+            return necessary
+        shape, names = self._shape(checked)
+        return with_carriers(necessary, shape, constants, names)
 
     def _shape(self, meanings: list[_Meaning]) -> tuple[bytes, list[str | None]]:
         """Return the check's shape and names. Constants can change them: ``BETWEEN 1 AND 1`` is ``= 1``."""

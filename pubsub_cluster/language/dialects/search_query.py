@@ -7,7 +7,7 @@ means what it does in the simple syntax, and ``a AND b OR c`` what it does in Bo
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from typing import NamedTuple, TypeAlias
 
 from pubsub_cluster.base.limits import NEAR_TERMS_MAX, NEAR_WORDS_MAX, WORD_PATTERN_LENGTH_MAX
@@ -24,7 +24,10 @@ BRACKETS_MAX = 16
 """Deeper ones are ignored. Each adds up to five levels to a rule, which must stay within its limit."""
 
 _BINARY = ("OR", "AND", "NEAR")
-_NOT_PLAIN = re.compile(r"[^A-Za-z0-9 *]|\*[^ ]|(?<![^ ])(?:\*|(?:AND|NOT|NEAR|XOR|TO|ADJ\d*|[Oo][Rr])\b)")
+_NOT_PLAIN = re.compile(
+    r"[^A-Za-z0-9 *-]|\*[^ ]|[^ ]-|-(?![a-z]++(?![^ ]))"
+    r"|(?<![^ ])(?:\*|(?:AND|NOT|NEAR|XOR|TO|ADJ\d*|[Oo][Rr])\b)"
+)
 
 
 class Words(NamedTuple):
@@ -51,7 +54,11 @@ def parse_query(text: str, fields: Sequence[str], exact_quotes: bool = False) ->
     """Return the meaning of any text, and where it is in doubt."""
     doubts: Doubts = {}
     if len(text) <= WORD_PATTERN_LENGTH_MAX and not _NOT_PLAIN.search(text):  # most searches
-        return group_of("AND", map(Words, text.split())), doubts
+        terms = [
+            Group("NOT", (Words(word[1:]),)) if word[0] == "-" else Words(word)
+            for word in dict.fromkeys(text.split())
+        ]
+        return terms[0] if len(terms) == 1 else Group("AND", tuple(terms)), doubts
     tokens = _repaired(_balanced(tokens_of(text, fields, doubts), doubts), doubts)
     return _with_exclusions(_Parser(tokens, doubts, exact_quotes).sequence(None), False), doubts
 
@@ -64,13 +71,6 @@ def _with_exclusions(query: Query, is_excluded: bool) -> Query:
     if not is_excluded or "*" in query.pattern or "~" in query.pattern:
         return query
     return query._replace(pattern=as_excluded(query.pattern))
-
-
-def with_patterns(query: Query, replace: Callable[[str], str]) -> Query:
-    """Return a query with each pattern replaced, from left to right."""
-    if isinstance(query, Words):
-        return Words(replace(query.pattern), query.field, query.is_exact, query.keeps_case)
-    return Group(query.operator, tuple([with_patterns(one, replace) for one in query.operands]))
 
 
 def _balanced(tokens: Iterable[Token], doubts: Doubts) -> list[Token]:

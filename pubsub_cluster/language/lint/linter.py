@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import lru_cache
-from itertools import count, islice
+from itertools import count, filterfalse, islice
 from typing import Any, cast
 
 import msgspec
@@ -157,6 +157,16 @@ class Linter:
             rules.has_doubtful_name(predicate) or rules.constant_finding(predicate, self.schema) is not None
         )
 
+    def _has_suspect(self, predicates: Sequence[Predicate], expression: bytes) -> bool:
+        for predicate in filterfalse(self._clean.__contains__, predicates):
+            if predicate.text_operator == CONSTANTS:
+                continue  # each rule has its own, which is suspect only if the carrier of the shape is
+            if self._is_suspect(predicate):
+                return True
+            if len(self._clean) < CLEAN_MAX and _is_small(expression):
+                self._clean.add(predicate)
+        return False
+
     def _of_conjunction(self, form: Conjunction, expression: bytes) -> Iterator[Finding | None]:
         for number in form.numbers:
             predicate, finding = form.vocabulary.predicates[number], self._findings.get(number)
@@ -181,11 +191,8 @@ class Linter:
         for given in filters_in(decoded(expression)) if may_differ else ():
             if given["dialect"] == "sql":
                 yield from dict.fromkeys(dialect_findings(given["filter"]))
-        if not self._clean.issuperset(predicates):
-            if suspects := [one for one in predicates if one not in self._clean and self._is_suspect(one)]:
-                yield from self._of_predicates(suspects, expression)
-            elif len(self._clean) < CLEAN_MAX and _is_small(expression):
-                self._clean.update(predicates)
+        if self._has_suspect(predicates, expression):
+            yield from self._of_predicates(list(filter(self._is_suspect, predicates)), expression)
         if len(predicates) < len(form.predicates):
             return
         shape = _shape_of(predicates)

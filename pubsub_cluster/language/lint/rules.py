@@ -73,6 +73,8 @@ def constant_finding(predicate: Predicate, schema: Schema) -> Finding | None:
     ):
         if type(text) is not bytes or len(text) > _STRING_BYTES_MAX:
             continue
+        if lo == hi and text.isalnum() and predicate.text_operator != "like":
+            continue  # most words and names
         if _CONTROL.search(text) and _PATH.search(text) and predicate.text_operator != "matches":
             return Finding(
                 "path_escape",

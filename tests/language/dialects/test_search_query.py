@@ -1,6 +1,7 @@
 """The full syntax of a search, and the warnings of both syntaxes."""
 
 import json
+import re
 import warnings
 from random import Random
 
@@ -12,6 +13,7 @@ from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.language.compiler.from_template import TemplateCompiler
 from pubsub_cluster.language.compiler.normalise import normalise
+from pubsub_cluster.language.dialects import search_query
 from pubsub_cluster.language.reference.naive import compile_expression
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from tests.support.full_searches import FIELDS, random_query
@@ -197,3 +199,11 @@ def test_templates_give_the_form_of_the_general_compiler():
             assert form == normalise(rule.expression), rule.written
             count += 1
     assert count > 200
+
+
+def test_plain_texts_mean_what_the_parser_says(monkeypatch):
+    rng, pieces = Random(1), ["a", "b", "or", "OR", "TO", "6", "*", "-", "-", " ", " ", " -a ", " b "]
+    texts = ["".join(rng.choices(pieces, k=rng.randrange(6))) for _ in range(2_000)]
+    quick = [search_query.parse_query(text, ()) for text in texts]
+    monkeypatch.setattr(search_query, "_NOT_PLAIN", re.compile(""))
+    assert quick == [search_query.parse_query(text, ()) for text in texts]
