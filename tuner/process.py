@@ -36,7 +36,7 @@ from pubsub_cluster.shm.segments.owner import Owner, unlink_segment
 from pubsub_cluster.system.entry_points import DELIVERY_MEASURE_MODULE
 from pubsub_cluster.system.fault_points import fault_point
 from pubsub_cluster.system.log_setup import configure_logging
-from pubsub_cluster.system.memory import release_memory, use_one_heap
+from pubsub_cluster.system.memory import collection_paused, release_memory, use_one_heap
 from pubsub_cluster.system.process import (
     DEFAULT_SLICE_US,
     leave,
@@ -225,6 +225,7 @@ class TunerLoop:
         return check_event(catalogue, values, check, self._random)
 
     @fault_point("tuner.fold")
+    @collection_paused()
     def _build(self, request: wire.BuildLayout) -> None:
         started_s, cpu_started_s = time.perf_counter(), time.process_time()
         made: list[str] = []  # segments of a new epoch

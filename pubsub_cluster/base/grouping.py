@@ -5,11 +5,14 @@ Small batches find the caches cold, so NumPy's Python wrappers such as `np.diff`
 
 from __future__ import annotations
 
+from typing import Any, TypeVar
+
 import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import I8, U4, U8
 
+_Whole = TypeVar("_Whole", bound="np.integer[Any]")
 _MIX = np.uint64(0x9E3779B97F4A7C15)
 _HALF = np.uint64(32)
 
@@ -31,7 +34,7 @@ def run_starts(values: np.ndarray, *others: np.ndarray) -> I8:
     return is_first.nonzero()[0]
 
 
-def distinct(values: U8) -> U8:
+def distinct(values: npt.NDArray[_Whole]) -> npt.NDArray[_Whole]:
     """Return the distinct values, ascending."""
     if len(values) < 2:
         return values

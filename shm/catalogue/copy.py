@@ -12,6 +12,7 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import I4, I8, U1, expand_slices
+from pubsub_cluster.base.grouping import distinct
 from pubsub_cluster.base.limits import INT64_MIN
 from pubsub_cluster.language.predicate import ValueKind
 from pubsub_cluster.shm.catalogue.codec import ATTRIBUTE_KIND, FLAG_HAS_HI, FLAG_HAS_LO, further_attributes
@@ -87,7 +88,7 @@ def read_rows(columns: CatalogueColumns, window_count: int, rows: I4, now_us: in
         literals,
         np.flatnonzero(is_program),
     )
-    return RowsRead(numbered, np.unique(literals[literals >= 0] >> 1))
+    return RowsRead(numbered, distinct(literals[literals >= 0] >> 1))
 
 
 def renumbered(read: NumberedRows, first_row: int, literal_of: I4, owner_of: I4) -> NumberedRows:
@@ -212,7 +213,7 @@ def _copy_predicates(
     for name, flag in (("predicate_lo_whole", FLAG_HAS_LO), ("predicate_hi_whole", FLAG_HAS_HI)):
         ends[name] = np.flatnonzero(is_text & ((flags & flag) != 0))  # these are numbers of constants
         uses.append(getattr(columns, name)[kept[ends[name]]])
-    constants = np.unique(np.concatenate(uses))
+    constants = distinct(np.concatenate(uses))  # `np.unique` hashes, which takes ten times as long
     is_long = columns.constant_kind[constants] == ValueKind.TEXT
     sizes = columns.constant_size[constants[is_long]]
     text_start = columns.constant_whole[constants[is_long]]

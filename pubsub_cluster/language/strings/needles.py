@@ -20,7 +20,7 @@ from pubsub_cluster.language.predicate import Predicate, ValueKind
 from pubsub_cluster.language.strings.match import parse_like
 from pubsub_cluster.language.strings.reading import reading_of
 from pubsub_cluster.language.strings.regex_literals import START, STOP, literals_of
-from pubsub_cluster.language.strings.word_patterns import WordPattern, literals_in, word_pattern_of
+from pubsub_cluster.language.strings.word_patterns import SKIP, WordPattern, literals_in, word_pattern_of
 from pubsub_cluster.language.values import fold
 
 TEXT_START = b"\xfe"
@@ -120,6 +120,9 @@ def needles_of(predicate: Predicate, with_boundaries: bool = False) -> Needles:
 
 
 def _needles_of_words(pattern: WordPattern) -> Needles:
+    match pattern.terms:
+        case [[only]] if SKIP not in only:  # most patterns
+            return _encoded([[only]], pattern.is_folded, True)
     # The longest literals of a term's spellings are one choice, the second longest another, and so on.
     by_term = [list(zip(*map(literals_in, term), strict=False)) for term in pattern.terms]
     if by_term[1:]:  # a choice for each term, so that the rarest choice names a term

@@ -100,6 +100,8 @@ def split_pattern(pattern: str) -> tuple[list[list[str]], int]:
 
 def word_pattern(pattern: str, ignore_case: bool, reading: Reading) -> WordPattern:
     """Return a pattern as it is searched for; raises as `split_pattern` does."""
+    if plain := reading.plain_word(pattern):  # most patterns
+        return WordPattern([[f" {fold(plain) if ignore_case else plain}"]], 0, ignore_case)
     terms, distance = split_pattern(pattern)
     if _DIGIT.search(pattern):
         terms = [
