@@ -55,6 +55,7 @@ SET_SLICE_S = 0.001  # these slices have no fixed cost to spread
 SLICE_ITEMS_LEAST, SLICE_ITEMS_MOST = 256, 1_024
 HELD_SLICE_ITEMS_LEAST = 32  # under backpressure, a short slice matters more than its fixed cost
 PASS_S_MAX = 0.01  # cuts short a slice of unusually slow items
+LONE_PASSES = 4  # a slice that nobody waits behind may be so much longer; each costs a commit and an append
 FIRST_SHARE, SHARE = 0.25, 0.5  # of the coordinator's time, beside other work
 HELD_S_MAX = 4.0  # backpressure yields to older requests, well before the clients' default timeout
 GROUPS_OUTSTANDING_MAX = 64
@@ -129,6 +130,8 @@ class ChangeQueue:
     ----------
     workers_lag : callable
         Given the rows written so far, reports whether a large set should wait for the workers to index them.
+    has_publishers : callable
+        Given the time, reports whether a publication may arrive soon. If not, slices may be longer.
     """
 
     def __init__(
@@ -146,6 +149,7 @@ class ChangeQueue:
         self._recalled = recalled
         self._answer = answer
         self.workers_lag: Callable[[int], bool] = lambda _: False
+        self.has_publishers: Callable[[float], bool] = lambda _: True
         self._queues: OrderedDict[bytes, deque[ChangeRequest]] = OrderedDict()
         self._request_count = self._item_count = 0
         self._groups: dict[int, _Group] = {}
@@ -159,13 +163,15 @@ class ChangeQueue:
         self._set_size_bytes = 0  # of the queued set changes
         # Per operation, since insertions are several times slower than removals.
         self._slice_items = dict.fromkeys(Op, SLICE_ITEMS_LEAST)
+        self._pace: Pace | None = None
         self._throttle = Throttle(FIRST_SHARE, SHARE, is_in_use)
         self.backpressure = Backpressure(lambda: self._item_count >= SLICE_ITEMS_LEAST)
 
     def compile_with(self, compiler: Compiler) -> None:
         """Hand expensive expressions to `compiler`; only their own connection waits for them."""
         self._compiler = compiler
-        self._registry.set_pace(Pace(PASS_S_MAX, functools.partial(self._compiled, compiler), self._ready))
+        self._pace = Pace(PASS_S_MAX, functools.partial(self._compiled, compiler), self._ready)
+        self._registry.set_pace(self._pace)
 
     def _ready(self, expression: bytes) -> Linted | None:
         ahead = self._current.ahead if self._current else None
@@ -325,6 +331,9 @@ class ChangeQueue:
             identity = next(key for key, queue in self._queues.items() if not queue[0].is_compiling)
         self._queues.move_to_end(identity)
         request = self._queues[identity][0]
+        if (pace := self._pace) is not None:
+            is_alone = len(self._queues) == 1 and not self.has_publishers(time.monotonic())
+            self._registry.set_pace(pace._replace(pass_s=LONE_PASSES * pace.pass_s) if is_alone else pace)
         staging, position = self._registry.staging, request.position
         general_count = staging.general_count
         if request.set_change is not None:

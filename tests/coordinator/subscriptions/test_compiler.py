@@ -100,3 +100,17 @@ def test_waiting_forms_are_bounded(monkeypatch):
     unbounded = load(Process("works"))[1]
     monkeypatch.setattr(compiler, "AHEAD_SIZE_BYTES_MAX", 1)
     assert load(Process("works"))[1] > 1.5 * unbounded
+
+
+@pytest.mark.parametrize(
+    ("connections", "has_publishers", "passes"), [(1, False, 4), (2, False, 1), (1, True, 1)]
+)
+def test_slices_are_longer_only_if_nobody_waits(connections, has_publishers, passes):
+    registry = new_registry()
+    queue = change_queue.ChangeQueue(registry, StoppedStore(), lambda *_: None)
+    queue.compile_with(compiler.Compiler(Process("never starts")))
+    queue.has_publishers = lambda _: has_publishers
+    for number in range(connections):
+        queue.submit(bytes([number]), (str(number),), Op.SUBSCRIBE, [item(number)])
+    queue.work()
+    assert registry.staging.pace.pass_s == passes * change_queue.PASS_S_MAX
