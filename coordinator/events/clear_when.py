@@ -11,6 +11,7 @@ from itertools import pairwise
 import msgspec
 import numpy as np
 
+from pubsub_cluster.alerts.columns import Mask
 from pubsub_cluster.alerts.timeline import NEVER
 from pubsub_cluster.base.arrays import I4, I8, U4
 from pubsub_cluster.base.errors import ClusterError, PoisonBatchError, PubSubError
@@ -34,6 +35,9 @@ from pubsub_cluster.workers.messages import CONDITION_FIELD, ClearTests, Sharing
 
 # These keep a usual task within a worker's time slice. A byte of a new condition costs as much as some tests.
 TASK_EVENTS, TASK_SIZE_BYTES, TASK_TESTS, TESTS_PER_BYTE = 512, 256 << 10, 10_000, 4
+LOOKED_UP_MAX = 1 << 16
+_INACTIVE = NO_ROW, None
+_LookedUp = dict[int, tuple[int, bytes | None]]  # a row and a condition, by the low half of a handle
 
 
 class ClearWhenService:
@@ -51,6 +55,18 @@ class ClearWhenService:
         self.changes_of, self.deadline_s = changes_of, deadline_s
         self.running: dict[int, bytes | PubSubError | None] = {}
         self.indexes: weakref.WeakKeyDictionary[CatalogueReader, HandleRows] = weakref.WeakKeyDictionary()
+        self._looked_up: dict[str, _LookedUp] = {}  # by tenant
+        self._looked_up_in: tuple[weakref.ref[CatalogueReader], int] | None = None
+
+    def looked_up(self, catalogue: CatalogueReader, version: int, tenant: str) -> _LookedUp:
+        """Return what earlier publications have found at this version; the caller adds to it.
+
+        Each event of a key asks again for its alerts that are between their rule and their `clear_when`.
+        """
+        moment = weakref.ref(catalogue), version
+        if moment != self._looked_up_in or sum(map(len, self._looked_up.values())) > LOOKED_UP_MAX:
+            self._looked_up, self._looked_up_in = {}, moment
+        return self._looked_up.setdefault(tenant, {})
 
     def run(self, tests: ClearTests, publisher: str, now_us: int) -> Steps[I4]:
         """Return a worker's answers, or raise its error."""
@@ -81,7 +97,7 @@ class PublishedConditions(msgspec.Struct):
     counts: CatalogueCounts
     version: int
     now_us: int
-    rows: dict[bytes, int] = {}  # one for each of the conditions that were last looked up
+    rows: dict[bytes | None, int] = {}  # one for each of the conditions that were last looked up
     spent_s: float = 0.0  # by workers, on tests
 
     @property
@@ -91,22 +107,37 @@ class PublishedConditions(msgspec.Struct):
 
     def of(self, handles: U4) -> Steps[tuple[I4, list[bytes | None]]]:
         """Return the row and the `clear_when` of each handle; `NO_ROW` and None if it could not match."""
-        catalogue, columns = self.catalogue, self.catalogue.columns
-        index = self.service.indexes.setdefault(catalogue, HandleRows())
-        rows = index.last_rows(columns.handle[: self.counts.rows], handles)
-        rows[~is_visible(columns, rows.clip(0), self.counts.windows, self.version, self.now_us)] = NO_ROW
-        visible = (rows != NO_ROW).nonzero()[0]
-        offsets, text = catalogue.subscription_ids(rows[visible])
-        names = split_text(offsets.tolist(), text)
-        details = yield from self._details(rows[visible], names)
-        conditions: list[bytes | None] = [None] * len(rows)
-        for at, name, (is_enabled, condition) in zip(visible.tolist(), names, details, strict=True):
-            if is_enabled and tenant_of(name) == tenant_of(self.publisher):
-                conditions[at] = condition
-            else:
-                rows[at] = NO_ROW
-        self.rows = {one: row for one, row in zip(conditions, rows.tolist(), strict=True) if one}
+        known = self.service.looked_up(self.catalogue, self.version, tenant_of(self.publisher))
+        if lacking := [one for one in handles.tolist() if one not in known]:
+            known.update((yield from self._look_up(np.array(lacking, np.uint32))))
+        found = [known.get(one, _INACTIVE) for one in handles.tolist()]
+        rows = np.array([row for row, _ in found], np.int32)
+        conditions = [condition for _, condition in found]
+        if self.counts.windows:  # only these depend on the time
+            for at in (~self._is_visible(rows)).nonzero()[0].tolist():
+                rows[at], conditions[at] = _INACTIVE
+        self.rows = dict(zip(conditions, rows.tolist(), strict=True))
         return rows, conditions
+
+    def _look_up(self, handles: U4) -> Steps[_LookedUp]:
+        """Return the result of `of` for those of some handles that are visible."""
+        catalogue, tenant = self.catalogue, tenant_of(self.publisher)
+        index = self.service.indexes.setdefault(catalogue, HandleRows())
+        rows = index.last_rows(catalogue.columns.handle[: self.counts.rows], handles)
+        handles, rows = handles[is_shown := self._is_visible(rows)], rows[is_shown]
+        offsets, text = catalogue.subscription_ids(rows)
+        names = split_text(offsets.tolist(), text)
+        details = yield from self._details(rows, names)
+        found = zip(handles.tolist(), rows.tolist(), names, details, strict=True)
+        return {
+            handle: (row, condition) if is_enabled and tenant_of(name) == tenant else _INACTIVE
+            for handle, row, name, (is_enabled, condition) in found
+        }
+
+    def _is_visible(self, rows: I4) -> Mask:
+        moment = self.counts.windows, self.version, self.now_us
+        found: Mask = is_visible(self.catalogue.columns, rows.clip(0), *moment) & (rows != NO_ROW)
+        return found
 
     def _details(self, rows: I4, names: list[str]) -> Steps[list[tuple[bool, bytes | None]]]:
         """Return whether each row is enabled, and its condition. Only the log has those of a replaced row."""

@@ -13,6 +13,7 @@ import numpy as np
 
 from pubsub_cluster.alerts.timeline import NEVER, Gaps
 from pubsub_cluster.base.arrays import I4, I8, U4
+from pubsub_cluster.base.grouping import lengths_of, run_starts, with_end
 from pubsub_cluster.coordinator.steps import Steps
 
 NO_ROW = -1
@@ -44,8 +45,13 @@ class Endings:
         """Return the index in `Gaps.events` that ends each gap's match or `NEVER`, and its catalogue row."""
         handles, rule_idx = np.unique(gaps.handle, return_inverse=True)
         rows, conditions = yield from self.conditions.of(handles)
-        asked = np.fromiter(map(bool, conditions), np.bool_, len(conditions))[rule_idx].nonzero()[0]
-        start, ends = gaps.start[asked], gaps.start.copy()
+        numbers = {one: at for at, one in enumerate(dict.fromkeys([None, *conditions]))}
+        number = np.fromiter(map(numbers.__getitem__, conditions), np.int64, len(conditions))[rule_idx]
+        # Many subscriptions have the same condition, and their gaps the same events.
+        every, ends = number.nonzero()[0], gaps.start.copy()
+        every = every[np.lexsort((gaps.stop[every], gaps.start[every], number[every]))]
+        firsts = run_starts(number[every], gaps.start[every], gaps.stop[every])
+        start = gaps.start[asked := every[firsts]]
         columns = rule_idx[asked], gaps.key[asked], gaps.events[start], gaps.events[gaps.stop[asked] - 1]
         tests = [
             (conditions[rule] or b"", key, first, last)
@@ -60,5 +66,7 @@ class Endings:
             known = self._known = {one: known[one] for one in known.keys() & tests} if known else {}
             known.update(zip(needed, (found - gaps.start[at]).tolist(), strict=True))
         offsets = np.fromiter(map(known.__getitem__, tests), np.int64, len(tests))
-        ends[asked] = np.where(offsets < 0, NEVER, start + offsets)
+        ends[every] = np.where(offsets < 0, NEVER, start + offsets).repeat(
+            lengths_of(with_end(firsts, len(every)))
+        )
         return ends, rows[rule_idx]
