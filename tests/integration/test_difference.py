@@ -2,10 +2,12 @@
 
 import itertools
 import random
+from collections import Counter
 
 import numpy as np
 import pytest
 
+from pubsub_cluster import Cluster
 from pubsub_cluster.alerts import packing
 from pubsub_cluster.alerts.packing import unpack
 from pubsub_cluster.coordinator.queues.deduplication import difference, judging, planning, table
@@ -26,7 +28,6 @@ SETTINGS = [
     )
     if not (hold == {"hold_s": 0} and not cooldown)
 ]
-SEEDS = 24
 FIGURES = ("suppressed", "withdrawn", "without_key", "late", "remembered")
 
 
@@ -45,15 +46,15 @@ def stored_alerts(cluster):
     return sorted(zip(*[column.tolist() for column in columns], strict=True))
 
 
-def history(seed, crowded_size_bytes):
+def history(seed, more, crowded_size_bytes):
     draw, seen, now_s, prices = random.Random(seed), [], 1_000, {"a": 5, "b": 5}
-    queues = {f"q{at}": dict(one) for at, one in enumerate(SETTINGS) if at % SEEDS == seed}
-    if seed % 3:
+    queues = {f"q{at}": dict(one) for at, one in enumerate([SETTINGS[seed], *draw.sample(SETTINGS, more)])}
+    if more and seed % 3:
         for settings, owners in zip(
             queues.values(), [{"owner_prefix": "o1"}, {"owners": ["o0", "o2"]}], strict=False
         ):
             settings |= owners | {"key": draw.choice("kj")}
-    if seed % 4 == 0:
+    if more and seed % 4 == 0:
         queues = {name: settings | {"order_by": "t"} for name, settings in queues.items()}
     with (
         SimulatedCluster(has_tuner=False, workers=1, injected_clock=True) as cluster,
@@ -92,8 +93,10 @@ def history(seed, crowded_size_bytes):
                     owners=None, owner_prefix=f"o{draw.randrange(2)}"
                 )
                 client.queue_put(name, **queues[name])
-            elif choice < 0.3:
-                cluster.kill()
+            elif choice < 0.28:
+                client.update(f"r{draw.randrange(16)}", metadata={"step": step})
+            elif choice < 0.32:
+                cluster.stop()  # after a kill, acknowledged notifications may come again
                 cluster.start()
             cluster.advance(0.3)
             for name in queues:
@@ -106,9 +109,12 @@ def history(seed, crowded_size_bytes):
         return seen, stored_alerts(cluster)
 
 
-@pytest.mark.parametrize("seed", range(SEEDS))
-def test_generated_histories_give_the_same_with_and_without_the_comparison(seed):
-    assert history(seed, 1) == history(seed, 10**9)
+@pytest.mark.parametrize("more_queues", [0, 2])
+@pytest.mark.parametrize(
+    "seed", [pytest.param(at, marks=[pytest.mark.slow] if at % 17 else []) for at in range(len(SETTINGS))]
+)
+def test_generated_histories_give_the_same_with_and_without_the_comparison(seed, more_queues):
+    assert history(seed, more_queues, 1) == history(seed, more_queues, 10**9)
 
 
 @pytest.mark.parametrize(
@@ -143,3 +149,29 @@ def test_a_tick_decides_and_writes_only_what_it_changes(settings, clear_when):
         assert [one.owner for one in drain(client, "q")] == ["600", "601", "602"]
         assert np.sum(sizes) <= 5 and sum(packing.alert_counts(rows).values()) == 3
         assert client.queue_get("q")["suppressed"] == 62 * 600 + 2
+
+
+@pytest.mark.slow
+def test_a_crash_through_100_000_thresholds_tells_each_owner_once_while_another_tenant_is_served(tmp_path):
+    passed, count = 20_000, 120_000
+    with (
+        Cluster(tmp_path) as cluster,
+        cluster.client(timeout_s=300) as client,
+        cluster.client(tenant="shop") as shop,
+    ):
+        client.subscribe_many({"id": n, "owner": n, "expr": f"price <= {count - n}"} for n in range(count))
+        for one in (client, shop):
+            one.queue_put("q", key="id")
+        shop.subscribe("id >= 0")
+        client.publish({"id": "X", "price": count - passed + 1}, answer="none")
+        told, served = Counter(one.owner for one in drain(client, "q")), 0
+        assert len(told) == passed
+        crash = client.publish_soon([{"id": "X", "price": 1}], answer="none")
+        while client.queue_get("q")["remembered"] < count:
+            shop.publish({"id": served})
+            assert [one.event["id"] for one in drain(shop, "q")] == [served]
+            served += 1
+        crash.result()
+        client.publish([{"id": "X", "price": price} for price in (0, 1, 1)], answer="none")
+        told.update(one.owner for one in drain(client, "q"))
+        assert served > 1 and told == dict.fromkeys(map(str, range(count)), 1)
