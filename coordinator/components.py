@@ -74,7 +74,7 @@ from pubsub_cluster.coordinator.transport.reply_cache import ReplyCache
 from pubsub_cluster.coordinator.tuning.layout_builds import LayoutBuildService
 from pubsub_cluster.coordinator.tuning.layout_reports import LayoutReports
 from pubsub_cluster.coordinator.tuning.reader_reports import ReaderReports
-from pubsub_cluster.coordinator.tuning.rebuild_policy import UNUSED_FACTOR, RebuildPolicy
+from pubsub_cluster.coordinator.tuning.rebuild_policy import RebuildPolicy
 from pubsub_cluster.coordinator.tuning.self_check import SelfCheck
 from pubsub_cluster.coordinator.tuning.settings import RuntimeSettings
 from pubsub_cluster.coordinator.tuning.tuner_state import TunerState
@@ -152,8 +152,7 @@ class Components:
         self.compilation = Compilation(self.scheduler)
         self.activity = ActivityRecorder(self.scheduler.pool_manager)
         self.layouts = LayoutReports()
-        policy = RebuildPolicy(config.retune_interval_s, unused_factor=UNUSED_FACTOR)
-        self.tuner = TunerState(resources.owner, policy)
+        self.tuner = TunerState(resources.owner, RebuildPolicy(config.retune_interval_s))
         self.self_check = SelfCheck(config.self_check_rows)
         self.reply_cache = ReplyCache()
         self.refusals = RefusalLog()

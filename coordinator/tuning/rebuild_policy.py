@@ -31,11 +31,6 @@ SMALL_DELTA_TASK_US_MAX = 100_000
 DELTA_ROWS_LARGE_MIN = 16_384
 DELTA_ROWS_LARGE_SHARE = 1.0
 """Relative to the layout's rows. With doubling, all builds of a load cost twice the last one."""
-UNUSED_FACTOR = 4
-"""How much larger a delta may grow while no event meets it, as in a first load.
-
-No more, because the first event that comes waits while a worker indexes the delta.
-"""
 LEFT_SHARE_MAX = 0.5
 """A build is useful if at most this fraction of the delta would regrow during it."""
 CHURN_TOLERANCE_FACTOR = 8.0  # multiple of the build cost to tolerate under high churn
@@ -68,8 +63,6 @@ class RebuildPolicy(BuildPolicy):
     ----------
     retune_interval_s : float
         Minimum time between builds triggered only by statistics; those for costly events count separately.
-    unused_factor : int
-        Raises the size of a large delta until a task has spent time on it.
     samples_count : bool
         Whether tables are chosen from the sample, so that a new sample justifies a build.
     pause_s : float
@@ -101,7 +94,6 @@ class RebuildPolicy(BuildPolicy):
     has_rows_starting: bool = False  # soon, and the layout lacks them
     reclaim_from_s: float = 0.0
     asked: bool = False
-    unused_factor: int = 1
     samples_count: bool = True
     moments: deque[tuple[float, int]] = field(default_factory=lambda: deque(maxlen=MOMENTS_MAX))
     look_at_s: float = 0.0
@@ -172,8 +164,7 @@ class RebuildPolicy(BuildPolicy):
         if self.reclaims(now_s):
             return "dead rows to reclaim"
         delta_rows = self.rows - self.base_rows
-        large_rows = max(DELTA_ROWS_LARGE_MIN, DELTA_ROWS_LARGE_SHARE * self.base_rows)
-        if delta_rows >= large_rows * (1 if self.delta_us else self.unused_factor):
+        if delta_rows >= max(DELTA_ROWS_LARGE_MIN, DELTA_ROWS_LARGE_SHARE * self.base_rows):
             return "large delta"
         if self._is_costly(delta_rows) and now_s >= self.look_at_s:
             if self._is_of_use(now_s, live_from):
@@ -182,7 +173,7 @@ class RebuildPolicy(BuildPolicy):
         if delta_rows >= DELTA_ROWS_MIN:
             quiet_s = max(QUIET_S, min(PAUSE_FACTOR * self.pause_s, PAUSE_BUILDS_MAX * self.build_cpu_s))
             if now_s - self.changed_at_s >= quiet_s and delta_rows >= QUIET_SHARE * self.base_rows:
-                return "large delta" if delta_rows >= large_rows else "delta at rest"
+                return "delta at rest"
         if self.removed_since_build >= max(DELTA_ROWS_MIN, DEAD_SHARE_MAX * self.base_rows):
             return "dead rows"
         has_rested = now_s - self.built_at_s >= DRIFT_BUILD_TIME_FACTOR * self.build_cpu_s

@@ -179,16 +179,3 @@ def test_a_load_that_pauses_between_its_pages_is_built_once_per_doubling_and_at_
             policy.build_cpu_s = 0.5 + policy.rows / 30_000
             policy.published(policy.rows, second)
     assert builds[-1] == 1_000_000 and sum(builds) <= 3_000_000
-
-
-@pytest.mark.parametrize("event", ["more rows", "a task", "the end of the load"])
-def test_a_load_that_no_event_meets_is_built_less_often(event: str) -> None:
-    policy = built(100_000)
-    policy.unused_factor = 4
-    policy.changed(499_999, 100.0)
-    assert reason(policy, 100.0) is None
-    if event == "more rows":
-        policy.changed(500_000, 100.0)
-    elif event == "a task":
-        policy.measured(1, 1)
-    assert reason(policy, 101.0 if event == "the end of the load" else 100.0) == "large delta"
