@@ -281,7 +281,7 @@ def _at_rest(judge: Judge, stored: Runs) -> tuple[Mask, Mask]:
 
 def _replaced(matches: Merged, left: dict[int, I4]) -> Merged:
     """Give some events other matches."""
-    counts, pieces, first = lengths_of(matches.offsets), [], 0
+    counts, pieces, first = lengths_of(matches.offsets), list[I4](), 0
     for event in sorted(left):
         pieces += matches.rows[first : matches.offsets[event]], left[event]
         counts[event], first = len(left[event]), matches.offsets[event + 1]
