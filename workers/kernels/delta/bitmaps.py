@@ -12,9 +12,11 @@ from __future__ import annotations
 
 from pubsub_cluster.base.arrays import I4, I8, U8
 from pubsub_cluster.workers.kernels._jit import OK, OVERFLOW, kernel
-from pubsub_cluster.workers.kernels.scalars import uint64
+from pubsub_cluster.workers.kernels.prefetch import prefetch
+from pubsub_cluster.workers.kernels.scalars import uint64, uintp
 
 WORD_BITS = 64
+PREFETCH_AHEAD = 48  # matches
 NO_ONES = uint64(0)
 ALL_ONES = uint64(0xFFFF_FFFF_FFFF_FFFF)
 
@@ -176,8 +178,10 @@ def merge_pairs(
     total = 0
     for event in range(event_count):
         count = out_start[event] + start[event + 1] - start[event]
+        shift = total - start[event]
         for at in range(start[event], start[event + 1]):
-            out_row[total + at - start[event]] = row_catalogue[layout_row[at]]
+            prefetch(row_catalogue, layout_row[uintp(min(at + PREFETCH_AHEAD, layout_row.shape[0] - 1))])
+            out_row[uintp(at + shift)] = row_catalogue[uintp(layout_row[uintp(at)])]
         out_start[event] = total + start[event + 1] - start[event]
         total += count
     for pair in range(pair_event.shape[0]):

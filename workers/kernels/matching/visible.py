@@ -15,7 +15,7 @@ from pubsub_cluster.workers.kernels.scalars import uintp
 ORDERED_MAX = 32
 FEW_NEWER, NEWER_ONE_IN = 128, 4
 """If the delta has more of an event's rows than both this count and this share, NumPy sorts faster."""
-PREFETCH_AHEAD = 16  # matches
+PREFETCH_AHEAD = 48  # matches
 
 
 @kernel
