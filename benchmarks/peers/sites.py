@@ -70,7 +70,7 @@ class ClusterSite:
 
     def drain(self) -> list[Any]:
         """Receive and acknowledge all that the queue has."""
-        received = []
+        received: list[Any] = []
         while items := self.client.queue_receive(QUEUE, max=RECEIVED_MAX):
             self.client.queue_ack(QUEUE, items)
             received += items

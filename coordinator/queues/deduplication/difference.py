@@ -116,7 +116,7 @@ class _Comparison:
 
     def __init__(self, judge: Judge, memory: Memory, stored: Runs) -> None:
         self._matched, self._intake, self._identities = judge.matched, judge.intake, memory.identities
-        self._stored, (self._is_steady, self._is_inert) = stored, _at_rest(judge, stored)
+        self._stored, (self._is_steady, self._is_inert) = stored, _at_rest(judge, memory, stored)
         self._queue_count = judge.intake.common_queue_count(judge.matched, filters=True)
         self._queues = None if self._queue_count == 1 else stored.shared.queue.repeat(stored.counts)
         # A set of rows, which is empty between its uses. No match has the last, which stands for all others.
@@ -265,15 +265,15 @@ def _crowded_keys(
     return crowded
 
 
-def _at_rest(judge: Judge, stored: Runs) -> tuple[Mask, Mask]:
+def _at_rest(judge: Judge, memory: Memory, stored: Runs) -> tuple[Mask, Mask]:
     """Return `at_rest` for each stored alert."""
     policies, shared = judge.policies, stored.shared
     is_steady, is_inert = (one.repeat(stored.counts) for one in at_rest(shared, policies, judge.now))
     if (is_digest := policies.is_digest[policies.slots(shared.queue)]).any():
         alerts = stored.take(at := (is_digest.repeat(stored.counts) & (is_steady | is_inert)).nonzero()[0])
-        own = alerts.queue, alerts.sequence
         at = at[
-            (alerts.sequence > 0) & ((alerts.seen == 0) | judge.is_waiting(*own) | judge.is_unsettled(*own))
+            (alerts.sequence > 0) & (alerts.seen == 0)
+            | ~memory.precede_backlog(alerts.queue, alerts.sequence)
         ]
         is_steady[at] = is_inert[at] = False
     return is_steady, is_inert

@@ -398,6 +398,14 @@ class Memory:
                 trim = partial(self.table.trim, is_needed=stale.is_needed, revised=stale.revised)
                 yield from self.table.visit(distinct(source.salted(keys)), trim)
 
+    def precede_backlog(self, queues: U4, sequences: I8) -> Mask:
+        """Return which notifications are older than all unsettled ones, without looking at each."""
+        found = np.zeros(len(queues), np.bool_)
+        for number, _ in counts_by_queue(queues):
+            if (queue := self._queues.get(number)) is not None:
+                found |= (queues == number) & (sequences < queue.head)
+        return found
+
     def is_waiting(self, queues: U4, sequences: I8) -> Mask:
         """Return which notifications can still be updated."""
         is_waiting = np.zeros(len(queues), np.bool_)
