@@ -99,7 +99,7 @@ class Declaration:
     def _permission(self) -> Permission:
         return Permission(self.op.value, self.rule)
 
-    @cached_property
+    @property
     def fields(self) -> Fields:
         """The names of its header fields."""
         return self._reader.fields
