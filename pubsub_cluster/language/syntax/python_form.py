@@ -82,7 +82,7 @@ class Condition:
         """The tree."""
         if self._pending_depth:
             self.expression = _tree_of(self._tree)
-        return self._tree  # type: ignore[return-value]
+        return self._tree  # type: ignore[return-value]  # without a pending depth, it is an expression
 
     @expression.setter
     def expression(self, tree: Expression) -> None:
@@ -266,7 +266,7 @@ class NamedAttribute(Operand, AnyAttribute):
         self._name = None if steps else name  # with it, an atom needs no `at_path`
 
     @property
-    def _term(self) -> Term:  # type: ignore[override]
+    def _term(self) -> Term:  # type: ignore[override]  # read-only, and made only when it is used
         return Reference(self._path)
 
     def __getitem__(self, step: str | int) -> NamedAttribute:

@@ -82,7 +82,7 @@ def checked_constant(value: Any, limits: Limits = DEFAULT_LIMITS) -> Constant:
         raise ExpressionError("NaN is not a constant", remedy="Nothing compares with NaN; use `exists`.")
     if kind is str:
         if value.isascii() and len(value) <= limits.string_size_bytes_max:
-            return value  # type: ignore[no-any-return]
+            return value  # type: ignore[no-any-return]  # mypy does not narrow it by `kind`
         size_bytes = utf8_size_bytes(value)
         if size_bytes < 0:
             raise ExpressionError(
