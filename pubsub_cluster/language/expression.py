@@ -13,7 +13,7 @@ import enum
 from collections.abc import Iterator
 from dataclasses import dataclass, field, fields, replace
 from operator import attrgetter
-from typing import Any, TypeAlias, TypedDict, cast
+from typing import Any, TypeAlias, TypedDict, assert_never, cast
 
 Constant: TypeAlias = bool | int | float | str
 
@@ -286,7 +286,11 @@ def paths_of(predicate: Atom | Computed) -> tuple[Path, ...]:
         return tuple((name,) for name in (predicate.attribute, predicate.other) if name is not None)
     if isinstance(predicate, Comparison):
         return tuple(each.path for each in references(predicate.left, predicate.right))
-    return predicate.point if isinstance(predicate, Within) else (predicate.path,)
+    if isinstance(predicate, Within):
+        return predicate.point
+    if isinstance(predicate, Quantified | Is):
+        return (predicate.path,)
+    assert_never(predicate)
 
 
 def predicates_of(

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import math
-from typing import NamedTuple
+from typing import NamedTuple, assert_never
 
-from pubsub_cluster.language.expression import Path, Within
+from pubsub_cluster.language.expression import Atom, Comparison, Computed, Is, Path, Quantified, Within
 
 EARTH_RADIUS_M = 6_371_008.8
 METERS_PER_UNIT = {"m": 1, "km": 1_000, "mi": 1_609.344}
@@ -25,8 +25,12 @@ class Box(NamedTuple):
     longitudes: list[tuple[float, float]]
 
 
-def coordinate_paths(node: Within) -> list[tuple[Path, Path]]:
-    """Return the (latitude, longitude) paths at which the point may be found."""
+def coordinate_paths(node: Atom | Computed) -> list[tuple[Path, Path]]:
+    """Return the (latitude, longitude) paths at which a predicate looks for a point."""
+    if not isinstance(node, Within):
+        if isinstance(node, Atom | Quantified | Is | Comparison):
+            return []
+        assert_never(node)
     if len(node.point) == 2:
         return [(node.point[0], node.point[1])]
     (path,) = node.point

@@ -17,7 +17,7 @@ import itertools
 from collections import Counter
 from collections.abc import Hashable, Iterator
 from functools import cached_property
-from typing import NamedTuple
+from typing import NamedTuple, assert_never
 
 import numpy as np
 import numpy.typing as npt
@@ -30,6 +30,7 @@ from pubsub_cluster.language.expression import (
     Atom,
     Comparison,
     Expression,
+    Is,
     Not,
     Or,
     Quantified,
@@ -245,4 +246,10 @@ def _leaves_literals(node: Expression) -> bool:
         return (any if isinstance(node, And) else all)(map(_leaves_literals, node.children))
     if isinstance(node, Quantified):
         return not node.every and _leaves_literals(node.condition)
-    return isinstance(node, Atom | Within) or (isinstance(node, Comparison) and bool(paths_of(node)))
+    if isinstance(node, Comparison):
+        return bool(paths_of(node))
+    if isinstance(node, Atom | Within):
+        return True
+    if isinstance(node, Not | Is):
+        return False
+    assert_never(node)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 from itertools import count
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, assert_never
 
 import numpy as np
 
@@ -167,7 +167,9 @@ class Assembler:
                     )
                     place = place._replace(if_false=first)
                 return place.if_false
-        return self._atom(node, place)
+            case Atom():
+                return self._atom(node, place)
+        assert_never(node)
 
     def _atom(self, atom: Atom, place: _Place) -> int:
         operator, constant = atom.operator, atom.value

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+from typing import assert_never
+
 from pubsub_cluster.base.errors import DomainError
 from pubsub_cluster.language.expression import (
     Comparison,
     Computed,
+    Is,
+    Quantified,
     Reference,
     Within,
     full_name,
@@ -30,6 +34,8 @@ def check_domains(node: Computed, schema: Schema, scope: str | None) -> None:
         read = list(references(node.left, node.right))
         if read == [node.left, node.right] and not any(each.as_number for each in read):
             allowed |= {DomainKind.STRING, DomainKind.BOOLEAN}
+    elif not isinstance(node, Quantified | Is):
+        assert_never(node)
     for reference in read:
         declared = schema.get(full_name(reference.path, scope))
         if declared is None or declared.domain in allowed:

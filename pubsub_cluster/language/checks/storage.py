@@ -12,7 +12,7 @@ import re
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from operator import attrgetter
-from typing import Any
+from typing import Any, assert_never
 
 import msgspec
 
@@ -189,8 +189,10 @@ def _shape(node: Expression | Term, constants: list[Any]) -> list[Any]:
             return [tag, node.operator, _shape(node.left, constants), _shape(node.right, constants)]
         case Reference(path, as_number):
             return ["reference", path, as_number]
-    constants.append(node)
-    return ["number"]
+        case int() | float():
+            constants.append(node)
+            return ["number"]
+    assert_never(node)
 
 
 def _filled(shape: list[Any], constant: Callable[[], Any]) -> Any:

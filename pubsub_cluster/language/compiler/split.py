@@ -10,6 +10,7 @@ import math
 import re
 from collections.abc import Callable, Iterator
 from dataclasses import replace
+from typing import assert_never
 
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.checks.domains import check_domains
@@ -141,7 +142,9 @@ def _necessary(
         return _necessary(node.condition, negated, schema, full_name(node.path, scope), box_of)
     if isinstance(node, Comparison) and not negated:
         return And(tuple(Atom(full_name(path, scope), Operator.EXISTS) for path in paths_of(node)))
-    return _TRUE
+    if isinstance(node, Quantified | Comparison | Is):
+        return _TRUE
+    assert_never(node)
 
 
 def _boxes(node: Within, box: Box, schema: Schema, scope: str | None) -> Iterator[Expression]:

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 from itertools import groupby
 from operator import attrgetter
-from typing import Any, NamedTuple, cast
+from typing import Any, NamedTuple, assert_never, cast
 
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.checks.storage import (
@@ -35,10 +35,13 @@ from pubsub_cluster.language.expression import (
     WORD_OPERATORS,
     And,
     Atom,
+    Comparison,
     Expression,
+    Is,
     Not,
     Operator,
     Or,
+    Quantified,
     Within,
     has_computed,
     predicates_of,
@@ -121,7 +124,12 @@ class Template:
         self._further: list[Any] = []  # the slots after the given ones: fixed constants, lists and boxes
         self._lists: list[tuple[int, list[int]]] = []  # the slot of a list, and those of its members
         self._none = self._slot(None)
-        self._circles = [self._circle(one) for one, _ in predicates_of(probe) if isinstance(one, Within)]
+        self._circles: list[tuple[Any, int, int, int, float, int]] = []
+        for predicate, _scope in predicates_of(probe):  # these derive further constants from their own
+            if isinstance(predicate, Within):
+                self._circles.append(self._circle(predicate))
+            elif not isinstance(predicate, Atom | Quantified | Is | Comparison):
+                assert_never(predicate)
         self._parts: list[_Part] = []
         self._part_numbers: dict[str, int] = {}
         _, constants = shape_and_constants(undecided(probe, schema, self._marker))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterator
 from itertools import islice
-from typing import Any
+from typing import Any, assert_never
 
 from pubsub_cluster.language.dialects.lambda_filters import OPTIONAL_NAMES
 from pubsub_cluster.language.dialects.sns_messages import ENVELOPE
@@ -14,6 +14,8 @@ from pubsub_cluster.language.expression import (
     Atom,
     Comparison,
     Expression,
+    Is,
+    Quantified,
     Reference,
     Within,
     full_name,
@@ -103,6 +105,8 @@ class EventProfile:
                         )
             elif isinstance(predicate, Within):
                 yield self._of_circle(predicate, scope)
+            elif not isinstance(predicate, Atom | Quantified | Is):
+                assert_never(predicate)
 
     def _of_circle(self, circle: Within, scope: str | None) -> Finding | None:
         names = [full_name(path, scope) for path in circle.point]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import re
+from typing import assert_never
 
 from pubsub_cluster.base.deadline import CHECK_STEP, check_deadline
 from pubsub_cluster.language.arithmetic import calculate, some_pair_compares
@@ -35,9 +36,11 @@ def computed_holds(node: Is | Comparison | Within, root: Node, scope: str | None
             if latitude is not None and longitude is not None and is_within(latitude, longitude, node):
                 return True
         return False
-    left, right = term_values(node.left, root, scope), term_values(node.right, root, scope)
-    check_deadline(CHECK_STEP, _VALUE_S * (len(left) + len(right)))
-    return some_pair_compares(node.operator, left, right)
+    if isinstance(node, Comparison):
+        left, right = term_values(node.left, root, scope), term_values(node.right, root, scope)
+        check_deadline(CHECK_STEP, _VALUE_S * (len(left) + len(right)))
+        return some_pair_compares(node.operator, left, right)
+    assert_never(node)
 
 
 def _is(presence: Presence, members: list[Node]) -> bool:

@@ -24,7 +24,6 @@ from pubsub_cluster.language.expression import (
     Expression,
     Not,
     Quantified,
-    Within,
     full_name,
     paths_of,
     with_full_names,
@@ -149,8 +148,7 @@ def _seen(predicate: Atom | Computed, values: Values, scope: str | None) -> dict
     if isinstance(predicate, Atom):
         return {str(path[0]): tuple(values.get(full_name(path, scope), ())) for path in paths}
     tree, seen = tree_of(values), {}
-    if isinstance(predicate, Within):
-        pairs = coordinate_paths(predicate)
+    if pairs := coordinate_paths(predicate):
         paths = next((pair for pair in pairs if members_at(tree, pair[0], scope)), pairs[0])
     for path in paths:
         members = members_at(tree, path, scope)

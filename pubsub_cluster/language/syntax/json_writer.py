@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from typing import Any
+from typing import Any, assert_never
 
 from pubsub_cluster.language.expression import (
     And,
@@ -16,6 +16,7 @@ from pubsub_cluster.language.expression import (
     Is,
     Not,
     Path,
+    Quantified,
     Reference,
     Term,
     Within,
@@ -47,6 +48,8 @@ def _computed_to_json(node: Computed) -> dict[str, Any]:
         paths = list(map(_path_to_json, node.point))
         point = {"point": paths} if len(paths) == 2 else {"attr": paths[0]}
         return {**point, "op": "within", "meters": node.meters, "lat": node.latitude, "lon": node.longitude}
+    if not isinstance(node, Quantified):
+        assert_never(node)
     where = expression_to_json(node.condition)
     return {"attr": _path_to_json(node.path), "op": "all" if node.every else "any", "where": where}
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, assert_never
 
 from pubsub_cluster.language.expression import (
     And,
@@ -17,6 +17,7 @@ from pubsub_cluster.language.expression import (
     Or,
     Path,
     Presence,
+    Quantified,
     Reference,
     Term,
     Within,
@@ -73,6 +74,8 @@ def _format_computed(node: Computed) -> str:
         paths = ", ".join(map(format_path, node.point))
         point = f"POINT({paths})" if len(node.point) == 2 else paths
         return f"{point} WITHIN {node.meters!r} m OF ({node.latitude!r}, {node.longitude!r})"
+    if not isinstance(node, Quantified):
+        assert_never(node)
     condition = node.condition
     if isinstance(condition, Atom) and condition.other is None and at_path(node.path, condition) == node:
         return _format_atom(condition, format_path(node.path))

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from enum import Enum
-from typing import Any, Final
+from typing import Any, Final, assert_never
 
 from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.base.limits import (
@@ -192,6 +192,8 @@ def check_computed(node: Computed, limits: Limits = DEFAULT_LIMITS, depth: int =
         check_circle(node)
     elif isinstance(node, Is) and type(node.presence) is not Presence:
         raise ExpressionError("not a `Presence`", seen=node.presence)
+    elif not isinstance(node, Quantified | Is):
+        assert_never(node)
     for path in paths_of(node):
         check_path(path, limits)
     return node_count

@@ -19,7 +19,6 @@ from pubsub_cluster.language.expression import (
     Is,
     Presence,
     Quantified,
-    Within,
     full_name,
     paths_of,
     predicates_of,
@@ -118,7 +117,5 @@ def _is_affected(predicate: Atom | Computed, scope: str | None, column: TableCol
         return False
     if isinstance(predicate, Quantified) and column.name.startswith(f"{full_name(predicate.path, scope)}."):
         return True
-    paths = paths_of(predicate)
-    if isinstance(predicate, Within):
-        paths = tuple(path for pair in coordinate_paths(predicate) for path in pair)
+    paths = [path for pair in coordinate_paths(predicate) for path in pair] or paths_of(predicate)
     return any(contains(full_name(path, scope)) for path in paths if int in map(type, path))
