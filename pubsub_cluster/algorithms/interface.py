@@ -17,7 +17,7 @@ from pubsub_cluster.language.expression import Expression
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.batch.raw_batch import RawBatch
 
-WHY_COMPUTED = "ANY, ALL, IS, WITHIN, array positions and arithmetic need the default engine"
+WHY_COMPUTED = "ANY, ALL, IS, WITHIN, INSIDE, array positions and arithmetic need the default engine"
 
 Catalogue: TypeAlias = Sequence[tuple[int, Expression]]
 """Unique non-negative handles with their expressions."""

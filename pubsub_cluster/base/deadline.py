@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 
 RISK_S_MIN = 0.1
 """A worst case is rarely reached, so a step that cannot take longer than this always runs."""
-CHECK_STEP = "ANY, ALL, IS, WITHIN or arithmetic"
+CHECK_STEP = "ANY, ALL, IS, WITHIN, INSIDE or arithmetic"
 """The name of every step of a check but its patterns."""
 DEADLINE_REMEDY = (
     "Simplify the subscription, publish fewer events or shorter texts and arrays, or raise batch_deadline_s."

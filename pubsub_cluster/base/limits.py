@@ -36,7 +36,7 @@ class Limits:
     ----------
     nodes_per_subscription_max : int
         Connectives and predicates of one expression (list members count, the size of its DNF never does).
-        A search counts as typed. No stored expression is refused for its size.
+        Each position of an area counts, and a search as typed. No stored expression is refused for its size.
     nesting_depth_max : int
         Levels of connectives in an expression, and of objects and arrays inside an event's own object.
     clauses_max : int

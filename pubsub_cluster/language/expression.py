@@ -225,7 +225,16 @@ class Within:
     meters: float
 
 
-Computed: TypeAlias = Quantified | Is | Comparison | Within
+@dataclass(frozen=True, slots=True)
+class Inside:
+    """The event's `point`, as in `Within`, lies in an `area` that `syntax.geojson.read_area` has made."""
+
+    point: tuple[Path, ...]
+    area: bytes
+
+
+Spatial: TypeAlias = Within | Inside
+Computed: TypeAlias = Quantified | Is | Comparison | Spatial
 Connective: TypeAlias = And | Or | Not
 Expression: TypeAlias = Atom | Connective | Computed
 
@@ -286,7 +295,7 @@ def paths_of(predicate: Atom | Computed) -> tuple[Path, ...]:
         return tuple((name,) for name in (predicate.attribute, predicate.other) if name is not None)
     if isinstance(predicate, Comparison):
         return tuple(each.path for each in references(predicate.left, predicate.right))
-    if isinstance(predicate, Within):
+    if isinstance(predicate, Spatial):
         return predicate.point
     if isinstance(predicate, Quantified | Is):
         return (predicate.path,)

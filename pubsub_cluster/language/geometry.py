@@ -1,11 +1,21 @@
-"""Distances on a sphere of the earth's mean radius, and bounding boxes of circles."""
+"""Distances on a sphere of the earth's mean radius, and bounding boxes of circles and areas."""
 
 from __future__ import annotations
 
 import math
 from typing import NamedTuple, assert_never
 
-from pubsub_cluster.language.expression import Atom, Comparison, Computed, Is, Path, Quantified, Within
+from pubsub_cluster.language.areas import rings_of
+from pubsub_cluster.language.expression import (
+    Atom,
+    Comparison,
+    Computed,
+    Is,
+    Path,
+    Quantified,
+    Spatial,
+    Within,
+)
 
 EARTH_RADIUS_M = 6_371_008.8
 METERS_PER_UNIT = {"m": 1, "km": 1_000, "mi": 1_609.344}
@@ -19,7 +29,7 @@ _MARGIN_DEGREES = 1e-5  # well above the rounding errors of `is_within`
 
 
 class Box(NamedTuple):
-    """Closed ranges in degrees; two of longitude where the date line is crossed."""
+    """Closed ranges in degrees; two of longitude across the date line, or for polygons far apart."""
 
     latitudes: tuple[float, float]
     longitudes: list[tuple[float, float]]
@@ -27,7 +37,7 @@ class Box(NamedTuple):
 
 def coordinate_paths(node: Atom | Computed) -> list[tuple[Path, Path]]:
     """Return the (latitude, longitude) paths at which a predicate looks for a point."""
-    if not isinstance(node, Within):
+    if not isinstance(node, Spatial):
         if isinstance(node, Atom | Quantified | Is | Comparison):
             return []
         assert_never(node)
@@ -50,9 +60,9 @@ def is_within(latitude: float, longitude: float, circle: Within) -> bool:
     return half_angle >= math.pi / 2 or north * north + narrowing * east * east <= reach * reach
 
 
-def shared_box(circle: Within) -> Box:
-    """Return the bounding box, widened to a grid so that similar circles have the same ranges."""
-    latitudes, longitudes = bounding_box(circle)
+def shared_box(node: Spatial) -> Box:
+    """Return the bounding box, widened to a grid so that similar shapes have the same ranges."""
+    latitudes, longitudes = bounding_box(node)
     return Box(_on_grid(*latitudes), [_on_grid(*each) for each in longitudes])
 
 
@@ -61,8 +71,26 @@ def _on_grid(lo: float, hi: float) -> tuple[float, float]:
     return lo // step * step, -(-hi // step) * step
 
 
-def bounding_box(circle: Within) -> Box:
-    """Return a box that contains a circle."""
+def bounding_box(node: Spatial) -> Box:
+    """Return a box that contains a circle or an area."""
+    return _around_circle(node) if isinstance(node, Within) else _around_area(node.area)
+
+
+def _around_area(area: bytes) -> Box:
+    _, _, wests, souths, easts, norths = zip(*[header for header, _ in rings_of(area)], strict=True)
+    west, east = min(wests), max(easts)
+    longitudes = [(west, east)]
+    for gap_west, gap_east in zip(sorted(easts), sorted(wests)[1:], strict=False):
+        if gap_east - gap_west > (east - west) / 2:
+            longitudes = [(west, gap_west), (gap_east, east)]
+    return Box(_widened(min(souths), max(norths)), [_widened(*each) for each in longitudes])
+
+
+def _widened(lo: float, hi: float) -> tuple[float, float]:
+    return lo - _MARGIN_DEGREES, hi + _MARGIN_DEGREES  # a grid needs a width
+
+
+def _around_circle(circle: Within) -> Box:
     radius = math.degrees(circle.meters / EARTH_RADIUS_M) + _MARGIN_DEGREES
     south, north = circle.latitude - radius, circle.latitude + radius
     if south <= -90 or north >= 90:

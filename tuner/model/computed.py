@@ -34,7 +34,7 @@ from pubsub_cluster.language.expression import (
     Not,
     Or,
     Quantified,
-    Within,
+    Spatial,
     paths_of,
 )
 from pubsub_cluster.shm.catalogue import CatalogueReader
@@ -248,7 +248,7 @@ def _leaves_literals(node: Expression) -> bool:
         return not node.every and _leaves_literals(node.condition)
     if isinstance(node, Comparison):
         return bool(paths_of(node))
-    if isinstance(node, Atom | Within):
+    if isinstance(node, Atom | Spatial):
         return True
     if isinstance(node, Not | Is):
         return False

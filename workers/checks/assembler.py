@@ -21,6 +21,7 @@ from pubsub_cluster.language.expression import (
     Atom,
     Comparison,
     Expression,
+    Inside,
     Is,
     Not,
     Operator,
@@ -159,9 +160,12 @@ class Assembler:
             case Comparison(operator, left, right):
                 last = self._emit(op.COMPARE, place, first=_ORDERS[operator])
                 return self._operands(left, right, 0, op.AS_VALUE, place.then(last))
-            case Within():
+            case Within() | Inside():
+                test, constant = (
+                    (op.WITHIN, node.latitude) if isinstance(node, Within) else (op.INSIDE, node.area)
+                )
                 for latitude, longitude in reversed(coordinate_paths(node)):
-                    last = self._emit(op.WITHIN, place, constant=node.latitude)
+                    last = self._emit(test, place, constant=constant)
                     first = self._operands(
                         Reference(latitude), Reference(longitude), 0, op.AS_OPERAND, place.then(last)
                     )

@@ -11,7 +11,7 @@ from pubsub_cluster.language.expression import (
     Is,
     Quantified,
     Reference,
-    Within,
+    Spatial,
     full_name,
     paths_of,
     references,
@@ -28,7 +28,7 @@ def check_domains(node: Computed, schema: Schema, scope: str | None) -> None:
             if not schema.has_members(name := full_name(path, scope)):
                 schema.resolve(name)
     allowed, read = _NUMERIC, []
-    if isinstance(node, Within):
+    if isinstance(node, Spatial):
         read = list(map(Reference, node.point))
     elif isinstance(node, Comparison):
         read = list(references(node.left, node.right))

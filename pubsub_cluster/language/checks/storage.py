@@ -16,6 +16,7 @@ from typing import Any, assert_never
 
 import msgspec
 
+from pubsub_cluster.language.areas import is_area
 from pubsub_cluster.language.expression import (
     ELEMENT,
     WORD_OPERATORS,
@@ -24,6 +25,7 @@ from pubsub_cluster.language.expression import (
     Atom,
     Comparison,
     Expression,
+    Inside,
     Is,
     Not,
     Operator,
@@ -56,6 +58,7 @@ _ANY_ATTRIBUTE = Predicate(
     text_operator="matches",
 )
 _RANGE, _BOOLEAN, _NUMBER, _TEXT = PredicateKind.RANGE, ValueKind.BOOLEAN, ValueKind.NUMBER, ValueKind.TEXT
+_KINDS = {bool: _BOOLEAN, bytes: _TEXT}
 _operator_of = attrgetter("text_operator")
 _SPLIT_PHRASE = re.compile(rb',"contains words",true,')
 
@@ -105,9 +108,7 @@ def typed_constants(constants: Sequence[Any]) -> tuple[tuple[ValueKind, Canonica
     """Return the constants of a check as their carrier has them."""
     return tuple(
         [
-            (_TEXT, one.encode())
-            if isinstance(one, str)
-            else (_BOOLEAN if type(one) is bool else _NUMBER, one)
+            (_TEXT, one.encode()) if isinstance(one, str) else (_KINDS.get(type(one), _NUMBER), one)
             for one in constants
         ]
     )
@@ -128,7 +129,10 @@ def check_of(form: NormalForm) -> Expression | None:
 
 def constants_of(carrier: Predicate) -> list[Any]:
     """Return the constants of a check, given their carrier."""
-    return [value.decode() if isinstance(value, bytes) else value for _, value in carrier.constants]
+    return [
+        value.decode() if isinstance(value, bytes) and not is_area(value) else value
+        for _, value in carrier.constants
+    ]
 
 
 def expression_of_shape(carrier: Predicate, next_constant: Callable[[], Any]) -> Expression:
@@ -184,6 +188,9 @@ def _shape(node: Expression | Term, constants: list[Any]) -> list[Any]:
         case Within(point):
             constants += node.latitude, node.longitude, node.meters
             return ["within", *point]
+        case Inside(point, area):
+            constants.append(area)
+            return ["inside", *point]
         case Comparison() | Arithmetic():
             tag = "compare" if isinstance(node, Comparison) else "calculate"
             return [tag, node.operator, _shape(node.left, constants), _shape(node.right, constants)]
@@ -221,6 +228,8 @@ def _filled(shape: list[Any], constant: Callable[[], Any]) -> Any:
             return Is(tuple(path), Presence(presence))
         case ["within", *point]:
             return Within(tuple(map(tuple, point)), constant(), constant(), constant())
+        case ["inside", *point]:
+            return Inside(tuple(map(tuple, point)), constant())
         case ["compare", operator, left, right]:
             return Comparison(Operator(operator), _filled(left, constant), _filled(right, constant))
         case ["calculate", operator, left, right]:

@@ -22,6 +22,7 @@ from msgspec.structs import asdict
 
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.language.areas import corner_count
 from pubsub_cluster.language.compiler.template import Meanings, Template, Unsuited
 from pubsub_cluster.language.dialects.search_box import (
     Search,
@@ -43,6 +44,7 @@ from pubsub_cluster.language.expression import (
 from pubsub_cluster.language.names import utf8_size_bytes
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.language.syntax.geojson import read_area, to_geojson
 from pubsub_cluster.language.syntax.json_form import expression_from_json
 from pubsub_cluster.language.syntax.json_writer import expression_to_json
 from pubsub_cluster.language.syntax.text_form import parse_text
@@ -196,6 +198,16 @@ def _with_repeated_phrases(
 def _stand_in(kind: str, stand_ins: list[Any]) -> Any:
     """Add and return a constant that no rule has. A number is valid as degrees and as a distance."""
     number = 20.0123456789 + len(stand_ins) / 997
+    if kind == "area":  # no side of its box is another stand-in
+        stand_ins.append(
+            read_area(
+                {
+                    "type": "Polygon",
+                    "coordinates": [[[number, 2 * number], [number + 7, 2 * number], [number, 3 * number]]],
+                }
+            )
+        )
+        return to_geojson(stand_ins[-1])
     text = f"stand-in {number}x"  # a search rewrites an excluded phrase that ends with a digit
     stand_ins.append({"number": number, "negative": -number, "text": text, "list": (text,)}[kind])
     return stand_ins[-1]
@@ -222,7 +234,11 @@ def _cut_json(obj: Any, is_constant: bool, skeleton: list[Any], given: list[Any]
         for key, value in obj.items():
             if type(key) is not str or key in _EXPANDING_KEYS:
                 raise Unsuited
-            if type(value) is str and key not in _CONSTANT_KEYS:  # the usual case, without a call
+            if key == "area":
+                skeleton += key, None, key
+                given.append(read_area(value, room))
+                room -= corner_count(given[-1])
+            elif type(value) is str and key not in _CONSTANT_KEYS:  # the usual case, without a call
                 skeleton += key, str, value
                 room -= 1 + len(value)
             elif key in _CONSTANT_KEYS and (name := _JSON_KINDS.get(type(value))):

@@ -30,7 +30,7 @@ from pubsub_cluster.language.expression import (
     Or,
     Presence,
     Quantified,
-    Within,
+    Spatial,
     full_name,
     has_computed,
     paths_of,
@@ -47,7 +47,7 @@ ABSENCE_GROWTH_MAX = 4
 """A catalogue has so many times the room for clauses that it had in 0.2.0."""
 
 _OfAtom = Callable[[Atom, str | None], Expression]
-_BoxOf = Callable[[Within], Box]
+_BoxOf = Callable[[Spatial], Box]
 _TRUE, _FALSE = And(()), Or(())
 _OF_EVERY_VALUE = Presence.PRESENT, Presence.NOT_NULL
 _AS_PATTERN = {Operator.EQ: "{}", Operator.PREFIX: "{}*", Operator.SUFFIX: "*{}", Operator.CONTAINS: "*{}*"}
@@ -123,7 +123,7 @@ def _necessary(
     node: Expression, negated: bool, schema: Schema, scope: str | None, box_of: _BoxOf
 ) -> Expression:
     """Return a condition on the whole event that follows if the node, or its negation, holds."""
-    if isinstance(node, Within):
+    if isinstance(node, Spatial):
         return _TRUE if negated else Or(tuple(_boxes(node, box_of(node), schema, scope)))
     if isinstance(node, Not):
         return _necessary(node.child, not negated, schema, scope, box_of)
@@ -147,7 +147,7 @@ def _necessary(
     assert_never(node)
 
 
-def _boxes(node: Within, box: Box, schema: Schema, scope: str | None) -> Iterator[Expression]:
+def _boxes(node: Spatial, box: Box, schema: Schema, scope: str | None) -> Iterator[Expression]:
     (south, north), longitudes = box
     for paths in coordinate_paths(node):
         latitude, longitude = (full_name(path, scope) for path in paths)

@@ -37,6 +37,7 @@ from pubsub_cluster.language.expression import (
     Atom,
     Comparison,
     Expression,
+    Inside,
     Is,
     Not,
     Operator,
@@ -49,7 +50,7 @@ from pubsub_cluster.language.expression import (
     with_constants,
     with_full_names,
 )
-from pubsub_cluster.language.geometry import METERS_PER_UNIT, bounding_box, shared_box
+from pubsub_cluster.language.geometry import METERS_PER_UNIT, Box, bounding_box, shared_box
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.syntax.wellformed import check_atom, check_circle, checked_constant, common_type
@@ -125,9 +126,14 @@ class Template:
         self._lists: list[tuple[int, list[int]]] = []  # the slot of a list, and those of its members
         self._none = self._slot(None)
         self._circles: list[tuple[Any, int, int, int, float, int]] = []
+        self._areas: list[tuple[int, int]] = []  # the slot of each, and the first of four for its box
         for predicate, _scope in predicates_of(probe):  # these derive further constants from their own
             if isinstance(predicate, Within):
                 self._circles.append(self._circle(predicate))
+            elif isinstance(predicate, Inside):
+                if predicate.area not in self._slots:
+                    raise Unsuited
+                self._areas.append((self._slot(predicate.area), self._derived(bounding_box(predicate))))
             elif not isinstance(predicate, Atom | Quantified | Is | Comparison):
                 assert_never(predicate)
         self._parts: list[_Part] = []
@@ -157,10 +163,9 @@ class Template:
         for point, latitude, longitude, distance, unit, first in self._circles:
             circle = Within(point, values[latitude], values[longitude], values[distance] * unit)
             check_circle(circle)
-            latitudes, longitudes = shared_box(circle)
-            if len(longitudes) > 1:
-                raise Unsuited
-            values[first : first + 5] = circle.meters, *latitudes, *longitudes[0]
+            values[first : first + 5] = circle.meters, *_ends_of(shared_box(circle))
+        for slot, first in self._areas:
+            values[first : first + 4] = _ends_of(shared_box(Inside((), values[slot])))
         for slot, members in self._lists:
             values[slot] = tuple([values[member] for member in members])
         literals, checked = self._literals(values)
@@ -168,6 +173,8 @@ class Template:
         for slot in self._constants:
             if slot < 0:
                 constants += checked[~slot].constants
+            elif type(values[slot]) is bytes:  # an area is checked when it is read
+                constants.append(values[slot])
             else:
                 constants.append(checked_constant(values[slot], self._limits))
         leaves = list(map(literals.__getitem__, self._leaves))
@@ -301,12 +308,15 @@ class Template:
             raise Unsuited
         distance, unit = distances[0]
         slots = self._slot(circle.latitude), self._slot(circle.longitude), self._slot(distance)
-        latitudes, longitudes = bounding_box(circle)
+        return circle.point, *slots, unit, self._derived(bounding_box(circle), circle.meters)
+
+    def _derived(self, box: Box, *before: float) -> int:
+        """Add slots for some numbers and a box, which `normal_form` works out; return the first."""
         first = self._given_count + len(self._further)
-        for slot, derived in enumerate((circle.meters, *latitudes, *longitudes[0]), first):
+        for slot, derived in enumerate((*before, *_ends_of(box)), first):
             self._slots[derived] = slot
             self._further.append(None)
-        return circle.point, *slots, unit, first
+        return first
 
     def _add_part(self, atom: Atom, in_check: Atom | None) -> int:
         value, lo, hi = (
@@ -364,6 +374,12 @@ class Template:
     def _leaf(self, part: int) -> Atom:
         self._leaves.append(part)
         return Atom(None, Operator.EQ, len(self._leaves) - 1)
+
+
+def _ends_of(box: Box) -> tuple[float, float, float, float]:
+    if len(box.longitudes) > 1:
+        raise Unsuited
+    return *box.latitudes, *box.longitudes[0]
 
 
 def _phrase_test(node: Expression) -> Atom | None:

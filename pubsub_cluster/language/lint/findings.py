@@ -11,8 +11,11 @@ QUOTED_LENGTH_MAX = 60
 COST_CODE = "unindexed"
 """The one finding that is about speed and not about a mistake."""
 CLEAR_CODE, SET_CODE = "may_never_clear", "joins_set"
+AREA_CODE, POINT_CODE = "area_outline", "not_a_point"
 ADVICE_CODES = frozenset(
     {
+        AREA_CODE,
+        POINT_CODE,
         COST_CODE,
         "ascii_boundary",
         CLEAR_CODE,

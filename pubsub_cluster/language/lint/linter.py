@@ -11,6 +11,7 @@ from typing import Any, cast
 import msgspec
 
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
+from pubsub_cluster.language.areas import is_area
 from pubsub_cluster.language.checks.storage import (
     CONSTANTS,
     SHAPE,
@@ -31,6 +32,7 @@ from pubsub_cluster.language.expression import (
     with_full_names,
 )
 from pubsub_cluster.language.lint import rules, unindexed
+from pubsub_cluster.language.lint.areas import area_findings
 from pubsub_cluster.language.lint.findings import ADVICE_CODES, COST_CODE, Finding
 from pubsub_cluster.language.lint.searches import search_findings
 from pubsub_cluster.language.lint.selectors import MAY_DIFFER, dialect_findings
@@ -43,6 +45,7 @@ FINDINGS_MAX = 5
 """For one expression; bounds the size of replies."""
 # The linter runs in the coordinator's event loop, so it checks huge, generated expressions only in part.
 PREDICATES_MAX, NAMES_CHECKED_MAX, TEXT_BYTES_MAX = 512, 64, 32_768
+AREAS_MAX = 128
 SPANS_MAX = 4_096  # cached; a span is larger than its predicate
 CLEAN_MAX, CLEAN_FORMS_MAX = 16_384, 1_024
 CLEAN_SIZE_BYTES_MAX = 1_024
@@ -193,14 +196,16 @@ class Linter:
                 yield from dict.fromkeys(dialect_findings(given["filter"]))
         if self._has_suspect(predicates, expression):
             yield from self._of_predicates(list(filter(self._is_suspect, predicates)), expression)
+        shape = _shape_of(form.predicates)
+        if has_area := b'["inside",[' in shape:
+            yield from _of_areas(form)
         if len(predicates) < len(form.predicates):
             return
-        shape = _shape_of(predicates)
         if b"quantified" in shape:
             if len(expression) <= TEXT_BYTES_MAX:
                 yield from self._of_check(form, expression)
             return  # conditions on different elements do not contradict each other
-        if b"within" in shape:
+        if has_area or b"within" in shape:
             return  # nor do the latitude and longitude of one position
         finding = None
         for clause in form.clauses or ():  # one satisfiable clause is enough
@@ -253,6 +258,12 @@ def _with_cost(found: Sequence[Finding], form: NormalForm, expression: bytes) ->
         return found
     cause = unindexed.unindexed_by(form)
     return found if cause is None else [*found, cause.finding()]
+
+
+def _of_areas(form: NormalForm) -> Iterator[Finding]:
+    carrier = next(one for one in form.predicates if one.text_operator == CONSTANTS)
+    for area in islice(filter(is_area, constants_of(carrier)), AREAS_MAX):
+        yield from area_findings(area)
 
 
 def _outline(shape: Predicate) -> tuple[list[Atom], bool]:

@@ -17,13 +17,14 @@ from pubsub_cluster.language.expression import (
     Is,
     Quantified,
     Reference,
-    Within,
+    Spatial,
     full_name,
     paths_of,
     predicates_of,
     references,
     with_full_names,
 )
+from pubsub_cluster.language.lint.areas import point_finding
 from pubsub_cluster.language.lint.findings import Finding, cited
 from pubsub_cluster.language.lint.mismatches import constants_of, kinds_of, missing_finding, value_finding
 from pubsub_cluster.language.schema import Schema
@@ -50,12 +51,17 @@ class EventProfile:
         self._several: set[str] = set()
         self._kinds: dict[str, Counter[frozenset[str]]] = {name: Counter() for name in wanted}
         self._values: dict[str, dict[type, dict[Any, None]]] = {name: {} for name in wanted}
+        self._typed = {f"{name}.type": name for name in wanted}  # if they hold GeoJSON
+        self._not_points: dict[str, Finding] = {}
 
     def add(self, event: FlatEvent) -> None:
         """Count an event."""
         self.event_count += 1
         if len(self._names) < NAMES_MAX:
             self._names.update(dict.fromkeys(islice(event, NAMES_MAX)))
+        for member in event.keys() & self._typed.keys():
+            if finding := point_finding(self._typed[member], event[member]):
+                self._not_points.setdefault(self._typed[member], finding)
         for name in event.keys() & self._kinds.keys():
             self._kinds[name][kinds_of(event[name])] += 1
             if len(event[name]) > 1:
@@ -103,14 +109,16 @@ class EventProfile:
                             f"{cited(name)} is used in arithmetic but has several values. Use ANY for an "
                             "array, and declare a time column as a timestamp.",
                         )
-            elif isinstance(predicate, Within):
-                yield self._of_circle(predicate, scope)
+            elif isinstance(predicate, Spatial):
+                yield self._of_point(predicate, scope)
             elif not isinstance(predicate, Atom | Quantified | Is):
                 assert_never(predicate)
 
-    def _of_circle(self, circle: Within, scope: str | None) -> Finding | None:
-        names = [full_name(path, scope) for path in circle.point]
+    def _of_point(self, node: Spatial, scope: str | None) -> Finding | None:
+        names = [full_name(path, scope) for path in node.point]
         for name in names:
+            if finding := self._not_points.get(name):
+                return finding
             counts = self.kind_counts(name)
             is_object = any(each.startswith(f"{name}.") for each in self._names)
             if (counts or is_object) and "number" not in counts and f"{name}.coordinates" not in self._names:

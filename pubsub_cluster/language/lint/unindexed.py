@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator, Sequence
 from functools import lru_cache
-from typing import Final, NamedTuple, cast
+from typing import Final, NamedTuple, assert_never, cast
 
 from pubsub_cluster.language.checks.storage import CARRIERS, SHAPE, expression_of_shape
 from pubsub_cluster.language.expression import (
@@ -24,6 +24,7 @@ from pubsub_cluster.language.expression import (
     Or,
     Quantified,
     Reference,
+    Spatial,
 )
 from pubsub_cluster.language.lint.findings import COST_CODE, Finding
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind
@@ -241,5 +242,7 @@ def _causes_in(node: Expression, negated: bool) -> Iterator[Unindexed]:
     elif isinstance(node, Comparison):
         is_unequal = node.operator is Operator.NE
         yield TWO_VALUES if _has_two_terms(node) else NEGATION if is_unequal else NESTED_TERM
+    elif not isinstance(node, Atom | Spatial):
+        assert_never(node)
     elif negated:
         yield NEGATION

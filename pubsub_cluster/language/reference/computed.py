@@ -1,4 +1,4 @@
-"""The reference meaning of structure tests, arithmetic and distances (`docs/semantics.md`)."""
+"""The reference meaning of structure tests, arithmetic and places (`docs/semantics.md`)."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import re
 from typing import assert_never
 
 from pubsub_cluster.base.deadline import CHECK_STEP, check_deadline
+from pubsub_cluster.language.areas import POSITION_SIZE_BYTES, is_inside
 from pubsub_cluster.language.arithmetic import calculate, some_pair_compares
 from pubsub_cluster.language.event_tree import Node, flattened, members_at, values_at
 from pubsub_cluster.language.expression import (
@@ -15,6 +16,7 @@ from pubsub_cluster.language.expression import (
     Is,
     Presence,
     Reference,
+    Spatial,
     Term,
     Within,
 )
@@ -26,14 +28,14 @@ _DECIMAL = re.compile(r"[+-]?(?:[0-9]++\.?[0-9]*+|\.[0-9]++)(?:[eE][+-]?[0-9]++)
 _INTEGER = re.compile(r"([+-]?)0*([0-9]{1,19})")
 
 
-def computed_holds(node: Is | Comparison | Within, root: Node, scope: str | None) -> bool:
+def computed_holds(node: Is | Comparison | Spatial, root: Node, scope: str | None) -> bool:
     """Return whether a predicate holds on an event or element."""
     if isinstance(node, Is):
         return _is(node.presence, members_at(root, node.path, scope))
-    if isinstance(node, Within):
+    if isinstance(node, Spatial):
         for paths in coordinate_paths(node):
             latitude, longitude = (_number(Reference(path), root, scope) for path in paths)
-            if latitude is not None and longitude is not None and is_within(latitude, longitude, node):
+            if latitude is not None and longitude is not None and _has_point(latitude, longitude, node):
                 return True
         return False
     if isinstance(node, Comparison):
@@ -41,6 +43,13 @@ def computed_holds(node: Is | Comparison | Within, root: Node, scope: str | None
         check_deadline(CHECK_STEP, _VALUE_S * (len(left) + len(right)))
         return some_pair_compares(node.operator, left, right)
     assert_never(node)
+
+
+def _has_point(latitude: float, longitude: float, node: Spatial) -> bool:
+    if isinstance(node, Within):
+        return is_within(latitude, longitude, node)
+    check_deadline(CHECK_STEP, _VALUE_S * len(node.area) / POSITION_SIZE_BYTES)
+    return is_inside(latitude, longitude, node.area)
 
 
 def _is(presence: Presence, members: list[Node]) -> bool:

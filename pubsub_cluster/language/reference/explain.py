@@ -24,11 +24,13 @@ from pubsub_cluster.language.expression import (
     Expression,
     Not,
     Quantified,
+    Spatial,
     full_name,
     paths_of,
     with_full_names,
 )
 from pubsub_cluster.language.geometry import coordinate_paths
+from pubsub_cluster.language.lint.areas import point_finding
 from pubsub_cluster.language.lint.mismatches import date_finding, missing_finding, value_finding
 from pubsub_cluster.language.places.finders import WHOLE_VALUE_OPERATORS, finder_of
 from pubsub_cluster.language.places.passages import excerpt_pieces
@@ -105,6 +107,10 @@ def explain(
         if isinstance(expression, Atom):
             atom = with_full_names(expression, scope)
             hint, passage = _hint(atom, truth, values, schema), _found(atom, test, values) if truth else {}
+        elif isinstance(expression, Spatial) and not truth:
+            name = full_name(expression.point[0], scope)
+            finding = point_finding(name, values.get(f"{name}.type", ()))
+            hint = None if finding is None else finding.message
         return Explained(
             expression, truth, 0 if truth else 1, 1 if truth else 0, seen, elements, hint, passage
         )

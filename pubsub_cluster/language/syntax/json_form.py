@@ -15,6 +15,7 @@ Shapes::
     {"attr": "a", "op": "is present"}
     {"op": ">", "left": {"*": [{"$attr": "a"}, {"$number": "b"}]}, "right": 5}
     {"op": "within", "point": ["lat", "lon"], "meters": 5000, "lat": 52.5, "lon": 13.4}    or "attr"
+    {"op": "inside", "point": ["lat", "lon"], "area": {"type": "Polygon", ...}}            or "attr"
     {"dialect": "sql", "filter": "a LIKE 'x%'"}                          a filter of another system
 
 A constant may be tagged where JSON cannot carry it, or carries it at a risk: ``{"$float": "-Infinity"}``,
@@ -41,6 +42,7 @@ from pubsub_cluster.base.limits import (
     check_depth,
     check_limit,
 )
+from pubsub_cluster.language.areas import corner_count
 from pubsub_cluster.language.expression import (
     ARITHMETIC_OPERATORS,
     COMPARISONS,
@@ -52,6 +54,7 @@ from pubsub_cluster.language.expression import (
     Computed,
     Constant,
     Expression,
+    Inside,
     Is,
     Modifiers,
     Not,
@@ -66,6 +69,7 @@ from pubsub_cluster.language.expression import (
 )
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.syntax.comparisons import compare
+from pubsub_cluster.language.syntax.geojson import read_area
 from pubsub_cluster.language.syntax.json_writer import expression_to_json
 from pubsub_cluster.language.syntax.text_hints import json_operator_hint
 from pubsub_cluster.language.syntax.wellformed import (
@@ -220,11 +224,11 @@ class _Reader:
         elif operator in _PRESENCES:
             node = Is(self.path(*_members(obj, "attr")), Presence(operator))
         elif operator == "within":
-            key = "attr" if "attr" in obj else "point"
-            point, *circle = _members(obj, key, "lat", "lon", "meters")
-            if key == "point" and (type(point) is not list or len(point) != 2):
-                raise ExpressionError("`point` lists the attributes of latitude and longitude", seen=point)
-            node = Within(tuple(map(self.path, [point] if key == "attr" else point)), *circle)
+            node = Within(*self.point_and(obj, "lat", "lon", "meters"))
+        elif operator == "inside":
+            point, area = self.point_and(obj, "area")
+            node = Inside(point, read_area(area, self.limits.nodes_per_subscription_max))
+            self.count(corner_count(node.area) - 1)
         elif "left" in obj:
             left, right = (self.term(side, depth) for side in _members(obj, "left", "right"))
             node = Comparison(_operator(operator), left, right)
@@ -237,6 +241,14 @@ class _Reader:
             return self.atom(obj)
         check_computed(node, self.limits, depth)
         return node
+
+    def point_and(self, obj: dict[str, Any], *keys: str) -> list[Any]:
+        """Return the paths of a predicate's point, followed by its other members."""
+        key = "attr" if "attr" in obj else "point"
+        point, *others = _members(obj, key, *keys)
+        if key == "point" and (type(point) is not list or len(point) != 2):
+            raise ExpressionError("`point` lists the attributes of latitude and longitude", seen=point)
+        return [tuple(map(self.path, [point] if key == "attr" else point)), *others]
 
     def path(self, value: Any) -> Path:
         """Read a name, or a list of names and positions."""
@@ -393,7 +405,7 @@ def _operator(text: Any) -> Operator:
         raise ExpressionError(
             "unknown operator",
             seen=text,
-            limit=[*_OPERATORS, "any", "all", "is null", *_PRESENCES, "within"],
+            limit=[*_OPERATORS, "any", "all", "is null", *_PRESENCES, "within", "inside"],
             remedy=json_operator_hint(text),
         )
     return operator

@@ -13,14 +13,16 @@ from pubsub_cluster.language.expression import (
     Computed,
     Constant,
     Expression,
+    Inside,
     Is,
     Not,
     Path,
     Quantified,
     Reference,
+    Spatial,
     Term,
-    Within,
 )
+from pubsub_cluster.language.syntax.geojson import to_geojson
 
 
 def expression_to_json(expression: Expression) -> dict[str, Any]:
@@ -44,9 +46,11 @@ def _computed_to_json(node: Computed) -> dict[str, Any]:
             "left": _term_to_json(node.left),
             "right": _term_to_json(node.right),
         }
-    if isinstance(node, Within):
+    if isinstance(node, Spatial):
         paths = list(map(_path_to_json, node.point))
         point = {"point": paths} if len(paths) == 2 else {"attr": paths[0]}
+        if isinstance(node, Inside):
+            return {**point, "op": "inside", "area": to_geojson(node.area)}
         return {**point, "op": "within", "meters": node.meters, "lat": node.latitude, "lon": node.longitude}
     if not isinstance(node, Quantified):
         assert_never(node)

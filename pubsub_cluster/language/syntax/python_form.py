@@ -32,6 +32,7 @@ from pubsub_cluster.language.expression import (
     Atom,
     Constant,
     Expression,
+    Inside,
     Is,
     Modifiers,
     Not,
@@ -47,9 +48,16 @@ from pubsub_cluster.language.expression import (
 )
 from pubsub_cluster.language.names import check_name
 from pubsub_cluster.language.syntax.comparisons import compare
+from pubsub_cluster.language.syntax.geojson import read_area
 from pubsub_cluster.language.syntax.json_form import expression_from_any, expression_to_json
 from pubsub_cluster.language.syntax.text_form import format_text
-from pubsub_cluster.language.syntax.wellformed import check_atom, check_computed, check_tree, checked_constant
+from pubsub_cluster.language.syntax.wellformed import (
+    check_atom,
+    check_computed,
+    check_path,
+    check_tree,
+    checked_constant,
+)
 from pubsub_cluster.language.timestamps import iso_text
 from pubsub_cluster.language.values import python_scalar
 
@@ -356,6 +364,10 @@ class NamedAttribute(Operand, AnyAttribute):
         """This GeoJSON point is at most `meters` from (`lat`, `lon`)."""
         return Point(self._path).within(meters=meters, lat=lat, lon=lon)
 
+    def inside(self, area: Any) -> Condition:
+        """This GeoJSON point is in an area; see `Point.inside`."""
+        return Point(self._path).inside(area)
+
     def __repr__(self) -> str:
         return f"attr({self._path[0]!r})" + "".join(f"[{step!r}]" for step in self._path[1:])
 
@@ -396,6 +408,16 @@ class Point:
         circle = Within(self._paths, _constant(lat), _constant(lon), _constant(meters))
         check_computed(circle)
         return Condition(circle)
+
+    def inside(self, area: Any) -> Condition:
+        """The point is in `area`, or on its border.
+
+        That is a GeoJSON Polygon, MultiPolygon, Feature or collection of them: as a dict, as text, or as an
+        object with ``__geo_interface__``, such as Shapely's. Its positions have the longitude first.
+        """
+        for path in self._paths:
+            check_path(path)
+        return Condition(Inside(self._paths, read_area(area)))
 
 
 def point(latitude: str | NamedAttribute, longitude: str | NamedAttribute) -> Point:

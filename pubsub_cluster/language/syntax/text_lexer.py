@@ -21,7 +21,7 @@ _CHARACTER_HINTS: Final = {
     "~": "Write MATCHES for a regular expression, NOT for a negation.",
     ";": "Remove the semicolon. If this is a CSV row, convert the file to one expression or JSON object "
     "per line.",
-    "{": "Braces belong to the JSON form; the text form uses parentheses.",
+    "{": "Braces belong to the JSON form; the text form uses parentheses. An area goes in single quotes.",
     "\u201c": 'Use plain quotes: ".',
     "\u201d": 'Use plain quotes: ".',
     "\u2018": "Use plain quotes: '.",

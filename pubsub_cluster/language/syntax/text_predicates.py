@@ -11,6 +11,7 @@ from pubsub_cluster.language.expression import (
     Atom,
     Constant,
     Expression,
+    Inside,
     Is,
     Modifiers,
     Not,
@@ -18,12 +19,14 @@ from pubsub_cluster.language.expression import (
     Path,
     Presence,
     Reference,
+    Spatial,
     Within,
     at_path,
 )
 from pubsub_cluster.language.geometry import METERS_PER_UNIT
 from pubsub_cluster.language.positions import error_at
 from pubsub_cluster.language.syntax.comparisons import compare, term_test
+from pubsub_cluster.language.syntax.geojson import read_area
 from pubsub_cluster.language.syntax.text_cursor import CONSTANT_WORDS, TEST_KEYWORDS, TEXT_KEYWORDS
 from pubsub_cluster.language.syntax.text_hints import operator_hint, table_hint
 from pubsub_cluster.language.syntax.text_lexer import TokenKind
@@ -75,7 +78,7 @@ class PredicateParser(TermParser):
             self.expect_sign(",", "POINT takes a latitude and a longitude")
             longitude = self.path()
             self.expect_sign(")", "POINT takes a latitude and a longitude")
-            return self.circle((latitude, longitude))
+            return self.place((latitude, longitude))
         start = self.cursor
         if not self.sees_term():
             self.name()  # raises
@@ -111,8 +114,8 @@ class PredicateParser(TermParser):
             return at_path(path, Atom(ELEMENT, Operator.EQ, True))
         if self.accept_word("IS"):
             return self.presence(path)
-        if self.sees_word("WITHIN"):
-            return self.circle((path,))
+        if self.sees_word("WITHIN") or self.sees_word("INSIDE"):
+            return self.place((path,))
         if self.peek(1).keyword not in ("IN", "EXISTS") and self.accept_word("NOT"):
             # Like NOT IN and !=, and as in SQL, this is false on a missing attribute.
             return And(
@@ -168,6 +171,13 @@ class PredicateParser(TermParser):
         else:
             raise self.unexpected("IS takes NULL, JSON NULL, PRESENT, OBJECT, TRUE or FALSE", "Write =.")
         return Not(test) if negated else test
+
+    def place(self, point: tuple[Path, ...]) -> Spatial:
+        if not self.accept_word("INSIDE"):
+            return self.circle(point)
+        if self.peek().kind is not TokenKind.STRING:
+            raise self.unexpected("INSIDE takes an area", "Write its GeoJSON in single quotes.")
+        return Inside(point, read_area(self.constant(), self.limits.nodes_per_subscription_max))
 
     def circle(self, point: tuple[Path, ...]) -> Within:
         self.expect_word("WITHIN", _CIRCLE)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any, assert_never
 
+import msgspec
+
 from pubsub_cluster.language.expression import (
     And,
     Arithmetic,
@@ -11,6 +13,7 @@ from pubsub_cluster.language.expression import (
     Comparison,
     Computed,
     Expression,
+    Inside,
     Is,
     Not,
     Operator,
@@ -19,10 +22,11 @@ from pubsub_cluster.language.expression import (
     Presence,
     Quantified,
     Reference,
+    Spatial,
     Term,
-    Within,
     at_path,
 )
+from pubsub_cluster.language.syntax.geojson import to_geojson
 from pubsub_cluster.language.syntax.text_cursor import RESERVED
 from pubsub_cluster.language.syntax.text_lexer import (
     BARE_NAME,
@@ -70,9 +74,11 @@ def _format_computed(node: Computed) -> str:
         return f"{format_path(node.path)} {node.presence.upper()}"
     if isinstance(node, Comparison):
         return f"{_format_term(node.left)} {node.operator} {_format_term(node.right)}"
-    if isinstance(node, Within):
+    if isinstance(node, Spatial):
         paths = ", ".join(map(format_path, node.point))
         point = f"POINT({paths})" if len(node.point) == 2 else paths
+        if isinstance(node, Inside):
+            return f"{point} INSIDE '{msgspec.json.encode(to_geojson(node.area)).decode()}'"
         return f"{point} WITHIN {node.meters!r} m OF ({node.latitude!r}, {node.longitude!r})"
     if not isinstance(node, Quantified):
         assert_never(node)

@@ -19,6 +19,7 @@ from pubsub_cluster.base.limits import (
     check_depth,
     check_limit,
 )
+from pubsub_cluster.language.areas import corner_count, is_area
 from pubsub_cluster.language.expression import (
     ARITHMETIC_OPERATORS,
     COMPARISONS,
@@ -32,6 +33,7 @@ from pubsub_cluster.language.expression import (
     Computed,
     Constant,
     Expression,
+    Inside,
     Is,
     Not,
     Operator,
@@ -39,11 +41,13 @@ from pubsub_cluster.language.expression import (
     Presence,
     Quantified,
     Reference,
+    Spatial,
     Within,
     paths_of,
 )
 from pubsub_cluster.language.names import check_name, utf8_size_bytes
 from pubsub_cluster.language.strings.stems import check_language
+from pubsub_cluster.language.syntax.geojson import check_corner_count
 
 WITHOUT_CONSTANT: Final = frozenset({Operator.EXISTS, Operator.NOT_EXISTS})
 WITH_LIST: Final = frozenset({Operator.IN, Operator.NOT_IN})
@@ -190,6 +194,12 @@ def check_computed(node: Computed, limits: Limits = DEFAULT_LIMITS, depth: int =
         node_count = _check_term(node.left, limits, depth) + _check_term(node.right, limits, depth)
     elif isinstance(node, Within):
         check_circle(node)
+    elif isinstance(node, Inside):
+        _check_point(node)
+        if not is_area(node.area):
+            raise ExpressionError("not an area", seen=node.area, remedy="Make the condition with `inside`.")
+        check_corner_count(corners := corner_count(node.area), limits.nodes_per_subscription_max)
+        node_count = corners - 1  # as for the members of a list
     elif isinstance(node, Is) and type(node.presence) is not Presence:
         raise ExpressionError("not a `Presence`", seen=node.presence)
     elif not isinstance(node, Quantified | Is):
@@ -230,12 +240,16 @@ def _check_term(term: Any, limits: Limits, depth: int) -> int:
     return 1
 
 
-def check_circle(node: Within) -> None:
-    """Raise `ExpressionError` unless point, centre and radius are possible."""
+def _check_point(node: Spatial) -> None:
     if type(node.point) is not tuple or len(node.point) not in (1, 2):
         raise ExpressionError(
             "a point is one GeoJSON attribute, or a latitude and a longitude", seen=node.point
         )
+
+
+def check_circle(node: Within) -> None:
+    """Raise `ExpressionError` unless point, centre and radius are possible."""
+    _check_point(node)
     for name, degrees, bound in (("latitude", node.latitude, 90), ("longitude", node.longitude, 180)):
         if type(degrees) not in _NUMBERS or not -bound <= degrees <= bound:
             raise ExpressionError(

@@ -6,6 +6,7 @@ from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.workers.kernels._jit import kernel, leaf, routine
 from pubsub_cluster.workers.kernels.catalogue import ConstantSource
 from pubsub_cluster.workers.kernels.checks import instructions as op
+from pubsub_cluster.workers.kernels.checks.areas import area_verdict
 from pubsub_cluster.workers.kernels.checks.elements import ENTRIES_MIN, chain_length, first_link, next_element
 from pubsub_cluster.workers.kernels.checks.instructions import (
     ASKED,
@@ -195,6 +196,14 @@ def _on_registers(step: I4, at: int, outline: Outline, constants: ConstantSource
     return HOLDS if is_within(latitude, longitude, circle, scratch.latitude) else FAILS
 
 
+@leaf
+def _in_area(at: int, constants: ConstantSource, registers: op.Values) -> tuple[int, int]:
+    latitude = as_double(registers.whole[0], registers.part[0])
+    longitude = as_double(registers.whole[1], registers.part[1])
+    _, start, _, stop = constant_at(constants, at)
+    return area_verdict(longitude, latitude, constants.heap, start, stop)
+
+
 @routine
 def _test_in_python(
     name: int,
@@ -268,6 +277,9 @@ def _run(
             steps += more
         elif operation == op.LOAD:
             verdict = _load(step, start, stop, outline, scratch)
+        elif operation == op.INSIDE:
+            verdict, more = _in_area(constant, constants, scratch.registers)
+            steps += more
         elif operation < op.REWIND:
             verdict = _on_registers(step, constant, outline, constants, scratch)
         elif operation == op.REWIND:

@@ -41,9 +41,10 @@ LOAD_CONSTANT = 7  # register
 CALCULATE = 8  # register, combined with the next one; ADD and so on. Fails without a result
 COMPARE = 9  # orders of register 0 against register 1 that pass
 WITHIN = 10  # registers 0 and 1 are the point; three constants are the circle
-REWIND = 11  # makes the next two start at the beginning of the scope; 0, FIRST_KEY or FURTHER_KEY
-NEXT_ELEMENT = 12  # moves on to the next element, which becomes the scope one level deeper; fails at the end
-NEXT_POSITION = 13  # the same for a position in the next array; 1 to be undecided if there are more arrays
+INSIDE = 11  # the same; one constant is the area
+REWIND = 12  # makes the next two start at the beginning of the scope; 0, FIRST_KEY or FURTHER_KEY
+NEXT_ELEMENT = 13  # moves on to the next element, which becomes the scope one level deeper; fails at the end
+NEXT_POSITION = 14  # the same for a position in the next array; 1 to be undecided if there are more arrays
 
 LESS, EQUAL, GREATER = 1, 2, 4
 IGNORES_CASE, IGNORES_ACCENTS = 8, 16
