@@ -7,6 +7,7 @@ from typing import Any
 
 from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.gateway.console.outlines import outlines_of, without_positions
 from pubsub_cluster.gateway.console.search_form import search_form
 from pubsub_cluster.language.dialects import dialect_of, filters_in, in_dialect
 from pubsub_cluster.language.syntax.json_form import expression_from_any
@@ -70,6 +71,9 @@ def summary(expression: Any, limits: Limits) -> dict[str, Any]:
     found = _fields(expression, limits)
     if not found["dialect"] and any(filters_in(expression)):
         found["text"] = _outline(expression, limits)
+    if outlines := outlines_of(expression, limits):
+        native = "filter" if found["dialect"] else "text"
+        found |= {"outlines": outlines, native: without_positions(found[native])}
     for key in ("text", "filter"):
         if len(found.get(key, "")) > SUMMARY_LENGTH_MAX:
             found[key] = f"{found[key][:SUMMARY_LENGTH_MAX]}…"

@@ -21,6 +21,7 @@ from pubsub_cluster.gateway.api.models import RequestBody
 from pubsub_cluster.gateway.api.subscriptions import describe
 from pubsub_cluster.gateway.console import listing, queues
 from pubsub_cluster.gateway.console.draft import Draft
+from pubsub_cluster.gateway.console.outlines import outlines_of, without_positions
 from pubsub_cluster.gateway.console.trial import Trial
 from pubsub_cluster.gateway.http.callers import CurrentCaller
 from pubsub_cluster.gateway.http.rights import body_needs
@@ -171,7 +172,12 @@ async def console_preview(request: Request, caller: CurrentCaller, draft: Draft)
             rule = await asyncio.to_thread(compile_within_budget, expression_json(expression), schema, limits)
             more = await asyncio.to_thread(check_condition, condition_json(condition), schema, limits, rule)
             found = replace(found, warnings=(*found.warnings, *more))
-    return found.to_json() | {"examples": [msgspec.json.encode(one).decode() for one in found.examples]}
+        outlines = await asyncio.to_thread(outlines_of, expression, await caller.limits())
+    shown = found.to_json() | {"examples": [msgspec.json.encode(one).decode() for one in found.examples]}
+    if outlines:
+        shown["outlines"] = outlines
+        shown["conditions"] = [one | {"text": without_positions(one["text"])} for one in shown["conditions"]]
+    return shown
 
 
 @router.post("/matches")

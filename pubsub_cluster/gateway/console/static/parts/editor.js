@@ -16,6 +16,7 @@ import {
   slot,
 } from "../dom.js";
 import { counted, indented, integer, rounded } from "../format.js";
+import { areaNames, drawings } from "./areas.js";
 import { searchSettings } from "./search.js";
 
 const TYPING_PAUSE_MS = 300;
@@ -54,17 +55,18 @@ export function editor({ stored, identity, signal, onClose }) {
   const id = input(stored?.id, "Generated if empty");
   const owner = input(stored?.owner ?? identity.owner, "Who is notified");
   const dialect = select({ onchange: () => refresh() }, DIALECTS);
+  const areas = areaNames();
   const text = element("textarea", {
-    value: stored?.text ?? "",
+    value: areas.fold(stored?.text ?? ""),
     rows: stored?.settings ? 2 : Math.min(ROWS_MAX, Math.max(4, stored?.text.split("\n").length ?? 0)),
     required: true,
     spellcheck: false,
     oninput: () => refresh(),
   });
   text.setSelectionRange(0, 0); // or the focus would scroll to the end
-  const search = searchSettings(stored, () => refresh());
+  const search = searchSettings(stored, areas, () => refresh());
   const clearWhen = element("textarea", {
-    value: stored?.clear_when ?? "",
+    value: areas.fold(stored?.clear_when ?? ""),
     rows: 1,
     spellcheck: false,
     placeholder: "Optional, in the same dialect",
@@ -85,9 +87,9 @@ export function editor({ stored, identity, signal, onClose }) {
     id: stored?.id ?? id.value,
     owner: owner.value,
     dialect: dialect.value,
-    text: text.value,
+    text: areas.unfold(text.value),
     ...search.value(),
-    clear_when: clearWhen.value,
+    clear_when: areas.unfold(clearWhen.value),
     valid_from: validFrom.value,
     valid_until: validUntil.value,
     metadata: metadata.value,
@@ -103,7 +105,8 @@ export function editor({ stored, identity, signal, onClose }) {
     if (!text.value.trim() && !search.value().filter)
       return fill(preview, element("p.muted", "Type an expression to test it on recent events."));
     await pause(TYPING_PAUSE_MS);
-    fill(preview, report(await send("POST", "console/preview", draft(), latest)));
+    const found = await send("POST", "console/preview", draft(), latest);
+    fill(preview, drawings(found.outlines, "div.outlines.large"), report(found));
   });
   const save = action(outcome, async () => {
     const saved = await send(stored ? "PUT" : "POST", "console/draft", draft());

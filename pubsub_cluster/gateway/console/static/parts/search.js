@@ -1,6 +1,7 @@
 // Shows an expression as it was typed, and edits the settings of a search.
 
 import { badge, element, field } from "../dom.js";
+import { drawings } from "./areas.js";
 
 /** The setting, its label and its default, and its other value. */
 const SWITCHES = [
@@ -9,7 +10,12 @@ const SWITCHES = [
   ["ignore_accents", "Exact accents", true, false],
 ];
 
-export function expressionSummary({ text, dialect, settings, filter }) {
+export function expressionSummary(expression) {
+  const outlines = drawings(expression.outlines);
+  return outlines ? element("span.with-outlines", outlines, typed(expression)) : typed(expression);
+}
+
+function typed({ text, dialect, settings, filter }) {
   if (!settings) return element("code.clamp", dialect && [badge("neutral", dialect), " "], text);
   const label = [
     `Search in ${settings.fields?.join(", ") ?? "all attributes"}`,
@@ -25,7 +31,7 @@ export function expressionSummary({ text, dialect, settings, filter }) {
 }
 
 /** `value()` keeps each stored setting until its control is changed. */
-export function searchSettings(stored, onChange) {
+export function searchSettings(stored, areas, onChange) {
   const settings = { ...stored?.settings };
   const input = (name, properties, read) =>
     element("input", {
@@ -53,8 +59,8 @@ export function searchSettings(stored, onChange) {
     ),
   );
   const filter = element("textarea", {
-    value: stored?.filter ?? "",
-    rows: 1,
+    value: areas.fold(stored?.filter ?? ""),
+    rows: stored?.filter ? 4 : 1,
     spellcheck: false,
     placeholder: "Optional: price < 900",
     oninput: () => onChange(),
@@ -65,5 +71,5 @@ export function searchSettings(stored, onChange) {
     element("div.row", switches),
     field("Filter", filter),
   );
-  return { node, value: () => (node.hidden ? {} : { settings, filter: filter.value }) };
+  return { node, value: () => (node.hidden ? {} : { settings, filter: areas.unfold(filter.value) }) };
 }
