@@ -64,7 +64,8 @@ OnQueue: TypeAlias = Callable[[Block, int, str, dict[str, Any]], None]
 _TABLES = ("csv", "xlsx", "parquet", "arrow")
 
 
-_SEARCH_OPTIONS, _SEARCH_OBJECT = ("fields", "stemmed", "syntax", "exact_quotes"), re.compile(r'\{\s*"')
+_SEARCH_OPTIONS = ("fields", "stemmed", "syntax", "exact_quotes", "match_case")
+_SEARCH_OBJECT = re.compile(r'\{\s*"')
 _SEARCH_OPTIONS_NOTE = (
     "with the dialect search, all of expr is words to find, and other columns are only metadata. To give "
     'options, omit the dialect and write expr as {"dialect": "search", "filter": {"text": "bike", "stemmed": '

@@ -60,6 +60,7 @@ class Search(msgspec.Struct, forbid_unknown_fields=True):
     ignore_accents: bool = True
     syntax: Literal["simple", "full"] = "simple"
     exact_quotes: bool = False
+    match_case: bool = True
 
     @property
     def may_be_exact(self) -> bool:
@@ -74,7 +75,7 @@ def read_search(given: Any) -> Search:
     except msgspec.ValidationError as error:
         remedy = (
             "`text` is a string and `fields` a list of names; `stemmed` and `ignore_accents` may follow. "
-            '`syntax` is "simple" or "full", and `exact_quotes` is true or false.'
+            '`syntax` is "simple" or "full"; `exact_quotes` and `match_case` are true or false.'
         )
         raise ExpressionError("the search is not valid", seen=str(error), remedy=remedy) from None
 
@@ -130,7 +131,7 @@ def _respelt(query: Query, search: Search) -> Query:
     if search.syntax == "full" and _MAY_ABBREVIATE.search(search.text):
         wider = with_abbreviations(query)
         query = wider if _atom_count(wider, len(search.fields or "*")) <= RESPELT_TERMS_MAX else query
-    return with_capitals(query) if search.may_be_exact else query
+    return with_capitals(query) if search.match_case and search.may_be_exact else query
 
 
 def _either(terms: Iterable[Term]) -> Query:

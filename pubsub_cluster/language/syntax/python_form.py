@@ -447,12 +447,14 @@ def search(
     ignore_accents: bool = True,
     syntax: Literal["simple", "full"] = "simple",
     exact_quotes: bool = False,
+    match_case: bool = True,
 ) -> Condition:
     """The condition for what someone has typed into a search box: ``road bike -kids "carbon frame"``.
 
     Each word must occur in one of `fields`, or without them in any attribute. The stored rule has the text.
     With ``syntax="full"`` it may also have AND, NOT, brackets, ``word*``, ``"a b"~3`` and ``field:word``.
-    With `exact_quotes`, quoted words are not stemmed, and those in capitals need capitals.
+    With `exact_quotes`, quoted words are not stemmed. Those in capitals then need capitals, unless
+    `match_case` is false.
     """
     given = {
         "text": encodable(text) if isinstance(text, str) else text,
@@ -461,6 +463,7 @@ def search(
         "ignore_accents": ignore_accents,
         "syntax": None if syntax == "simple" else syntax,  # earlier releases refuse the member
         "exact_quotes": None if exact_quotes is False else exact_quotes,
+        "match_case": None if match_case is True else match_case,
     }
     written = {"dialect": "search", "filter": {key: one for key, one in given.items() if one is not None}}
     typed = read_search(written["filter"])

@@ -7,6 +7,7 @@ import { drawings } from "./areas.js";
 const SWITCHES = [
   ["syntax", "Full syntax", "simple", "full"],
   ["exact_quotes", "Exact quotes", false, true],
+  ["match_case", "Any case in quotes", true, false],
   ["ignore_accents", "Exact accents", true, false],
 ];
 
