@@ -18,8 +18,15 @@ from pubsub_cluster.language.dialects import in_dialect
 from pubsub_cluster.language.dialects.search_box import read_search
 from pubsub_cluster.language.expression import Path
 from pubsub_cluster.language.places.offsets import Span
-from pubsub_cluster.language.places.passages import CONTEXT, PASSAGES, excerpt_pieces
-from pubsub_cluster.language.reference.highlights import Document, Highlight, Marker, marker_of, search_marker
+from pubsub_cluster.language.places.passages import CONTEXT, PASSAGES, choose_strings, excerpt_pieces
+from pubsub_cluster.language.reference.highlights import (
+    Document,
+    Highlight,
+    Highlights,
+    Marker,
+    marker_of,
+    search_marker,
+)
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.syntax.json_form import expression_from_any
 
@@ -79,6 +86,8 @@ def excerpt(
     ----------
     event : dict
     highlights : iterable of Highlight
+        Given the very list that `highlight` returned, each required part of the expression is shown before
+        any repetition, and words before filters.
     attribute : str, optional
         Show only this one; if it has no highlight, its beginning. By default, those with highlights.
     tag : str
@@ -93,18 +102,33 @@ def excerpt(
     for name, value, least in ("context", context, 0), ("passages", passages, 1):
         if type(value) is not int or value < least:
             raise CallerError(f"`{name}` must be an integer of at least {least}", seen=value)
-    texts = list(
-        islice(
-            marked_texts(event, [one for one in highlights if attribute in (None, one.attribute)]), passages
-        )
-    )
-    if not texts and attribute is not None:
-        texts = [(attribute, text, []) for text in islice(_strings(event, f"{attribute}."), 1)]
-    shown = (map(html.escape, excerpt_pieces(text, spans, context, passages)) for _, text, spans in texts)
+    shown = [pieces for _, pieces in excerpts_of(event, highlights, attribute, context, passages, passages)]
+    if not shown and attribute is not None:
+        shown = [excerpt_pieces(text, [], context) for text in islice(_strings(event, f"{attribute}."), 1)]
     return " … ".join(
-        "".join(f"<{tag}>{one}</{tag}>" if at % 2 else one for at, one in enumerate(pieces))
+        "".join(f"<{tag}>{one}</{tag}>" if at % 2 else one for at, one in enumerate(map(html.escape, pieces)))
         for pieces in shown
     )
+
+
+def excerpts_of(
+    event: Any,
+    highlights: Iterable[Highlight],
+    attribute: str | None,
+    context: int,
+    passages: int,
+    count: int,
+) -> Iterator[tuple[str, list[str]]]:
+    """Yield the attribute and the `excerpt_pieces` of the `count` strings that best show the match."""
+    parts = highlights.parts if isinstance(highlights, Highlights) else {}
+    by_path: dict[Path, list[Highlight]] = {}
+    for one in highlights:
+        if attribute in (None, one.attribute):
+            by_path.setdefault(one.path, []).append(one)
+    paths = list(by_path)
+    for at, own in choose_strings([parts.get(path, {}) for path in paths], count).items():
+        for name, text, spans in marked_texts(event, by_path[paths[at]]):
+            yield name, excerpt_pieces(text, spans, context, passages, own)
 
 
 def marked_texts(event: Any, highlights: Iterable[Highlight]) -> Iterator[tuple[str, str, list[Span]]]:

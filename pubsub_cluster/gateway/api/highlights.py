@@ -95,7 +95,8 @@ def _highlighted(body: HighlightRequest, schema: Schema, limits: Limits) -> dict
             by_attribute.setdefault(one.attribute, []).append(one)
         for name, own in by_attribute.items():
             check_deadline(name)
-            text = excerpt(body.event, own, tag=body.tag, context=body.context, passages=body.passages)
+            with_parts = highlights.Highlights(own, found.parts)
+            text = excerpt(body.event, with_parts, tag=body.tag, context=body.context, passages=body.passages)
             excerpts[name] = repair_text(text)
     places = [
         {"attribute": one.attribute, "start": start, "end": end, "path": list(map(repair_key, one.path))}

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from itertools import islice
 from typing import Any
 
-from pubsub_cluster.api.highlighting import marked_texts
+from pubsub_cluster.api.highlighting import excerpts_of
 from pubsub_cluster.language.expression import WORD_OPERATORS, Atom
-from pubsub_cluster.language.places.passages import excerpt_pieces
+from pubsub_cluster.language.places.passages import CONTEXT, PASSAGES
 from pubsub_cluster.language.reference.explain import Explained, atom_line, missed_predicates
 from pubsub_cluster.language.reference.highlights import Highlight
 from pubsub_cluster.language.strings.spellings import NUMBER_END
@@ -18,8 +17,8 @@ SHOWN_MAX = 5
 def passages(event: Any, highlights: list[Highlight]) -> list[dict[str, Any]]:
     """Return excerpts as pieces, of which every second is marked; the page never parses HTML."""
     return [
-        {"attribute": attribute, "pieces": excerpt_pieces(text, spans)}
-        for attribute, text, spans in islice(marked_texts(event, highlights), SHOWN_MAX)
+        {"attribute": attribute, "pieces": pieces}
+        for attribute, pieces in excerpts_of(event, highlights, None, CONTEXT, PASSAGES, SHOWN_MAX)
     ]
 
 

@@ -5,25 +5,57 @@ from __future__ import annotations
 import re
 import unicodedata
 from bisect import bisect_left
-from collections.abc import Iterable
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from itertools import chain
+from typing import TypeAlias
 
 from pubsub_cluster.language.places.offsets import Span, merged
 
 CONTEXT, PASSAGES = 80, 3
 # Three characters before the point that are no capitals rule out most abbreviations: "U.S.", "Mrs.".
-_SENTENCE_END = re.compile(r"(?<=[^\sA-Z.]{3})[.!?\u0964][\"\u201d)]?\s+|[\u3002\uff01\uff1f]|\n\s*")
+_SENTENCE_END = re.compile(
+    r"(?<=[^\sA-Z.]{3})[.!?\u0964][\"\u201d)]?\s+|[\u3002\uff01\uff1f]"
+    r"|\n[^\S\n]*+(?:\n\s*|(?=[-*\u2022]\s))"  # before an empty line or a list's item; any other may be wrapped
+)
 _SPACE = re.compile(r"\s+")
+
+Parts: TypeAlias = dict[int, list[Span]]
+"""Where a string has the required parts of an expression, which are numbered with the words first."""
+
+
+def choose_strings(strings: Sequence[Parts], count: int) -> dict[int, list[list[Span]]]:
+    """Return which strings to show, in their order, each with its parts for `excerpt_pieces`."""
+    missing, chosen = set[int]().union(*strings), set[int]()
+    while missing and len(chosen) < count:
+        first = min(missing)
+        holders = (at for at, parts in enumerate(strings) if first in parts)
+        best = max(holders, key=lambda at: len(missing.intersection(strings[at])))
+        chosen.add(best)
+        missing.difference_update(strings[best])
+    chosen.update([at for at in range(len(strings)) if at not in chosen][: count - len(chosen)])
+    # A part that another string has too, or that this one has often, may be shown without a passage of its own.
+    holder_counts = Counter(part for at in chosen for part in strings[at])
+
+    def scarcest_first(parts: Parts) -> list[list[Span]]:
+        return [parts[one] for one in sorted(parts, key=lambda one: (holder_counts[one], len(parts[one])))]
+
+    return {at: scarcest_first(strings[at]) for at in sorted(chosen)}
 
 
 def excerpt_pieces(
-    text: str, spans: Iterable[Span], context: int = CONTEXT, passages: int = PASSAGES
+    text: str,
+    spans: Iterable[Span],
+    context: int = CONTEXT,
+    passages: int = PASSAGES,
+    parts: Sequence[list[Span]] = (),
 ) -> list[str]:
     """Return an excerpt as pieces, of which every second is marked. Without spans it is the text's start."""
     marks = merged(spans)
     if len(text) <= 2 * context:
         windows = [(0, len(text))]
     else:
-        windows = _windows(text, marks, context, passages) or [(0, _end(text, context, context))]
+        windows = _windows(text, marks, parts, context, passages) or [(0, _end(text, context, context))]
     pieces, at = [""], 0
     for start, end in windows:
         skipped = text[at:start]
@@ -41,15 +73,19 @@ def excerpt_pieces(
     return pieces
 
 
-def _windows(text: str, marks: list[Span], context: int, count: int) -> list[Span]:
-    """Choose the passages. Each different word comes before any repetition."""
+def _windows(
+    text: str, marks: list[Span], parts: Sequence[list[Span]], context: int, count: int
+) -> list[Span]:
+    """Choose the passages. Each required part comes first, then each different word, then repetitions."""
     firsts = {text[start:end].casefold(): (start, end) for start, end in reversed(marks)}
     windows: list[Span] = []
-    for start, end in [*sorted(firsts.values()), *marks]:
+    longest = 2 * max(context, CONTEXT)  # a regular expression may mark a whole article
+    for part in chain(parts, zip(sorted(firsts.values())), zip(marks)):
         if len(windows) == count:
             break
-        end = min(end, start + 2 * max(context, CONTEXT))  # a regular expression may mark a whole article
-        if not any(first <= start and end <= stop for first, stop in windows):
+        spans = [(start, min(end, start + longest)) for start, end in part]
+        if not any(first <= start and end <= stop for start, end in spans for first, stop in windows):
+            start, end = min(spans)
             windows.append((_start(text, start, context), _end(text, end, context)))
     return merged(windows)
 

@@ -23,6 +23,7 @@ from pubsub_cluster.language.dialects.search_query import Group, Query, Words
 from pubsub_cluster.language.event_tree import element_values
 from pubsub_cluster.language.events import event_reader
 from pubsub_cluster.language.expression import (
+    TEXT_OPERATORS,
     WORD_OPERATORS,
     And,
     Atom,
@@ -37,11 +38,13 @@ from pubsub_cluster.language.expression import (
 from pubsub_cluster.language.places.event_strings import EventStrings
 from pubsub_cluster.language.places.finders import Finder, finder_of
 from pubsub_cluster.language.places.offsets import Span, merged
+from pubsub_cluster.language.places.passages import Parts
 from pubsub_cluster.language.places.words import word_finder
 from pubsub_cluster.language.reference.naive import Values, compile_expression
 from pubsub_cluster.language.schema import Schema
 
 FINDERS_KEPT_MAX, KEPT_PATTERN_LENGTH_MAX = 16_384, 40
+PARTS_MAX, PART_SPANS_MAX = 64, 16  # that an excerpt chooses from
 _STEP = "highlighting"
 _PLACE_S = 1e-6  # to sort one
 
@@ -65,6 +68,16 @@ class Highlight(msgspec.Struct, frozen=True, gc=False):
     path: Path
 
 
+class Highlights(list[Highlight]):
+    """Highlights that also know, by the path of each string, where it has the expression's required parts."""
+
+    def __init__(
+        self, highlights: Iterable[Highlight] = (), parts: Mapping[Path, Parts] | None = None
+    ) -> None:
+        super().__init__(highlights)
+        self.parts = parts or {}
+
+
 class _Scope(NamedTuple):
     """An event, or an element of one. `numbers` has the same structure, with each string's number."""
 
@@ -75,9 +88,11 @@ class _Scope(NamedTuple):
 
 
 _Names: TypeAlias = tuple[str | None, ...]
-_Places: TypeAlias = list[tuple[int, Sequence[Span]]]
+_WORDS, _FILTER, _OPTIONAL = range(3)
+_Places: TypeAlias = list[tuple[int, list[tuple[int, Sequence[Span]]]]]
+"""For each part of an expression, how much it says about the match, and its spans by string."""
 Marker: TypeAlias = Callable[[_Scope, _Places], bool]
-"""Returns whether an expression has the wanted truth, and only then adds its places, by string."""
+"""Returns whether an expression has the wanted truth, and only then adds its places."""
 
 
 class Document:
@@ -87,23 +102,32 @@ class Document:
         self._strings = strings = EventStrings(event, event_reader(schema, limits))
         self._scope = _Scope(strings.values, strings.numbers, strings.by_attribute, strings)
 
-    def highlights(self, markers: Iterable[Marker], count_max: int | None = None) -> list[Highlight]:
+    def highlights(self, markers: Iterable[Marker], count_max: int | None = None) -> Highlights:
         """Return the first places of the expressions that match, in the event's order, without overlaps."""
         places: _Places = []
         for marker in markers:
             marker(self._scope, places)
-        return list(islice(self._in_order(places), count_max))
+        parts: dict[Path, Parts] = {}
+        return Highlights(list(islice(self._in_order(places, parts), count_max)), parts)
 
-    def _in_order(self, places: _Places) -> Iterator[Highlight]:
-        check_deadline(_STEP, _PLACE_S * len(places))
+    def _in_order(self, places: _Places, parts: dict[Path, Parts]) -> Iterator[Highlight]:
+        """Also fill in `Highlights.parts`."""
         places.sort(key=itemgetter(0))
-        for number, own in groupby(places, itemgetter(0)):
+        by_string: list[tuple[int, int, Sequence[Span]]] = []
+        for part, (_, found) in enumerate(places):
+            check_deadline(_STEP, _PLACE_S * (len(by_string) + len(found)))
+            by_string += [(number, part, some) for number, some in found]
+        by_string.sort(key=itemgetter(0))
+        for number, own in groupby(by_string, itemgetter(0)):
+            attribute, path = self._strings.attributes[number], self._strings.path(number)
+            required = parts[path] = {}
             spans: set[Span] = set()  # many terms may have found the same ones
-            for _, some in own:
+            for _, part, some in own:
                 check_deadline(_STEP)
                 spans.update(some)
+                if some and part < PARTS_MAX and places[part][0] != _OPTIONAL:
+                    required.setdefault(part, []).extend(some[:PART_SPANS_MAX])
             check_deadline(_STEP, _PLACE_S * len(spans))
-            attribute, path = self._strings.attributes[number], self._strings.path(number)
             yield from (Highlight(attribute, start, end, path) for start, end in merged(spans))
 
 
@@ -124,10 +148,13 @@ def marker_of(node: Expression, schema: Schema, scope: str | None = None, wanted
     inner = marker_of(node.condition, schema, full_name(node.path, scope), wanted)
 
     def mark(within: _Scope, places: _Places) -> bool:
-        own: _Places = []
-        results = [inner(element, own) for element in _elements(within, node.path, scope)]
+        each: list[_Places] = []
+        results = []
+        for element in _elements(within, node.path, scope):
+            each.append([])
+            results.append(inner(element, each[-1]))
         if is_wanted := (all if node.every is wanted else any)(results):
-            places += own
+            places += _of_alternatives(each)
         return is_wanted
 
     return mark
@@ -171,10 +198,23 @@ def _all(markers: list[Marker], within: _Scope, places: _Places) -> bool:
 
 
 def _any(markers: list[Marker], within: _Scope, places: _Places) -> bool:
-    is_found = False
+    holding: list[_Places] = []
     for marker in markers:  # every alternative that holds is a reason
-        is_found |= marker(within, places)
-    return is_found
+        own: _Places = []
+        if marker(within, own):
+            holding.append(own)
+    places += holding[0] if len(holding) == 1 else _of_alternatives(holding)
+    return bool(holding)
+
+
+def _of_alternatives(each: list[_Places]) -> _Places:
+    """Require only one: any of those that have a single part, or else the one with the fewest."""
+    each = sorted(filter(None, each), key=len)
+    if single := [one[0] for one in each if len(one) == 1]:
+        each[: len(single)] = [
+            [(min(rank for rank, _ in single), [one for _, some in single for one in some])]
+        ]
+    return [(_OPTIONAL if at else rank, found) for at, one in enumerate(each) for rank, found in one]
 
 
 def _elements(within: _Scope, path: Path, scope: str | None) -> Iterator[_Scope]:
@@ -202,11 +242,13 @@ def _atom_marker(atom: Atom, schema: Schema, wanted: bool) -> Marker:
         if test(within.values) is not wanted:
             return False
         if find is not None:
-            strings = within.strings
+            strings, found = within.strings, []
             for number in within.by_attribute.get(name, ()):
                 check_deadline(_STEP)
                 if test({strings.attributes[number]: (strings.canonical[number],)}):
-                    places.append((number, _listed(find(strings.text(number)))))
+                    found.append((number, _listed(find(strings.text(number)))))
+            if found:
+                places.append((_WORDS if atom.operator in TEXT_OPERATORS else _FILTER, found))
         return True
 
     return mark
@@ -223,16 +265,17 @@ def _new_word_marker(names: _Names, predicate: WordPredicate, wanted: bool) -> M
 
 def _words(names: _Names, find: Finder, wanted: bool, within: _Scope, places: _Places) -> bool:
     """Decide from the places alone, because the naive matcher would read the text again."""
-    is_found, strings = False, within.strings
+    strings, found = within.strings, []
     for name in names:
         for number in within.by_attribute.get(name, ()):
             check_deadline(_STEP)
             if type(strings.canonical[number]) is str and (spans := _listed(find(strings.text(number)))):
                 if not wanted:
                     return False
-                places.append((number, spans))
-                is_found = True
-    return is_found is wanted
+                found.append((number, spans))
+    if found:
+        places.append((_WORDS, found))
+    return bool(found) is wanted
 
 
 def _listed(spans: Iterable[Span]) -> Sequence[Span]:
