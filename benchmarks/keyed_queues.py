@@ -52,7 +52,9 @@ def publish(client: Client, events: list[bytes], expected: int) -> float:
     return seconds
 
 
-def open_tenant(cluster: Cluster, tenant: str, key: str | None, copies: int = 1) -> Client:
+def open_tenant(
+    cluster: Cluster, tenant: str, key: str | None, copies: int = 1, notify_once: bool = False
+) -> Client:
     """Return a client whose tenant has `copies` rules for each shop, and the queue ``q``."""
     client = Client(cluster.data_dir, tenant=tenant, timeout_s=300)
     client.subscribe_many(
@@ -60,7 +62,7 @@ def open_tenant(cluster: Cluster, tenant: str, key: str | None, copies: int = 1)
         for shop in range(SHOPS)
         for _ in range(copies)
     )
-    client.queue_put("q", key=key, backlog_max=BACKLOG_MAX, on_full="drop_oldest")
+    client.queue_put("q", key=key, notify_once=notify_once, backlog_max=BACKLOG_MAX, on_full="drop_oldest")
     return client
 
 
@@ -143,6 +145,28 @@ def alarms(sensor_count: int, rounds: int) -> Results:
     return results
 
 
+def once(rounds: int) -> Results:
+    """Compare keyed queues with and without `notify_once`, on new listings and on known ones."""
+    cases = {"new": TIMED_EVENTS // 2, "known": 0}  # with their notifications
+    results = Results(
+        "notify_once", TIMED_EVENTS, targets={f"once / keyed, {one}": "<= 1.1" for one in cases}
+    )
+    listings = [batches(range(at * TIMED_EVENTS, (at + 1) * TIMED_EVENTS)) for at in range(1 + rounds)]
+    with (
+        Cluster() as cluster,
+        open_tenant(cluster, "keyed", "id") as keyed,
+        open_tenant(cluster, "once", "id", notify_once=True) as notifying_once,
+    ):
+        for case, expected in cases.items():
+            calls = {
+                name: map(partial(publish, client, expected=expected), listings).__next__
+                for name, client in (("keyed", keyed), ("once", notifying_once))
+            }
+            seconds = alternate(calls, rounds, warm_up=1)
+            results.add_ratio(f"once / keyed, {case}", seconds["once"], seconds["keyed"])
+    return results
+
+
 def disk(pair_count: int) -> Results:
     """Return the size of a stopped cluster's outbox, without a backlog, for each remembered pair."""
     results, key_count = Results("remembered pairs", pair_count), pair_count // PAIRS_PER_KEY
@@ -189,6 +213,7 @@ def main(options: Options) -> Iterator[Results]:
         large.add_ratio(f"ten times the keys: {name}", large.values[name, unit], small.values[name, unit])
     yield large
     yield alarms(options.keys, options.rounds)
+    yield once(options.rounds)
     yield disk(PAIRS_PER_KEY * options.keys)
     yield one_key(options.keys, options.rounds)
 

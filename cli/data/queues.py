@@ -106,6 +106,7 @@ def _print_result(result: Any, text: str, as_json: bool) -> None:
     click.option("--digest-at", metavar="HH:MM", help="Hand out digests daily at this time instead."),
     click.option("--time-zone", metavar="NAME", help="Of --digest-at, such as Europe/Berlin [default: UTC]."),
     *ALERT_OPTIONS,
+    click.option("--notify-once", is_flag=True, default=None, help="Report a key once, even across edits."),
     click.option(
         "--hold", "hold_s", **SECONDS, help="Report a key once it has matched this long, after a cooldown."
     ),

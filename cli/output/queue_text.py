@@ -133,6 +133,8 @@ def _settings(queue: dict[str, Any]) -> dict[str, Any]:
         shown["ordered_by"] = queue["order_by"]
     if queue.get("notify_cleared"):
         shown["notifies"] = "when matched and when cleared"
+    if queue.get("notify_once"):
+        shown["notifies"] = "once for each key"
     if hook := queue["webhook"]:
         unit = f"arrays of up to {hook['batch_max']:,} {hook['body']}s"
         shown["webhook"] = hook["url"]

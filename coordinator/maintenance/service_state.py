@@ -33,13 +33,12 @@ from pubsub_cluster.coordinator.queues.store.outbox_store import (
     check_outbox,
 )
 from pubsub_cluster.coordinator.storage.sqlite_checks import read_state
-from pubsub_cluster.protocol.queues import QueueSettings, Webhook
+from pubsub_cluster.protocol.queues import Webhook, stored_settings
 from pubsub_cluster.shm.files.packed_file import PackedFile, PackedWriter
 from pubsub_cluster.shm.files.watermarks import read_marks
 from pubsub_cluster.system.fault_points import fault_point
 
 COLUMN = "service"
-LAST_SETTING_OF_0_2_0 = "time_zone"  # later fields of `QueueSettings` follow it
 NOT_ALLOWED = "restored with an address that `webhook_allow` does not permit here"
 OTHER_ACCOUNT = "restored, but the account that chose its URL is missing or has changed"
 DELETED = "restored, but it may have been deleted on purpose after the backup"
@@ -117,13 +116,8 @@ def _without_credentials(definition: Definition) -> Definition:
 def write_state(file: PackedWriter, state: ServiceState) -> None:
     """Append the state to a backup."""
     stored = msgspec.to_builtins(state, builtin_types=(bytes,))
-    defaults = msgspec.to_builtins(QueueSettings())
-    names = QueueSettings.__struct_fields__
-    for _, definition in stored["queues"]:
-        # After a rollback, an earlier release would refuse these even if they are off.
-        for name in names[names.index(LAST_SETTING_OF_0_2_0) + 1 :]:
-            if definition["settings"][name] == defaults[name]:
-                del definition["settings"][name]
+    for (_, definition), (_, fields) in zip(state.queues, stored["queues"], strict=True):
+        fields["settings"] = stored_settings(definition.settings)
     file.add(COLUMN, np.frombuffer(outbox_format.encode(stored), np.uint8))
 
 

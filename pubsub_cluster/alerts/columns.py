@@ -33,6 +33,7 @@ class Alerts(NamedTuple):
     queue : uint32[n]
     seen : uint32[n]
         If the key's latest event matched, its time in seconds since the epoch, rounded up; otherwise 0.
+        With `notify_once`, every event after a report counts as matching.
     told : int64[n]
         When a cooldown began, in microseconds since the epoch; or 0.
     sequence : int64[n]

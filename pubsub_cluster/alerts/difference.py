@@ -29,9 +29,13 @@ def at_rest(alerts: Alerts, policies: Policies, now: Now) -> AtRest:
         policies.is_cooling(alerts, slots, now),
     )
     only_cools = is_cooling & (alerts.seen == 0) & (alerts.alarm == NO_ALARM)
+    only_cools &= ~is_matching
     is_reported = is_matching & (is_cooling | (alerts.told == 0))
     is_reported &= alerts.alarm == OPEN * policies.notifies_cleared[slots]
     is_reported &= policies.seen_again(alerts, slots, now) == alerts.seen
     mode = policies.modes(slots, np.ones(alerts.size, np.bool_))
     action = MATCH.action[mode, state_codes(is_matching.view(np.int8), is_cooling)]
-    return AtRest((only_cools | is_reported) & (action == Action.NOTHING.value), only_cools)
+    return AtRest(
+        (only_cools | is_reported) & (action == Action.NOTHING.value),
+        only_cools | (is_reported & policies.notifies_once[slots]),
+    )

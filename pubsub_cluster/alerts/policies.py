@@ -48,14 +48,26 @@ class Policies:
                 one.key is not None,
                 one.repeat,
                 one.notify_cleared,
+                one.notify_once,
             )
             for number, one in sorted(settings.items())
         ]
-        columns = np.array([*rows, (2**32, 0, -SECONDS_MAX, 0, 0, 0, 0, 0, 0)], np.int64).T.copy()
+        columns = np.array([*rows, (2**32, 0, -SECONDS_MAX, 0, 0, 0, 0, 0, 0, 0)], np.int64).T.copy()
         self._numbers, self.cooldown_us, self.ttl_s, self.hold_us = columns[:4]
-        self.holds, self.is_digest, self.has_key, self.repeats, self.notifies_cleared = columns[4:] != 0
+        self.holds, self.is_digest, self.has_key, self.repeats, self.notifies_cleared = columns[4:9] != 0
+        self.notifies_once = columns[9] != 0
+        self.any_notifies_once = bool(self.notifies_once.any())
         self.has_alarms = self.holds | self.notifies_cleared
         self._slack_s = np.minimum(self.ttl_s // TTL_SLACK_RATIO, TTL_SLACK_S_MAX)
+        event_has_key = np.array([[False], [True]])
+        self._modes = mode_codes(
+            (self.cooldown_us > 0) & (event_has_key | ~self.has_key),
+            self.repeats,
+            self.is_digest & event_has_key,
+            self.holds & event_has_key,
+            self.hold_us > 0,
+            self.notifies_once & event_has_key,
+        )
 
     def __len__(self) -> int:
         return len(self._numbers) - 1
@@ -67,17 +79,20 @@ class Policies:
 
     def modes(self, slots: I8, has_key: Mask) -> ModeCodes:
         """Return the code of each alert's mode. Events without a key never silence or replace each other."""
-        return mode_codes(
-            (self.cooldown_us[slots] > 0) & (has_key | ~self.has_key[slots]),
-            self.repeats[slots],
-            self.is_digest[slots] & has_key,
-            self.holds[slots] & has_key,
-            self.hold_us[slots] > 0,
-        )
+        return self._modes[has_key.view(np.int8), slots]
+
+    def last_seen(self, alerts: Alerts, slots: I8) -> U4:
+        """Return `Alerts.seen`. With `notify_once`, a cooldown from before that setting proves a report."""
+        if not self.any_notifies_once or alerts.seen.all():
+            return alerts.seen
+        only_cools = self.notifies_once[slots] & (alerts.seen == 0) & (alerts.told != 0)
+        told_s = (alerts.told // 1_000_000 + 1).clip(1, SECONDS_MAX).astype(np.uint32)
+        return np.where(only_cools, told_s, alerts.seen)
 
     def is_matching(self, alerts: Alerts, slots: I8, now_us: int) -> Mask:
         """Return which alerts matched at their key's latest event, and have not been forgotten."""
-        found: Mask = (alerts.seen > 0) & (alerts.seen + self.ttl_s[slots] >= seconds_of(now_us))
+        seen = self.last_seen(alerts, slots)
+        found: Mask = (seen > 0) & (seen + self.ttl_s[slots] >= seconds_of(now_us))
         found |= alerts.is_pending() & self.has_key[slots]
         return found
 

@@ -78,6 +78,10 @@ class Timeline:
         Those that can end a match. `gap_idx` has their indices among all: of each alert, then of each offer.
     """
 
+    before: Alerts
+    slots: I8
+    heirs: I8
+
     def __init__(
         self,
         known: Alerts,
@@ -90,8 +94,11 @@ class Timeline:
     ) -> None:
         self.policies, self.now = policies, now
         self._group(known, keys[offers.event], offers)
+        if policies.any_notifies_once:
+            if (followed := self._following_edits(known)) is not None:
+                self._group(followed, keys[offers.event], offers)
+            self.before = self.before._replace(seen=policies.last_seen(self.before, self.slots))
         before = self.before
-        self.slots = policies.slots(before.queue)
         self.was_waiting = held = policies.is_digest[self.slots] & (before.sequence > 0)
         self.is_unsettled = left = np.zeros(before.size, np.bool_)
         if len(at := held.nonzero()[0]):
@@ -102,9 +109,7 @@ class Timeline:
             held &= before.seen > 0
         # A key does not expire while it is in a digest.
         self.was_matching = policies.is_matching(before, self.slots, now.at_us) | held
-        self.heirs = heirs = _heirs(before, len(self.heads))
-        self.is_edited = heirs != np.arange(before.size)
-        self._find_gaps(keys, offers.event[self.order], heirs)
+        self._find_gaps(keys, offers.event[self.order], self.heirs)
 
     def begins_pending(self) -> Mask:
         """Return which `gaps` come before any offer of a pending alert."""
@@ -122,6 +127,18 @@ class Timeline:
         self.has_key = has_key[order]
         offered = Alerts.padded(key[firsts], offers.rule[firsts], offers.queue[firsts])
         self.before, self.source = _with_known(offered, identity[firsts], known)
+        self.slots = self.policies.slots(self.before.queue)
+        self.heirs = _heirs(self.before, len(heads))
+        self.is_edited = self.heirs != np.arange(self.before.size)
+
+    def _following_edits(self, known: Alerts) -> Alerts | None:
+        """With `notify_once`, give reported alerts the edited expressions; return None if there are none."""
+        if not self.is_edited.any():
+            return None
+        follows = self.is_edited & self.policies.notifies_once[self.slots] & ~self.before.is_pending()
+        rule = known.rule.copy()
+        rule[self.source[follows]] = self.before.rule[self.heirs[follows]]
+        return known._replace(rule=rule) if follows.any() else None
 
     def _find_gaps(self, keys: U8, event: I8, heirs: I8) -> None:
         before, count, keyed = self.before, len(self.heads), keys.nonzero()[0]
@@ -134,7 +151,12 @@ class Timeline:
         high[:count] = offered[self.heads]
         start = np.concatenate((ordered.searchsorted(before.key), offered + 1))
         stop = np.concatenate((high[heirs], following))
-        can_end = np.concatenate((self.was_matching | (before.alarm == UPDATED), self.has_key))
+        is_open = self.was_matching
+        if self.policies.any_notifies_once:  # no worker needs to test `clear_when` for what stays reported
+            is_open = is_open & (
+                ~self.policies.notifies_once[self.slots] | self.was_waiting | before.is_pending()
+            )
+        can_end = np.concatenate((is_open | (before.alarm == UPDATED), self.has_key))
         self.gap_idx = at = (can_end & (start < stop)).nonzero()[0]
         own = np.concatenate((np.arange(before.size), self.alert))[at]
         self.gaps = Gaps(

@@ -56,6 +56,7 @@ class Mode(NamedTuple):
     is_digest: bool
     holds: bool = False
     delays: bool = False  # `hold_s` is above 0
+    notifies_once: bool = False
 
 
 def on_match(mode: Mode, state: State) -> tuple[Action, State]:
@@ -70,8 +71,10 @@ def on_match(mode: Mode, state: State) -> tuple[Action, State]:
     return Action.NOTHING, state
 
 
-def on_end(_: Mode, state: State) -> tuple[Action, State]:
+def on_end(mode: Mode, state: State) -> tuple[Action, State]:
     """Return the effect of an event that ends the match."""
+    if state.phase is Phase.REPORTED and mode.notifies_once:
+        return Action.NOTHING, state
     if state.phase is Phase.REPORTED:
         return Action.CLEAR, State(Phase.NORMAL, state.is_cooling)
     if state.phase is Phase.WAITING:

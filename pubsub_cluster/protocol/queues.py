@@ -25,6 +25,7 @@ ERROR_LENGTH_MAX = 200
 KEY_TTL_S_DEFAULT, KEY_TTL_S_MAX = 30 * 86_400.0, 3_660 * 86_400.0
 TIME_OF_DAY = r"^([01][0-9]|2[0-3]):[0-5][0-9](:[0-5][0-9])?$"
 KEY_PARTS_MAX = 32
+_LAST_SETTING_OF_0_2_0 = "time_zone"  # later fields of `QueueSettings` follow it
 SearchAction: TypeAlias = Literal["waiting", "skip", "discard"]
 SEARCHES: tuple[SearchAction, ...] = ("waiting", "skip", "discard")
 ACTIONS = (
@@ -87,6 +88,7 @@ class QueueSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     repeat: bool = False
     hold_s: Annotated[float, Meta(ge=0, le=KEY_TTL_S_MAX)] | None = None
     order_by: _KeyPart | None = None
+    notify_once: bool = False
 
     @property
     def is_digest(self) -> bool:
@@ -193,6 +195,15 @@ def read_settings(given: Any) -> QueueSettings:
     return settings
 
 
+def stored_settings(settings: QueueSettings) -> dict[str, Any]:
+    """Leave out the newer settings that have their defaults. An earlier release would refuse them."""
+    stored, defaults, names = msgspec.structs.asdict(settings), QueueSettings(), settings.__struct_fields__
+    for name in names[names.index(_LAST_SETTING_OF_0_2_0) + 1 :]:
+        if stored[name] == getattr(defaults, name):
+            del stored[name]
+    return stored
+
+
 def described_key(key: Key | None) -> dict[str, Any]:
     """Return ``key`` and ``key_parts`` of a queue's description.
 
@@ -213,6 +224,12 @@ def _read_key(text: str) -> Key:
 
 
 def _check_alerts(settings: QueueSettings) -> None:
+    for name in ("repeat", "notify_cleared"):
+        if settings.notify_once and getattr(settings, name):
+            raise CallerError(
+                f"a queue cannot have both `notify_once` and `{name}`",
+                remedy=f"`{name}` sends further messages about a key. Give one of them, or use two queues.",
+            )
     if settings.repeat and not settings.cooldown_s:
         raise CallerError(
             "`repeat` needs a cooldown", remedy="Set `cooldown_s` to the time between reminders."
@@ -221,6 +238,7 @@ def _check_alerts(settings: QueueSettings) -> None:
         "notify_cleared": settings.notify_cleared,
         "hold_s": settings.hold_s is not None,
         "order_by": settings.order_by is not None,
+        "notify_once": settings.notify_once,
     }
     for name, is_given in given.items():
         if is_given and settings.key is None:

@@ -28,6 +28,7 @@ SETTINGS = [
     )
     if not (hold == {"hold_s": 0} and not cooldown)
 ]
+SETTINGS += [one | {"notify_once": True} for one in SETTINGS if not one.keys() & {"repeat", "notify_cleared"}]
 FIGURES = ("suppressed", "withdrawn", "without_key", "late", "remembered")
 
 

@@ -69,7 +69,17 @@ class Outcome(NamedTuple):
 
 
 class KeyedModel:
-    def __init__(self, cooldown_s=0, repeat=False, notify_cleared=False, digest_s=0, digest_at=None, **_):
+    def __init__(
+        self,
+        cooldown_s=0,
+        repeat=False,
+        notify_cleared=False,
+        digest_s=0,
+        digest_at=None,
+        notify_once=False,
+        **_,
+    ):
+        self.notifies_once = notify_once
         self._cooldown_s, self._repeats, self._notifies = cooldown_s, repeat, notify_cleared
         self.replaces = bool(digest_s or digest_at) and not notify_cleared
         self.alerts = defaultdict(lambda: {Alert()})  # by key and handle
@@ -96,7 +106,7 @@ class KeyedModel:
         (expression, state, told), messages, actions = alert, [], []
         for event in events:
             if rule.matches(event):
-                if expression != rule.expression:
+                if expression != rule.expression and not self.notifies_once:
                     expression, state, told, is_cooling = rule.expression, "normal", None, False
                 column = MATCH_IN_COOLDOWN if is_cooling else MATCH
             elif event["v"] < rule.clears_below if rule.is_enabled else not self._notifies:
@@ -113,7 +123,7 @@ class KeyedModel:
                     messages = [(event["n"], False)]
                 elif action == "withdraw":
                     state, told, is_cooling, messages = "normal", None, False, []
-                elif action == "clear":
+                elif action == "clear" and not self.notifies_once:
                     state = "normal"
                     messages += [(event["n"], True)] * self._notifies
         return Outcome(Alert(expression, state, told), tuple(messages), tuple(actions))

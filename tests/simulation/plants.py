@@ -56,6 +56,9 @@ PLANTS = {
     "kept-event-deleted": Plant(
         f"{QUEUES}.deduplication.digested", "StaleAlerts.is_needed", " | (alerts.alarm == UPDATED)", ""
     ),
+    "once-ended-by-edit": Plant(
+        "alerts.timeline", "Timeline._following_edits", "if follows.any()", "if False"
+    ),
     # These are at or beside statements that were drawn at random. The seeds do not notice all of them.
     "edited-alert-kept": Plant("alerts.decision", "decide", "state[line.is_edited] = 0", "pass"),
     "due-when-indexed": Plant(

@@ -81,6 +81,8 @@ class QueueLedger:
             alerts = reported
         elif latest.was_away(attempt.arrived_s, math.inf) or latest.rivals():
             alerts = alerts | reported
+        if self.model.notifies_once and key[1] in latest.received and alerts == reported:
+            return alerts
         # A digest that leaves it out settles it, and forgets the alert.
         return alerts | reported | {Alert()} if self._was_edited(latest, key[1]) else alerts
 

@@ -1,5 +1,6 @@
 """Fixed seeds of the simulation keep its invariants, reach every request, and notice planted faults."""
 
+import warnings
 from collections import Counter
 
 import pytest
@@ -31,6 +32,7 @@ NOTICED = {
     "failed-checkpoint-forgotten": 5,
     "newest-kept-after-failure": 25,
     "kept-event-deleted": 5,
+    "once-ended-by-edit": 0,
 }
 
 
@@ -87,6 +89,8 @@ def test_a_planted_fault_is_noticed(monkeypatch, name, likely_seed):
     with pytest.raises(Violation):
         for seed in (likely_seed, *range(SEEDS)):
             run_seed(seed)
+    if seed != likely_seed:
+        warnings.warn(f"to save time, give {name} the seed {seed} in NOTICED", stacklevel=1)
 
 
 def test_the_command_names_a_failure_and_its_seed(monkeypatch, capsys):

@@ -51,6 +51,8 @@ QUEUES = (
     {"key": "room", "digest_s": 0.2, "cooldown_s": 0.6},
     {"key": "room", "digest_at": "09:00"},
     {"key": "room", "digest_s": 0.4, "notify_cleared": True},
+    {"key": "room", "notify_once": True},
+    {"key": "room", "digest_s": 0.4, "notify_once": True},
 )
 OPTIONS = {"backlog_max": 15, "attempts_max": 1, "owner_prefix": "a", "include": ["expr"]}
 FAULTS = (

@@ -1194,6 +1194,8 @@ export interface components {
             /** @description Matches beyond `remembered_max`, which will repeat. */
             not_remembered: number;
             notify_cleared: boolean;
+            /** @default false */
+            notify_once?: boolean;
             oldest_age_s: number | null;
             /** @enum {unknown} */
             on_full: "drop_oldest" | "refuse";
@@ -1651,6 +1653,8 @@ export interface components {
             /** @description Matches beyond `remembered_max`, which will repeat. */
             not_remembered: number;
             notify_cleared: boolean;
+            /** @default false */
+            notify_once?: boolean;
             oldest_age_s: number | null;
             /** @enum {unknown} */
             on_full: "drop_oldest" | "refuse";
@@ -1771,6 +1775,8 @@ export interface components {
             key_ttl_s?: number;
             /** @default false */
             notify_cleared?: boolean;
+            /** @default false */
+            notify_once?: boolean;
             /**
              * @default refuse
              * @enum {unknown}
@@ -2107,6 +2113,8 @@ export interface components {
             /** @description Matches beyond `remembered_max`, which will repeat. */
             not_remembered: number;
             notify_cleared: boolean;
+            /** @default false */
+            notify_once?: boolean;
             oldest_age_s: number | null;
             /** @enum {unknown} */
             on_full: "drop_oldest" | "refuse";

@@ -109,10 +109,10 @@ class Definition(msgspec.Struct, frozen=True):
         return msgspec.structs.replace(self, order_token=token, has_indexed_alarms=is_indexed)
 
     def safe_to_clear(self) -> Definition:
-        """Forget foreign alerts if they could be cleared or fall due: their handles may now be others'."""
-        if not (
-            self.has_foreign_pairs and (self.settings.notify_cleared or self.settings.hold_s is not None)
-        ):
+        """Forget foreign alerts if the queue goes by their handles alone, which may now be others'."""
+        settings = self.settings
+        trusts_handles = settings.notify_cleared or settings.notify_once or settings.hold_s is not None
+        if not (self.has_foreign_pairs and trusts_handles):
             return self
         return msgspec.structs.replace(self, key_changes=self.key_changes + 1, has_foreign_pairs=False)
 

@@ -32,6 +32,7 @@ from pubsub_cluster.coordinator.queues.backlog.stored import (
 from pubsub_cluster.coordinator.queues.store.state.jobs import Update
 from pubsub_cluster.coordinator.queues.store.state.schema import Totals
 from pubsub_cluster.coordinator.storage.sqlite_checks import META_TABLE, DamagedError, insert_rows, is_damage
+from pubsub_cluster.protocol.queues import stored_settings
 
 OUTBOX_FORMAT = "6"
 _ROW = "number INTEGER PRIMARY KEY, checksum INTEGER NOT NULL, value BLOB NOT NULL"
@@ -107,7 +108,8 @@ def insert_queue(connection: sqlite3.Connection, queue: StoredQueue) -> None:
 
 def put_definition(connection: sqlite3.Connection, definition: Definition) -> None:
     """Store or replace a named queue's definition."""
-    connection.execute("INSERT OR REPLACE INTO definitions VALUES (?, ?, ?)", _columns(definition))
+    stored = msgspec.structs.replace(definition, settings=stored_settings(definition.settings))
+    connection.execute("INSERT OR REPLACE INTO definitions VALUES (?, ?, ?)", _columns(stored))
 
 
 def update_queues(connection: sqlite3.Connection, queues: Iterable[StoredQueue]) -> None:

@@ -51,6 +51,7 @@ class QueueCalls:
         repeat: bool | None = None,
         hold_s: float | None = None,
         order_by: str | None = None,
+        notify_once: bool | None = None,
     ) -> dict[str, Any]:
         """Create a queue, or replace its settings and keep its notifications.
 
@@ -93,6 +94,9 @@ class QueueCalls:
             a further event. With 0, only the cooldown holds it back.
         order_by : str, optional
             With a key, a time or version attribute. An event older than its key's newest changes nothing.
+        notify_once : bool, optional
+            With `key`, report a key once for each subscription, even if that is edited or the key stops
+            matching and matches again, until the key has had no event for `key_ttl_s`.
         """
         settings = {
             "owners": _listed(owners),
@@ -112,6 +116,7 @@ class QueueCalls:
             "repeat": repeat,
             "hold_s": hold_s,
             "order_by": order_by,
+            "notify_once": notify_once,
         }
         for field, value in settings.items():
             if isinstance(value, float) and not math.isfinite(value):  # null in JSON

@@ -11,7 +11,7 @@ from pubsub_cluster.protocol.queues import QueueSettings, read_settings
 
 def keyed_settings(others: Collection[str], **given: Any) -> QueueSettings | None:
     """Return None for a stream without a key; raises `CallerError`. `others` names its further options."""
-    for name in sorted({"hold_s", "digest_s", "digest_at", "webhook"}.intersection(others)):
+    for name in sorted({"hold_s", "notify_once", "digest_s", "digest_at", "webhook"}.intersection(others)):
         raise CallerError(f"a stream has no `{name}`", remedy="Use a cluster's queue for it.")
     settings = read_settings(given)
     if settings.key is not None:

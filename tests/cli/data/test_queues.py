@@ -155,6 +155,11 @@ def command(cluster):
     return run
 
 
+def test_notify_once_is_set_and_shown(client, queue):
+    queue("put", "q", "--key", "n", "--notify-once")
+    assert client.queue_get("q")["notify_once"] and "once for each key" in queue("show", "q").stdout
+
+
 def test_open_alarms_are_listed(client, queue):
     queue("put", "q", "--key", "n", "--hold", "0", "--order-by", "v", "--notify-cleared")
     assert "No alarm is open" in queue("active", "q").stderr

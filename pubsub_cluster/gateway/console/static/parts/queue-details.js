@@ -186,7 +186,7 @@ function factsOf(queue) {
     "Ordered by":
       queue.order_by &&
       `${queue.order_by} (${integer(queue.late)} late, ${integer(queue.without_order)} without it)`,
-    Notifies: queue.notify_cleared && "When matched and when cleared",
+    Notifies: queue.notify_once ? "Once for a key" : queue.notify_cleared && "When matched and when cleared",
     Filtered:
       (queue.key || queue.cooldown_s > 0) &&
       ["suppressed", "withdrawn", "without_key", "not_remembered"]

@@ -16,7 +16,11 @@ const PLAIN = {
   backlog_max: ["Largest backlog", { type: "number", placeholder: "10,000,000" }],
 };
 const WHEN_FULL = { "": "Default", refuse: "Refuse publications", drop_oldest: "Drop the oldest" };
-const SWITCHES = { notify_cleared: "Notify when cleared", repeat: "Repeat after each cooldown" };
+const SWITCHES = {
+  notify_once: "Notify once",
+  notify_cleared: "Notify when cleared",
+  repeat: "Repeat after each cooldown",
+};
 const INCLUDED = { metadata: "Include metadata", expr: "Include expressions" };
 
 /** Only for `hold_s` does 0 differ from no value. */
