@@ -88,6 +88,16 @@ def test_a_search_is_edited_as_typed_and_keeps_its_settings_and_filter(http):
     assert http.get("/v1/subscriptions/one").json()["expr"] == rule("gas")
 
 
+def test_an_area_is_drawn_instead_of_listed(http):
+    area = {"type": "Polygon", "coordinates": [[[0, -1], [4, -1], [0, 1]]]}
+    rule = {"attr": "at", "op": "inside", "area": area}
+    load(http, a={"expr": rule}, b={"expr": {"and": [{"dialect": "search", "filter": "loft"}, rule]}})
+    plain, search = http.get("/console/search").json()["items"]
+    preview = http.post("/console/preview", json=http.get("/console/draft?id=b").json()).json()
+    assert plain["text"] == search["filter"] == "at INSIDE area"
+    assert plain["outlines"] == search["outlines"] == preview["outlines"] == [["M0 75 100 75 0 25 0 75Z"]]
+
+
 def test_an_owner_limits_the_list_and_the_misses(http, served):
     load(http, **{id: {"expr": f"x = '{id}!'", "owner": id[:-1]} for id in ("ann1", "ann2", "anna1")})
     for query, ids in ("", ["ann1", "ann2"]), ("2!", ["ann2"]), ("anna1", []):

@@ -50,6 +50,15 @@ def test_match_reads_only_named_columns_and_reports_its_rejects(spark: SparkSess
     assert found == [(1, "late"), (1, "near"), (1, "sum"), (2, "near"), (2, "sum")]
 
 
+def test_an_area_matches_the_points_of_a_struct_column(spark: SparkSession) -> None:
+    area = {"type": "Polygon", "coordinates": [[[0, 0], [4, 0], [0, 2]]]}
+    write_folder(Path("areas"), [{"id": "in", "expr": {"attr": "place", "op": "inside", "area": area}}])
+    events = spark.sql(
+        "SELECT id event_id, named_struct('coordinates', array(id * 1D, 1D)) place FROM range(5)"
+    )
+    assert pairs(events.coalesce(1).transform(match, "areas", ids=True)) == [(0, "in"), (1, "in"), (2, "in")]
+
+
 def test_an_unnamed_csv_column_rejects_nothing(spark: SparkSession) -> None:
     Path("a.csv").write_text(
         f"event_id,delay,note\n1,75,{'x' * (DEFAULT_LIMITS.string_size_bytes_max + 1)}\n"

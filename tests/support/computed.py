@@ -9,6 +9,10 @@ ODD_TEXTS = [" 2 ", "+3", "007", "2x", "1e999", "9223372036854775808", ".5", "-"
 PATTERNS = ["x", "x y", "CAFÉ", "京", "x*", "?y", "*y*z", "é*", "a\\"]
 REGEXES = [r"x.y", r"^x\b", r"\d", r"(caf|x).*s?$", r"^-?\d+\.|京", r"(?i)X Y$"]
 COMPARISONS = ["=", "!=", "<", "<=", ">", ">="]
+PLACES = [
+    "WITHIN 200 km OF (1, 2)",
+    """INSIDE '{"type": "Polygon", "coordinates": [[[-1, 0], [7, 0], [0, 7]]]}'""",
+]
 
 
 def event(random, is_odd=False, depth=0):
@@ -68,7 +72,7 @@ def expression(random, depth=0, is_inner=False):
             f"{path()} IS {negation}{choice(['NULL', 'JSON NULL', 'PRESENT', 'OBJECT', 'TRUE'])}",
             f"{term()} {choice(COMPARISONS)} {term(1)}",
             f"NUMBER({path()}) {negation}BETWEEN 1 AND 7",
-            f"{choice([path(), f'POINT({path()}, {path()})'])} WITHIN 200 km OF (1, 2)",
+            f"{choice([path(), f'POINT({path()}, {path()})'])} {choice(PLACES)}",
             f"{path()} MATCHES {quoted(choice(REGEXES))}{case}",
             f"{choice('abc')} {choice(['=', '!='])} {choice('abc')}{case}",
             choice(

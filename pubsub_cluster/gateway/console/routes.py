@@ -173,7 +173,8 @@ async def console_preview(request: Request, caller: CurrentCaller, draft: Draft)
             more = await asyncio.to_thread(check_condition, condition_json(condition), schema, limits, rule)
             found = replace(found, warnings=(*found.warnings, *more))
         outlines = await asyncio.to_thread(outlines_of, expression, await caller.limits())
-    shown = found.to_json() | {"examples": [msgspec.json.encode(one).decode() for one in found.examples]}
+    shown = found.to_json()
+    shown["examples"] = [msgspec.json.encode(one).decode() for one in found.examples]
     if outlines:
         shown["outlines"] = outlines
         shown["conditions"] = [one | {"text": without_positions(one["text"])} for one in shown["conditions"]]

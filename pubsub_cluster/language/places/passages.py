@@ -16,7 +16,7 @@ CONTEXT, PASSAGES = 80, 3
 # Three characters before the point that are no capitals rule out most abbreviations: "U.S.", "Mrs.".
 _SENTENCE_END = re.compile(
     r"(?<=[^\sA-Z.]{3})[.!?\u0964][\"\u201d)]?\s+|[\u3002\uff01\uff1f]"
-    r"|\n[^\S\n]*+(?:\n\s*|(?=[-*\u2022]\s))"  # before an empty line or a list's item; any other may be wrapped
+    r"|\n[^\S\n]*+(?:\n\s*|(?=[-*\u2022]\s))"  # an empty line or a bullet follows; others may be wrapped
 )
 _SPACE = re.compile(r"\s+")
 
@@ -34,7 +34,7 @@ def choose_strings(strings: Sequence[Parts], count: int) -> dict[int, list[list[
         chosen.add(best)
         missing.difference_update(strings[best])
     chosen.update([at for at in range(len(strings)) if at not in chosen][: count - len(chosen)])
-    # A part that another string has too, or that this one has often, may be shown without a passage of its own.
+    # A part that another string has too, or that this one has often, may need no passage of its own.
     holder_counts = Counter(part for at in chosen for part in strings[at])
 
     def scarcest_first(parts: Parts) -> list[list[Span]]:

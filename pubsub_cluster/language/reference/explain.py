@@ -14,6 +14,7 @@ from functools import lru_cache
 from itertools import islice
 from typing import Any, Generic, TypeVar
 
+from pubsub_cluster.language.areas import corner_count
 from pubsub_cluster.language.event_tree import element_values, flattened, members_at, tree_of
 from pubsub_cluster.language.expression import (
     TEXT_OPERATORS,
@@ -22,6 +23,7 @@ from pubsub_cluster.language.expression import (
     Computed,
     Connective,
     Expression,
+    Inside,
     Not,
     Quantified,
     Spatial,
@@ -280,6 +282,8 @@ def _add_lines(node: Explained, depth: int, shown_max: int | None, lines: list[s
 def atom_line(node: Explained) -> str:
     """Return a predicate with the values that the event has for it."""
     text = format_text(node.expression)
+    if isinstance(node.expression, Inside):
+        text = f"{text.rpartition(' ')[0]} an area of {corner_count(node.expression.area):,} positions"
     if isinstance(node.expression, Quantified) and node.children:
         return f"{_short(text)}   [{_elements_line(node)}]"
     is_cut = any(len(_literal(one)) > VALUE_LENGTH_MAX for values in node.seen.values() for one in values)

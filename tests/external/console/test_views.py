@@ -140,6 +140,24 @@ def test_states_are_shown_and_validity_and_metadata_are_edited(page, visit, clie
     expect(page.get_by_role("alert")).to_contain_text("has changed")
 
 
+def test_an_area_is_drawn_and_survives_an_edit(page, visit, client, expect, screenshot):
+    rings = [[[0, 0], [4, 1], [5, 4], [2, 3], [0, 4]], [[1, 1], [2, 1], [1, 2]]]
+    area = attr("place").inside({"type": "Polygon", "coordinates": rings})
+    client.subscribe(search("loft", ["title"]) & area, id="loft", owner="ann")
+    client.subscribe(area, id="plain", owner="ann")
+    visit("Subscriptions")
+    expect(page.get_by_role("img", name="Outline of an area")).to_have_count(2)
+    page.get_by_role("button", name="loft").click()
+    expect(page.locator("form").get_by_role("img", name="Outline of an area")).to_be_visible()
+    expect(box := page.locator("form").get_by_label("Filter")).to_have_value("place INSIDE \u2039area 1\u203a")
+    screenshot("area-editor")
+    box.fill(f"NOT {box.input_value()}")
+    page.get_by_role("button", name="Save").click()
+    expect(page.locator("tbody tr").first).to_contain_text("NOT place INSIDE area")
+    matches = client.publish([{"title": "loft", "place": [at, at]} for at in (1.2, 3)], ids=True)
+    assert [matches.ids_of(0), matches.ids_of(1)] == [["loft"], ["plain"]]
+
+
 def test_a_search_is_listed_edited_and_explained_as_typed(page, visit, client, expect, screenshot):
     def rule(text):
         return search(text, ["title", "text"], "english", syntax="full")

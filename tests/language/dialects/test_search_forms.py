@@ -158,3 +158,14 @@ def test_templates_keep_the_forms_apart():
         )
         expected = normalise(rule.expression)
         assert all(reader.normalised(rule.written) == expected for _ in range(4)), rule.written
+
+
+@pytest.mark.parametrize("syntax", ["simple", "full"])
+def test_without_match_case_exact_quotes_only_turn_off_stems(syntax):
+    engine = Engine()
+    for typed in '"NATO"', '"PS5"', '"IKEA Billy"', '"Marketing"', 'ikea -"NATO"':
+        for match_case in True, False:
+            rule = search(typed, ["t"], "english", syntax=syntax, exact_quotes=True, match_case=match_case)
+            engine.subscribe(rule, id=f"{typed} {match_case}")
+    found = engine.match({"t": "Nato markets a Ps5 on an Ikea Billy"})
+    assert found == ['"NATO" False', '"PS5" False', '"IKEA Billy" False', 'ikea -"NATO" True']

@@ -157,6 +157,15 @@ def test_distance_separates_points_on_either_side_of_a_circle(centre, meters):
         assert matchers.compare(events) == (24 if factor < 1 else 0)
 
 
+def test_only_points_on_a_slanted_edge_are_left_to_exact_arithmetic():
+    rings = [[[[0, 0], [4, 0], [4, 4], [0, 4]], [[1, 1], [3, 1], [3, 3], [1, 3]]], [[[5, 0], [7, 0], [5, 2]]]]
+    matchers = Matchers([f"""POINT(y, x) INSIDE '{{"type": "MultiPolygon", "coordinates": {rings}}}'"""])
+    events = [{"x": x, "y": y} for x in range(-1, 9) for y in range(-1, 6) if (x, y) != (6, 1)]
+    assert matchers.compare(events) == 24 + 5 and matchers.checker.undecided_count == 0
+    assert matchers.compare([{"x": 6, "y": math.nextafter(1, to)} for to in (0, 1, 2)]) == 2
+    assert matchers.checker.undecided_count > 0
+
+
 def test_ordinary_checks_are_decided_by_the_kernel_alone():
     texts = [
         "ANY items (sku SUFFIX 'X' IGNORE CASE AND qty * NUMBER(price) > 5 AND tag IN ('a', 'b'))",
