@@ -1,71 +1,167 @@
-"""Saved searches for a marketplace: from a search form to a mail that has no repeats and nothing stale."""
+"""A site with saved searches: requests write to SQL tables, and one relay tells the cluster."""
 
+import json
+import math
+import sqlite3
+from collections.abc import Callable
 from typing import Any
 
-from pubsub_cluster import Client, Cluster, attr, point, search
-from pubsub_cluster.client import QueueItem
+from pubsub_cluster import Client, Cluster, Engine, attr, point, search
+
+RATES = ("instant", "daily")
+TABLES = """
+CREATE TABLE listings (id PRIMARY KEY, fields, listed, version DEFAULT 1, relayed DEFAULT 0);
+CREATE TABLE searches (user, name, form, rates, version DEFAULT 1, relayed DEFAULT 0, UNIQUE (user, name));
+CREATE TABLE leavers (user PRIMARY KEY);
+CREATE INDEX changed_listings ON listings (id) WHERE relayed < version;
+CREATE INDEX changed_searches ON searches (user) WHERE relayed < version;
+"""
+Database, Fields = sqlite3.Connection, dict[str, Any]
 
 
-def save_search(client: Client, user: str, name: str, form: dict[str, Any]) -> None:
-    """Create or replace a user's search. Blank fields restrict nothing."""
-    rule = search(
-        form.get("q", ""), fields=["title", "text"], stemmed="english", syntax="full", exact_quotes=True
-    )
-    rule &= attr("status") == "live"
+def rule_of(form: Fields) -> Any:
+    """Return the rule of a search form. Blank fields restrict nothing."""
+    options: Fields = {"stemmed": "english", "syntax": "full", "exact_quotes": True, "match_case": False}
+    rule = search(form.get("q", ""), fields=["title", "text"], **options) & (attr("status") == "live")
     if form.get("price_max"):
         rule &= attr("price") <= float(form["price_max"])
     if form.get("categories"):
         rule &= attr("category").is_in(form["categories"])
-    if form.get("km"):
-        centre = {"lat": float(form["lat"]), "lon": float(form["lon"])}
-        rule &= point("lat", "lon").within(meters=float(form["km"]) * 1000, **centre)
-    client.subscribe(rule, id=f"{user}/{name}", owner=user, metadata={"name": name}, replace=True)
+    if form.get("area"):
+        rule &= point("lat", "lon").inside(form["area"])
+    return rule
 
 
-def describe(item: QueueItem) -> str:
-    """Return a listing's entry in a mail, with the names of the user's searches that found it."""
-    searches = " and ".join(one["name"] for one in item.metadata or [])
-    return f"{item.event['id']} at {item.event['price']} ({searches})"
+# ---- Web requests. They need no cluster. A user's id has no slash, and is never used again.
 
 
-def send_mails(client: Client) -> None:
-    """Send the digests that are due. One that is not acknowledged comes again; any process may run this."""
-    while received := client.queue_receive("daily", wait_s=3):
-        for user, items in received.by_owner().items():
-            print(f"  to {user}:", ", ".join(map(describe, items)))  # or smtplib
-            client.queue_ack("daily", items)
+def save_listing(db: Database, now: float, id: Any, fields: Fields) -> None:
+    """Create or replace a listing. It counts as listed from when it first goes live."""
+    with db:
+        db.execute(
+            """INSERT INTO listings (id, fields, listed) VALUES (?, ?, ?) ON CONFLICT (id) DO UPDATE
+            SET fields = excluded.fields, listed = coalesce(listed, excluded.listed),
+                version = version + 1""",
+            (id, json.dumps(fields), now if fields["status"] == "live" else None),
+        )
 
 
-def listing(id: str, price: int, **changes: str) -> dict[str, Any]:
-    """Return a listing, as the site publishes it whenever it is saved."""
-    words = {"title": "Road racing bikes for sale", "text": "Light carbon frame."}
-    facts = {"category": "bikes", "status": "live", "lat": 52.52, "lon": 13.40}
-    return {"id": id, "price": price, **words, **facts, **changes}
+def save_search(db: Database, now: float, user: str, name: str, form: Fields) -> list[str]:
+    """Create or edit a search, and return the warnings to show. An invalid form raises."""
+    warnings = Engine().subscribe(rule_of(form), id=f"{user}/{name}").warnings
+    rate = "instant" if form.get("instant") else "daily"
+    with db:
+        [(stored,)] = db.execute(
+            """INSERT INTO searches (user, name, form, rates) VALUES (?, ?, ?, ?) ON CONFLICT (user, name)
+            DO UPDATE SET form = excluded.form, version = version + 1 RETURNING rates""",
+            (user, name, json.dumps(form), json.dumps([(now, rate)])),
+        )
+        if json.loads(stored)[-1][1] != rate:
+            rates = json.dumps([*json.loads(stored), (now + 60, rate)])  # no such listing is relayed yet
+            db.execute("UPDATE searches SET rates = ? WHERE user = ? AND name = ?", (rates, user, name))
+    return [one.message for one in warnings]
+
+
+def leave(db: Database, user: str) -> None:
+    """Close an account."""
+    with db:
+        db.execute("DELETE FROM searches WHERE user = ?", (user,))
+        db.execute("INSERT INTO leavers VALUES (?) ON CONFLICT DO NOTHING", (user,))
+
+
+# ---- The relay and the mailer. After an error or a crash, run them again.
+
+
+def create_queues(client: Client, **daily: Any) -> None:
+    """`daily` says when a digest is due."""
+    once: Fields = {"key": "id", "notify_once": True, "order_by": "version", "key_ttl_s": 365 * 86_400}
+    client.queue_put("instant", owner_prefix="instant/", **once)
+    client.queue_put("daily", owner_prefix="daily/", **once, **daily)
+
+
+def relay(db: Database, client: Client) -> None:
+    """Pass on all that has changed. A search arrives before the listings that were saved after it."""
+    while True:
+        changed = "SELECT id, fields, listed, version FROM listings WHERE relayed < version LIMIT 1000"
+        events = [
+            json.loads(fields) | {"id": id, "listed": listed, "version": version}
+            for id, fields, listed, version in db.execute(changed)
+        ]
+        relay_users(db, client)
+        if not events:
+            return
+        client.publish(events)
+        with db:
+            db.executemany("UPDATE listings SET relayed = :version WHERE id = :id", events)
+
+
+def relay_users(db: Database, client: Client) -> None:
+    """Subscribe the changed searches, and erase the leavers."""
+    changed = "SELECT user, name, form, rates, version FROM searches WHERE relayed < version"
+    for user, name, form, rates, version in db.execute(changed).fetchall():
+        subscribe(client, user, name, json.loads(form), json.loads(rates))
+        with db:
+            db.execute("UPDATE searches SET relayed = ? WHERE user = ? AND name = ?", (version, user, name))
+    for (user,) in db.execute("SELECT user FROM leavers").fetchall():
+        for rate in RATES:
+            client.erase_owner(f"{rate}/{user}")
+        with db:
+            db.execute("DELETE FROM leavers WHERE user = ?", (user,))
+
+
+def subscribe(client: Client, user: str, name: str, form: Fields, rates: list[tuple[float, str]]) -> None:
+    """Each rate keeps the listings of its time, so a change of rate neither loses nor repeats a mail."""
+    ends, is_on = [since for since, _ in rates[1:]] + [math.inf], not form.get("paused")
+    for n, (since, rate) in enumerate(rates):
+        rule = rule_of(form) & attr("listed").between(since, ends[n], hi_open=True)
+        client.subscribe(rule, id=f"{user}/{name}/{n}", owner=f"{rate}/{user}", enabled=is_on, replace=True)
+
+
+def send_mails(
+    client: Client, rate: str, send: Callable[[str, str, list[Any]], None], wait_s: float = 0
+) -> None:
+    """Send what is due. A mail that is not acknowledged comes again."""
+    while received := client.queue_receive(rate, wait_s=wait_s):
+        for owner, items in received.by_owner().items():
+            send(rate, owner.removeprefix(f"{rate}/"), [item.event for item in items])
+            client.queue_ack(rate, items)
 
 
 def main() -> None:
     """Play two days."""
-    with Cluster() as cluster, cluster.client() as client:
-        # A real site has digest_at="08:00" and time_zone="Europe/Berlin" in place of digest_s.
-        client.queue_put("daily", key="id", digest_s=2, include=["metadata"])
-        form = {"q": 'road bike -kids "carbon frame"', "price_max": "900", "categories": ["bikes", "parts"]}
-        save_search(client, "ann", "bike", form | {"km": "25", "lat": "52.5", "lon": "13.4"})
-        save_search(client, "ann", "bargain", {"q": "racing", "price_max": "860"})
-        save_search(client, "max", "child", {"q": "kids bike"})
-        save_search(client, "bob", "odd", {"q": 'bike - ... " OR TRUE', "price_max": "1"})  # only text
-        save_search(client, "eva", "bike", {"q": "bike"})
 
+    def offer(now: float, id: str, price: int, **changes: Any) -> None:
+        bike = {"title": "Road racing bikes", "price": price, "status": "live", "lat": 52.52, "lon": 13.40}
+        save_listing(db, now, id, bike | changes)
+        relay(db, client)  # a real site runs this every second, in one process
+
+    def send(rate: str, user: str, listings: list[Fields]) -> None:  # or smtplib
+        print(f"  {rate} to {user}:", ", ".join(f"{one['id']} at {one['price']}" for one in listings))
+
+    db = sqlite3.connect(":memory:")
+    db.executescript(TABLES)
+    area = {"type": "Polygon", "coordinates": [[[13.3, 52.5], [13.5, 52.5], [13.4, 52.6]]]}
+    form = {"q": "road bike -kids", "price_max": "900", "area": area}
+    with Cluster() as cluster, cluster.client() as client:
+        create_queues(client, digest_s=1)  # a real site has digest_at="08:00", time_zone="Europe/Berlin"
         print("Day 1")
-        client.publish([listing("edited", 850), listing("reduced", 1200), listing("sold", 700)])
-        client.publish([listing("typo", 90), listing("small", 100, title="Kid's road bike")])
-        client.publish([listing("edited", 840), listing("reduced", 880), listing("typo", 9000)])
-        client.publish(listing("sold", 700, status="sold"))
-        client.erase_owner("eva")  # she closes her account
-        send_mails(client)
+        offer(0, "old", 500)
+        save_search(db, 1, "ann", "bike", form)
+        save_search(db, 1, "eva", "bike", {"q": "bike"})
+        for id, price in ("old", 490), ("edited", 850), ("reduced", 1200), ("edited", 840), ("reduced", 880):
+            offer(2, id, price)
+        offer(3, "far", 700, lon=13.7)
+        offer(3, "sold", 700)
+        leave(db, "eva")
+        offer(4, "sold", 700, status="sold")
+        send_mails(client, "daily", send, wait_s=2)
 
         print("Day 2")
-        client.publish(listing("edited", 840, text="Light carbon frame. New photos."))
-        send_mails(client)
+        save_search(db, 86_400, "ann", "bike", form | {"price_max": "950", "instant": True})
+        offer(90_000, "edited", 840, text="New photos.")
+        offer(90_000, "new", 920)
+        send_mails(client, "instant", send)
+        send_mails(client, "daily", send, wait_s=2)
 
 
 if __name__ == "__main__":

@@ -33,11 +33,11 @@ def test_subscribers_and_publisher_example_runs() -> None:
 
 
 def test_the_marketplace_sends_each_user_one_current_mail() -> None:
-    first, *mails, last = output_of(sys.executable, str(EXAMPLES / "marketplace.py")).splitlines()
-    assert (first, last) == ("Day 1", "Day 2")
-    assert sorted(mails) == [
-        "  to ann: edited at 840 (bike and bargain), reduced at 880 (bike)",
-        "  to max: small at 100 (child)",
+    assert output_of(sys.executable, str(EXAMPLES / "marketplace.py")).splitlines() == [
+        "Day 1",
+        "  daily to ann: edited at 840, reduced at 880",
+        "Day 2",
+        "  instant to ann: new at 920",
     ]
 
 

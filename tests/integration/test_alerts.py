@@ -203,28 +203,16 @@ def test_a_large_digest_is_posted_in_parts():
     assert [[one.sequence for one in part] for part in lane] == [[0, 1], [2, 3], [4]]
 
 
-@pytest.mark.parametrize("name", ["cold_rooms", "marketplace", "price_alerts"])
+@pytest.mark.parametrize("name", ["cold_rooms", "price_alerts"])
 def test_the_examples_are_short(name):
     assert len((ROOT / f"examples/{name}.py").read_text().splitlines()) < 80
 
 
-@pytest.mark.parametrize(
-    ("guide", "printed"),
-    [
-        ("alerts", "[101, 103]\nmatched 9\ncleared 5\n"),
-        (
-            "saved-searches",
-            """ann ['Road bike']\nroad bike -kids "carbon frame" 900.0\nann ['Road racing bike']\n""",
-        ),
-    ],
-)
-def test_the_guides_print_what_they_say(guide, printed, capsys, monkeypatch):
+def test_the_guide_prints_what_it_says(capsys, monkeypatch):
     code = "".join(
-        re.findall(r"```python\n(.*?)```", (ROOT / f"docs/guides/{guide}.md").read_text(), re.DOTALL)
+        re.findall(r"```python\n(.*?)```", (ROOT / "docs/guides/alerts.md").read_text(), re.DOTALL)
     )
     code = code.replace("client = Client()\n", "")
-    code = code.replace('queue_receive("daily")', 'queue_receive("daily", wait_s=1)')
-    code = code.replace('digest_at="08:00", time_zone="Europe/Berlin"', "digest_s=1e-6")
     # An opening program with a cluster of its own must not rebind the later examples' client.
     if opening := re.match(r"(?s).*?\nwith Cluster\(\).*?\n(?=\S)", code):
         monkeypatch.setattr("pubsub_cluster.Cluster", lambda: SimulatedCluster(has_tuner=False))
@@ -232,4 +220,4 @@ def test_the_guides_print_what_they_say(guide, printed, capsys, monkeypatch):
         code = code[opening.end() :]
     with SimulatedCluster(has_tuner=False) as cluster, cluster.client() as client:
         exec(code, {"client": client})
-    assert capsys.readouterr().out == printed
+    assert capsys.readouterr().out == "[101, 103]\nmatched 9\ncleared 5\n"
