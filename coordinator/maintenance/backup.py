@@ -22,7 +22,7 @@ import msgspec
 import numpy as np
 import orjson
 
-from pubsub_cluster.base.errors import LimitError, StartError, StoreError
+from pubsub_cluster.base.errors import LimitError, SegmentError, StartError, StoreError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.coordinator.maintenance import service_state
 from pubsub_cluster.coordinator.maintenance.full_backup.marker import check_not_full_backup
@@ -55,7 +55,7 @@ from pubsub_cluster.registry.snapshots import (
     SnapshotInfo,
     write_snapshot,
 )
-from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
+from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.catalogue.packed import pack_catalogue
 from pubsub_cluster.shm.catalogue.store import rows_for
 from pubsub_cluster.shm.files.backup_file import BACKUP_KIND, check_backup_path
@@ -159,10 +159,27 @@ def prepare_restore(task: MaintenanceTask) -> dict[str, Any]:
         rows = np.argsort(reader.columns.handle[: packed.counts.rows], kind="stable")
         row_version = np.array([registry.row_versions.version_of(row) for row in rows.tolist()], np.int64)
         next_handle = max(registry.next_handle, file.facts["next_handle"])
-        _copy(file, service, data_dir / RESTORE_FILE, lineage)
+        more = {"lineage": lineage, "reuses_handles": _reuses_handles(reader, packed.counts.rows, task)}
+        _copy(file, service, data_dir / RESTORE_FILE, more)
     facts = SnapshotInfo(lineage, registry.version, next_handle, schema_text)
     write_snapshot(data_dir, facts, packed, row_version, registry.details)
     return {"subscriptions": packed.counts.rows, "version": file.facts["version"], "lineage": lineage}
+
+
+def _reuses_handles(restored: CatalogueReader, row_count: int, task: MaintenanceTask) -> bool:
+    """Return whether a backup gives a present handle to another id, as that of a copied cluster may."""
+    try:
+        present = CatalogueReader.attach(task.catalogue)
+    except SegmentError:  # a restore must work whatever has happened to the present subscriptions
+        return False
+    with contextlib.closing(present):
+        handles = (
+            present.columns.handle[: CatalogueCounts(*task.counts).rows],
+            restored.columns.handle[:row_count],
+        )
+        _, here, there = np.intersect1d(*handles, return_indices=True)
+        rows = zip(here.tolist(), there.tolist(), strict=True)
+        return any(present.subscription_id(one) != restored.subscription_id(other) for one, other in rows)
 
 
 def _taken_over(file: PackedFile, schema_text: str, limits: Limits) -> tuple[CatalogueWriter, Registry]:
@@ -209,13 +226,15 @@ def _check_room(needed_bytes: int, task: MaintenanceTask) -> None:
 
 
 @fault_point("restore.copy")
-def _copy(file: PackedFile, service: service_state.ServiceState | None, path: Path, lineage: str) -> None:
+def _copy(
+    file: PackedFile, service: service_state.ServiceState | None, path: Path, facts: dict[str, Any]
+) -> None:
     with PackedWriter(path, BACKUP_KIND, mode=0o600) as copy:
         for name in group_names(file):
             copy.add(name, file.column(name))
         if service is not None:
             service_state.write_state(copy, service)
-        copy.finish({**file.facts, "lineage": lineage})
+        copy.finish(file.facts | facts)
 
 
 @fault_point("restore.exchange")
@@ -269,7 +288,8 @@ def finish_restore(
         with opened(path, BACKUP_KIND) as file:
             if file.facts.get("lineage") != lineage:  # it was never installed, and recovery removes it
                 return None
-            summary = service_state.install(service_state.state_in(file), data_dir, outbox, check_webhook)
+            state, reuses_handles = service_state.state_in(file), file.facts.get("reuses_handles", False)
+            summary = service_state.install(state, data_dir, outbox, check_webhook, reuses_handles)
             outbox.store_catalogue_mark()  # or the next start would take the new lineage for a foreign one
     except StoreError as error:
         raise StoreError(

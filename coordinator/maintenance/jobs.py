@@ -644,7 +644,7 @@ def _spawned(task: MaintenanceTask, kind: str) -> subprocess.Popen[bytes]:
     """Start a maintenance process; raises `OSError` on failure."""
     with anonymous_file("task") as file, contextlib.ExitStack() as opened:  # a pipe could block
         descriptors = {}
-        if kind in ("snapshot", "scrub", "verify"):
+        if kind in ("snapshot", "scrub", "verify", "restore"):
             # Opened here, because compactions can replace them faster than a process starts.
             for name in filter(None, (task.catalogue, task.layout)):
                 with contextlib.suppress(FileNotFoundError):  # the process reports it

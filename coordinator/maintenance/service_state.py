@@ -174,7 +174,11 @@ def _missing(state: ServiceState, existing: StoredQueues) -> list[tuple[str, Def
 
 @fault_point("restore.service")
 def install(
-    state: ServiceState | None, data_dir: Path, outbox: OutboxStore, check_webhook: Callable[[Webhook], None]
+    state: ServiceState | None,
+    data_dir: Path,
+    outbox: OutboxStore,
+    check_webhook: Callable[[Webhook], None],
+    reuses_handles: bool = False,
 ) -> dict[str, Any]:
     """Add what a starting cluster lacks, and return the part of a restore's answer that describes it.
 
@@ -182,7 +186,7 @@ def install(
     """
     warnings: list[str] = []
     added, account_count = [], 0
-    _mark_foreign_pairs(state, outbox)
+    _mark_foreign_pairs(None if reuses_handles else state, outbox)
     if state is not None:
         account_count = _install_accounts(state, data_dir, warnings)
         # An account of the same name may be someone else's, and the queue's own may have been revoked.
