@@ -227,6 +227,7 @@ def _outcome(line: Timeline, state: Codes, is_report: Mask, cleared: I8, has_end
     after, noted = _with_alarms(line, after, phase, has_ended)
     changed = (
         is_digested
+        | line.has_followed
         | (noted != NO_OFFER)
         | (after.alarm != before.alarm)
         | (after.since != before.since)

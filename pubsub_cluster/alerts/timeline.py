@@ -70,6 +70,8 @@ class Timeline:
         Its notification can no longer be updated, but may yet be tested against an edited subscription.
     is_edited : bool[alerts]
         The subscription has another expression now, whose alert in `heirs` takes over at its first offer.
+    has_followed : bool[alerts]
+        With `notify_once`, it has been given its subscription's new expression instead.
     order : int64[m]
         The offers by alert. `alert` and `has_key` are in this order.
     heads, tails : int64[offered alerts]
@@ -79,6 +81,7 @@ class Timeline:
     """
 
     before: Alerts
+    source: I8
     slots: I8
     heirs: I8
 
@@ -94,9 +97,11 @@ class Timeline:
     ) -> None:
         self.policies, self.now = policies, now
         self._group(known, keys[offers.event], offers)
+        self.has_followed = np.zeros(self.before.size, np.bool_)
         if policies.any_notifies_once:
             if (followed := self._following_edits(known)) is not None:
                 self._group(followed, keys[offers.event], offers)
+                self.has_followed = (followed.rule != known.rule)[self.source] & (self.source >= 0)
             self.before = self.before._replace(seen=policies.last_seen(self.before, self.slots))
         before = self.before
         self.was_waiting = held = policies.is_digest[self.slots] & (before.sequence > 0)

@@ -115,6 +115,51 @@ def test_a_failed_mail_counts_only_if_it_is_sent(cluster, client, told, updates,
     assert told(10) == later
 
 
+def pairs_in(items):
+    return sorted((id, one.event["price"]) for one in items for id in one.ids)
+
+
+@pytest.mark.parametrize("during_lease", [[], [900]])
+@pytest.mark.parametrize(("racing", "limit"), [(80, 100), (40, 50), (100, 100), (900, 100)])
+def test_an_event_that_races_with_a_lease_repeats_nothing(cluster, client, racing, limit, during_lease):
+    client.queue_put("q", digest_s=1, **ONCE)
+    client.subscribe_many({"id": n, "owner": "ann", "expr": f"price < {n}"} for n in (85, 101))
+    client.publish({"id": 1, "price": 90})
+    client.update("cheap", f"price < {limit}")
+    cluster.advance(2)
+    cluster.disk.is_paused = True
+    client.publish_soon({"id": 1, "price": racing})
+    cluster.advance(0.1)
+    cluster.clock.after(0.5, setattr, cluster.disk, "is_paused", False)
+    leased = client.queue_receive("q")
+    client.publish([{"id": 1, "price": price} for price in during_lease])
+    client.queue_ack("q", leased)
+    client.publish({"id": 1, "price": 10})
+    cluster.advance(2)
+    assert [id for id, _ in pairs_in([*leased, *drain(client, "q")])] == ["101", "85", "cheap"]
+
+
+def test_an_undone_edit_does_not_repeat_a_retried_mail(cluster, client):
+    client.queue_put("q", digest_s=1, **ONCE)
+    client.subscribe("price < 101", id="other", owner="ann")
+    client.publish({"id": 1, "price": 90})
+    client.update("cheap", "price < 50")
+    leased = client.queue_receive("q", wait_s=5)
+    client.publish({"id": 1, "price": 40})
+    client.update("cheap", "price < 95")
+    client.queue_nack("q", leased)
+    cluster.advance(2)
+    assert pairs_in(drain(client, "q")) == [("cheap", 40), ("other", 90)]
+
+
+def test_an_edit_is_remembered_when_the_setting_is_removed(client, told):
+    assert told(90) == [90]
+    client.update("cheap", "price < 110")
+    assert told(80) == []
+    client.queue_put("q", key="id")
+    assert told(70) == []
+
+
 def test_only_a_report_after_the_hold_counts(cluster, client, told):
     client.queue_put("q", hold_s=5, **ONCE)
     assert told(90, 200) + told(80) + told() == []
@@ -150,8 +195,11 @@ def test_combinations_without_a_meaning_are_refused(client):
     assert client.queue_get("q").items() >= (ONCE | {"repeat": False, "notify_cleared": False}).items()
 
 
-def test_alerts_of_another_catalogue_silence_nobody(cluster, client, told):
+def test_alerts_of_another_catalogue_silence_nobody(cluster, client, told, tmp_path):
+    cluster.client().backup(tmp_path / "rules")
     assert told(90) == [90]
+    cluster.client().restore(tmp_path / "rules")
+    assert told(90) == []
     cluster.stop()
     for path in cluster.data_dir.iterdir():
         if path.is_file() and not path.name.startswith("outbox"):
@@ -159,3 +207,6 @@ def test_alerts_of_another_catalogue_silence_nobody(cluster, client, told):
     cluster.start()
     client.subscribe("price < 95", id="other", owner="bob")
     assert told(90, 80) == [90]
+    assert told(70, id=2) == [70]
+    cluster.client().restore(tmp_path / "rules")  # it has this queue, and bob's handle for ann
+    assert told(70, id=2) == [70]

@@ -68,6 +68,8 @@ class Leases:
         A `replay` is in progress, so a digest would lack some of its notifications.
     unsent : set of int
         The numbers of the leases whose replies are not sent yet.
+    left_out : set of (int, int)
+        With `notify_once`, the sequences and handles that an edit has taken out of unsettled notifications.
     """
 
     def __init__(self, outbox: Outbox, queue: Queue) -> None:
@@ -77,6 +79,7 @@ class Leases:
         self._retry_success_count = 0  # since the last failure
         self._leases: dict[int, Lease] = {}
         self.unsent: set[int] = set()
+        self.left_out: set[tuple[int, int]] = set()
         # Updates that were stored as their predecessors were leased, each with that one. They wait behind it.
         self._updates: dict[int, int] = {}
         self._deadlines: list[tuple[float, int]] = []
@@ -362,12 +365,22 @@ class Leases:
         )
 
     def withdraw(self, sequence: int) -> bool:
-        """Settle a notification that is out of date, if `can_withdraw`."""
-        return self.can_withdraw(sequence) and bool(self._outbox.settle(self.queue, [sequence]))
+        """Settle a notification that is out of date, if `can_withdraw` or its lease waits for this."""
+        is_in_reach = self.can_withdraw(sequence) or (
+            self.awaits_decisions and self._is_in(self.unsent, sequence)
+        )
+        return is_in_reach and bool(self._outbox.settle(self.queue, [sequence]))
 
     def can_update(self, sequence: int) -> bool:
         """Return whether a notification is waiting, and no consumer has it."""
-        return self.can_withdraw(sequence) or self._is_in(self.unsent, sequence)
+        return self.can_withdraw(sequence) or (
+            not self.awaits_decisions and self._is_in(self.unsent, sequence)
+        )
+
+    @property
+    def awaits_decisions(self) -> bool:
+        """Whether a lease waits for earlier withdrawals: with `notify_once`, they count as unsent."""
+        return self.queue.defined.settings.notify_once
 
     def _is_in(self, numbers: Iterable[int], sequence: int) -> bool:
         return any(sequence in lease.owners for lease in filter(None, map(self._leases.get, numbers)))

@@ -50,6 +50,10 @@ class Gathering:
     def read(self, cache: ChunkCache, retest: Retest | None) -> Steps[None]:
         """Read the notifications; raises `StoreError`."""
         queue, wanted = self._leases.queue, self._wanted
+        if wanted and self._is_retested and self._leases.awaits_decisions:
+            assert retest is not None
+            yield from retest.await_decisions(queue.tenant)
+            wanted = list(filter(queue.deliverable, wanted))
         while wanted:
             # After a pause they are looked up again, because their records may have been merged.
             runs = list(islice(queue.shares.runs(wanted), STEP_CHUNKS))
@@ -64,7 +68,7 @@ class Gathering:
             yield from cache.fetch(*first, others)
         if self._is_retested and queue.is_keyed_digest:
             assert retest is not None
-            stale = yield from retest.run(queue, self._decoded(), self.sequences)
+            stale = yield from retest.run(self._leases, self._decoded(), self.sequences)
             if stale:
                 self._leases.keep_updates(stale)
                 yield from self._drop_stale()

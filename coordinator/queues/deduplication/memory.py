@@ -44,7 +44,7 @@ from pubsub_cluster.coordinator.queues.deduplication.table import AlertTable
 from pubsub_cluster.coordinator.queues.routing.intake import Matched, QueueIntake, Reports
 from pubsub_cluster.coordinator.queues.store.state.jobs import Update, Withdrawal
 from pubsub_cluster.coordinator.queues.store.state.reading import Restored
-from pubsub_cluster.coordinator.steps import Steps
+from pubsub_cluster.coordinator.steps import Condition, Steps
 from pubsub_cluster.registry.clock import AHEAD_US_MAX, Clock
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
@@ -295,6 +295,11 @@ class Memory:
         self._staged[record] = change, self.origins.stage(change.update)
         self._count_staged(change, 1)
 
+    def staged_have_ended(self) -> Condition:
+        """Return the condition that the changes staged so far are committed, or have failed."""
+        last = next(reversed(self._staged), 0)
+        return lambda: last not in self._staged
+
     def _count_staged(self, change: Change, sign: int) -> None:
         if change.room is not None and change.room.growth_bytes:
             self._staged_pending_bytes[change.room.tenant] += sign * change.room.growth_bytes
@@ -390,8 +395,7 @@ class Memory:
 
         It must run in the tenant's delivery line.
         """
-        last = next(reversed(self._staged), 0)
-        yield lambda: last not in self._staged
+        yield self.staged_have_ended()
         stale = StaleAlerts(queue.number, sequences, handles)
         for source in self.policies.sources.get(queue.tenant, ()):
             if queue.number in source.queues:

@@ -10,7 +10,9 @@ from msgspec.structs import replace
 
 from pubsub_cluster.base.arrays import U4, U8
 from pubsub_cluster.base.limits import INT64_MAX
+from pubsub_cluster.coordinator.queues.backlog.leases import Leases
 from pubsub_cluster.coordinator.queues.backlog.queues import Queue
+from pubsub_cluster.coordinator.queues.backlog.shares import SETTLED
 from pubsub_cluster.coordinator.queues.deduplication.memory import Memory
 from pubsub_cluster.coordinator.queues.routing.intake import Matched
 from pubsub_cluster.coordinator.runner import Line, Runner
@@ -58,11 +60,25 @@ class Retest:
     def __init__(self, rules: Rules, memory: Memory, runner: Runner) -> None:
         self._rules, self._memory, self._runner = rules, memory, runner
 
-    def run(self, queue: Queue, blocks: Sequence[Block], sequences: Sequence[int]) -> Steps[set[int]]:
+    def await_decisions(self, tenant: str) -> Steps[None]:
+        """Wait until what has been decided so far has changed the digests, or has failed."""
+
+        def reach(done: Callable[[None], None]) -> Steps[None]:
+            yield from ()
+            done(None)
+
+        if (line := Line("delivery", tenant)) in self._runner:
+            yield from awaited(lambda done: self._runner.start(line, reach(done), 0, done))
+        if not (have_ended := self._memory.staged_have_ended())():
+            yield have_ended
+
+    def run(self, leases: Leases, blocks: Sequence[Block], sequences: Sequence[int]) -> Steps[set[int]]:
         """Replace rows of the blocks, given each row's sequence.
 
         A row may be left without subscriptions. Return the sequences of those that have changed.
         """
+        queue = leases.queue
+        leases.left_out = {one for one in leases.left_out if queue.state(one[0]) != SETTLED}
         # A digest has many matches of few subscriptions, which have mostly not changed.
         named = {(row.handles, row.ids) for block in blocks for row in block.rows}
         if not (yield from self._rules.any_changed(queue.tenant, named, {block.version for block in blocks})):
@@ -80,11 +96,16 @@ class Retest:
                         StoredMatch(name, handle, *rest)
                         for name, handle in zip(row.ids, row.handles, strict=True)
                     ]
-        if not (stale := (yield from self._rules.stale(queue.tenant, matches))):
+        stale = yield from self._rules.stale(queue.tenant, matches)
+        if leases.left_out:  # their alerts are gone, so a further edit must not bring them back for a retry
+            stale += [one for one in matches if (one.sequence, one.handle) in leases.left_out]
+        if not stale:
             return set()
         line = Line("delivery", queue.tenant)
         yield from awaited(lambda done: self._runner.start(line, self._forget(queue, stale, done), 0, done))
         left_out, numbers = {(one.sequence, one.handle) for one in stale}, iter(sequences)
+        if defined.settings.notify_once:
+            leases.left_out |= left_out
         for block, must_pause in in_steps(blocks):
             if must_pause:
                 yield None
