@@ -12,6 +12,8 @@ from fractions import Fraction
 from itertools import chain, pairwise
 from typing import NamedTuple, TypeAlias
 
+from pubsub_cluster.base.deadline import CHECK_STEP, check_deadline
+
 AREA_MARK = b"\xff"
 """No UTF-8 has this byte, so it tells an area from a string."""
 
@@ -20,6 +22,7 @@ Position: TypeAlias = tuple[float, float]
 Polygon: TypeAlias = list[list[Position]]
 """Closed rings: the outline, then the holes."""
 
+_ROUNDING_MAX = 1e-9  # of products below 360 * 180
 _HEADER, _POSITION = struct.Struct("<6d"), struct.Struct("<2d")
 HEADER_SIZE_BYTES, POSITION_SIZE_BYTES = _HEADER.size, _POSITION.size
 
@@ -89,7 +92,10 @@ def _covers(polygon: Polygon, x: float, y: float) -> bool:
             continue
         is_east = x < min(x1, x2)
         if not is_east:
-            side = _exact(x1, x) * _exact(y2, y) - _exact(x2, x) * _exact(y1, y)
+            side: float | Fraction = (x1 - x) * (y2 - y) - (x2 - x) * (y1 - y)
+            if abs(side) < _ROUNDING_MAX:
+                check_deadline(CHECK_STEP)
+                side = _exact(x1, x) * _exact(y2, y) - _exact(x2, x) * _exact(y1, y)
             if side == 0:
                 return True
             is_east = (side > 0) == (y2 > y1)

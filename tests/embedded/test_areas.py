@@ -151,6 +151,9 @@ def test_positions_count_towards_the_limit_on_nodes():
     [
         (polygon([[0, 0], [2, 2], [2, 0], [0, 2]]), "crosses itself"),
         (polygon(CORNERS, [[1, 1], [5, 1], [1, 2]]), "crosses itself"),
+        (polygon([[0, 0], [1, 1], [2, 2], [2, 0], [1, 1], [0, 2]]), "crosses itself"),
+        (polygon(CORNERS * 2), "crosses itself"),
+        (polygon(sorted(CORNERS * 2)), None),
         (polygon([[170, 0], [-170, 0], [175, 9]]), "180th meridian"),
         (polygon([[-180, -90], [180, -90], [180, 0], [-180, 0]]), None),
         ({"type": "MultiPolygon", "coordinates": [[CORNERS], [[[1, 1], [5, 1], [1, 2]]]]}, None),

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Iterator
+from itertools import chain, islice, pairwise
 
 import numpy as np
 
 from pubsub_cluster.base.arrays import F8, I8, expand_slices
-from pubsub_cluster.language.areas import POSITION_SIZE_BYTES, rings_of
+from pubsub_cluster.language.areas import POSITION_SIZE_BYTES, Position, polygons_of, rings_of
 from pubsub_cluster.language.lint.findings import AREA_CODE, POINT_CODE, Finding, cited
 
-PAIRS_PER_EDGE, PAIRS_MIN = 16, 4_096
+PAIRS_PER_EDGE, PAIRS_MIN = 6, 4_096
 """Bounds the search for a crossing, which runs in the coordinator's loop. Only a scribble needs more."""
 _NOT_POINTS = frozenset(
     {"MultiPoint", "LineString", "MultiLineString", "Polygon", "MultiPolygon", "GeometryCollection"}
@@ -34,12 +36,21 @@ def area_findings(area: bytes) -> Iterator[Finding]:
             )
     polygon = np.array([not one.is_hole for one in headers]).cumsum()
     polygon = polygon.repeat([int(one.position_count) - 1 for one in headers])
-    for at in _crossed_edges(x, y, polygon)[:1]:
+    crossed = [(x.item(0, at), y.item(0, at)) for at in _crossed_edges(x, y, polygon)[:1]]
+    for position in crossed or islice(_revisited(area), 1):
         yield Finding(
             AREA_CODE,
-            f"the outline crosses itself after the position [{x[0, at]}, {y[0, at]}]. What it encloses twice "
+            f"the outline crosses itself at or after the position {list(position)}. What it encloses twice "
             "is outside.",
         )
+
+
+def _revisited(area: bytes) -> Iterator[Position]:
+    """Yield the corners that a ring comes back to, as when a drawing tool snaps to them."""
+    for ring in chain.from_iterable(polygons_of(area)):
+        if len(set(ring)) < len(ring) - 1:
+            counts = Counter(end for start, end in pairwise(ring) if start != end)
+            yield from (position for position, count in counts.items() if count > 1)
 
 
 def _crossed_edges(x: F8, y: F8, polygon: I8) -> I8:
