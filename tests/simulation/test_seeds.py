@@ -25,14 +25,14 @@ SITUATIONS = (
 )  # fmt: skip
 # Each with the seed to try first. Any change of the coordinator may move it, which only costs time.
 NOTICED = {
-    "hold-in-milliseconds": 5,
-    "delay-ignored": 40,
+    "hold-in-milliseconds": 0,
+    "delay-ignored": 27,
     "expired-keys-kept": 0,
-    "no-final-checkpoint": 16,
-    "failed-checkpoint-forgotten": 5,
-    "newest-kept-after-failure": 25,
-    "kept-event-deleted": 5,
-    "once-ended-by-edit": 0,
+    "no-final-checkpoint": 5,
+    "failed-checkpoint-forgotten": 18,
+    "newest-kept-after-failure": 160,
+    "kept-event-deleted": 3,
+    "once-ended-by-edit": 4,
 }
 
 
