@@ -1,12 +1,13 @@
 """A site with saved searches: requests write to SQL tables, and one relay tells the cluster."""
 
 import json
+import logging
 import math
 import sqlite3
 from collections.abc import Callable
 from typing import Any
 
-from pubsub_cluster import Client, Cluster, Engine, attr, point, search
+from pubsub_cluster import CallerError, Client, Cluster, Engine, attr, point, search
 
 RATES = ("instant", "daily")
 TABLES = """
@@ -23,7 +24,7 @@ def rule_of(form: Fields) -> Any:
     """Return the rule of a search form. Blank fields restrict nothing."""
     options: Fields = {"stemmed": "english", "syntax": "full", "exact_quotes": True, "match_case": False}
     rule = search(form.get("q", ""), fields=["title", "text"], **options) & (attr("status") == "live")
-    if form.get("price_max"):
+    if form.get("price_max") not in (None, ""):
         rule &= attr("price") <= float(form["price_max"])
     if form.get("categories"):
         rule &= attr("category").is_in(form["categories"])
@@ -42,13 +43,13 @@ def save_listing(db: Database, now: float, id: Any, fields: Fields) -> None:
             """INSERT INTO listings (id, fields, listed) VALUES (?, ?, ?) ON CONFLICT (id) DO UPDATE
             SET fields = excluded.fields, listed = coalesce(listed, excluded.listed),
                 version = version + 1""",
-            (id, json.dumps(fields), now if fields["status"] == "live" else None),
+            (id, json.dumps(fields, allow_nan=False), now if fields["status"] == "live" else None),
         )
 
 
 def save_search(db: Database, now: float, user: str, name: str, form: Fields) -> list[str]:
     """Create or edit a search, and return the warnings to show. An invalid form raises."""
-    warnings = Engine().subscribe(rule_of(form), id=f"{user}/{name}").warnings
+    warnings = Engine().subscribe(rule_of(form)).warnings
     rate = "instant" if form.get("instant") else "daily"
     with db:
         [(stored,)] = db.execute(
@@ -99,7 +100,11 @@ def relay_users(db: Database, client: Client) -> None:
     """Subscribe the changed searches, and erase the leavers."""
     changed = "SELECT user, name, form, rates, version FROM searches WHERE relayed < version"
     for user, name, form, rates, version in db.execute(changed).fetchall():
-        subscribe(client, user, name, json.loads(form), json.loads(rates))
+        try:
+            subscribe(client, user, name, json.loads(form), json.loads(rates))
+        except CallerError as error:  # such as a quota. It is tried again, and must not hold up the others
+            logging.error("The search %r of %r is refused: %s", name, user, error)
+            continue
         with db:
             db.execute("UPDATE searches SET relayed = ? WHERE user = ? AND name = ?", (version, user, name))
     for (user,) in db.execute("SELECT user FROM leavers").fetchall():

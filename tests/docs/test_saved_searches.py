@@ -42,7 +42,7 @@ def test_the_guide_mails_new_listings_once_across_a_change_of_rate(db, capsys, m
     opening, *steps = blocks_of("saved-searches")
     monkeypatch.setattr("pubsub_cluster.Cluster", lambda: SimulatedCluster(has_tuner=False))
     exec(opening, {})
-    db.row_factory, saved = sqlite3.Row, 1_800_000_000
+    db.row_factory, saved = sqlite3.Row, 1_750_000_000
     db.execute("CREATE TABLE listings (id, title, status, price, listed, version, relayed)")
     with SimulatedCluster(has_tuner=False) as cluster, cluster.client() as client:
         exec("".join(steps), guide := {"client": client, "db": db})
@@ -174,11 +174,22 @@ def test_the_site_equals_a_table_of_told_pairs_with_edits_outages_and_leavers(db
     assert count > 20
 
 
-def test_a_form_that_would_stop_the_relay_is_not_saved(db):
+def test_an_invalid_form_is_not_saved(db):
     db.executescript(site.TABLES)
     with pytest.raises(ExpressionError, match="too few distinct"):
         site.save_search(db, 0, "ann", "s", {"area": {"type": "Polygon", "coordinates": [[[0, 0], [1, 1]]]}})
     assert not db.execute("SELECT * FROM searches").fetchall()
+
+
+def test_a_refused_search_holds_up_nobody_else(db, caplog):
+    both = ToldPairs(db)
+    site.save_search(db, 0, "ann", "x" * 2_000, {})
+    both.save_search(0, "bob", "c", 0, "instant")
+    for price in 0, 1:
+        both.save_listing(1, price, category="c", price=price, status="live")
+    with SimulatedCluster(has_tuner=False) as cluster, cluster.client() as client:
+        site.create_queues(client, digest_s=1)
+        assert both.relay(client) == 1 and "is refused" in caplog.text
 
 
 @pytest.mark.slow
