@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import re
+from typing import Any
 
 from pubsub_cluster.language.dialects import filters_in
 from pubsub_cluster.language.dialects.search_box import read_search
 from pubsub_cluster.language.lint.findings import CLEAR_CODE, Finding
 from pubsub_cluster.language.lint.rules import span_of
-from pubsub_cluster.language.predicate import NormalForm
+from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.language.subscription import decoded
 
 COMPARISONS_MAX = 400  # of literals, for one subscription
+MEMBERS_MAX = 1_000  # of a list that is compared
 IMPLIES_RULE = Finding(
     CLEAR_CODE,
     "every event that satisfies it also matches the rule, so a match never ends. Check its direction.",
@@ -34,7 +36,7 @@ def is_read_as_words(condition: bytes) -> bool:
 
 
 def implies(condition: NormalForm, rule: NormalForm) -> bool:
-    """Return whether equal predicates and nested ranges show that all events of one satisfy the other."""
+    """Return whether equal predicates, ranges and lists show that all events of one satisfy the other."""
     given, wanted = condition.clauses or (), rule.clauses or ()
     if not given or sum(map(len, given)) * sum(map(len, wanted)) > COMPARISONS_MAX:
         return False
@@ -45,14 +47,34 @@ def implies(condition: NormalForm, rule: NormalForm) -> bool:
             return False
         if inner == outer:
             return True
-        narrow, wide = (
-            span_of(one, EMPTY_SCHEMA) for one in ((outer, inner) if first & 1 else (inner, outer))
-        )
-        return bool(
-            narrow and wide and narrow[0] == wide[0] and wide[1] <= narrow[1] and narrow[2] <= wide[2]
-        )
+        return _is_narrower(outer, inner) if first & 1 else _is_narrower(inner, outer)
 
     return all(
         any(all(any(follows(one, other) for one in clause) for other in needed) for needed in wanted)
         for clause in given
     )
+
+
+def _is_narrower(inner: Predicate, outer: Predicate) -> bool:
+    if inner.attribute != outer.attribute or max(len(inner.constants), len(outer.constants)) > MEMBERS_MAX:
+        return False
+    if inner.kind is PredicateKind.SET:
+        return _allows(outer, set(inner.constants))
+    if inner.kind is PredicateKind.RANGE and inner.lo is not None and inner.lo == inner.hi:
+        return _allows(outer, {(inner.value_kind, inner.lo)})
+    if inner.kind is outer.kind is PredicateKind.EXCEPT:
+        return inner.value_kind is outer.value_kind and set(inner.constants).issuperset(outer.constants)
+    narrow, wide = span_of(inner, EMPTY_SCHEMA), span_of(outer, EMPTY_SCHEMA)
+    return bool(narrow and wide and narrow[0] == wide[0] and wide[1] <= narrow[1] and narrow[2] <= wide[2])
+
+
+def _allows(predicate: Predicate, members: set[tuple[ValueKind | None, Any]]) -> bool:
+    if predicate.kind is PredicateKind.SET:
+        return members.issubset(predicate.constants)
+    kinds, values = zip(*members, strict=True)
+    if set(kinds) != {predicate.value_kind}:
+        return False
+    if predicate.kind is PredicateKind.EXCEPT:
+        return members.isdisjoint(predicate.constants)
+    span = span_of(predicate, EMPTY_SCHEMA)
+    return span is not None and span[1] <= (min(values), False) and (max(values), True) <= span[2]
