@@ -169,7 +169,14 @@ class Components:
         self.matched = MatchCounters(lambda: self.registry.next_handle)
         self._open_queues(outbox, clock, is_log_new=not (had_log and self.store.end.version))
         self.batches = BatchService(
-            config, resources.slab, self.delivery, self.durable, self.groups, clock, self.clear_when
+            config,
+            resources.slab,
+            self.delivery,
+            self.durable,
+            self.groups,
+            clock,
+            self.clear_when,
+            lambda: self.registry.schema,
         )
         self.announcer = IndexAnnouncer(resources, self.registry, self.scheduler, clock)
         self.reader_reports = ReaderReports(resources, self.backend, self.tuner, clock)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any
 
@@ -35,6 +35,7 @@ from pubsub_cluster.coordinator.queues.routing.intake import Matched, Member
 from pubsub_cluster.coordinator.queues.service import DurableService
 from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
+from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.batch import events_as_json
 from pubsub_cluster.protocol.batch.payload import Payload
 from pubsub_cluster.protocol.messages import REPLY_FRAME_SIZE_BYTES_MAX, Answer
@@ -86,7 +87,9 @@ class BatchService:
         groups: GroupManager,
         clock: Clock,
         clear_when: ClearWhenService,
+        schema_now: Callable[[], Schema],
     ) -> None:
+        self._schema_now = schema_now
         self._config = config
         self._slab = slab
         self._delivery, self._durable = delivery, durable
@@ -261,6 +264,7 @@ class BatchService:
             Endings(conditions),
             members if len(members) > 1 else (),
             keys.positions,
+            self._schema_now(),
         )
 
 

@@ -10,14 +10,16 @@ Scales and ranks are stored, so their meaning must not change.
 from __future__ import annotations
 
 import math
-from datetime import UTC, datetime
+from datetime import UTC, datetime, tzinfo
 from typing import Any, NamedTuple
 
 import numpy as np
 
+from pubsub_cluster.alerts.attributes import name_of, path_of
 from pubsub_cluster.alerts.columns import Mask
 from pubsub_cluster.base.arrays import I8, U8
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
+from pubsub_cluster.language.schema import Attribute, Schema
 from pubsub_cluster.language.timestamps import datetime_us, local_timestamp_us
 
 AHEAD_S_MAX = 300  # a sender's clock may be so fast
@@ -38,8 +40,18 @@ class Positions(NamedTuple):
     rank: I8
 
 
-def positions_of(values: list[Any], now_us: int) -> Positions:
-    """Read numbers, digits and times. A time without an offset is in UTC."""
+def zone_of(attribute: str, schema: Schema) -> tzinfo:
+    """Return the zone in which rules read an attribute's times without an offset."""
+    declared = _declared(attribute, schema)
+    return UTC if declared is None else declared.time_zone
+
+
+def _declared(attribute: str, schema: Schema) -> Attribute | None:
+    return schema.get(attribute) or schema.get(name_of(path_of(attribute)))
+
+
+def positions_of(values: list[Any], now_us: int, zone: tzinfo = UTC) -> Positions:
+    """Read numbers, digits and times. A time without an offset is in `zone`."""
     if set(map(type, values)) == {int} and min(values) >= INT64_MIN and max(values) <= INT64_MAX:
         integers = np.array(values, np.int64)
         return _of_numbers(integers.astype(np.float64), integers, now_us)
@@ -52,7 +64,7 @@ def positions_of(values: list[Any], now_us: int) -> Positions:
                 numbers[at] = value
         elif (
             type(value) in (str, datetime)
-            and (time_us := _time_us(value)) is not None
+            and (time_us := _time_us(value, zone)) is not None
             and time_us <= latest_us
         ):
             times[at] = time_us
@@ -68,16 +80,16 @@ def positions_of(values: list[Any], now_us: int) -> Positions:
     return found
 
 
-def _time_us(value: str | datetime) -> int | None:
+def _time_us(value: str | datetime, zone: tzinfo) -> int | None:
     if isinstance(value, datetime):
         return datetime_us(value)
     if value[10:11] not in ("T", " ", "") and value[8:9] not in ("T", " "):
-        return local_timestamp_us(value)  # Python would take even a digit of the hour for the separator
+        return local_timestamp_us(value, zone)  # Python would take a digit of the hour for the separator
     try:
         moment = datetime.fromisoformat(value)  # several times as fast
     except ValueError:
-        return local_timestamp_us(value)
-    return datetime_us(moment if moment.tzinfo else moment.replace(tzinfo=UTC))
+        return local_timestamp_us(value, zone)
+    return datetime_us(moment if moment.tzinfo else moment.replace(tzinfo=zone))
 
 
 def _of_numbers(floats: np.ndarray, integers: I8, now_us: int) -> Positions:

@@ -17,6 +17,7 @@ from pubsub_cluster.alerts.ordering import (
     find_late,
     find_late_across,
     times_s,
+    zone_of,
 )
 from pubsub_cluster.alerts.policies import SECONDS_MAX, seconds_of
 from pubsub_cluster.alerts.timeline import Offers
@@ -81,7 +82,8 @@ def find_lateness(
         keys = yield from matched.keys_of(order.key)
         # Before an injected clock has a time, all times would be in its future.
         present_us = time.time_ns() // 1_000 if now_us == INT64_MIN else now_us
-        scale, rank = yield from matched.positions_of(order.attribute, present_us)
+        zone = zone_of(order.attribute, matched.schema)
+        scale, rank = yield from matched.positions_of(order.attribute, present_us, zone)
         usable = ((keys != NO_KEY) & (scale != NO_SCALE)).nonzero()[0]
         counts = {"without_order": int(np.count_nonzero(keys)) - len(usable)}
         is_late, forms = np.zeros(len(keys), np.bool_), _forms_in(order, scale[usable], rank[usable])

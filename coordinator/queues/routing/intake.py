@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from datetime import tzinfo
 from itertools import accumulate, compress, pairwise
 from typing import NamedTuple
 
@@ -29,6 +30,7 @@ from pubsub_cluster.coordinator.queues.backlog.stored import StoredMember, Store
 from pubsub_cluster.coordinator.queues.routing.endings import Endings
 from pubsub_cluster.coordinator.queues.routing.routes import Routes
 from pubsub_cluster.coordinator.steps import Steps
+from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.protocol.pushes import split_text
 from pubsub_cluster.protocol.queues import Key
 from pubsub_cluster.shm.catalogue import CatalogueReader
@@ -84,7 +86,7 @@ class Matched(NamedTuple):
     members : sequence of Member
         If it stands for several publications of one tenant. It is then named after the first.
     positions_of : callable
-        Returns where each event stands in the order of an attribute, given the present time.
+        Returns where each event stands in the order of an attribute, given the present time and its zone.
     """
 
     publisher: str
@@ -100,7 +102,8 @@ class Matched(NamedTuple):
     size_bytes: int = 0
     endings: Endings | None = None
     members: Sequence[Member] = ()
-    positions_of: Callable[[str, int], Steps[Positions]] | None = None
+    positions_of: Callable[[str, int, tzinfo], Steps[Positions]] | None = None
+    schema: Schema = EMPTY_SCHEMA
 
     def publications(self) -> Sequence[Member]:
         """Return the members, or the one publication as such."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import UTC, datetime, tzinfo
 from itertools import compress, pairwise, repeat
 from typing import Any
 
@@ -46,6 +46,7 @@ class EventRows:
     settings: QueueSettings
     at_us: int
     has_conditions: bool
+    zone: tzinfo = UTC  # of `order_by`
 
     def __call__(self, events: Events, found: BatchMatches, valid: I8) -> dict[str, pa.Array]:
         """Return the columns of the valid events."""
@@ -70,7 +71,7 @@ class EventRows:
             MATCHES: split(matches, found.event.searchsorted(valid)),
         }
         if order_by is not None:
-            scale, rank = positions_of(values_of(*batch, order_by), self.at_us)
+            scale, rank = positions_of(values_of(*batch, order_by), self.at_us, self.zone)
             columns |= {SCALE: pa.array(scale), RANK: pa.array(rank)}
         return columns | _as_documents(payload) if self.has_conditions else columns
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
+from datetime import UTC
 from typing import Any
 
 import pyarrow as pa
@@ -17,6 +18,7 @@ from pyspark.sql import DataFrame, Observation, SparkSession
 from pyspark.sql import functions as F
 from pyspark.sql import types as T
 
+from pubsub_cluster.alerts.ordering import zone_of
 from pubsub_cluster.base.errors import CallerError, StoreError
 from pubsub_cluster.pipeline.keyed.event_rows import BUCKET, BYTES, LANE, NUMBERS, PLACE, EventRows
 from pubsub_cluster.pipeline.keyed.ordering import FIGURES
@@ -155,7 +157,8 @@ class KeyedAlerts:
         }
         fields = [one for one in shape.result_type(events, rules) if one.name not in of_alerts]
         kind = T.StructType([*fields, *_fields(T.LongType(), *NUMBERS), *_fields(T.BinaryType(), *BYTES)])
-        described = kind, EventRows(self.settings, at_us, rules.has_conditions)
+        zone = UTC if self.settings.order_by is None else zone_of(self.settings.order_by, rules.schema)
+        described = kind, EventRows(self.settings, at_us, rules.has_conditions, zone)
         matched = match_input(events, rules, at_us=at_us, described=described, **options)
         if self.order is Order.OF_OFFSETS:
             return matched
