@@ -93,7 +93,7 @@ def _covers(polygon: Polygon, x: float, y: float) -> bool:
         is_east = x < min(x1, x2)
         if not is_east:
             side: float | Fraction = (x1 - x) * (y2 - y) - (x2 - x) * (y1 - y)
-            if abs(side) < _ROUNDING_MAX:
+            if -_ROUNDING_MAX < side < _ROUNDING_MAX:
                 check_deadline(CHECK_STEP)
                 side = _exact(x1, x) * _exact(y2, y) - _exact(x2, x) * _exact(y1, y)
             if side == 0:

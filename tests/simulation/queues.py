@@ -22,6 +22,7 @@ class QueueLedger:
         self._history, self.deliveries = history, Deliveries(self, history)
         self.erasing = set()  # owners
         self.receiving_count = 0
+        self._received_s = 0.0  # when the latest receive ended
         self._latest = {}  # notifications, by key and handle
         self._once_kept = set()  # the numbers of events, each with a handle
         self._tested_versions = set()  # of the rules, while a receive was open
@@ -79,12 +80,16 @@ class QueueLedger:
             attempt.moment, history.now
         ):
             alerts = reported
-        elif latest.was_away(attempt.arrived_s, math.inf) or latest.rivals():
+        elif latest.was_away(attempt.arrived_s, math.inf) or latest.rivals() or self._may_be_leasing(attempt):
             alerts = alerts | reported
         if self.model.notifies_once and key[1] in latest.received and alerts == reported:
             return alerts
         # A digest that leaves it out settles it, and forgets the alert.
         return alerts | reported | {Alert()} if self._was_edited(latest, key[1]) else alerts
+
+    def _may_be_leasing(self, attempt):
+        """With `notify_once`, a notification counts as leased already while the reply is being made."""
+        return self.model.notifies_once and (self.receiving_count or self._received_s >= attempt.arrived_s)
 
     def _was_edited(self, notification, handle):
         return (
@@ -227,6 +232,7 @@ class QueueLedger:
 
     def tested_since(self, version):
         """Note that a receive has been open from this version of the rules on."""
+        self._received_s = self._history.now.at_s
         self._tested_versions.update(one for one in self._catalogue.at if one >= version)
 
     def missing(self):
