@@ -110,6 +110,8 @@ def _print_result(result: Any, text: str, as_json: bool) -> None:
     click.option(
         "--hold", "hold_s", **SECONDS, help="Report a key once it has matched this long, after a cooldown."
     ),
+    click.option("--event-time", is_flag=True, default=None, help="Measure hold and cooldown by --order-by."),
+    click.option("--order-ttl", "order_ttl_s", **SECONDS, help="Follow a restarted clock after this time."),
     click.option("--webhook", "url", metavar="URL", help="Post the notifications to this URL."),
     click.option(
         "--body", type=click.Choice(["notification", "event"]), help="What to post [default: notification]."

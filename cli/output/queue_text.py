@@ -131,6 +131,10 @@ def _settings(queue: dict[str, Any]) -> dict[str, Any]:
         shown["hold"] = f"{number(hold_s)} s" if hold_s else "until the cooldown ends"
     if queue.get("order_by"):
         shown["ordered_by"] = queue["order_by"]
+    if queue.get("order_ttl_s"):
+        shown["ordered_by"] += f", forgotten after {timedelta(seconds=queue['order_ttl_s'])}"
+    if queue.get("event_time"):
+        shown["clock"] = "the events' own"
     if queue.get("notify_cleared"):
         shown["notifies"] = "when matched and when cleared"
     if queue.get("notify_once"):

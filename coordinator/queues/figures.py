@@ -88,6 +88,8 @@ def queue_status(durable: DurableService, tenant: str | None, now_s: float) -> d
         "remembered_filling": int(durable.memory.is_filling),
         "disk_filling": int(durable.is_disk_filling()),
         "keys_missing": sum(map(durable.memory.lacks_keys, queues)),
+        "order_missing": sum(durable.memory.order_health(one).lacks_order for one in queues),
+        "mostly_late": sum(durable.memory.order_health(one).is_mostly_late for one in queues),
         "queues": [describe(durable, one, now_s) for one in largest],
     }
 

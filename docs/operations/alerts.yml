@@ -52,6 +52,11 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "Most matches lack a queue's key, so it repeats alerts; check the key's name."}
+      - alert: PubSubClusterOrderBroken
+        expr: pubsub_cluster_queues_order_missing + pubsub_cluster_queues_mostly_late > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "Most events of a queue are late or lack an order; check order_by and the clocks."}
       - alert: PubSubClusterQueueStalled
         expr: pubsub_cluster_queues_overdue_seconds > 3600
         for: 5m

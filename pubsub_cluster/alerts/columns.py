@@ -18,7 +18,7 @@ DTYPES = (np.uint64, np.uint64, np.uint32, np.uint32, np.int64, np.int64, np.int
 UNKNOWN_TIME = 2**63 - 1
 # The values of `Alerts.alarm`, which are stored. A pending alarm waits for `hold_s`, or for a cooldown.
 NO_ALARM, OPEN, HELD, COOLING = range(4)
-UPDATED = -1
+UPDATED, LASTING, RESTING = -1, -2, -3
 
 
 class Alerts(NamedTuple):
@@ -42,6 +42,8 @@ class Alerts(NamedTuple):
         `OPEN` if it is reported and will be cleared; `HELD` or `COOLING` if a timer will report it. `UPDATED`
         if it has matched again while its digest was leased or dead, even if a cooldown held that back. Should
         an edit of the subscription take it out of that digest, the later event is reported instead.
+        With `event_time`, `LASTING` if a later match will report it, and `RESTING` if it only cools down. The
+        `since` of the latter is the cluster's time, for its expiry. All others, and `told`, are the events'.
     since : int64[n]
         When an alarm began, in microseconds since the epoch, or `UNKNOWN_TIME`; without an alarm, 0.
     note : bytes[n]
@@ -91,6 +93,11 @@ class Alerts(NamedTuple):
     def is_pending(self) -> Mask:
         """Return which alerts wait for a timer."""
         return self.alarm >= HELD
+
+    def is_unreported(self) -> Mask:
+        """Return which alerts wait for a timer, or for a later match."""
+        found: Mask = self.is_pending() | (self.alarm == LASTING)
+        return found
 
     def has_event(self) -> Mask:
         """Return which alerts have a whole event as their note."""

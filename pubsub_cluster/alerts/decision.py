@@ -1,4 +1,4 @@
-"""Applies the transitions to all alerts of a batch, whose events all count at one moment."""
+"""Applies the transitions to all alerts of a batch, whose events count at one moment or by `event_time`."""
 
 from __future__ import annotations
 
@@ -9,14 +9,17 @@ import numpy as np
 from pubsub_cluster.alerts.columns import (
     COOLING,
     HELD,
+    LASTING,
     NO_ALARM,
     NO_ALERTS,
     OPEN,
+    RESTING,
     UNKNOWN_TIME,
     UPDATED,
     Alerts,
     Mask,
 )
+from pubsub_cluster.alerts.event_time import Walked, walk
 from pubsub_cluster.alerts.policies import Now, Policies
 from pubsub_cluster.alerts.timeline import NEVER, Offers, Timeline
 from pubsub_cluster.alerts.transitions import (
@@ -80,10 +83,11 @@ NO_DECISION = Decision(
 """For a batch without offers, of whose keys nothing is remembered."""
 
 
-def decide(line: Timeline, ends: I8) -> Decision:
+def decide(line: Timeline, ends: I8, times_us: I8 | None = None) -> Decision:
     """Return the outcome of a batch. `ends` is `NEVER` for those of `Timeline.gaps` that end no match.
 
     Without `clear_when`, the first event of every gap ends it, so `ends` is `Gaps.start`.
+    With `event_time`, `times_us` has the time of each offer.
     """
     size, alert, tails = line.before.size, line.alert, line.tails
     has_ended = np.zeros(size + len(alert), np.bool_)
@@ -98,6 +102,9 @@ def decide(line: Timeline, ends: I8) -> Decision:
         is_known = (PHASE[state] == Phase.REPORTED.value) | (PHASE[state] == Phase.WAITING.value)
         state[line.heirs[line.is_edited & is_known & line.policies.holds[line.slots]]] = _DUE
     before_offer = _states_before_offers(line, state, of_offer, has_ended[size:])
+    walked = None
+    if times_us is not None:
+        walked = walk(line, times_us[line.order], of_offer, has_ended[size:], before_offer)
     is_report = MATCH.action.take(len(STATES) * of_offer + before_offer) == Action.REPORT.value
     state[: len(tails)] = _OFFER_AND_GAP[
         has_ended[size + tails].view(np.int8), of_offer[tails], before_offer[tails]
@@ -110,7 +117,7 @@ def decide(line: Timeline, ends: I8) -> Decision:
         on_end = np.concatenate((END.action[mode, initial], END.action[of_offer, after_offer]))
         is_cleared = has_ended & (on_end == Action.CLEAR.value) & np.concatenate((notifies, notifies[alert]))
         cleared = is_cleared[line.gap_idx].nonzero()[0]
-    return _outcome(line, state, is_report, cleared, has_ended)
+    return _outcome(line, state, is_report, cleared, has_ended, walked)
 
 
 def decide_new(keys: U8, offers: Offers, policies: Policies, now: Now) -> Decision:
@@ -172,7 +179,7 @@ def _modes_and_states(line: Timeline) -> tuple[ModeCodes, Codes]:
     has_key = np.ones(before.size, np.bool_)
     has_key[: len(line.heads)] = line.has_key[line.heads]
     phase = line.was_matching.view(np.int8) + line.was_waiting
-    if (is_pending := before.is_pending() & line.was_matching).any():
+    if (is_pending := before.is_unreported() & line.was_matching).any():
         phase[is_pending] = Phase.PENDING.value
         phase[policies.is_due(before, slots, line.now)] = Phase.DUE.value
     is_cooling = policies.is_cooling(before, slots, line.now) & (has_key | ~policies.has_key[slots])
@@ -204,7 +211,9 @@ def _states_before_offers(line: Timeline, first: Codes, mode: ModeCodes, has_end
     return states
 
 
-def _outcome(line: Timeline, state: Codes, is_report: Mask, cleared: I8, has_ended: Mask) -> Decision:
+def _outcome(
+    line: Timeline, state: Codes, is_report: Mask, cleared: I8, has_ended: Mask, walked: Walked | None
+) -> Decision:
     """Turn the last state of each alert, and the offers that were reported, into a decision."""
     before, policies, now, phase = line.before, line.policies, line.now, PHASE[state]
     is_matching, has_report = phase != Phase.NORMAL.value, np.zeros(before.size, np.bool_)
@@ -222,9 +231,13 @@ def _outcome(line: Timeline, state: Codes, is_report: Mask, cleared: I8, has_end
         told=np.where(has_report, now.at_us or 1, before.told) * IS_COOLING[state],
         sequence=before.sequence * (is_matching & (before.seen > 0) & ~has_report & ~is_digested),
     )
+    if walked is not None:
+        after.told[walked.alert] = walked.told * IS_COOLING[state[walked.alert]]
     if line.is_unsettled.any():
         after = _with_unconfirmed_cooldowns(line, after, has_ended)
     after, noted = _with_alarms(line, after, phase, has_ended)
+    if walked is not None:
+        _without_timers(line, after, noted, walked)
     changed = (
         is_digested
         | line.has_followed
@@ -275,6 +288,7 @@ def _with_alarms(line: Timeline, after: Alerts, phase: Codes, has_ended: Mask) -
     is_open = (phase == Phase.REPORTED.value) & policies.notifies_cleared[line.slots]
     is_open &= was_open | (last != NO_OFFER)  # one from before `notify_cleared` needs an event for its note
     alarm = np.where(is_pending, np.where(goes_on, before.alarm, HELD), is_open * OPEN).astype(np.int8)
+    alarm[(alarm == LASTING) & (last != NO_OFFER)] = HELD  # the queue may no longer have `event_time`
     since = np.where(goes_on, np.where(before.alarm, before.since, UNKNOWN_TIME), line.now.at_us)
     stays_updated = (before.alarm == UPDATED) & (line.is_unsettled | line.was_waiting)
     is_updated = (after.sequence > 0) & (stays_updated | (line.is_unsettled & (last != NO_OFFER)))
@@ -285,3 +299,17 @@ def _with_alarms(line: Timeline, after: Alerts, phase: Codes, has_ended: Mask) -
     (note := before.note.copy())[alarm == NO_ALARM] = b""
     after = after._replace(alarm=alarm, since=since * (alarm != NO_ALARM), note=note)
     return after, np.where(is_pending | is_updated | (is_open & ~was_open), last, NO_OFFER)
+
+
+def _without_timers(line: Timeline, after: Alerts, noted: I8, walked: Walked) -> None:
+    """Change the results of `_with_alarms` for the queues with `event_time`."""
+    before, has_alarm = line.before, after.alarm[walked.alert] >= OPEN
+    after.since[walked.alert[has_alarm]] = walked.since[has_alarm]
+    lasting = walked.alert[after.is_pending()[walked.alert]]
+    after.alarm[lasting], after.note[lasting] = LASTING, b""
+    noted[lasting[before.alarm[lasting] == LASTING]] = NO_OFFER  # only a new one may need `report_early`
+    rests = line.policies.has_event_time[line.slots] & (after.seen == 0) & (after.told != 0)
+    rests &= after.alarm == NO_ALARM
+    has_rested = (before.alarm == RESTING) & (before.told == after.told)
+    after.alarm[rests] = RESTING
+    after.since[rests] = np.where(has_rested, before.since, line.now.at_us)[rests]

@@ -28,6 +28,7 @@ def at_rest(alerts: Alerts, policies: Policies, now: Now) -> AtRest:
         policies.is_matching(alerts, slots, now.at_us),
         policies.is_cooling(alerts, slots, now),
     )
+    is_cooling &= ~policies.has_event_time[slots]  # such a cooldown may end at any event
     only_cools = is_cooling & (alerts.seen == 0) & (alerts.alarm == NO_ALARM)
     only_cools &= ~is_matching
     is_reported = is_matching & (is_cooling | (alerts.told == 0))

@@ -18,9 +18,10 @@ import numpy as np
 from pubsub_cluster.alerts.attributes import name_of, path_of
 from pubsub_cluster.alerts.columns import Mask
 from pubsub_cluster.base.arrays import I8, U8
+from pubsub_cluster.base.grouping import distinct
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
-from pubsub_cluster.language.schema import Attribute, Schema
-from pubsub_cluster.language.timestamps import datetime_us, local_timestamp_us
+from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
+from pubsub_cluster.language.timestamps import UNIT_NS, datetime_us, local_timestamp_us
 
 AHEAD_S_MAX = 300  # a sender's clock may be so fast
 NO_SCALE, _TIME, _FIRST_NUMBERS = range(3)
@@ -110,6 +111,24 @@ def times_s(scale: U8, rank: I8) -> I8:
             seconds[at] = np.where(numbers // unit >= _PRESENT_S_MIN, numbers // unit, NO_RANK)
     seconds[rank == NO_RANK] = NO_RANK
     return seconds
+
+
+def times_us(scale: U8, rank: I8, attribute: str, schema: Schema, now_us: int) -> I8:
+    """As `times_s`, in microseconds. A declared timestamp has its unit, whatever its size."""
+    found, declared = np.where(scale == _TIME, rank, NO_RANK), _declared(attribute, schema)
+    for own in distinct(scale[scale >= _FIRST_NUMBERS]).tolist():
+        if declared is not None and declared.domain is DomainKind.TIMESTAMP:
+            unit, least_s = 10**9 // UNIT_NS[declared.unit or "us"], 0
+        elif own in _NUMBER_UNITS:
+            unit, least_s = _NUMBER_UNITS[own], _PRESENT_S_MIN
+        else:
+            continue
+        at = ((scale == own) & (rank >= 0)).nonzero()[0]
+        whole, part = np.divmod(rank[at] if own >= _EXACT_SCALE_MIN else rank[at].view(np.float64), unit)
+        is_time = (whole >= least_s) & (whole <= now_us // 10**6 + AHEAD_S_MAX)
+        part_us = np.rint(part[is_time] * (10**6 / unit)).astype(np.int64)
+        found[at[is_time]] = whole[is_time].astype(np.int64) * 10**6 + part_us
+    return found
 
 
 def find_late_across(key_idx: I8, seconds: I8, newest_s: I8) -> Mask:

@@ -16,7 +16,7 @@ from typing import NamedTuple
 import msgspec
 import numpy as np
 
-from pubsub_cluster.alerts.columns import COOLING, NO_ALERTS, Alerts
+from pubsub_cluster.alerts.columns import COOLING, LASTING, NO_ALERTS, RESTING, Alerts
 from pubsub_cluster.base.arrays import I8, U8
 from pubsub_cluster.base.grouping import lengths_of, run_starts, with_end
 
@@ -198,7 +198,8 @@ def alarms_of(values: Sequence[bytes]) -> Iterator[tuple[int, int, int, int]]:
             began = told if alarm == COOLING else since
             found[queue, alarm] = min(began, found.get((queue, alarm), began))
         for (queue, alarm), began in found.items():
-            yield at, queue, alarm, began
+            if alarm not in (LASTING, RESTING):  # nothing looks for these but their key's events
+                yield at, queue, alarm, began
 
 
 def alarms_size_bytes(count: int, note_size_bytes: int) -> int:

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.alerts.columns import Alerts, Mask
+from pubsub_cluster.alerts.columns import RESTING, Alerts, Mask
 from pubsub_cluster.alerts.transitions import ModeCodes, mode_codes
 from pubsub_cluster.base.arrays import I8, U4
 from pubsub_cluster.protocol.queues import QueueSettings
@@ -49,15 +49,19 @@ class Policies:
                 one.repeat,
                 one.notify_cleared,
                 one.notify_once,
+                one.event_time,
+                math.ceil(one.order_ttl_s or one.key_ttl_s),
             )
             for number, one in sorted(settings.items())
         ]
-        columns = np.array([*rows, (2**32, 0, -SECONDS_MAX, 0, 0, 0, 0, 0, 0, 0)], np.int64).T.copy()
+        columns = np.array([*rows, (2**32, 0, -SECONDS_MAX, *[0] * 9)], np.int64).T.copy()
         self._numbers, self.cooldown_us, self.ttl_s, self.hold_us = columns[:4]
         self.holds, self.is_digest, self.has_key, self.repeats, self.notifies_cleared = columns[4:9] != 0
-        self.notifies_once = columns[9] != 0
+        self.notifies_once, self.has_event_time = columns[9:11] != 0
+        self.order_ttl_s = columns[11]
+        self.any_event_time = bool(self.has_event_time.any())
         self.any_notifies_once = bool(self.notifies_once.any())
-        self.has_alarms = self.holds | self.notifies_cleared
+        self.has_alarms = self.holds | self.notifies_cleared | self.has_event_time
         self._slack_s = np.minimum(self.ttl_s // TTL_SLACK_RATIO, TTL_SLACK_S_MAX)
         event_has_key = np.array([[False], [True]])
         self._modes = mode_codes(
@@ -107,9 +111,17 @@ class Policies:
         return self.has_lasted(alerts, slots, now) & ~self.is_cooling(alerts, slots, now)
 
     def is_cooling(self, alerts: Alerts, slots: I8, now: Now) -> Mask:
-        """Return which alerts are in a cooldown. One from the future is over: its age is unknown."""
+        """Return which alerts are in a cooldown. One from the future is over: its age is unknown.
+
+        With `event_time` only the next match can tell, so a cooldown is kept for a further `key_ttl_s`.
+        """
         cooldown_us, has_begun = self.cooldown_us[slots], (alerts.told != 0) & (alerts.told <= now.latest_us)
         found: Mask = has_begun & (cooldown_us > 0) & (now.at_us < alerts.told + cooldown_us)
+        if self.any_event_time:
+            arrived_us = np.where(alerts.alarm == RESTING, alerts.since, alerts.seen.astype(np.int64) * 10**6)
+            until_us = np.maximum(arrived_us, alerts.told) + cooldown_us + self.ttl_s[slots] * 10**6
+            may_cool = (alerts.told != 0) & (cooldown_us > 0) & (now.at_us < until_us)
+            found = np.where(self.has_event_time[slots] & ~alerts.is_pending(), may_cool, found)
         return found
 
     def seen_again(self, alerts: Alerts, slots: I8, now: Now) -> I8:

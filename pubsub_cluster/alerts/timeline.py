@@ -118,7 +118,7 @@ class Timeline:
 
     def begins_pending(self) -> Mask:
         """Return which `gaps` come before any offer of a pending alert."""
-        found: Mask = np.append(self.before.is_pending(), False).take(self.gap_idx, mode="clip")
+        found: Mask = np.append(self.before.is_unreported(), False).take(self.gap_idx, mode="clip")
         return found
 
     def _group(self, known: Alerts, key: U8, offers: Offers) -> None:
@@ -140,7 +140,7 @@ class Timeline:
         """With `notify_once`, give reported alerts the edited expressions; return None if there are none."""
         if not self.is_edited.any():
             return None
-        follows = self.is_edited & self.policies.notifies_once[self.slots] & ~self.before.is_pending()
+        follows = self.is_edited & self.policies.notifies_once[self.slots] & ~self.before.is_unreported()
         rule = known.rule.copy()
         rule[self.source[follows]] = self.before.rule[self.heirs[follows]]
         return known._replace(rule=rule) if follows.any() else None
@@ -159,7 +159,7 @@ class Timeline:
         is_open = self.was_matching
         if self.policies.any_notifies_once:  # no worker needs to test `clear_when` for what stays reported
             is_open = is_open & (
-                ~self.policies.notifies_once[self.slots] | self.was_waiting | before.is_pending()
+                ~self.policies.notifies_once[self.slots] | self.was_waiting | before.is_unreported()
             )
         can_end = np.concatenate((is_open | (before.alarm == UPDATED), self.has_key))
         self.gap_idx = at = (can_end & (start < stop)).nonzero()[0]

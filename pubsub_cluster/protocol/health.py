@@ -104,6 +104,10 @@ def _delivery_problems(status: dict[str, Any]) -> Iterator[str]:
         yield "the disk has little room for queues to grow: add space, consume backlogs, or lower key_ttl_s"
     if count := totals.get("keys_missing"):
         yield f"most matches lack the key of {_counted(count, 'queue')}: see `pubsub-cluster queue show`"
+    if count := totals.get("order_missing"):
+        yield f"most events lack a usable order_by of {_counted(count, 'queue')}: check its name and form"
+    if count := totals.get("mostly_late"):
+        yield f"most events of {_counted(count, 'queue')} are late: check the clocks, or set order_ttl_s"
     if count := status.get("tenants_blocked"):
         yield f"{_counted(count, 'tenant')} cannot publish: the backlog has reached its quota"
     if ahead_s := status.get("clock_ahead_s"):

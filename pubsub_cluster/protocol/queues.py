@@ -89,11 +89,18 @@ class QueueSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     hold_s: Annotated[float, Meta(ge=0, le=KEY_TTL_S_MAX)] | None = None
     order_by: _KeyPart | None = None
     notify_once: bool = False
+    order_ttl_s: Annotated[float, Meta(ge=1, le=KEY_TTL_S_MAX)] | None = None
+    event_time: bool = False
 
     @property
     def is_digest(self) -> bool:
         """Whether an owner's notifications are held, and handed out together."""
         return self.digest_s > 0 or self.digest_at is not None
+
+    @property
+    def order(self) -> tuple[object, ...]:
+        """Equal for the queues of a tenant that share their keys' newest values."""
+        return self.key, self.order_by, self.order_ttl_s
 
     @property
     def filters(self) -> bool:
@@ -245,6 +252,15 @@ def _check_alerts(settings: QueueSettings) -> None:
             raise CallerError(
                 f"`{name}` needs a `key`", remedy="Give the attribute that says what an event is about."
             )
+    for name in ("order_ttl_s", "event_time"):
+        if getattr(settings, name) and settings.order_by is None:
+            raise CallerError(
+                f"`{name}` needs `order_by`", remedy="Give the attribute with the event's time."
+            )
+    if settings.event_time and not (settings.hold_s or settings.cooldown_s):
+        raise CallerError(
+            "`event_time` has no time to measure", remedy="Set `hold_s` or `cooldown_s`, or omit it."
+        )
     if settings.notify_cleared and settings.webhook is not None and settings.webhook.body == "event":
         raise CallerError(
             "a webhook that posts only the event cannot show the `state` of `notify_cleared`",

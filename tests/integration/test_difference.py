@@ -29,6 +29,11 @@ SETTINGS = [
     if not (hold == {"hold_s": 0} and not cooldown)
 ]
 SETTINGS += [one | {"notify_once": True} for one in SETTINGS if not one.keys() & {"repeat", "notify_cleared"}]
+SETTINGS += [
+    one | {"event_time": True}
+    for one in SETTINGS
+    if "order_by" in one and one.keys() & {"hold_s", "cooldown_s"}
+]
 FIGURES = ("suppressed", "withdrawn", "without_key", "late", "remembered")
 
 

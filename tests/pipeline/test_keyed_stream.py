@@ -13,7 +13,7 @@ from pubsub_cluster.pipeline.streaming.order import Order
 
 pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
 
-from pubsub_cluster import Cluster
+from pubsub_cluster import Attribute, Cluster, Schema
 from pubsub_cluster.base.errors import CallerError, StoreError
 from pubsub_cluster.base.user_warnings import PubSubWarning
 from pubsub_cluster.pipeline import RunningCluster, arriving_files, match, match_stream
@@ -32,6 +32,7 @@ from pubsub_cluster.pipeline.streaming.records import read_batch
 from pubsub_cluster.protocol.batch.inputs import payload_of
 from pubsub_cluster.protocol.queues import read_settings
 from tests.pipeline.alarm_history import QUEUE, History, told_in
+from tests.pipeline.folders import write_folder
 
 WARM = {"id": "warm", "owner": "duty", "expr": "celsius > 8", "clear_when": "celsius < 6"}
 TEXTS = dict.fromkeys(["id", "owner", "state", "key", FIGURE], pa.string())
@@ -165,6 +166,19 @@ def test_state_survives_a_restart_and_a_replay(spark, tmp_path):
     assert (record.events, record.matches) == (5, 2) and "1 event(s) were older" in record.notes[0]
     assert list(tmp_path.glob("state/pubsub_cluster/alerts-1/state/state/**/*.sst"))
     assert "RocksDB" not in spark.conf.get("spark.sql.streaming.stateStore.providerClass")
+
+
+@pytest.mark.slow
+def test_times_are_ordered_in_their_declared_zone(spark, tmp_path):
+    write_folder(tmp_path / "rules", [WARM], Schema((Attribute("time", "timestamp", zone="Asia/Tokyo"),)))
+    cold, warm = readings(4, 9)
+    arrive(tmp_path, "a", [cold | {"time": "2025-01-01T12:00:00"}, warm | {"time": "2025-01-01T04:00:00Z"}])
+    events, options = arriving_files(spark, tmp_path / "in")
+    options |= {"key": "room", "order_by": "time", "notify_cleared": True, "once": True}
+    match_stream(
+        events, tmp_path / "rules", tmp_path / "out", tmp_path / "state", **options
+    ).awaitTermination()
+    assert pq.read_table(tmp_path / "out")["state"].to_pylist() == ["matched"]
 
 
 def test_options_that_cannot_work_are_refused(spark, tmp_path):

@@ -127,3 +127,41 @@ class AlarmLedger:
 
     def _waits_since(self, start_s):
         return [one for one in self.waits if one.until_s >= start_s]
+
+
+class EventTimeLedger:
+    """A queue with `event_time`. The readings alone decide its messages, whatever the faults."""
+
+    name = "own-clock"
+
+    def __init__(self, thresholds, hold_s, cooldown_s):
+        self._thresholds, self.settings = thresholds, {"hold_s": hold_s, "cooldown_s": cooldown_s}
+        self._since, self._told, self._open = {}, defaultdict(int), set()  # by room and threshold
+
+    def count(self, readings, messages):
+        wanted = [
+            (one["room"], above, one["n"], one["v"] <= above)
+            for one in readings
+            for above in self._thresholds
+            if self._is_told((one["room"], above), one["v"] > above, one["t"])
+        ]
+        require(
+            sorted(messages) == sorted(wanted),
+            "alarms follow the readings' clock",
+            self.settings,
+            messages,
+            wanted,
+        )
+
+    def _is_told(self, key, is_match, time_s):
+        was_open = key in self._open
+        if not is_match:
+            self._since.pop(key, None)
+            self._open.discard(key)
+            return was_open
+        has_lasted = time_s - self._since.setdefault(key, time_s) >= self.settings["hold_s"]
+        if was_open or not has_lasted or time_s - self._told[key] < self.settings["cooldown_s"]:
+            return False
+        self._open.add(key)
+        self._told[key] = time_s
+        return True

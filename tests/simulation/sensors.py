@@ -7,14 +7,22 @@ last message gives the state of the newest reading.
 import contextlib
 
 from tests.simulation.actors import pause
-from tests.simulation.alarms import AlarmLedger, Waits
+from tests.simulation.alarms import AlarmLedger, EventTimeLedger, Waits
 from tests.simulation.users import PASSING_ERRORS, RETRY_S, User
 from tests.simulation.violation import require
 
 TENANT, ROOMS, THRESHOLDS = "sensors", 6, range(2, 8)
 WAITS_S, SETTLED_S = (0, 0.1, 0.4), 3.0
+FIRST_READING_S = 1_600_000_000
 AMPLE_BYTES = 100_000  # for all alarms at once
 PENDING_BYTES_MAX = (None, None, AMPLE_BYTES, 300, 700)
+
+
+def _messages_in(rows_by_queue, queue):
+    rows = rows_by_queue.get(queue.name, {}).values()
+    return [
+        (row.event["room"], int(rule), row.event["n"], row.is_cleared) for row in rows for rule in row.ids
+    ]
 
 
 class Sensors(User):
@@ -27,6 +35,9 @@ class Sensors(User):
         ]
         names = ["held", "other"][: 1 + some(2)]
         self._queues = [AlarmLedger(name, THRESHOLDS, world.history) for name in names]
+        self._timed = [EventTimeLedger(THRESHOLDS, some(4), 1 + some(20))] if world.has_event_time else []
+        for reading in self._readings if self._timed else ():
+            reading.update(event_type="timed", t=FIRST_READING_S + reading["n"])
         self._sent = set()  # the numbers of readings
         self._batches = {}  # by id: the readings, and when they were sent
         self._newest = {}  # the number of the newest committed reading, by room
@@ -40,6 +51,9 @@ class Sensors(User):
             await self.world.session(None).calls.quota(TENANT, pending_bytes=self._pending_bytes_max)
         for queue in self._queues:
             await self._put(queue)
+        for queue in self._timed:
+            clock = {"order_by": "t", "event_time": True, "order_ttl_s": 7 * 86_400}
+            await self.calls.queue_put(queue.name, key="room", notify_cleared=True, **clock, **queue.settings)
         for above in THRESHOLDS:
             clear_when = self.random.choice((None, None, f"v < {above + 1}"))
             await self.calls.subscribe(
@@ -98,12 +112,11 @@ class Sensors(User):
             if reading["n"] >= self._newest.get(reading["room"], -1):
                 self._newest[reading["room"]] = reading["n"]
                 in_time.append(reading)
+        for queue in self._timed:
+            queue.count(in_time, messages := _messages_in(rows_by_queue, queue))
+            self.oracle.seen["event time"] += len(messages)
         for queue in self._queues:
-            messages = [
-                (row.event["room"], int(rule), row.event["n"], row.is_cleared)
-                for row in rows_by_queue.get(queue.name, {}).values()
-                for rule in row.ids
-            ]
+            messages = _messages_in(rows_by_queue, queue)
             if sent_s is None:
                 self.oracle.seen["timer"] += len(messages)
                 queue.count_timers(messages)
@@ -134,4 +147,5 @@ class Sensors(User):
             require(not figures["pending_bytes"], "reported alarms keep no events", figures)
             is_counted = early_count <= figures["reported_early"] <= len(told) * queue.may_lack_room
             require(is_counted, "early reports are counted", figures, early_count)
+        for queue in self._queues + self._timed:
             await self.calls.queue_delete(queue.name)

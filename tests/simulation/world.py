@@ -29,10 +29,14 @@ from tests.simulation.users import Consumer, Publisher, Steward
 
 DOMAINS = {"batch": "string", "room": "string", "n": "integer", "v": "integer"}
 # Only a schema with types can be extended.
+TIMED_DOMAINS = DOMAINS | {"t": "integer"}
 SCHEMA = Schema.from_json(
     {
-        "attributes": [{"name": name, "domain": domain} for name, domain in DOMAINS.items()],
-        "types": [{"name": "reading", "attributes": [{"name": name} for name in DOMAINS]}],
+        "attributes": [{"name": name, "domain": domain} for name, domain in TIMED_DOMAINS.items()],
+        "types": [
+            {"name": "reading", "attributes": [{"name": name} for name in DOMAINS]},
+            {"name": "timed", "attributes": [{"name": name} for name in TIMED_DOMAINS]},
+        ],
     }
 )
 TENANTS = ("default", "acme")
@@ -78,7 +82,7 @@ def run_seed(seed, trace=None):
             patch.setattr(module, "hash", _stable_hash, raising=False)
         tiny = limits.shrink(patch, random.Random(f"limits {seed}"))
         with SimulatedCluster(seed=seed, schema=SCHEMA, result_slot_bytes=4_096, **settings) as cluster:
-            world = World(cluster, chance, tiny, trace)
+            world = World(cluster, chance, tiny, trace, has_event_time=seed % 2 == 1)
             logger = logging.getLogger("pubsub_cluster")
             patch.setattr(logger, "handlers", [world.oracle])
             patch.setattr(logger, "propagate", False)
@@ -92,7 +96,8 @@ def _stable_hash(value):
 
 
 class World:
-    def __init__(self, cluster, chance, tiny, trace):
+    def __init__(self, cluster, chance, tiny, trace, has_event_time):
+        self.has_event_time = has_event_time
         self.cluster, self.clock, self.random = cluster, cluster.clock, chance
         self.trace = (lambda *parts: trace(f"{self.clock.now_s:.6f}", *parts)) if trace else lambda *_: None
         self.history = History(cluster.clock, cluster.disk)

@@ -1175,6 +1175,8 @@ export interface components {
             digest_at: string | null;
             digest_s: number;
             dropped: number;
+            /** @default false */
+            event_time?: boolean;
             failed: number;
             /** @default null */
             hold_s?: number | null;
@@ -1201,6 +1203,8 @@ export interface components {
             on_full: "drop_oldest" | "refuse";
             /** @default null */
             order_by?: string | null;
+            /** @default null */
+            order_ttl_s?: number | null;
             owner_count: number | null;
             owner_prefix: string | null;
             /**
@@ -1634,6 +1638,8 @@ export interface components {
             digest_at: string | null;
             digest_s: number;
             dropped: number;
+            /** @default false */
+            event_time?: boolean;
             failed: number;
             /** @default null */
             hold_s?: number | null;
@@ -1660,6 +1666,8 @@ export interface components {
             on_full: "drop_oldest" | "refuse";
             /** @default null */
             order_by?: string | null;
+            /** @default null */
+            order_ttl_s?: number | null;
             owner_prefix: string | null;
             owners: string[] | null;
             /**
@@ -1765,6 +1773,8 @@ export interface components {
             digest_at?: string | null;
             /** @default 0 */
             digest_s?: number;
+            /** @default false */
+            event_time?: boolean;
             /** @default null */
             hold_s?: number | null;
             /** @default [] */
@@ -1784,6 +1794,8 @@ export interface components {
             on_full?: "drop_oldest" | "refuse";
             /** @default null */
             order_by?: string | null;
+            /** @default null */
+            order_ttl_s?: number | null;
             /** @default null */
             owner_prefix?: string | null;
             /** @default null */
@@ -2094,6 +2106,8 @@ export interface components {
             digest_at: string | null;
             digest_s: number;
             dropped: number;
+            /** @default false */
+            event_time?: boolean;
             failed: number;
             /** @default null */
             hold_s?: number | null;
@@ -2120,6 +2134,8 @@ export interface components {
             on_full: "drop_oldest" | "refuse";
             /** @default null */
             order_by?: string | null;
+            /** @default null */
+            order_ttl_s?: number | null;
             owner_prefix: string | null;
             owners: string[] | null;
             /**

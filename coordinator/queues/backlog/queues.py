@@ -70,7 +70,7 @@ class Definition(msgspec.Struct, frozen=True):
     has_foreign_pairs : bool
         It may remember alerts from another change log.
     order_token : str
-        Names the newest values of `order_by`. Queues with the same `key` and `order_by` share them.
+        Names the newest values of `order_by`. Queues with the same `QueueSettings.order` share them.
     has_indexed_alarms : bool
         It has had `notify_cleared` since this release made it, so `alarm_index` has all its open alarms.
     """
@@ -99,11 +99,7 @@ class Definition(msgspec.Struct, frozen=True):
         settings, token = self.settings, ""
         if settings.order_by is not None:
             others = filter(None, [before, *[one.definition for one in neighbours]])
-            alike = (
-                one
-                for one in others
-                if (one.settings.key, one.settings.order_by) == (settings.key, settings.order_by)
-            )
+            alike = (one for one in others if one.settings.order == settings.order)
             token = next((one.order_token for one in alike), None) or MARKED_ORDER + secrets.token_hex(8)
         is_indexed = settings.notify_cleared and (before is None or before.has_indexed_alarms)
         return msgspec.structs.replace(self, order_token=token, has_indexed_alarms=is_indexed)

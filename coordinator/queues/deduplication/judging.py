@@ -61,7 +61,7 @@ class Judge(NamedTuple):
 
     def _keep_events(self, decision: Decision, events: I8) -> None:
         """Add the notes. An alarm that there is no room to keep is reported at once, or it never would be."""
-        if (is_pending := decision.after.is_pending()).any():
+        if (is_pending := decision.after.is_unreported()).any():
             self._report_early(decision, is_pending & ~self.within_limit(decision))
         add_notes(decision, events, self.matched, self.policies)
         if (is_excess := self.room.take(decision)).any():
@@ -78,18 +78,20 @@ class Judge(NamedTuple):
         self, known: Alerts, keys: U8, events: I8, offers: Offers, gap_count_max: float
     ) -> Steps[tuple[Decision, Reports | None] | None]:
         line = Timeline(known, keys, offers, self.policies, self.now, self.is_waiting, self.is_unsettled)
-        endings = self.matched.endings
+        endings, times_us = self.matched.endings, None
+        if self.lateness.times:
+            times_us = self.lateness.times_of(self.policies.order[offers.slot], events[offers.event])
         gaps = line.gaps
         notifies = self.policies.notifies_cleared[self.policies.slots(gaps.queue)]
         if endings is None or not len(gaps.start) or not (endings.conditions.exist or notifies.any()):
-            return decide(line, gaps.start), None
+            return decide(line, gaps.start, times_us), None
         if len(gaps.start) > gap_count_max:
             return None
         ends, rows = yield from endings.find(gaps := gaps._replace(events=events[gaps.events]))
         # That a paused rule has no match says nothing about the key, so its owner must not hear "cleared".
         stays = notifies & ~line.begins_pending()
         ends = np.where(self._is_active(gaps, rows), ends, np.where(stays, NEVER, gaps.start))
-        decision = decide(line, ends)
+        decision = decide(line, ends, times_us)
         if not len(due := decision.cleared):
             return decision, None
         due = due[gaps.handle[due].argsort(kind="stable")]

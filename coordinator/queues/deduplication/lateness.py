@@ -17,6 +17,7 @@ from pubsub_cluster.alerts.ordering import (
     find_late,
     find_late_across,
     times_s,
+    times_us,
     zone_of,
 )
 from pubsub_cluster.alerts.policies import SECONDS_MAX, seconds_of
@@ -26,6 +27,7 @@ from pubsub_cluster.base.grouping import distinct, mixed
 from pubsub_cluster.base.limits import INT64_MIN
 from pubsub_cluster.base.tenants import tenant_of
 from pubsub_cluster.coordinator.queues.deduplication.newest import NewestRanks
+from pubsub_cluster.coordinator.queues.deduplication.order_health import LATE_LEAD, UNORDERED_LEAD
 from pubsub_cluster.coordinator.queues.deduplication.policies import Order, QueuePolicies
 from pubsub_cluster.coordinator.queues.routing.intake import Matched
 from pubsub_cluster.coordinator.queues.store.state.newest_rows import entries_of
@@ -43,11 +45,21 @@ class Lateness(NamedTuple):
         See `Update`.
     figures : sequence of (str, int, int)
         A figure's name, a queue and a count.
+    times : sequence of (uint64, int64[events])
+        The salt of each order that has a queue with `event_time`, and when each event counts.
     """
 
     late: Sequence[tuple[np.uint64, Mask]] = ()
     ranks: bytes = b""
     figures: Sequence[tuple[str, int, int]] = ()
+    times: Sequence[tuple[np.uint64, I8]] = ()
+
+    def times_of(self, order: U8, event: I8) -> I8:
+        """Return when each of some matches counts with `event_time`; for the arguments, see `counts`."""
+        found = np.zeros(len(event), np.int64)
+        for salt, own_us in self.times:
+            np.copyto(found, own_us[event], where=order == salt)
+        return found
 
     def counts(self, order: U8, event: I8) -> Mask:
         """Return which matches count, given the order of each one's queue, and its event."""
@@ -75,6 +87,7 @@ def find_lateness(
 ) -> Steps[Lateness]:
     """Compare a publication's events with the newest of their keys; raises `StoreError`."""
     late, ranks, figures = [], list[bytes](), list[tuple[str, int, int]]()
+    times: list[tuple[np.uint64, I8]] = []
     for order in policies.orders.get(tenant_of(matched.publisher), {}).values():
         assert matched.positions_of is not None
         if ranks:
@@ -85,7 +98,11 @@ def find_lateness(
         zone = zone_of(order.attribute, matched.schema)
         scale, rank = yield from matched.positions_of(order.attribute, present_us, zone)
         usable = ((keys != NO_KEY) & (scale != NO_SCALE)).nonzero()[0]
-        counts = {"without_order": int(np.count_nonzero(keys)) - len(usable)}
+        keyed_count, ordered_count, timed_count = int(np.count_nonzero(keys)), len(usable), 0
+        if policies.has_event_time[policies.order == order.salt].any():
+            own_us = times_us(scale, rank, order.attribute, matched.schema, present_us)
+            timed_count = int(np.count_nonzero(own_us[usable] != NO_RANK))
+            times.append((order.salt, np.where(own_us == NO_RANK, present_us, own_us)))
         is_late, forms = np.zeros(len(keys), np.bool_), _forms_in(order, scale[usable], rank[usable])
         if forms:
             own = keys[usable], scale[usable], rank[usable]
@@ -96,17 +113,31 @@ def find_lateness(
         has_counted = np.zeros(len(names), np.bool_)
         is_late[usable], after = find_late(series, rank[usable], before)
         has_counted[series[~is_late[usable]]] = True
-        ttl_s = int(policies.ttl_s[policies.order == order.salt].max())
+        ttl_s = int(policies.order_ttl_s[policies.order == order.salt].max())
         until_s = min(seconds_of(now_us) + ttl_s, SECONDS_MAX)
         ranks.append(entries_of(names[has_counted], after[has_counted], until_s))
         if forms and has_counted.any():
             marks = _form_names(order, sorted(order.forms))
             ranks[-1] += entries_of(marks, np.zeros(len(marks), np.int64), until_s)
-        counts["late"] = int(is_late.sum())
-        figures += [(name, queue, count) for name, count in counts.items() if count for queue in order.queues]
-        if counts["late"]:
+        late_count = int(is_late.sum())
+        for queue in order.queues:
+            usable_count = timed_count if policies.definitions[queue].settings.event_time else ordered_count
+            figures += _figures(queue, keyed_count, keyed_count - usable_count, late_count)
+        if late_count:
             late.append((order.salt, is_late))
-    return Lateness(late, b"".join(ranks), figures)
+    return Lateness(late, b"".join(ranks), figures, times)
+
+
+def _figures(
+    queue: int, keyed_count: int, unordered_count: int, late_count: int
+) -> list[tuple[str, int, int]]:
+    counts = {
+        "without_order": unordered_count,
+        "late": late_count,
+        UNORDERED_LEAD: 2 * unordered_count - keyed_count,
+        LATE_LEAD: 2 * late_count - keyed_count,
+    }
+    return [(name, queue, count) for name, count in counts.items() if count]
 
 
 def _names(order: Order, keys: U8, scales: U8) -> I8:

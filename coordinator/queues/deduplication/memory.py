@@ -37,6 +37,7 @@ from pubsub_cluster.coordinator.queues.deduplication.key_types import check_key_
 from pubsub_cluster.coordinator.queues.deduplication.known_rows import KnownRows
 from pubsub_cluster.coordinator.queues.deduplication.lateness import Lateness, find_lateness
 from pubsub_cluster.coordinator.queues.deduplication.newest import NewestRanks
+from pubsub_cluster.coordinator.queues.deduplication.order_health import LEADS, OrderHealth
 from pubsub_cluster.coordinator.queues.deduplication.origins import Origins, origins_of
 from pubsub_cluster.coordinator.queues.deduplication.pending_room import PendingRoom
 from pubsub_cluster.coordinator.queues.deduplication.policies import KeySource, QueuePolicies
@@ -132,6 +133,7 @@ class Memory:
         self.figures: defaultdict[int, Counter[str]] = defaultdict(Counter)
         self.totals: defaultdict[str, Counter[str]] = defaultdict(Counter)
         self.recent: defaultdict[int, Counter[str]] = defaultdict(Counter)
+        self._order_health: dict[int, tuple[object, OrderHealth]] = {}
         self.withdrawn_nonces: list[int] = []
         self.warnings: dict[str, str] = {}
         self._staged: dict[int, tuple[Change, Callable[[], None]]] = {}  # by record; see `Origins.stage`
@@ -345,8 +347,11 @@ class Memory:
             self.add_figure(*figure)
 
     def add_figure(self, name: str, number: int, count: int) -> None:
-        """Add to one of `FIGURES` of a queue, or to its ``offered`` matches."""
+        """Add to one of `FIGURES` or `LEADS` of a queue, or to its ``offered`` matches."""
         if (queue := self._queues.get(number)) is None:
+            return
+        if name in LEADS:
+            self.order_health(queue).add(name, count, self.now().at_us)
             return
         if name in ("offered", "without_key"):
             if queue.defined.settings.key is None:
@@ -361,6 +366,15 @@ class Memory:
         self.figures[number][name] += count
         self.totals[queue.tenant][name] += count
 
+    def order_health(self, queue: Queue) -> OrderHealth:
+        """Return how a queue's `order_by` has worked since it was last changed."""
+        if (settings := queue.defined.settings).order_by is None:
+            return OrderHealth()
+        order, known = (queue.defined.order_token, settings.event_time), self._order_health.get(queue.number)
+        if known is None or known[0] != order:
+            known = self._order_health[queue.number] = order, OrderHealth()
+        return known[1]
+
     def lacks_keys(self, queue: Queue) -> bool:
         """Return whether most of a queue's recent matches had no key."""
         recent = self.recent.get(queue.number)
@@ -371,7 +385,7 @@ class Memory:
 
         `added` counts, by queue, the new alerts of a storm that are not in the table yet.
         """
-        return self._fitting(decision, added) | decision.after.is_pending()  # `Judge` has admitted these
+        return self._fitting(decision, added) | decision.after.is_unreported()  # `Judge` has admitted these
 
     def _fitting(self, decision: Decision, added: Mapping[int, int]) -> Mask:
         table, queues = self.table, decision.after.queue

@@ -6,7 +6,7 @@ import msgspec
 import numpy as np
 
 from pubsub_cluster.alerts.attributes import key_json
-from pubsub_cluster.alerts.columns import OPEN
+from pubsub_cluster.alerts.columns import LASTING, OPEN
 from pubsub_cluster.alerts.decision import NO_OFFER, Decision
 from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.coordinator.queues.deduplication.policies import QueuePolicies
@@ -29,7 +29,7 @@ _encode, decode_note = msgspec.msgpack.Encoder().encode, msgspec.msgpack.Decoder
 
 def add_notes(decision: Decision, events: I8, matched: Matched, policies: QueuePolicies) -> None:
     """Fill in the notes that a decision asks for, given each offer's event in the publication."""
-    if not len(at := (decision.noted != NO_OFFER).nonzero()[0]):
+    if not len(at := ((decision.noted != NO_OFFER) & (decision.after.alarm != LASTING)).nonzero()[0]):
         return
     after, event = decision.after, events[decision.noted[at]]
     wanted = list(zip(event.tolist(), after.queue[at].tolist(), after.alarm[at].tolist(), strict=True))

@@ -96,7 +96,7 @@ class AlarmListing:
         is_open = policies.is_matching(alerts, policies.slots(alerts.queue), self._memory.now().at_us)
         keys, (key, handle) = alerts.key.view(np.int64), self._after
         is_open &= (keys > key) | (alerts.handles() > handle)
-        alerts = alerts.take(is_open & (alerts.queue == queue.number) & ~alerts.is_pending())
+        alerts = alerts.take(is_open & (alerts.queue == queue.number) & ~alerts.is_unreported())
         places = zip(alerts.key.view(np.int64).tolist(), alerts.handles().tolist(), strict=True)
         named = self._rules.names(queue.tenant, alerts.handles())
         alerts.note[alerts.alarm != OPEN] = b""  # a digest may have left an event there

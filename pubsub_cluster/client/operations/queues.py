@@ -52,6 +52,8 @@ class QueueCalls:
         hold_s: float | None = None,
         order_by: str | None = None,
         notify_once: bool | None = None,
+        order_ttl_s: float | None = None,
+        event_time: bool | None = None,
     ) -> dict[str, Any]:
         """Create a queue, or replace its settings and keep its notifications.
 
@@ -97,6 +99,12 @@ class QueueCalls:
         notify_once : bool, optional
             With `key`, report a key once for each subscription, even if that is edited or the key stops
             matching and matches again, until the key has had no event for `key_ttl_s`.
+        order_ttl_s : float, optional
+            Keep a key's newest value of `order_by` this long, by default `key_ttl_s`. After that, a restarted
+            clock or counter is followed.
+        event_time : bool, optional
+            Measure `hold_s` and `cooldown_s` between the times in `order_by`. A matching event then reports
+            an alarm, and no timer does.
         """
         settings = {
             "owners": _listed(owners),
@@ -117,6 +125,8 @@ class QueueCalls:
             "hold_s": hold_s,
             "order_by": order_by,
             "notify_once": notify_once,
+            "order_ttl_s": order_ttl_s,
+            "event_time": event_time,
         }
         for field, value in settings.items():
             if isinstance(value, float) and not math.isfinite(value):  # null in JSON

@@ -109,6 +109,8 @@ class QueueSummary(Struct, kw_only=True):
     hold_s: float | None = None  # later fields are optional, so that typed programs that build one compile
     order_by: str | None = None
     notify_once: bool = False
+    order_ttl_s: float | None = None
+    event_time: bool = False
     webhook: ShownWebhook | None
     suspended: Annotated[str | None, Meta(description="Why the webhook gets no requests.")]
     backlog: Annotated[int, Meta(description="Unsettled notifications, without dead letters.")]

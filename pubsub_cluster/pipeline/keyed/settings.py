@@ -8,10 +8,12 @@ from typing import Any
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.protocol.queues import QueueSettings, read_settings
 
+_ONLY_IN_CLUSTERS = {"hold_s", "notify_once", "order_ttl_s", "event_time", "digest_s", "digest_at", "webhook"}
+
 
 def keyed_settings(others: Collection[str], **given: Any) -> QueueSettings | None:
     """Return None for a stream without a key; raises `CallerError`. `others` names its further options."""
-    for name in sorted({"hold_s", "notify_once", "digest_s", "digest_at", "webhook"}.intersection(others)):
+    for name in sorted(_ONLY_IN_CLUSTERS.intersection(others)):
         raise CallerError(f"a stream has no `{name}`", remedy="Use a cluster's queue for it.")
     settings = read_settings(given)
     if settings.key is not None:

@@ -160,6 +160,12 @@ def test_notify_once_is_set_and_shown(client, queue):
     assert client.queue_get("q")["notify_once"] and "once for each key" in queue("show", "q").stdout
 
 
+def test_the_clock_of_a_queue_is_set_and_shown(queue):
+    queue("put", "q", "--key", "n", "--order-by", "t", "--hold", "9", "--event-time", "--order-ttl", "3600")
+    shown = queue("show", "q").stdout
+    assert "t, forgotten after 1:00:00" in shown and "the events' own" in shown
+
+
 def test_open_alarms_are_listed(client, queue):
     queue("put", "q", "--key", "n", "--hold", "0", "--order-by", "v", "--notify-cleared")
     assert "No alarm is open" in queue("active", "q").stderr

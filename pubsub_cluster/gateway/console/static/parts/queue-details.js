@@ -186,6 +186,8 @@ function factsOf(queue) {
     "Ordered by":
       queue.order_by &&
       `${queue.order_by} (${integer(queue.late)} late, ${integer(queue.without_order)} without it)`,
+    "Order kept for": queue.order_ttl_s && duration(queue.order_ttl_s),
+    Clock: queue.event_time && "The events’ own",
     Notifies: queue.notify_once ? "Once for a key" : queue.notify_cleared && "When matched and when cleared",
     Filtered:
       (queue.key || queue.cooldown_s > 0) &&

@@ -9,6 +9,7 @@ const PLAIN = {
   cooldown_s: ["Cooldown (s)", { type: "number", step: "any", placeholder: "None" }],
   hold_s: ["Hold an alarm for (s)", { type: "number", step: "any", placeholder: "No timer" }],
   order_by: ["Order events by", { placeholder: "Arrival" }],
+  order_ttl_s: ["Forget the order after (s)", { type: "number", step: "any", placeholder: "As the key" }],
   digest_s: ["Digest after (s)", { type: "number", step: "any", placeholder: "None" }],
   digest_at: ["Or daily at", { placeholder: "08:00" }],
   time_zone: ["Time zone", { placeholder: "UTC" }],
@@ -20,6 +21,7 @@ const SWITCHES = {
   notify_once: "Notify once",
   notify_cleared: "Notify when cleared",
   repeat: "Repeat after each cooldown",
+  event_time: "Use the events’ own time",
 };
 const INCLUDED = { metadata: "Include metadata", expr: "Include expressions" };
 
@@ -84,7 +86,7 @@ export function queueEditor({ stored, tag, onClose }) {
     element("h2", title),
     element("div.fields", field("Name", name), field("Owners", owners), row("owner_prefix")),
     element("div.fields", field("Key", keyParts), row("key_ttl_s", "cooldown_s")),
-    element("div.fields", row("hold_s", "order_by")),
+    element("div.fields", row("hold_s", "order_by", "order_ttl_s")),
     element(
       "div.row",
       switches.map((box) => element("label.row.choice", box, SWITCHES[box.value])),

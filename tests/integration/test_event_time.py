@@ -1,0 +1,178 @@
+"""Alarms by the readings' own clock, and clocks that restart."""
+
+import itertools
+import math
+import random
+from datetime import UTC, datetime
+from zoneinfo import ZoneInfo
+
+import pytest
+
+from pubsub_cluster import Attribute, CallerError, Schema
+from pubsub_cluster.coordinator.queues.deduplication import planning, table
+from pubsub_cluster.protocol.health import health
+from tests.simulation.cluster import SimulatedCluster
+from tests.support.queue_items import drain
+
+START_S, NOW_S, HOUR = 1_600_000_000, 1_700_000_000, 3_600
+ORDERED = {"key": "room", "order_by": "time", "notify_cleared": True}
+TIMED = ORDERED | {"event_time": True}
+SCHEMA = Schema(
+    (Attribute("local", "timestamp", zone="Europe/Berlin"), Attribute("up", "timestamp", unit="ms"))
+)
+
+
+class Rooms:
+    def __init__(self, cluster):
+        self.cluster, self.client, self.now_s = cluster, cluster.client(tenant="plant"), NOW_S
+        self.client.subscribe("v > 8", clear_when="v < 6", id="warm", owner="ann")
+
+    def publish(self, events, after_s=0):
+        self.now_s += after_s
+        self.client.publish(events, at=self.now_s * 10**6)
+
+    def told(self, *readings, after_s=0, name="time"):
+        self.publish([{"room": 1, name: time, "v": v} for time, v in readings] or [{}], after_s)
+        return [one.event["v"] for one in drain(self.client, "q")]
+
+    def has_problem(self, text):
+        with self.cluster.client() as operator:
+            return any(text in one for one in health(operator.status()).problems)
+
+
+@pytest.fixture
+def rooms(request):
+    options = getattr(request, "param", {})
+    with SimulatedCluster(
+        has_tuner=False, workers=1, injected_clock=True, schema=SCHEMA, **options
+    ) as cluster:
+        yield Rooms(cluster)
+
+
+def messages_of(readings, hold_s=None, cooldown_s=0, repeat=False, notify_once=False, **_):
+    since, is_reported, told = None, False, -math.inf
+    for one in readings:
+        if one["v"] > 8:
+            since = since or one["time"]
+            is_due = repeat if is_reported else one["time"] - since >= (hold_s or 0)
+            if is_due and one["time"] - told >= cooldown_s:
+                is_reported, told = True, one["time"]
+                yield one
+        elif one["v"] < 6 and not (is_reported and notify_once):
+            if is_reported:
+                yield one
+            since, is_reported = None, False
+
+
+@pytest.mark.parametrize("sizes", [[1], [2, 12, 30], [999]])
+def test_the_messages_do_not_depend_on_batches_delays_or_restarts(rooms, sizes):
+    draw, cluster = random.Random(len(sizes)), rooms.cluster
+    holds = [{}, {"hold_s": 0}, {"hold_s": 240}]
+    cooldowns = [{"cooldown_s": 600}, {"cooldown_s": 300, "repeat": True}]
+    kinds = [hold | cooldown for hold, cooldown in itertools.product(holds, cooldowns)]
+    kinds += [{"hold_s": 240}, {"hold_s": 240, "notify_once": True, "notify_cleared": False}]
+    for at, settings in enumerate(kinds):
+        rooms.client.queue_put(f"q{at}", **TIMED | settings)
+    rooms.client.queue_put("by-arrival", **ORDERED, hold_s=5, cooldown_s=5)
+    readings = [
+        {"room": draw.randrange(2), "time": START_S + 60 * n, "v": draw.choice([9, 9, 9, 7, 4])}
+        for n in range(150)
+    ]
+    left = iter(readings)
+    while batch := list(itertools.islice(left, draw.choice(sizes))):
+        cluster.patch.setattr(planning, "AT_ONCE_KEYS_MAX", draw.choice([-1, 99, 99]))
+        cluster.patch.setattr(table, "CROWDED_SIZE_BYTES", draw.choice([1, 10**6]))
+        late = [batch[0] | {"time": START_S - 1, "v": draw.choice([4, 9])}] * draw.randrange(2)
+        rooms.publish(batch + late, draw.choice([0, 1, 5 * HOUR]))
+        cluster.advance(0.3)  # alerts expire meanwhile
+        if draw.random() < 0.02 * len(batch):
+            cluster.crash()
+            cluster.start()
+    for at, settings in enumerate(kinds):
+        told = [one.event for one in drain(rooms.client, f"q{at}")]
+        for room in range(2):
+            expected = list(messages_of([one for one in readings if one["room"] == room], **settings))
+            assert [one for one in told if one["room"] == room] == expected != [], settings
+
+
+def local(time_s):
+    return datetime.fromtimestamp(time_s, ZoneInfo("Europe/Berlin")).replace(tzinfo=None).isoformat()
+
+
+@pytest.mark.parametrize(
+    ("name", "start_s", "spell"),
+    [
+        ("time", START_S, lambda s: datetime.fromtimestamp(s, UTC).isoformat()),
+        ("time", START_S + 0.25, float),
+        *[("time", START_S, (10**n).__mul__) for n in (3, 6, 9)],
+        ("up", 5, (1_000).__mul__),
+        ("local", NOW_S - 99, local),
+    ],
+)
+def test_each_form_of_time_is_measured(rooms, name, start_s, spell):
+    rooms.client.queue_put("q", **TIMED | {"order_by": name}, hold_s=60)
+    assert (
+        rooms.told((spell(start_s), 9), (spell(start_s + 59), 10), (spell(start_s + 1), 4), name=name) == []
+    )
+    assert rooms.told(after_s=90) == list(rooms.client.queue_active("q")) == []
+    assert rooms.client.queue_get("q")["pending_bytes"] == 0
+    assert rooms.told((spell(start_s + 60), 11), name=name) == [11]
+    assert [one.since for one in rooms.client.queue_active("q")] == [start_s * 10**6]
+
+
+@pytest.mark.parametrize("time", [None, 7, 2 * NOW_S])
+def test_an_event_without_a_time_counts_at_its_arrival_and_in_the_verdict(rooms, time):
+    rooms.client.queue_put("q", **TIMED, hold_s=60)
+    assert rooms.told((time, 9)) + rooms.told((time, 10), after_s=59) == []
+    assert rooms.told((time, 11), after_s=1) == [11] and rooms.has_problem("usable order_by")
+    rooms.client.queue_put("q", key="room", order_by="v")
+    assert not rooms.has_problem("usable order_by")
+
+
+def test_a_pending_alarm_survives_a_change_of_the_setting(rooms):
+    rooms.client.queue_put("q", **ORDERED, hold_s=60)
+    assert rooms.told((NOW_S, 9)) == []
+    rooms.client.queue_put("q", **TIMED, hold_s=60)
+    assert rooms.told((NOW_S + 1, 10)) + rooms.told(after_s=90) == []
+    rooms.client.queue_put("q", **ORDERED, hold_s=60)
+    assert rooms.told((NOW_S + 2, 11)) + rooms.told(after_s=1) == [11]
+
+
+@pytest.mark.parametrize("rooms", [{"remembered_max": 1}], indirect=True)
+def test_an_alarm_that_cannot_be_remembered_is_reported_at_once(rooms):
+    rooms.client.queue_put("q", **TIMED, hold_s=60)
+    rooms.publish({"room": 2, "time": START_S, "v": 9})
+    assert rooms.told((START_S, 10)) == [10]
+
+
+def test_pending_alarms_and_cooldowns_expire(rooms):
+    rooms.client.queue_put("q", **TIMED, hold_s=1, cooldown_s=60, key_ttl_s=HOUR)
+    rooms.publish({"room": 2, "time": START_S, "v": 9})
+    assert rooms.told((START_S, 9), (START_S + 1, 10), (START_S + 2, 4)) == [10, 4]
+    for after_s, count in (0, 2), (HOUR - 9, 2), (HOUR, 0):
+        rooms.told(after_s=after_s)
+        rooms.cluster.advance(5)
+        assert rooms.client.queue_get("q")["remembered"] == count
+
+
+def test_a_restarted_clock_is_followed_after_its_ttl_or_shown_in_the_verdict(rooms):
+    def restarted(minute):
+        return rooms.told((f"1970-01-01T{minute // 60:02}:{minute % 60:02}", minute), after_s=1_200)
+
+    rooms.client.queue_put("stuck", **ORDERED)
+    rooms.client.queue_put("q", **TIMED, hold_s=1_200, order_ttl_s=HOUR - 1)
+    assert rooms.told(("2023-01-01", 9)) + restarted(20) + restarted(40) + restarted(60) == []
+    assert not rooms.has_problem("are late")
+    assert restarted(80) == [80] and rooms.has_problem("of 1 queue are late")
+    rooms.told(("2023-01-02", 9), after_s=HOUR)
+    assert not rooms.has_problem("are late")
+
+
+def test_combinations_without_a_meaning_are_refused(rooms):
+    for settings, message in [
+        ({"event_time": True, "hold_s": 5}, "`event_time` needs `order_by`"),
+        ({"order_ttl_s": 5}, "`order_ttl_s` needs `order_by`"),
+        ({"event_time": True, "order_by": "time", "hold_s": 0}, "no time to measure"),
+    ]:
+        with pytest.raises(CallerError, match=message):
+            rooms.client.queue_put("q", key="room", **settings)
