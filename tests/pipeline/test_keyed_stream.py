@@ -17,6 +17,7 @@ from pubsub_cluster import Attribute, Cluster, Schema
 from pubsub_cluster.base.errors import CallerError, StoreError
 from pubsub_cluster.base.user_warnings import PubSubWarning
 from pubsub_cluster.pipeline import RunningCluster, arriving_files, match, match_stream
+from pubsub_cluster.pipeline.build.job import build
 from pubsub_cluster.pipeline.keyed import records
 from pubsub_cluster.pipeline.keyed.event_rows import BUCKET, BYTES, LANE, NUMBERS, EventRows
 from pubsub_cluster.pipeline.keyed.task import COUNT, FIGURE, VALUE, Decider
@@ -32,7 +33,6 @@ from pubsub_cluster.pipeline.streaming.records import read_batch
 from pubsub_cluster.protocol.batch.inputs import payload_of
 from pubsub_cluster.protocol.queues import read_settings
 from tests.pipeline.alarm_history import QUEUE, History, told_in
-from tests.pipeline.folders import write_folder
 
 WARM = {"id": "warm", "owner": "duty", "expr": "celsius > 8", "clear_when": "celsius < 6"}
 TEXTS = dict.fromkeys(["id", "owner", "state", "key", FIGURE], pa.string())
@@ -170,7 +170,8 @@ def test_state_survives_a_restart_and_a_replay(spark, tmp_path):
 
 @pytest.mark.slow
 def test_times_are_ordered_in_their_declared_zone(spark, tmp_path):
-    write_folder(tmp_path / "rules", [WARM], Schema((Attribute("time", "timestamp", zone="Asia/Tokyo"),)))
+    schema = Schema((Attribute("time", "timestamp", zone="Asia/Tokyo"),))
+    build(spark.createDataFrame([WARM]), tmp_path / "rules", schema=schema)
     cold, warm = readings(4, 9)
     arrive(tmp_path, "a", [cold | {"time": "2025-01-01T12:00:00"}, warm | {"time": "2025-01-01T04:00:00Z"}])
     events, options = arriving_files(spark, tmp_path / "in")

@@ -4,11 +4,15 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
+
 UNORDERED_LEAD, LATE_LEAD = LEADS = "unordered_lead", "late_lead"
 """Figures of a publication: how many more of its keyed events had that fault than had not."""
 LEAD_MAX = 1_000
-"""After a long time of one kind of event, this many of the other change the verdict."""
+"""After a long time of events with or without an order, this many others change the verdict."""
 LATE_US = 3_600 * 10**6  # a replay is late too, but ends sooner
+PERIOD_US, CARRIED_MAX = 600 * 10**6, 10
+"""Late events must lead in each period. A small lead is carried over, or the verdict would flicker."""
 
 
 @dataclass(slots=True)
@@ -17,7 +21,8 @@ class OrderHealth:
 
     _unordered_lead: int = 0
     _late_lead: int = 0
-    _first_late_us: int = 0
+    _period_us: int = INT64_MIN  # when the present one began
+    _first_late_us: int = INT64_MAX
     _last_late_us: int = 0
 
     @property
@@ -34,11 +39,13 @@ class OrderHealth:
         """Take a publication's figure."""
         if figure == UNORDERED_LEAD:
             self._unordered_lead = min(max(self._unordered_lead + lead, -LEAD_MAX), LEAD_MAX)
-        elif lead > 0:
-            self._first_late_us = self._first_late_us if self._late_lead else now_us
+            return
+        if (age_us := now_us - self._period_us) >= PERIOD_US:
+            if self._late_lead <= 0:
+                self._first_late_us = INT64_MAX
+            self._late_lead = min(max(self._late_lead, 0), CARRIED_MAX) if age_us < LATE_US else 0
+            self._period_us = now_us
+        self._late_lead += lead
+        if lead > 0:
+            self._first_late_us = min(self._first_late_us, now_us)
             self._last_late_us = now_us
-            self._late_lead = min(self._late_lead + lead, LEAD_MAX)
-        elif now_us - self._last_late_us >= LATE_US:  # a slow source need not outnumber an old replay
-            self._late_lead = 0
-        else:
-            self._late_lead = max(self._late_lead + lead, 0)
