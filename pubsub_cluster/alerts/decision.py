@@ -226,10 +226,11 @@ def _outcome(
     digested[waiting] = line.order[line.tails[waiting]]
     is_notified[digested[waiting]], is_digested = True, digested != NO_OFFER
 
+    is_reported = is_matching & (phase < Phase.PENDING.value)
     after = before._replace(
         seen=(policies.seen_again(before, line.slots, now) * is_matching).astype(np.uint32),
         told=np.where(has_report, now.at_us or 1, before.told) * IS_COOLING[state],
-        sequence=before.sequence * (is_matching & (before.seen > 0) & ~has_report & ~is_digested),
+        sequence=before.sequence * (is_reported & (before.seen > 0) & ~has_report & ~is_digested),
     )
     if walked is not None:
         after.told[walked.alert] = walked.told * IS_COOLING[state[walked.alert]]

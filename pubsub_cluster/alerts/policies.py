@@ -90,7 +90,8 @@ class Policies:
         if not self.any_notifies_once or alerts.seen.all():
             return alerts.seen
         only_cools = self.notifies_once[slots] & (alerts.seen == 0) & (alerts.told != 0)
-        told_s = (alerts.told // 1_000_000 + 1).clip(1, SECONDS_MAX).astype(np.uint32)
+        told_us = np.where(alerts.alarm == RESTING, alerts.since, alerts.told)
+        told_s = (told_us // 1_000_000 + 1).clip(1, SECONDS_MAX).astype(np.uint32)
         return np.where(only_cools, told_s, alerts.seen)
 
     def is_matching(self, alerts: Alerts, slots: I8, now_us: int) -> Mask:

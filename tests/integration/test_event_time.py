@@ -176,3 +176,38 @@ def test_combinations_without_a_meaning_are_refused(rooms):
     ]:
         with pytest.raises(CallerError, match=message):
             rooms.client.queue_put("q", key="room", **settings)
+
+
+@pytest.mark.parametrize("is_leased", [False, True])
+@pytest.mark.parametrize("event_time", [False, True])
+def test_a_batch_that_ends_and_restarts_a_digested_alarm_holds_it_again(rooms, event_time, is_leased):
+    def publish(after_s, *values):
+        rooms.publish([{"room": 1, "time": rooms.now_s + after_s, "v": v} for v in values], after_s)
+
+    rooms.client.queue_put("q", key="room", order_by="time", event_time=event_time, hold_s=60, digest_s=1)
+    publish(0, 9)
+    publish(60, 10)
+    rooms.publish({}, 2)
+    leased = rooms.client.queue_receive("q") if is_leased else []
+    publish(0, 4, 11)
+    rooms.client.queue_ack("q", leased)
+    assert len(leased) == is_leased and rooms.told(after_s=2) == []
+    publish(60, 12)
+    assert rooms.told(after_s=2) == [12]
+
+
+def test_notify_once_keeps_a_cooldown_of_old_readings(rooms):
+    settings = TIMED | {"notify_cleared": False, "cooldown_s": 60}
+    rooms.client.queue_put("q", **settings)
+    assert rooms.told((START_S, 9), (START_S + 1, 4)) == [9]
+    rooms.client.queue_put("q", **settings, notify_once=True)
+    assert rooms.told((START_S + 99, 10)) == []
+
+
+def test_stragglers_after_a_replay_do_not_degrade_the_verdict(rooms):
+    rooms.client.queue_put("q", **ORDERED)
+    rooms.told((5, 4), *[(1, 4)] * 1_000)
+    for _ in range(8):
+        rooms.told(*[(5, 4)] * 20, after_s=600)
+        rooms.told((1, 4))
+        assert not rooms.has_problem("are late")
