@@ -25,13 +25,13 @@ SITUATIONS = (
 )  # fmt: skip
 # Each with the seed to try first. Any change of the coordinator may move it, which only costs time.
 NOTICED = {
-    "hold-in-milliseconds": 0,
+    "hold-in-milliseconds": 7,
     "delay-ignored": 27,
     "expired-keys-kept": 0,
     "no-final-checkpoint": 5,
     "failed-checkpoint-forgotten": 18,
-    "newest-kept-after-failure": 160,
-    "kept-event-deleted": 3,
+    "newest-kept-after-failure": 27,
+    "kept-event-deleted": 8,
     "once-ended-by-edit": 4,
 }
 
