@@ -95,6 +95,7 @@ def samples(cluster, size, is_one_batch, folder):
     yield "publish", partial(client.publish, {"one": 1, "id": 1})
 
     client.queue_release("deleted", client.queue_receive("deleted", max=size), delay_s=3_600)
+    yield "idle", partial(cluster.advance, 1)
     for op in (Op.PING, Op.WHOAMI, Op.STATUS, Op.SAMPLE, Op.TAIL, Op.ORDERS):
         yield op.value, ask(op)
     yield "history", ask(Op.HISTORY, since=int(time.time() * 1e6))
@@ -192,5 +193,7 @@ def test_the_longest_turn_does_not_grow_with_the_size(tmp_path, is_one_batch):
     small, large = (longest_turns(size, is_one_batch, tmp_path) for size in (SIZE, 10 * SIZE))
     declared = {op.value for op in Op if op is not Op.QUEUE} | {f"queue {action}" for action in ACTIONS}
     assert not declared - {name.partition(",")[0] for name in small}, "these requests need a sample"
-    grown = [f"{name}: {small[name]} to {count}" for name, count in large.items() if count > 2 * small[name]]
+    # Periodic work may fall into a request's turn at one size and not at the other.
+    limits = {name: count + max(count, small["idle"]) for name, count in small.items()}
+    grown = [f"{name}: {small[name]} to {count}" for name, count in large.items() if count > limits[name]]
     assert not grown, "\n".join(grown)
