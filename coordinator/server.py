@@ -119,6 +119,7 @@ class Coordinator:
         parts.store.start()
         self._read_ahead()
         parts.durable.start()
+        parts.registry.details.on_pause = parts.durable.silence.note_pause  # not for the replayed changes
         if not is_indexed and (built := prebuilt_layout(parts.resources, parts.store, parts.registry)):
             parts.building.adopt(built, "layout folder", time.monotonic())
         parts.building.catalogue_changed()
@@ -460,7 +461,7 @@ class Coordinator:
         self.carry_out(parts.compilation.tick(parts.registry.live_count, now_s))
         if self.was_ready or not parts.scheduler.pool_manager.has_started:
             return
-        self.was_ready = True
+        self.was_ready = parts.durable.has_started = True
         parts.maintenance.cluster_is_ready()
         count, seconds = parts.registry.live_count, time.monotonic() - parts.started_s
         log.info(

@@ -15,6 +15,7 @@ from pubsub_cluster.language.documents import decode_json
 from pubsub_cluster.language.reference.naive import Test, compile_expression
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.batch.decode import exact_values
+from pubsub_cluster.shm.files.change_groups import RECOVERY_SEPARATOR
 from pubsub_cluster.workers.messages import ClearTests, slow_condition
 
 CACHED_SIZE_BYTES_MAX, ENTRY_SIZE_BYTES = 1 << 20, 40  # of the conditions as written
@@ -23,10 +24,14 @@ _STEP = "\ud800"  # followed by the condition's number; no pattern has a lone su
 
 
 def compile_condition(condition: bytes, schema: Schema, limits: Limits) -> Test:
-    """Return the test of a condition as it is stored."""
+    """Return the test of a condition as it is stored, or of a `recovery_condition`."""
     # Most workers never need the parsers.
     from pubsub_cluster.language.syntax.json_form import expression_from_any
 
+    if RECOVERY_SEPARATOR in condition:
+        parts = filter(None, condition.split(RECOVERY_SEPARATOR))
+        matches, *others = (compile_condition(one, schema, limits) for one in parts)
+        return lambda event: all(holds(event) for holds in others) and not matches(event)
     tree = expression_from_any(decode_json(condition), for_stored_rules(limits), schema)
     return compile_expression(tree, schema)
 

@@ -110,6 +110,7 @@ def _print_result(result: Any, text: str, as_json: bool) -> None:
     click.option(
         "--hold", "hold_s", **SECONDS, help="Report a key once it has matched this long, after a cooldown."
     ),
+    click.option("--silence", "silence_s", **SECONDS, help="Report a key without a match for this long."),
     click.option("--event-time", is_flag=True, default=None, help="Measure hold and cooldown by --order-by."),
     click.option("--order-ttl", "order_ttl_s", **SECONDS, help="Follow a restarted clock after this time."),
     click.option("--webhook", "url", metavar="URL", help="Post the notifications to this URL."),

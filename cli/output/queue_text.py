@@ -129,6 +129,8 @@ def _settings(queue: dict[str, Any]) -> dict[str, Any]:
         shown["cooldown"] = f"{number(queue['cooldown_s'])} s{', then repeat' if queue.get('repeat') else ''}"
     if (hold_s := queue.get("hold_s")) is not None:
         shown["hold"] = f"{number(hold_s)} s" if hold_s else "until the cooldown ends"
+    if queue.get("silence_s"):
+        shown["silence"] = f"reported after {number(queue['silence_s'])} s"
     if queue.get("order_by"):
         shown["ordered_by"] = queue["order_by"]
     if queue.get("order_ttl_s"):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import copy
 import time
 import weakref
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from itertools import pairwise
 
 import msgspec
@@ -22,6 +22,7 @@ from pubsub_cluster.coordinator.scheduling.instructions import CarryOut
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
 from pubsub_cluster.coordinator.scheduling.worker_pool import Work
 from pubsub_cluster.coordinator.steps import Steps
+from pubsub_cluster.coordinator.subscriptions.rule_texts import RuleTextCache
 from pubsub_cluster.protocol.batch.payload import Payload
 from pubsub_cluster.protocol.batch.slicing import take_payload
 from pubsub_cluster.protocol.pushes import split_text
@@ -29,8 +30,8 @@ from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.buffers.results import matches_of
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.catalogue.handle_rows import HandleRows
-from pubsub_cluster.shm.catalogue.rows import is_visible
-from pubsub_cluster.shm.files.change_groups import Change
+from pubsub_cluster.shm.catalogue.rows import is_removed, is_visible
+from pubsub_cluster.shm.files.change_groups import recovery_condition
 from pubsub_cluster.workers.messages import CONDITION_FIELD, ClearTests, Sharing, slow_condition
 
 # These keep a usual task within a worker's time slice. A byte of a new condition costs as much as some tests.
@@ -46,13 +47,13 @@ class ClearWhenService:
     def __init__(
         self,
         registry: Registry,
-        changes_of: Callable[[CatalogueReader, I4], Steps[list[Change]]],
+        texts: RuleTextCache,
         scheduler: Scheduler,
         carry_out: CarryOut,
         deadline_s: float,
     ) -> None:
         self.registry, self._scheduler, self._carry_out = registry, scheduler, carry_out
-        self.changes_of, self.deadline_s = changes_of, deadline_s
+        self.texts, self.deadline_s = texts, deadline_s
         self.running: dict[int, bytes | PubSubError | None] = {}
         self.indexes: weakref.WeakKeyDictionary[CatalogueReader, HandleRows] = weakref.WeakKeyDictionary()
         self._looked_up: dict[str, _LookedUp] = {}  # by tenant
@@ -119,11 +120,33 @@ class PublishedConditions(msgspec.Struct):
         self.rows = dict(zip(conditions, rows.tolist(), strict=True))
         return rows, conditions
 
+    def recoveries(self, handles: U4, needs_clear_when: bool) -> Steps[list[bytes | None]]:
+        """Return the `recovery_condition` of each handle; None if it is removed, or lacks what is needed."""
+        catalogue, tenant, rows = self.catalogue, tenant_of(self.publisher), self._last_rows(handles)
+        live = rows[(rows != NO_ROW) & ~is_removed(catalogue.columns, rows.clip(0), self.version)]
+        details = yield from self._details(live, names := list(map(catalogue.subscription_id, live.tolist())))
+        found = {
+            row: condition
+            for row, name, (_, condition) in zip(live.tolist(), names, details, strict=True)
+            if tenant_of(name) == tenant and (condition or not needs_clear_when)
+        }
+        waiting = iter(list(found))
+        for texts in self.service.texts.of(catalogue, np.array(list(found), np.int32)):
+            if texts is None:
+                yield None
+            else:
+                row = next(waiting)
+                found[row] = recovery_condition(texts[1], found[row])
+        self.rows = {condition: row for row, condition in found.items()}
+        return list(map(found.get, rows.tolist()))
+
+    def _last_rows(self, handles: U4) -> I4:
+        index = self.service.indexes.setdefault(self.catalogue, HandleRows())
+        return index.last_rows(self.catalogue.columns.handle[: self.counts.rows], handles)
+
     def _look_up(self, handles: U4) -> Steps[_LookedUp]:
         """Return the result of `of` for those of some handles that are visible."""
-        catalogue, tenant = self.catalogue, tenant_of(self.publisher)
-        index = self.service.indexes.setdefault(catalogue, HandleRows())
-        rows = index.last_rows(catalogue.columns.handle[: self.counts.rows], handles)
+        catalogue, tenant, rows = self.catalogue, tenant_of(self.publisher), self._last_rows(handles)
         handles, rows = handles[is_shown := self._is_visible(rows)], rows[is_shown]
         offsets, text = catalogue.subscription_ids(rows)
         names = split_text(offsets.tolist(), text)
@@ -149,7 +172,7 @@ class PublishedConditions(msgspec.Struct):
             is_same = present >= 0
             is_same[is_same] = registry.row_versions.versions_of(present[is_same]) <= self.version
             if len(replaced := (~is_same).nonzero()[0]):
-                changes = yield from self.service.changes_of(self.catalogue, rows[replaced])
+                changes = yield from self.service.texts.changes_of(self.catalogue, rows[replaced])
                 for at, change in zip(replaced.tolist(), changes, strict=True):
                     found[at] = change.enabled, change.clear_when
         return found

@@ -337,7 +337,8 @@ class QueueHandler:
                 settings = self._settings(asked, scope)
                 sole_owner = before.sole_owner if settings.owners == before.settings.owners else None
                 kept = replace(before, settings=settings, suspended=None, sole_owner=sole_owner)
-                kept = replace(kept, key_changes=before.key_changes + (settings.key != before.settings.key))
+                forgets = settings.subject != before.settings.subject
+                kept = replace(kept, key_changes=before.key_changes + forgets)
                 kept = kept.safe_to_clear()
                 if settings.webhook is None or self.accounts.takes_over(before, kept, account):
                     kept = replace(kept, secret=None, previous_secret=None, previous_until=0.0)

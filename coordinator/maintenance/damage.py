@@ -14,7 +14,7 @@ import msgspec
 
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.coordinator.access.account_file import ACCOUNTS_FILE, read_accounts, read_server_key
-from pubsub_cluster.coordinator.queues.store import command_log, outbox_format
+from pubsub_cluster.coordinator.queues.store import command_log, outbox_format, silence_times
 from pubsub_cluster.coordinator.queues.store.alert_migration import scan_log
 from pubsub_cluster.coordinator.queues.store.outbox_store import OUTBOX_FILE, check_outbox
 from pubsub_cluster.coordinator.queues.store.state import reading
@@ -175,6 +175,8 @@ def _check_outbox(
             report.add("outbox", f"{OUTBOX_FILE}: the alert state is damaged", damaged_count)
         if damaged_count := sum(one is None for one in command_log.scan(connection)):
             report.add("outbox", f"{OUTBOX_FILE}: {damaged_count} stored requests are damaged", damaged_count)
+        if damaged_count := silence_times.read(connection)[1]:
+            report.add("outbox", f"{OUTBOX_FILE}: {damaged_count} stored times are damaged", damaged_count)
         if state.alerts.has_tables and not (report.outbox or report.is_partial):
             check_structure(connection)
 

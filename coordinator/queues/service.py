@@ -41,6 +41,8 @@ from pubsub_cluster.coordinator.queues.deduplication.memory import Memory
 from pubsub_cluster.coordinator.queues.deduplication.newest import NewestRanks
 from pubsub_cluster.coordinator.queues.deduplication.origins import Origins
 from pubsub_cluster.coordinator.queues.deduplication.retest import Retest, Rules
+from pubsub_cluster.coordinator.queues.deduplication.running_clock import RunningClock
+from pubsub_cluster.coordinator.queues.deduplication.silence import Silence, latest_running_us
 from pubsub_cluster.coordinator.queues.deduplication.table import AlertTable
 from pubsub_cluster.coordinator.queues.deduplication.timers import Timers
 from pubsub_cluster.coordinator.queues.recording.recorder import Recorder
@@ -122,6 +124,8 @@ class DurableService:
         Called with a named queue that has changed, or had no backlog and now has one.
     accepted_are_answered : callable
         See `PublishHandler`.
+    has_started : bool
+        Set once the workers are ready.
     """
 
     def __init__(
@@ -158,6 +162,12 @@ class DurableService:
         self.sender = DurableSender(self.outbox, send, self.cache, on_pushed)
         restored, clock = store.alerts(), clock or Clock(injected=False)
         table = AlertTable(self._run, lambda: store.state.alerts, restored.counts, restored.pending_bytes)
+        times, self.has_started = store.silence_times(), False
+        running = RunningClock(
+            latest_running_us(times, restored.waits),
+            clock.is_injected,
+            lambda: self.has_started and not store.health.write_error,
+        )
         self.memory = Memory(
             self.outbox.queues,
             lambda queue: self.consumers.of(queue).leases,
@@ -167,7 +177,9 @@ class DurableService:
             table,
             Origins(restored.origins, restored.passed),
             NewestRanks(table, runner, restored.ranks, restored.has_moved_ranks, store.alerts_damaged),
+            running,
         )
+        self.silence = Silence(times.pauses, restored.waits, self.memory, runner, self._run)
         self.memory.quotas_of = lambda tenant: self.outbox.quotas_of(tenant)
         self.outbox.pending_bytes_of = self.memory.pending_bytes
         retest = None if rules is None else Retest(rules, self.memory, runner)
@@ -181,6 +193,7 @@ class DurableService:
         intake = QueueIntake(self.outbox.queues, rule_texts)
         self.timers = Timers(
             waits=restored.waits,
+            silence=self.silence,
             queues=self.outbox.queues,
             memory=self.memory,
             intake=intake,
@@ -494,6 +507,7 @@ class DurableService:
                 self._checkpoint()
             self.expiry.tick(now_s)
             self.timers.tick(now_s)
+            self.silence.tick()
             self.memory.newest.tick(seconds_of(self.memory.now().at_us))
             if self.memory.withdrawn_nonces and WITHDRAWALS_LINE not in self.runner:
                 self.runner.start(WITHDRAWALS_LINE, self._drop_withdrawals())
@@ -600,6 +614,8 @@ class DurableService:
             self.poll()  # a checkpoint must know the outcome of the one before, and of a merge
             self.consumers.end_updates()
             self._checkpoint(is_final=True)
+            if (times := self.silence.final_job()) is not None:
+                self._submit(times, lambda _: None)
 
         self._is_closing = True
         self._store.close(finish)

@@ -16,8 +16,9 @@ NO_KEY = 0
 Mask = npt.NDArray[np.bool_]
 DTYPES = (np.uint64, np.uint64, np.uint32, np.uint32, np.int64, np.int64, np.int8, np.int64, np.object_)
 UNKNOWN_TIME = 2**63 - 1
-# The values of `Alerts.alarm`, which are stored. A pending alarm waits for `hold_s`, or for a cooldown.
-NO_ALARM, OPEN, HELD, COOLING = range(4)
+# The values of `Alerts.alarm`, which are stored. A timer waits for `hold_s`, a cooldown or `silence_s`.
+NO_ALARM, OPEN, HELD, COOLING, LISTENING = range(5)
+TIMED = HELD, COOLING, LISTENING
 UPDATED, LASTING, RESTING = -1, -2, -3
 
 
@@ -44,6 +45,7 @@ class Alerts(NamedTuple):
         an edit of the subscription take it out of that digest, the later event is reported instead.
         With `event_time`, `LASTING` if a later match will report it, and `RESTING` if it only cools down. The
         `since` of the latter is the cluster's time, for its expiry. All others, and `told`, are the events'.
+        With `silence_s`, `LISTENING` until it is reported. Its `since` is then by `Now.running_us`.
     since : int64[n]
         When an alarm began, in microseconds since the epoch, or `UNKNOWN_TIME`; without an alarm, 0.
     note : bytes[n]

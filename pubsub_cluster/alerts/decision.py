@@ -10,6 +10,7 @@ from pubsub_cluster.alerts.columns import (
     COOLING,
     HELD,
     LASTING,
+    LISTENING,
     NO_ALARM,
     NO_ALERTS,
     OPEN,
@@ -21,6 +22,7 @@ from pubsub_cluster.alerts.columns import (
 )
 from pubsub_cluster.alerts.event_time import Walked, walk
 from pubsub_cluster.alerts.policies import Now, Policies
+from pubsub_cluster.alerts.recovery import outdated
 from pubsub_cluster.alerts.timeline import NEVER, Offers, Timeline
 from pubsub_cluster.alerts.transitions import (
     END,
@@ -83,15 +85,15 @@ NO_DECISION = Decision(
 """For a batch without offers, of whose keys nothing is remembered."""
 
 
-def decide(line: Timeline, ends: I8, times_us: I8 | None = None) -> Decision:
+def decide(line: Timeline, ends: I8, times_us: I8 | None = None, outdating: I8 = _NO_INDICES) -> Decision:
     """Return the outcome of a batch. `ends` is `NEVER` for those of `Timeline.gaps` that end no match.
 
     Without `clear_when`, the first event of every gap ends it, so `ends` is `Gaps.start`.
-    With `event_time`, `times_us` has the time of each offer.
+    With `event_time`, `times_us` has the time of each offer. For the gaps `outdating`, see `recovery`.
     """
     size, alert, tails = line.before.size, line.alert, line.tails
-    has_ended = np.zeros(size + len(alert), np.bool_)
-    has_ended[line.gap_idx] = ends != NEVER
+    has_ended = line.is_renewed.copy()
+    has_ended[line.gap_idx] |= ends != NEVER
     has_ended[size:] |= ~line.has_key  # no later event is about the same key
     mode, initial = _modes_and_states(line)
 
@@ -117,7 +119,7 @@ def decide(line: Timeline, ends: I8, times_us: I8 | None = None) -> Decision:
         on_end = np.concatenate((END.action[mode, initial], END.action[of_offer, after_offer]))
         is_cleared = has_ended & (on_end == Action.CLEAR.value) & np.concatenate((notifies, notifies[alert]))
         cleared = is_cleared[line.gap_idx].nonzero()[0]
-    return _outcome(line, state, is_report, cleared, has_ended, walked)
+    return _outcome(line, state, is_report, cleared, has_ended, walked, line.gap_idx[outdating])
 
 
 def decide_new(keys: U8, offers: Offers, policies: Policies, now: Now) -> Decision:
@@ -163,6 +165,7 @@ def report_early(decision: Decision, is_early: Mask, policies: Policies, now: No
     after.told[is_early] = IS_COOLING[state] * (now.at_us or 1)
     after.seen[is_early] = policies.seen_again(after.take(is_early), slots, now)
     after.sequence[is_early] = 0
+    after.since[is_early & (after.alarm == LISTENING)] = now.at_us
     after.alarm[is_early] = is_open * OPEN
     after.since[is_early] *= is_open
     after.note[is_early] = b""
@@ -171,7 +174,8 @@ def report_early(decision: Decision, is_early: Mask, policies: Policies, now: No
 def refiled(alerts: Alerts, policies: Policies, now: Now) -> Alerts:
     """Let each pending alert say what it waits for now."""
     waits_for = np.where(policies.has_lasted(alerts, policies.slots(alerts.queue), now), COOLING, HELD)
-    return alerts._replace(alarm=np.where(alerts.is_pending(), waits_for, alerts.alarm).astype(np.int8))
+    is_held = alerts.is_pending() & (alerts.alarm != LISTENING)
+    return alerts._replace(alarm=np.where(is_held, waits_for, alerts.alarm).astype(np.int8))
 
 
 def _modes_and_states(line: Timeline) -> tuple[ModeCodes, Codes]:
@@ -212,7 +216,13 @@ def _states_before_offers(line: Timeline, first: Codes, mode: ModeCodes, has_end
 
 
 def _outcome(
-    line: Timeline, state: Codes, is_report: Mask, cleared: I8, has_ended: Mask, walked: Walked | None
+    line: Timeline,
+    state: Codes,
+    is_report: Mask,
+    cleared: I8,
+    has_ended: Mask,
+    walked: Walked | None,
+    outdating: I8,
 ) -> Decision:
     """Turn the last state of each alert, and the offers that were reported, into a decision."""
     before, policies, now, phase = line.before, line.policies, line.now, PHASE[state]
@@ -239,8 +249,15 @@ def _outcome(
     after, noted = _with_alarms(line, after, phase, has_ended)
     if walked is not None:
         _without_timers(line, after, noted, walked)
+    if policies.any_listens:
+        is_heard = policies.listens[line.slots] & (after.alarm == HELD)
+        after.alarm[is_heard], after.since[is_heard] = LISTENING, now.running_us
+    if len(outdating):
+        after = after._replace(rule=after.rule.copy())
+        after.rule[outdating] = outdated(after.rule[outdating])
     changed = (
         is_digested
+        | (after.rule != before.rule)
         | line.has_followed
         | (noted != NO_OFFER)
         | (after.alarm != before.alarm)

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.alerts.columns import RESTING, Alerts, Mask
+from pubsub_cluster.alerts.columns import LISTENING, RESTING, Alerts, Mask
 from pubsub_cluster.alerts.transitions import ModeCodes, mode_codes
 from pubsub_cluster.base.arrays import I8, U4
 from pubsub_cluster.protocol.queues import QueueSettings
@@ -19,10 +19,14 @@ TTL_SLACK_RATIO, TTL_SLACK_S_MAX = 100, 600
 
 
 class Now(NamedTuple):
-    """The time of a decision. A stored time beyond `latest_us` is from before the clock was set back."""
+    """The time of a decision. A stored time beyond `latest_us` is from before the clock was set back.
+
+    `running_us` is the same moment by a clock that stands while the cluster is down.
+    """
 
     at_us: int
     latest_us: int
+    running_us: int = 0
 
 
 class Policies:
@@ -33,7 +37,9 @@ class Policies:
     is_digest : bool[slots]
         Later events replace what waits. Not so with `notify_cleared`, whose digests list every change.
     holds : bool[slots]
-        It has `hold_s`, which may be 0.
+        It has `hold_s`, which may be 0, or `silence_s`; `hold_us` is that time.
+    listens : bool[slots]
+        It has `silence_s`.
     """
 
     def __init__(self, settings: Mapping[int, QueueSettings]) -> None:
@@ -42,8 +48,8 @@ class Policies:
                 number,
                 round(one.cooldown_s * 1e6),
                 math.ceil(one.key_ttl_s),
-                round((one.hold_s or 0) * 1e6),
-                one.hold_s is not None,
+                round((one.hold_s or one.silence_s or 0) * 1e6),
+                one.holds,
                 one.is_digest and not one.notify_cleared,
                 one.key is not None,
                 one.repeat,
@@ -51,14 +57,16 @@ class Policies:
                 one.notify_once,
                 one.event_time,
                 math.ceil(one.order_ttl_s or one.key_ttl_s),
+                one.silence_s is not None,
             )
             for number, one in sorted(settings.items())
         ]
-        columns = np.array([*rows, (2**32, 0, -SECONDS_MAX, *[0] * 9)], np.int64).T.copy()
+        columns = np.array([*rows, (2**32, 0, -SECONDS_MAX, *[0] * 10)], np.int64).T.copy()
         self._numbers, self.cooldown_us, self.ttl_s, self.hold_us = columns[:4]
         self.holds, self.is_digest, self.has_key, self.repeats, self.notifies_cleared = columns[4:9] != 0
         self.notifies_once, self.has_event_time = columns[9:11] != 0
-        self.order_ttl_s = columns[11]
+        self.order_ttl_s, self.listens = columns[11], columns[12] != 0
+        self.any_listens = bool(self.listens.any())
         self.any_event_time = bool(self.has_event_time.any())
         self.any_notifies_once = bool(self.notifies_once.any())
         self.has_alarms = self.holds | self.notifies_cleared | self.has_event_time
@@ -68,7 +76,7 @@ class Policies:
             (self.cooldown_us > 0) & (event_has_key | ~self.has_key),
             self.repeats,
             self.is_digest & event_has_key,
-            self.holds & event_has_key,
+            self.holds & event_has_key | self.listens,
             self.hold_us > 0,
             self.notifies_once & event_has_key,
         )
@@ -103,13 +111,16 @@ class Policies:
 
     def has_lasted(self, alerts: Alerts, slots: I8, now: Now) -> Mask:
         """Return which alerts have been pending for `hold_s`, or for an unknown time, as in `is_cooling`."""
-        is_over: Mask = (alerts.since + self.hold_us[slots] <= now.at_us) | (alerts.since > now.latest_us)
+        end_us = alerts.since + self.hold_us[slots]
+        is_held = (end_us > now.at_us) & (alerts.since <= now.latest_us)
+        is_over: Mask = np.where(alerts.alarm == LISTENING, end_us <= now.running_us, ~is_held)
         is_over &= alerts.is_pending() & self.has_key[slots]
         return is_over
 
     def is_due(self, alerts: Alerts, slots: I8, now: Now) -> Mask:
-        """Return which pending alerts are to be reported."""
-        return self.has_lasted(alerts, slots, now) & ~self.is_cooling(alerts, slots, now)
+        """Return which pending alerts are to be reported. One that is `LISTENING` may yet be postponed."""
+        is_free: Mask = (alerts.alarm == LISTENING) | ~self.is_cooling(alerts, slots, now)
+        return self.has_lasted(alerts, slots, now) & is_free
 
     def is_cooling(self, alerts: Alerts, slots: I8, now: Now) -> Mask:
         """Return which alerts are in a cooldown. One from the future is over: its age is unknown.

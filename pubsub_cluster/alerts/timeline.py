@@ -40,15 +40,20 @@ class Offers(NamedTuple):
 class Gaps(NamedTuple):
     """Runs of a key's events that follow a match of a subscription and do not match it.
 
-    Gap i has the events ``events[start[i] : stop[i]]``, at least one.
+    Gap i has the events ``events[start[i] : stop[i]]``: at least one, unless it `Timeline.is_renewed`.
     """
 
     events: I8
     start: I8
     stop: I8
     key: U8
+    rule: U8
     handle: U4
     queue: U4
+
+    def take(self, chosen: I8 | Mask) -> Gaps:
+        """Return some of the gaps."""
+        return Gaps._make([self.events, *[column[chosen] for column in self[1:]]])
 
 
 def own_keys(rule: U8, queue: U4) -> U8:
@@ -78,6 +83,8 @@ class Timeline:
         The places there of each alert's first and last offer.
     gaps : Gaps
         Those that can end a match. `gap_idx` has their indices among all: of each alert, then of each offer.
+    is_renewed : bool[alerts + m]
+        For all gaps: with `silence_s` an offer follows, which ends the alarm before it begins the next wait.
     """
 
     before: Alerts
@@ -162,10 +169,23 @@ class Timeline:
                 ~self.policies.notifies_once[self.slots] | self.was_waiting | before.is_unreported()
             )
         can_end = np.concatenate((is_open | (before.alarm == UPDATED), self.has_key))
-        self.gap_idx = at = (can_end & (start < stop)).nonzero()[0]
-        own = np.concatenate((np.arange(before.size), self.alert))[at]
+        own, has_events = np.concatenate((np.arange(before.size), self.alert)), start < stop
+        self.is_renewed = renewed = np.zeros(len(own), np.bool_)
+        if self.policies.any_listens:
+            renewed[:] = (self.policies.listens[self.slots] & (heirs < count))[own]
+            renewed[before.size + self.tails] = False
+            has_events &= ~renewed  # which event ends it matters only for a clearing
+            has_events[: before.size] |= renewed[: before.size] & ~before.is_pending()
+        self.gap_idx = at = (can_end & has_events).nonzero()[0]
+        own = own[at]
         self.gaps = Gaps(
-            by_key, start[at], stop[at], before.key[own], before.handles()[own], before.queue[own]
+            by_key,
+            start[at],
+            stop[at],
+            before.key[own],
+            before.rule[own],
+            before.handles()[own],
+            before.queue[own],
         )
 
 

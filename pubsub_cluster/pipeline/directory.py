@@ -16,7 +16,7 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import I4, I8, U1, U4, U8
-from pubsub_cluster.shm.files.change_groups import Change
+from pubsub_cluster.shm.files.change_groups import Change, recovery_condition
 from pubsub_cluster.shm.files.layout_folder import PART_KIND
 from pubsub_cluster.shm.files.packed_file import opened
 
@@ -38,6 +38,8 @@ class Directory(NamedTuple):
         Checksums of its expression and of its owner.
     status : int32[rows]
         The number of its `clear_when`; or `UNCONDITIONAL`, `PAUSED` or `REMOVED`.
+    recovery : int32[rows]
+        If it is paused or has a validity, the number of its `recovery_condition`; otherwise `UNCONDITIONAL`.
     """
 
     name: U8
@@ -48,6 +50,7 @@ class Directory(NamedTuple):
     sorted_row: I4
     condition_start: I8
     condition_text: U1
+    recovery: I4
 
     def rows_of(self, names: U8) -> I4:
         """Return the row of each name, or `NO_ROW`."""
@@ -57,7 +60,7 @@ class Directory(NamedTuple):
         return np.where(self.sorted_name[at] == names, self.sorted_row[at], NO_ROW)
 
     def condition(self, number: int) -> bytes:
-        """Return a `clear_when` as it was written."""
+        """Return a condition for `compile_condition`."""
         return self.condition_text[self.condition_start[number] : self.condition_start[number + 1]].tobytes()
 
 
@@ -69,12 +72,18 @@ def name_of(text: str) -> int:
 def directory_columns(groups: Iterable[list[Change]], handles: U8) -> dict[str, npt.NDArray[Any]]:
     """Return the columns to store, given the changes that make a part, and the handle of each of its rows."""
     given, names, checksums, owners, statuses = array("Q"), array("Q"), array("I"), array("I"), array("i")
-    conditions: dict[bytes, int] = {}
+    conditions, recoveries = dict[bytes, int](), array("i")
 
     def status_of(one: Change) -> int:
         if not one.enabled:
             return REMOVED if one.expression == TOMBSTONE else PAUSED
         return conditions.setdefault(one.clear_when, len(conditions)) if one.clear_when else UNCONDITIONAL
+
+    def recovery_of(one: Change) -> int:
+        is_always_active = one.enabled and one.valid_from is None and one.valid_until is None
+        if is_always_active or one.expression == TOMBSTONE:
+            return UNCONDITIONAL
+        return conditions.setdefault(recovery_condition(one.expression, one.clear_when), len(conditions))
 
     for group in groups:
         given.extend([one.handle for one in group])
@@ -82,15 +91,15 @@ def directory_columns(groups: Iterable[list[Change]], handles: U8) -> dict[str, 
         checksums.extend([zlib.crc32(one.expression or b"") for one in group])
         owners.extend([zlib.crc32(one.owner.encode()) for one in group])
         statuses.extend(map(status_of, group))
+        recoveries.extend(map(recovery_of, group))
     order = np.argsort(given)
     at = order[np.asarray(given)[order].searchsorted(handles)]
-    name, checksum, owner, status = (
-        np.asarray(column)[at] for column in (names, checksums, owners, statuses)
+    name, checksum, owner, status, recovery = (
+        np.asarray(column)[at] for column in (names, checksums, owners, statuses, recoveries)
     )
     rows, starts = name.argsort().astype(np.int32), np.cumsum([0, *map(len, conditions)])
-    made = Directory(
-        name, checksum, owner, status, name[rows], rows, starts, np.frombuffer(b"".join(conditions), np.uint8)
-    )
+    text = np.frombuffer(b"".join(conditions), np.uint8)
+    made = Directory(name, checksum, owner, status, name[rows], rows, starts, text, recovery)
     return {_PREFIX + field: column for field, column in made._asdict().items()}
 
 
@@ -99,4 +108,7 @@ def map_directory(path: Path) -> Directory | None:
     with opened(path, PART_KIND) as file:
         if not file.has_column(_PREFIX + "name"):
             return None
-        return Directory._make(file.column(_PREFIX + field) for field in Directory._fields)
+        columns = [file.column(_PREFIX + field) for field in Directory._fields[:-1]]
+        if not file.has_column(_PREFIX + "recovery"):  # made by 0.4.0
+            return Directory._make([*columns, np.broadcast_to(np.int32(UNCONDITIONAL), len(columns[0]))])
+        return Directory._make([*columns, file.column(_PREFIX + "recovery")])

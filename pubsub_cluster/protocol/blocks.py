@@ -21,6 +21,10 @@ class Row(msgspec.Struct, array_like=True, gc=False):
     ids: tuple[str, ...]
 
 
+class MatchedRow(Row):
+    """A match, although its event also clears its first subscription, as it can with `silence_s`."""
+
+
 class Block(msgspec.Struct, array_like=True, gc=False):
     """Notifications of one publication. Names are as their tenant knows them.
 
@@ -41,6 +45,7 @@ class Block(msgspec.Struct, array_like=True, gc=False):
         It is the largest integer if their JSON cannot be matched again, as with time columns.
     cleared : dict of int to set of int
         By event, the handles whose match it has ended. It is only stored; a reply has ``states`` instead.
+        A negative number is the complement of the place of a `MatchedRow` in its chunk.
     """
 
     publisher: str
@@ -56,7 +61,7 @@ class Block(msgspec.Struct, array_like=True, gc=False):
 
     def is_cleared(self, row: Row) -> bool:
         """Return whether a row says that its subscriptions have stopped matching."""
-        return row.handles[0] in self.cleared.get(row.event_index, ())
+        return row.handles[0] in self.cleared.get(row.event_index, ()) and type(row) is not MatchedRow
 
     def with_rows(self, rows: list[Row], include: Sequence[str] = ()) -> Block:
         """Return a block with some of the rows, and only what they refer to."""

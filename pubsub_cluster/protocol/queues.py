@@ -25,6 +25,7 @@ ERROR_LENGTH_MAX = 200
 KEY_TTL_S_DEFAULT, KEY_TTL_S_MAX = 30 * 86_400.0, 3_660 * 86_400.0
 TIME_OF_DAY = r"^([01][0-9]|2[0-3]):[0-5][0-9](:[0-5][0-9])?$"
 KEY_PARTS_MAX = 32
+SILENCE_S_MIN = 0.1
 _LAST_SETTING_OF_0_2_0 = "time_zone"  # later fields of `QueueSettings` follow it
 SearchAction: TypeAlias = Literal["waiting", "skip", "discard"]
 SEARCHES: tuple[SearchAction, ...] = ("waiting", "skip", "discard")
@@ -91,6 +92,17 @@ class QueueSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     notify_once: bool = False
     order_ttl_s: Annotated[float, Meta(ge=1, le=KEY_TTL_S_MAX)] | None = None
     event_time: bool = False
+    silence_s: Annotated[float, Meta(ge=SILENCE_S_MIN, le=KEY_TTL_S_MAX)] | None = None
+
+    @property
+    def holds(self) -> bool:
+        """Whether its alarms can be pending."""
+        return self.hold_s is not None or self.silence_s is not None
+
+    @property
+    def subject(self) -> tuple[object, ...]:
+        """What its alerts are about. They mean nothing once that has changed."""
+        return self.key, self.silence_s is not None
 
     @property
     def is_digest(self) -> bool:
@@ -196,6 +208,7 @@ def read_settings(given: Any) -> QueueSettings:
     _check_digest_time(settings)
     if settings.owners is not None and settings.owner_prefix is not None:
         raise CallerError("a queue cannot have both `owners` and `owner_prefix`", remedy="Give one of them.")
+    _check_silence(settings)
     _check_alerts(settings)
     if isinstance(settings.key, tuple) and len(settings.key) == 1:  # the same key, so nothing is forgotten
         return msgspec.structs.replace(settings, key=settings.key[0])
@@ -230,6 +243,17 @@ def _read_key(text: str) -> Key:
     return parts if len(parts) > 1 else text
 
 
+def _check_silence(settings: QueueSettings) -> None:
+    for name, is_given, remedy in (
+        ("hold_s", settings.hold_s is not None, "Add that time to `silence_s`, or use two queues."),
+        ("event_time", settings.event_time, "Omit it: a silent key has no event to tell the time."),
+        ("repeat", settings.repeat, "Omit it: a reminder takes a match, which ends the silence."),
+        ("notify_once", settings.notify_once, "Omit it: each silence is reported once."),
+    ):
+        if is_given and settings.silence_s is not None:
+            raise CallerError(f"a queue cannot have both `silence_s` and `{name}`", remedy=remedy)
+
+
 def _check_alerts(settings: QueueSettings) -> None:
     for name in ("repeat", "notify_cleared"):
         if settings.notify_once and getattr(settings, name):
@@ -246,6 +270,7 @@ def _check_alerts(settings: QueueSettings) -> None:
         "hold_s": settings.hold_s is not None,
         "order_by": settings.order_by is not None,
         "notify_once": settings.notify_once,
+        "silence_s": settings.silence_s is not None,
     }
     for name, is_given in given.items():
         if is_given and settings.key is None:

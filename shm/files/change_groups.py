@@ -27,6 +27,7 @@ GROUP_CHANGES = 1_000
 EDITED = 0  # equals no digest, so the next apply restores the subscription
 SEARCHED_MAX = 32  # for more changes of one group, decoding all is faster than searching for each
 _GROUP = "changes-"
+RECOVERY_SEPARATOR = b"\0"  # JSON never has it
 
 
 class Change(msgspec.Struct, array_like=True, frozen=True, gc=False):
@@ -66,6 +67,11 @@ class Change(msgspec.Struct, array_like=True, frozen=True, gc=False):
     enabled: bool = True
     member: tuple[str, int] | None = None
     clear_when: bytes | None = None
+
+
+def recovery_condition(expression: bytes | None, clear_when: bytes | None) -> bytes:
+    """Return what `compile_condition` takes for events that fail an expression and satisfy `clear_when`."""
+    return (expression or b"") + RECOVERY_SEPARATOR + (clear_when or b"")
 
 
 def text_size_bytes(change: Change) -> int:

@@ -7,7 +7,7 @@ read the whole log.
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from functools import reduce
 from itertools import repeat
@@ -75,6 +75,8 @@ class Details:
         The name of each member's set, without the tenant.
     clear_when : SplitDict of bytes
         As in `Change`. Equal conditions share one object; see `SHARED_MAX`.
+    on_pause : callable or None
+        Called with each change that adds to `paused`, or takes from it.
     """
 
     def __init__(self) -> None:
@@ -83,6 +85,7 @@ class Details:
         self.sets: dict[str, Members] = {}
         self.set_of: SplitDict[str] = SplitDict()
         self.clear_when: SplitDict[bytes] = SplitDict()
+        self.on_pause: Callable[[Change], None] | None = None
         self._conditions: dict[bytes, bytes] = {}
         self._conditions_size_bytes = 0
 
@@ -95,10 +98,13 @@ class Details:
                 metadata[name] = change.metadata
             elif any(metadata.parts):
                 metadata.part_of(name).pop(name, None)
-            if not change.enabled:
-                paused[name] = None
-            elif any(paused.parts):
-                paused.part_of(name).pop(name, None)
+            if change.enabled == (any(paused.parts) and name in paused):
+                if change.enabled:
+                    del paused.part_of(name)[name]
+                else:
+                    paused[name] = None
+                if self.on_pause is not None:
+                    self.on_pause(change)
             if change.clear_when is not None:
                 clear_when[name] = self._shared(change.clear_when)
             elif any(clear_when.parts):

@@ -56,7 +56,7 @@ class Rule:
     enabled: bool = True
 
     def ends(self, event):
-        return (self.below is None or event.get("v", 9) < self.below) if self.enabled else None
+        return event.get("v", 0) <= self.above and (self.below is None or event.get("v", 9) < self.below)
 
 
 def edit(client, rules, draw, step):
@@ -90,9 +90,9 @@ def test_all_settings_agree_with_the_model_across_kills_resends_and_edits():
             matched = {
                 id: one.version for id, one in rules.items() if one.enabled and event.get("v", 0) > one.above
             }
-            model.take(
-                event, matched, now_s, lambda id, event=event: rules[id].ends(event) if id in rules else None
-            )
+            ended = {id for id, one in rules.items() if one.ends(event)}
+            paused = {id for id, one in rules.items() if not one.enabled}
+            model.take(event, matched, now_s, ended.__contains__, paused)
         pending = client.publish_soon(events, at=now_s * 10**6)
         if kills:  # the client resends it, whether or not it was stored
             for _ in range(draw.choice([0, 1, 20])):
@@ -175,6 +175,31 @@ def test_a_rule_that_cannot_match_is_not_cleared(client, how):
     client.queue_put("q", key="k", notify_cleared=True, owners=["default"])
     client.publish({"k": 1, "v": 2})
     assert told(client) == [("matched", "a", 9), ("cleared", "a", 2)]
+
+
+@pytest.mark.parametrize("clear_when", [None, "v < 6", "v < 99"])
+@pytest.mark.parametrize("how", ["expiry", "pause", "owners"])
+def test_a_recovery_while_a_rule_is_off_does_not_hide_the_next_failure(client, cluster, how, clear_when):
+    client.subscribe("v > 8", id="a", clear_when=clear_when)
+    client.publish([{"k": k, "v": 9} for k in (1, 7, 25)])
+    client.update("a", enabled=how != "pause", valid_until="2020-01-01" if how == "expiry" else None)
+    client.queue_put("q", key="k", notify_cleared=True, owners=["bob" if how == "owners" else "default"])
+    client.publish([{"k": k, "v": k} for k in (1, 7, 25)])
+    cluster.crash()
+    cluster.start()
+    client.update("a", enabled=True, valid_until=None)
+    client.queue_put("q", key="k", notify_cleared=True)
+    client.publish([{"k": k, "v": 100 + k} for k in (1, 7, 25)] * 2)
+    assert [v for *_, v in told(client)] == [9, 9, 9, 101] + [107] * (clear_when != "v < 6")
+    assert len(list(client.queue_active("q"))) == 3
+
+
+def test_any_event_is_a_recovery_for_a_key_with_too_many_paused_rules(client, cluster):
+    cluster.patch.setattr("pubsub_cluster.alerts.recovery.TESTED_PER_KEY_MAX", 1)
+    for enabled in (True, False, True):
+        client.apply("s", [{"id": f"r{n}", "expr": f"v > {n}", "enabled": enabled} for n in (1, 5)])
+        client.publish([{"k": 1, "v": 3}, {"k": 2, "v": 9}])
+    assert [one.event["k"] for one in drain(client, "q")] == [1, 2, 2]
 
 
 def test_a_digest_lists_every_change_but_not_of_removed_rules(client):

@@ -34,6 +34,11 @@ SETTINGS += [
     for one in SETTINGS
     if "order_by" in one and one.keys() & {"hold_s", "cooldown_s"}
 ]
+SETTINGS += [
+    one | {"silence_s": 5}
+    for one in SETTINGS
+    if not one.keys() & {"hold_s", "repeat", "notify_once", "event_time"}
+]
 FIGURES = ("suppressed", "withdrawn", "without_key", "late", "remembered")
 
 

@@ -60,7 +60,8 @@ class Tasks:
         [selection], table = select_layers(self.spark, rules, [(0,)]), pa.Table.from_pylist(events)
         payload = payload_of(table if len(events) % 2 else events)
         found, piece = engine_of(selection).match(payload, at_us), Events(payload, table["event_id"].chunk(0))
-        columns = EventRows(self.settings, at_us, rules.has_conditions)(piece, found, np.arange(len(events)))
+        describe = EventRows(self.settings, at_us, rules.tests_events(self.settings.notify_cleared))
+        columns = describe(piece, found, np.arange(len(events)))
         rows = pa.table(columns | {LANE: lanes or [0] * len(events)}).to_pylist()
         buckets = [row[BUCKET] for row in rows if row[BUCKET] >= 0 and has_answers]
         rows += [{BUCKET: one, VALUE: self.values.get(one, b"")} for one in buckets]
@@ -132,6 +133,15 @@ def test_a_rule_with_another_owner_starts_afresh(spark):
         tasks.run(layers_of(open_rules([rule], spark)), events, DAY_US)
     told = [(row["event_id"], row["state"]) for row in tasks.rows if row["owner"] == "bob"]
     assert told == [(0, "matched"), (0, "cleared")]
+
+
+@pytest.mark.parametrize("off", [{"enabled": False}, {"valid_until": "2001-01-01"}])
+def test_a_recovery_while_a_rule_is_off_does_not_hide_the_next_failure(spark, off):
+    tasks, rule = Tasks(spark, key="room", notify_cleared=True), WARM | {"clear_when": None}
+    for n, (changes, celsius) in enumerate([({}, 9), (off, 5), ({}, 9)]):
+        events = readings(celsius, first=2 * n) + readings(9, first=2 * n + 1, room=2)
+        tasks.run(layers_of(open_rules([rule | changes], spark)), events, 20_000 * DAY_US)
+    assert sorted(row["event_id"] for row in tasks.rows) == [0, 1, 4]
 
 
 def arrive(folder, name, events):

@@ -5,6 +5,7 @@ and timers. Their times are known only within bounds. So each report must be one
 report that is certainly due must come.
 """
 
+import itertools
 import math
 from collections import Counter, defaultdict, deque
 from dataclasses import dataclass
@@ -165,3 +166,32 @@ class EventTimeLedger:
         self._open.add(key)
         self._told[key] = time_s
         return True
+
+
+class SilenceLedger:
+    """A queue with `silence_s`. Only the rules in `retiring` have a `clear_when`."""
+
+    name = "silent"
+
+    def __init__(self, thresholds, history, silence_s):
+        self._thresholds, self._history, self.silence_s = thresholds, history, silence_s
+        self.retiring, self.alarms = set(), defaultdict(Alarm)
+
+    def count(self, readings, sent_s, messages):
+        wanted = []
+        for one, above in itertools.product(readings, self._thresholds):
+            alarm = self.alarms[one["room"], above]
+            if one["v"] > above or above in self.retiring:
+                wanted += [(one["room"], above, one["n"], True)] * (alarm.state == "reported")
+                alarm.state = "pending" if one["v"] > above else "normal"
+                alarm.began, alarm.kept = Period(sent_s, self._history.now.at_s), one["n"]
+        require(sorted(messages) == sorted(wanted), "a batch only ends silences", messages, wanted)
+
+    def count_timers(self, messages):
+        for room, above, number, is_cleared in messages:
+            alarm = self.alarms[room, above]
+            is_kept = alarm.state == "pending" and alarm.kept == number and not is_cleared
+            require(is_kept, "a silent key is reported once, with its last match", alarm, number)
+            has_lasted = self._history.longest_since_s(alarm.began.from_s) >= self.silence_s
+            require(has_lasted, "no key is reported before silence_s", alarm, self.silence_s)
+            alarm.state = "reported"

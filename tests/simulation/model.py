@@ -112,6 +112,8 @@ class KeyedModel:
             elif event["v"] < rule.clears_below if rule.is_enabled else not self._notifies:
                 column = END
             else:
+                if state == "reported" and event["v"] <= rule.above and event["v"] < rule.clears_below:
+                    expression = b"recovered during a pause"
                 continue
             for action in ACTIONS[state][column]:
                 actions.append(action)

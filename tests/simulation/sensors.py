@@ -7,7 +7,7 @@ last message gives the state of the newest reading.
 import contextlib
 
 from tests.simulation.actors import pause
-from tests.simulation.alarms import AlarmLedger, EventTimeLedger, Waits
+from tests.simulation.alarms import AlarmLedger, EventTimeLedger, SilenceLedger, Waits
 from tests.simulation.users import PASSING_ERRORS, RETRY_S, User
 from tests.simulation.violation import require
 
@@ -44,6 +44,8 @@ class Sensors(User):
         self._pending_bytes_max = self.random.choice(PENDING_BYTES_MAX)
         for queue in self._queues:
             queue.may_lack_room = self._pending_bytes_max not in (None, AMPLE_BYTES)
+        listens = world.has_event_time and self._pending_bytes_max in (None, AMPLE_BYTES)
+        self._silent = [SilenceLedger(THRESHOLDS, world.history, 0.3)] * listens
         self.oracle.followers[TENANT] = self._on_commit
 
     async def set_up(self):
@@ -54,8 +56,14 @@ class Sensors(User):
         for queue in self._timed:
             clock = {"order_by": "t", "event_time": True, "order_ttl_s": 7 * 86_400}
             await self.calls.queue_put(queue.name, key="room", notify_cleared=True, **clock, **queue.settings)
+        for queue in self._silent:
+            await self.calls.queue_put(
+                queue.name, key="room", notify_cleared=True, order_by="n", silence_s=queue.silence_s
+            )
         for above in THRESHOLDS:
             clear_when = self.random.choice((None, None, f"v < {above + 1}"))
+            for queue in self._silent if clear_when else ():
+                queue.retiring.add(above)
             await self.calls.subscribe(
                 f"v > {above}", id=str(above), owner=f"o{above % 2}", clear_when=clear_when
             )
@@ -115,10 +123,10 @@ class Sensors(User):
         for queue in self._timed:
             queue.count(in_time, messages := _messages_in(rows_by_queue, queue))
             self.oracle.seen["event time"] += len(messages)
-        for queue in self._queues:
+        for queue in self._queues + self._silent:
             messages = _messages_in(rows_by_queue, queue)
             if sent_s is None:
-                self.oracle.seen["timer"] += len(messages)
+                self.oracle.seen["silence" if queue in self._silent else "timer"] += len(messages)
                 queue.count_timers(messages)
             else:
                 queue.count(in_time, sent_s, messages)
@@ -147,5 +155,9 @@ class Sensors(User):
             require(not figures["pending_bytes"], "reported alarms keep no events", figures)
             is_counted = early_count <= figures["reported_early"] <= len(told) * queue.may_lack_room
             require(is_counted, "early reports are counted", figures, early_count)
-        for queue in self._queues + self._timed:
+        for queue in self._silent:
+            heard = {pair for pair, alarm in queue.alarms.items() if alarm.state != "normal"}
+            listed = {(one.key, int(one.id)) async for one in self.calls.queue_active(queue.name)}
+            require(listed == heard, "every key that has fallen silent is reported", listed, heard)
+        for queue in self._queues + self._timed + self._silent:
             await self.calls.queue_delete(queue.name)

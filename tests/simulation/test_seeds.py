@@ -20,7 +20,7 @@ SITUATIONS = (
     "storm", "full queue", "failed write", "repeated batch", "leaver", "notified", "cleared",
     "restart by crash", "restart by stop", "shared record", "read of state", "merge", "journal", "narrowed",
     "timer", "quota subscriptions", "quota event_rate", "quota durable_backlog", "expired key",
-    "kept event", "reported early", "event time",
+    "kept event", "reported early", "event time", "silence",
     "start from a full backup",
 )  # fmt: skip
 # Each with the seed to try first. Any change of the coordinator may move it, which only costs time.

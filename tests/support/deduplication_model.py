@@ -54,8 +54,8 @@ class DeduplicationModel:
     def key_of(self, event):
         return tuple(event.get(name) for name in self.names)
 
-    def take(self, event, rules, now_s, ends=lambda rule: True):
-        """`rules` has the version of each matched one's expression. `ends` gives None for a paused rule."""
+    def take(self, event, rules, now_s, ends=lambda rule: True, paused=()):
+        """`rules` has the version of each matched one's expression."""
         if None in (key := self.key_of(event)):
             self.queued += [(event["n"], rule) for rule in rules]
             return
@@ -69,7 +69,11 @@ class DeduplicationModel:
                 alert.state = "normal"
             if rule in rules:
                 column = MATCH_IN_COOLDOWN if now_s < alert.told_s + self.cooldown_s else MATCH
-            elif ends(rule) or (ends(rule) is None and not self.notifies):
+            elif rule in paused and self.notifies:
+                if alert.state == "reported" and ends(rule):
+                    alert.version = "recovered"
+                continue
+            elif rule in paused or ends(rule):
                 column = END
             else:
                 continue

@@ -1224,6 +1224,8 @@ export interface components {
              * @default 0
              */
             reported_early?: number;
+            /** @default null */
+            silence_s?: number | null;
             size_bytes: number;
             /** @description Matches that were duplicates, or came during a cooldown. */
             suppressed: number;
@@ -1687,6 +1689,8 @@ export interface components {
              * @default 0
              */
             reported_early?: number;
+            /** @default null */
+            silence_s?: number | null;
             size_bytes: number;
             /** @description Matches that were duplicates, or came during a cooldown. */
             suppressed: number;
@@ -1802,6 +1806,8 @@ export interface components {
             owners?: string[] | null;
             /** @default false */
             repeat?: boolean;
+            /** @default null */
+            silence_s?: number | null;
             /** @default UTC */
             time_zone?: string;
             /** @default null */
@@ -2160,6 +2166,8 @@ export interface components {
              * @default
              */
             secret?: string;
+            /** @default null */
+            silence_s?: number | null;
             size_bytes: number;
             /** @description Matches that were duplicates, or came during a cooldown. */
             suppressed: number;

@@ -14,7 +14,7 @@ import msgspec
 import numpy as np
 
 from pubsub_cluster.base.arrays import I8
-from pubsub_cluster.protocol.blocks import Block, Excerpt, Row
+from pubsub_cluster.protocol.blocks import Block, Excerpt, MatchedRow, Row
 
 BLANK = Row(0, "", (), ())
 """Keeps the place of a row that `thinning` has taken out."""
@@ -90,6 +90,9 @@ class Chunk(msgspec.Struct, array_like=True, gc=False):
         found, events = _decode_rows(self._list_of(rows)), self.events
         if len(events) > 1:
             events = {row.event_index: events[row.event_index] for row in found if row.ids}
+        for at, row in enumerate(found if self.cleared else ()):
+            if ~int(rows[at]) in self.cleared.get(row.event_index, ()):
+                found[at] = MatchedRow(*msgspec.structs.astuple(row))
         block = Block(
             self.publisher,
             self.batch_id,

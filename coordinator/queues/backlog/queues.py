@@ -62,7 +62,7 @@ class Definition(msgspec.Struct, frozen=True):
     url_account, secret_account : str or None
         Who chose the webhook's URL, and who was shown its secret. None if an earlier release stored them.
     key_changes : int
-        How often the setting ``key`` has changed. What was remembered before a change must not count again.
+        How often `QueueSettings.subject` has changed. What was remembered before must not count again.
     is_bound : bool
         An account that is bound to `sole_owner` has made or changed it. Unset if 0.2.0 or earlier stored it.
     moved_through : int
@@ -107,7 +107,7 @@ class Definition(msgspec.Struct, frozen=True):
     def safe_to_clear(self) -> Definition:
         """Forget foreign alerts if the queue goes by their handles alone, which may now be others'."""
         settings = self.settings
-        trusts_handles = settings.notify_cleared or settings.notify_once or settings.hold_s is not None
+        trusts_handles = settings.notify_cleared or settings.notify_once or settings.holds
         if not (self.has_foreign_pairs and trusts_handles):
             return self
         return msgspec.structs.replace(self, key_changes=self.key_changes + 1, has_foreign_pairs=False)

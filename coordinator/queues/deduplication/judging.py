@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import math
 from collections.abc import Callable
 from typing import NamedTuple
@@ -11,14 +12,16 @@ import numpy as np
 from pubsub_cluster.alerts.columns import Alerts, Mask, counts_by_queue
 from pubsub_cluster.alerts.decision import NO_OFFER, Decision, decide, decide_new, report_early
 from pubsub_cluster.alerts.policies import Now
+from pubsub_cluster.alerts.recovery import is_outdated, is_tested
 from pubsub_cluster.alerts.timeline import NEVER, Gaps, Offers, Timeline
 from pubsub_cluster.base.arrays import I4, I8, U4, U8
+from pubsub_cluster.base.errors import LimitError
 from pubsub_cluster.base.grouping import distinct
 from pubsub_cluster.coordinator.queues.deduplication.lateness import Lateness
 from pubsub_cluster.coordinator.queues.deduplication.notes import add_notes
 from pubsub_cluster.coordinator.queues.deduplication.pending_room import PendingRoom
 from pubsub_cluster.coordinator.queues.deduplication.policies import QueuePolicies
-from pubsub_cluster.coordinator.queues.routing.endings import NO_ROW
+from pubsub_cluster.coordinator.queues.routing.endings import NO_ROW, Endings
 from pubsub_cluster.coordinator.queues.routing.intake import Matched, QueueIntake, Reports
 from pubsub_cluster.coordinator.steps import Steps
 
@@ -33,6 +36,7 @@ class Judge(NamedTuple):
     is_waiting: Callable[[U4, I8], Mask]
     is_unsettled: Callable[[U4, I8], Mask]
     within_limit: Callable[[Decision], Mask]
+    identities: Callable[[I4], U8]
     room: PendingRoom
     lateness: Lateness = Lateness()
 
@@ -82,16 +86,28 @@ class Judge(NamedTuple):
         if self.lateness.times:
             times_us = self.lateness.times_of(self.policies.order[offers.slot], events[offers.event])
         gaps = line.gaps
-        notifies = self.policies.notifies_cleared[self.policies.slots(gaps.queue)]
-        if endings is None or not len(gaps.start) or not (endings.conditions.exist or notifies.any()):
+        slots = self.policies.slots(gaps.queue)
+        notifies, listens = self.policies.notifies_cleared[slots], self.policies.listens[slots]
+        if endings is None or not len(slots) or not (endings.conditions.exist or (notifies | listens).any()):
             return decide(line, gaps.start, times_us), None
         if len(gaps.start) > gap_count_max:
             return None
-        ends, rows = yield from endings.find(gaps := gaps._replace(events=events[gaps.events]))
+        ends, rows = yield from endings.find(gaps := gaps._replace(events=events[gaps.events]), listens)
+        is_off, is_pending = ~self._is_active(gaps, rows), line.begins_pending()
         # That a paused rule has no match says nothing about the key, so its owner must not hear "cleared".
-        stays = notifies & ~line.begins_pending()
-        ends = np.where(self._is_active(gaps, rows), ends, np.where(stays, NEVER, gaps.start))
-        decision = decide(line, ends, times_us)
+        stays = notifies & ~is_pending
+        ends = np.where(is_off, np.where(stays | listens, NEVER, gaps.start), ends)
+        if len(outdating := (is_off & stays & ~listens & ~is_outdated(gaps.rule)).nonzero()[0]):
+            outdating = outdating[(yield from _have_recovered(endings, gaps.take(outdating)))]
+        if listens.any():
+            if (may_retire := is_off & listens & ~stays).any():
+                with contextlib.suppress(LimitError):
+                    ends[may_retire] = yield from endings.recoveries(gaps.take(may_retire), True)
+            ends = np.where(line.is_renewed[line.gap_idx] & (ends == NEVER), gaps.stop, ends)
+            # A key that speaks after an edit, without matching, may be one that the edit has excluded.
+            at = (listens & is_pending & ~is_off).nonzero()[0]
+            outdating = np.append(outdating, at[self.identities(rows[at]) != gaps.rule[at]])
+        decision = decide(line, ends, times_us, outdating)
         if not len(due := decision.cleared):
             return decision, None
         due = due[gaps.handle[due].argsort(kind="stable")]
@@ -103,3 +119,11 @@ class Judge(NamedTuple):
         is_active: Mask = rows != NO_ROW
         is_active[is_active] = self.intake.takes(self.matched, gaps.queue[is_active], rows[is_active])
         return is_active
+
+
+def _have_recovered(endings: Endings, gaps: Gaps) -> Steps[Mask]:
+    """What cannot be tested counts as a recovery: a rule may have been paused because it is too slow."""
+    found, at = np.ones(len(gaps.key), np.bool_), is_tested(gaps.key)
+    with contextlib.suppress(LimitError):
+        found[at] = (yield from endings.recoveries(gaps.take(at), False)) != NEVER
+    return found

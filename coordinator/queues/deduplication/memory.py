@@ -41,6 +41,7 @@ from pubsub_cluster.coordinator.queues.deduplication.order_health import LEADS, 
 from pubsub_cluster.coordinator.queues.deduplication.origins import Origins, origins_of
 from pubsub_cluster.coordinator.queues.deduplication.pending_room import PendingRoom
 from pubsub_cluster.coordinator.queues.deduplication.policies import KeySource, QueuePolicies
+from pubsub_cluster.coordinator.queues.deduplication.running_clock import RunningClock
 from pubsub_cluster.coordinator.queues.deduplication.table import AlertTable
 from pubsub_cluster.coordinator.queues.routing.intake import Matched, QueueIntake, Reports
 from pubsub_cluster.coordinator.queues.store.state.jobs import Update, Withdrawal
@@ -125,9 +126,10 @@ class Memory:
         table: AlertTable,
         origins: Origins,
         newest: NewestRanks,
+        running: RunningClock,
     ) -> None:
         self._queues, self._leases_of, self.identities = queues, leases_of, identities
-        self._size_max, self._clock = size_max, clock
+        self._size_max, self._clock, self.running = size_max, clock, running
         self.table, self.origins, self.newest = table, origins, newest
         self.known_rows = KnownRows()
         self.figures: defaultdict[int, Counter[str]] = defaultdict(Counter)
@@ -182,7 +184,9 @@ class Memory:
         It follows the system's clock. The time of publications stands still after that has been set back.
         """
         now_us = self._clock.certain_us()
-        return Now(min(matched_at, now_us), INT64_MAX if self._clock.is_injected else now_us + AHEAD_US_MAX)
+        at_us = min(matched_at, now_us)
+        latest_us = INT64_MAX if self._clock.is_injected else now_us + AHEAD_US_MAX
+        return Now(at_us, latest_us, self.running.read(now_us, at_us))
 
     def unseen_origins(self, matched: Matched) -> list[int] | None:
         """Return the origins that have not counted yet; None if no queue deduplicates."""
@@ -197,9 +201,8 @@ class Memory:
         lateness = yield from find_lateness(matched, policies, self.newest, now.at_us)
         tenant, fitting = tenant_of(matched.publisher), partial(self._fitting, added=added)
         room = PendingRoom(tenant, self.quotas_of(tenant).get("pending_bytes"), self.pending_bytes)
-        return Judge(
-            matched, intake, policies, now, self.is_waiting, self.is_unsettled, fitting, room, lateness
-        )
+        asked = self.is_waiting, self.is_unsettled, fitting, partial(self.identities, matched.catalogue)
+        return Judge(matched, intake, policies, now, *asked, room, lateness)
 
     def pending_bytes(self, tenant: str) -> int:
         """Return the size of the events that a tenant's alerts keep, including those being written."""

@@ -6,7 +6,7 @@ import msgspec
 import numpy as np
 
 from pubsub_cluster.alerts.attributes import key_json
-from pubsub_cluster.alerts.columns import LASTING, OPEN
+from pubsub_cluster.alerts.columns import LASTING, LISTENING, OPEN
 from pubsub_cluster.alerts.decision import NO_OFFER, Decision
 from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.coordinator.queues.deduplication.policies import QueuePolicies
@@ -24,7 +24,21 @@ class Note(msgspec.Struct, array_like=True, gc=False):
     version: int = 0
 
 
-_encode, decode_note = msgspec.msgpack.Encoder().encode, msgspec.msgpack.Decoder(Note).decode
+class Heard(Note):
+    """The note of an alert that is `LISTENING`; `at_us` is the cluster's time of the match.
+
+    If its timer was postponed, it had been silent for `silent_us` at the running time `counted_us`.
+    With `was_off`, its rule could not match then, although it was not paused.
+    """
+
+    at_us: int = 0
+    silent_us: int = 0
+    counted_us: int | None = None
+    was_off: bool = False
+
+
+encode_note, decode_note = msgspec.msgpack.Encoder().encode, msgspec.msgpack.Decoder(Note).decode
+decode_heard = msgspec.msgpack.Decoder(Heard).decode
 
 
 def add_notes(decision: Decision, events: I8, matched: Matched, policies: QueuePolicies) -> None:
@@ -39,8 +53,9 @@ def add_notes(decision: Decision, events: I8, matched: Matched, policies: QueueP
     for index, queue, alarm in set(wanted):
         defined = policies.definitions[queue]
         key = defined.settings.key if alarm == OPEN else None
-        if (own := (index, key, defined.key_changes)) not in shared:
+        if (own := (index, key, defined.key_changes, alarm == LISTENING)) not in shared:
             rest = (texts[index], matched.version) if key is None else (key_json(texts[index], key), 0)
-            shared[own] = _encode(Note(defined.key_changes, *rest))
+            fields = defined.key_changes, *rest
+            shared[own] = encode_note(Heard(*fields, matched.matched_at) if own[-1] else Note(*fields))
         notes[index, queue, alarm] = shared[own]
     after.note[at] = np.fromiter(map(notes.__getitem__, wanted), np.object_, len(wanted))

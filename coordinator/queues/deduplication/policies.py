@@ -54,6 +54,7 @@ class QueuePolicies(Policies):
         self.sources: dict[str, list[KeySource]] = {}
         self.source = np.zeros(len(ordered) + 1, np.int64)
         self.definitions = {queue.number: queue.defined for queue in ordered}
+        self.listening_tenants = {one.tenant for one in ordered if one.defined.settings.silence_s}
         self.orders: dict[str, dict[int, Order]] = {}
         self.order = np.zeros(len(ordered) + 1, np.uint64)
         indexes: dict[tuple[str, Key | None, int], int] = {}

@@ -90,7 +90,12 @@ class Retest:
             for row, sequence in zip(block.rows, numbers, strict=False):
                 if sequence > defined.moved_through:
                     # A clearing's event never matched, and a match stays if its clearing may follow.
-                    is_final = defined.settings.notify_cleared or (block.cleared and block.is_cleared(row))
+                    # A silent key has had no chance to match an edit.
+                    is_final = (
+                        defined.settings.notify_cleared
+                        or defined.settings.silence_s
+                        or (block.cleared and block.is_cleared(row))
+                    )
                     rest = INT64_MAX if is_final else block.version, block.events[row.event_index], sequence
                     matches += [
                         StoredMatch(name, handle, *rest)

@@ -1,4 +1,4 @@
-"""Reports the pending alarms of queues with `hold_s` once they are due.
+"""Reports the pending alarms of queues with `hold_s` or `silence_s` once they are due.
 
 Their stored events are delivered as a publication of their own, in their tenant's line. It replaces some rows
 of the alert state rather than whole keys, so its size is bounded however many alerts a key has.
@@ -7,16 +7,17 @@ of the alert state rather than whole keys, so its size is bounded however many a
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
 import numpy as np
 
-from pubsub_cluster.alerts.columns import COOLING, HELD, NO_ALERTS, Alerts
+from pubsub_cluster.alerts.columns import COOLING, LISTENING, NO_ALERTS, TIMED, Alerts, Mask, joined
 from pubsub_cluster.alerts.decision import decide_due, refiled
 from pubsub_cluster.alerts.packing import unpack
 from pubsub_cluster.alerts.policies import Now
+from pubsub_cluster.alerts.recovery import is_outdated
 from pubsub_cluster.base.arrays import I4, I8, U8
 from pubsub_cluster.base.errors import BusyError, PubSubError
 from pubsub_cluster.base.grouping import distinct
@@ -24,9 +25,10 @@ from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.base.tenants import tenant_of, unqualified
 from pubsub_cluster.coordinator.queues.backlog.queues import Queue, Queues
 from pubsub_cluster.coordinator.queues.deduplication.memory import DeduplicationPlan, Memory
-from pubsub_cluster.coordinator.queues.deduplication.notes import Note, add_notes, decode_note
+from pubsub_cluster.coordinator.queues.deduplication.notes import Note, add_notes, decode_heard
 from pubsub_cluster.coordinator.queues.deduplication.planning import unchanged_of
 from pubsub_cluster.coordinator.queues.deduplication.retest import Rules, StoredMatch
+from pubsub_cluster.coordinator.queues.deduplication.silence import Silence
 from pubsub_cluster.coordinator.queues.routing.endings import NO_ROW
 from pubsub_cluster.coordinator.queues.routing.intake import Matched, QueueIntake, Reports, Routed
 from pubsub_cluster.coordinator.queues.store.state.jobs import Page, Ranges, Read, Waits
@@ -45,6 +47,7 @@ class Timers:
     waits: Waits
     queues: Queues
     memory: Memory
+    silence: Silence
     intake: QueueIntake
     rules: Rules | None
     runner: Runner
@@ -73,7 +76,7 @@ class Timers:
         for (number, alarm), (first, last) in list(self.waits.items()):
             if (queue := self.queues.get(number)) is None:
                 del self.waits[number, alarm]
-            elif first + _wait_us(queue, alarm) <= now.at_us or last > now.latest_us:
+            elif first <= _due_from_us(queue, alarm, now) or (last > now.latest_us and alarm != LISTENING):
                 found.setdefault(queue.tenant, {})[queue] = None
         return found
 
@@ -190,35 +193,48 @@ class Timers:
             {one: at for at, one in enumerate(dict.fromkeys(alerts.note[np.sort(due)]))},
         )
         event = np.fromiter(map(numbers.__getitem__, pending.note), np.int64, pending.size)
-        notes = list(map(decode_note, numbers))
+        notes = list(map(decode_heard, numbers))
         matched = self.rules.publication(tenant, [one.text for one in notes], now.at_us)
         matched = matched._replace(version=max([matched.version, *[one.version for one in notes]]))
-        rows = yield from self._rows(matched, pending, [notes[at] for at in event.tolist()])
+        own_notes, postponed = [notes[at] for at in event.tolist()], NO_ALERTS
+        is_current, rows = yield from self._rows(matched, pending, own_notes)
+        if len(at := (is_current & (pending.alarm == LISTENING)).nonzero()[0]):
+            at = at[np.array(list(map(bool, self.rules.names(tenant, pending.handles()[at]))))]
+            waits = self.silence.postpone(postponed := pending.take(at), rows[at] != NO_ROW, now)
+            postponed, rows[at[waits]] = postponed.take(waits), NO_ROW
+            pending.since[at] = [own_notes[one].at_us for one in at.tolist()]
+        yield from self._follow_edits(matched, pending, own_notes, rows)
         is_told, policies = rows != NO_ROW, self.memory.policies
         decision = decide_due(pending, is_told, policies, now)
         add_notes(decision, event[is_told], matched, policies)
         reports = Reports(event[is_told], rows[is_told], pending.queue[is_told], ~decision.is_notified)
-        unchanged = unchanged_of(alerts, keys := distinct(alerts.key), due)
+        unchanged = joined([unchanged_of(alerts, keys := distinct(alerts.key), due), postponed])
         plan = DeduplicationPlan(reports, decision, unchanged, keys, [], [], reports.queue, NO_ALERTS.queue)
         return matched, plan._replace(rows=page.numbers)
 
-    def _rows(self, matched: Matched, pending: Alerts, notes: list[Note]) -> Steps[I4]:
-        """Return the row of each alert whose event would be a match for its queue now, or `NO_ROW`.
-
-        The alert of an edited subscription becomes that of its present expression.
-        """
-        assert self.rules is not None and matched.endings is not None
+    def _rows(self, matched: Matched, pending: Alerts, notes: Sequence[Note]) -> Steps[tuple[Mask, I4]]:
+        """Return which alerts their queues remember, and their rows; `NO_ROW` if they cannot match now."""
+        assert matched.endings is not None
         handles, at = np.unique(pending.handles(), return_inverse=True)
         rows: I4 = (yield from matched.endings.conditions.of(handles))[0][at]
-        catalogue, definitions = matched.catalogue, self.memory.policies.definitions
+        is_current, definitions = np.ones(pending.size, np.bool_), self.memory.policies.definitions
         for index, (number, note) in enumerate(zip(pending.queue.tolist(), notes, strict=True)):
             if number not in definitions or definitions[number].key_changes != note.key_changes:
-                rows[index] = NO_ROW
+                is_current[index], rows[index] = False, NO_ROW
         live = (rows != NO_ROW).nonzero()[0]
         rows[live[~self.intake.takes(matched, pending.queue[live], rows[live])]] = NO_ROW
-        live = (rows != NO_ROW).nonzero()[0]
+        return is_current, rows
+
+    def _follow_edits(
+        self, matched: Matched, pending: Alerts, notes: Sequence[Note], rows: I4
+    ) -> Steps[None]:
+        """Give alerts their subscriptions' present expressions, and `NO_ROW` if their events do not match."""
+        assert self.rules is not None
+        catalogue, live = matched.catalogue, (rows != NO_ROW).nonzero()[0]
+        # A key that has not spoken since the edit has had no chance to match it.
+        is_tested = ((pending.alarm != LISTENING) | is_outdated(pending.rule))[live]
         identities = self.memory.identities(catalogue, rows[live])
-        edited, pending.rule[live] = live[identities != pending.rule[live]], identities
+        edited, pending.rule[live] = live[is_tested & (identities != pending.rule[live])], identities
         matches = []
         for index, row in zip(edited.tolist(), rows[edited].tolist(), strict=True):
             name, note = unqualified(catalogue.subscription_id(row)), notes[index]
@@ -228,20 +244,21 @@ class Timers:
         if matches:
             stale = yield from self.rules.stale(tenant_of(matched.publisher), matches)
             rows[[one.sequence for one in stale]] = NO_ROW
-        return rows
 
 
 def _kinds(queue: Queue) -> list[tuple[int, int]]:
-    return [(queue.number, HELD), (queue.number, COOLING)]
+    return [(queue.number, alarm) for alarm in TIMED]
 
 
-def _wait_us(queue: Queue, alarm: int) -> int:
+def _due_from_us(queue: Queue, alarm: int, now: Now) -> int:
+    """Return when a wait began that is just over."""
     settings = queue.defined.settings
-    return round(1e6 * (settings.cooldown_s if alarm == COOLING else settings.hold_s or 0))
+    wait_s = settings.cooldown_s if alarm == COOLING else settings.hold_s or settings.silence_s or 0
+    return (now.running_us if alarm == LISTENING else now.at_us) - round(1e6 * wait_s)
 
 
 def _ranges(queue: Queue, now: Now) -> Ranges:
     """Return when the waits began that are over: long enough ago, or before the clock was set back."""
-    found = [(*own, INT64_MIN, now.at_us - _wait_us(queue, own[1])) for own in _kinds(queue)]
-    found += [(*own, now.latest_us + 1, INT64_MAX) for own in _kinds(queue)]
+    found = [(*own, INT64_MIN, _due_from_us(queue, own[1], now)) for own in _kinds(queue)]
+    found += [(*own, now.latest_us + 1, INT64_MAX) for own in _kinds(queue) if own[1] != LISTENING]
     return [one if one[2] <= one[3] else (one[0], one[1], 1, 0) for one in found]  # SQLite has 64 bits

@@ -11,6 +11,7 @@ from typing import Protocol
 
 import numpy as np
 
+from pubsub_cluster.alerts.columns import Mask
 from pubsub_cluster.alerts.timeline import NEVER, Gaps
 from pubsub_cluster.base.arrays import I4, I8, U4
 from pubsub_cluster.base.grouping import lengths_of, run_starts, with_end
@@ -30,6 +31,9 @@ class Conditions(Protocol):
     def of(self, handles: U4) -> Steps[tuple[I4, list[bytes | None]]]:
         """Return the row and the `clear_when` of each handle; `NO_ROW` and None if it could not match."""
 
+    def recoveries(self, handles: U4, needs_clear_when: bool) -> Steps[list[bytes | None]]:
+        """Return the `recovery_condition` of each handle; None if it is removed, or lacks what is needed."""
+
     def first_satisfying(self, conditions: Sequence[bytes], events: I8, start: I8, stop: I8) -> Steps[I8]:
         """Return where in its slice of `events` each condition first holds, as an index; or `NEVER`."""
 
@@ -41,14 +45,25 @@ class Endings:
         self.conditions = conditions
         self._known: dict[_Test, int] = {}  # the answer counts from the start of the gap
 
-    def find(self, gaps: Gaps) -> Steps[tuple[I8, I4]]:
+    def find(self, gaps: Gaps, needs_clear_when: Mask) -> Steps[tuple[I8, I4]]:
         """Return the index in `Gaps.events` that ends each gap's match or `NEVER`, and its catalogue row."""
         handles, rule_idx = np.unique(gaps.handle, return_inverse=True)
         rows, conditions = yield from self.conditions.of(handles)
+        ends = np.where(needs_clear_when, NEVER, gaps.start)
+        return (yield from self._test(gaps, conditions, rule_idx, ends)), rows[rule_idx]
+
+    def recoveries(self, gaps: Gaps, needs_clear_when: bool) -> Steps[I8]:
+        """Return the ends that `find` would, were the gaps' subscriptions active."""
+        handles, rule_idx = np.unique(gaps.handle, return_inverse=True)
+        conditions = yield from self.conditions.recoveries(handles, needs_clear_when)
+        return (yield from self._test(gaps, conditions, rule_idx, np.full(len(rule_idx), NEVER)))
+
+    def _test(self, gaps: Gaps, conditions: list[bytes | None], rule_idx: I8, ends: I8) -> Steps[I8]:
+        """Replace the `ends` of the gaps that have a condition."""
         numbers = {one: at for at, one in enumerate(dict.fromkeys([None, *conditions]))}
         number = np.fromiter(map(numbers.__getitem__, conditions), np.int64, len(conditions))[rule_idx]
         # Many subscriptions have the same condition, and their gaps the same events.
-        every, ends = number.nonzero()[0], gaps.start.copy()
+        every = ((number > 0) & (gaps.start < gaps.stop)).nonzero()[0]
         every = every[np.lexsort((gaps.stop[every], gaps.start[every], number[every]))]
         firsts = run_starts(number[every], gaps.start[every], gaps.stop[every])
         start = gaps.start[asked := every[firsts]]
@@ -69,4 +84,4 @@ class Endings:
         ends[every] = np.where(offsets < 0, NEVER, start + offsets).repeat(
             lengths_of(with_end(firsts, len(every)))
         )
-        return ends, rows[rule_idx]
+        return ends

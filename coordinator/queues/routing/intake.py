@@ -371,6 +371,9 @@ class QueueIntake:
         if is_cleared is not None:
             handles = catalogue.columns.handle.take(rows)
             _mark_cleared(chunks, is_cleared[order].nonzero()[0], offsets, event, handles)
+            row_key = key[order[first]]
+            beside_clearings = (~is_cleared[order[first]] & np.isin(row_key - 1, row_key)).nonzero()[0]
+            _mark_matched(chunks, beside_clearings, event, handles[first])
         left_out = yield from self._include(
             chunks, shares, catalogue, rows, skip_bytes, offsets, excluded, text_bytes
         )
@@ -491,6 +494,14 @@ def _mark_cleared(chunks: Sequence[Chunk], match: I8, offsets: I8, event: I8, ha
     )
     for chunk, index, handle in zip(*[one.tolist() for one in columns], strict=True):
         chunks[chunk].cleared.setdefault(index, set()).add(handle)
+
+
+def _mark_matched(chunks: Sequence[Chunk], rows: I8, event: I8, handles: U8) -> None:
+    """Exempt those of some rows that would pass for clearings, given each row's event and first handle."""
+    firsts = list(accumulate([one.row_count for one in chunks], initial=0))
+    for row, chunk in zip(rows.tolist(), np.searchsorted(firsts[1:], rows, "right").tolist(), strict=True):
+        if handles.item(row) in (cleared := chunks[chunk].cleared.get(event.item(row), set())):
+            cleared.add(~(row - firsts[chunk]))
 
 
 def too_large(text_bytes: Mapping[str | None, int]) -> set[str | None]:

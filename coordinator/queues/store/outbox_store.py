@@ -45,10 +45,12 @@ from pubsub_cluster.coordinator.queues.store import (
     command_log,
     outbox_format,
     outbox_migration,
+    silence_times,
     thinning,
 )
 from pubsub_cluster.coordinator.queues.store.catalogue_mark import CatalogueMark
 from pubsub_cluster.coordinator.queues.store.outbox_format import CHUNK_BITS, OutboxState, StoredRecord
+from pubsub_cluster.coordinator.queues.store.silence_times import SilenceTimes
 from pubsub_cluster.coordinator.queues.store.state import newest_rows, reading
 from pubsub_cluster.coordinator.queues.store.state.jobs import (
     MoveNewest,
@@ -140,7 +142,7 @@ class Shrink(NamedTuple):
 
 
 Addition: TypeAlias = StoredRecord | AddQueue | Definition | AddChunks | Update | MoveNewest
-Deletion: TypeAlias = RemoveQueue | Checkpoint | RemoveChunks | Removal
+Deletion: TypeAlias = RemoveQueue | Checkpoint | RemoveChunks | Removal | SilenceTimes
 _Write: TypeAlias = Addition | Deletion | MergeRecords | CatalogueMark
 _OfAlerts: TypeAlias = Update | MoveNewest | Removal
 Job: TypeAlias = Addition | Deletion | ReadChunks | ThinChunks | MergeRecords | Shrink | DropOldErrors | Read
@@ -370,6 +372,13 @@ class OutboxStore:
             found = list(command_log.scan(self._own_connection()))
         self.health.damaged_records += found.count(None)
         return {one.digest: one for one in found if one is not None}
+
+    def silence_times(self) -> SilenceTimes:
+        """Return the running time and the pauses; raises `StoreError`."""
+        with self._file.explained("read"), self._own_connection() as connection:
+            found, damaged_count = silence_times.read(connection, deletes_damaged=True)
+        self.health.damaged_records += damaged_count
+        return found
 
     def _discard(self, connection: sqlite3.Connection, damaged: list[int], intact_count: int) -> None:
         lost_count = max(len(damaged), abs(self.state.record_count - intact_count))
@@ -708,6 +717,8 @@ def _write(
                     outbox_format.put_definition(connection, job)
                 case CatalogueMark():
                     catalogue_mark.write(connection, job)
+                case SilenceTimes():
+                    silence_times.write(connection, job)
                 case AddChunks():
                     outbox_format.insert_chunks(connection, *job)
                     state.chunk_count += len(job.chunks)

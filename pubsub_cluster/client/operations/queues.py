@@ -54,6 +54,7 @@ class QueueCalls:
         notify_once: bool | None = None,
         order_ttl_s: float | None = None,
         event_time: bool | None = None,
+        silence_s: float | None = None,
     ) -> dict[str, Any]:
         """Create a queue, or replace its settings and keep its notifications.
 
@@ -105,6 +106,8 @@ class QueueCalls:
         event_time : bool, optional
             Measure `hold_s` and `cooldown_s` between the times in `order_by`. A matching event then reports
             an alarm, and no timer does.
+        silence_s : float, optional
+            With `key`, take matches as signs of life, and report a key whose last one is this long ago.
         """
         settings = {
             "owners": _listed(owners),
@@ -127,6 +130,7 @@ class QueueCalls:
             "notify_once": notify_once,
             "order_ttl_s": order_ttl_s,
             "event_time": event_time,
+            "silence_s": silence_s,
         }
         for field, value in settings.items():
             if isinstance(value, float) and not math.isfinite(value):  # null in JSON

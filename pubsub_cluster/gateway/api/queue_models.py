@@ -111,6 +111,7 @@ class QueueSummary(Struct, kw_only=True):
     notify_once: bool = False
     order_ttl_s: float | None = None
     event_time: bool = False
+    silence_s: float | None = None
     webhook: ShownWebhook | None
     suspended: Annotated[str | None, Meta(description="Why the webhook gets no requests.")]
     backlog: Annotated[int, Meta(description="Unsettled notifications, without dead letters.")]

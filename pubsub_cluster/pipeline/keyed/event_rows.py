@@ -33,7 +33,7 @@ from pubsub_cluster.protocol.queues import QueueSettings
 BUCKET, HASH, SCALE, RANK = NUMBERS = "__psc_bucket", "__psc_hash", "__psc_scale", "__psc_rank"
 """An event without a key needs no state, and has a negative bucket."""
 MATCHES, DOCUMENT, HEADER = BYTES = "__psc_matches", "__psc_document", "__psc_header"
-"""The last two make a payload of the event. They are null unless some rule has a `clear_when`."""
+"""The last two make a payload of the event. They are null unless some rule has a condition."""
 LANE, PLACE = "__psc_lane", "__psc_place"
 """The partition of the source, if that has an order, and the event's place in it."""
 MATCH = np.dtype([("part", "<i4"), ("row", "<i4")])

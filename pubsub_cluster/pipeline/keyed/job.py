@@ -158,7 +158,10 @@ class KeyedAlerts:
         fields = [one for one in shape.result_type(events, rules) if one.name not in of_alerts]
         kind = T.StructType([*fields, *_fields(T.LongType(), *NUMBERS), *_fields(T.BinaryType(), *BYTES)])
         zone = UTC if self.settings.order_by is None else zone_of(self.settings.order_by, rules.schema)
-        described = kind, EventRows(self.settings, at_us, rules.has_conditions, zone)
+        described = (
+            kind,
+            EventRows(self.settings, at_us, rules.tests_events(self.settings.notify_cleared), zone),
+        )
         matched = match_input(events, rules, at_us=at_us, described=described, **options)
         if self.order is Order.OF_OFFSETS:
             return matched

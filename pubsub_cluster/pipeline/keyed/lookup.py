@@ -11,6 +11,7 @@ import numpy as np
 import pyarrow as pa
 
 from pubsub_cluster.alerts.columns import Mask
+from pubsub_cluster.alerts.recovery import is_outdated, is_tested
 from pubsub_cluster.alerts.timeline import NEVER, Gaps
 from pubsub_cluster.base.arrays import I4, I8, U4, U8
 from pubsub_cluster.base.limits import Limits
@@ -35,6 +36,7 @@ class Found(NamedTuple):
     checksum: U4
     owner: U4
     status: I4
+    recovery: I4
     is_active: Mask
 
 
@@ -57,22 +59,36 @@ class Lookup:
 
     def find(self, names: U8) -> Found:
         """Return the rules with these names. An unknown one counts as removed."""
-        found = Found._make(np.zeros(len(names), kind) for kind in ("i4", "i4", "i8", "u4", "u4", "i4", "?"))
+        found = Found._make(
+            np.zeros(len(names), kind) for kind in ("i4", "i4", "i8", "u4", "u4", "i4", "i4", "?")
+        )
         found.status[:] = REMOVED
         for number, (part, directory) in enumerate(zip(self.engine.parts, self._directories, strict=True)):
             at = np.flatnonzero((rows := directory.rows_of(names)) != NO_ROW)
             found.part[at], found.row[at] = number, (rows := rows[at])  # a newer layer comes later
             found.handle[at] = self.engine.live_handles(number, rows)
             found.checksum[at], found.status[at] = directory.checksum[rows], directory.status[rows]
-            found.owner[at] = directory.owner[rows]
+            found.owner[at], found.recovery[at] = directory.owner[rows], directory.recovery[rows]
             found.is_active[at] = is_visible(
                 part.catalogue.columns, rows, part.counts.windows, part.version, self._at_us
             )
-        found.is_active[(found.status < UNCONDITIONAL) | np.isin(found.handle, self._left_out)] = False
+        found.recovery[is_left_out := np.isin(found.handle, self._left_out)] = UNCONDITIONAL
+        found.is_active[(found.status < UNCONDITIONAL) | is_left_out] = False
         return found
 
     def ends(self, gaps: Gaps, rules: Found, events: pa.RecordBatch) -> I8:
         """Return where each gap ends its match, for `decide`. The handles are indices into `rules`."""
+        conditions = np.where(rules.is_active, rules.status, UNCONDITIONAL)
+        return self._first(gaps, rules.part[gaps.handle], conditions[gaps.handle], events)
+
+    def recovered(self, gaps: Gaps, is_off: Mask, rules: Found, events: pa.RecordBatch) -> I8:
+        """Return those of some gaps that would end a match if their rules were active; see `recovery`."""
+        gaps = gaps.take(at := np.flatnonzero(is_off & ~is_outdated(gaps.rule)))
+        conditions = np.where(is_tested(gaps.key), rules.recovery[gaps.handle], UNCONDITIONAL)
+        found: I8 = at[self._first(gaps, rules.part[gaps.handle], conditions, events) != NEVER]
+        return found
+
+    def _first(self, gaps: Gaps, parts: I4, conditions: I4, events: pa.RecordBatch) -> I8:
 
         @functools.lru_cache(CONDITIONS_KEPT)
         def values(event: int) -> FlatEvent:
@@ -86,8 +102,8 @@ class Lookup:
             return next((at for at in range(start, stop) if holds(values(gaps.events.item(at)))), NEVER)
 
         ends = gaps.start.copy()
-        asked = np.flatnonzero((rules.is_active & (rules.status >= 0))[gaps.handle])
+        asked = np.flatnonzero(conditions >= 0)
         asked = asked[gaps.start[asked].argsort()]  # so that an event is decoded once
-        columns = gaps.start, gaps.stop, rules.part[gaps.handle], rules.status[gaps.handle]
+        columns = gaps.start, gaps.stop, parts, conditions
         ends[asked] = list(map(first, *[one[asked].tolist() for one in columns]))
         return ends

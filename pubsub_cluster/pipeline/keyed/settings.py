@@ -8,7 +8,16 @@ from typing import Any
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.protocol.queues import QueueSettings, read_settings
 
-_ONLY_IN_CLUSTERS = {"hold_s", "notify_once", "order_ttl_s", "event_time", "digest_s", "digest_at", "webhook"}
+_ONLY_IN_CLUSTERS = {
+    "hold_s",
+    "silence_s",
+    "notify_once",
+    "order_ttl_s",
+    "event_time",
+    "digest_s",
+    "digest_at",
+    "webhook",
+}
 
 
 def keyed_settings(others: Collection[str], **given: Any) -> QueueSettings | None:

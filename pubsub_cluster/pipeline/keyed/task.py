@@ -103,9 +103,9 @@ class Decider:
             alerts, keys, offers, policies, now, lambda queues, _: np.zeros(len(queues), np.bool_)
         )
         ends = lookup.ends(gaps := line.gaps, rules, events)
-        if self.settings.notify_cleared:  # that a paused rule has no match says nothing about the key
-            ends[~rules.is_active[gaps.handle]] = NEVER
-        decision = decide(line, ends)
+        # That a paused rule has no match says nothing about the key.
+        ends[stays := ~rules.is_active[gaps.handle] & self.settings.notify_cleared] = NEVER
+        decision = decide(line, ends, None, lookup.recovered(gaps, stays, rules, events))
 
         columns = {
             name: events[name] for name in {*events.schema.names} & {*self.rows.schema.names} - {BUCKET}

@@ -11,7 +11,7 @@ import sqlite3
 from collections import Counter
 from collections.abc import Iterable, Sequence
 
-from pubsub_cluster.alerts.columns import COOLING, HELD, OPEN, UPDATED
+from pubsub_cluster.alerts.columns import OPEN, TIMED, UPDATED
 from pubsub_cluster.alerts.packing import Packs, alarms_of
 from pubsub_cluster.coordinator.queues.store.state.jobs import Ranges, Waits
 from pubsub_cluster.coordinator.queues.store.state.schema import (
@@ -36,7 +36,7 @@ def entries_of(numbers: Sequence[int], packs: Packs) -> list[Entry]:
     """Return the entries of some rows."""
     keys = signed(packs.keys)
     return [
-        (queue, alarm, began if alarm in (HELD, COOLING) else keys[at], numbers[at])
+        (queue, alarm, began if alarm in TIMED else keys[at], numbers[at])
         for at, queue, alarm, began in alarms_of(packs.values)
     ]
 
@@ -44,7 +44,7 @@ def entries_of(numbers: Sequence[int], packs: Packs) -> list[Entry]:
 def insert(connection: sqlite3.Connection, entries: list[Entry], waits: Waits) -> None:
     """Store entries, and add those of pending alarms to `waits`."""
     insert_rows(connection, "alarms", entries)
-    for queue, alarm, began in {entry[:3] for entry in entries if entry[1] in (HELD, COOLING)}:
+    for queue, alarm, began in {entry[:3] for entry in entries if entry[1] in TIMED}:
         waits.widen({(queue, alarm): (began, began)})
 
 
@@ -68,7 +68,7 @@ def all_pending_bytes(connection: sqlite3.Connection, queues: Iterable[int]) -> 
     query = (
         "SELECT queue, ifnull(sum(length(value) / queue_count), 0) FROM "
         "(SELECT *, count(*) OVER (PARTITION BY row) AS queue_count FROM (SELECT DISTINCT queue, row "
-        f"FROM alarms WHERE queue IN {LISTED} AND alarm IN ({UPDATED}, {HELD}, {COOLING}))) "
+        f"FROM alarms WHERE queue IN {LISTED} AND alarm IN {(UPDATED, *TIMED)})) "
         "CROSS JOIN alerts ON number = row GROUP BY queue"
     )
     return Counter(dict(connection.execute(query, [as_json(list(queues))])))
@@ -83,7 +83,7 @@ def has_all(connection: sqlite3.Connection, entries: list[Entry]) -> bool:
 def waits_of(connection: sqlite3.Connection, queues: Iterable[int], totals: Totals) -> Waits:
     """Return the waits of some queues."""
     first, found = f"SELECT CAST(place AS INTEGER) FROM {_OWN} ORDER BY place", Waits()
-    for own in [(queue, alarm) for queue in queues for alarm in (HELD, COOLING)]:
+    for own in [(queue, alarm) for queue in queues for alarm in TIMED]:
         parameters = 2 * (*own, as_json(totals.open_storms))
         if None not in (
             ends := connection.execute(f"SELECT ({first}), ({first} DESC)", parameters).fetchone()

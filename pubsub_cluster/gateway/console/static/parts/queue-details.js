@@ -179,6 +179,7 @@ function factsOf(queue) {
       : queue.digest_s > 0 && `After ${duration(queue.digest_s)}`,
     Key: queue.key && `${queue.key_parts.join(" + ")}, forgotten after ${duration(queue.key_ttl_s)}`,
     Cooldown: queue.cooldown_s > 0 && duration(queue.cooldown_s) + (queue.repeat ? ", then repeat" : ""),
+    "Reports silence after": queue.silence_s && duration(queue.silence_s),
     Hold: queue.hold_s !== null && (queue.hold_s ? duration(queue.hold_s) : "Until the cooldown ends"),
     "Pending events":
       (queue.hold_s !== null || queue.pending_bytes > 0) &&

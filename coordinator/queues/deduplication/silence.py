@@ -1,0 +1,154 @@
+"""Keeps outages and pauses from counting towards `silence_s`.
+
+A timer runs by the `RunningClock`, which is stored every few seconds. A pause changes no timer, since a rule
+may have millions. Its times are noted instead, and a timer that runs out too early is postponed.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections import deque
+from collections.abc import Callable
+from itertools import islice, zip_longest
+
+import numpy as np
+from msgspec.structs import replace
+
+from pubsub_cluster.alerts.columns import LISTENING, Alerts, Mask
+from pubsub_cluster.alerts.policies import Now, seconds_of
+from pubsub_cluster.base.errors import StoreError
+from pubsub_cluster.base.tenants import tenant_of
+from pubsub_cluster.coordinator.queues.deduplication.memory import Memory
+from pubsub_cluster.coordinator.queues.deduplication.notes import decode_heard, encode_note
+from pubsub_cluster.coordinator.queues.store.silence_times import Pauses, SilenceTimes
+from pubsub_cluster.coordinator.queues.store.state.jobs import Waits
+from pubsub_cluster.coordinator.runner import Line, Runner
+from pubsub_cluster.coordinator.steps import Steps
+from pubsub_cluster.shm.files.change_groups import Change
+
+STORED_EVERY_US = 5_000_000  # a crash delays a report by at most that
+PAUSED_CHECKS_MAX = 10  # of one timer within `silence_s`
+UNCOMMITTED_US_MAX = 600_000_000  # the age of a timer that is not yet in `Waits`
+STEP_RULES, RETRY_S = 256, 1.0
+LINE = Line("sweep", name="silence")
+
+
+def latest_running_us(stored: SilenceTimes, waits: Waits) -> int:
+    """Return where the running clock continues after a start."""
+    return max([stored.running_us, *[last for (_, alarm), (_, last) in waits.items() if alarm == LISTENING]])
+
+
+class Silence:
+    """The pauses of subscriptions whose tenants have a queue with `silence_s`; `run` stores them."""
+
+    def __init__(
+        self,
+        pauses: Pauses,
+        waits: Waits,
+        memory: Memory,
+        runner: Runner,
+        run: Callable[[SilenceTimes], Steps[None]],
+    ) -> None:
+        self._pauses, self._waits, self._memory, self._runner, self._run = pauses, waits, memory, runner, run
+        self._started_us = self._stored_us = memory.running.running_us
+        self._ended = deque(sorted((end, handle) for handle, own in pauses.items() for end in own[1::2]))
+        self._unstored: set[int] = set()
+
+    def note_pause(self, change: Change) -> None:
+        """Take a change that pauses a subscription, or that resumes or removes a paused one."""
+        handle, tenant = change.handle % 2**32, tenant_of(change.subscription_id)
+        if handle in self._pauses or tenant in self._memory.policies.listening_tenants:
+            if change.enabled != self._is_paused(handle):
+                self._add_lost(handle)
+            self._add(handle, self._memory.now().running_us)
+
+    def _is_paused(self, handle: int) -> bool:
+        return len(self._pauses.get(handle, ())) % 2 == 1
+
+    def _add(self, handle: int, at_us: int) -> None:
+        if self._is_paused(handle):
+            self._ended.append((at_us, handle))
+        self._pauses[handle] = (*self._pauses.get(handle, ()), at_us)
+        self._unstored.add(handle)
+
+    def _add_lost(self, handle: int) -> None:
+        """The change log has its own commits, so a crash may have come between a change and its note here."""
+        self._add(handle, max([self._started_us, *self._pauses.get(handle, ())]))
+
+    def postpone(self, due: Alerts, is_active: Mask, now: Now) -> Mask:
+        """Give new timers to those of some `LISTENING` alerts that must wait longer; return which."""
+        policies, handles = self._memory.policies, due.handles()
+        for handle in set(handles[is_active].tolist()):
+            if self._is_paused(handle) and self._pauses[handle][-1] <= self._started_us:
+                self._add_lost(handle)
+        slots, waits = policies.slots(due.queue), np.zeros(due.size, np.bool_)
+        cooling_us = (due.told + policies.cooldown_us[slots] - now.at_us) * policies.is_cooling(
+            due, slots, now
+        )
+        is_forgotten = due.seen + policies.ttl_s[slots] < seconds_of(now.at_us)
+        for at, (handle, silence_us) in enumerate(
+            zip(handles.tolist(), policies.hold_us[slots].tolist(), strict=True)
+        ):
+            heard, is_paused = decode_heard(due.note[at]), self._is_paused(handle)
+            # Nothing says when a rule's validity or a queue's owners changed, so the wait then begins again.
+            is_off, silent_us = not (is_active[at] or is_paused), 0
+            if not (is_off or heard.was_off):
+                from_us = due.since.item(at) if heard.counted_us is None else heard.counted_us
+                silent_us = heard.silent_us + self._unpaused_us(handle, from_us, now.running_us)
+            left_us = max(
+                silence_us - silent_us, cooling_us.item(at), is_paused * silence_us // PAUSED_CHECKS_MAX
+            )
+            if left_us > 0 and not (is_off and is_forgotten[at]):
+                waits[at], due.since[at] = True, now.running_us - max(silence_us - left_us, 0)
+                due.note[at] = encode_note(
+                    replace(heard, silent_us=silent_us, counted_us=now.running_us, was_off=is_off)
+                )
+        return waits
+
+    def _unpaused_us(self, handle: int, from_us: int, until_us: int) -> int:
+        own = self._pauses.get(handle, ())
+        pauses = zip_longest(own[::2], own[1::2], fillvalue=until_us)
+        return (
+            until_us
+            - from_us
+            - sum(max(min(end, until_us) - max(start, from_us), 0) for start, end in pauses)
+        )
+
+    # ---- storing -------------------------------------------------------------------------------
+
+    def tick(self) -> None:
+        """Begin to store the times, if that is due."""
+        is_due = self._memory.running.running_us - self._stored_us >= STORED_EVERY_US
+        if (self._unstored or (is_due and self._is_needed())) and LINE not in self._runner:
+            self._runner.start(LINE, self._store())
+
+    def final_job(self) -> SilenceTimes | None:
+        """Return what a stop must store."""
+        return self._take_unstored(None) if self._unstored or self._is_needed() else None
+
+    def _is_needed(self) -> bool:
+        return bool(self._ended) or self._memory.policies.any_listens
+
+    def _take_unstored(self, count_max: int | None) -> SilenceTimes:
+        pauses = {one: self._pauses.get(one, ()) for one in islice(self._unstored, count_max)}
+        self._unstored.difference_update(pauses)
+        return SilenceTimes(self._memory.now().running_us, pauses)
+
+    def _store(self) -> Steps[None]:
+        self._forget_some()
+        job = self._take_unstored(STEP_RULES)
+        with contextlib.suppress(StoreError):  # the store reports it
+            yield from self._run(job)
+            self._stored_us = job.running_us
+            return
+        self._unstored.update(job.pauses)
+        yield RETRY_S
+
+    def _forget_some(self) -> None:
+        """Forget pauses that ended before any present timer began."""
+        firsts = [first for (_, alarm), (first, _) in self._waits.items() if alarm == LISTENING]
+        needed_from_us = min([*firsts, self._memory.running.running_us - UNCOMMITTED_US_MAX])
+        while self._ended and self._ended[0][0] < needed_from_us and len(self._unstored) <= STEP_RULES:
+            self._unstored.add(handle := self._ended.popleft()[1])
+            if rest := self._pauses.pop(handle)[2:]:
+                self._pauses[handle] = rest

@@ -1,0 +1,56 @@
+"""Each row of the alerts guide's table of sources, run on a history of its kind."""
+
+import re
+from pathlib import Path
+
+import pytest
+
+from tests.simulation.cluster import SimulatedCluster
+from tests.support.queue_items import drain
+
+GUIDE = (Path(__file__).parents[2] / "docs/guides/alerts.md").read_text()
+ROWS = dict(re.findall(r"^\| \[([a-z ]+)\].*\| `(key=.*)` \|$", GUIDE, re.MULTILINE))
+MIDNIGHT_S, DAY = 20_000 * 86_400, 1_440
+
+# By the minute of their arrival: the events' values by their own minutes, and the values that are then told.
+# Those above 8 match, and a minus marks a clearing.
+HISTORIES = {
+    "listings": {0: ({1: 9, 3: 11, 2: 10}, []), 481: ({}, [11]), 500: ({4: 1, 5: 12}, []), 2 * DAY: ({}, [])},
+    "prices": {0: ({0: 9}, [9]), 90: ({1: 8, 2: 10, 3: 8, 70: 11, 71: 12}, [11]), 200: ({3: 8, 200: 13}, [])},
+    "periodic sensors": {
+        60: ({0: 9, 20: 10, 30: 11, 40: 4, 60: 12}, [11, -4]),
+        120: ({70: 4, 120: 4}, []),
+        190: ({-DAY: 13, 30 - DAY: 14}, [14]),
+    },
+    "only changes": {
+        0: ({0: 9}, []),
+        4: ({3: 1, 4: 10}, []),
+        8: ({3: 1}, []),
+        9: ({}, [10]),
+        60: ({60: 2}, [-2]),
+    },
+    "heartbeats": {
+        0: ({0: 9}, []),
+        14: ({14: 10}, []),
+        28: ({28: 1}, []),
+        29: ({}, [10]),
+        90: ({90: 11}, [-11]),
+    },
+}
+
+
+@pytest.mark.parametrize("source", sorted({*ROWS, *HISTORIES}))
+def test_the_settings_send_the_right_messages(source):
+    settings = eval(f"dict({ROWS[source]})")
+    with SimulatedCluster(has_tuner=False, workers=1, injected_clock=True) as cluster:
+        client = cluster.client()
+        client.queue_put("q", **settings)
+        client.subscribe("v > 8")
+        for minute, (values, expected) in HISTORIES[source].items():
+            events = [
+                {settings["key"]: 1, "version": own, "time": MIDNIGHT_S + 60 * own, "v": v}
+                for own, v in values.items()
+            ]
+            client.publish(events or [{}], at=(MIDNIGHT_S + 60 * minute) * 10**6)
+            told = [one.event["v"] * (-1 if one.state == "cleared" else 1) for one in drain(client, "q")]
+            assert told == expected, minute
