@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import os
 import uuid
 from collections.abc import Iterator
 from importlib.util import find_spec
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
@@ -13,6 +15,7 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
 CONNECT_TOKEN = uuid.uuid4().hex
+WORKER_STARTUP = Path(__file__).with_name("worker_startup")
 JAVA_OPTIONS = "-Xss8m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC"
 """No job of a test runs for long enough to pay for the compiler that takes long."""
 
@@ -32,14 +35,16 @@ def spark(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SparkSession]:
         "spark__connect__grpc__binding__port": "0",
         "spark__connect__authenticate__token": CONNECT_TOKEN,
     }
-    session = local_session(
-        2,
-        spark__sql__warehouse__dir=str(scratch / "warehouse"),
-        spark__local__dir=str(scratch / "local"),
-        spark__driver__memory="1g",
-        spark__driver__extraJavaOptions=JAVA_OPTIONS,
-        **(connect if find_spec("grpc") else {}),
-    )
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("PYTHONPATH", str(WORKER_STARTUP), prepend=os.pathsep)
+        session = local_session(
+            2,
+            spark__sql__warehouse__dir=str(scratch / "warehouse"),
+            spark__local__dir=str(scratch / "local"),
+            spark__driver__memory="1g",
+            spark__driver__extraJavaOptions=JAVA_OPTIONS,
+            **(connect if find_spec("grpc") else {}),
+        )
     try:
         yield session
     finally:
