@@ -1,10 +1,12 @@
 """A workload for each operator."""
 
+import functools
 import itertools
 
 SMALL, LARGE = 150, 1_500
 
 
+@functools.cache
 def word(key):
     return "w" + "".join("bdfgkmnprt"[int(digit)] + "o" for digit in f"{key:05}")
 

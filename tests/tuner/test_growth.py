@@ -6,8 +6,10 @@ grows with that number, so that an event has about as many matches in a small ca
 
 from __future__ import annotations
 
+import copy
+import functools
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -151,11 +153,26 @@ class Run(NamedTuple):
     candidates: float
 
 
-def run(shape: Shape, rule_count: int, is_sampled: bool = True, checked_count: int = 4) -> Run:
-    """Build a catalogue, compare the answers for some events with the naive matcher, and count the work."""
+@functools.lru_cache(maxsize=2)
+def rules_of(shape: Shape, rule_count: int) -> tuple[Case, list[Any], Random]:
+    """Return a catalogue, the naive test of each rule, and the random source that drew them."""
     r = Random(rule_count)
     trees = [expression_from_json(shape.rule(r, rule_count)) for _ in range(rule_count)]
     catalogue = Case(trees, limits=shape.limits, row_count_max=max(rule_count, 16_384))
+    return catalogue, [compile_expression(tree) for tree in trees], r
+
+
+@pytest.fixture(scope="module", autouse=True)
+def shared_catalogues() -> Iterator[None]:
+    """Free the last catalogues after this module."""
+    yield
+    rules_of.cache_clear()
+
+
+def run(shape: Shape, rule_count: int, is_sampled: bool = True, checked_count: int = 4) -> Run:
+    """Build a layout, compare the answers for some events with the naive matcher, and count the work."""
+    catalogue, tests, source = rules_of(shape, rule_count)
+    r = copy.copy(source)
     sample = EventSample()
     if is_sampled:
         sample.add_all(raw_batch([shape.event(r, rule_count) for _ in range(500)]))
@@ -164,7 +181,6 @@ def run(shape: Shape, rule_count: int, is_sampled: bool = True, checked_count: i
     events = [{}, *(shape.event(r, rule_count) for _ in range(EVENT_COUNT))]
     encoded = index.encode(raw_batch(events))
     start, rows = index.match(encoded, 1 << 24)
-    tests = [compile_expression(tree) for tree in trees]
     for at, event in enumerate(events[: checked_count + 1]):
         expected = [row for row, test in enumerate(tests) if test(event)]
         assert sorted(rows[start[at] : start[at + 1]].tolist()) == expected

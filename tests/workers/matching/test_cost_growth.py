@@ -8,7 +8,7 @@ Three more dimensions have the same limit: the event's size, the sample's size, 
 measured ones. For those, work also has the texts that are rewritten and the steps of checks.
 """
 
-import itertools
+import functools
 from random import Random
 from typing import NamedTuple
 
@@ -69,11 +69,17 @@ class Work(NamedTuple):
         return any(own > factor * max(*pair) for own, *pair in zip(self, other, least, strict=True))
 
 
+@functools.lru_cache(maxsize=1)
+def catalogue_of(rules):
+    writer, reader = CatalogueWriter.in_memory(200 * len(rules)), ExpressionReader(EMPTY_SCHEMA)
+    forms = {rule: reader.form_of(msgspec.json.encode(rule)) for rule in dict.fromkeys(rules)}
+    writer.append_many([NewRow(at + 1, str(at), None, forms[rule]) for at, rule in enumerate(rules)])
+    return writer
+
+
 def work_per_event(rules, make_event, sample_count=2 * EVENT_COUNT):
     """Match events against a tuned layout, check some answers, and return the work."""
-    writer, reader = CatalogueWriter.in_memory(200 * len(rules)), ExpressionReader(EMPTY_SCHEMA)
-    forms = [reader.form_of(msgspec.json.encode(rule)) for rule in rules]
-    writer.append_many([NewRow(at + 1, str(at), None, form) for at, form in enumerate(forms)])
+    writer = catalogue_of(tuple(rules))
     catalogue, counts = CatalogueReader.of(writer), writer.counts()
     sample = PayloadSample(EMPTY_SCHEMA, DEFAULT_LIMITS)
     for _ in range(sample_count):
@@ -140,11 +146,14 @@ def warning_of(rule):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("half", [0, pytest.param(1, marks=pytest.mark.slow)])
 @pytest.mark.parametrize("operator", OPERATORS)
-def test_work_grows_with_the_rules_only_where_the_table_and_a_warning_say_so(operator):
+def test_work_grows_with_the_rules_only_where_the_table_and_a_warning_say_so(operator, half):
+    """Each half has every pair of operator, position and size. Together they have every triple."""
     make_test, make_values = OPERATORS[operator]
     rows = {one.name: one for one in UNINDEXED}
-    for position, size in itertools.product(POSITIONS, (1, 8)):
+    for turn, position in enumerate(POSITIONS, list(OPERATORS).index(operator) + half):
+        size = (8, 1)[turn % 2]
         row = rows.get(EXCEPTIONS.get((operator, position)))
         assert grows(make_test, make_values, position, size) == (row is not None), (position, size)
         warning = warning_of(POSITIONS[position].format(test=make_test(1, size), service=1))
