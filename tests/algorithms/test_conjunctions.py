@@ -6,7 +6,7 @@ from typing import Any
 
 import numpy as np
 import pytest
-from hypothesis import given, settings
+from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 
 from pubsub_cluster.algorithms.conjunctions import (
@@ -156,7 +156,7 @@ def test_core_check_rejects_a_faulty_core() -> None:
             event, owner = super().match(values)
             return event[:-1], owner[:-1]
 
-    @settings(database=None)
+    @settings(database=None, phases=[Phase.generate])  # any failure will do, so none is shrunk
     @given(catalogue=catalogues(), values=rows(), data=st.data())
     def check(catalogue: Any, values: Any, data: st.DataObject) -> None:
         check_core(Forgetful, catalogue, values, data)
