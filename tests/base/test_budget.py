@@ -63,11 +63,16 @@ def test_damaged_input_raises_only_typed_errors(name: str) -> None:
 @pytest.mark.long
 @pytest.mark.xdist_group("sigma")
 @pytest.mark.heavy
-def test_sigma_rules_need_a_fraction_of_the_budget(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("stride", [10, pytest.param(1, marks=pytest.mark.slow)])
+def test_sigma_rules_need_a_fraction_of_the_budget(stride: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Takes the longest rules, all with a regular expression, and one in `stride` of the others."""
     monkeypatch.setattr(budget, "PATTERN_COST_MAX", budget.PATTERN_COST_MAX // 5)
     monkeypatch.setattr(budget, "TOKENS_PER_NODE", budget.TOKENS_PER_NODE // 4)
-    for rule in sigma_rule_set().rules:
-        for written in (format_text, expression_to_json):
-            expression = msgspec.json.encode(written(rule.expression))
+    rules = {format_text(rule.expression): rule for rule in sigma_rule_set().rules}
+    for rank, text in enumerate(sorted(rules, key=len, reverse=True)):
+        if rank > 10 and rank % stride and " MATCHES " not in text:
+            continue
+        for written in (text, expression_to_json(rules[text].expression)):
+            expression = msgspec.json.encode(written)
             outcome = Outcome(compile_within_budget(expression, EMPTY_SCHEMA, Limits()))
             assert msgspec.msgpack.decode(msgspec.msgpack.encode(outcome), type=Outcome) == outcome
