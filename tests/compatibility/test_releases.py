@@ -19,6 +19,12 @@ from pubsub_cluster.pipeline.outputs import check_output
 VERSIONS = sorted(path.name.removesuffix(".api.txt") for path in RELEASES.glob("*.api.txt"))
 every_release = pytest.mark.parametrize("version", VERSIONS)
 later_releases = pytest.mark.parametrize("version", [one for one in VERSIONS if one != "0.1.0"])
+# Where it exists, `.ci/run` runs this check, which opens the same kinds of file from every release.
+REPEATED = [pytest.mark.slow] if (Path(__file__).parents[3] / "shared/compat/check.py").exists() else []
+NEWEST = max((one for one in VERSIONS if "." in one), key=lambda one: tuple(map(int, one.split("."))))
+outer_releases = pytest.mark.parametrize(
+    "version", [pytest.param(one, marks=[] if one in ("0.1.0", NEWEST) else REPEATED) for one in VERSIONS]
+)
 
 
 @pytest.fixture
@@ -50,7 +56,7 @@ def test_released_api_is_still_available(version: str) -> None:
 
 @pytest.mark.cluster
 @pytest.mark.parametrize("with_snapshot", [True, False])
-@every_release
+@outer_releases
 def test_released_data_directory_opens(stored: Path, with_snapshot: bool) -> None:
     if not with_snapshot:
         shutil.rmtree(stored / "data" / "snapshots")
@@ -61,7 +67,7 @@ def test_released_data_directory_opens(stored: Path, with_snapshot: bool) -> Non
 
 
 @pytest.mark.cluster
-@every_release
+@outer_releases
 def test_released_layout_statistics_and_backup_open(stored: Path) -> None:
     with Cluster(stored / "new", layout=stored / "layout", pin=False) as cluster, cluster.client() as client:
         assert_whole(client, stored, "layout")
