@@ -31,7 +31,7 @@ from pubsub_cluster.shm.buffers.results import matches_of
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.catalogue.handle_rows import HandleRows
 from pubsub_cluster.shm.catalogue.rows import is_removed, is_visible
-from pubsub_cluster.shm.files.change_groups import recovery_condition
+from pubsub_cluster.shm.files.change_groups import RECOVERY_SEPARATOR, recovery_condition
 from pubsub_cluster.workers.messages import CONDITION_FIELD, ClearTests, Sharing, slow_condition
 
 # These keep a usual task within a worker's time slice. A byte of a new condition costs as much as some tests.
@@ -99,7 +99,8 @@ class PublishedConditions(msgspec.Struct):
     version: int
     now_us: int
     rows: dict[bytes | None, int] = {}  # one for each of the conditions that were last looked up
-    spent_s: float = 0.0  # by workers, on tests
+    # By workers and by whether the tests were of recoveries: a paused rule must not get a batch refused.
+    spent_s: dict[bool, float] = {}
 
     @property
     def exist(self) -> bool:
@@ -201,6 +202,9 @@ class PublishedConditions(msgspec.Struct):
         weights, buffers, answers = stop - start, list(map(bytes, events.buffers)), []
         for condition, at in {one: at for at, one in enumerate(conditions)}.items():
             weights[at] += TESTS_PER_BYTE * len(condition)
+        are_recoveries = RECOVERY_SEPARATOR in conditions[0]
+        if self.spent_s.setdefault(are_recoveries, 0.0) > self.service.deadline_s:
+            raise slow_condition(self.service.deadline_s, 0)
         for first, end in pairwise([*run_starts(weights.cumsum() // TASK_TESTS).tolist(), len(weights)]):
             distinct: dict[bytes, int] = {}
             numbers = [distinct.setdefault(one, len(distinct)) for one in conditions[first:end]]
@@ -209,8 +213,8 @@ class PublishedConditions(msgspec.Struct):
             try:
                 result = yield from self.service.run(tests, self.publisher, self.now_us)
                 answers.append(result[:-2])
-                self.spent_s += result.item(-2) / 1e6
-                if self.spent_s > self.service.deadline_s:
+                self.spent_s[are_recoveries] += result.item(-2) / 1e6
+                if self.spent_s[are_recoveries] > self.service.deadline_s:
                     raise slow_condition(self.service.deadline_s, result.item(-1))
             except PubSubError as error:
                 if (number := error.fields.pop(CONDITION_FIELD, None)) is not None:

@@ -222,6 +222,11 @@ def install(
             f"Queues with a key or a cooldown ({filtering:,}) do not know what they have told before, so "
             "each key that matches is reported once more."
         )
+    if silent := sum(bool(one.definition and one.definition.settings.silence_s) for one in added):
+        warnings.append(
+            f"Queues with `silence_s` ({silent:,}) watch a key only from its next match, so look for "
+            "devices that are silent already."
+        )
     return {
         "queues_added": len(added),
         "queues_kept": 0 if state is None else len(state.queues) - len(added),

@@ -41,7 +41,7 @@ from pubsub_cluster.coordinator.queues.deduplication.memory import Memory
 from pubsub_cluster.coordinator.queues.deduplication.newest import NewestRanks
 from pubsub_cluster.coordinator.queues.deduplication.origins import Origins
 from pubsub_cluster.coordinator.queues.deduplication.retest import Retest, Rules
-from pubsub_cluster.coordinator.queues.deduplication.running_clock import RunningClock
+from pubsub_cluster.coordinator.queues.deduplication.running_clock import RunningClock, Stall
 from pubsub_cluster.coordinator.queues.deduplication.silence import Silence, latest_running_us
 from pubsub_cluster.coordinator.queues.deduplication.table import AlertTable
 from pubsub_cluster.coordinator.queues.deduplication.timers import Timers
@@ -163,10 +163,11 @@ class DurableService:
         restored, clock = store.alerts(), clock or Clock(injected=False)
         table = AlertTable(self._run, lambda: store.state.alerts, restored.counts, restored.pending_bytes)
         times, self.has_started = store.silence_times(), False
+        self._stall = Stall(self._accepted_are_stored)
         running = RunningClock(
             latest_running_us(times, restored.waits),
             clock.is_injected,
-            lambda: self.has_started and not store.health.write_error,
+            lambda: self.has_started and not (store.health.write_error or self._stall.is_stalled),
         )
         self.memory = Memory(
             self.outbox.queues,
@@ -180,6 +181,7 @@ class DurableService:
             running,
         )
         self.silence = Silence(times.pauses, restored.waits, self.memory, runner, self._run)
+        self.memory.on_unheard = self.silence.note_unheard
         self.memory.quotas_of = lambda tenant: self.outbox.quotas_of(tenant)
         self.outbox.pending_bytes_of = self.memory.pending_bytes
         retest = None if rules is None else Retest(rules, self.memory, runner)
@@ -233,6 +235,10 @@ class DurableService:
     def _identities(self) -> Identities:
         assert self._given_identities is not None
         return self._given_identities
+
+    def _accepted_are_stored(self) -> Condition:
+        are_answered, are_written = self.accepted_are_answered(None), self.recorder.earlier_have_ended()
+        return lambda: are_answered() and are_written()
 
     def _removed(self) -> Steps[RemovedTest]:
         is_removed = yield from self._identities.removed()
@@ -436,6 +442,7 @@ class DurableService:
         for done in self._store.poll():
             match done.job:  # without sub-patterns, which are slow
                 case StoredRecord() as record:
+                    self._stall.note_progress()
                     self.recorder.on_record(record.header.number, done.error)
                 case Tally() as tally:
                     self.memory.table.count(tally)
@@ -508,6 +515,8 @@ class DurableService:
             self.expiry.tick(now_s)
             self.timers.tick(now_s)
             self.silence.tick()
+            if self.timers.waits:
+                self._stall.tick(now_s)
             self.memory.newest.tick(seconds_of(self.memory.now().at_us))
             if self.memory.withdrawn_nonces and WITHDRAWALS_LINE not in self.runner:
                 self.runner.start(WITHDRAWALS_LINE, self._drop_withdrawals())

@@ -194,6 +194,23 @@ def test_a_recovery_while_a_rule_is_off_does_not_hide_the_next_failure(client, c
     assert len(list(client.queue_active("q"))) == 3
 
 
+def test_a_slow_paused_rule_gets_no_batch_refused(client, cluster):
+    def slow_recoveries(tests, *others):
+        result = (yield from run(tests, *others)).copy()
+        result[-2] = (2**31 - 1) * (b"\0" in tests.conditions[0])
+        return result
+
+    run = cluster.parts.clear_when.run
+    cluster.patch.setattr(cluster.parts.clear_when, "run", slow_recoveries)
+    cluster.patch.setattr(planning, "AT_ONCE_GAPS_MAX", 1)
+    cluster.patch.setattr(buckets, "STEP_MATCHES", 8)
+    client.subscribe_many({"id": id, "expr": "v > 8", "clear_when": "v < 6"} for id in "ab")
+    client.publish([{"k": k, "v": 9} for k in range(20)])
+    client.update("a", enabled=False)
+    client.publish([{"k": k, "v": 1} for k in range(20)])
+    assert [one.id for one in client.queue_active("q")] == ["a"] * 20
+
+
 def test_any_event_is_a_recovery_for_a_key_with_too_many_paused_rules(client, cluster):
     cluster.patch.setattr("pubsub_cluster.alerts.recovery.TESTED_PER_KEY_MAX", 1)
     for enabled in (True, False, True):

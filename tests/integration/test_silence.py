@@ -103,7 +103,7 @@ def test_messages_equal_a_model_across_batches_edits_and_crashes(fleet, seed):
 
 
 @pytest.mark.parametrize("fleet", [False], indirect=True)
-@pytest.mark.parametrize("outage", ["stop", "crash", "freeze", "forward", "back"])
+@pytest.mark.parametrize("outage", ["stop", "crash", "freeze", "forward", "back", "disk", "workers"])
 def test_only_dead_devices_are_reported_after_an_outage(fleet, outage):
     client, cluster = fleet.client, fleet.cluster
     client.queue_put("q", **SILENT | {"silence_s": 10})
@@ -111,6 +111,11 @@ def test_only_dead_devices_are_reported_after_an_outage(fleet, outage):
     cluster.advance(6)
     if outage in ("forward", "back"):
         cluster.clock.step_wall(30 if outage == "forward" else -30)
+    elif outage in ("disk", "workers"):
+        getattr(cluster, outage).is_paused = True
+        client.publish_soon({"k": "other", "v": 1})
+        cluster.advance(8)
+        getattr(cluster, outage).is_paused = False
     elif outage == "freeze":
         cluster.clock.now_s += 30
     else:
@@ -168,6 +173,14 @@ def test_a_rule_that_was_off_waits_again(fleet, how):
     assert fleet.told(1) + fleet.told(50, b=1) == [] and fleet.told(50) == ["a"]
 
 
+def test_a_device_that_spoke_during_a_short_expiry_is_not_reported(fleet):
+    fleet.told(a=1, b=1)
+    fleet.client.update("alive", valid_until="2020-01-01")
+    fleet.told(90, b=1)
+    fleet.client.update("alive", valid_until=None)
+    assert fleet.told(30, b=1) == [] and fleet.told(70) == ["a"]
+
+
 def test_an_edit_notices_a_dead_device_and_releases_an_excluded_one(fleet):
     fleet.told(dead=1, excluded=1, upgraded=1)
     fleet.client.update("alive", "v > 1")
@@ -175,6 +188,13 @@ def test_an_edit_notices_a_dead_device_and_releases_an_excluded_one(fleet):
     assert fleet.told(dead=2) == ["-dead"]
     fleet.client.unsubscribe("alive")
     assert fleet.told(100) == [] and fleet.client.queue_get("q")["remembered"] == 0
+
+
+def test_apply_warns_that_a_new_owner_forgets_the_watched_keys(fleet):
+    for expr, owner, count in ("v > 1", "ann", 0), ("v > 2", "ann", 0), ("v > 2", "bob", 1):
+        warnings = fleet.client.apply("s", [{"id": "r", "expr": expr, "owner": owner}]).warnings
+        assert [one["code"] for one in warnings] == ["open_alarms"] * count
+        fleet.told(a=3)
 
 
 def test_without_clear_when_no_other_event_ends_the_wait(fleet):
@@ -203,6 +223,12 @@ def test_a_key_that_cannot_be_kept_is_reported_at_once(fleet):
     fleet.cluster.client().quota("fleet", pending_bytes=150)
     assert fleet.told(a=1) + fleet.told(b=1) == ["b"]
     assert [one.since for one in fleet.client.queue_active("q")] == [START_S * 10**6]
+
+
+def test_a_watched_key_keeps_its_room_above_the_quota(fleet):
+    fleet.told(a=1, b=1)
+    fleet.cluster.client().quota("fleet", pending_bytes=1)
+    assert fleet.told(50, a=1) == [] and fleet.told(50) == ["b"]
 
 
 def test_a_match_that_ends_a_silence_is_a_match_for_other_queues(fleet):

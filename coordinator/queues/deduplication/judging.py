@@ -15,7 +15,7 @@ from pubsub_cluster.alerts.policies import Now
 from pubsub_cluster.alerts.recovery import is_outdated, is_tested
 from pubsub_cluster.alerts.timeline import NEVER, Gaps, Offers, Timeline
 from pubsub_cluster.base.arrays import I4, I8, U4, U8
-from pubsub_cluster.base.errors import LimitError
+from pubsub_cluster.base.errors import LimitError, PubSubError
 from pubsub_cluster.base.grouping import distinct
 from pubsub_cluster.coordinator.queues.deduplication.lateness import Lateness
 from pubsub_cluster.coordinator.queues.deduplication.notes import add_notes
@@ -37,6 +37,7 @@ class Judge(NamedTuple):
     is_unsettled: Callable[[U4, I8], Mask]
     within_limit: Callable[[Decision], Mask]
     identities: Callable[[I4], U8]
+    on_unheard: Callable[[U4, U4], None]
     room: PendingRoom
     lateness: Lateness = Lateness()
 
@@ -101,6 +102,7 @@ class Judge(NamedTuple):
             outdating = outdating[(yield from _have_recovered(endings, gaps.take(outdating)))]
         if listens.any():
             if (may_retire := is_off & listens & ~stays).any():
+                self.on_unheard(gaps.queue[may_retire], gaps.handle[may_retire])
                 with contextlib.suppress(LimitError):
                     ends[may_retire] = yield from endings.recoveries(gaps.take(may_retire), True)
             ends = np.where(line.is_renewed[line.gap_idx] & (ends == NEVER), gaps.stop, ends)
@@ -124,6 +126,6 @@ class Judge(NamedTuple):
 def _have_recovered(endings: Endings, gaps: Gaps) -> Steps[Mask]:
     """What cannot be tested counts as a recovery: a rule may have been paused because it is too slow."""
     found, at = np.ones(len(gaps.key), np.bool_), is_tested(gaps.key)
-    with contextlib.suppress(LimitError):
+    with contextlib.suppress(PubSubError):
         found[at] = (yield from endings.recoveries(gaps.take(at), False)) != NEVER
     return found

@@ -141,6 +141,7 @@ class Memory:
         self._staged: dict[int, tuple[Change, Callable[[], None]]] = {}  # by record; see `Origins.stage`
         self._staged_counts, self._staged_added = Counter[int](), Counter[int]()  # the sums of their alerts
         self._staged_pending_bytes = Counter[str]()  # by tenant
+        self.on_unheard: Callable[[U4, U4], None] = lambda *_: None  # see `Silence.note_unheard`
         self.quotas_of: Callable[[str], Mapping[str, int]] = lambda _: {}
         self._policies, self._revision = QueuePolicies((), table.totals()), -1
 
@@ -202,7 +203,7 @@ class Memory:
         tenant, fitting = tenant_of(matched.publisher), partial(self._fitting, added=added)
         room = PendingRoom(tenant, self.quotas_of(tenant).get("pending_bytes"), self.pending_bytes)
         asked = self.is_waiting, self.is_unsettled, fitting, partial(self.identities, matched.catalogue)
-        return Judge(matched, intake, policies, now, *asked, room, lateness)
+        return Judge(matched, intake, policies, now, *asked, self.on_unheard, room, lateness)
 
     def pending_bytes(self, tenant: str) -> int:
         """Return the size of the events that a tenant's alerts keep, including those being written."""

@@ -42,7 +42,8 @@ class PendingRoom:
 
     @cached_property
     def _room_bytes(self) -> int:
-        return (self._quota_bytes or 0) - self._used_bytes(self.tenant)
+        """Even above the quota, an event may replace one that is no smaller."""
+        return max((self._quota_bytes or 0) - self._used_bytes(self.tenant), 0)
 
     def take(self, decision: Decision) -> Mask:
         """Count the events that a decision keeps, whose notes must be filled in; return which do not fit."""

@@ -7,7 +7,7 @@ may have millions. Its times are noted instead, and a timer that runs out too ea
 from __future__ import annotations
 
 import contextlib
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Callable
 from itertools import islice, zip_longest
 
@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from pubsub_cluster.alerts.columns import LISTENING, Alerts, Mask
 from pubsub_cluster.alerts.policies import Now, seconds_of
+from pubsub_cluster.base.arrays import U4
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.base.tenants import tenant_of
 from pubsub_cluster.coordinator.queues.deduplication.memory import Memory
@@ -27,7 +28,8 @@ from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.shm.files.change_groups import Change
 
 STORED_EVERY_US = 5_000_000  # a crash delays a report by at most that
-PAUSED_CHECKS_MAX = 10  # of one timer within `silence_s`
+# During a pause, a timer waits for at least these shares of `silence_s` and of the pause so far.
+SILENCE_SHARE, PAUSE_SHARE = 0.1, 0.01
 UNCOMMITTED_US_MAX = 600_000_000  # the age of a timer that is not yet in `Waits`
 STEP_RULES, RETRY_S = 256, 1.0
 LINE = Line("sweep", name="silence")
@@ -53,6 +55,7 @@ class Silence:
         self._started_us = self._stored_us = memory.running.running_us
         self._ended = deque(sorted((end, handle) for handle, own in pauses.items() for end in own[1::2]))
         self._unstored: set[int] = set()
+        self._unheard_us = OrderedDict[tuple[int, int], int]()  # by queue and handle, the oldest first
 
     def note_pause(self, change: Change) -> None:
         """Take a change that pauses a subscription, or that resumes or removes a paused one."""
@@ -61,6 +64,13 @@ class Silence:
             if change.enabled != self._is_paused(handle):
                 self._add_lost(handle)
             self._add(handle, self._memory.now().running_us)
+
+    def note_unheard(self, queues: U4, handles: U4) -> None:
+        """Take note that watched keys have had events which their rules could not match."""
+        for own in set(zip(queues.tolist(), handles.tolist(), strict=True)):
+            if not self._is_paused(own[1]):
+                self._unheard_us[own] = self._memory.running.running_us
+                self._unheard_us.move_to_end(own)
 
     def _is_paused(self, handle: int) -> bool:
         return len(self._pauses.get(handle, ())) % 2 == 1
@@ -95,9 +105,13 @@ class Silence:
             if not (is_off or heard.was_off):
                 from_us = due.since.item(at) if heard.counted_us is None else heard.counted_us
                 silent_us = heard.silent_us + self._unpaused_us(handle, from_us, now.running_us)
-            left_us = max(
-                silence_us - silent_us, cooling_us.item(at), is_paused * silence_us // PAUSED_CHECKS_MAX
-            )
+                silent_us = min(
+                    silent_us, now.running_us - self._unheard_us.get((due.queue.item(at), handle), 0)
+                )
+            left_us = max(silence_us - silent_us, cooling_us.item(at))
+            if is_paused:
+                paused_us = now.running_us - self._pauses[handle][-1]
+                left_us = int(max(left_us, SILENCE_SHARE * silence_us, PAUSE_SHARE * paused_us))
             if left_us > 0 and not (is_off and is_forgotten[at]):
                 waits[at], due.since[at] = True, now.running_us - max(silence_us - left_us, 0)
                 due.note[at] = encode_note(
@@ -148,6 +162,9 @@ class Silence:
         """Forget pauses that ended before any present timer began."""
         firsts = [first for (_, alarm), (first, _) in self._waits.items() if alarm == LISTENING]
         needed_from_us = min([*firsts, self._memory.running.running_us - UNCOMMITTED_US_MAX])
+        for own, at_us in list(islice(self._unheard_us.items(), STEP_RULES)):
+            if at_us < needed_from_us:
+                del self._unheard_us[own]
         while self._ended and self._ended[0][0] < needed_from_us and len(self._unstored) <= STEP_RULES:
             self._unstored.add(handle := self._ended.popleft()[1])
             if rest := self._pauses.pop(handle)[2:]:

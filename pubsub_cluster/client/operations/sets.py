@@ -196,7 +196,7 @@ class SetCalls(PreviewCalls, QueueCalls):
     async def _abandoned_alarms(self, plan: Plan, definition: Definition) -> list[dict[str, Any]]:
         """Warn of the open alarms of rules that are removed, or made anew for another owner."""
         removed, changed, counts = set(plan.removed), set(plan.changed), Counter[tuple[str, str]]()
-        for queue in await self.queue_list() if removed or changed else ():
+        for queue in (queues := await self.queue_list() if removed or changed else []):
             if not (
                 queue.get("notify_cleared") and queue["remembered"] and "hold_s" in queue
             ):  # 0.3.0 cannot
@@ -211,7 +211,28 @@ class SetCalls(PreviewCalls, QueueCalls):
         return [
             {"id": id, "code": "open_alarms", "message": message.format(name, count)}
             for (id, name), count in sorted(counts.items())[:REPORTED_MAX]
-        ]
+        ] + await self._unwatched_keys(plan, definition, queues)
+
+    async def _unwatched_keys(
+        self, plan: Plan, definition: Definition, queues: list[dict[str, Any]]
+    ) -> list[dict[str, Any]]:
+        """Warn of the rules of queues with `silence_s` that are made anew for another owner."""
+        if not (watching := [one for one in queues if one.get("silence_s") and one["remembered"]]):
+            return []
+        default = (await self._session.ask(Op.WHOAMI, {})).header["result"]["owner"] or DEFAULT_OWNER
+        message, found = "with its new owner, the queue {} watches each key only from its next match.", []
+        for id, before in zip(plan.changed, await self._catalogue.describe(plan.changed, False), strict=True):
+            owner = definition.rules[id].get("owner")
+            if (
+                not isinstance(before, PubSubError)
+                and str(default if owner is None else owner) != before["owner"]
+            ):
+                found += [
+                    {"id": id, "code": "open_alarms", "message": message.format(queue["name"])}
+                    for queue in watching
+                    if _covers(queue, {"owners": [before["owner"]], "owner_prefix": None})
+                ]
+        return found[:REPORTED_MAX]
 
     async def _with_effects(self, plan: Plan, definition: Definition) -> Plan:
         ids = [*plan.changed, *plan.removed, *plan.added][:EFFECTS_MAX]
