@@ -189,6 +189,11 @@ def without(value: bytes, gone: I8) -> bytes:
     return _encode(parts)
 
 
+def has_alarms(value: bytes) -> bool:
+    """Return whether a pack is one of alarms."""
+    return value[0] == _WITH_ALARMS
+
+
 def alarms_of(values: Sequence[bytes]) -> Iterator[tuple[int, int, int, int]]:
     """Yield the index of a pack, a queue, an `Alerts.alarm` of it, and when its earliest wait began."""
     for at in [at for at, value in enumerate(values) if value[0] == _WITH_ALARMS]:

@@ -40,7 +40,7 @@ _decode_withdrawals = msgspec.msgpack.Decoder(list[Withdrawal]).decode
 
 
 def read_page(connection: sqlite3.Connection, job: Read, totals: Totals) -> Page:
-    """Carry out a read. Its statements need no common snapshot, since a row can only be trimmed or go."""
+    """Carry out a read. Its statements need no common snapshot, since a row never gets another key."""
     try:
         page = _read_rows(connection, job, totals) if job.keys is None or job.keys else Page()
         if job.due:

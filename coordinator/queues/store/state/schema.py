@@ -2,6 +2,7 @@
 
 ``alerts`` has one pack in each row. A change deletes the rows of its keys and appends new ones. So the rows
 fill their pages, the oldest expire together, and only the small index is written at random places.
+Only a row of alarms that keeps its size may be overwritten instead.
 
 A storm writes its rows ahead of its record, and *marks* them and the rows that they replace. While it is in
 `Totals.open_storms`, the old rows count. Its record's transaction takes it out, and then the new ones count.

@@ -5,11 +5,12 @@ from __future__ import annotations
 import contextlib
 import sqlite3
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
+from itertools import compress
 
 import msgspec
 
-from pubsub_cluster.alerts.packing import Packs, alert_counts
+from pubsub_cluster.alerts.packing import Packs, alert_counts, has_alarms
 from pubsub_cluster.coordinator.queues.store.state import alarm_index, newest_rows
 from pubsub_cluster.coordinator.queues.store.state.jobs import (
     Correction,
@@ -51,6 +52,7 @@ _MARK = (
     "FROM (SELECT number, ? AS nonce, ? AS is_new FROM alerts WHERE {})"
 )
 _ADD_COUNT = "(queue) DO UPDATE SET count = count + excluded.count"
+_REPLACE_VALUE = "(number) DO UPDATE SET value = excluded.value"
 _REPLACE_ORIGIN = "(slot) DO UPDATE SET origin = excluded.origin"
 # A row that a storm has marked may be about to go.
 _PRESENT = (
@@ -104,7 +106,8 @@ class Writer:
         elif len(replaced) == 1:  # for a list, SQLite makes a temporary table
             self._delete("key = ?", *signed(replaced))
         elif replaced:
-            self._delete(f"key IN {LISTED}", as_json(signed(replaced)))
+            page = read_rows(self._connection, f"key IN {LISTED}", [as_json(signed(replaced))])
+            keys, values = self._overwrite(page, keys, values)
         self._append(Packs(keys, values))
         ranks = []
         origins: list[int] = []
@@ -187,15 +190,35 @@ class Writer:
                     present[at] = number
         return present
 
+    def _overwrite(self, page: Page, keys: list[int], values: list[bytes]) -> tuple[list[int], list[bytes]]:
+        """Delete a page's rows, or give them new packs of their keys; return the other packs.
+
+        Each heartbeat changes a pending alarm. If that keeps its row, the index of the keys need not change.
+        """
+        free = {
+            (key, len(value)): number
+            for number, key, value in zip(page.numbers, *page.packs, strict=True)
+            if has_alarms(value)
+        }
+        if not free or self._connection.execute("SELECT 1 FROM alert_marks LIMIT 1").fetchone():
+            self._remove(page)
+            return keys, values
+        rows = [free.pop(own, 0) for own in zip(keys, map(len, values), strict=True)]
+        self._remove(page, set(rows))
+        reused = Packs(list(compress(keys, rows)), list(compress(values, rows)))
+        self._insert(list(filter(None, rows)), reused, _REPLACE_VALUE)
+        is_left = [not one for one in rows]
+        return list(compress(keys, is_left)), list(compress(values, is_left))
+
     def _append(self, packs: Packs) -> None:
         first = self.totals.last_number + 1
         self.totals.last_number += len(packs.keys)
         self._insert(range(first, first + len(packs.keys)), packs)
 
-    def _insert(self, numbers: Sequence[int], packs: Packs) -> None:
+    def _insert(self, numbers: Sequence[int], packs: Packs, on_conflict: str = "") -> None:
         if numbers:
             rows = list(zip(numbers, signed(packs.keys), map(sealed, packs.keys, packs.values), strict=True))
-            insert_rows(self._connection, "alerts", rows)
+            insert_rows(self._connection, "alerts", rows, on_conflict)
             if entries := alarm_index.entries_of(numbers, packs):
                 alarm_index.insert(self._connection, entries, self._tally.waits)
                 self._tally.pending_bytes.update(alarm_index.pending_bytes(entries, numbers, packs))
@@ -204,9 +227,13 @@ class Writer:
 
     def _delete(self, condition: str, *parameters: object) -> Page:
         """Delete rows, and return them."""
-        page = read_rows(self._connection, condition, parameters)
+        self._remove(page := read_rows(self._connection, condition, parameters))
+        return page
+
+    def _remove(self, page: Page, overwritten: Container[int] = ()) -> None:
         if numbers := page.numbers + page.damaged:
-            self._connection.execute(f"DELETE FROM alerts WHERE number IN {LISTED}", [as_json(numbers)])
+            gone = [one for one in numbers if one not in overwritten]
+            self._connection.execute(f"DELETE FROM alerts WHERE number IN {LISTED}", [as_json(gone)])
             if entries := alarm_index.entries_of(page.numbers, page.packs):
                 alarm_index.delete(self._connection, entries)
                 self._tally.pending_bytes.subtract(
@@ -215,7 +242,6 @@ class Writer:
             self.totals.row_count -= len(numbers)
             self._tally.alerts.subtract(alert_counts(page.packs.values))
             self._tally.damaged_count += len(page.damaged)
-        return page
 
     def _trim(self, job: Trim) -> None:
         page = self._delete(f"number IN {LISTED}", as_json(list(job.values)))
