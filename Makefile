@@ -309,8 +309,10 @@ site: $(VENV)/.installed-docs
 kernels: kernels-interpreted kernels-checked
 
 # Coverage is taken of the same examples every time: what chance finds is no measure.
+# A quarter of the random cases is enough for it; LONG=1 runs all.
 kernels-interpreted: $(VENV)/.installed-dev
-	HYPOTHESIS_PROFILE=same NUMBA_DISABLE_JIT=1 $(BIN)/coverage run --branch --source=workers/kernels --omit='*/kernels/_*.py' -m pytest -q $(KERNEL_TESTS)
+	HYPOTHESIS_PROFILE=same NUMBA_DISABLE_JIT=1 $(BIN)/coverage run --branch --source=workers/kernels --omit='*/kernels/_*.py' \
+		-m pytest -q $(if $(LONG),,-p tests.support.fewer_cases) $(KERNEL_TESTS)
 	$(BIN)/coverage report --show-missing --fail-under=$(KERNEL_COVERAGE)
 
 kernels-checked: $(VENV)/.installed-dev
