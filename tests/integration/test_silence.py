@@ -8,6 +8,7 @@ import pytest
 
 from pubsub_cluster import CallerError
 from pubsub_cluster.coordinator.queues.deduplication import planning, silence, table
+from pubsub_cluster.coordinator.queues.store.state import reading
 from tests.simulation.cluster import SimulatedCluster
 from tests.support.queue_items import drain
 
@@ -79,6 +80,7 @@ def test_messages_equal_a_model_across_batches_edits_and_crashes(fleet, seed):
     for step in range(50):
         cluster.patch.setattr(planning, "AT_ONCE_KEYS_MAX", draw.choice([-1, 99, 99]))
         cluster.patch.setattr(table, "CROWDED_SIZE_BYTES", draw.choice([1, 10**6]))
+        cluster.patch.setattr(table, "CACHE_SIZE_BYTES", 10**6 * (step % 2))
         events = [
             {
                 "k": draw.choice([*"abcd", None]),
@@ -223,6 +225,16 @@ def test_a_key_that_cannot_be_kept_is_reported_at_once(fleet):
     fleet.cluster.client().quota("fleet", pending_bytes=150)
     assert fleet.told(a=1) + fleet.told(b=1) == ["b"]
     assert [one.since for one in fleet.client.queue_active("q")] == [START_S * 10**6]
+
+
+@pytest.mark.parametrize("cache_bytes", [0, 10**6])
+def test_heartbeats_keep_their_rows_and_exact_counts(fleet, cache_bytes):
+    fleet.cluster.patch.setattr(table, "CACHE_SIZE_BYTES", cache_bytes)
+    assert fleet.told(a=1, b=1, c=1) + fleet.told(60, a=2, b=2) + fleet.told(30, a=3, c=-1) == []
+    store = fleet.cluster.parts.durable.recorder.store
+    assert (store.state.alerts.last_number, store.state.alerts.pair_count) == (3, 2)
+    assert reading.check(store._own_connection(), store.state.alerts) == (0, None)
+    assert [fleet.told(one) for one in (69, 1, 30)] == [[], ["b"], ["a"]]
 
 
 def test_a_watched_key_keeps_its_room_above_the_quota(fleet):

@@ -84,6 +84,8 @@ class AlertTable:
         self._cache: OrderedDict[int, _Values] = OrderedDict()  # committed; the least recently used first
         self._staged: dict[int, tuple[Update, _Values]] = {}  # the latest of each key
         self._partly_staged: set[int] = set()  # keys of which only some rows are being replaced
+        self._last_read: dict[int, tuple[int, bytes]] = {}  # see `Update.known`; any change empties it
+        self._last_reset_count = self._trimming_count = 0
 
     # ---- reading; each call raises `StoreError` ------------------------------------------------
 
@@ -100,13 +102,14 @@ class AlertTable:
                 yield None
             known, missing = self._look_up(wanted[first : first + READ_KEYS])
             if missing:
-                trim_count = self._trim_count
+                trim_count, reset_count = self._trim_count, self.totals().reset_count
                 page = yield from self.read(Read(missing, COMPARED_PER_DECIDED * left_bytes))
                 if page.following is not None:
                     return None
                 known |= (read := _by_key(missing, page.packs))
                 if trim_count == self._trim_count:
                     self._keep(read.items())
+                    self._note_rows(page, read, reset_count)
             for key, own in known.items():
                 if (size_bytes := len(own[0]) if len(own) == 1 else sum(map(len, own))) >= CROWDED_SIZE_BYTES:
                     crowded_keys += [key] * len(own)
@@ -119,6 +122,12 @@ class AlertTable:
             if left_bytes < 0:
                 return None
         return Found(unpack(Packs(found_keys, values)), Packs(crowded_keys, crowded))
+
+    def _note_rows(self, page: Page, read: dict[int, _Values], reset_count: int) -> None:
+        """Spare the next update from reading the rows that it replaces once more."""
+        if not self._trimming_count:
+            rows, self._last_reset_count = zip(page.numbers, *page.packs, strict=True), reset_count
+            self._last_read = {key: (number, value) for number, key, value in rows if len(read[key]) == 1}
 
     def _look_up(self, keys: list[int]) -> tuple[dict[int, _Values], list[int]]:
         known, missing, cache = {}, [], self._cache
@@ -173,6 +182,10 @@ class AlertTable:
     def stage(self, update: Update) -> None:
         """Let `find` see an update that is being written."""
         self._filter.add(update.packs.keys)
+        read, self._last_read = self._last_read, {}
+        if read and not update.rows:
+            update.known = {key: read[key] for key in update.keys if key in read}
+            update.reset_count = self._last_reset_count
         if update.rows:
             self._partly_staged.update(update.keys)
             self._evict(update.keys)
@@ -196,6 +209,7 @@ class AlertTable:
 
     def written_ahead(self, update: Update) -> None:
         """Take note of a storm's rows."""
+        self._last_read = {}
         self._filter.add(update.packs.keys)
         self._evict(update.keys)
 
@@ -215,8 +229,13 @@ class AlertTable:
             return
         values: dict[int, bytes | None] = dict.fromkeys(numbers.tolist())
         values.update(zip(*pack(alerts.take(is_kept & is_among(alerts.key, numbers))), strict=True))
-        yield from self.run(job := Trim(values, dict(zip(page.numbers, page.packs.values, strict=True))))
-        self._trim_count += 1
+        job = Trim(values, dict(zip(page.numbers, page.packs.values, strict=True)))
+        self._last_read, self._trimming_count = {}, self._trimming_count + 1
+        try:
+            yield from self.run(job)
+        finally:
+            self._trimming_count -= 1
+            self._trim_count += 1
         self._evict(
             key for number, key in zip(page.numbers, page.packs.keys, strict=True) if number in values
         )

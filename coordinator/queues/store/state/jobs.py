@@ -47,6 +47,8 @@ class Update(msgspec.Struct):
         If there are any, only these rows of the keys are deleted.
     ranks : bytes
         Entries for the row `ranks_number` of the journal; see `newest`.
+    known : dict of int to (int, bytes)
+        The number and the pack of some keys' only rows, as read at this `reset_count`; see `AlertTable`.
     """
 
     keys: Sequence[int] = ()
@@ -58,6 +60,8 @@ class Update(msgspec.Struct):
     rows: Sequence[int] = ()
     ranks: bytes = b""
     ranks_number: int = 0
+    known: dict[int, tuple[int, bytes]] = {}
+    reset_count: int = 0
 
     @property
     def size_bytes(self) -> int:

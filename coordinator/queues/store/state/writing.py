@@ -84,6 +84,7 @@ class Writer:
 
     def __init__(self, connection: sqlite3.Connection, totals: Totals, tally: Tally) -> None:
         self._connection, self.totals, self._tally = connection, totals, tally
+        self._has_removed = False
 
     def update(self, updates: Sequence[Update]) -> None:
         """Store the updates of records. Of a key that changes again, only the last state is written."""
@@ -106,8 +107,7 @@ class Writer:
         elif len(replaced) == 1:  # for a list, SQLite makes a temporary table
             self._delete("key = ?", *signed(replaced))
         elif replaced:
-            page = read_rows(self._connection, f"key IN {LISTED}", [as_json(signed(replaced))])
-            keys, values = self._overwrite(page, keys, values)
+            keys, values = self._overwrite(self._rows_of(replaced, updates), keys, values)
         self._append(Packs(keys, values))
         ranks = []
         origins: list[int] = []
@@ -136,6 +136,7 @@ class Writer:
 
     def remove(self, job: Removal) -> None:
         """Carry out a job that adds no data. The store does a `Reset` itself, outside the transaction."""
+        self._has_removed = True
         match job:
             case Trim():
                 self._trim(job)
@@ -189,6 +190,18 @@ class Writer:
                 if signed([keys[at := some[by_checksum[checksum]]]]) == [key]:
                     present[at] = number
         return present
+
+    def _rows_of(self, keys: set[int], updates: Sequence[Update]) -> Page:
+        known: dict[int, tuple[int, bytes]] = {}
+        for update in () if self._has_removed else updates:
+            if update.reset_count == self.totals.reset_count:
+                known |= update.known
+        page = read_rows(self._connection, f"key IN {LISTED}", [as_json(signed(keys - known.keys()))])
+        page.numbers += [number for number, _ in known.values()]
+        page.packs = Packs(
+            [*page.packs.keys, *known], [*page.packs.values, *[one for _, one in known.values()]]
+        )
+        return page
 
     def _overwrite(self, page: Page, keys: list[int], values: list[bytes]) -> tuple[list[int], list[bytes]]:
         """Delete a page's rows, or give them new packs of their keys; return the other packs.
