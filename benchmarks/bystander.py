@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from multiprocessing.connection import Connection
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import psutil
 
@@ -58,12 +58,16 @@ def merge(client: Client, pair_count: int) -> Rounds:
     return (partial(publish, number) for number in itertools.count(1))
 
 
-def timers(client: Client, sensor_count: int) -> Rounds:
-    """The alarms of all sensors become due at once, because their queue's `hold_s` is lowered."""
+def timers(client: Client, sensor_count: int, wait: str = "hold_s", lowered_s: float = 0) -> Rounds:
+    """The alarms of all sensors become due at once, because their queue's `wait` is lowered."""
     client.subscribe("celsius > 8")
 
+    def put(wait_s: float) -> None:
+        settings: dict[str, Any] = {wait: wait_s}
+        client.queue_put("alarms", key="sensor", **settings)
+
     def report(number: int) -> bool:
-        client.queue_put("alarms", key="sensor", hold_s=0)
+        put(lowered_s)
         end_s = time.monotonic() + TIMEOUT_S
         while (
             queued := client.queue_get("alarms")["queued"]
@@ -73,7 +77,7 @@ def timers(client: Client, sensor_count: int) -> Rounds:
 
     sensors = itertools.count()
     for number in itertools.count(1):
-        client.queue_put("alarms", key="sensor", hold_s=86_400)
+        put(86_400)
         for _ in range(sensor_count // 2_000):
             client.publish([{"sensor": next(sensors), "celsius": 9} for _ in range(2_000)], answer="none")
         yield partial(report, number)
@@ -124,6 +128,7 @@ OPERATIONS: dict[str, tuple[Callable[[Client, int], Rounds], int]] = {
     "storm": (storm, 400),
     "merge": (merge, 100_000),
     "timers": (timers, 100_000),
+    "silence": (partial(timers, wait="silence_s", lowered_s=0.1), 100_000),
     "retest": (retest, 1_000),
     "set": (commit, 5_000),
     "searches": (commit_searches, 5_000),

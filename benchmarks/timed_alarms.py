@@ -1,13 +1,13 @@
-"""What `hold_s` and `order_by` cost: ``python -m benchmarks.timed_alarms``.
+"""What the settings of timed alarms cost: ``python -m benchmarks.timed_alarms``.
 
-The sensors are those of `keyed_queues`, and each reading also has an ISO time. Times are CPU time of all
-processes, until the last timer has reported and the cluster is idle.
+The sensors are those of `keyed_queues`, and each reading also has an ISO time. Times are CPU time of the
+cluster and its client, until the last timer has reported and the cluster is idle. With `silence_s` every
+reading is a sign of life; otherwise one in 200 begins an alarm.
 """
 
 from __future__ import annotations
 
 import itertools
-import os
 import time
 from collections.abc import Generator, Iterator
 from contextlib import ExitStack, closing
@@ -23,29 +23,44 @@ SETTINGS: dict[str, dict[str, Any]] = {
     "neither": {},
     "hold_s": {"hold_s": 0.5},
     "order_by": {"order_by": "time"},
+    "both": {"hold_s": 0.5, "order_by": "time"},
+    "event_time": {"hold_s": 0.5, "order_by": "time", "event_time": True},
+    "silence_s": {"silence_s": 86_400},
 }
-TARGETS = {"hold_s / neither": "<= 1.3", "order_by / neither": "<= 3"}
+ABOVE = {"both": 6, "event_time": 6, "silence_s": -50}  # `event_time` needs two matching readings
+TARGETS = {
+    "hold_s / neither": "<= 1.3",
+    "order_by / neither": "<= 3",
+    "event_time / both": "<= 1.2",
+    "silence_s / order_by": "<= 2",
+}
 AFTERMATH_S = 1.0
 
 
-def timed(sensor_count: int, settings: dict[str, Any]) -> Generator[float, None, None]:
+def timed(sensor_count: int, settings: dict[str, Any], above: int) -> Generator[float, None, None]:
     """Yield the CPU seconds of each round of readings."""
     with Cluster() as cluster, cluster.client(timeout_s=300) as client:
         client.queue_put("q", key="sensor", notify_cleared=True, **settings)
         client.subscribe_many(
-            {"expr": f"site = {site} AND celsius > 8", "clear_when": "celsius < 6", "owner": f"user{site}"}
+            {
+                "expr": f"site = {site} AND celsius > {above}",
+                "clear_when": "celsius < 6",
+                "owner": f"user{site}",
+            }
             for site in range(SHOPS)
         )
-        expected = 0
+        expected, pid = 0, cluster.pids()["coordinator"]
+        assert isinstance(pid, int)
         for turn in itertools.count():
             events = readings(sensor_count, turn, time=datetime.now(UTC).isoformat())
-            expected += sum(len(range(one, sensor_count, WARM_EVERY)) for one in (turn, turn - 2) if one >= 0)
-            watch = Stopwatch(tree=True)
+            told = () if "silence_s" in settings else (turn - ("event_time" in settings), turn - 2)
+            expected += sum(len(range(one, sensor_count, WARM_EVERY)) for one in told if one >= 0)
+            watches = Stopwatch(), Stopwatch(pid, tree=True)
             for _ in client.publish_stream(iter(events), answer="none"):
                 pass
             time.sleep(AFTERMATH_S)
-            wait_until_idle(os.getpid())
-            seconds, figures = watch.cpu_s(), client.queue_get("q")
+            wait_until_idle(pid)
+            seconds, figures = sum(one.cpu_s() for one in watches), client.queue_get("q")
             if (figures["queued"], figures["without_order"]) != (expected, 0):
                 raise SystemExit(
                     f"expected {expected:,} notifications and a time in each event, but got {figures}"
@@ -55,17 +70,19 @@ def timed(sensor_count: int, settings: dict[str, Any]) -> Generator[float, None,
 
 @benchmark("timed_alarms", sensors=1_000_000, rounds=3)
 def main(options: Options) -> Iterator[Results]:
-    """Let three clusters take turns."""
+    """Let the clusters take turns."""
     results = Results("sensors", options.sensors, targets=TARGETS)
     with ExitStack() as stack:
         runs = {
-            name: stack.enter_context(closing(timed(options.sensors, own))) for name, own in SETTINGS.items()
+            name: stack.enter_context(closing(timed(options.sensors, own, ABOVE.get(name, 8))))
+            for name, own in SETTINGS.items()
         }
         seconds = alternate({name: run.__next__ for name, run in runs.items()}, options.rounds, warm_up=2)
     for name, values in seconds.items():
         results.add(name, "us per event", *(1e6 * one / options.sensors for one in values))
-    for name in ("hold_s", "order_by"):
-        results.add_ratio(f"{name} / neither", seconds[name], seconds["neither"])
+    for name in TARGETS:
+        own, other = name.split(" / ")
+        results.add_ratio(name, seconds[own], seconds[other])
     yield results
 
 
