@@ -350,8 +350,6 @@ BLOCKS: dict[str, Callable[[], str]] = {
             "neither": "with neither, CPU µs per event",
             "hold_s / neither": "with `hold_s` / neither",
             "order_by / neither": "with `order_by` / neither",
-            "event_time / both": "with both and `event_time` / both",
-            "silence_s / order_by": "with `silence_s` / with `order_by`",
         },
     ),
     "webhooks": Table(

@@ -2,7 +2,8 @@
 
 Times are CPU seconds of all processes for one micro-batch. The rules are the marketplace's saved searches,
 each with a `clear_when`. `edits` follows a cluster. `keys` compares a keyed stream with matching and
-``dropDuplicates``, both on RocksDB, and checks that they give as many rows.
+``dropDuplicates`` on RocksDB, and checks that they give as many rows. `small` has one rule, and 20 events
+in each micro-batch.
 """
 
 from __future__ import annotations
@@ -31,11 +32,12 @@ from pubsub_cluster.base.user_warnings import PubSubWarning
 from pubsub_cluster.benchmarks.runner import Options, Results, alternate, benchmark, note, option, positive
 from pubsub_cluster.pipeline import RunningCluster, arriving_files, match_stream
 from pubsub_cluster.pipeline.build.job import build
-from pubsub_cluster.pipeline.keyed.state_query import ROCKSDB
 from pubsub_cluster.pipeline.match import match
 from pubsub_cluster.pipeline.spark.session import local_session
 
-CORES, TIMEOUT_S, PARTS = 2, 900, ("edits", "keys")
+CORES, TIMEOUT_S, PARTS = 2, 900, ("edits", "keys", "small")
+ROCKSDB = "org.apache.spark.sql.execution.streaming.state.RocksDBStateStoreProvider"
+HISTORY = 500_000
 EDITS, FEW_LISTINGS, FILES_PER_FILL = 20, 2_000, 5
 
 
@@ -173,6 +175,60 @@ def keys(spark: SparkSession, work: Path, size: int, key_count: int, rounds: int
     return results
 
 
+def small(spark: SparkSession, work: Path, rounds: int) -> Results:
+    """Measure the fixed cost of a micro-batch, and of a restart after many."""
+    events, rules = pa.table({"event_id": range(20)}), [{"id": "high", "expr": "event_id > 8"}]
+    keyed: dict[str, Any] = {"key": "listing", "order_by": "event_id"}
+
+    def micro_batch(name: str) -> None:
+        arrive(work / name, events)
+        queries[name].processAllAvailable()
+
+    def restart(name: str) -> None:
+        arrive(work / name, events)
+        with streaming(spark, work / name, rules, once=True, **keyed) as query:
+            query.awaitTermination()
+
+    with contextlib.ExitStack() as stack:
+        streams = {"plain": {}, "young": keyed, "old": keyed}
+        queries = {
+            name: stack.enter_context(streaming(spark, work / name, rules, **own))
+            for name, own in streams.items()
+        }
+        micro_batch("old")
+        queries.pop("old").stop()
+        batches = alternate(
+            {name: partial(cpu_s, partial(micro_batch, name)) for name in queries}, rounds, warm_up=5
+        )
+    age(work / "old")
+    restarts = alternate(
+        {name: partial(cpu_s, partial(restart, name)) for name in ("young", "old")}, rounds, warm_up=1
+    )
+    results = Results(
+        "small", len(events), targets={"keyed / plain": "<= 2.5", "restart, old / young": "<= 1.5"}
+    )
+    results.add("small keyed", "s", *batches["young"])
+    results.add_ratio("keyed / plain", batches["young"], batches["plain"])
+    results.add_ratio("restart, old / young", restarts["old"], restarts["young"])
+    return results
+
+
+def age(folder: Path) -> None:
+    """Give a stream of one micro-batch a `HISTORY`, without the list of files, which Kafka lacks too."""
+    for name, count in {
+        "offsets/{}": 100,
+        "commits/{}": 100,
+        "pubsub_cluster/batch-{:012}.json": 1_000,
+        "pubsub_cluster/alerts-2/{}.json": 1,
+    }.items():
+        first = folder / "checkpoint" / name.format(0)
+        for number in range(HISTORY - count, HISTORY):
+            (folder / "checkpoint" / name.format(number)).write_bytes(first.read_bytes())
+        first.unlink()
+    for number in range(1, HISTORY):
+        (folder / "out" / f"batch_id={number}").mkdir()
+
+
 def deduplicating(spark: SparkSession, folder: Path, layout: Path, events: pa.Table) -> StreamingQuery:
     """Start what a user can write by hand: each pair once, with fixed rules."""
     for name, value in (
@@ -211,6 +267,8 @@ def main(options: Options) -> Iterator[Results]:
             yield edits(spark, work, options.searches, options.rounds)
         if "keys" in options.parts:
             yield keys(spark, work, options.searches, options.keys, options.rounds)
+        if "small" in options.parts:
+            yield small(spark, Path(scratch), options.rounds)
 
 
 if __name__ == "__main__":

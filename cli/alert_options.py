@@ -24,6 +24,12 @@ ALERT_OPTIONS = (
         "--notify-cleared", is_flag=True, default=None, help="Also notify when a key stops matching."
     ),
     click.option("--order-by", metavar="ATTRIBUTE", help="Ignore events older than their key's newest."),
+    click.option("--notify-once", is_flag=True, default=None, help="Report a key once, even across edits."),
+    click.option(
+        "--hold", "hold_s", **SECONDS, help="Report a key once it has matched this long, after a cooldown."
+    ),
+    click.option("--event-time", is_flag=True, default=None, help="Measure hold and cooldown by --order-by."),
+    click.option("--order-ttl", "order_ttl_s", **SECONDS, help="Follow a restarted clock after this time."),
 )
 
 

@@ -106,13 +106,7 @@ def _print_result(result: Any, text: str, as_json: bool) -> None:
     click.option("--digest-at", metavar="HH:MM", help="Hand out digests daily at this time instead."),
     click.option("--time-zone", metavar="NAME", help="Of --digest-at, such as Europe/Berlin [default: UTC]."),
     *ALERT_OPTIONS,
-    click.option("--notify-once", is_flag=True, default=None, help="Report a key once, even across edits."),
-    click.option(
-        "--hold", "hold_s", **SECONDS, help="Report a key once it has matched this long, after a cooldown."
-    ),
     click.option("--silence", "silence_s", **SECONDS, help="Report a key without a match for this long."),
-    click.option("--event-time", is_flag=True, default=None, help="Measure hold and cooldown by --order-by."),
-    click.option("--order-ttl", "order_ttl_s", **SECONDS, help="Follow a restarted clock after this time."),
     click.option("--webhook", "url", metavar="URL", help="Post the notifications to this URL."),
     click.option(
         "--body", type=click.Choice(["notification", "event"]), help="What to post [default: notification]."

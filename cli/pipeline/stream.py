@@ -259,8 +259,9 @@ def _follow(
 def _print(record: BatchRecord, as_json: bool) -> None:
     print_rejects(record.rejects)
     if as_json:
-        emit_json(record._asdict())
+        emit_json(record.as_json())
         return
     rejected = f", {record.rejected_rows:,} rejected" if record.rejected_rows else ""
     found = f"{counted(record.events, 'event')}{rejected}, {counted(record.matches, 'match', 'matches')}"
-    click.echo(f"{record.batch_id}: {found}, generation {record.generation}, {record.seconds:.1f} s")
+    state = "" if record.state_bytes is None else f", state {record.state_bytes / 2**20:,.1f} MiB"
+    click.echo(f"{record.batch_id}: {found}, generation {record.generation}, {record.seconds:.1f} s{state}")

@@ -41,11 +41,15 @@ class PartFacts(NamedTuple):
 
 
 class Layers(NamedTuple):
-    """One generation of rules, oldest layer first. Without `has_handles`, each numbers its own from 1."""
+    """One generation of rules, oldest layer first. Without `has_handles`, each numbers its own from 1.
+
+    A cluster's rules have an `origin`. While that stays the same, a new handle means a new subscription.
+    """
 
     layouts: tuple[LayoutGeneration, ...]
     generation: int
     has_handles: bool = False
+    origin: str = ""
 
     @property
     def schema(self) -> Schema:

@@ -19,8 +19,14 @@ from pubsub_cluster.pipeline.match import match_input, needs_of
 from pubsub_cluster.pipeline.matching.columns import ID_COLUMN
 from pubsub_cluster.pipeline.matching.feeds import EventInput, frame_input, listed_input
 from pubsub_cluster.pipeline.matching.flattening import affected_rules, check_structure
-from pubsub_cluster.pipeline.matching.kept import Keep
+from pubsub_cluster.pipeline.matching.kept import Keep, kept_names
 from pubsub_cluster.pipeline.matching.needs import Needs
+from pubsub_cluster.pipeline.matching.result_rows import (
+    ENTRY_COLUMN,
+    KEY_COLUMN,
+    SEQUENCE_COLUMN,
+    STATE_COLUMN,
+)
 from pubsub_cluster.pipeline.matching.shape import Shape, opens_envelopes
 from pubsub_cluster.pipeline.rules.following import (
     FollowedLayout,
@@ -99,10 +105,15 @@ class BatchMatcher:
             check_structure(events.columns or [], generation)
         self._shape(events).result_type(events, generation)
 
+    def chosen_columns(self) -> set[str]:
+        """Return the columns of the result that depend on the options."""
+        names = {*Shape(self.ids, self.owners, self.metadata, self.per_event).detail_columns}
+        names |= {KEY_COLUMN, STATE_COLUMN, SEQUENCE_COLUMN} if self.keyed else set()
+        names |= {ENTRY_COLUMN} if self.envelope not in (None, "none") else set()
+        return names | {*kept_names(self.keep).values()} | (set() if self.ids else {"generation"})
+
     def close(self) -> None:
         """End what runs beside the query."""
-        if self.keyed is not None:
-            self.keyed.close()
         if isinstance(self.rules, FollowedSource):
             self.rules.close()
 
@@ -218,10 +229,10 @@ class BatchMatcher:
         if self.keyed is None:
             result = match_input(events, generation, at_us=record.at_us, **options)
         else:
-            result, figures = self.keyed.alerts(
+            result, figures, state_bytes = self.keyed.alerts(
                 events, generation, self._shape(events), record, checkpoint, **options
             )
-            notes += figures
+            notes, record = notes + figures, record._replace(state_bytes=state_bytes)
             for text in figures:
                 log.warning("micro-batch %d: %s", record.batch_id, text)
         handles = "handles" if self.per_event else "handle"
@@ -233,5 +244,7 @@ class BatchMatcher:
             result, misfits = with_fixed_types(result, types, checkpoint)
             notes += misfits
         summary = self.sink(result, record.batch_id, checkpoint)
+        if self.keyed is not None:
+            self.keyed.forget_result(result.sparkSession, checkpoint, record.batch_id)
         summary["rejects"] = tuple(summary["rejects"][:REJECTS_RECORDED_MAX])
         return record._replace(**summary, notes=tuple(notes))

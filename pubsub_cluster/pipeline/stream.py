@@ -40,6 +40,7 @@ from pubsub_cluster.pipeline.running_cluster import RunningCluster
 from pubsub_cluster.pipeline.spark.features import is_connect, require_connector
 from pubsub_cluster.pipeline.storage.files import locate_table
 from pubsub_cluster.pipeline.storage.sharing import check_shared
+from pubsub_cluster.pipeline.streaming.changed_columns import warn_of_changed_columns
 from pubsub_cluster.pipeline.streaming.closing import ClosingQuery
 from pubsub_cluster.pipeline.streaming.files import (
     FILE_NAMES,
@@ -80,6 +81,10 @@ def match_stream(
     repeat: bool = False,
     notify_cleared: bool = False,
     key_ttl_s: float | None = None,
+    notify_once: bool = False,
+    order_ttl_s: float | None = None,
+    event_time: bool = False,
+    hold_s: float | None = None,
     **options: Any,
 ) -> StreamingQuery:
     """Start matching a stream of events.
@@ -116,8 +121,8 @@ def match_stream(
         would, and honours `clear_when`. Rows also have ``owner``, ``key``, ``state`` and ``sequence``.
     order_by : str, optional
         A time or version attribute. With a `key`, it is required unless the events come from Kafka.
-    cooldown_s, repeat, notify_cleared, key_ttl_s
-        With a `key`: as for `Client.queue_put`.
+    cooldown_s, repeat, notify_cleared, key_ttl_s, notify_once, order_ttl_s, event_time, hold_s
+        With a `key`: as for `Client.queue_put`. `hold_s` needs `event_time`.
     **options : object
         As for `match_events`, and `drop` and `csv` as for `match_files`. `at_us` defaults to the start of
         each micro-batch. Handles change from one build to the next, so the result has the column ``id``, or
@@ -150,11 +155,13 @@ def match_stream(
         repeat=repeat,
         notify_cleared=notify_cleared,
         key_ttl_s=key_ttl_s,
+        notify_once=notify_once,
+        order_ttl_s=order_ttl_s,
+        event_time=event_time,
+        hold_s=hold_s,
     ):
         _check_keyed(spark, output, has_order=order is not Order.NONE or order_by is not None)
-        keyed = KeyedAlerts(
-            settings, order, isinstance(layout, RunningCluster), once, options.get("room_bytes")
-        )
+        keyed = KeyedAlerts(settings, order, options.get("room_bytes"))
         options |= {"ids": True, "owners": True}
         check_shared(checkpoint, spark)
     sink = open_sink(spark, output, checkpoint, inputs, output_format, kafka_options or {}, keyed is not None)
@@ -178,6 +185,10 @@ def match_stream(
     matcher = BatchMatcher(rules, absolute(checkpoint), sink, watched, order, keyed, **options)
     for text in _unused_options(output, inputs, bool(kafka_options), files is not None, options):
         warn(text, PubSubWarning, may_raise=False)
+    if isinstance(output, str | Path) and not is_kafka(output):
+        warn_of_changed_columns(
+            spark, str(output), output_format, matcher.checkpoint, matcher.chosen_columns()
+        )
     try:
         _check_start(matcher, events, files)
         writer = events.writeStream.foreachBatch(matcher).option("checkpointLocation", matcher.checkpoint)

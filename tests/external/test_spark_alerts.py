@@ -10,7 +10,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from pubsub_cluster import Cluster
+from pubsub_cluster import Cluster, search
 from tests.external.downloads import jars
 from tests.external.spark_driver import ROOT, spark_driver
 from tests.external.standalone import standalone
@@ -79,7 +79,7 @@ def test_alerts_survive_edits_and_killed_executors_and_drivers(tmp_path, kafka):
         job.wait_for(has_caught_up)
         [base] = state.glob("pubsub_cluster/layers/*")
         client.subscribe_many(fillers(2_500, 600))  # enough for a new base
-        send_until("state/pubsub_cluster/alerts-1/decided/{}")
+        send_until("state/pubsub_cluster/alerts-2/{}")
         hosts.kill_executors()
         for _ in range(2):
             send_until("out/batch_id={}")
@@ -140,11 +140,14 @@ def test_the_example_and_the_guide_run(tmp_path, kafka):
         driver.python(f"import pathlib, runpy; {example}['main'](spark, pathlib.Path('example').absolute())")
         told = driver.rows(f"SELECT event_id, state, celsius FROM parquet.`{tmp_path}/example/alerts`")
         assert told == [("0", "matched", "9"), ("4", "cleared", "7"), ("5", "matched", "12")]
-        files, first, mail = re.findall(r"^```python\n(.*?)^```", guide, re.M | re.S)
+        files, first, mail, marking = re.findall(r"^```python\n(.*?)^```", guide, re.M | re.S)
         shown = driver.python(f"{files}\nanswer = rows.select('state', 'celsius').collect()")
         assert shown == [["matched", "9"], ["cleared", "5"]]
         driver.python(f"{first}\nquery.processAllAvailable(); query.stop()\nfirst = last = 0\n{mail}")
         assert driver.python("answer = mails.collect()") == [["ann", ["bike"]]]
+        rule = {"id": "cheap", "expr": json.dumps(search("bike", fields=["title"]).written)}
+        driver.python(f"searches = spark.createDataFrame([{rule!r}])\n{marking}")
+        assert driver.python("answer = marked.select('html').collect()") == [["<b>bike</b>"]]
         driver.python(f"""
 events = spark.readStream.load(format="kafka", subscribe="listings", startingOffsets="earliest",
     **{{"kafka.bootstrap.servers": "{kafka.servers}"}})

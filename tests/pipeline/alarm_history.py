@@ -46,7 +46,8 @@ class History:
             {
                 "event_id": n,
                 "room": rng.choice([*range(self.room_count), None]),
-                "time": n if is_tidy else rng.choice([n, n, n, n - 20, None]),
+                "time": (time := n if is_tidy else rng.choice([n, n, n, n - 20, None])),
+                "clock": 1_600_000_000 + (time or n),
                 "celsius": rng.choice([*range(10), None]),
                 "tags": rng.sample("abc", 2),
             }

@@ -8,19 +8,20 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from pubsub_cluster.pipeline.keyed import task
+from pubsub_cluster.pipeline.keyed import pieces
 from pubsub_cluster.pipeline.streaming.order import Order
 
 pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
 
 from pubsub_cluster import Attribute, Cluster, Schema
-from pubsub_cluster.base.errors import CallerError, StoreError
+from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.base.user_warnings import PubSubWarning
 from pubsub_cluster.pipeline import RunningCluster, arriving_files, match, match_stream
 from pubsub_cluster.pipeline.build.job import build
 from pubsub_cluster.pipeline.keyed import records
 from pubsub_cluster.pipeline.keyed.event_rows import BUCKET, BYTES, LANE, NUMBERS, EventRows
-from pubsub_cluster.pipeline.keyed.task import COUNT, FIGURE, VALUE, Decider
+from pubsub_cluster.pipeline.keyed.records import VALUE, WRITTEN_BY
+from pubsub_cluster.pipeline.keyed.task import ALERTS, COUNT, FIGURE, Decider
 from pubsub_cluster.pipeline.layers import layers_of
 from pubsub_cluster.pipeline.matching.engine import engine_of
 from pubsub_cluster.pipeline.matching.events import Events
@@ -35,12 +36,22 @@ from pubsub_cluster.protocol.queues import read_settings
 from tests.pipeline.alarm_history import QUEUE, History, told_in
 
 WARM = {"id": "warm", "owner": "duty", "expr": "celsius > 8", "clear_when": "celsius < 6"}
-TEXTS = dict.fromkeys(["id", "owner", "state", "key", FIGURE], pa.string())
-INTEGERS = dict.fromkeys(["event_id", "handle", "sequence", BUCKET, COUNT], pa.int64())
-RESULT = ResultRows(pa.schema(TEXTS | INTEGERS | {VALUE: pa.binary()}), ("handle", "id", "owner"))
-INPUT = pa.schema(
-    dict.fromkeys(["event_id", *NUMBERS, LANE], pa.int64()) | dict.fromkeys([*BYTES, VALUE], pa.binary())
+DETAILS = ResultRows(pa.schema({"id": pa.string(), "owner": pa.string()}), ("id", "owner"))
+TEXTS = dict.fromkeys(["state", "key", FIGURE], pa.string())
+INTEGERS = dict.fromkeys(["event_id", "sequence", BUCKET, COUNT], pa.int64())
+RESULT = ResultRows(
+    pa.schema(TEXTS | INTEGERS | {VALUE: pa.binary(), ALERTS: pa.list_(pa.struct(DETAILS.schema))})
 )
+INPUT = pa.schema(
+    dict.fromkeys(["event_id", *NUMBERS, LANE, WRITTEN_BY], pa.int64())
+    | dict.fromkeys([*BYTES, VALUE], pa.binary())
+)
+FURTHER = {
+    4: {"order_by": "clock", "event_time": True, "hold_s": 4},
+    5: {"order_by": "clock", "event_time": True, "cooldown_s": 9, "order_ttl_s": 15},
+    6: {"notify_once": True, "repeat": False},
+    7: {"order_by": "clock", "event_time": True, "hold_s": 2, "notify_cleared": False, "order_ttl_s": 15},
+}
 DAY_US = 86_400 * 10**6
 
 
@@ -51,36 +62,39 @@ def cluster():
 
 
 class Tasks:
-    """The tasks of a keyed stream, with a dictionary for Spark's state store."""
+    """The tasks of a keyed stream, with a dictionary for the state."""
 
     def __init__(self, spark, **settings):
         self.spark, self.settings, self.values, self.rows = spark, read_settings(settings), {}, []
 
-    def run(self, rules, events, at_us, lanes=None, has_answers=True):
+    def run(self, rules, events, at_us, lanes=None):
         [selection], table = select_layers(self.spark, rules, [(0,)]), pa.Table.from_pylist(events)
         payload = payload_of(table if len(events) % 2 else events)
         found, piece = engine_of(selection).match(payload, at_us), Events(payload, table["event_id"].chunk(0))
         describe = EventRows(self.settings, at_us, rules.tests_events(self.settings.notify_cleared))
         columns = describe(piece, found, np.arange(len(events)))
         rows = pa.table(columns | {LANE: lanes or [0] * len(events)}).to_pylist()
-        buckets = [row[BUCKET] for row in rows if row[BUCKET] >= 0 and has_answers]
-        rows += [{BUCKET: one, VALUE: self.values.get(one, b"")} for one in buckets]
+        buckets = self.values.keys() & {row[BUCKET] for row in rows}
+        rows += [{BUCKET: one, VALUE: self.values[one], WRITTEN_BY: 0} for one in buckets]
         batches = pa.Table.from_pylist(rows, INPUT).sort_by(BUCKET).to_batches(7)
-        decider = Decider(self.settings, selection, RESULT, rules.limits, at_us, rules.has_handles)
+        runs = (0,), (0,) if rules.origin else None
+        decider = Decider(self.settings, selection, RESULT, DETAILS, rules.limits, at_us, *runs)
         rows = [row for batch in decider(batches) for row in batch.to_pylist()]
         self.values |= {row[BUCKET]: row[VALUE] for row in rows if row[BUCKET] is not None}
-        self.rows += [row for row in rows if row["id"]]
+        told = [row | alert for row in rows for alert in row[ALERTS] or ()]
+        self.rows += sorted(told, key=lambda row: row["sequence"])
         return {row[FIGURE]: row[COUNT] for row in rows if row[FIGURE]}
 
 
-@pytest.mark.parametrize("seed", range(int(os.environ.get("KEYED_SEEDS", "4"))))
+@pytest.mark.parametrize("seed", range(int(os.environ.get("KEYED_SEEDS", "8"))))
 def test_tasks_equal_a_keyed_queue(spark, cluster, tmp_path, monkeypatch, seed):
+    rng, at_us = random.Random(seed), (20_000 + seed) * DAY_US
     monkeypatch.setattr(layer_store, "OPEN_ROWS_MAX", 3)
     monkeypatch.setattr(records, "BUCKET_BITS", 2)
-    monkeypatch.setattr(task, "PIECE_SIZE_BYTES", 300)
-    rng, at_us = random.Random(seed), (20_000 + seed) * DAY_US
+    monkeypatch.setattr(pieces, "PIECE_SIZE_BYTES", rng.choice([100, 400]))
     settings = {"key": "room", "order_by": "time" if seed % 2 else None, "notify_cleared": seed % 4 != 2}
     settings |= {"cooldown_s": 25 * (seed % 3), "repeat": seed % 3 == 1, "key_ttl_s": 45}
+    settings |= FURTHER.get(seed % 8, {})
     address, tasks = RunningCluster(cluster.data_dir, tenant=f"t{seed}"), Tasks(spark, **settings)
     follower = FollowedSource(address, waits_for_merges=True)
     with address.client() as client:
@@ -108,8 +122,6 @@ def test_state_is_level_once_keys_expire(spark, monkeypatch):
     for day in range(1, 6):
         tasks.run(rules, [readings(9, room=20 * day + n)[0] for n in range(20)], day * DAY_US)
     assert sum(map(len, tasks.values.values())) == 2 * 2 * 20 * records.RECORD.itemsize
-    with pytest.raises(StoreError, match="does not fit"):
-        tasks.run(rules, readings(9), 6 * DAY_US, has_answers=False)
 
 
 def test_a_key_in_two_partitions_is_sorted_or_reported(spark):
@@ -174,8 +186,11 @@ def test_state_survives_a_restart_and_a_replay(spark, tmp_path):
     ]
     record = read_batch(tmp_path / "state", 1)
     assert (record.events, record.matches) == (5, 2) and "1 event(s) were older" in record.notes[0]
-    assert list(tmp_path.glob("state/pubsub_cluster/alerts-1/state/state/**/*.sst"))
-    assert "RocksDB" not in spark.conf.get("spark.sql.streaming.stateStore.providerClass")
+    assert (
+        record.state_bytes
+        == sum(one.stat().st_size for one in tmp_path.glob("state/*/alerts-2/1/*/part-*"))
+        > 0
+    )
 
 
 @pytest.mark.slow
@@ -200,7 +215,8 @@ def test_options_that_cannot_work_are_refused(spark, tmp_path):
         ({"order_by": "time"}, "needs a `key`"),
         ({"cooldown_s": 5}, "needs a `key`"),
         ({"key": "room", "cooldown_s": -1}, "cooldown_s"),
-        ({"key": "room", "hold_s": 5}, "cluster's queue"),
+        ({"key": "room", "hold_s": 5}, "needs `event_time`"),
+        ({"key": "room", "silence_s": 5}, "cluster's queue"),
     ]:
         with pytest.raises(CallerError, match=text):
             match_stream(events, [WARM], tmp_path / "out", tmp_path / "state", **options, **given)

@@ -29,6 +29,8 @@ def unpack_stream(version: str, name: str, target: Path) -> Path:
     for path in filter(Path.is_file, list(folder.rglob("*"))):  # a checkpoint has absolute paths
         if path.suffix == ".crc":
             path.unlink()
+        elif "alerts-1" in path.parts:  # as in a checkpoint that has moved
+            continue
         elif old in (content := path.read_bytes()) and b"\0" not in content:  # a binary file would break
             path.write_bytes(content.replace(old, bytes(folder)))
     return folder

@@ -1,7 +1,7 @@
 """Turns the events of a micro-batch into alerts. Every step runs on the executors.
 
 1. Match the events where they are read, and make one row of each (`event_rows`).
-2. Get the state of their keys from a second query, which has Spark's state store (`state_query`).
+2. Get the state of their keys from the checkpoint (`state`).
 3. Bring events and state together by key, and apply `pubsub_cluster.alerts` (`task`).
 4. Store the alerts and the changes of the state, for the output and for the next micro-batch.
 """
@@ -9,6 +9,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from contextlib import ExitStack
 from dataclasses import dataclass
 from datetime import UTC
 from typing import Any
@@ -20,43 +21,42 @@ from pyspark.sql import types as T
 
 from pubsub_cluster.alerts.ordering import zone_of
 from pubsub_cluster.base.errors import CallerError, StoreError
+from pubsub_cluster.pipeline.io.positions import column_named
 from pubsub_cluster.pipeline.keyed.event_rows import BUCKET, BYTES, LANE, NUMBERS, PLACE, EventRows
+from pubsub_cluster.pipeline.keyed.migration import OLD_DIR, migrate
 from pubsub_cluster.pipeline.keyed.ordering import FIGURES
-from pubsub_cluster.pipeline.keyed.state_query import PLAIN_ENCODING, VALUES, StateQuery
-from pubsub_cluster.pipeline.keyed.task import COUNT, FIGURE, VALUE, Decider
+from pubsub_cluster.pipeline.keyed.records import VALUE, WRITTEN_BY
+from pubsub_cluster.pipeline.keyed.state import KIND, PARQUET, Run, State, incomplete, kept_count
+from pubsub_cluster.pipeline.keyed.task import ALERTS, COUNT, FIGURE, Decider
 from pubsub_cluster.pipeline.layers import Layers
 from pubsub_cluster.pipeline.match import match_input
 from pubsub_cluster.pipeline.matching.feeds import EventInput
 from pubsub_cluster.pipeline.matching.plan import choose_plan
 from pubsub_cluster.pipeline.matching.result_rows import (
     ENTRY_COLUMN,
-    PLURALS,
-    REJECT_COLUMN,
     SEQUENCE_COLUMN,
     STATE_COLUMN,
-    TALLY_COLUMN,
+    ResultRows,
 )
 from pubsub_cluster.pipeline.matching.shape import Shape, arrow_schema
 from pubsub_cluster.pipeline.storage.files import Location, names_in, read_own, remove, spark_path
 from pubsub_cluster.pipeline.storage.layouts import select_layers
 from pubsub_cluster.pipeline.streaming.order import Order, partition_of
-from pubsub_cluster.pipeline.streaming.records import RECORDS_DIR, BatchRecord
+from pubsub_cluster.pipeline.streaming.records import BatchRecord, read_batch
 from pubsub_cluster.protocol.queues import QueueSettings
 
-ALERTS_DIR = "alerts-1"
-"""In the checkpoint. The number is that of the format of `records` and `state_query`."""
+TASK_SIZE_BYTES = 128 << 20  # of the runs that are written again
+ARROW_SIZE_BYTES, ARROW_ROWS = 8 << 20, 2_048  # of a batch; Spark 3.5 can only count its rows
 
 
 @dataclass
 class KeyedAlerts:
-    """The alerts of one run of a stream; for `has_births`, see `RECORD`."""
+    """The alerts of one run of a stream."""
 
     settings: QueueSettings
     order: Order
-    has_births: bool
-    is_brief: bool
     room_bytes: int | None
-    _state: StateQuery | None = None
+    _has_begun: bool = False
 
     def with_order(self, batch: DataFrame) -> tuple[DataFrame, dict[str, str]]:
         """Add the columns that give the events' order, and return them as the option `keep`."""
@@ -92,69 +92,70 @@ class KeyedAlerts:
         record: BatchRecord,
         checkpoint: Location,
         **options: Any,
-    ) -> tuple[DataFrame, list[str]]:
-        """Return a micro-batch's tallied result, and notes about it. `options` are for `match_input`."""
-        spark, folder = events.feeds[0].frame.sparkSession, checkpoint / RECORDS_DIR / ALERTS_DIR
-        spark.conf.set("spark.sql.inMemoryColumnarStorage.compressed", False)  # in the stream's own session
+    ) -> tuple[DataFrame, list[str], int]:
+        """Return the tallied result, notes, and the state's size. `options` are for `match_input`."""
+        _configure(spark := events.feeds[0].frame.sparkSession)
+        state, runs = State(spark, checkpoint), self._runs(spark, checkpoint, record, rules)
+        kept = runs[: kept_count(runs, record.at_us - self.settings.key_ttl_s * 10**6 / 2)]
         [selection] = select_layers(spark, rules, self.check(spark, rules))
-        result_type = T.StructType(
-            [one for one in shape.result_type(events, rules) if one.name not in (LANE, PLACE)]
-        )
-        stored_type = T.StructType(
-            [
-                *result_type,
-                *_fields(T.LongType(), BUCKET, COUNT),
-                *_fields(T.BinaryType(), VALUE),
-                *_fields(T.StringType(), FIGURE),
-            ]
-        )
-        rows = shape.rows(events, rules)._replace(schema=arrow_schema(stored_type))
+        fields = [one for one in shape.result_type(events, rules) if one.name not in (LANE, PLACE)]
+        details, stored_type = _stored_types(fields, shape)
         decider = Decider(
             self.settings,
             selection,
-            rows,
+            ResultRows(arrow_schema(stored_type)),
+            shape.rows(events, rules)._replace(schema=arrow_schema(details), per_event=False),
             rules.limits,
             record.at_us,
-            self.has_births,
+            tuple(one.batch_id for one in kept),
+            tuple(one.batch_id for one in runs if one.origin == rules.origin) if rules.origin else None,
             options.get("left_out", ()),
         )
-        matched, seen = self._matched(events, rules, shape, record.at_us, options).persist(), Observation()
-        try:
-            values = self._values(matched, folder, record.batch_id)
-            both = (
-                matched.where(F.col(BUCKET).isNotNull())
-                .drop(REJECT_COLUMN, TALLY_COLUMN)
-                .unionByName(values, allowMissingColumns=True)
-            )
-            by_key = both.repartition(BUCKET).sortWithinPartitions(
-                BUCKET, LANE, PLACE, *[ENTRY_COLUMN] * shape.entries
-            )
-            reports = matched.where(F.col(BUCKET).isNull()).select(REJECT_COLUMN, TALLY_COLUMN)
-            decided = _mapped(by_key, decider, stored_type).unionByName(reports, allowMissingColumns=True)
-            sums = [F.sum(F.when(F.col(FIGURE) == name, F.col(COUNT))).alias(name) for name in FIGURES]
-            target = folder / "decided" / str(record.batch_id)
-            decided.observe(seen, *sums).write.options(**PLAIN_ENCODING).parquet(
-                spark_path(target), "overwrite"
-            )
-        finally:
-            matched.unpersist()
-        result = read_own(spark, stored_type, target).where(F.col(BUCKET).isNull() & F.col(FIGURE).isNull())
-        notes = [FIGURES[name].format(count) for name, count in seen.get.items() if count]
-        return result.drop(BUCKET, VALUE, FIGURE, COUNT), notes
+        matched, taken_over = self._matched(events, rules, shape, record.at_us, options), runs[len(kept) :]
+        with ExitStack() as cleanup:
+            values = [state.read(taken_over)] if taken_over else []
+            if kept:
+                cleanup.callback(matched.persist().unpersist)
+                values += state.look_up(kept, matched)
+            both = matched.selectExpr("*", f"binary(NULL) {VALUE}", f"bigint(NULL) {WRITTEN_BY}")
+            for one in values:
+                both = both.unionByName(one, allowMissingColumns=True)
+            task_count = sum(one.size_bytes for one in taken_over) // TASK_SIZE_BYTES
+            by_key = both.repartition(max(task_count, spark.sparkContext.defaultParallelism), BUCKET)
+            by_key = by_key.sortWithinPartitions(BUCKET, LANE, PLACE, *[ENTRY_COLUMN] * shape.entries)
+            notes = _store(_mapped(by_key, decider, stored_type), state, record.batch_id)
+        size_bytes = state.finish(kept, record.batch_id, record.at_us, rules.origin)
+        told = state.table(record.batch_id, "alerts")
+        stored = (
+            read_own(spark, stored_type, told) if names_in(told) else spark.createDataFrame([], stored_type)
+        )
+        return _expanded(stored, fields, shape), notes, size_bytes
 
-    def close(self) -> None:
-        """Stop the second query."""
-        if self._state is not None:
-            self._state.stop()
+    def forget_result(self, spark: SparkSession, checkpoint: Location, batch_id: int) -> None:
+        """Delete a micro-batch's alerts once the output has them. Unlike the state, they name owners."""
+        remove(State(spark, checkpoint).table(batch_id, "alerts"))
+
+    def _runs(
+        self, spark: SparkSession, checkpoint: Location, record: BatchRecord, rules: Layers
+    ) -> list[Run]:
+        state, last = State(spark, checkpoint), record.batch_id - 1
+        if self._has_begun:
+            return state.begin(record.batch_id, checks_files=False)
+        recorded, before = state.recorded(), read_batch(checkpoint, last)
+        if before is not None and before.state_bytes is not None and last not in recorded:
+            raise incomplete(state.folder / f"{last}.json")
+        if not recorded and names_in(checkpoint / OLD_DIR):
+            migrate(spark, checkpoint, record, rules)
+        elif not recorded:
+            state.finish([], last, record.at_us, rules.origin)
+        runs, self._has_begun = state.begin(record.batch_id, checks_files=True), True
+        remove(checkpoint / OLD_DIR)
+        return runs
 
     def _matched(
         self, events: EventInput, rules: Layers, shape: Shape, at_us: int, options: dict[str, Any]
     ) -> DataFrame:
-        of_alerts = {
-            STATE_COLUMN,
-            SEQUENCE_COLUMN,
-            *[PLURALS[name] if shape.per_event else name for name in shape.details],
-        }
+        of_alerts = {STATE_COLUMN, SEQUENCE_COLUMN, *shape.detail_columns}
         fields = [one for one in shape.result_type(events, rules) if one.name not in of_alerts]
         kind = T.StructType([*fields, *_fields(T.LongType(), *NUMBERS), *_fields(T.BinaryType(), *BYTES)])
         zone = UTC if self.settings.order_by is None else zone_of(self.settings.order_by, rules.schema)
@@ -168,18 +169,45 @@ class KeyedAlerts:
         lane = F.spark_partition_id() if self.order is Order.OF_TASKS else F.lit(None).cast("int")
         return matched.withColumns({LANE: lane, PLACE: F.monotonically_increasing_id()})
 
-    def _values(self, matched: DataFrame, folder: Location, batch_id: int) -> DataFrame:
-        spark, decided, row_count = matched.sparkSession, folder / "decided", matched.count()
-        self._state = self._state or StateQuery(spark, folder, self.is_brief)
-        earlier = [int(name) for name in names_in(decided) if name.isdecimal() and int(name) < batch_id]
-        changes = {
-            one: read_own(spark, VALUES, decided / str(one)).where(F.col(BUCKET).isNotNull())
-            for one in earlier
-        }
-        values = self._state.exchange(batch_id, matched.where(F.col(BUCKET) >= 0), changes, row_count)
-        for one in earlier:
-            remove(decided / str(one))
-        return values
+
+def _configure(spark: SparkSession) -> None:
+    """The session is the stream's own copy."""
+    spark.conf.set("spark.sql.inMemoryColumnarStorage.compressed", False)
+    if spark.version.startswith("3."):
+        spark.conf.set("spark.sql.execution.arrow.maxRecordsPerBatch", ARROW_ROWS)
+    else:
+        spark.conf.set("spark.sql.execution.arrow.maxBytesPerBatch", ARROW_SIZE_BYTES)
+
+
+def _stored_types(fields: list[T.StructField], shape: Shape) -> tuple[T.StructType, T.StructType]:
+    """Return the type of the items of `ALERTS`, and of the rows of `Decider`."""
+    handle, *texts = shape.details
+    details = T.StructType([*_fields(T.LongType(), handle), *_fields(T.StringType(), *texts)])
+    stored = [one for one in fields if one.name not in shape.detail_columns]
+    stored += _fields(T.LongType(), BUCKET, COUNT) + _fields(T.BinaryType(), VALUE)
+    return details, T.StructType(
+        stored + _fields(T.StringType(), FIGURE) + _fields(T.ArrayType(details), ALERTS)
+    )
+
+
+def _store(decided: DataFrame, state: State, batch_id: int) -> list[str]:
+    """Write the alerts and the next run in one job, and return the notes."""
+    sums = [F.expr(f"sum(if({FIGURE} = '{name}', {COUNT}, 0)) {name}") for name in FIGURES]
+    rows = decided.observe(seen := Observation(), *sums).where(f"{FIGURE} IS NULL")
+    rows = rows.selectExpr(
+        "*", f"if({BUCKET} IS NULL, 'alerts', 'state') {KIND}", f"{batch_id}L {WRITTEN_BY}"
+    )
+    writer = rows.sortWithinPartitions(KIND, BUCKET, SEQUENCE_COLUMN, STATE_COLUMN).write.options(**PARQUET)
+    writer.parquet(spark_path(state.table(batch_id).parent), partitionBy=KIND)
+    return [FIGURES[name].format(count) for name, count in seen.get.items() if count]
+
+
+def _expanded(stored: DataFrame, fields: list[T.StructField], shape: Shape) -> DataFrame:
+    rows = stored if shape.per_event else stored.withColumn(ALERTS, F.explode_outer(ALERTS))
+    details = {name: F.col(f"{ALERTS}.{own}").alias(name) for name, own in shape.detail_columns.items()}
+    return rows.select(
+        [details[one.name] if one.name in details else column_named(one.name) for one in fields]
+    )
 
 
 def _mapped(rows: DataFrame, decider: Decider, kind: T.StructType) -> DataFrame:

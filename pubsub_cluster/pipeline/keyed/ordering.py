@@ -51,11 +51,11 @@ def in_order(
     figures["without_order"] += int(has_key.sum()) - len(usable)
     is_late, stored = np.zeros(len(keys), np.bool_), newest[newest["checksum"] == checksum]
     stored, newest_s = stored[np.isin(stored["key"], keys)], np.full(len(first), NO_RANK)
-    stored_s = times_s(stored["birth"].astype(np.uint64), stored["told"].copy())
+    stored_s = times_s(stored["owner"].astype(np.uint64), stored["told"].copy())
     np.maximum.at(newest_s, keys[first].searchsorted(stored["key"]), stored_s)
     is_late[usable] = find_late_across(key_idx[usable], seconds[usable], newest_s)
     usable = usable[~is_late[usable]]
-    seen = records_of(keys[usable], birth=scale[usable], checksum=checksum, seen=now_s)
+    seen = records_of(keys[usable], owner=scale[usable], checksum=checksum, seen=now_s)
     names, first, series = np.unique(_series(seen), return_index=True, return_inverse=True)
     before, is_known = np.full(len(names), NO_RANK), np.isin(known := _series(newest), names)
     before[names.searchsorted(known[is_known])] = newest["told"][is_known]
@@ -68,5 +68,5 @@ def in_order(
 
 def _series(newest: Records) -> U8:
     return mixed(
-        newest["key"] + mixed(newest["checksum"].astype(np.uint64) << np.uint64(32) | newest["birth"])
+        newest["key"] + mixed(newest["checksum"].astype(np.uint64) << np.uint64(32) | newest["owner"])
     )

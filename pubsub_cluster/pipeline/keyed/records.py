@@ -1,7 +1,6 @@
-"""What a keyed stream remembers, as the values of Spark's state store. Their meaning must not change.
+"""What a keyed stream remembers. It is stored, so its meaning must not change.
 
-A value has the records of all keys in one *bucket*. Spark can only expire state by reading all of it in every
-micro-batch. So the number of rows is bounded instead, and a bucket loses its expired records when it is used.
+A row of the state has the records of all keys in one *bucket*, and the micro-batch that wrote it.
 """
 
 from __future__ import annotations
@@ -15,13 +14,17 @@ import pyarrow as pa
 from pubsub_cluster.base.arrays import I8, U8
 
 BUCKET_BITS = 24
+VALUE, WRITTEN_BY = "__psc_value", "__psc_written_by"
 RECORD = np.dtype(
-    [("key", "<u8"), ("name", "<u8"), ("birth", "<u4"), ("checksum", "<u4"), ("seen", "<u4"), ("told", "<i8")]
-)
-"""An alert, as in `Alerts`; `name` and `checksum` are from `Directory`.
+    [
+        ("key", "<u8"), ("name", "<u8"), ("owner", "<u4"), ("checksum", "<u4"), ("seen", "<u4"),
+        ("told", "<i8"), ("since", "<i8"), ("alarm", "i1"), ("handle", "<u4"),
+    ]
+)  # fmt: skip
+"""An alert, as in `Alerts`; `name`, `owner` and `checksum` are from `Directory`.
 
-`birth` tells a rule from an earlier one with the same id: `Directory.owner`, XOR the handle in a cluster.
-A record with the name `NEWEST` has a key's newest value of `order_by` instead: its scale in `birth`, its rank
+`handle` tells a cluster's rule from an earlier one with the same id; 0 stands for any.
+A record with the name `NEWEST` has a key's newest value of `order_by` instead: its scale in `owner`, its rank
 in `told`, and the checksum of the attribute's name.
 """
 NEWEST = 0

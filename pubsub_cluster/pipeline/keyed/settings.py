@@ -8,16 +8,7 @@ from typing import Any
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.protocol.queues import QueueSettings, read_settings
 
-_ONLY_IN_CLUSTERS = {
-    "hold_s",
-    "silence_s",
-    "notify_once",
-    "order_ttl_s",
-    "event_time",
-    "digest_s",
-    "digest_at",
-    "webhook",
-}
+_ONLY_IN_CLUSTERS = {"silence_s", "digest_s", "digest_at", "webhook"}
 
 
 def keyed_settings(others: Collection[str], **given: Any) -> QueueSettings | None:
@@ -25,6 +16,11 @@ def keyed_settings(others: Collection[str], **given: Any) -> QueueSettings | Non
     for name in sorted(_ONLY_IN_CLUSTERS.intersection(others)):
         raise CallerError(f"a stream has no `{name}`", remedy="Use a cluster's queue for it.")
     settings = read_settings(given)
+    if settings.hold_s is not None and not settings.event_time:
+        raise CallerError(
+            "a stream has no timers, so `hold_s` needs `event_time`",
+            remedy="Add it, or use a cluster's queue for a source that reports only changes.",
+        )
     if settings.key is not None:
         return settings
     for name in filter(given.get, ("cooldown_s", "key_ttl_s")):

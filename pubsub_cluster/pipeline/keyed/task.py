@@ -3,26 +3,32 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Generator, Iterable, Iterator
 from dataclasses import dataclass
+from functools import cached_property
 
 import numpy as np
 import pyarrow as pa
 
-from pubsub_cluster.alerts.columns import OPEN, Alerts, Mask
+from pubsub_cluster.alerts.columns import LASTING, NO_KEY, OPEN, Alerts, Mask
 from pubsub_cluster.alerts.decision import decide
+from pubsub_cluster.alerts.difference import at_rest
+from pubsub_cluster.alerts.ordering import NO_RANK, NO_SCALE, times_us
 from pubsub_cluster.alerts.policies import Now, Policies, seconds_of
 from pubsub_cluster.alerts.timeline import NEVER, Offers, Timeline
-from pubsub_cluster.base.arrays import I8, U8
-from pubsub_cluster.base.errors import LimitError, StoreError
+from pubsub_cluster.base.arrays import I8, U4, U8
+from pubsub_cluster.base.grouping import distinct
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.pipeline.directory import REMOVED
-from pubsub_cluster.pipeline.keyed.event_rows import BUCKET, HASH, MATCH, MATCHES
+from pubsub_cluster.pipeline.keyed.event_rows import BUCKET, HASH, MATCH, MATCHES, RANK, SCALE
 from pubsub_cluster.pipeline.keyed.lookup import Found, Lookup
 from pubsub_cluster.pipeline.keyed.ordering import in_order
+from pubsub_cluster.pipeline.keyed.pieces import Group, groups_of
 from pubsub_cluster.pipeline.keyed.records import (
     NEWEST,
     RECORD,
+    VALUE,
+    WRITTEN_BY,
     Records,
     buckets_of,
     joined,
@@ -30,176 +36,207 @@ from pubsub_cluster.pipeline.keyed.records import (
     split,
 )
 from pubsub_cluster.pipeline.matching.engine import BatchMatches, engine_of
-from pubsub_cluster.pipeline.matching.result_rows import SEQUENCE_COLUMN, STATE_COLUMN, ResultRows
+from pubsub_cluster.pipeline.matching.result_rows import (
+    REJECT_COLUMN,
+    SEQUENCE_COLUMN,
+    STATE_COLUMN,
+    TALLY_COLUMN,
+    ResultRows,
+)
 from pubsub_cluster.pipeline.storage.shipping import Selection
 from pubsub_cluster.protocol.queues import QueueSettings
 
-VALUE, FIGURE, COUNT = "__psc_value", "__psc_figure", "__psc_count"
+FIGURE, COUNT, ALERTS = "__psc_figure", "__psc_count", "__psc_alerts"
+"""The last lists the rules of an event's alerts, so that its kept columns are stored only once."""
 CLOCK_STEP_US_MAX = 60 * 10**6
 """A new driver's clock may be so far behind the last one's without ending the cooldowns."""
-PIECE_SIZE_BYTES = 4 << 20
-"""Spark counts the rows of a batch, but a decision takes memory for each match and alert."""
 _QUEUE = _SLOT = 0
 _HALF = np.uint64(32)
 
 
 @dataclass(frozen=True)
 class Decider:
-    """Its input has a row with the `VALUE` of each bucket, and `event_rows`, all sorted by bucket.
+    """Its input has rows of the state and `event_rows`, sorted by bucket; rejects and tallies have none.
 
-    It yields notifications, a row with the `VALUE` of each bucket that changes, and rows with a `FIGURE`.
+    It yields those, rows with `ALERTS`, the rows of the state's next run, and rows with a `FIGURE`.
+
+    Attributes
+    ----------
+    rows, details : ResultRows
+        They make the result's rows, and the items of `ALERTS`.
+    kept_runs : tuple of int
+        The micro-batches whose runs stay. All rows of the others are written again.
+    current_runs : tuple of int or None
+        Those whose handles are of the present rules; None if these are not a cluster's.
     """
 
     settings: QueueSettings
     selection: Selection
     rows: ResultRows
+    details: ResultRows
     limits: Limits
     at_us: int
-    has_births: bool = False
+    kept_runs: tuple[int, ...] = ()
+    current_runs: tuple[int, ...] | None = None
     left_out: tuple[int, ...] = ()
+
+    @cached_property
+    def _policies(self) -> Policies:
+        return Policies({_QUEUE: self.settings})
+
+    @cached_property
+    def _lookup(self) -> Lookup:
+        return Lookup(engine_of(self.selection), self.limits, self.at_us, self.left_out)
+
+    @property
+    def _now(self) -> Now:
+        return Now(self.at_us, self.at_us + CLOCK_STEP_US_MAX)
 
     def __call__(self, batches: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
         """Decide for one partition."""
-        figures, lookup = Counter[str](), None
-        for batch in _whole_buckets(batches):
-            lookup = lookup or Lookup(engine_of(self.selection), self.limits, self.at_us, self.left_out)
-            yield from self._decide(batch, lookup, figures)
+        figures, reports = Counter[str](), list[pa.RecordBatch]()
+
+        def with_buckets(batch: pa.RecordBatch) -> pa.RecordBatch:
+            if count := batch[BUCKET].null_count:  # these come first
+                own = batch.take(np.arange(count))
+                reports.append(
+                    self.rows.of_columns({name: own[name] for name in (REJECT_COLUMN, TALLY_COLUMN)})
+                )
+            return batch[count:]
+
+        for group in groups_of(map(with_buckets, batches)):
+            yield from self._decide_group(group, figures)
+        yield from reports
         for name, count in (+figures).items():
             yield self.rows.of_columns({FIGURE: pa.array([name]), COUNT: pa.array([count])})
 
-    def _decide(
-        self, batch: pa.RecordBatch, lookup: Lookup, figures: Counter[str]
-    ) -> Iterator[pa.RecordBatch]:
-        policies, now = Policies({_QUEUE: self.settings}), Now(self.at_us, self.at_us + CLOCK_STEP_US_MAX)
-        events, stored = batch.filter(batch[HASH].is_valid()), _stored(batch)
-        is_live, is_alert = _is_live(stored, policies, now), stored["name"] != NEWEST
-        order, newest, renewed = in_order(
-            events, stored[is_live & ~is_alert], self.settings.order_by, seconds_of(now.at_us), figures
+    def _decide_group(self, group: Group, figures: Counter[str]) -> Iterator[pa.RecordBatch]:
+        rows, positions = group.stored(), group.positions()
+        (stored, counts), written_by = joined(rows[VALUE], RECORD), rows[WRITTEN_BY].to_numpy()
+        is_live, has_handle = (
+            self._is_live(stored),
+            np.isin(written_by, self.current_runs or ()).repeat(counts),
         )
-        is_seen = np.isin(stored["key"], events[HASH].to_numpy().view(np.uint64))  # if only by a late event
-        events = events.take(order)
-        keys = events[HASH].to_numpy().view(np.uint64)
-        known, others = stored[is_live & is_alert & is_seen], stored[is_live & is_alert & ~is_seen]
+        changed, stored = [stored["key"][~is_live]], stored[is_live]
+        stored["handle"] *= has_handle[is_live]
+        if len(positions):
+            keys, is_alert = positions[HASH].to_numpy().view(np.uint64), stored["name"] != NEWEST
+            order, newest, renewed = in_order(
+                positions, stored[~is_alert], self.settings.order_by, seconds_of(self.at_us), figures
+            )
+            is_seen = np.isin(stored["key"], keys)  # if only by a late event
+            known, keys = stored[is_alert & is_seen], keys[order]
+            for places, events in group.pieces(order):
+                sequences = places - keys.searchsorted(keys[places])
+                known, changed_keys = yield from self._decide(events, sequences, known, figures)
+                changed.append(distinct(changed_keys))
+            changed.append(renewed["key"])
+            stored = np.concatenate([newest, renewed, stored[is_alert & ~is_seen], known])
+        taken_over = rows[BUCKET].to_numpy()[~np.isin(written_by, self.kept_runs)]
+        yield self._values(np.union1d(buckets_of(np.concatenate(changed)), taken_over), stored)
 
+    def _decide(
+        self, events: pa.RecordBatch, sequences: I8, known: Records, figures: Counter[str]
+    ) -> Generator[pa.RecordBatch, None, tuple[Records, U8]]:
+        """Yield the alerts of some events; return what becomes of `known`, and the keys that change."""
+        keys, lookup = events[HASH].to_numpy().view(np.uint64), self._lookup
         # The decision has 32 bits for a handle, so here a rule's handle is its index among `names`.
         matches, counts = joined(events[MATCHES], MATCH)
         names, rule = np.unique(
             np.append(lookup.names(matches["part"], matches["row"]), known["name"]), return_inverse=True
         )
         rules, offered, rule = lookup.find(names), rule[: len(matches)], rule[len(matches) :]
-        birth = (rules.handle * self.has_births).astype(np.uint32) ^ rules.owner
-        exists = (rules.status[rule] != REMOVED) & (birth[rule] == known["birth"])
-        known, gone, alerts = known[exists], known[~exists], _alerts(known[exists], rule[exists])
-        alerts.alarm[alerts.seen > 0] = OPEN * self.settings.notify_cleared
-        event, slots = np.arange(len(keys)).repeat(counts), np.full(len(offered), _SLOT)
-        offers = Offers(
-            event,
-            offered.astype(np.uint64) << _HALF | rules.checksum[offered],
-            slots.astype(np.uint32),
-            slots,
-        )
+        handle = rules.handle.astype(np.uint32) * (self.current_runs is not None)
+        exists = (rules.status[rule] != REMOVED) & (rules.owner[rule] == known["owner"])
+        exists &= (known["handle"] == handle[rule]) | (known["handle"] == 0)
+        changed = known["key"][~exists | (known["handle"] != handle[rule])]
+        known, rule, event = known[exists], rule[exists], np.arange(len(keys)).repeat(counts)
+        known["handle"], rests = handle[rule], np.zeros(len(known), np.bool_)
+        if len(keys) > 1 and keys[0] == keys[-1]:  # a busy key mostly matches the same rules again
+            rests = at_rest(self._alerts(known, rule), self._policies, self._now).if_matched
+            rests &= (known["key"] == keys[0]) & (known["checksum"] == rules.checksum[rule])
+            rests &= np.bincount(offered, minlength=len(names))[rule] == len(keys)
+            event, offered = event[is_left := ~np.isin(offered, rule[rests])], offered[is_left]
+        resting, known, slots = known[rests], known[~rests], np.full(len(offered), _SLOT)
+        identities = offered.astype(np.uint64) << _HALF | rules.checksum[offered]
+        offers = Offers(event, identities, slots.astype(np.uint32), slots)
 
         line = Timeline(
-            alerts, keys, offers, policies, now, lambda queues, _: np.zeros(len(queues), np.bool_)
+            self._alerts(known, rule[~rests]), keys, offers, self._policies, self._now, _none_waits
         )
         ends = lookup.ends(gaps := line.gaps, rules, events)
         # That a paused rule has no match says nothing about the key.
-        ends[stays := ~rules.is_active[gaps.handle] & self.settings.notify_cleared] = NEVER
-        decision = decide(line, ends, None, lookup.recovered(gaps, stays, rules, events))
+        stays = ~rules.is_active[gaps.handle] & self.settings.notify_cleared & ~line.begins_pending()
+        ends[stays] = NEVER
+        times = self._times_us(events, figures)[event] if self.settings.event_time else None
+        decision = decide(line, ends, times, lookup.recovered(gaps, stays, rules, events))
 
-        columns = {
-            name: events[name] for name in {*events.schema.names} & {*self.rows.schema.names} - {BUCKET}
-        }
-        columns[SEQUENCE_COLUMN] = pa.array(np.arange(len(keys)) - keys.searchsorted(keys))
-        told = {
-            "cleared": _matches(gaps.events[ends[decision.cleared]], gaps.handle[decision.cleared], rules),
-            "matched": _matches(event[decision.is_notified], offered[decision.is_notified], rules),
-        }
-        notifications = [
-            self.rows.of_matches(lookup.engine, found, columns | {STATE_COLUMN: pa.repeat(state, len(keys))})
-            for state, found in told.items()
-        ]
-        yield from pa.Table.from_batches(notifications).sort_by(SEQUENCE_COLUMN).to_batches()
-
+        cleared = _matches(gaps.events[ends[decision.cleared]], gaps.handle[decision.cleared], rules)
+        matched = _matches(event[decision.is_notified], offered[decision.is_notified], rules)
+        for state, found in ("cleared", cleared), ("matched", matched):
+            if len(found.event):
+                yield self._told(events, sequences, state, found)
         after = decision.after.take(~decision.after.is_blank())
-        own = after.handles()
-        added = records_of(
-            after.key,
-            name=names[own],
-            birth=birth[own],
-            checksum=after.rule,
-            seen=after.seen,
-            told=after.told,
-        )
-        changed = np.concatenate([stored["key"][~is_live], gone["key"], renewed["key"], decision.after.key])
-        yield self._values(
-            changed, np.concatenate([newest, renewed, others, np.delete(known, decision.replaced), added])
-        )
+        own, is_timed = after.handles(), after.alarm != OPEN
+        of_rules = {
+            "name": names[own],
+            "owner": rules.owner[own],
+            "handle": handle[own],
+            "checksum": after.rule,
+        }
+        of_alarms = {"alarm": after.alarm * is_timed, "since": after.since * is_timed}
+        added = records_of(after.key, seen=after.seen, told=after.told, **of_rules, **of_alarms)
+        known = np.concatenate([resting, np.delete(known, decision.replaced), added])
+        return known, np.append(changed, decision.after.key)
 
-    def _values(self, changed: U8, records: Records) -> pa.RecordBatch:
-        """Return the new value of each bucket that has a changed key."""
-        buckets = np.unique(buckets_of(changed))
+    def _alerts(self, records: Records, handles: I8) -> Alerts:
+        rule, queue = (
+            handles.astype(np.uint64) << _HALF | records["checksum"],
+            np.full(len(records), _QUEUE, np.uint32),
+        )
+        alerts = Alerts.padded(records["key"], rule, queue, records["seen"].copy(), records["told"])
+        if self.settings.event_time:
+            alerts.alarm[:], alerts.since[:] = records["alarm"], records["since"]
+        else:  # it may have been removed, and no timer would report these
+            alerts.seen[records["alarm"] == LASTING] = 0
+        alerts.alarm[(alerts.seen > 0) & (alerts.alarm != LASTING)] = OPEN * self.settings.notify_cleared
+        return alerts
+
+    def _is_live(self, records: Records) -> Mask:
+        policies, alerts = self._policies, self._alerts(records, slots := np.full(len(records), _SLOT))
+        matters = policies.is_matching(alerts, slots, self.at_us) | policies.is_cooling(
+            alerts, slots, self._now
+        )
+        is_recent = alerts.seen + policies.order_ttl_s[slots] >= seconds_of(self.at_us)
+        return np.where(records["name"] == NEWEST, is_recent, matters)
+
+    def _times_us(self, events: pa.RecordBatch, figures: Counter[str]) -> I8:
+        scale, rank = events[SCALE].to_numpy().view(np.uint64), events[RANK].to_numpy()
+        found = times_us(scale, rank, self.settings.order_by or "", self._lookup.engine.schema, self.at_us)
+        is_ordered = (scale != NO_SCALE) & (events[HASH].to_numpy() != NO_KEY)  # `in_order` counts the others
+        figures["without_order"] += int((is_ordered & (found == NO_RANK)).sum())
+        return np.where(found == NO_RANK, self.at_us, found)
+
+    def _told(self, events: pa.RecordBatch, sequences: I8, state: str, found: BatchMatches) -> pa.RecordBatch:
+        told, starts = np.unique(found.event, return_index=True)
+        items = self.details.of_matches(self._lookup.engine, found, {}).to_struct_array()
+        shared = {*events.schema.names} & {*self.rows.schema.names} - {BUCKET}
+        columns = {name: events[name].take(told) for name in shared}
+        columns[ALERTS] = pa.ListArray.from_arrays(pa.array(np.append(starts, len(items)), pa.int32()), items)
+        columns |= {SEQUENCE_COLUMN: pa.array(sequences[told]), STATE_COLUMN: pa.repeat(state, len(told))}
+        return self.rows.of_columns(columns)
+
+    def _values(self, buckets: I8, records: Records) -> pa.RecordBatch:
+        """Return the rows of some buckets. An empty one is needed only to hide a row of an earlier run."""
         records = records[np.isin(buckets_of(records["key"]), buckets)]
         records = records[records["key"].argsort()]
+        buckets = buckets if self.kept_runs else np.unique(buckets_of(records["key"]))
         values = split(records, buckets_of(records["key"]).searchsorted(buckets))
         return self.rows.of_columns({BUCKET: pa.array(buckets), VALUE: values})
 
 
-def _pieces(batches: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
-    for batch in filter(len, batches):
-        step = max(len(batch) * PIECE_SIZE_BYTES // batch.nbytes, 1)
-        yield from (batch.slice(first, step) for first in range(0, len(batch), step))
-
-
-def _whole_buckets(batches: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
-    held: list[pa.RecordBatch] = []
-    for batch in _pieces(batches):
-        buckets = batch[BUCKET].to_numpy()
-        cut = buckets.searchsorted(buckets[-1])
-        if held and held[-1][BUCKET][-1].as_py() != buckets[-1]:
-            yield _joined([*held, batch[:cut]])
-            held, batch = [], batch[cut:]
-        held.append(batch)
-    if held:
-        yield _joined(held)
-
-
-def _joined(batches: list[pa.RecordBatch]) -> pa.RecordBatch:
-    whole, *rest = pa.Table.from_batches(batches).combine_chunks().to_batches()
-    if rest:
-        raise LimitError(
-            "the events of one key in a micro-batch are too large",
-            seen=sum(one.nbytes for one in batches),
-            limit=2**31,
-            remedy="Use `drop`, and limit micro-batches with --files or maxOffsetsPerTrigger.",
-        )
-    return whole
-
-
-def _stored(batch: pa.RecordBatch) -> Records:
-    """Return the records of a batch's buckets. A replay may have two equal answers for one."""
-    answers, needed = batch.select([BUCKET, VALUE]).filter(batch[HASH].is_null()), batch[BUCKET].to_numpy()
-    buckets, first = np.unique(answers[BUCKET].to_numpy(), return_index=True)
-    if not np.isin(needed[needed >= 0], buckets).all():
-        raise StoreError(
-            "the alert state does not fit this micro-batch",
-            remedy="Restart the stream. If that fails too, restore the whole checkpoint from one moment.",
-        )
-    return joined(answers[VALUE].take(first), RECORD)[0]
-
-
-def _alerts(records: Records, handles: I8) -> Alerts:
-    rule, queue = (
-        handles.astype(np.uint64) << _HALF | records["checksum"],
-        np.full(len(records), _QUEUE, np.uint32),
-    )
-    return Alerts.padded(records["key"], rule, queue, records["seen"], records["told"])
-
-
-def _is_live(records: Records, policies: Policies, now: Now) -> Mask:
-    alerts = _alerts(records, slots := np.full(len(records), _SLOT))
-    is_cooling: Mask = policies.is_cooling(alerts, slots, now) & (records["name"] != NEWEST)
-    return policies.is_matching(alerts, slots, now.at_us) | is_cooling
+def _none_waits(queues: U4, _: I8) -> Mask:
+    return np.zeros(len(queues), np.bool_)
 
 
 def _matches(event: I8, rule: np.ndarray, rules: Found) -> BatchMatches:

@@ -32,6 +32,7 @@ from pubsub_cluster.shm.files.holds import hold
 from pubsub_cluster.shm.files.layout_folder import LayoutGeneration, MappedPart, map_part
 from pubsub_cluster.tuner.builder import build_layout
 from pubsub_cluster.tuner.statistics.payload_sample import PayloadSample
+from pubsub_cluster.workers.delta.pairs import too_many_matches
 from pubsub_cluster.workers.matching.engine import MatchEngine
 from pubsub_cluster.workers.matching.visibility import Visibility
 from pubsub_cluster.workers.matching.visible import BatchRun
@@ -151,7 +152,7 @@ class PartsEngine:
         handles = self.live_handles(part, found.row)
         return found._replace(handle=handles).where(handles != 0)
 
-    def match(self, events: Payload, at_us: int) -> BatchMatches:
+    def match(self, events: Payload, at_us: int, matches_max: int | None = None) -> BatchMatches:
         """Match events.
 
         Parameters
@@ -160,12 +161,14 @@ class PartsEngine:
             At most `EVENTS_PER_CALL_MAX`.
         at_us : int
             Time at which validity windows are evaluated.
+        matches_max : int, optional
+            Raise `LimitError` if a part has more, before they take much memory.
         """
         slices = [(0, events)]
         if self._is_on_trial and events.header["event_count"] > TRIAL_EVENTS:
             self._is_on_trial, slices = False, list(pieces_of(events, TRIAL_EVENTS))
         pieces = [
-            self._live(number, part.match(some, first, at_us, number))
+            self._live(number, part.match(some, first, at_us, number, matches_max))
             for number, part in enumerate(self.parts)
             for first, some in slices
         ]
@@ -228,7 +231,9 @@ class _Part:
         buffers = pa.py_buffer(offsets.tobytes()), pa.py_buffer(text)
         return pa.LargeStringArray.from_buffers(len(rows), *buffers).cast(pa.string())
 
-    def match(self, events: Payload, first: int, at_us: int, number: int) -> BatchMatches:
+    def match(
+        self, events: Payload, first: int, at_us: int, number: int, matches_max: int | None
+    ) -> BatchMatches:
         """Match events numbered from `first`; `number` is that of this part."""
         if (layout := self._fitted.layout_for(events, at_us)) is not self._attached:
             self.engine.attach_layout(GENERATION, layout)
@@ -239,7 +244,9 @@ class _Part:
             first + at: error for at, error in (batch.refused | events.refused).items()
         }
         started_s, count = time.thread_time(), batch.event_count
-        offsets, rows, _ = run.match(batch, None)
+        offsets, rows, _ = run.match(batch, matches_max)
+        if matches_max is not None and len(rows) > matches_max:
+            raise too_many_matches(len(rows), matches_max)
         self._fitted.policy.timed(count, time.thread_time() - started_s, 0.0)
         event = np.repeat(np.arange(first, first + count), np.diff(offsets))
         rows = rows.copy()  # the engine's own memory

@@ -41,9 +41,11 @@ class LenientMatcher:
         self._reader = event_reader(EMPTY_SCHEMA, LIMITS)  # the schema declares no optional column
         self._naming: dict[str, npt.NDArray[np.int64]] = {}
 
-    def match(self, engine: PartsEngine, payload: Payload, at_us: int) -> BatchMatches:
+    def match(
+        self, engine: PartsEngine, payload: Payload, at_us: int, matches_max: int | None = None
+    ) -> BatchMatches:
         """Like `PartsEngine.match`. An event that is refused for some rules has the matches of the others."""
-        found = engine.match(payload, at_us)
+        found = engine.match(payload, at_us, matches_max)
         if not found.refused or not self._optional:
             return found
         events, invalid = [], {}

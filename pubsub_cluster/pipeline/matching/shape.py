@@ -48,6 +48,11 @@ class Shape(NamedTuple):
         wanted = {"handle": True, "id": self.ids, "owner": self.owners, "metadata": self.metadata}
         return tuple(name for name in PLURALS if wanted[name])
 
+    @property
+    def detail_columns(self) -> dict[str, str]:
+        """The `details` by the names of their columns."""
+        return {PLURALS[name] if self.per_event else name: name for name in self.details}
+
     def result_type(self, events: EventInput, generation: Indexed) -> T.StructType:
         """Return the result's columns; raises `CallerError` if a kept column has the name of another."""
         fields = [T.StructField(ID_COLUMN, events.id_type)]

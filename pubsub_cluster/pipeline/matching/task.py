@@ -12,11 +12,11 @@ import numpy as np
 import pyarrow as pa
 
 from pubsub_cluster.base.arrays import I8
-from pubsub_cluster.base.errors import EventError
+from pubsub_cluster.base.errors import EventError, LimitError
 from pubsub_cluster.pipeline.io.rejects import Rejects
 from pubsub_cluster.pipeline.matching.documents import converted
 from pubsub_cluster.pipeline.matching.dropped import without_members
-from pubsub_cluster.pipeline.matching.engine import EVENTS_PER_CALL_MAX, BatchMatches, engine_of
+from pubsub_cluster.pipeline.matching.engine import EVENTS_PER_CALL_MAX, BatchMatches, PartsEngine, engine_of
 from pubsub_cluster.pipeline.matching.envelopes import note_unopened, opened
 from pubsub_cluster.pipeline.matching.events import BatchReader, Events
 from pubsub_cluster.pipeline.matching.invalid_values import LenientMatcher
@@ -29,7 +29,7 @@ from pubsub_cluster.pipeline.matching.result_rows import (
     ResultRows,
 )
 from pubsub_cluster.pipeline.storage.shipping import Selection
-from pubsub_cluster.protocol.batch.slicing import pieces_of, take_payload
+from pubsub_cluster.protocol.batch.slicing import pieces_of, slice_payload, take_payload
 from pubsub_cluster.readers.options import ReadOptions
 
 if TYPE_CHECKING:
@@ -38,7 +38,8 @@ if TYPE_CHECKING:
 CLOCK = "__psc_clock"
 """The helper column that carries the time of a micro-batch to the workers."""
 
-RESULT_ROWS = 1 << 14
+RESULT_ROWS, RESULT_SIZE_BYTES = 1 << 14, 8 << 20
+PIECE_MATCHES, FIRST_PIECE_EVENTS, GROWTH = 1 << 17, 256, 8
 NO_ID = "the event has no id"
 
 P = ParamSpec("P")
@@ -100,14 +101,14 @@ def _coalesce(work: Callable[P, Iterator[pa.RecordBatch]]) -> Callable[P, Iterat
     @functools.wraps(work)
     def combined(*args: P.args, **options: P.kwargs) -> Iterator[pa.RecordBatch]:
         held: list[pa.RecordBatch] = []
-        rows = 0
+        rows = size_bytes = 0
         for batch in work(*args, **options):
             if batch.num_rows:
                 held.append(batch)
-                rows += batch.num_rows
-            if rows >= RESULT_ROWS:
+                rows, size_bytes = rows + batch.num_rows, size_bytes + batch.get_total_buffer_size()
+            if rows >= RESULT_ROWS or size_bytes >= RESULT_SIZE_BYTES:
                 yield from pa.Table.from_batches(held).combine_chunks().to_batches()
-                held, rows = [], 0
+                held, rows, size_bytes = [], 0, 0
         if held:
             yield from pa.Table.from_batches(held).combine_chunks().to_batches()
 
@@ -128,7 +129,9 @@ def match_batches(
         if (head := next((batch for batch in batches if batch.num_rows), None)) is None:
             return
         at_us, batches = head.column(CLOCK)[0].as_py(), itertools.chain([head], batches)
-    matcher = LenientMatcher(options.optional or {}, notes)
+    matcher = _Matcher(
+        LenientMatcher(options.optional or {}, notes), selection, at_us, bool(options.describe)
+    )
     with options.forward(rejects) if options.forward else contextlib.nullcontext() as send:
         for events in read(batches, rejects):
             if options.envelope is None:
@@ -137,9 +140,10 @@ def match_batches(
                 events = opened(events, options.envelope, rejects, notes)
             if options.values is not None:
                 events = converted(events, options.values)
-            for piece in _pieces(events, options):
-                engine = engine_of(selection)
-                found = _with_ids(matcher.match(engine, piece.payload, at_us), piece, rejects)
+            for engine, piece, matched in itertools.chain.from_iterable(
+                map(matcher, _pieces(events, options))
+            ):
+                found = _with_ids(matched, piece, rejects)
                 if options.left_out:
                     found = found.where(~np.isin(found.handle, options.left_out))
                 if options.strict:
@@ -160,6 +164,35 @@ def match_batches(
         if options.reporter is not None:
             options.reporter.report(rejects.records(), notes)
         yield rows.of_columns({REJECT_COLUMN: pa.array(rejects.lines(), pa.string())})
+
+
+class _Matcher:
+    """With `is_bounded`, it divides events by their matches, which may be far more than the result's rows."""
+
+    def __init__(self, matcher: LenientMatcher, selection: Selection, at_us: int, is_bounded: bool) -> None:
+        self._matcher, self._selection, self._at_us, self._is_bounded = matcher, selection, at_us, is_bounded
+        self._size = FIRST_PIECE_EVENTS
+
+    def __call__(self, events: Events) -> Iterator[tuple[PartsEngine, Events, BatchMatches]]:
+        engine, first = engine_of(self._selection), 0
+        if not self._is_bounded:
+            yield engine, events, self._matcher.match(engine, events.payload, self._at_us)
+            return
+        while count := min(self._size, len(events.ids) - first):
+            payload = slice_payload(events.payload, first, first + count)
+            try:
+                found = self._matcher.match(
+                    engine, payload, self._at_us, GROWTH * PIECE_MATCHES if count > 1 else None
+                )
+            except LimitError:
+                if count == 1:
+                    raise
+                self._size = max(count // GROWTH, 1)
+                continue
+            kept = {name: values.slice(first, count) for name, values in events.kept.items()}
+            yield engine, Events(payload, events.ids.slice(first, count), events.file, kept=kept), found
+            self._size = min(1 + count * PIECE_MATCHES // (len(found.row) + 1), GROWTH * self._size)
+            first += count
 
 
 def _pieces(events: Events, options: MatchOptions) -> Iterator[Events]:

@@ -8,6 +8,7 @@ and a restart needs no rebuild, whatever has happened to the source.
 from __future__ import annotations
 
 import logging
+import time
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -22,7 +23,7 @@ from pubsub_cluster.pipeline.layers import LAYERS_MAX, Layers, layers_of
 from pubsub_cluster.pipeline.rule_files import RuleFiles, Rules
 from pubsub_cluster.pipeline.rules.changes import Form, reading
 from pubsub_cluster.pipeline.rules.generations import VERSION_FACT, Contents, Generations
-from pubsub_cluster.pipeline.rules.layer_store import LayerStore
+from pubsub_cluster.pipeline.rules.layer_store import LayerStore, new_name
 from pubsub_cluster.pipeline.rules.merging import Merges
 from pubsub_cluster.pipeline.rules.sources import (
     Followed,
@@ -52,6 +53,8 @@ from pubsub_cluster.pipeline.streaming.records import (
 )
 from pubsub_cluster.shm.files.layout_folder import CURRENT_FILE, LayoutGeneration
 
+BASE_AGE_S_MAX = 5 * 86_400
+"""Then all layers are merged, so that removed rules leave the checkpoint within a week."""
 _SKIP_REMEDY = "Correct it, or leave such rules out with `skip_invalid_rules` (--skip-invalid-rules)."
 log = logging.getLogger("pubsub_cluster.pipeline")
 
@@ -133,6 +136,8 @@ class FollowedSource:
         notes = self._refresh(spark, stored, self.must_be_current) if is_new else []
         record, generation = begin_batch(checkpoint, batch_id, stored.root, at_us)
         rules, left_out = stored.open(generation)
+        if is_new and (last := read_batch(checkpoint, batch_id - 1)) and last.generation == record.generation:
+            stored.drop_replaced(generation, self._merges.names)
         for text in left_out:
             log.warning("%s", text)
         return record, rules, (*notes, *left_out)
@@ -162,8 +167,13 @@ class FollowedSource:
             number = open_generation(stored.root).generation
             return _logged([f"the rules were not updated, and generation {number} stays in use: {cause}"])
         must_wait = self.waits_for_merges or len(contents.layers) > LAYERS_MAX
-        self._merges.start(self._store(spark, stored, contents.form, notes), contents.layers, must_wait)
+        is_old = time.time() - contents.based_at_s > BASE_AGE_S_MAX
+        self._merges.start(
+            self._store(spark, stored, contents.form, notes), contents.layers, must_wait, is_old
+        )
         contents = contents._replace(layers=self._merges.finish(contents.layers, notes))
+        if contents.layers[:1] != before.layers[:1]:
+            contents = contents._replace(based_at_s=time.time())
         if (contents.version, contents.layers) != (before.version, before.layers):
             stored.add(contents)
             stored.prune(self._merges.names)
@@ -197,7 +207,10 @@ class FollowedSource:
         except OSError as error:
             raise StoreError("the rules cannot be read", seen=str(error)) from error
         notes[:0] = found.notes
-        return Contents(found.version, found.form, layers)
+        # A cluster that does not know the stream's position may be another one.
+        origin = new_name() if found.is_whole else before.origin
+        origin = origin if isinstance(self.source, RunningCluster) else ""
+        return Contents(found.version, found.form, layers, origin, before.based_at_s)
 
     def _store(self, spark: SparkSession, stored: Generations, form: Form, notes: list[str]) -> LayerStore:
         def is_shared() -> bool:

@@ -7,10 +7,11 @@ One of 0.3.0 or earlier has all rules in its own parts instead, and serves until
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Collection, Sequence
+import time
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import numpy as np
 import pyarrow as pa
@@ -39,15 +40,18 @@ from pubsub_cluster.shm.files.layout_folder import (
 VERSION_FACT, LAYERS_FACT = "source_version", "layers"
 READING = 2
 """Raise it when an unchanged source comes to mean other rules, so that resumed streams build them again."""
+REPLACED_KEPT_S = 3_600
 _SHOWN_MAX = 5
 
 
 class Contents(NamedTuple):
-    """What a generation consists of."""
+    """What a generation consists of, and when its oldest layer was made; for `origin`, see `Layers`."""
 
     version: str = ""
     form: Form = Form(has_handles=False)
     layers: Sequence[Layer] = ()
+    origin: str = ""
+    based_at_s: float = 0.0
 
 
 class _Opened(NamedTuple):
@@ -62,6 +66,7 @@ class Generations:
     def __init__(self, checkpoint: Location) -> None:
         self.root, self.folder = checkpoint / RECORDS_DIR / "rules", checkpoint / RECORDS_DIR / "layers"
         self._opened: dict[str, _Opened] = {}
+        self._oldest = 0
 
     def exist(self) -> bool:
         """Return whether any rules have been stored."""
@@ -78,7 +83,8 @@ class Generations:
         form = Form(
             facts["has_handles"], active.schema, dataclasses.replace(DEFAULT_LIMITS, **facts["limits"])
         )
-        return Contents(version, form, list(map(Layer._make, facts[LAYERS_FACT])))
+        layers = list(map(Layer._make, facts[LAYERS_FACT]))
+        return Contents(version, form, layers, _origin(facts), facts.get("based_at_s", 0.0))
 
     def add(self, contents: Contents) -> None:
         """Activate a new generation."""
@@ -87,9 +93,25 @@ class Generations:
             VERSION_FACT: f"{READING}-{contents.version}",
             LAYERS_FACT: list(map(list, contents.layers)),
             "has_handles": form.has_handles,
+            "origin": contents.origin,
+            "based_at_s": contents.based_at_s,
+            "added_at_s": time.time(),
             "limits": dataclasses.asdict(form.limits),
         }
         generations.publish(self.root, LayoutGeneration(Path(str(target)), number, form.schema, (), facts))
+
+    def drop_replaced(self, last_used: LayoutGeneration, busy: Collection[str]) -> None:
+        """Delete the generations before that of a committed micro-batch: they may name an erased owner."""
+        if (
+            self._oldest == last_used.generation
+            or time.time() - last_used.facts.get("added_at_s", 0) < REPLACED_KEPT_S
+        ):
+            return
+        for number in generation_numbers(names_in(self.root)):
+            if number < last_used.generation:
+                remove(self.root / generation_name(number))
+        self.prune(busy)
+        self._oldest = last_used.generation
 
     def prune(self, busy: Collection[str]) -> None:
         """Delete the layers that no generation has, except the `busy` ones."""
@@ -112,7 +134,10 @@ class Generations:
         self._opened = {name: self._opened.get(name) or self._open(name) for name in names}
         opened = list(self._opened.values())
         rules = Layers(
-            tuple(one.layout for one in opened), generation.generation, generation.facts["has_handles"]
+            tuple(one.layout for one in opened),
+            generation.generation,
+            generation.facts["has_handles"],
+            _origin(generation.facts),
         )
         count, shown = 0, list[str]()
         for at, (_, refused, refused_names) in reversed(list(enumerate(opened))):
@@ -138,3 +163,8 @@ class Generations:
         with local_copy(root / generation_name(layout.generation) / REFUSED_DIR) as local:
             refused = pq.read_table(local, columns=["id", "file", "error"], partitioning=None)
         return _Opened(layout, refused, np.fromiter(map(name_of, refused["id"].to_pylist()), np.uint64))
+
+
+def _origin(facts: Mapping[str, Any]) -> str:
+    """Release 0.4.0 stored none. Only a cluster's version has a space."""
+    return str(facts.get("origin", "cluster" if " " in facts[VERSION_FACT] else ""))

@@ -57,13 +57,16 @@ class Merges:
         """Return how many of the oldest layers must stay as they are."""
         return max((at + 1 for at, one in enumerate(layers) if one.name in self.names), default=0)
 
-    def start(self, store: LayerStore, layers: Sequence[Layer], must_wait: bool) -> None:
+    def start(
+        self, store: LayerStore, layers: Sequence[Layer], must_wait: bool, takes_all: bool = False
+    ) -> None:
         """Begin a merge if one is due. With `must_wait`, return only when all have ended."""
-        closed = layers[:-1] if layers[-1].size < layer_store.OPEN_ROWS_MAX else layers
+        takes_all &= not self._running
+        closed = layers if takes_all or layers[-1].size >= layer_store.OPEN_ROWS_MAX else layers[:-1]
         for at in (
             range(self.fixed_count(layers), len(closed) - 1) if time.monotonic() >= self._retry_s else ()
         ):
-            if closed[at].size <= SIZE_RATIO * sum(one.size for one in closed[at + 1 :]):
+            if takes_all or closed[at].size <= SIZE_RATIO * sum(one.size for one in closed[at + 1 :]):
                 own = dataclasses.replace(store, strict=False, findings=[])
                 if not (must_wait or is_connect(store.spark)):  # Spark would give an earlier job all cores
                     own.task_count_max = max(store.spark.sparkContext.defaultParallelism // 2, 1)

@@ -71,6 +71,12 @@ def names_in(folder: Location) -> list[str]:
         return []
 
 
+def table_size_bytes(folder: Location) -> int:
+    """Return the size of the data files that Spark has written into a folder; 0 if it does not exist."""
+    files = [folder / name for name in names_in(folder) if name.startswith("part-")]
+    return sum(one.stat().st_size if isinstance(one, Path) else one.size_bytes() for one in files)
+
+
 def highest_number(folder: Location, pattern: str, default: int = -1) -> int:
     """Return the highest number that the group of `pattern` finds among the entries of a folder."""
     found = (re.fullmatch(pattern, name) for name in names_in(folder))

@@ -80,6 +80,16 @@ class RemotePath:
         with self._opened() as (system, path):
             return bool(system.isFile(path))
 
+    def exists(self) -> bool:
+        """Return whether this is a file or a folder."""
+        with self._opened() as (system, path):
+            return bool(system.exists(path))
+
+    def size_bytes(self) -> int:
+        """Return the size of this file."""
+        with self._opened() as (system, path):
+            return int(system.getFileStatus(path).getLen())
+
     def names(self) -> list[str]:
         """Return the entries of this folder."""
         with self._opened() as (system, path):

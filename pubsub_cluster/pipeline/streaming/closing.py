@@ -9,6 +9,8 @@ from typing import Any
 
 from pyspark.sql.streaming.query import StreamingQuery
 
+from pubsub_cluster.pipeline.spark.failures import jvm_errors
+
 POLL_S = 1.0
 
 
@@ -20,6 +22,7 @@ class ClosingQuery(StreamingQuery):
         self._close, self._lock, self._closed = close, threading.Lock(), threading.Event()
         threading.Thread(target=self._watch, name="pubsub-cluster-query", daemon=True).start()
 
+    @jvm_errors()
     def stop(self) -> None:
         """Stop the query."""
         try:
@@ -27,6 +30,12 @@ class ClosingQuery(StreamingQuery):
         finally:
             self._close_if_ended()
 
+    @jvm_errors()
+    def processAllAvailable(self) -> None:
+        """Wait until the query has read everything, as Spark does."""
+        super().processAllAvailable()
+
+    @jvm_errors()
     def awaitTermination(self, timeout: int | None = None) -> Any:
         """Wait for the query's end, as Spark does."""
         try:

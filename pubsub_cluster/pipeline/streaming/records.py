@@ -46,6 +46,8 @@ class BatchRecord(NamedTuple):
         The first rejects, by file and reason (`pipeline.results`).
     notes : tuple of str
         Warnings about the input, such as attributes without a column.
+    state_bytes : int or None
+        With a key, the size of the alert state after it.
     """
 
     batch_id: int
@@ -59,6 +61,16 @@ class BatchRecord(NamedTuple):
     finished: bool = False
     rejects: tuple[dict[str, Any], ...] = ()
     notes: tuple[str, ...] = ()
+    state_bytes: int | None = None
+
+    def as_json(self) -> dict[str, Any]:
+        """Return the fields that apply."""
+        return {name: value for name, value in self._asdict().items() if value is not None}
+
+
+def has_own_rules(layout: object) -> bool:
+    """Return whether a layout folder is the one inside a checkpoint, wherever that was then."""
+    return str(layout).endswith(f"/{RECORDS_DIR}/rules")
 
 
 def summed(record: BatchRecord, parts: list[BatchRecord]) -> BatchRecord:
@@ -101,7 +113,7 @@ def begin_batch(
         if batch_id >= RECORDS_KEPT:
             remove(batch_path(checkpoint, batch_id - RECORDS_KEPT))
         return record, generation
-    if record.layout != str(layout):
+    if record.layout != str(layout) and not (has_own_rules(layout) and has_own_rules(record.layout)):
         raise StoreError(
             f"micro-batch {batch_id} was started with another layout folder",
             seen=str(layout),
@@ -151,7 +163,7 @@ class FinishedBatches:
 
 def write_batch(checkpoint: Location, record: BatchRecord) -> None:
     """Write a record; durable when this returns."""
-    store_json(batch_path(checkpoint, record.batch_id), record._asdict())
+    store_json(batch_path(checkpoint, record.batch_id), record.as_json())
 
 
 def read_batch(checkpoint: Location, batch_id: int) -> BatchRecord | None:

@@ -73,14 +73,17 @@ def open_sink(
 
 
 def _check_format(output: Location, output_format: str) -> None:
-    names = [] if isinstance(output, ConnectPath) else names_in(output)
-    is_foreign = (
-        "_delta_log" in names
-        if output_format == "parquet"
-        else any(name.startswith("batch_id=") for name in names)
-    )
+    if isinstance(output, ConnectPath):
+        return
+    # A long stream has too many folders to list them at each start.
+    if (output / "_delta_log").exists():
+        is_foreign = output_format == "parquet"
+    else:
+        is_foreign = output_format != "parquet" and any(
+            one.startswith("batch_id=") for one in names_in(output)
+        )
     # Readers of Spark's own file sink would not see files that its log does not list.
-    if is_foreign or "_spark_metadata" in names or "outcome=match" in names:
+    if is_foreign or (output / "_spark_metadata").exists() or (output / "outcome=match").exists():
         raise CallerError(
             "the output holds another kind of table",
             seen=str(output),
