@@ -63,7 +63,16 @@ class Stream:
         raise AssertionError(self.log.read_text())
 
     def children(self, word):
-        return [one for one in self.process.children(True) if word in " ".join(one.cmdline())]
+        found = []
+        for one in self.process.children(True):
+            with contextlib.suppress(psutil.NoSuchProcess):  # Hadoop runs chmod
+                found += [one] * (word in " ".join(one.cmdline()))
+        return found
+
+    def memory_bytes(self):
+        """A fork of the JVM, about to run a command, would count it twice."""
+        lasting = [self.process, *self.process.children(), *self.children("pyspark.daemon")]
+        return sum(one.memory_info().rss for one in lasting if one.is_running())
 
     def close(self):
         with contextlib.suppress(psutil.NoSuchProcess):
@@ -117,7 +126,7 @@ def test_many_micro_batches_equal_a_queue_and_stay_level(tmp_path, news):
                     site.checkpoint = site.checkpoint.rename(tmp_path / "moved")
                     stream = Stream(site, flags)
                 state_bytes = stream.finish(batch_id)["state_bytes"]
-                memory_bytes = sum(one.memory_info().rss for one in [stream.process, *stream.children("")])
+                memory_bytes = stream.memory_bytes()
                 sizes.append(
                     (state_bytes, memory_bytes, size_of(site.checkpoint) if batch_id % 10 == 0 else 0)
                 )

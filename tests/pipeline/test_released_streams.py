@@ -51,8 +51,11 @@ def test_released_stream_replays_with_its_rules_and_continues(version, tmp_path,
 
 
 @pytest.mark.parametrize("version", VERSIONS)
-def test_released_keyed_stream_continues_its_alarms(version, tmp_path, spark: SparkSession):
+@pytest.mark.parametrize("has_record", [True, False])
+def test_released_keyed_stream_continues_its_alarms(version, has_record, tmp_path, spark: SparkSession):
     folder = unpack_stream(version, "keyed-stream", tmp_path)
+    if not has_record:  # it is then unknown whether the rules came from a cluster
+        max(folder.glob("checkpoint/*/batch-*.json")).unlink()
     late, duplicate, clearing = reading(1, 5, 0), reading(1, 11, 10), reading(2, 11, 5)
     run_keyed_stream(folder, "third", [late, duplicate, clearing])
     rows = spark.read.parquet(str(folder / "output")).collect()

@@ -139,17 +139,16 @@ class KeyedAlerts:
         self, spark: SparkSession, checkpoint: Location, record: BatchRecord, rules: Layers
     ) -> list[Run]:
         state, last = State(spark, checkpoint), record.batch_id - 1
-        if self._has_begun:
-            return state.begin(record.batch_id, checks_files=False)
         recorded, before = state.recorded(), read_batch(checkpoint, last)
-        if before is not None and before.state_bytes is not None and last not in recorded:
-            raise incomplete(state.folder / f"{last}.json")
-        if not recorded and names_in(checkpoint / OLD_DIR):
+        if before is not None and before.state_bytes is not None:
+            if last not in recorded:
+                raise incomplete(state.folder / f"{last}.json")
+            remove(checkpoint / OLD_DIR)  # only now, so that a failed upgrade can be undone
+        elif last not in recorded and names_in(checkpoint / OLD_DIR):
             migrate(spark, checkpoint, record, rules)
         elif not recorded:
             state.finish([], last, record.at_us, rules.origin)
-        runs, self._has_begun = state.begin(record.batch_id, checks_files=True), True
-        remove(checkpoint / OLD_DIR)
+        runs, self._has_begun = state.begin(record.batch_id, checks_files=not self._has_begun), True
         return runs
 
     def _matched(
@@ -173,10 +172,9 @@ class KeyedAlerts:
 def _configure(spark: SparkSession) -> None:
     """The session is the stream's own copy."""
     spark.conf.set("spark.sql.inMemoryColumnarStorage.compressed", False)
-    if spark.version.startswith("3."):
-        spark.conf.set("spark.sql.execution.arrow.maxRecordsPerBatch", ARROW_ROWS)
-    else:
-        spark.conf.set("spark.sql.execution.arrow.maxBytesPerBatch", ARROW_SIZE_BYTES)
+    unit, limit = ("Records", ARROW_ROWS) if spark.version.startswith("3.") else ("Bytes", ARROW_SIZE_BYTES)
+    if spark.conf.get(name := f"spark.sql.execution.arrow.max{unit}PerBatch", None) is None:
+        spark.conf.set(name, limit)
 
 
 def _stored_types(fields: list[T.StructField], shape: Shape) -> tuple[T.StructType, T.StructType]:

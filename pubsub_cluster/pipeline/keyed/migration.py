@@ -6,7 +6,7 @@ Its values have the same buckets. The changes of the last micro-batch are still 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from contextlib import closing, suppress
+from contextlib import closing
 from functools import partial
 
 import numpy as np
@@ -28,11 +28,13 @@ from pubsub_cluster.pipeline.storage.layouts import open_generation, select_laye
 from pubsub_cluster.pipeline.storage.remote import escape_glob
 from pubsub_cluster.pipeline.storage.shipping import Selection
 from pubsub_cluster.pipeline.streaming.records import RECORDS_DIR, BatchRecord, has_own_rules, read_batch
+from pubsub_cluster.shm.files.layout_folder import generation_name
 
 OLD_DIR = f"{RECORDS_DIR}/alerts-1"
 _FIELDS = ("key", "name", "owner", "checksum", "seen", "told")
 _RECORD = np.dtype([(name, RECORD[name]) for name in _FIELDS])
 """With a cluster's rules, `owner` was combined with the handle by XOR."""
+_LIKELY_HANDLE_MAX = 1 << 24
 _VALUES = f"{BUCKET} long, {VALUE} binary"
 
 
@@ -40,16 +42,16 @@ def migrate(spark: SparkSession, checkpoint: Location, record: BatchRecord, rule
     """Write the old state as the run of the micro-batch before this one."""
     state, old, last = State(spark, checkpoint), checkpoint / OLD_DIR, record.batch_id - 1
     with closing(Generations(checkpoint)) as stored:
-        if (before := read_batch(checkpoint, last)) is not None and has_own_rules(before.layout):
-            with suppress(StoreError):  # after several starts with edits, only the present rules are left
-                rules = stored.open(open_generation(stored.root, before.generation))[0]
-        elif before is not None:
+        before, written = read_batch(checkpoint, last), list[int]()
+        if is_known := before is not None and not has_own_rules(before.layout):
             rules = rules._replace(origin="")
+        elif before is not None and (stored.root / generation_name(before.generation)).exists():
+            is_known, (rules, _) = True, stored.open(open_generation(stored.root, before.generation))
         [selection] = select_layers(spark, rules, [tuple(range(len(rules.layouts[0].parts)))])
-        convert = partial(_converted, selection if rules.origin else None, last)
+        convert = partial(_converted, selection if rules.origin or not is_known else None, is_known, last)
         decided = [int(name) for name in names_in(old / "decided") if name.isdecimal() and int(name) <= last]
 
-        def write(everything: DataFrame, _: int) -> None:
+        def write(everything: DataFrame, own_batch_id: int) -> None:
             rows = everything.select(BUCKET, f"newest.{VALUE}", "newest.written_by")
             for number in decided:
                 changes = read_own(rows.sparkSession, _VALUES, old / "decided" / str(number))
@@ -57,6 +59,7 @@ def migrate(spark: SparkSession, checkpoint: Location, record: BatchRecord, rule
             newest = rows.groupBy(BUCKET).agg(F.max_by(VALUE, "written_by").alias(VALUE))
             run = newest.where(F.length(VALUE) > 0).sortWithinPartitions(BUCKET).mapInArrow(convert, COLUMNS)
             run.write.options(**PARQUET).parquet(spark_path(state.table(last)), "overwrite")
+            written.append(own_batch_id)
 
         writer = _old_query(spark, old / "requests").writeStream.outputMode("complete").foreachBatch(write)
         query = writer.trigger(availableNow=True).start(checkpointLocation=spark_path(old / "state"))
@@ -64,7 +67,7 @@ def migrate(spark: SparkSession, checkpoint: Location, record: BatchRecord, rule
             query.awaitTermination()
         finally:
             query.stop()
-    if not names_in(state.table(last)):
+    if not written:
         raise StoreError("the alert state of 0.4.0 was not read", seen=str(old), remedy="Restart the stream.")
     state.finish([], last, record.at_us, rules.origin)
 
@@ -82,16 +85,20 @@ def _old_query(spark: SparkSession, requests: Location) -> DataFrame:
 
 
 def _converted(
-    cluster: Selection | None, batch_id: int, batches: Iterable[pa.RecordBatch]
+    cluster: Selection | None, is_known: bool, batch_id: int, batches: Iterable[pa.RecordBatch]
 ) -> Iterator[pa.RecordBatch]:
     for batch in batches:
         old, counts = joined(batch[VALUE], _RECORD)
         records = records_of(**{name: old[name] for name in _FIELDS})
         if cluster is not None:
             rules = Lookup(engine_of(cluster), DEFAULT_LIMITS, 0, ()).find(records["name"])
-            records["handle"] = rules.handle * (records["name"] != NEWEST)
+            handle = rules.handle
+            if not is_known:  # after several starts with edits, only the present rules are left
+                rest = records["owner"] ^ rules.owner
+                handle = rest * ((rest == handle) | (rest < _LIKELY_HANDLE_MAX))
+            records["handle"] = handle * (records["name"] != NEWEST)
             records["owner"] ^= records["handle"]
         values = split(records, counts.cumsum() - counts).cast(pa.binary())
-        yield pa.record_batch(
+        yield pa.RecordBatch.from_pydict(
             {BUCKET: batch[BUCKET], VALUE: values, WRITTEN_BY: np.full(len(batch), batch_id)}
         )

@@ -53,7 +53,7 @@ from pubsub_cluster.pipeline.streaming.records import (
 )
 from pubsub_cluster.shm.files.layout_folder import CURRENT_FILE, LayoutGeneration
 
-BASE_AGE_S_MAX = 5 * 86_400
+BASE_AGE_S_MAX = 4 * 86_400
 """Then all layers are merged, so that removed rules leave the checkpoint within a week."""
 _SKIP_REMEDY = "Correct it, or leave such rules out with `skip_invalid_rules` (--skip-invalid-rules)."
 log = logging.getLogger("pubsub_cluster.pipeline")

@@ -51,4 +51,4 @@ def _bytes(size: str) -> int:
 
 def _measure(batches: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
     for _ in batches:
-        yield pa.record_batch({"size": [usable_memory_bytes()]})
+        yield pa.RecordBatch.from_pydict({"size": [usable_memory_bytes()]})

@@ -114,7 +114,7 @@ class WatchedFolder(NamedTuple):
             types = partition_types([partition], EMPTY_SCHEMA)
             members = {name: partition_value(text, types[name]) for name, text in partition.values.items()}
             lines = [line for line in batch.column("value").to_pylist() if line.strip()]
-            yield pa.record_batch({"value": pa.array(with_members(lines, members), pa.binary())})
+            yield pa.RecordBatch.from_pydict({"value": pa.array(with_members(lines, members), pa.binary())})
 
     def _reader(self, spark: SparkSession, files_max: int | None) -> DataStreamReader:
         # By default, Spark silently skips a file that was last modified a week before the newest one.
