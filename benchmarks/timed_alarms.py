@@ -16,7 +16,7 @@ from typing import Any
 
 from benchmarks.keyed_queues import SHOPS, WARM_EVERY, readings
 from pubsub_cluster.benchmarks.clock import Stopwatch, wait_until_idle
-from pubsub_cluster.benchmarks.runner import Options, Results, alternate, benchmark
+from pubsub_cluster.benchmarks.runner import Options, Results, alternate, benchmark, option
 from pubsub_cluster.cluster import Cluster
 
 SETTINGS: dict[str, dict[str, Any]] = {
@@ -29,10 +29,9 @@ SETTINGS: dict[str, dict[str, Any]] = {
 }
 ABOVE = {"both": 6, "event_time": 6, "silence_s": -50}  # `event_time` needs two matching readings
 TARGETS = {
-    "hold_s / neither": "<= 1.3",
-    "order_by / neither": "<= 3",
-    "event_time / both": "<= 1.2",
-    "silence_s / order_by": "<= 2",
+    "sensors": {"hold_s / neither": "<= 1.3", "order_by / neither": "<= 3"},
+    "buffered": {"event_time / both": "<= 1.2"},
+    "heartbeats": {"silence_s / order_by": "<= 2"},
 }
 AFTERMATH_S = 1.0
 
@@ -68,22 +67,34 @@ def timed(sensor_count: int, settings: dict[str, Any], above: int) -> Generator[
             yield seconds
 
 
-@benchmark("timed_alarms", sensors=1_000_000, rounds=3)
-def main(options: Options) -> Iterator[Results]:
-    """Let the clusters take turns."""
-    results = Results("sensors", options.sensors, targets=TARGETS)
+def compare(part: str, sensor_count: int, rounds: int) -> Results:
+    """Let the clusters of one part take turns."""
+    results = Results(part, sensor_count, targets=TARGETS[part])
+    ratios = {name: name.split(" / ") for name in TARGETS[part]}
     with ExitStack() as stack:
         runs = {
-            name: stack.enter_context(closing(timed(options.sensors, own, ABOVE.get(name, 8))))
+            name: stack.enter_context(closing(timed(sensor_count, own, ABOVE.get(name, 8))))
             for name, own in SETTINGS.items()
+            if any(name in pair for pair in ratios.values())
         }
-        seconds = alternate({name: run.__next__ for name, run in runs.items()}, options.rounds, warm_up=2)
+        seconds = alternate({name: run.__next__ for name, run in runs.items()}, rounds, warm_up=2)
     for name, values in seconds.items():
-        results.add(name, "us per event", *(1e6 * one / options.sensors for one in values))
-    for name in TARGETS:
-        own, other = name.split(" / ")
+        results.add(name, "us per event", *(1e6 * one / sensor_count for one in values))
+    for name, (own, other) in ratios.items():
         results.add_ratio(name, seconds[own], seconds[other])
-    yield results
+    return results
+
+
+@benchmark(
+    "timed_alarms",
+    option("--parts", nargs="+", choices=TARGETS, default=TARGETS),
+    sensors=1_000_000,
+    rounds=3,
+)
+def main(options: Options) -> Iterator[Results]:
+    """Measure the chosen parts."""
+    for part in options.parts:
+        yield compare(part, options.sensors, options.rounds)
 
 
 if __name__ == "__main__":
