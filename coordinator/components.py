@@ -245,7 +245,7 @@ class Components:
         config, frontend = self.config, self.frontend
         texts = RuleTextCache(self.resources, self.registry, self.store)
         self.clear_when = ClearWhenService(
-            self.registry, texts, self.scheduler, self.carry_out, config.batch_deadline_s
+            self.registry, texts.changes_of, texts.of, self.scheduler, self.carry_out, config.batch_deadline_s
         )
         self.durable = DurableService(
             outbox,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import copy
 import time
 import weakref
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from itertools import pairwise
 
 import msgspec
@@ -18,11 +18,11 @@ from pubsub_cluster.base.errors import ClusterError, PoisonBatchError, PubSubErr
 from pubsub_cluster.base.grouping import run_starts
 from pubsub_cluster.base.tenants import tenant_of, unqualified
 from pubsub_cluster.coordinator.queues.routing.endings import NO_ROW
+from pubsub_cluster.coordinator.queues.routing.intake import RuleTexts
 from pubsub_cluster.coordinator.scheduling.instructions import CarryOut
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
 from pubsub_cluster.coordinator.scheduling.worker_pool import Work
 from pubsub_cluster.coordinator.steps import Steps
-from pubsub_cluster.coordinator.subscriptions.rule_texts import RuleTextCache
 from pubsub_cluster.protocol.batch.payload import Payload
 from pubsub_cluster.protocol.batch.slicing import take_payload
 from pubsub_cluster.protocol.pushes import split_text
@@ -31,7 +31,7 @@ from pubsub_cluster.shm.buffers.results import matches_of
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.catalogue.handle_rows import HandleRows
 from pubsub_cluster.shm.catalogue.rows import is_removed, is_visible
-from pubsub_cluster.shm.files.change_groups import RECOVERY_SEPARATOR, recovery_condition
+from pubsub_cluster.shm.files.change_groups import RECOVERY_SEPARATOR, Change, recovery_condition
 from pubsub_cluster.workers.messages import CONDITION_FIELD, ClearTests, Sharing, slow_condition
 
 # These keep a usual task within a worker's time slice. A byte of a new condition costs as much as some tests.
@@ -47,13 +47,14 @@ class ClearWhenService:
     def __init__(
         self,
         registry: Registry,
-        texts: RuleTextCache,
+        changes_of: Callable[[CatalogueReader, I4], Steps[list[Change]]],
+        texts_of: RuleTexts,
         scheduler: Scheduler,
         carry_out: CarryOut,
         deadline_s: float,
     ) -> None:
         self.registry, self._scheduler, self._carry_out = registry, scheduler, carry_out
-        self.texts, self.deadline_s = texts, deadline_s
+        self.changes_of, self.texts_of, self.deadline_s = changes_of, texts_of, deadline_s
         self.running: dict[int, bytes | PubSubError | None] = {}
         self.indexes: weakref.WeakKeyDictionary[CatalogueReader, HandleRows] = weakref.WeakKeyDictionary()
         self._looked_up: dict[str, _LookedUp] = {}  # by tenant
@@ -132,7 +133,7 @@ class PublishedConditions(msgspec.Struct):
             if tenant_of(name) == tenant and (condition or not needs_clear_when)
         }
         waiting = iter(list(found))
-        for texts in self.service.texts.of(catalogue, np.array(list(found), np.int32)):
+        for texts in self.service.texts_of(catalogue, np.array(list(found), np.int32), True):
             if texts is None:
                 yield None
             else:
@@ -173,7 +174,7 @@ class PublishedConditions(msgspec.Struct):
             is_same = present >= 0
             is_same[is_same] = registry.row_versions.versions_of(present[is_same]) <= self.version
             if len(replaced := (~is_same).nonzero()[0]):
-                changes = yield from self.service.texts.changes_of(self.catalogue, rows[replaced])
+                changes = yield from self.service.changes_of(self.catalogue, rows[replaced])
                 for at, change in zip(replaced.tolist(), changes, strict=True):
                     found[at] = change.enabled, change.clear_when
         return found
