@@ -34,6 +34,7 @@ def at_rest(alerts: Alerts, policies: Policies, now: Now) -> AtRest:
     is_reported = is_matching & (is_cooling | (alerts.told == 0))
     is_reported &= alerts.alarm == OPEN * policies.notifies_cleared[slots]
     is_reported &= policies.seen_again(alerts, slots, now) == alerts.seen
+    is_reported &= ~policies.listens[slots]  # a match ends a silence
     mode = policies.modes(slots, np.ones(alerts.size, np.bool_))
     action = MATCH.action[mode, state_codes(is_matching.view(np.int8), is_cooling)]
     return AtRest(

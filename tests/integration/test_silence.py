@@ -199,6 +199,12 @@ def test_apply_warns_that_a_new_owner_forgets_the_watched_keys(fleet):
         fleet.told(a=3)
 
 
+def test_a_key_with_many_rules_is_watched_again_right_after_its_report(fleet):
+    fleet.cluster.patch.setattr(table, "CROWDED_SIZE_BYTES", 1)
+    fleet.told(a=1)
+    assert [fleet.told(100), fleet.told(a=1), fleet.told(100)] == [["a"], ["-a"], ["a"]]
+
+
 def test_without_clear_when_no_other_event_ends_the_wait(fleet):
     fleet.client.update("alive", clear_when=None)
     assert fleet.told(a=1) + fleet.told(99, a=-1) == [] and fleet.told(1, a=-1) == ["a"]
