@@ -44,7 +44,7 @@ class Sensors(User):
         self._pending_bytes_max = self.random.choice(PENDING_BYTES_MAX)
         for queue in self._queues:
             queue.may_lack_room = self._pending_bytes_max not in (None, AMPLE_BYTES)
-        listens = world.has_event_time and self._pending_bytes_max in (None, AMPLE_BYTES)
+        listens = world.has_silence and self._pending_bytes_max in (None, AMPLE_BYTES)
         self._silent = [SilenceLedger(THRESHOLDS, world.history, 0.3)] * listens
         self.oracle.followers[TENANT] = self._on_commit
 

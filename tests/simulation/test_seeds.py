@@ -26,7 +26,7 @@ SITUATIONS = (
 # Each with the seed to try first. Any change of the coordinator may move it, which only costs time.
 NOTICED = {
     "hold-in-milliseconds": 7,
-    "delay-ignored": 27,
+    "delay-ignored": 9,
     "expired-keys-kept": 0,
     "no-final-checkpoint": 5,
     "failed-checkpoint-forgotten": 18,

@@ -82,7 +82,9 @@ def run_seed(seed, trace=None):
             patch.setattr(module, "hash", _stable_hash, raising=False)
         tiny = limits.shrink(patch, random.Random(f"limits {seed}"))
         with SimulatedCluster(seed=seed, schema=SCHEMA, result_slot_bytes=4_096, **settings) as cluster:
-            world = World(cluster, chance, tiny, trace, has_event_time=seed % 2 == 1)
+            world = World(
+                cluster, chance, tiny, trace, has_event_time=seed % 2 == 1, has_silence=seed % 4 == 1
+            )
             logger = logging.getLogger("pubsub_cluster")
             patch.setattr(logger, "handlers", [world.oracle])
             patch.setattr(logger, "propagate", False)
@@ -96,8 +98,8 @@ def _stable_hash(value):
 
 
 class World:
-    def __init__(self, cluster, chance, tiny, trace, has_event_time):
-        self.has_event_time = has_event_time
+    def __init__(self, cluster, chance, tiny, trace, has_event_time, has_silence):
+        self.has_event_time, self.has_silence = has_event_time, has_silence
         self.cluster, self.clock, self.random = cluster, cluster.clock, chance
         self.trace = (lambda *parts: trace(f"{self.clock.now_s:.6f}", *parts)) if trace else lambda *_: None
         self.history = History(cluster.clock, cluster.disk)
