@@ -140,7 +140,8 @@ class NoTime(Watch):
         raise OutOfTime(name)
 
 
-def test_the_work_on_a_repetitive_text_is_linear():
+def test_the_work_on_a_repetitive_text_is_linear(monkeypatch):
+    monkeypatch.setattr(word_search, "perf_counter_ns", lambda: 0)  # leaves the kernel's counted steps
     (predicate,), spent_ns = normalise(attr("t").matches_words("a b ~200").expression).predicates, []
     for size in (100, 1_000):
         search = WordSearch(plan_words([(0, predicate)]), None)
