@@ -250,8 +250,9 @@ def test_closed_pipe_ends_a_command_silently(arguments: list[str]) -> None:
 @pytest.mark.parametrize("delay_s", [0.12, 0.2, 0.3, 0.5])
 def test_ctrl_c_at_any_time_ends_without_a_traceback(delay_s: float, tmp_path: Path) -> None:
     code = (
-        "import runpy, sys, time; sys.argv = ['x', 'publish', '-', '--endpoint', 'ipc:///nowhere/sock'];"
-        "print('up', flush=True); runpy.run_module('pubsub_cluster.cli', run_name='__main__')"
+        "import sys; sys.argv = ['x', 'publish', '-', '--endpoint', 'ipc:///nowhere/sock'];"
+        "from pubsub_cluster.cli import __main__ as entry; assert 'click' not in sys.modules;"
+        "entry._load = lambda load=entry._load: print('up', flush=True) or load(); entry.main()"
     )
     process = subprocess.Popen(
         [sys.executable, "-c", code],

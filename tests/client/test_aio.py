@@ -370,8 +370,8 @@ def test_receiving_notices_a_stopped_or_restarted_cluster(tmp_data_dir: Path, cl
     received: list[int] = []
     with FakeCluster(tmp_data_dir):
         client.hello()
-        client._session.timeout_s = 0.5
-        client.listen("ann", on_notification=lambda one: received.append(one.event_index))
+        listener = client.listen("ann", on_notification=lambda one: received.append(one.event_index))
+        client._session.timeout_s = listener.watch._timeout_s = 0.5
     with pytest.raises(ReplyTimeoutError, match="listening for `ann`"):
         for _ in range(1_000):
             client.receive(0.05)

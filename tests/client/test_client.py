@@ -312,10 +312,11 @@ def test_listener_outlasts_a_silence_and_closes_without_the_cluster(
     with Client(endpoint=fake.endpoint, timeout_s=60.0) as client:
         with fake:
             client.hello()
-            client._session.timeout_s = 0.3
             listener = client.listen("ann", timeout_s=0.9, on_silence=lambda: silences.append("silent"))
+            client._session.timeout_s = listener.watch._timeout_s = 0.3
         with listener:
-            assert list(listener) == []  # three times the client's time limit, and no error
+            while not silences:  # a pause of this process restarts the wait
+                assert list(listener) == []  # three times the client's time limit, and no error
         assert silences == ["silent"]
         assert listener.closed
 

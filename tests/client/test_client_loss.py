@@ -260,8 +260,8 @@ def test_a_listener_survives_a_restart_of_the_cluster(tmp_data_dir: Path, client
 def test_a_listener_of_a_dead_cluster_does_not_wait_for_ever(tmp_data_dir: Path, client: Client) -> None:
     with FakeCluster(tmp_data_dir):
         client.hello()
-        client._session.timeout_s = 0.5
         listener = client.listen("me")
+        client._session.timeout_s = listener.watch._timeout_s = 0.5
     with pytest.raises(ReplyTimeoutError, match="listening"):
         next(listener)
 

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import itertools
+from types import SimpleNamespace
+
 import pytest
 
 from pubsub_cluster.base.errors import ClusterError, ProtocolError, ReplyTimeoutError
@@ -29,15 +32,18 @@ def test_task_fails_soon_after_the_cluster_is_gone(
     cluster: FakeCluster, call: str, is_patient: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The cluster does not answer for some seconds while it loads a restored catalogue."""
-    monkeypatch.setattr("pubsub_cluster.client.operations.admin.AWAY_S_MAX", 0.5)
+    monkeypatch.setattr("pubsub_cluster.client.operations.admin.AWAY_S_MAX", 4)
+    clock = SimpleNamespace(monotonic=itertools.count().__next__)  # a second for each poll
+    monkeypatch.setattr("pubsub_cluster.client.operations.admin.time", clock)
 
     def script(_: FakeCluster, message: Message) -> Frames | None:
+        if message.op == call:
+            client._session.timeout_s = 0.2  # for the later requests
         return SILENT if message.op == Op.JOB else reply_frames(message.request, {"job": 7})
 
     with Client(endpoint=cluster.endpoint, timeout_s=60.0) as client:
         client.hello()
         cluster.script = lambda fake, message: None if message.op == Op.HELLO else script(fake, message)
-        client._session.timeout_s = 0.2
         with pytest.raises(ReplyTimeoutError):
             getattr(client, call)("/a/file")
     asked = cluster.ops().count(Op.JOB)

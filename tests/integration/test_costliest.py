@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 import string
+import time
 from collections.abc import Iterator
 from typing import Any
 
@@ -47,7 +48,9 @@ def listed(client: Client) -> list[tuple[str, str]]:
     return [(one["tenant"], one["id"]) for one in client.status()["costliest_subscriptions"]]
 
 
-def test_an_engine_ranks_its_live_subscriptions() -> None:
+def test_an_engine_ranks_its_live_subscriptions(monkeypatch) -> None:
+    for module in "strings.search", "checks.answers", "checks.checker":  # a pause must cost no rule anything
+        monkeypatch.setattr(f"pubsub_cluster.workers.{module}.perf_counter_ns", time.thread_time_ns)
     engine = Engine()
     engine.subscribe_many(RULES)
     assert engine.costliest() == []
