@@ -94,6 +94,21 @@ class Judge(NamedTuple):
         if len(gaps.start) > gap_count_max:
             return None
         ends, rows = yield from endings.find(gaps := gaps._replace(events=events[gaps.events]), listens)
+        ends, outdating = yield from self._follow_pauses_and_edits(line, endings, gaps, rows, ends)
+        decision = decide(line, ends, times_us, outdating)
+        if not len(due := decision.cleared):
+            return decision, None
+        due = due[gaps.handle[due].argsort(kind="stable")]
+        return decision, Reports(
+            gaps.events[ends[due]], rows[due], gaps.queue[due], np.ones(len(due), np.bool_)
+        )
+
+    def _follow_pauses_and_edits(
+        self, line: Timeline, endings: Endings, gaps: Gaps, rows: I4, ends: I8
+    ) -> Steps[tuple[I8, I8]]:
+        """Return the corrected `ends` of the gaps, and those after which their alerts count as edited."""
+        slots = self.policies.slots(gaps.queue)
+        notifies, listens = self.policies.notifies_cleared[slots], self.policies.listens[slots]
         is_off, is_pending = ~self._is_active(gaps, rows), line.begins_pending()
         # That a paused rule has no match says nothing about the key, so its owner must not hear "cleared".
         stays = notifies & ~is_pending
@@ -109,13 +124,7 @@ class Judge(NamedTuple):
             # A key that speaks after an edit, without matching, may be one that the edit has excluded.
             at = (listens & is_pending & ~is_off).nonzero()[0]
             outdating = np.append(outdating, at[self.identities(rows[at]) != gaps.rule[at]])
-        decision = decide(line, ends, times_us, outdating)
-        if not len(due := decision.cleared):
-            return decision, None
-        due = due[gaps.handle[due].argsort(kind="stable")]
-        return decision, Reports(
-            gaps.events[ends[due]], rows[due], gaps.queue[due], np.ones(len(due), np.bool_)
-        )
+        return ends, outdating
 
     def _is_active(self, gaps: Gaps, rows: I4) -> Mask:
         is_active: Mask = rows != NO_ROW

@@ -184,7 +184,7 @@ class SetCalls(PreviewCalls, QueueCalls):
             raise refusal(definition.errors, len(definition.errors))
         if not buffers:
             return plan
-        abandoned = await self._abandoned_alarms(plan, definition)  # afterwards, they are no longer listed
+        abandoned = await self._alarm_warnings(plan, definition)  # afterwards, they are no longer listed
         fields = {**definition.fields(), "dry_run": dry_run, "adopt": adopt}
         request = await self._session.send(Op.APPLY, fields, buffers)
         request.deadline_s += WAIT_S_PER_CHANGE * sum(map(len, (plan.added, plan.changed, plan.removed)))
@@ -193,46 +193,46 @@ class SetCalls(PreviewCalls, QueueCalls):
             raise refusal(reply["errors"], reply["error_count"])
         return replace(plan, warnings=abandoned + reply["warnings"])
 
-    async def _abandoned_alarms(self, plan: Plan, definition: Definition) -> list[dict[str, Any]]:
-        """Warn of the open alarms of rules that are removed, or made anew for another owner."""
-        removed, changed, counts = set(plan.removed), set(plan.changed), Counter[tuple[str, str]]()
-        for queue in (queues := await self.queue_list() if removed or changed else []):
-            if not (
-                queue.get("notify_cleared") and queue["remembered"] and "hold_s" in queue
-            ):  # 0.3.0 cannot
-                continue
-            default = (await self._session.ask(Op.WHOAMI, {})).header["result"]["owner"] or DEFAULT_OWNER
-            with contextlib.suppress(CallerError):  # the queue has changed meanwhile
-                async for alarm in self.queue_active(queue["name"]):
-                    owner = definition.rules[alarm.id].get("owner") if alarm.id in changed else alarm.owner
-                    if alarm.id in removed or str(default if owner is None else owner) != alarm.owner:
-                        counts[alarm.id, queue["name"]] += 1
-        message = "its open alarms in the queue {} ({:,}) will not be cleared. Close them at the receiver."
-        return [
-            {"id": id, "code": "open_alarms", "message": message.format(name, count)}
-            for (id, name), count in sorted(counts.items())[:REPORTED_MAX]
-        ] + await self._unwatched_keys(plan, definition, queues)
-
-    async def _unwatched_keys(
-        self, plan: Plan, definition: Definition, queues: list[dict[str, Any]]
-    ) -> list[dict[str, Any]]:
-        """Warn of the rules of queues with `silence_s` that are made anew for another owner."""
-        if not (watching := [one for one in queues if one.get("silence_s") and one["remembered"]]):
+    async def _alarm_warnings(self, plan: Plan, definition: Definition) -> list[dict[str, Any]]:
+        """Warn of what queues forget of rules that are removed, or made anew for another owner."""
+        queues = await self.queue_list() if plan.removed or plan.changed else []
+        # 0.3.0, which lacks `hold_s`, cannot list alarms.
+        if not (queues := [one for one in queues if "hold_s" in one and one["remembered"]]):
             return []
         default = (await self._session.ask(Op.WHOAMI, {})).header["result"]["owner"] or DEFAULT_OWNER
-        message, found = "with its new owner, the queue {} watches each key only from its next match.", []
-        for id, before in zip(plan.changed, await self._catalogue.describe(plan.changed, False), strict=True):
-            owner = definition.rules[id].get("owner")
-            if (
-                not isinstance(before, PubSubError)
-                and str(default if owner is None else owner) != before["owner"]
-            ):
-                found += [
-                    {"id": id, "code": "open_alarms", "message": message.format(queue["name"])}
-                    for queue in watching
-                    if _covers(queue, {"owners": [before["owner"]], "owner_prefix": None})
-                ]
-        return found[:REPORTED_MAX]
+        given = {id: definition.rules[id].get("owner") for id in plan.changed}
+        owners = {id: str(default if owner is None else owner) for id, owner in given.items()}
+        found = await self._abandoned_alarms(queues, set(plan.removed), owners)
+        found += await self._unwatched_keys(queues, owners)
+        return [{"id": id, "code": "open_alarms", "message": message} for id, message in found]
+
+    async def _abandoned_alarms(
+        self, queues: list[dict[str, Any]], removed: set[str], owners: dict[str, str]
+    ) -> list[tuple[str, str]]:
+        counts = Counter[tuple[str, str]]()
+        for name in [one["name"] for one in queues if one.get("notify_cleared")]:
+            with contextlib.suppress(CallerError):  # the queue has changed meanwhile
+                async for alarm in self.queue_active(name):
+                    if alarm.id in removed or owners.get(alarm.id, alarm.owner) != alarm.owner:
+                        counts[alarm.id, name] += 1
+        message = "its open alarms in the queue {} ({:,}) will not be cleared. Close them at the receiver."
+        return [
+            (id, message.format(name, count)) for (id, name), count in sorted(counts.items())[:REPORTED_MAX]
+        ]
+
+    async def _unwatched_keys(
+        self, queues: list[dict[str, Any]], owners: dict[str, str]
+    ) -> list[tuple[str, str]]:
+        if not (watching := [one for one in queues if one.get("silence_s")]):
+            return []
+        message = "with its new owner, the queue {} watches each key only from its next match."
+        return [
+            (id, message.format(queue["name"]))
+            for id, before in zip(owners, await self._catalogue.describe(list(owners), False), strict=True)
+            if not isinstance(before, PubSubError) and owners[id] != before["owner"]
+            for queue in watching
+            if _covers(queue, {"owners": [before["owner"]], "owner_prefix": None})
+        ][:REPORTED_MAX]
 
     async def _with_effects(self, plan: Plan, definition: Definition) -> Plan:
         ids = [*plan.changed, *plan.removed, *plan.added][:EFFECTS_MAX]
