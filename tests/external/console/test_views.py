@@ -313,6 +313,29 @@ def test_open_alarms_are_shown_and_an_edit_keeps_a_hold_of_zero(page, visit, cli
     assert (stored["hold_s"], stored["order_by"], stored["cooldown_s"]) == (0, "version", 60)
 
 
+@pytest.mark.parametrize(
+    ("label", "setting", "shown"),
+    [
+        ("Hold an alarm", "hold_s", "The events\u2019 own"),
+        ("report silence", "silence_s", "Reports silence after"),
+    ],
+)
+def test_a_queue_gets_event_time_or_silence(page, visit, client, expect, screenshot, label, setting, shown):
+    client.queue_put("timed", key="room", order_by="time")
+    visit("Queues")
+    page.get_by_text("timed", exact=True).click()
+    page.get_by_role("button", name="Edit").click()
+    page.get_by_label(label).fill("900")
+    page.get_by_label("Forget the order").fill("600")
+    page.get_by_label("own time").set_checked(setting == "hold_s")
+    screenshot(f"{setting}-editor")
+    page.get_by_role("button", name="Save").click()
+    expect(page.get_by_text(shown, exact=True)).to_be_visible()
+    screenshot(setting)
+    stored = client.queue_get("timed")
+    assert (stored[setting], stored["order_ttl_s"], stored["event_time"]) == (900, 600, setting == "hold_s")
+
+
 def test_a_queue_is_created_edited_and_deleted(page, visit, client, expect, screenshot):
     visit("Queues")
     page.get_by_role("button", name="New queue").click()
