@@ -1,36 +1,63 @@
-"""Fifty cold rooms report a noisy temperature and their battery. One warms up and recovers: two messages."""
+"""Sensor alarms: fifty cold rooms upload their readings hourly. One warms up, and one falls silent."""
 
 import random
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from datetime import UTC, datetime
+from typing import Any
 
-from pubsub_cluster import Cluster
+from pubsub_cluster import Client, Cluster, attr
+
+MIDNIGHT_S, HOUR_S = 1_750_032_000, 3_600
+TEXTS = {
+    "warm": {"matched": "is too warm", "cleared": "is back to normal"},
+    "silent": {"matched": "was last heard", "cleared": "is heard again"},
+}
 
 
-def readings() -> Iterator[dict[str, float]]:
-    """Yield ten hours of messages."""
-    noise = random.Random(1)
-    for minute in range(600):
-        warming = max(0, 6 - abs(minute - 300) / 40)
-        for room in range(50):
-            celsius = 4 + (warming if room == 0 else 0) + noise.gauss(0, 0.3)
-            yield {"room": room, "minute": minute, "celsius": round(celsius, 1)}
-            if minute % 10 == 0:
-                yield {"room": room, "minute": minute, "battery": 80}
+def create_queues(client: Client) -> None:
+    """Report half an hour of warmth by the readings' clock, and three hours of silence by the cluster's."""
+    clock: dict[str, Any] = {"order_by": "time", "event_time": True, "order_ttl_s": 6 * HOUR_S}
+    client.queue_put("warm", key="room", owners=["duty"], notify_cleared=True, hold_s=1_800, **clock)
+    client.queue_put("silent", key="room", owners=["repairs"], notify_cleared=True, silence_s=3 * HOUR_S)
+    client.subscribe("EXISTS celsius", clear_when="retired = true", id="alive", owner="repairs", replace=True)
+
+
+def set_limit(client: Client, celsius: float) -> None:
+    """Create or edit the rule. Neither noise nor a battery report ends its alarm."""
+    is_cold = attr("celsius") < celsius - 2
+    client.subscribe(attr("celsius") > celsius, clear_when=is_cold, id="warm", owner="duty", replace=True)
+
+
+def send_messages(client: Client, send: Callable[[str], None]) -> None:
+    """Send what waits. A message that is not acknowledged comes again."""
+    for queue, texts in TEXTS.items():
+        while items := client.queue_receive(queue):
+            for item in items:
+                at = datetime.fromtimestamp(item.event["time"], UTC)
+                text = "is retired" if item.event.get("retired") else texts[str(item.state)]
+                send(f"Room {item.event['room']} {text} at {at:%H:%M}")
+            client.queue_ack(queue, items)
+
+
+def upload(hour: int) -> Iterator[dict[str, float]]:
+    """Yield an hour's readings."""
+    noise = random.Random(hour)
+    for room in range(50 if hour < 5 else 49):
+        yield {"room": room, "time": MIDNIGHT_S + hour * HOUR_S, "battery": 80}
+        for minute in range(60 * hour, 60 * hour + 60):
+            warming = max(0, 6 - abs(minute - 300) / 40) if room == 0 else 0
+            celsius = round(4 + warming + noise.gauss(0, 0.3), 1)
+            yield {"room": room, "time": MIDNIGHT_S + 60 * minute, "celsius": celsius}
 
 
 def main() -> None:
-    """Print what the person on duty is told."""
-    with Cluster(workers=1) as cluster, cluster.client() as client:
-        client.queue_put("alarms", key="room", notify_cleared=True)
-        client.subscribe("celsius > 8", clear_when="celsius < 6", owner="duty")
-        client.publish(list(readings()))
-        while items := client.queue_receive("alarms"):
-            for item in items:
-                text = "too warm" if item.state == "matched" else "back to normal"
-                print(
-                    "Minute {minute}: room {room} is {text} at {celsius} °C".format(**item.event, text=text)
-                )
-            client.queue_ack("alarms", items)
+    """Play ten hours at once. A real site leaves out `injected_clock` and `at`."""
+    with Cluster(workers=1, injected_clock=True) as cluster, cluster.client() as client:
+        create_queues(client)
+        set_limit(client, 8)
+        for hour in range(10):
+            client.publish(list(upload(hour)), at=(MIDNIGHT_S + (hour + 1) * HOUR_S) * 1_000_000)
+            send_messages(client, print)
 
 
 if __name__ == "__main__":

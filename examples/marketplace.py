@@ -4,6 +4,7 @@ import json
 import logging
 import math
 import sqlite3
+import time
 from collections.abc import Callable
 from typing import Any
 
@@ -11,9 +12,9 @@ from pubsub_cluster import CallerError, Client, Cluster, Engine, attr, point, se
 
 RATES = ("instant", "daily")
 TABLES = """
-CREATE TABLE listings (id PRIMARY KEY, fields, listed, version DEFAULT 1, relayed DEFAULT 0);
+CREATE TABLE listings (id PRIMARY KEY, fields, listed, version DEFAULT 1, relayed DEFAULT 0, relayed_at);
 CREATE TABLE searches (user, name, form, rates, version DEFAULT 1, relayed DEFAULT 0, UNIQUE (user, name));
-CREATE TABLE leavers (user PRIMARY KEY);
+CREATE TABLE leavers (user PRIMARY KEY, relayed DEFAULT 0);
 CREATE INDEX changed_listings ON listings (id) WHERE relayed < version;
 CREATE INDEX changed_searches ON searches (user) WHERE relayed < version;
 """
@@ -67,7 +68,7 @@ def leave(db: Database, user: str) -> None:
     """Close an account."""
     with db:
         db.execute("DELETE FROM searches WHERE user = ?", (user,))
-        db.execute("INSERT INTO leavers VALUES (?) ON CONFLICT DO NOTHING", (user,))
+        db.execute("INSERT INTO leavers (user) VALUES (?) ON CONFLICT DO NOTHING", (user,))
 
 
 # ---- The relay and the mailer. After an error or a crash, run them again.
@@ -93,7 +94,8 @@ def relay(db: Database, client: Client) -> None:
             return
         client.publish(events)
         with db:
-            db.executemany("UPDATE listings SET relayed = :version WHERE id = :id", events)
+            marks = [(one["version"], time.time(), one["id"]) for one in events]
+            db.executemany("UPDATE listings SET relayed = ?, relayed_at = ? WHERE id = ?", marks)
 
 
 def relay_users(db: Database, client: Client) -> None:
@@ -107,11 +109,11 @@ def relay_users(db: Database, client: Client) -> None:
             continue
         with db:
             db.execute("UPDATE searches SET relayed = ? WHERE user = ? AND name = ?", (version, user, name))
-    for (user,) in db.execute("SELECT user FROM leavers").fetchall():
+    for (user,) in db.execute("SELECT user FROM leavers WHERE NOT relayed").fetchall():
         for rate in RATES:
             client.erase_owner(f"{rate}/{user}")
         with db:
-            db.execute("DELETE FROM leavers WHERE user = ?", (user,))
+            db.execute("UPDATE leavers SET relayed = 1 WHERE user = ?", (user,))
 
 
 def subscribe(client: Client, user: str, name: str, form: Fields, rates: list[tuple[float, str]]) -> None:
@@ -120,6 +122,14 @@ def subscribe(client: Client, user: str, name: str, form: Fields, rates: list[tu
     for n, (since, rate) in enumerate(rates):
         rule = rule_of(form) & attr("listed").between(since, ends[n], hi_open=True)
         client.subscribe(rule, id=f"{user}/{name}/{n}", owner=f"{rate}/{user}", enabled=is_on, replace=True)
+
+
+def rewind(db: Database, backup_began: float) -> None:
+    """Run this before the relay on a cluster that starts from a backup. Mails sent since then repeat."""
+    with db:
+        db.execute("UPDATE listings SET relayed = 0 WHERE relayed_at >= ?", (backup_began,))
+        db.execute("UPDATE searches SET relayed = 0")
+        db.execute("UPDATE leavers SET relayed = 0")
 
 
 def send_mails(

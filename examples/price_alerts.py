@@ -1,23 +1,41 @@
-"""A price alert that calls a webhook once, although a noisy price crosses its threshold many times."""
+"""Price alerts: a noisy price crosses two users' thresholds many times, and each gets one webhook call."""
 
 import json
 import random
 import threading
 import time
 from http.server import BaseHTTPRequestHandler, HTTPServer
+from typing import Any
 
-from pubsub_cluster import Cluster, attr
+from pubsub_cluster import Client, Cluster, attr
 
-calls: list[float] = []
+
+def create_queue(client: Client, **delivery: Any) -> None:
+    """Report a crossing at most hourly, by the ticks' own times."""
+    client.queue_put("prices", key="symbol", cooldown_s=3_600, order_by="time", event_time=True, **delivery)
+
+
+def save_alert(client: Client, user: str, symbol: str, side: str, price: float) -> None:
+    """Create or edit an alert. `side` is "above" or "below", and a user's id has no slash."""
+    passed = {"above": attr("price") > price, "below": attr("price") < price}[side]
+    rule = (attr("symbol") == symbol) & passed
+    client.subscribe(rule, id=f"{user}/{side}/{symbol}", owner=user, replace=True)
+
+
+def ticks() -> list[dict[str, Any]]:
+    """Return a rise from 99 to 101, with one tick a second."""
+    noise = random.Random(2)
+    prices = [round(99 + second / 500 + noise.gauss(0, 0.05), 2) for second in range(1_000)]
+    return [{"symbol": "ACME", "time": 1_750_000_000 + at, "price": one} for at, one in enumerate(prices)]
 
 
 class Hook(BaseHTTPRequestHandler):
-    """Stands for the user's service."""
+    """Stands for your service, which should also verify the request's signature."""
 
     def do_POST(self) -> None:
-        """Note the price of an alert."""
+        """Tell one user."""
         alert = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
-        calls.append(alert["event"]["price"])
+        print("To {owner}: {symbol} is at {price}".format(owner=alert["owner"], **alert["event"]))
         self.send_response(204)
         self.end_headers()
 
@@ -26,22 +44,19 @@ class Hook(BaseHTTPRequestHandler):
 
 
 def main() -> None:
-    """Publish a rise from 99 to 101, one tick at a time."""
+    """Play a feed that reconnects and starts again from its beginning."""
     server = HTTPServer(("127.0.0.1", 0), Hook)
     threading.Thread(target=server.serve_forever, daemon=True).start()
     with server, Cluster(webhook_allow=["127.0.0.1"]) as cluster, cluster.client() as client:
-        webhook = {"url": f"http://127.0.0.1:{server.server_port}/"}
-        client.queue_put("prices", key="symbol", cooldown_s=3600, webhook=webhook)
-        client.subscribe((attr("symbol") == "ACME") & (attr("price") > 100), owner="ann")
-
-        noise = random.Random(2)
-        for step in range(1000):
-            client.publish({"symbol": "ACME", "price": round(99 + step / 500 + noise.gauss(0, 0.05), 2)})
-
-        while (queue := client.queue_get("prices"))["backlog"]:
+        create_queue(client, webhook={"url": f"http://127.0.0.1:{server.server_port}/"})
+        save_alert(client, "ann", "ACME", "above", 100)
+        save_alert(client, "bob", "ACME", "above", 105)
+        client.publish(ticks()[:600])
+        save_alert(client, "bob", "ACME", "above", 100.5)
+        client.publish(ticks())
+        while client.queue_get("prices")["backlog"]:
             time.sleep(0.05)
         server.shutdown()
-    print(f"The webhook was called for {calls}; {queue['suppressed']} further matches were suppressed.")
 
 
 if __name__ == "__main__":

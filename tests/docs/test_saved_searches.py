@@ -6,6 +6,7 @@ import random
 import re
 import runpy
 import sqlite3
+import time
 from contextlib import closing
 from pathlib import Path
 from types import SimpleNamespace
@@ -219,3 +220,26 @@ def test_a_year_of_real_edits_equals_a_table_of_told_pairs(db):
             count += both.relay(client) + both.check_mails(client, "daily")
             before = listings
     assert count > 30_000
+
+
+def test_the_site_loses_no_search_listing_or_erasure_in_a_move_to_a_backup(db, tmp_data_dir):
+    def save(now, user, listing):
+        site.save_search(db, now, user, "bike", {"q": "bike", "instant": True})
+        site.save_listing(db, now, listing, {"title": "bike", "status": "live"})
+        site.relay(db, client)
+
+    db.executescript(site.TABLES)
+    with SimulatedCluster(has_tuner=False) as cluster, cluster.client() as client:
+        site.create_queues(client, digest_s=1)
+        save(1, "ann", "mailed")
+        assert len(drain(client, "instant")) == 1
+        save(2, "eva", "waiting")
+        began = time.time()
+        client.backup(tmp_data_dir / "full", full=True)
+        site.leave(db, "eva")
+        save(3, "bob", "later")
+    with SimulatedCluster(tmp_data_dir / "full", has_tuner=False) as cluster, cluster.client() as client:
+        site.rewind(db, began)
+        site.relay(db, client)
+        told = sorted((one.owner, one.event["id"]) for one in drain(client, "instant"))
+    assert told == [("instant/ann", "later"), ("instant/ann", "waiting"), ("instant/bob", "later")]

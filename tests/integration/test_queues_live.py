@@ -5,8 +5,6 @@ import datetime
 import itertools
 import json
 import math
-import re
-import runpy
 
 import orjson
 import pyarrow
@@ -18,7 +16,7 @@ from pubsub_cluster.cli.data.queues import queue as queue_command
 from pubsub_cluster.gateway.kafka.matching import MatchRequest
 from tests.support.alarm_messages import told
 from tests.support.clusters import WAIT_S_MAX, wait_until
-from tests.support.queue_items import ROOT, drain
+from tests.support.queue_items import drain
 
 pytestmark = pytest.mark.cluster
 OWNER_COUNT = 500
@@ -200,14 +198,3 @@ def test_the_command_takes_and_shows_the_settings(cluster):
     options = "--key host --key disk --cooldown 60 --repeat --notify-cleared"
     shown = CliRunner().invoke(queue_command, f"put shown {options} --data {cluster.data_dir}").output
     assert "host + disk" in shown and "then repeat" in shown and "when cleared" in shown
-
-
-def test_the_price_alert_example_makes_one_call(capsys):
-    runpy.run_path(str(ROOT / "examples/price_alerts.py"), run_name="__main__")
-    assert re.match(r"The webhook was called for \[100\.\d+\]; 49\d further", capsys.readouterr().out)
-
-
-def test_the_cold_room_example_gives_two_messages(capsys):
-    runpy.run_path(str(ROOT / "examples/cold_rooms.py"), run_name="__main__")
-    first, second = capsys.readouterr().out.splitlines()
-    assert "room 0 is too warm" in first and "room 0 is back to normal" in second
