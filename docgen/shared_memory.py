@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import sys
-from collections import Counter
 from pathlib import Path
 
 from docgen.page import write_or_check
@@ -15,15 +14,15 @@ PAGE_PATH = Path(__file__).resolve().parents[1] / "docs" / "internals" / "shared
 _HEAD = """# Shared memory
 
 Generated from `shm/segments/columns.py` by `python -m docgen.shared_memory`; do not edit.
+[That file](../../shm/segments/columns.py) gives each column's type, length, unit and meaning.
 
 A segment is named `pubsub-<cluster>-<pid>-<start>-<kind>-<generation>`. Its 64-byte header
-(`shm/segments/header.py`) has a magic number, the format version (a checksum of the tables below), byte
+(`shm/segments/header.py`) has a magic number, the format version (a checksum of the columns), byte
 order, generation, the owner's pid and start time, kind and payload size. The lengths listed below follow, as
 int64, and determine all offsets (`shm/segments/column_plan.py`). Values are in native byte order.
 
 *Ordered by* names the message after which a column may be read; see the
-[memory contract](architecture.md#memory-contract). Words that change in place are 8 aligned bytes. Writer,
-readers and ordering are given once for a segment, and again for each column that differs.
+[memory contract](architecture.md#memory-contract). Words that change in place are 8 aligned bytes.
 
 ## Readers outside the cluster
 
@@ -51,15 +50,13 @@ def render() -> str:
         frame = FRAMES[family]
         symbols = ", ".join(f"`{symbol}`" for symbol in length_symbols(family))
         cells = f"one cell of these columns for each of `{frame.cell_symbol}`, " if frame.cell_symbol else ""
-        usual = Counter(map(_access, columns)).most_common(1)[0][0]
         parts.append(
             f"\n## {family}\n\n{frame.doc} Lengths: {symbols}; "
             f"{cells}columns aligned to {frame.align_bytes} bytes.\n\n"
-            f"{usual}\n\n"
-            "| column | type and length | unit | meaning |\n"
-            "|---|---|---|---|\n"
         )
-        parts.extend(_line(column, usual) for column in columns)
+        for access in dict.fromkeys(map(_access, columns)):
+            names = ", ".join(f"`{one.name}`" for one in columns if _access(one) == access)
+            parts.append(f"- {access} Columns: {names}.\n")
     return "".join(parts)
 
 
@@ -70,13 +67,6 @@ def main(arguments: list[str]) -> int:
 
 def _access(column: Column) -> str:
     return f"Writer: {column.writer}. Readers: {column.readers}. Ordered by: {column.ordered_by}."
-
-
-def _line(column: Column, usual_access: str) -> str:
-    name, dtype, length, unit, *_, doc = column
-    if (access := _access(column)) != usual_access:
-        doc = f"{doc}. {access}" if doc else access
-    return f"| `{name}` | `{dtype}[{length}]` | {unit} | {doc} |\n"
 
 
 if __name__ == "__main__":
