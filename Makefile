@@ -217,7 +217,7 @@ peers: $(VENV)/.installed-peers
 	$(BIN)/python -m benchmarks.figures; $(BIN)/python -m benchmarks.peers_chart; exit $$status
 
 # By default, the parts that have a table in the manual; tests/docs/test_generated.py checks that.
-PARTS ?= service month cluster shared-index http articles spark spark-costs spark-streams sigma changes loading queues keyed-queues timed-alarms webhooks bystander maintenance \
+PARTS ?= service month cluster shared-index http spark spark-costs spark-streams sigma changes loading queues keyed-queues timed-alarms webhooks bystander maintenance \
 	faults durable-faults queue-faults overload systems delivery live-drift
 FIGURES_FLAGS ?= --keep
 SHARED_DATA = $(or $(PUBSUB_CLUSTER_SHARED),../shared)/data

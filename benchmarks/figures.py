@@ -24,6 +24,8 @@ from pubsub_cluster.language.lint.unindexed import UNINDEXED
 
 BLOCK = re.compile(r"<!-- figures ([a-z0-9-]+): [^>]*-->\n.*?<!-- /figures -->", re.DOTALL)
 PAGES = (ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md")))
+# A cluster adds much the same to each workload, and the table of matchers has them all.
+CLUSTER_WORKLOADS = ("SERVICE", "NESTED", "MARKETPLACE", "NEWS", "WEBHOOKS")
 
 
 def _part(name: str) -> str:
@@ -138,10 +140,9 @@ BLOCKS: dict[str, Callable[[], str]] = {
         "bystander",
         _part("bystander"),
         {
-            "longest wait, usual size": "longest wait at the usual size, ms",
-            "longest wait, ten times the size": "at ten times the size, ms",
-            "longest bare sync, ten times the size": "longest disk sync outside the cluster at that size, ms",
-            "coordinator's extra memory, ten times the size": "coordinator's extra memory there, MiB",
+            "longest wait, ten times the size": "longest wait, ms",
+            "longest bare sync, ten times the size": "longest disk sync outside the cluster, ms",
+            "coordinator's extra memory, ten times the size": "coordinator's extra memory, MiB",
         },
         run_per_row=True,
     ),
@@ -149,29 +150,24 @@ BLOCKS: dict[str, Callable[[], str]] = {
         "maintenance",
         _part("maintenance"),
         {
-            "time, usual size": "time at the usual size, s",
-            "time, ten times the size": "at ten times the size, s",
-            "longest wait, usual size": "a bystander's longest wait at the usual size, ms",
-            "longest wait, ten times the size": "at ten times the size, ms",
-            "longest bare sync, ten times the size": "longest disk sync outside the cluster at that size, ms",
-            "peak extra disk / the data, ten times the size": "extra disk there / the data",
+            "time, ten times the size": "time, s",
+            "longest wait, ten times the size": "a publisher's longest wait, ms",
+            "longest bare sync, ten times the size": "longest disk sync outside the cluster, ms",
         },
         run_per_row=True,
     ),
-    "articles": Table(
-        "articles",
-        _part("articles"),
-        {
-            "highlight": "100 known searches, CPU µs",
-            "highlight, new searches": "100 searches that must be parsed first, CPU µs",
-            "plain Python": "splitting and stemming the article in plain Python, CPU µs",
-        },
-    ),
+    "alternatives-claim": readme_claims.alternatives_table,
     "news-claim": readme_claims.news,
     "peers-claim": lambda: report.claim(read(report.CSV)),
     "peers-headline": _peers_headline,
     "peers-losses": lambda: report.losses(read(report.CSV)),
-    "cluster-costs": Table("peers", "make peers", _costs_of(CLUSTER), run_per_row=True),
+    "cluster-costs": Table(
+        "peers",
+        "make peers",
+        _costs_of(CLUSTER),
+        run_per_row=True,
+        shows=lambda line: line["workload"] in CLUSTER_WORKLOADS,
+    ),
     "large-engine": Table(
         "peers",
         "make peers",
@@ -189,25 +185,13 @@ BLOCKS: dict[str, Callable[[], str]] = {
             alternatives.MEMORY: "memory, MiB",
         },
     ),
-    "saved-searches-ratios": _peers_part(
-        alternatives.NAME,
-        {alternatives.ratio_of(kind): kind for kind in (*alternatives.KINDS, alternatives.LOADING)},
-    ),
     "ticks": _peers_part(
         ticks.NAME,
         {
             ticks.CLUSTER: "cluster, µs per tick",
             ticks.PLAIN: "sorted lists, µs per tick",
-            ticks.RATIO: "cluster / sorted lists",
-            ticks.SHARES: "coordinator / workers",
-        },
-    ),
-    "ticks-sizing": _peers_part(
-        ticks.NAME,
-        {
-            ticks.RATE: "ticks a second",
+            ticks.RATE: "cluster, ticks a second",
             ticks.MATCHES: "matches per tick",
-            ticks.TOLD: "notifications per tick",
         },
     ),
     "engine-churn": Table(
@@ -321,11 +305,12 @@ BLOCKS: dict[str, Callable[[], str]] = {
             "plain": "plain queue, CPU µs per event",
             "keyed / plain, all news": "keyed / plain, if every match is new",
             "keyed / plain, no news": "keyed / plain, if none is",
-            "restart": "restart of the coordinator, CPU s",
             "disk": "disk, bytes per alert",
             "one starts to match": "an event that changes one of the key's alerts, CPU ms",
             "clearing / keyed": "with `clear_when` and `notify_cleared` / keyed",
         },
+        shows=lambda line: int(line["subscriptions"]) >= 1_000_000,
+        is_list=True,
         is_part=True,
     ),
     "spark-streams": Table(
@@ -333,32 +318,35 @@ BLOCKS: dict[str, Callable[[], str]] = {
         _part("spark-streams"),
         {
             "no edit": "a micro-batch of 2,000 listings, CPU s",
-            "20 edits / none": "after 20 edits / after none",
-            "20 edits / none, ten times the searches": "the same with ten times the searches",
-            "driver's Python, ten times the searches": "driver's Python then, ten times the searches / these",
-            "keyed": "a keyed micro-batch, CPU µs per listing",
+            "20 edits / none": "after 20 edits, relative to none",
+            "keyed": "CPU µs per listing",
             "keyed / dropDuplicates": "relative to matching and `dropDuplicates`",
-            "keyed, ten times the keys": "with 5,000,000 remembered keys / 500,000",
+            "keyed, ten times the keys": "5,000,000 remembered keys, relative to 500,000",
             "alerts": "alerts per listing",
             "layout": "layout file, bytes per search",
+            "small keyed": "a keyed micro-batch, CPU s",
+            "keyed / plain": "relative to one without a key",
         },
+        is_list=True,
     ),
     "timed-alarms": Table(
         "timed_alarms",
         _part("timed-alarms"),
         {
             "neither": "with neither, CPU µs per event",
-            "hold_s / neither": "with `hold_s` / neither",
-            "order_by / neither": "with `order_by` / neither",
+            "hold_s / neither": "with `hold_s`, relative to neither",
+            "order_by / neither": "with `order_by`, relative to neither",
+            "event_time / both": "`event_time`, relative to only `hold_s` and `order_by`",
+            "silence_s": "with `silence_s`, CPU µs per event",
+            "silence_s / order_by": "relative to a queue with `order_by`",
         },
+        is_list=True,
     ),
     "webhooks": Table(
         "webhooks",
         _part("webhooks"),
         {
             "webhook": "one webhook queue, requests/s",
-            "webhook / bare loop": "relative to a bare aiohttp loop, %",
-            "beside 100 dead targets / alone": "beside 100 dead targets, relative to alone, %",
         },
     ),
     "live-drift": Table(

@@ -169,7 +169,7 @@ def once(rounds: int) -> Results:
 
 def disk(pair_count: int) -> Results:
     """Return the size of a stopped cluster's outbox, without a backlog, for each remembered pair."""
-    results, key_count = Results("remembered pairs", pair_count), pair_count // PAIRS_PER_KEY
+    results, key_count = Results("remembered alerts", pair_count), pair_count // PAIRS_PER_KEY
     with tempfile.TemporaryDirectory(prefix="psc-keyed-") as folder:
         with Cluster(folder) as cluster, open_tenant(cluster, "keyed", "id", PAIRS_PER_KEY) as client:
             publish(client, batches(range(0, 2 * key_count, 2)), key_count)

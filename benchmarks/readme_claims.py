@@ -4,15 +4,16 @@ from __future__ import annotations
 
 import math
 
-from benchmarks.peers import report
+from benchmarks.peers import alternatives, report, ticks
 from benchmarks.peers.systems import ENGINE, LUCENE
 from benchmarks.peers.workloads import WORKLOADS
-from benchmarks.tables import NOT_MEASURED, Line
+from benchmarks.tables import NOT_MEASURED, Line, markdown_table
 from pubsub_cluster.benchmarks.record import read, rounded
 
 CLAIMED_SEARCHES, DAYS = 1_000_000, 30
-# As "Sizing" in docs/operations/deploy.md advises, with the `routing_bytes_max` of the Kubernetes manifest.
-MEMORY_FACTOR, ROUTING_MIB, DISK_FACTOR = 1.25, 1024, 2
+# As "Sizing" in docs/operations/deploy.md advises: `routing_bytes_max` is half of the memory, and the disk
+# also holds a scrub's copy and two full backups.
+PEAK_FACTOR, ROUTING_FACTOR, DISK_FACTOR = 1.25, 2, 4
 
 
 def _values(lines: list[Line]) -> dict[str, float]:
@@ -64,9 +65,43 @@ def month() -> str:
     )
     return (
         f"For a month of {aged['old: matches'] / DAYS / 1e6:.0f} million notifications a day, provide "
-        f"**{math.ceil((MEMORY_FACTOR * memory + shared + ROUTING_MIB) / 1024)} GiB of memory and "
-        f"{math.ceil(DISK_FACTOR * disk / 1024)} GiB of disk**. With that month's alerts remembered, "
-        f"the highest rate in batches was **{rounded(aged['rate of old batches'])} listings and "
-        f"{rounded(aged['notifications of old batches'])} notifications a second**, "
-        f"sustained for {aged['old batches: time']:.0f} s."
+        f"**{math.ceil(ROUTING_FACTOR * (PEAK_FACTOR * memory + shared) / 1024)} GiB of memory and "
+        f"{math.ceil(DISK_FACTOR * disk / 1024)} GiB of disk**, with default settings and room for "
+        "full backups and a scrub. After that month, "
+        f"batches reached **{rounded(aged['rate of old batches'])} listings and "
+        f"{rounded(aged['notifications of old batches'])} notifications a second** "
+        f"for {aged['old batches: time']:.0f} s."
     )
+
+
+def alternatives_table() -> str:
+    """Return the cluster's CPU time beside that of what users would build instead. The least is bold."""
+    recorded = read(report.CSV)
+    servers = [
+        _values(report.lines_of(recorded, f"{alternatives.NAME} in {name}", CLAIMED_SEARCHES))
+        for name in ("cluster", "PostgreSQL", "OpenSearch")
+    ]
+    prices = _values(report.lines_of(recorded, f"{ticks.NAME} with key", CLAIMED_SEARCHES))
+    if not (prices and all(servers)):
+        return NOT_MEASURED
+    labels = {
+        "match in batches": "match batches, µs/listing",
+        "tell once in batches": "also notify once",
+        "tell once singly": "the same, unbatched",
+        alternatives.LOADING: "load, s",
+    }
+    rows = {label: [*(one.get(figure) for one in servers), None] for figure, label in labels.items()}
+    rows["price tick, µs"] = [prices[ticks.CLUSTER], None, None, prices[ticks.PLAIN]]
+    heads = (
+        f"{CLAIMED_SEARCHES:,} rules",
+        "cluster",
+        "PostgreSQL",
+        "OpenSearch percolator",
+        "sorted thresholds",
+    )
+    return markdown_table(heads, [(label, *_cells(values)) for label, values in rows.items()])
+
+
+def _cells(values: list[float | None]) -> list[str]:
+    least = min(filter(None, values))
+    return ["" if one is None else f"**{rounded(one)}**" if one == least else rounded(one) for one in values]

@@ -26,31 +26,27 @@ def provenance(lines: Sequence[Line], csv: str, command: str) -> str:
         return NOT_MEASURED
     dates = sorted(line["date"] for line in lines)
     return (
-        f"Measured {_span(dates)} {_origins(lines)}, {_load(lines)}. "
-        f"All figures: [{csv}.csv](/benchmarks/results/{csv}.csv), "
-        f"from `{command}`."
+        f"Measured {_span(dates)} on {_machines(lines)}{_load(lines)}: "
+        f"[{csv}.csv](/benchmarks/results/{csv}.csv), from `{command}`."
     )
 
 
-def _origins(lines: Sequence[Line]) -> str:
-    """Name each commit and processor with its runs, apart from the runs of the most common pair."""
-    runs: dict[tuple[str, str], dict[str, None]] = {}
+def _machines(lines: Sequence[Line]) -> str:
+    """Name the most common processor, and any other with its runs."""
+    runs: dict[str, dict[str, None]] = {}
     for line in lines:
         name = line.get("experiment") or _run_name(line)  # the papers' claims have no workload
-        runs.setdefault((line["commit"], f"{line['cpu']}, {line['cores']} cores"), {})[name] = None
-    (usual_commit, usual_machine), *others = sorted(runs, key=lambda origin: -len(runs[origin]))
-    exceptions = "; ".join(
-        f"{' / '.join(runs[commit, machine])} at {commit}" + f" on {machine}" * (machine != usual_machine)
-        for commit, machine in others
-    )
-    return f"at commit {usual_commit} on {usual_machine}" + (f" ({exceptions})" if others else "")
+        runs.setdefault(f"{line['cpu']}, {line['cores']} cores", {})[name] = None
+    usual, *others = sorted(runs, key=lambda machine: -len(runs[machine]))
+    return usual + "".join(f" ({' / '.join(runs[machine])} on {machine})" for machine in others)
 
 
 def _load(lines: Sequence[Line]) -> str:
+    """Name the load of runs that did not check for a quiet machine."""
     if all(line.get("other_cpu") for line in lines):
-        return f"other processes using {max(float(line['other_cpu']) for line in lines):.0%} of one"
+        return ""
     loads = sorted((f"{float(line['load']):.1f}" for line in lines), key=float)
-    return f"load average {_span(loads)}"
+    return f", load average {_span(loads)}"
 
 
 def _span(ordered: Sequence[str]) -> str:
@@ -71,6 +67,8 @@ class Table:
         The heading, with its unit, for each figure to show.
     run_per_row : bool
         Put runs in rows and figures in columns, instead of the reverse.
+    is_list : bool
+        Give each measurement a row, for runs that have few figures in common.
     is_part : bool
         The figures come from a part of the benchmark, so the CSV may have none of them.
     shows : callable
@@ -81,6 +79,7 @@ class Table:
     command: str
     labels: Mapping[str, str]
     run_per_row: bool = False
+    is_list: bool = False
     is_part: bool = False
     shows: Callable[[Line], bool] = bool
 
@@ -97,7 +96,10 @@ class Table:
             runs.setdefault(_run_name(line), {})[line["figure"]] = cell(line)
         grid = [("", *self.labels.values())]
         grid += [(run, *(cells.get(figure, "") for figure in self.labels)) for run, cells in runs.items()]
-        if not self.run_per_row:
+        if self.is_list:
+            grid = [("Run", "Figure", "Value")]
+            grid += [(run, self.labels[name], value) for run in runs for name, value in runs[run].items()]
+        elif not self.run_per_row:
             grid = list(zip(*grid, strict=True))
         return f"{markdown_table(grid[0], grid[1:])}\n\n{provenance(lines, self.csv, self.command)}"
 

@@ -1,5 +1,6 @@
 # Build it in the root of a checkout: docker build -f deploy/Dockerfile -t pubsub-cluster .
-# With --shm-size 1g and 3 GiB of memory it fits a million saved searches: see "Sizing" in docs/operations/deploy.md.
+# A million saved searches need --shm-size 1g, 5 GiB of memory and 10 GiB of disk:
+# see "Sizing" in docs/operations/deploy.md.
 FROM python:3.13-slim AS base
 
 # For any x86-64 processor with AVX2. Others compile again at each start, unless you pass --build-arg CPU=generic.

@@ -18,8 +18,7 @@ metadata:
   name: pubsub-cluster
 data:
   cluster.toml: |
-    # 1 GiB. The default, half of the memory limit, does not fit beside a million saved searches.
-    routing_bytes_max = 1_073_741_824
+    # Your settings: see docs/reference/configuration.md.
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -57,8 +56,8 @@ spec:
             - name: http
               containerPort: 8080
           resources:
-            requests: { cpu: "2", memory: 4Gi }
-            limits: { cpu: "2", memory: 4Gi } # the limits set the number of workers
+            requests: { cpu: "2", memory: 5Gi }
+            limits: { cpu: "2", memory: 5Gi } # the limits set the number of workers
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

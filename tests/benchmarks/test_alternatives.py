@@ -52,4 +52,20 @@ def test_servers_are_recorded_and_shown_one_at_a_time(tmp_path, monkeypatch):
         record.write(report.CSV, Parts([results]).figures(), keep_others=True)
     rows = "| SEARCHES in OpenSearch, 1,000 | 900 |\n| SEARCHES in cluster, 1,000 | 40 |\n"
     assert rows in figures.BLOCKS["saved-searches"]()
-    assert figures.BLOCKS["saved-searches-ratios"]() == tables.NOT_MEASURED
+    assert figures.BLOCKS["alternatives-claim"]() == tables.NOT_MEASURED
+
+
+def test_the_readme_marks_the_cheapest_of_each_row(tmp_path, monkeypatch):
+    monkeypatch.setattr(record, "RESULTS", tmp_path)
+    parts = [Results(f"{ticks.NAME} with {KEY}", 1_000_000)]
+    parts[0].add(ticks.CLUSTER, "us", 70)
+    parts[0].add(ticks.PLAIN, "us", 7)
+    for server, time_us, load_s in ("OpenSearch", 900, 2), ("PostgreSQL", 50, 1), ("cluster", 40, 3):
+        parts.append(results := Results(f"{alternatives.NAME} in {server}", 1_000_000))
+        results.add(alternatives.LOADING, "s", load_s)
+        for kind in alternatives.KINDS:
+            results.add(kind, "us", time_us)
+    record.write(report.CSV, Parts(parts).figures())
+    text = figures.BLOCKS["alternatives-claim"]()
+    for row in "| **40** | 50 | 900 |  |", "| 3 | **1** | 2 |  |", "| 70 |  |  | **7** |":
+        assert row in text

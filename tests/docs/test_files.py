@@ -88,9 +88,9 @@ def test_commands_have_the_options_shown() -> None:
         assert set(re.findall(r" (--[\w-]+)", line)) <= known | {"--help"}, line
 
 
-def test_every_page_is_in_the_index() -> None:
+def test_every_page_is_in_the_contents() -> None:
     index = (ROOT / "docs/index.md").resolve()
-    linked = {index, *(path for path, _ in links(index))}
+    linked = {index, *(path for path, _ in links(index.with_name("contents.md")))}
     assert [page for page in MANUAL if page.resolve() not in linked] == []
 
 

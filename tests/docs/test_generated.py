@@ -9,7 +9,7 @@ import pytest
 import pubsub_cluster
 from benchmarks import figures, paper_figures, readme_claims, tables
 from benchmarks.peers import report
-from docgen import python_reference
+from docgen import commands, python_reference
 from pubsub_cluster import client
 
 
@@ -40,8 +40,8 @@ def test_make_figures_records_exactly_the_published_tables() -> None:
         part_of[command] = part
     text = "".join(page.read_text() for page in figures.PAGES)
     cited = set(re.findall(r"\.csv\),\s+from\s+`(.*?)`", text)) - {"make peers", paper_figures.COMMAND}
-    commands = {re.sub(r"^python (-m )?| --keep| --record", "", command) for command in cited}
-    assert {part_of.get(command, command) for command in commands} == set(parts)
+    recorded = {re.sub(r"^python (-m )?| --keep| --record", "", command) for command in cited}
+    assert {part_of.get(command, command) for command in recorded} == set(parts)
 
 
 def test_the_claim_gives_rates_and_never_rounds_the_delay_down(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -70,7 +70,16 @@ def test_the_month_provides_for_the_higher_peak_of_both_runs(monkeypatch):
         for name, value in values.items()
     ]
     monkeypatch.setattr(readme_claims, "read", lambda _: lines)
-    assert re.findall(r"\d[\d,]*", readme_claims.month()) == ["2", "5", "7", "500", "9,000", "90"]
+    assert re.findall(r"\d[\d,]*", readme_claims.month()) == ["2", "7", "13", "500", "9,000", "90"]
+
+
+def test_the_deployment_files_provide_what_the_readme_advises():
+    memory, disk = re.findall(r"(\d+) GiB", readme_claims.month())
+    for name in "deploy/Dockerfile", "deploy/pubsub-cluster.service", "docs/operations/deploy.md":
+        text = " ".join((figures.ROOT / name).read_text().split())
+        assert f"{memory} GiB of memory and {disk} GiB of disk" in text, name
+    manifest = (figures.ROOT / "deploy/kubernetes.yaml").read_text()
+    assert re.findall(r"(?:memory|storage): (\d+)Gi", manifest) == [memory, memory, disk]
 
 
 def test_the_claim_takes_the_better_time_of_the_peer():
@@ -83,20 +92,30 @@ def test_the_claim_takes_the_better_time_of_the_peer():
     assert "2.5 to 50 times" in report.claim(lines)
 
 
-def test_a_table_keeps_ranges_and_cites_only_its_own_commits(monkeypatch: pytest.MonkeyPatch) -> None:
-    run = dict(workload="W0", subscriptions="1000", date="2026-01-01", cpu="X", cores="2", load="1")
+def test_a_table_keeps_ranges_and_names_only_its_own_processors(monkeypatch: pytest.MonkeyPatch) -> None:
+    run = dict(workload="W0", subscriptions="1000", date="2026-01-01", cores="2", load="1")
     lines = [
-        dict(run, figure="rate", value="1500", spread="1.2e+03 to 1.5e+03", commit="abc"),
-        dict(run, figure="other", value="1", spread="", commit="def"),
+        dict(run, figure="rate", value="1500", spread="1.2e+03 to 1.5e+03", cpu="X"),
+        dict(run, figure="other", value="1", spread="", cpu="Y"),
     ]
     monkeypatch.setattr(tables, "read", lambda _: lines)
     text = tables.Table("some", "make it", {"rate": "events/s"})()
     assert text.startswith("|  | W0, 1,000 |\n| --- | --- |\n| events/s | 1,500 (1,200 to 1,500) |\n\n")
-    assert "at commit abc on X, 2 cores, load average 1.0." in text
+    assert "2026-01-01 on X, 2 cores, load average 1.0: " in text
     lines[0]["other_cpu"] = "0.021"
-    assert "other processes using 2% of one." in tables.Table("some", "make it", {"rate": "events/s"})()
+    assert "on X, 2 cores: " in tables.Table("some", "make it", {"rate": "events/s"})()
     with pytest.raises(LookupError, match="renamed"):
         tables.Table("some", "make it", {"renamed": "events/s"})()
+
+
+def test_each_option_is_described_with_its_command_or_linked_from_there():
+    sections = dict(part.split("\n", 1) for part in commands.render().split("\n## "))
+    for names, command in commands.walk(commands.cli):
+        own = sections[f"`{' '.join((commands.PROGRAM, *names))}`"]
+        for name, row in commands.option_rows(command).items():
+            is_linked = f"[`{name}`](" in own
+            connection = sections["Connection options"] * (is_linked or "[connection options]" in own)
+            assert name == "--json" or row in own + connection + sections["Shared options"] * is_linked
 
 
 def test_the_python_reference_is_current() -> None:

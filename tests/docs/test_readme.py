@@ -40,6 +40,12 @@ def test_python_prints_what_its_comments_say(page: str, capsys: pytest.CaptureFi
     assert capsys.readouterr().out.splitlines() == re.findall(r"# (.*)", code) != []
 
 
+def test_the_manual_opens_with_the_example_of_the_readme():
+    assert (example := blocks("docs/index.md", "python")) and blocks("README.md", "python").startswith(
+        example
+    )
+
+
 def run_session(page: str, folder: Path, cleanup: str) -> str:
     """Run the commands of a page's console blocks, compare their output with the page and return it."""
     lines = blocks(page, "console").splitlines(keepends=True)

@@ -43,6 +43,7 @@ from tenant_loads import tenant_loads, total_counts
 from pubsub_cluster import Cluster
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.benchmarks import record
+from pubsub_cluster.cli.output.render import counted
 from pubsub_cluster.client import session
 from pubsub_cluster.shm.segments.owner import list_segments
 from pubsub_cluster.system.fault_points import VARIABLE
@@ -305,7 +306,7 @@ def _left_behind(cluster: Cluster, points_dir: Path) -> list[str]:
 
 
 def figures_of(outcome: Outcome, workload: str) -> list[record.Figure]:
-    """Return what ``docs/operations/reliability.md`` shows of a run (workload: shards x replicas)."""
+    """Return what ``docs/operations/reliability.md`` shows of a run."""
 
     def figure(name: str, value: float, unit: str = "", target: str = "") -> record.Figure:
         return record.Figure(name, value, unit, target, seed=outcome.seed, workload=workload)
@@ -347,7 +348,11 @@ def main() -> int:
     print(outcome.line())
     if options.record:
         record.write(
-            "faults", figures_of(outcome, f"{options.shards} x {options.replicas}"), keep_others=True
+            "faults",
+            figures_of(
+                outcome, f"{counted(options.shards, 'shard')}, {counted(options.replicas, 'replica')}"
+            ),
+            keep_others=True,
         )
     return 1 if outcome.violations else 0
 
