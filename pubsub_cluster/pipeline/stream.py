@@ -53,6 +53,7 @@ from pubsub_cluster.pipeline.streaming.kafka import arriving_messages as arrivin
 from pubsub_cluster.pipeline.streaming.kafka import is_kafka
 from pubsub_cluster.pipeline.streaming.order import Order, order_of
 from pubsub_cluster.pipeline.streaming.ownership import query_id
+from pubsub_cluster.pipeline.streaming.restored import warn_of_later_output, warn_of_missing_state
 from pubsub_cluster.pipeline.streaming.sinks import Output, open_sink
 from pubsub_cluster.readers.options import ReadOptions
 
@@ -164,6 +165,7 @@ def match_stream(
         keyed = KeyedAlerts(settings, order, options.get("room_bytes"))
         options |= {"ids": True, "owners": True}
         check_shared(checkpoint, spark)
+        warn_of_missing_state(locate_table(checkpoint, spark))
     sink = open_sink(spark, output, checkpoint, inputs, output_format, kafka_options or {}, keyed is not None)
     numbers_by_id = not (options.get("ids", True) or isinstance(output, RunningCluster))
     options["keep"] = kept_names(options.get("keep", ()))
@@ -186,6 +188,7 @@ def match_stream(
     for text in _unused_options(output, inputs, bool(kafka_options), files is not None, options):
         warn(text, PubSubWarning, may_raise=False)
     if isinstance(output, str | Path) and not is_kafka(output):
+        warn_of_later_output(spark, str(output), output_format, matcher.checkpoint)
         warn_of_changed_columns(
             spark, str(output), output_format, matcher.checkpoint, matcher.chosen_columns()
         )

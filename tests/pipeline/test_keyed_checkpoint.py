@@ -2,6 +2,8 @@
 
 import math
 import random
+import shutil
+import warnings
 
 import pyarrow.parquet as pq
 import pytest
@@ -12,6 +14,7 @@ from pubsub_cluster import Cluster, search
 from pubsub_cluster.base.user_warnings import PubSubWarning
 from pubsub_cluster.pipeline import RunningCluster
 from pubsub_cluster.pipeline.keyed import state
+from pubsub_cluster.pipeline.keyed.records import VALUE
 from pubsub_cluster.pipeline.rules import following, generations, layer_store
 from pubsub_cluster.pipeline.stream import QueryFailed
 from pubsub_cluster.pipeline.streaming.records import read_batch
@@ -98,3 +101,31 @@ def test_an_erased_owner_leaves_the_checkpoint(spark, cluster, tmp_path, monkeyp
                 monkeypatch.setattr(following, "BASE_AGE_S_MAX", 0)
                 monkeypatch.setattr(generations, "REPLACED_KEPT_S", 0)
     follower.close()
+
+
+def test_an_older_partial_or_damaged_copy_of_the_checkpoint_is_noticed(spark, tmp_path):
+    def copy(name, *without):
+        return shutil.copytree(site.checkpoint, tmp_path / name, ignore=shutil.ignore_patterns(*without))
+
+    def warnings_at_start(checkpoint):
+        site.checkpoint = checkpoint
+        with warnings.catch_warnings(record=True) as caught:
+            warnings.simplefilter("always", PubSubWarning)
+            site.start(once=True).awaitTermination()
+        return " ".join(str(one.message) for one in caught if one.category is PubSubWarning)
+
+    site = Site(spark, tmp_path, **KEYED)
+    assert site.told(a=9) == ["a"]
+    older = copy("older")
+    assert site.told(b=9) == ["b"]
+    partial, damaged = copy("partial", "pubsub_cluster"), copy("damaged", "*.crc")
+    assert "micro-batches after 0" in warnings_at_start(older)
+    assert "every key is reported again" in warnings_at_start(partial)
+    assert warnings_at_start(damaged) == ""
+
+    file = next(damaged.glob("*/alerts-2/1/*/part-*"))
+    data, value = bytearray(file.read_bytes()), pq.ParquetFile(file).read()[VALUE][0].as_py()
+    data[data.index(value[2:6])] ^= 1  # in the hash of a key, which does not compress
+    file.write_bytes(data)
+    with pytest.raises(QueryFailed, match="checksum"):
+        site.told(a=9, b=9)

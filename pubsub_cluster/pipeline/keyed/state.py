@@ -133,5 +133,6 @@ def incomplete(place: Location) -> StoreError:
     return StoreError(
         "the alert state does not fit this micro-batch",
         seen=f"{place} is missing or damaged",
-        remedy="Restore the whole checkpoint from one moment. Copy it only while the stream is stopped.",
+        remedy="Restore the whole checkpoint from one moment. Copy it only while the stream is stopped. "
+        "An older copy needs a new output.",
     )

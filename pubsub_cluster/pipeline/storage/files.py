@@ -60,6 +60,8 @@ def spark_path(place: Location) -> str:
 def read_own(spark: SparkSession, columns: StructType | str, *places: Location) -> DataFrame:
     """Read Parquet tables that a job has written for itself. The session must not skip any of their files."""
     reader = spark.read.options(ignoreCorruptFiles=False, ignoreMissingFiles=False).schema(columns)
+    # Hadoop's own checksums are hidden files, which a copy may lack.
+    reader = reader.option("parquet.page.verify-checksum.enabled", True)
     return reader.parquet(*[escape_glob(spark_path(one)) for one in places])
 
 
