@@ -63,13 +63,15 @@ def test_pipeline_runs_on_spark_4_0_with_delta(tmp_path):
         driver.rows(f"DELETE FROM delta.`{tmp_path}/table` WHERE event_id = 2")
         driver.pipeline("match table --layout layout --output matches")
         assert matched(tmp_path / "matches") == [1]
+        stream = "stream table --layout layout --output out --output-format delta --checkpoint state --once"
         for _ in range(2):
-            output = driver.pipeline(
-                "stream table --layout layout --output out --output-format delta --checkpoint state --once"
-            )
+            output = driver.pipeline(stream)
             assert "0: 2 events, 1 match" in output
             for name in ("0", ".0.crc"):  # as if the driver had died before Spark's commit
                 (tmp_path / "state/commits" / name).unlink()
         assert driver.rows(f"SELECT event_id, id FROM delta.`{tmp_path}/out`") == [(1, "de")]
+        assert "micro-batches after" not in output
+        driver.rows(f"UPDATE delta.`{tmp_path}/out` SET batch_id = 1")  # as if the checkpoint were older
+        assert "micro-batches after 0" in driver.pipeline(stream)
         driver.pipeline("prepare events events --schema schema.json --output prepared")
         assert matched(tmp_path / "prepared/events") == [1, 2, 3]
