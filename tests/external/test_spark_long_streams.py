@@ -141,5 +141,6 @@ def test_many_micro_batches_equal_a_queue_and_stay_level(tmp_path, news):
 
 
 def size_of(folder):
-    """Spark may delete a file meanwhile."""
-    return int(subprocess.run(["du", "-sb", folder], capture_output=True, check=False).stdout.split()[0])
+    """Leave out Spark's list of all input files, which grows in any stream from files."""
+    command = ["du", "-sb", "--exclude=sources", folder]  # it goes on if Spark deletes a file meanwhile
+    return int(subprocess.run(command, capture_output=True, check=False).stdout.split()[0])
