@@ -182,6 +182,25 @@ def test_erasures_do_not_each_read_the_backlog(cluster, reads, kind):
     assert counts == ([(2, 0), (2, 0), (0, 0)] if kind == "digest" else [(2, 100), (2, 2), (0, 0)])
 
 
+def test_an_erasure_misses_nothing_if_the_backlog_is_compacted_during_a_read(cluster, reads, monkeypatch):
+    def slow_fetch(*arguments):
+        yield from fetch(*arguments)
+        outbox.settle(outbox.queues.named("default", "q"), [n + 1 for n in range(400) if n not in own])
+        yield 2.0  # beyond the next checkpoint
+
+    client, fetch = cluster.client(), chunk_cache.ChunkCache.fetch
+    outbox, own = cluster.parts.durable.outbox, range(5, 15)
+    client.queue_put("q")
+    client.subscribe_many({"owner": one, "expr": f"to = '{one}'"} for one in ("ann", "bob"))
+    client.publish([{"to": "ann" if n in own else "bob"} for n in range(400)])
+    client.queue_skip("q", client.queue_waiting("q", owner="ann"))
+    client.publish({"to": "bob"})
+    client.queue_receive("q", max=1_000)  # evicts their chunk
+    monkeypatch.setattr(chunk_cache.ChunkCache, "fetch", slow_fetch)
+    assert client.erase_owner("ann")["notifications"] == 10
+    assert not client.queue_dead_letters("q")
+
+
 @pytest.mark.parametrize("seed", range(8))
 def test_an_erasure_finds_a_notification_in_every_state(seed, monkeypatch):
     def stored(name):

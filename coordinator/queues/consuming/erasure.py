@@ -59,8 +59,9 @@ def erase_some(
     index = bisect_right(ends, rows[first])
     if (chunk := cache.get(share.record, index)) is None:
         following = _chunks([stretch, *islice(stretches, STEP_STRETCHES)])
+        after = max(after, share.sequence_at(first) - 1)  # merging and narrowing move positions during a wait
         yield from cache.fetch(share.record, index, following)
-        return count, max(after, share.sequence_at(first) - 1)  # its record may have been merged meanwhile
+        return count, after
     stop = min(bisect_left(rows, ends[index], first), first + STEP_ROWS, share.position(through + 1))
     base = ends[index - 1] if index else 0
     owners = chunk.owners([row - base for row in rows[first:stop]])
