@@ -92,6 +92,10 @@ class KeyedModel:
             for is_cooling in self._may_be_cooling(alert.told, now)
         }
 
+    def ends(self, rule, event):
+        """Return whether an event that does not match ends an alert."""
+        return event["v"] < rule.clears_below if rule.is_enabled else not self._notifies
+
     def _may_be_cooling(self, told, now):
         if (
             told is None
@@ -109,7 +113,7 @@ class KeyedModel:
                 if expression != rule.expression and not self.notifies_once:
                     expression, state, told, is_cooling = rule.expression, "normal", None, False
                 column = MATCH_IN_COOLDOWN if is_cooling else MATCH
-            elif event["v"] < rule.clears_below if rule.is_enabled else not self._notifies:
+            elif self.ends(rule, event):
                 column = END
             else:
                 if state == "reported" and event["v"] <= rule.above and event["v"] < rule.clears_below:

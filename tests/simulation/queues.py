@@ -2,6 +2,7 @@
 
 import math
 from collections import defaultdict
+from itertools import takewhile
 
 from tests.simulation.deliveries import Deliveries
 from tests.simulation.model import Alert, KeyedModel, by_key
@@ -125,13 +126,16 @@ class QueueLedger:
         self._store(notifications)
 
     def _keep(self, earlier, key, batch, version, outcomes):
-        """Note the latest match that has come while a notification was away."""
+        """Note the latest match that has come while a notification was away, unless it has ended."""
         room, handle = key
         rule = self._catalogue.at[version][handle]
-        if matches := [one for one in batch.events if one["room"] == room and rule.matches(one)]:
+        events = [one for one in batch.events if one["room"] == room]
+        if matches := list(filter(rule.matches, events)):
             earlier.kept[handle] = matches[-1], version
             self._once_kept.add((matches[-1]["n"], handle))
-        if any(one.actions for one in outcomes if set(one.actions) != {"repeat"}):
+        after_match = takewhile(lambda one: not rule.matches(one), reversed(events))
+        has_ended = any(self.model.ends(rule, one) for one in after_match)
+        if has_ended or any(set(one.actions) - {"repeat", "clear"} for one in outcomes):
             earlier.kept.pop(handle, None)
 
     def count_timers(self, rows):
