@@ -10,7 +10,7 @@ import pytest
 
 pytestmark = pytest.mark.integration
 ROOT = Path(__file__).parents[2]
-LAST_RELEASE, LAST_VERSION = "64a89c13", "0.3.0"
+LAST_RELEASE, LAST_VERSION = "eb5473d2", "0.4.0"
 PROGRAM = """
 import importlib.metadata, sys, pubsub_cluster
 assert pubsub_cluster.__file__.startswith(sys.prefix)
@@ -36,6 +36,17 @@ with pubsub_cluster.Cluster("data", start_timeout_s=300) as cluster, cluster.cli
         items = plant.queue_receive("alarms", wait_s=60)
         assert sorted((one.event["room"], one.state) for one in items) == expected, items
         plant.queue_ack("alarms", items)
+    with cluster.client(tenant="depot", timeout_s=300) as depot:
+        if not depot.queue_list():
+            depot.queue_put("held", key="door", order_by="at", hold_s=86_400)
+            depot.subscribe("open = true", owner="ann")
+            depot.publish([{"door": door, "at": 10, "open": True} for door in (1, 2, 3)])
+        else:
+            assert not depot.queue_receive("held", wait_s=1)
+            depot.publish([{"door": 2, "at": 11, "open": False}, {"door": 3, "at": 9, "open": False}])
+            depot.queue_put("held", key="door", order_by="at", hold_s=0.1)
+            items = depot.queue_receive("held", wait_s=60)
+            assert sorted(one.event["door"] for one in items) == [1, 3], items
 """
 
 
@@ -46,7 +57,7 @@ def run(*command, folder):
 
 
 @pytest.mark.parametrize("source", ["wheel", "git"])
-def test_an_upgrade_with_pip_continues_open_alarms_and_a_waiting_digest(source, tmp_path, monkeypatch):
+def test_an_upgrade_with_pip_continues_alarms_timers_and_a_waiting_digest(source, tmp_path, monkeypatch):
     monkeypatch.delenv("PYTHONPATH", raising=False)
     run(sys.executable, "-m", "venv", "venv", folder=tmp_path)
     python, url = tmp_path / "venv/bin/python", f"git+{ROOT.as_uri()}"
