@@ -56,19 +56,19 @@ def record_alerts() -> None:
     engine.save("alerts.engine")
 
 
-def run_keyed_stream(folder: Path, name: str, events: list[dict[str, int]]) -> None:
+def run_keyed_stream(folder: Path, name: str, events: list[dict[str, int]], *more: str) -> None:
     """Match one more file of events."""
     (folder / "events" / f"{name}.ndjson").write_text("".join(f"{json.dumps(one)}\n" for one in events))
     options = ["--key", "room", "--key-ttl", str(TEN_YEARS_S), "--order-by", "time", "--notify-cleared"]
-    assert not cli.main([*stream_command(folder, has_rules=True), *options], standalone_mode=False)
+    assert not cli.main([*stream_command(folder, has_rules=True), *options, *more], standalone_mode=False)
 
 
 def record_keyed_stream() -> None:
-    """Leave two open alarms. A micro-batch's changes reach Spark's state store only with the next one."""
+    """Leave two open alarms. In 0.4.0, a micro-batch's changes reach the state only with the next one."""
     folder = Path.cwd() / "keyed-stream"
     (folder / "events").mkdir(parents=True)
     (folder / "rules.ndjson").write_text(json.dumps(WARM))
     run_keyed_stream(folder, "first", [reading(1, 10, 9)])
     run_keyed_stream(folder, "second", [reading(2, 10, 9)])
-    for name in ("layers", "alerts-1"):
+    for name in ("layers", "alerts-[0-9]"):
         assert any(folder.glob(f"checkpoint/*/{name}/*")), name

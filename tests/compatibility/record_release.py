@@ -18,6 +18,7 @@ from typing import Any
 
 import public_api
 import record_alerts
+import record_applications
 import record_queues
 
 from pubsub_cluster import Client, Cluster, Engine, Limits, PoisonBatchError
@@ -180,6 +181,10 @@ def record(version: str) -> None:
             record_alerts.record_alerts()
             record_alerts.record_keyed_stream()
             stored += record_alerts.STORED
+        if version not in record_applications.EARLIER:
+            record_applications.record_applications()
+            record_applications.record_timed_stream()
+            stored += record_applications.STORED
         with tarfile.open(RELEASES / f"{version}.tar.gz", "x:gz") as archive:
             for name in stored:
                 archive.add(name, filter=lambda entry: None if entry.name.endswith(TRANSIENT) else entry)

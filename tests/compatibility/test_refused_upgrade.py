@@ -10,7 +10,7 @@ from types import SimpleNamespace
 
 import orjson
 import pytest
-from record_release import RELEASES, unpack
+from record_release import unpack
 
 from pubsub_cluster import Attribute, Schema
 from pubsub_cluster import cluster as starting
@@ -26,7 +26,7 @@ from pubsub_cluster.coordinator.upgrade_trial import keep_trial, try_upgrade
 from pubsub_cluster.registry.snapshots import newest_snapshot
 from tests.support.kept_catalogue import new_registry
 
-CONVERTED = sorted({path.name.removesuffix(".tar.gz") for path in RELEASES.glob("*.tar.gz")} - {"0.4.0"})
+CONVERTED = ["0.1.0", "d284a87", "c594799", "0.2.0", "0.3.0"]  # later ones have today's SQLite formats
 REFUSALS = {
     "schema": {"schema": Schema([Attribute("other", "integer")], closed=True)},
     "engine": {"engine": "s-tree"},

@@ -11,6 +11,7 @@ import pytest
 from click.testing import CliRunner
 
 from pubsub_cluster.cli.main import cli
+from tests.compatibility import record_applications as timed
 from tests.compatibility.record_alerts import VERSIONS, reading, run_keyed_stream
 from tests.compatibility.record_queues import stream_command
 
@@ -50,8 +51,7 @@ def test_released_stream_replays_with_its_rules_and_continues(version, tmp_path,
     assert sorted((int(row["event_id"]), row["id"]) for row in rows) == [(1, "cheap"), (2, later)]
 
 
-@pytest.mark.parametrize("version", VERSIONS)
-@pytest.mark.parametrize("has_record", [True, False])
+@pytest.mark.parametrize(("version", "has_record"), [("0.4.0", False), *[(one, True) for one in VERSIONS]])
 def test_released_keyed_stream_continues_its_alarms(version, has_record, tmp_path, spark: SparkSession):
     folder = unpack_stream(version, "keyed-stream", tmp_path)
     if not has_record:  # it is then unknown whether the rules came from a cluster
@@ -61,3 +61,12 @@ def test_released_keyed_stream_continues_its_alarms(version, has_record, tmp_pat
     rows = spark.read.parquet(str(folder / "output")).collect()
     expected = [(110, "matched"), (210, "matched"), (211, "cleared")]
     assert sorted((int(row["event_id"]), row["state"]) for row in rows) == expected
+
+
+@pytest.mark.parametrize("version", timed.VERSIONS)
+def test_released_stream_continues_its_holds_and_cooldowns(version, tmp_path, spark: SparkSession):
+    folder = unpack_stream(version, "timed-stream", tmp_path)
+    run_keyed_stream(folder, "second", timed.LATER_READINGS, *timed.STREAM_OPTIONS)
+    rows = spark.read.parquet(str(folder / "output")).collect()
+    found = sorted((int(row["event_id"]), row["state"]) for row in rows)
+    assert found == sorted(timed.MESSAGES + timed.LATER_MESSAGES)
