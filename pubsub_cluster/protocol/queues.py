@@ -258,8 +258,8 @@ def _check_alerts(settings: QueueSettings) -> None:
     for name in ("repeat", "notify_cleared"):
         if settings.notify_once and getattr(settings, name):
             raise CallerError(
-                f"a queue cannot have both `notify_once` and `{name}`",
-                remedy=f"`{name}` sends further messages about a key. Give one of them, or use two queues.",
+                f"you cannot set both `notify_once` and `{name}`",
+                remedy=f"`{name}` sends further messages about a key. Give each its own queue or stream.",
             )
     if settings.repeat and not settings.cooldown_s:
         raise CallerError(
