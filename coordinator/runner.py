@@ -117,6 +117,11 @@ class Runner:
         """Return the tenants that wait for a task."""
         return {tenant for _, tenant in self._size_bytes if tenant}
 
+    def have_ended(self, kind: Kind, tenant: str) -> Condition:
+        """Return the condition that a tenant's present lines of one kind are empty."""
+        present = list(self._order.get((kind, tenant), ()))
+        return lambda: self._lines.keys().isdisjoint(present)
+
     def check_room(self, line: Line) -> None:
         """Raise `BusyError` if the line's tenant has too much work of this kind waiting."""
         if self._lines:

@@ -100,6 +100,8 @@ def erase(
         durable.expiry.request()
     elif durable.memory.table.size:
         yield from durable.expiry.delete_all()
+    if not (have_replied := durable.runner.have_ended("receive", tenant))():
+        yield have_replied  # they may have read the owner's notifications already
     return result
 
 

@@ -1,6 +1,8 @@
 """`erase_owner` and `scrub`: nothing of an owner is left, and nothing of the others is lost."""
 
 import random
+import sqlite3
+from contextlib import closing
 
 import pytest
 
@@ -9,6 +11,7 @@ from pubsub_cluster.base.errors import CallerError, StoreError
 from pubsub_cluster.client.client import run
 from pubsub_cluster.coordinator.maintenance import jobs
 from pubsub_cluster.coordinator.queues.consuming import erasure
+from pubsub_cluster.coordinator.queues.consuming.gathering import Gathering
 from pubsub_cluster.coordinator.queues.store import chunk_cache, outbox_format
 from pubsub_cluster.coordinator.storage import rewrite
 from pubsub_cluster.protocol.health import health
@@ -30,7 +33,9 @@ QUEUES = {
 
 
 def traces(cluster):
-    return [
+    with closing(sqlite3.connect(cluster.data_dir / "outbox.sqlite")) as connection:  # these are compressed
+        errors = [one.errors for one in outbox_format.scan_progress(connection) if MARK in str(one.errors)]
+    return errors + [
         one.name for one in cluster.data_dir.rglob("*") if one.is_file() and MARK.encode() in one.read_bytes()
     ]
 
@@ -199,6 +204,40 @@ def test_an_erasure_misses_nothing_if_the_backlog_is_compacted_during_a_read(clu
     monkeypatch.setattr(chunk_cache.ChunkCache, "fetch", slow_fetch)
     assert client.erase_owner("ann")["notifications"] == 10
     assert not client.queue_dead_letters("q")
+
+
+@pytest.mark.parametrize("settings", [{}, {"digest_s": 0.1}, {"digest_s": 0.1, "key": "n"}])
+def test_an_erasure_returns_after_the_receives_that_have_read_its_mail(cluster, monkeypatch, settings):
+    def slow_read(*arguments):
+        yield from read(*arguments)
+        order.append("read")
+        yield 2.0
+        order.append("sent")
+
+    client, mailer, read, order = cluster.client(), cluster.client(), Gathering.read, []
+    mailer.queue_put("q", **settings)
+    client.subscribe("n = 1", owner="ann")
+    client.publish({"n": 1})
+    monkeypatch.setattr(Gathering, "read", slow_read)
+    with mailer._session:
+        run(mailer._session.send(Op.RECEIVE, {"name": "q", "wait_s": 5}, ()))
+    cluster.run_until(lambda: order)
+    assert client.erase_owner("ann")["notifications"] == 1
+    assert order == ["read", "sent"]
+
+
+def test_the_error_of_a_dropped_dead_letter_is_not_stored_again_after_a_scrub(cluster):
+    client = cluster.client()
+    client.queue_put("q", attempts_max=1, backlog_max=5, on_full="drop_oldest")
+    client.subscribe_many([{"owner": LEAVER, "expr": "n = 0"}, {"owner": "bob", "expr": "n > 0"}])
+    client.publish([{"n": n} for n in range(5)])
+    client.queue_nack("q", client.queue_receive("q", max=1), error=f"no mailbox {LEAVER}")
+    client.publish({"n": 5})
+    client.erase_owner(LEAVER)
+    client.scrub()
+    client.queue_ack("q", client.queue_receive("q", max=1))
+    cluster.advance(1)
+    assert not traces(cluster)
 
 
 @pytest.mark.parametrize("seed", range(8))

@@ -98,10 +98,12 @@ def snapshot_of(queue: Queue, share: Share) -> Progress:
     """Return all progress of a share."""
     if not share.open_count:
         return Progress(share.record.number, queue.number, None, None)
+    # The error of a dropped dead letter may name an owner who has been erased.
+    errors = {at: text for at, text in (share.errors or {}).items() if at >= queue.head}
     return Progress(
         share.record.number,
         queue.number,
         share.own_states().tobytes(),
-        dict(share.errors) if share.errors else None,
+        errors or None,
         None if share.offsets is None else share.offsets.tobytes(),
     )
