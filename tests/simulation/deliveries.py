@@ -41,11 +41,11 @@ class Deliveries:
         history, now = self._history, self._history.now
         return [one for one in self._queue.stored.values() if not history.has_lasted(one.acknowledged, now)]
 
-    def note_size(self):
+    def note_size(self, unstored_count=0):
         """Call this whenever the queue may have grown."""
         if (most := self._queue.settings.get("backlog_max")) is not None:
             unsettled = self.unsettled()
-            self.may_lack_room |= len(unsettled) > FILLING_SHARE * most
+            self.may_lack_room |= len(unsettled) + unstored_count > FILLING_SHARE * most
             for one in unsettled[:-most] if self._queue.drops else ():
                 one.may_be_dropped = True
 

@@ -192,6 +192,7 @@ class Oracle(logging.Handler):
                 self._leases.add(header["receipts"][0])
                 queue, asked, lease_s = self._receives[self.life, reply.request]
                 if queue is not None:
+                    queue.note_unstored(self.batches.values())
                     queue.leased(items_of(reply), asked, lease_s, self.are_tests_reliable)
 
     def _on_published(self, batch, header, error):

@@ -186,6 +186,17 @@ class QueueLedger:
             self.discard(owner, math.inf)
         self.deliveries.note_size()
 
+    def note_unstored(self, batches):
+        """Notifications take room already while they are being written."""
+        count = 0
+        for batch in batches:
+            if batch.tenant == self.tenant and batch.is_admitted and batch.counted != batch.attempts[-1]:
+                rules = self._rules(batch.attempts[-1].version).values()
+                count += sum(
+                    len({one.owner for one in rules if one.matches(event)}) for event in batch.events
+                )
+        self.deliveries.note_size(count)
+
     def discard(self, owner, through):
         for one in self.stored.values():
             if one.owner == owner and one.sequence <= through:
