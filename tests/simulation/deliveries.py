@@ -102,7 +102,10 @@ class Deliveries:
 
     def _check_digest(self, owner):
         """A digest's time counts from its first notification, even if that has been taken out since."""
-        settings, last = self._queue.settings, self._last_leased[owner]
+        settings, history = self._queue.settings, self._history
+        # What a lease has left out comes back if a crash undoes that lease.
+        leased = (one for one in self._queue.stored.values() if history.has_lasted(one.leased, history.now))
+        last = max((one.sequence for one in leased if one.owner == owner), default=0)
         own = [
             one
             for one in self.unsettled()

@@ -1,5 +1,6 @@
 """The coordinator's lives and the steps of the wall clock: what a restart must keep, and what time it was."""
 
+import contextlib
 from typing import NamedTuple
 
 SAVED_AFTER_S = 0.5  # the manual's "about 0.2 s", and room for the simulation's slowest turns
@@ -53,6 +54,18 @@ class History:
 
     def checkpoint_committed(self):
         self._checkpoints_s = [self._checkpoints_s[1], self._clock.now_s]
+
+    @contextlib.contextmanager
+    def one_checkpoint(self):
+        """After a failure the store commits a checkpoint in parts. They count as one, if all succeed."""
+        before = self._checkpoints_s
+        try:
+            yield
+            has_committed = self._checkpoints_s is not before
+        finally:
+            self._checkpoints_s = before
+        if has_committed:
+            self.checkpoint_committed()
 
     def end_life(self, promised_s=None):
         """`promised_s` is a time before which the way that it has ended must have saved all progress."""

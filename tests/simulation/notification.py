@@ -31,6 +31,7 @@ class Notification:
     batch: object = field(repr=False)  # None if a timer has stored it
     received: set = field(default_factory=set)  # handles
     outdated: set = field(default_factory=set)  # handles that a later event may have taken out of a digest
+    ended: set = field(default_factory=set)  # handles whose match may have ended while it was away
     is_deleted: bool = False  # perhaps, on request
     may_be_dropped: bool = False
     replaced: list = field(default_factory=list, repr=False)  # what it updates in a digest, also indirectly

@@ -17,7 +17,12 @@ from pubsub_cluster.client.queue_items import items_of
 from pubsub_cluster.coordinator.queues.backlog.chunks import decode_chunk
 from pubsub_cluster.coordinator.queues.backlog.stored import Checkpoint, MergeRecords
 from pubsub_cluster.coordinator.queues.deduplication.origins import origins_of
-from pubsub_cluster.coordinator.queues.store.outbox_store import AddChunks, AddQueue, StoredRecord
+from pubsub_cluster.coordinator.queues.store.outbox_store import (
+    AddChunks,
+    AddQueue,
+    OutboxStore,
+    StoredRecord,
+)
 from pubsub_cluster.coordinator.queues.store.state.jobs import Update
 from pubsub_cluster.language.reference import naive
 from pubsub_cluster.protocol.multipart import parse_replies
@@ -93,6 +98,7 @@ class Oracle(logging.Handler):
         disk.on_outbox_commit, disk.on_log_commit = self._kept(self._on_jobs), self._kept(self._on_changes)
         cluster.workers.on_task = self._kept(self._on_task)
         disk.on_read = lambda _: self.seen.update(["read of state"])
+        cluster.patch.setattr(OutboxStore, "_delete", history.one_checkpoint()(OutboxStore._delete))
         self._watch_rules()
 
     def _kept(self, hook):

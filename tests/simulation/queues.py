@@ -115,6 +115,8 @@ class QueueLedger:
                 is_told_anew = self._was_edited(earlier, key[1]) and any(one.actions for one in outcomes)
                 if any(takes_out) or is_told_anew:
                     earlier.outdated.add(key[1])
+                if any("clear" in one.actions for one in outcomes) and not self.model.notifies_once:
+                    earlier.ended.add(key[1])
                 self._keep(earlier, key, batch, version, outcomes)
                 may_have_left = self.receiving_count or earlier.absences or earlier.is_disturbed
                 if all(takes_out) and len(earlier.handles) == 1 and not may_have_left:
@@ -261,6 +263,8 @@ class QueueLedger:
             return False
         if not (self.is_digest and self.model):
             return True
+        if one.outdated and handle in one.ended:  # only a current match keeps it from being replaced
+            return False
         forms = self._catalogue.since(one.version, handle)
         if None in forms or (self.replaces and self._is_stale(one, handle)):
             return False
