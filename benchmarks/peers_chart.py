@@ -10,7 +10,7 @@ from benchmarks.peers.workloads import WORKLOADS
 from pubsub_cluster.benchmarks.record import ROOT, read, rounded
 
 PICTURE = ROOT / "docs/images/peers.png"
-PEERS = {  # the fastest one of each workload
+PEERS = {  # the fastest one that can express all of a workload's rules
     "SERVICE": (RULER, "AWS event-ruler"),
     "EVENTBRIDGE": (RULER, "AWS event-ruler"),
     "WEBHOOKS": (RULER, "AWS event-ruler"),
