@@ -22,8 +22,9 @@ END = 1_000_000
 pytestmark = pytest.mark.cluster
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def cluster() -> Iterator[Cluster]:
+    """One for each test, because its clock never goes back."""
     with Cluster(injected_clock=True) as running:
         yield running
 

@@ -81,6 +81,7 @@ def test_a_small_event_that_unfolds_is_refused_beforehand(rule, event):
 
 def test_a_string_takes_little_memory_however_deep_it_is():
     event = nested(["a"] * COUNT, "k", 100)
+    highlights(WORDS, {"k": "a"})  # the first call imports modules and builds tables
     tracemalloc.start()
     try:
         found = highlights(WORDS, event, 2)
