@@ -1,4 +1,7 @@
-"""Follows the workers that compile their kernels: decides whether they may interpret, and shows progress."""
+"""Follows the workers that compile their kernels.
+
+It decides whether they may interpret, starts compilers on free cores, and shows progress if anyone waits.
+"""
 
 from __future__ import annotations
 
@@ -8,6 +11,7 @@ import os
 from pubsub_cluster.base.limits import INTERPRETED_SUBSCRIPTIONS_MAX
 from pubsub_cluster.coordinator.scheduling.instructions import Instruction
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
+from pubsub_cluster.system.compilers import Compilers, free_cores
 from pubsub_cluster.system.compiling import INTERVAL_S, WAIT_VARIABLE, progress_bar, report_progress
 from pubsub_cluster.system.log_setup import event
 from pubsub_cluster.workers.messages import Compiling
@@ -21,7 +25,7 @@ class Compilation:
     def __init__(self, scheduler: Scheduler) -> None:
         self._scheduler = scheduler
         self._may_interpret = os.environ.get(WAIT_VARIABLE, "0") in ("", "0")
-        self._is_announced = False
+        self._compilers: Compilers | None = None
         self._shown: Compiling | None = None
         self._show_at_s = 0.0
 
@@ -36,18 +40,25 @@ class Compilation:
         if (report := self._furthest()) is None:
             self._finish()
             return []
-        if not self._is_announced:
-            self._is_announced = True
-            report_progress(report.note)
+        if self._compilers is None:
+            self._compilers = Compilers(free_cores(busy_count=len(scheduler.workers)))
         if self._may_interpret and subscription_count <= INTERPRETED_SUBSCRIPTIONS_MAX:
             instructions = scheduler.admit_compiling_workers(now_s)
         members = scheduler.pool_manager.pool.members
         is_awaited = any(one.compiling and (one.compiling.is_awaited or not one.ready) for one in members)
         is_new = self._shown is None or (report.done > self._shown.done and now_s >= self._show_at_s)
         if is_awaited and is_new and report.done < report.total:
+            if self._shown is None:
+                report_progress(report.note)
             self._shown, self._show_at_s = report, now_s + INTERVAL_S
             report_progress(progress_bar(report.done, report.total))
         return instructions
+
+    def close(self) -> None:
+        """End the compilers."""
+        if self._compilers is not None:
+            self._compilers.close()
+        self._compilers, self._shown = None, None
 
     def _furthest(self) -> Compiling | None:
         """Return the report of the worker that is ahead; the others load its kernels from the cache."""
@@ -55,8 +66,8 @@ class Compilation:
         return max(reports, key=lambda report: report.done, default=None)
 
     def _finish(self) -> None:
-        if self._is_announced and all(one.ready for one in self._scheduler.pool_manager.pool.members):
+        if self._compilers and all(one.ready for one in self._scheduler.pool_manager.pool.members):
             if self._shown is not None:
                 report_progress(progress_bar(self._shown.total, self._shown.total))
             log.info("the kernels are compiled", extra=event("compiled"))
-            self._is_announced, self._shown = False, None
+            self.close()

@@ -469,3 +469,4 @@ class Components:
             steps.callback(self.store.close)
             steps.callback(self.backend.close)
             steps.callback(self.maintenance.close)
+            steps.callback(self.compilation.close)

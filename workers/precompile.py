@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from contextlib import closing
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import NamedTuple
 
 from pubsub_cluster.base.errors import StartError
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
+from pubsub_cluster.system.compilers import Compilers, free_cores
 from pubsub_cluster.system.entry_points import engine_plugin
 from pubsub_cluster.workers.calibration.measure import measure_steps
 from pubsub_cluster.workers.compilation.store import CACHE_VARIABLE, cache_roots
 from pubsub_cluster.workers.events.line_projector import LineProjector
 from pubsub_cluster.workers.kernels import _cache, _compiler
+from pubsub_cluster.workers.kernels._jit import compile_cooperatively
 from pubsub_cluster.workers.matching.engine import EMPTY_GENERATION, MatchEngine
 from pubsub_cluster.workers.matching.ids import RowIds
 from pubsub_cluster.workers.matching.visibility import Visibility
@@ -35,6 +39,8 @@ class Precompiled(NamedTuple):
 def precompile(matchers: Iterable[str] = ()) -> Precompiled:
     """Compile the kernels of workers, the tuner, `Engine` and ``match``, and those of the named matchers.
 
+    Child processes share the work if there are free cores.
+
     Raises
     ------
     StartError
@@ -47,7 +53,10 @@ def precompile(matchers: Iterable[str] = ()) -> Precompiled:
             seen=str(preferred),
             remedy=f"Set {CACHE_VARIABLE} to a folder that only you can write to.",
         )
-    _run_kernels(matchers)
+    matchers, stored_before = list(matchers), _stored_files(folder)
+    if not _compiler.runs_from_cache(partial(run_all_kernels, matchers)):
+        with closing(Compilers(free_cores(busy_count=1), matchers)):
+            run_all_kernels(matchers)
     files = sorted(name for kernel in _compiler.KERNELS for name in kernel.cache_files())
     if not files:
         raise StartError("compilation is switched off", remedy="Unset NUMBA_DISABLE_JIT.")
@@ -57,28 +66,57 @@ def precompile(matchers: Iterable[str] = ()) -> Precompiled:
             seen=f"{len(missing)} of {len(files)} are missing from {folder}",
             remedy=f"Free some disk space, or set {CACHE_VARIABLE} to another folder.",
         )
-    compiled = sum(len(kernel.stats.cache_misses) for kernel in _compiler.KERNELS)
+    compiled = sum(name in files for name, _ in _stored_files(folder) - stored_before)
     return Precompiled(folder, _compiler.target_cpu(), files, compiled)
+
+
+def _stored_files(folder: Path) -> set[tuple[str, int]]:
+    """Return each file's name and inode, which changes when a damaged file is replaced."""
+    return {(entry.name, entry.inode()) for entry in os.scandir(folder)}
 
 
 def run_matching_kernels() -> None:
     """Compile or load the kernels that `Engine` and `SharedIndex` call."""
+    compile_cooperatively(_engine_parts() | {"single": _match_one})
+
+
+def run_all_kernels(matchers: Iterable[str]) -> None:
+    """Compile or load every kernel of the product, and those of the named matchers."""
+    parts = _engine_parts() | {f"engine-{name}": partial(_run_matcher, name) for name in matchers}
+    parts |= {
+        "calibration": _calibrate,
+        "results": _write_results,
+        "single": _match_one,
+        "lines": _scan_lines,
+    }
+    compile_cooperatively(parts)
+
+
+def _engine_parts() -> dict[str, Callable[[], None]]:
+    return MatchEngine(CatalogueReader.of(CatalogueWriter.in_memory(1))).warm_up_parts()
+
+
+def _match_one() -> None:
     writer = CatalogueWriter.in_memory(1)
     catalogue = CatalogueReader.of(writer)
-    engine = MatchEngine(catalogue)
-    engine.warm_up()
-    payload = one_event_payloads()[0]
+    Visibility(catalogue).warm_up()
+    engine, payload = MatchEngine(catalogue), one_event_payloads()[0]
     event = engine.read(payload.header, payload.buffers)
     RowIds(catalogue).of(engine.single_event_matcher(EMPTY_GENERATION).match(event, writer.counts(), 0, 0))
-    Visibility(catalogue).warm_up()
 
 
-def _run_kernels(matchers: Iterable[str]) -> None:
-    run_matching_kernels()
+def _write_results() -> None:
     ResultWriter(CatalogueReader.of(CatalogueWriter.in_memory(1))).warm_up()
-    warm_up_shared_scan()
-    lines = [b'{"a":"text"}']
-    LineProjector(["a"], ["a"], [], lambda _: SimpleNamespace(fields=("a",))).project(lines)
+
+
+def _calibrate() -> None:
     measure_steps(scale=0.01)
-    for name in matchers:
-        engine_plugin().MatcherEngine(CatalogueReader.of(CatalogueWriter.in_memory(1)), name=name).warm_up()
+
+
+def _scan_lines() -> None:
+    warm_up_shared_scan()
+    LineProjector(["a"], ["a"], [], lambda _: SimpleNamespace(fields=("a",))).project([b'{"a":"text"}'])
+
+
+def _run_matcher(name: str) -> None:
+    engine_plugin().MatcherEngine(CatalogueReader.of(CatalogueWriter.in_memory(1)), name=name).warm_up()

@@ -47,7 +47,7 @@ def _quota_of(group: Path) -> float | None:
 
 def usable_cpu_count() -> int:
     """Return the smaller of the affinity mask's size and the quota, rounded up."""
-    allowed = len(os.sched_getaffinity(0))
+    allowed = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
     return min(allowed, math.ceil(cpu_quota() or allowed))
 
 

@@ -379,12 +379,19 @@ class MatchEngine:
 
     def warm_up(self) -> None:
         """Compile or load every kernel that `match` will call."""
+        compile_cooperatively(self.warm_up_parts())
+
+    def warm_up_parts(self) -> dict[str, Callable[[], None]]:
+        """Return the parts of `warm_up`, slowest first.
+
+        Kernels that share helpers are in one part, because each process compiles helpers for itself.
+        """
         batch = EventBatch.of_raw(one_event(), self._names)
         base = LayoutIndex(self._catalogue, empty_layout(), np.ones(1, np.uint8))
 
         def match() -> None:
             base.match(base.encode(batch), 1)
-            base.observe(base.encode(batch), 1)  # shares helpers, which another process would compile again
+            base.observe(base.encode(batch), 1)
 
         def match_delta() -> None:
             keyed = KeyedRows(self._catalogue, base.layout, base.lookup)
@@ -399,20 +406,15 @@ class MatchEngine:
             ComputedAttributes(self._catalogue, _NONE, base.lookup.numbers).added_to(
                 base.encode(batch), batch
             )
-
-        def test_deferred() -> None:
             Confirmer(Checker(self._catalogue), base.deferred, 0).deferred.warm_up(batch, base.layout.counts)
 
-        compile_cooperatively(
-            {
-                "match": match,
-                "encode": warm_up_encoder,
-                "delta": match_delta,
-                "check": check,
-                "words": warm_up_words,
-                "deferred": test_deferred,
-            }
-        )
+        return {
+            "match": match,
+            "check": check,
+            "encode": warm_up_encoder,
+            "delta": match_delta,
+            "words": warm_up_words,
+        }
 
     def _attach(
         self,
