@@ -82,8 +82,12 @@ def _kept(ctx: click.Context, param: click.Parameter, given: Sequence[str]) -> d
     return {source: name or source for source, _, name in (one.partition("=") for one in given)}
 
 
-def spark_session(cores: int | None, inputs: Sequence[str | Path] = ()) -> Any:
+def spark_session(
+    cores: int | None, inputs: Sequence[str | Path] = (), defaults: Mapping[str, str] | None = None
+) -> Any:
     """Return the session that a command runs in. `inputs` is all that it will read, if that is known.
+
+    `defaults` are Spark settings that suit the command; ``--conf`` overrides them.
 
     Raises
     ------
@@ -97,7 +101,8 @@ def spark_session(cores: int | None, inputs: Sequence[str | Path] = ()) -> Any:
     except ImportError as error:
         raise StartError(f"the pipeline needs Spark: {error}", remedy=install_advice("spark")) from None
     ctx = click.get_current_context(silent=True)
-    return get_session(cores, None if ctx is None else ctx.meta.get(SETTINGS_KEY), inputs)
+    given = None if ctx is None else ctx.meta.get(SETTINGS_KEY)
+    return get_session(cores, {**(defaults or {}), **(given or {})}, inputs)
 
 
 def print_rejects(rejects: Sequence[Mapping[str, Any]]) -> None:

@@ -32,6 +32,8 @@ if TYPE_CHECKING:
 REASONS_SHOWN_MAX = 12
 FILES_SHOWN_MAX = 12
 ALERTS_FOLDER, ALERTS_FILE = "alerts", "alerts.ndjson"
+FOR_RULES = {"spark.sql.inMemoryColumnarStorage.compressed": "false"}
+"""Ids and expressions rarely repeat, so Spark would build dictionaries of them for nothing."""
 
 R = TypeVar("R")
 
@@ -190,7 +192,7 @@ def subscriptions(
     with Stages() as stages:
         from pubsub_cluster.cli.pipeline.common import spark_session
 
-        spark = stages.run("starting Spark", lambda: spark_session(cores, paths))
+        spark = stages.run("starting Spark", lambda: spark_session(cores, paths, FOR_RULES))
         from pubsub_cluster.pipeline.prepare.subscriptions import prepare_subscriptions
 
         found = prepare_subscriptions(
@@ -227,13 +229,13 @@ def flights(
     with Stages() as stages, TemporaryDirectory() as scratch, ThreadPoolExecutor(1) as thread:
         from pubsub_cluster.cli.pipeline.common import spark_session
 
-        # Starting Spark leaves this process waiting, so it generates the alerts meanwhile.
+        # Spark leaves this process waiting, so it generates the alerts meanwhile.
         drawing = thread.submit(_draw_alerts, Path(scratch), alert_count, seed) if alert_count else None
-        spark = stages.run("starting Spark", lambda: spark_session(cores))
-        drawn = stages.run("generating alerts", drawing.result) if drawing else None
+        spark = stages.run("starting Spark", lambda: spark_session(cores, defaults=FOR_RULES))
         from pubsub_cluster.pipeline.prepare.flights import prepare_flights
 
         found = prepare_flights(spark, output, overwrite=overwrite, on_stage=stages.say)
+        drawn = stages.run("generating alerts", drawing.result) if drawing else None
         made = _prepare_alerts(spark, output, drawn, overwrite, stages) if drawn else None
     if as_json:
         alerts = None if made is None else _body(made)

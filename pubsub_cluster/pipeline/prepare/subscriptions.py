@@ -334,10 +334,11 @@ def reject_duplicates(prepared: DataFrame, replace: bool = False) -> DataFrame:
 
 def read_subscriptions(frames: list[DataFrame], form: str) -> DataFrame:
     """Return the lines of NDJSON files, or the rows of Parquet files, with file and number."""
-    table = union_of(frames).withColumn(FILE, plain_file())
+    table = union_of(frames)
     if form == "ndjson":
-        return numbered(table, table, FILE, ROW).select(F.col(LINE).alias("line"), FILE, ROW)
-    table = with_standard_names(table)
+        lines = numbered(table, table, FILE, ROW)
+        return lines.select(F.col(LINE).alias("line"), plain_file().alias(FILE), ROW)
+    table = with_standard_names(table.withColumn(FILE, plain_file()))
     if "expr" not in table.columns:
         raise CallerError("the table has no column `expr`", seen=data_columns(table), remedy="Rename it.")
     known = [name for name in ("expr", "dialect", *OPTIONAL_KEYS) if name in table.columns]

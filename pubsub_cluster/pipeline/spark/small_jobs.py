@@ -9,8 +9,12 @@ from pathlib import Path
 
 SMALL_BYTES_MAX = 4 << 20
 SMALL_FILES_MAX = 1_000
-QUICK_START = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC"
-"""Only the JVM's fast compiler, and a collector without threads of its own."""
+QUICK_START = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:ReservedCodeCacheSize=240m -XX:MetaspaceSize=256m"
+"""Only the JVM's fast compiler, and a collector without threads of its own.
+
+That compiler's default code cache is too small for Spark, and loading Spark's classes into the default
+metaspace causes several full collections.
+"""
 _JAVA_VARIABLES = ("JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS", "_JAVA_OPTIONS", "SPARK_SUBMIT_OPTS")
 _JAVA_SETTING = re.compile(r"^\s*spark\.driver\.(extra|default)JavaOptions", re.MULTILINE)
 
