@@ -23,11 +23,10 @@ from pubsub_cluster.benchmarks.flights.alerts import Alert
 from pubsub_cluster.benchmarks.flights.dataset import Flights, flights_of_events
 from pubsub_cluster.benchmarks.flights.garbage import collection_paused
 from pubsub_cluster.pipeline.spark.java import find_java
+from pubsub_cluster.pipeline.spark.small_jobs import QUICK_START, has_own_java_options
 
 TIMEOUT_S = 600.0
 NEEDED = ("pyspark", "pyarrow")
-JAVA_OPTIONS = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC"
-"""The job is too short to benefit from the JVM's optimising compiler."""
 EVEN_TASKS = "spark.sql.files.openCostInBytes=0"
 """Each input is one file. Spark's allowance for opening files would make its last task the smallest."""
 
@@ -71,8 +70,9 @@ def prepare(alert_count: int, seed: int) -> Prepared:
             "flights", "--alerts", str(alert_count), "--seed", str(seed), "--output", folder, "--overwrite",
             "--json",
         ]  # fmt: skip
-        given = os.environ.get("JDK_JAVA_OPTIONS", "")
-        environment = {**os.environ, "JDK_JAVA_OPTIONS": f"{JAVA_OPTIONS} {given}".strip()}
+        environment = dict(os.environ)
+        if not has_own_java_options({}):  # the job is too short to benefit from the optimising compiler
+            environment["JDK_JAVA_OPTIONS"] = f"{QUICK_START} {environment.get('JDK_JAVA_OPTIONS', '')}"
         try:
             done = subprocess.run(
                 command, env=environment, capture_output=True, text=True, timeout=TIMEOUT_S, check=False

@@ -29,7 +29,7 @@ from pubsub_cluster.cli.demo.screen import Screen
 from pubsub_cluster.cli.output.progress import Progress
 from pubsub_cluster.cli.output.render import counted
 from pubsub_cluster.pipeline.prepare.flight_tables import data_folder
-from pubsub_cluster.system.compiling import wait_for_kernels_at_start
+from pubsub_cluster.system.compilers import Compilers, free_cores
 
 if TYPE_CHECKING:
     from pubsub_cluster.client import Client
@@ -37,6 +37,7 @@ if TYPE_CHECKING:
 
 ALERTS_PER_CALL = 20_000
 CLIENT_TIMEOUT_S = 120.0
+KERNELS_WAIT_S_MAX, KERNELS_POLL_S = 600.0, 0.25
 FIGURE_NAME = "flights.png"
 BUSIEST_SHOWN = 12
 
@@ -99,9 +100,9 @@ def run_demo(options: DemoOptions, screen: Screen) -> Outcome:
     """
     begin_s = time.perf_counter()
     check_installed()
-    published, alerts = _inputs(options, screen)
-    options.output_dir.mkdir(parents=True, exist_ok=True)
-    with contextlib.ExitStack() as stack:
+    with _compiling_ahead(), contextlib.ExitStack() as stack:
+        published, alerts = _inputs(options, screen)
+        options.output_dir.mkdir(parents=True, exist_ok=True)
         cluster = stack.enter_context(_cluster(options, published, screen))
         client = stack.enter_context(cluster.client(timeout_s=CLIENT_TIMEOUT_S))
         control = stack.enter_context(cluster.client(timeout_s=CLIENT_TIMEOUT_S))
@@ -132,10 +133,17 @@ def run_demo(options: DemoOptions, screen: Screen) -> Outcome:
 def serve_demo(options: DemoOptions, screen: Screen) -> None:
     """Load the alerts, then replay the flights with the console open until interrupted."""
     data_folder()
-    flights, alerts = _inputs(options, screen)
-    with _cluster(options, flights, screen) as cluster, cluster.client(timeout_s=CLIENT_TIMEOUT_S) as client:
+    with _compiling_ahead(), contextlib.ExitStack() as stack:
+        flights, alerts = _inputs(options, screen)
+        cluster = stack.enter_context(_cluster(options, flights, screen))
+        client = stack.enter_context(cluster.client(timeout_s=CLIENT_TIMEOUT_S))
         _load(client, client, alerts, screen)
         serve.replay(cluster, client, flights, screen)
+
+
+def _compiling_ahead() -> contextlib.closing[Compilers]:
+    """Compile missing kernels while the data is prepared and loaded, which often uses only one core."""
+    return contextlib.closing(Compilers(free_cores(busy_count=1)))
 
 
 def _inputs(options: DemoOptions, screen: Screen) -> tuple[Flights, list[Alert]]:
@@ -220,7 +228,6 @@ def _cluster(options: DemoOptions, flights: Flights, screen: Screen) -> Iterator
     from pubsub_cluster.cluster import Cluster
 
     screen.step("Cluster", f"starting {counted(options.shards, 'shard')}, each with a share of the alerts.")
-    wait_for_kernels_at_start()
     data_dir = None
     if options.keep:
         data_dir = options.output_dir / f"cluster-{os.getpid()}"
@@ -262,11 +269,31 @@ def _load(client: Client, control: Client, alerts: list[Alert], screen: Screen) 
     screen.step(
         "Layout", "the tuner indexes the alerts in the background, by their most selective attributes."
     )
+    _await_kernels(control, screen)
     while _delta_count(control) > 0:
         stream.await_generation(control, int(control.status()["generation"]) + 1)
     screen.say(f"generation {control.status()['generation']} holds all alerts")
     screen.took()
     return handles
+
+
+def _await_kernels(control: Client, screen: Screen) -> None:
+    """Keep the compilation out of the measured rate."""
+    if (compiling := control.status()["compiling"]) is None:
+        return
+    screen.say("waiting for the kernels to be compiled (first use only)")
+    deadline_s, shown = time.monotonic() + KERNELS_WAIT_S_MAX, 0
+    with Progress("Compiling", compiling["total"], "kernels") as bar:
+        while compiling := control.status()["compiling"]:
+            if time.monotonic() > deadline_s:
+                raise ClusterError(
+                    "the kernels were not compiled in time",
+                    limit=f"{KERNELS_WAIT_S_MAX:.0f} s",
+                    remedy="Run `pubsub-cluster precompile` first.",
+                )
+            bar.advance(compiling["done"] - shown)
+            shown = compiling["done"]
+            time.sleep(KERNELS_POLL_S)
 
 
 def _delta_count(control: Client) -> int:

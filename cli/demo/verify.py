@@ -10,18 +10,21 @@ import gc
 import multiprocessing
 import signal
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from concurrent.futures import ProcessPoolExecutor, as_completed
 from dataclasses import dataclass
+from functools import cache
 from typing import Any, NamedTuple
 
 import numpy as np
+from msgspec.json import decode, encode
 from numpy.typing import NDArray
 
 from pubsub_cluster.benchmarks.flights.alerts import Alert
 from pubsub_cluster.benchmarks.flights.dataset import Flights
 from pubsub_cluster.coordinator.config import default_worker_count
-from pubsub_cluster.language.reference.naive import NaiveMatcher
+from pubsub_cluster.language.events import flatten_event
+from pubsub_cluster.language.reference.naive import Test, all_of, compile_expression
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.syntax.json_form import expression_from_json
 
@@ -177,54 +180,60 @@ def _full_tasks(flights: Flights, alerts: list[Alert], reported: Reported, full:
     return tasks
 
 
-class _ProcessState(NamedTuple):
-    """State that a pool process keeps between tasks."""
+class _Oracle:
+    """Decides alerts with the naive matcher's tests.
 
-    schema: Schema
-    sample_matcher: NaiveMatcher
-    sample_count: int
+    200,000 alerts are conjunctions of a few thousand conditions, so each of those is compiled once.
+    """
+
+    def __init__(self, schema: Schema, sample: list[int], expressions: list[dict[str, Any]]) -> None:
+        self._schema = schema
+        self._test_of = cache(self._compile)
+        self.sample = self.compiled(zip(sample, expressions, strict=True))
+
+    def compiled(self, alerts: Iterable[tuple[int, dict[str, Any]]]) -> dict[int, Test]:
+        """Return each alert's test."""
+        return {
+            alert_idx: all_of([self._test_of(encode(part)) for part in expression.get("and", [expression])])
+            for alert_idx, expression in alerts
+        }
+
+    def matching(self, alerts: dict[int, Test], event: dict[str, Any]) -> set[int]:
+        """Return the alerts that hold for an event."""
+        values = flatten_event(event, self._schema)
+        return {alert_idx for alert_idx, test in alerts.items() if test(values)}
+
+    def _compile(self, condition: bytes) -> Test:
+        return compile_expression(expression_from_json(decode(condition)), self._schema)
 
 
-_shared: _ProcessState | None = None
+_oracle: _Oracle | None = None
 
 
 def _prepare(schema: Schema, sample: list[int], expressions: list[dict[str, Any]]) -> None:
-    """Make the matcher of the sampled alerts, once per process."""
-    global _shared
-    gc.disable()  # matchers are functions without cycles; scanning them doubles the time
+    """Compile the sampled alerts, once per process."""
+    global _oracle
+    gc.disable()  # tests are functions without cycles; scanning them doubles the time
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is the parent's to handle
-    _shared = _ProcessState(schema, _matcher(schema, sample, expressions), len(sample))
+    _oracle = _Oracle(schema, sample, expressions)
 
 
 def check_task(task: Task) -> tuple[int, list[tuple[int, int]]]:
     """Return the number of pairs decided and the pairs that differ."""
-    assert _shared is not None
-    matcher, alert_count = _shared.sample_matcher, _shared.sample_count
+    assert _oracle is not None
+    alerts = _oracle.sample
     if task.alert_idx is not None:
-        matcher = _matcher(_shared.schema, task.alert_idx, task.expressions)
-        alert_count = len(task.alert_idx)
+        alerts = _oracle.compiled(zip(task.alert_idx, task.expressions, strict=True))
     differing: list[tuple[int, int]] = []
     decided = 0
     for flight_idx, event, actual, extra in zip(
         task.flight_idx, task.events, task.reported, task.extra, strict=True
     ):
-        expected = {int(found) for found in matcher.match(event)}
-        decided += alert_count + len(extra)
-        differing += [(flight_idx, a) for a in expected ^ set(actual)]
+        decided += len(alerts) + len(extra)
+        differing += [(flight_idx, a) for a in _oracle.matching(alerts, event) ^ set(actual)]
         # A repeat in the list is a difference too: an alert is reported once per event.
         times = Counter([*actual, *(a for a, _ in extra)])
         differing += [(flight_idx, a) for a, count in times.items() if count > 1]
-        differing += [(flight_idx, a) for a, expression in extra if a < 0 or not _holds(a, expression, event)]
+        confirmed = _oracle.matching(_oracle.compiled((a, expr) for a, expr in extra if a >= 0), event)
+        differing += [(flight_idx, a) for a, _ in extra if a not in confirmed]
     return decided, differing
-
-
-def _holds(alert_idx: int, expression: dict[str, Any], event: dict[str, Any]) -> bool:
-    assert _shared is not None
-    return bool(_matcher(_shared.schema, [alert_idx], [expression]).match(event))
-
-
-def _matcher(schema: Schema, alert_idx: list[int], expressions: list[dict[str, Any]]) -> NaiveMatcher:
-    matcher = NaiveMatcher(schema)
-    for idx, expression in zip(alert_idx, expressions, strict=True):
-        matcher.subscribe(str(idx), expression_from_json(expression))
-    return matcher

@@ -75,7 +75,7 @@ def compile_expression(
             return _quantified_test(expression, schema, scope)
         return lambda values: computed_holds(expression, tree_of(values), scope)
     if isinstance(expression, And):
-        return _all_of([compile_expression(child, schema, scope) for child in expression.children])
+        return all_of([compile_expression(child, schema, scope) for child in expression.children])
     if isinstance(expression, Or):
         return _any_of([compile_expression(child, schema, scope) for child in expression.children])
     child_test = compile_expression(expression.child, schema, scope)
@@ -88,7 +88,9 @@ def _quantified_test(node: Quantified, schema: Schema, scope: str | None) -> Tes
     return lambda values: quantifier(map(test, element_values(values, node.path, scope)))
 
 
-def _all_of(tests: list[Test]) -> Test:
+def all_of(tests: list[Test]) -> Test:
+    """Return the conjunction of some tests."""
+
     def test(values: Values) -> bool:
         for each in tests:  # noqa: SIM110 (a generator costs more than the whole test)
             if not each(values):
