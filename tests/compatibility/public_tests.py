@@ -22,8 +22,10 @@ HARNESS = {
 """Internal, but only the way in which tests run the commands and start Spark."""
 _SIMULATED = ("backend", "children", "clock", "cluster", "disk", "limits", "maintenance", "network")
 OF_TODAY = ("tests/conftest.py", "tests/pipeline/folders.py", "tests/support/layout_folders.py")
+OF_TODAY += tuple(f"tests/support/{name}.py" for name in ("costs", "forking", "processes", "scale"))
+OF_TODAY += ("tests/pipeline/worker_startup/sitecustomize.py",)
 OF_TODAY += tuple(f"tests/simulation/{name}.py" for name in _SIMULATED)
-"""They need today's internals: to find leftovers, write a layout folder without Spark, and simulate."""
+"""They need today's internals: to fork, find leftovers, write a layout folder without Spark, and simulate."""
 _INTERNAL_OBJECT = re.compile(
     rf"{PACKAGE}(\.\w+){{2,}}|.*\b(from|import) {PACKAGE}\.(?!pipeline import).*", re.S
 )

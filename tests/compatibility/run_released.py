@@ -77,7 +77,7 @@ def extract(commit: str, folder: Path) -> None:
     """Write the public tests of a commit into `folder`."""
     check_out(commit, TAKEN, folder)
     for name in OF_TODAY:
-        (folder / name).parent.mkdir(exist_ok=True)
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(ROOT / name, folder / name)
     api = HERE / "releases" / f"{release(commit)['record']}.api.txt"
     pruner = Pruner(folder, public_names(api.read_text().splitlines()))
@@ -96,7 +96,7 @@ def main(commit: str, *options: str) -> int:
         paths = [str(HERE), *filter(None, [os.environ.get("PYTHONPATH")])]
         environment = {
             "PUBSUB_CLUSTER_SHARED": str(ROOT.parent / "shared"),
-            "HYPOTHESIS_PROFILE": "same",
+            "PUBSUB_CLUSTER_TESTS_SCALE": "1",
             **os.environ,
             "PYTHONPATH": os.pathsep.join(paths),
             COMMIT_VARIABLE: commit,

@@ -47,6 +47,7 @@ from pubsub_cluster.cli.output.render import counted
 from pubsub_cluster.client import session
 from pubsub_cluster.shm.segments.owner import list_segments
 from pubsub_cluster.system.fault_points import VARIABLE
+from tests.support.forking import SERVER_NAME
 from tests.support.proxy import Proxy, free_port
 
 SNAPSHOT_AFTER = 50  # changes when idle, ten times as many under load: every few seconds
@@ -294,7 +295,8 @@ def _left_behind(cluster: Cluster, points_dir: Path) -> list[str]:
         for entry in Path("/proc").iterdir():
             try:
                 if entry.name.isdigit() and mark in (entry / "environ").read_bytes().split(b"\0"):
-                    left.append(f"process {entry.name}")
+                    is_server = SERVER_NAME.encode() in (entry / "cmdline").read_bytes()
+                    left += [] if is_server else [f"process {entry.name}"]
             except OSError:
                 continue
         if "cluster_id" in cluster.started:

@@ -11,12 +11,14 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from pubsub_cluster.pipeline.spark.small_jobs import QUICK_START
+
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
 CONNECT_TOKEN = uuid.uuid4().hex
 WORKER_STARTUP = Path(__file__).with_name("worker_startup")
-JAVA_OPTIONS = "-Xss8m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC"
+JAVA_OPTIONS = f"-Xss8m -Xms1g {QUICK_START}"
 """No job of a test runs for long enough to pay for the compiler that takes long."""
 
 
@@ -42,6 +44,9 @@ def spark(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SparkSession]:
             spark__sql__warehouse__dir=str(scratch / "warehouse"),
             spark__local__dir=str(scratch / "local"),
             spark__driver__memory="1g",
+            spark__sql__codegen__cache__maxEntries="2000",  # the tests repeat each other's queries
+            spark__sql__artifact__isolation__enabled="false",  # or each stream would compile them again
+            spark__sql__ui__explainMode="simple",
             spark__driver__extraJavaOptions=JAVA_OPTIONS,
             **(connect if find_spec("grpc") else {}),
         )
