@@ -1,8 +1,7 @@
 # Every target does its own set-up: Python 3.11 or later, with its venv module, is all that must be there.
 #
 #   make demo    install and run the flights demonstration       make test     the quick tests
-#   make test-fast            the tests of FAST_TESTS that start no process and compile nothing: a minute or two
-#   make test-all             make test and make test-long in one run: Spark, restarts, faults, benchmarks, the papers' matchers
+#   make test-all             make test and make test-long in one run; SCALE=1 gives generated tests all their cases
 #   make test-unit test-cluster test-spark test-papers           make test-all in four parts
 #   make test-portable        tests of the library and the clients that need no Linux
 #   make lint types docs-check site typescript kernels wheel-check    what .ci/run adds to make test-all
@@ -38,7 +37,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DELETE_ON_ERROR:
 .NOTPARALLEL:
-.PHONY: peers demo test test-fast test-long test-all test-integration test-latest constraints matchers slow faults durable-faults queue-faults soak lint format types docs docs-check kernels kernels-interpreted kernels-checked matcher-kernels wheel-check clean help
+.PHONY: peers demo test test-long test-all test-integration test-latest constraints matchers slow faults durable-faults queue-faults soak lint format types docs docs-check kernels kernels-interpreted kernels-checked matcher-kernels wheel-check clean help
 
 VENV := .venv
 BIN := $(VENV)/bin
@@ -49,13 +48,11 @@ LATEST_VENV := .venv-latest
 UPGRADE ?= --upgrade
 DEMO_FLAGS ?=
 PYTEST_FLAGS ?=
-LONG :=
+PYTEST = $(BIN)/python -m pytest --costs=build/$@-costs.csv
 MARKDOWN = README.md CONTRIBUTING.md CHANGELOG.md docs tests/vectors/FORMAT.md
-FAST_TESTS = $(addprefix tests/,api base client/transport coordinator language protocol readers registry shm vectors/test_naive.py)
 KERNEL_TESTS = tests/workers/kernels tests/workers/matching/test_tables.py tests/tuner/test_builder.py tests/workers/delta/test_keyed.py tests/algorithms/test_riabov_trees.py
 MATCHER_TESTS = tests/algorithms
 EXPERIMENT_TESTS = tests/benchmarks/reproductions
-CHECKED_CACHE := $(VENV)/kernels-boundscheck
 TYPESCRIPT := clients/typescript
 NODE_MODULES := $(TYPESCRIPT)/node_modules/.package-lock.json
 NPM := npm --prefix $(TYPESCRIPT)
@@ -69,26 +66,25 @@ unexport PYTHONDONTWRITEBYTECODE
 export PYTHONPYCACHEPREFIX ?= $(abspath $(VENV))/bytecode
 endif
 
+ifdef SCALE
+export PUBSUB_CLUSTER_TESTS_SCALE := $(SCALE)
+endif
+
 help:
 	@sed -n 's/^#   //p' Makefile
 
 demo: $(VENV)/.installed-demo $(if $(filter --no-spark,$(DEMO_FLAGS)),,$(VENV)/.installed-spark)
 	$(BIN)/pubsub-cluster demo flights $(DEMO_FLAGS)
 
-# Three on two processors: many tests wait for processes. LONG=1 adds the long tests.
 test: $(VENV)/.installed-dev
-	$(BIN)/python -m pytest -n 3 -m "$(if $(LONG),,not long and )not slow and not integration" $(PYTEST_FLAGS)
+	$(PYTEST) -n 2 -m "not long and not slow and not integration" $(PYTEST_FLAGS)
 
-# Kernels run as plain Python, so no cache is needed. The plugin fails a test that starts a process.
-test-fast: $(VENV)/.installed-dev
-	NUMBA_DISABLE_JIT=1 $(BIN)/python -m pytest -q -p tests.support.no_processes -W "ignore:overflow encountered in scalar" \
-		-m "not (cluster or heavy or hypothesis or long or slow)" $(FAST_TESTS) $(PYTEST_FLAGS)
-
+# Three on two processors: many long tests wait for processes.
 test-long: $(VENV)/.installed-dev
-	$(BIN)/python -m pytest -n 3 -m "long and not slow and not integration" $(PYTEST_FLAGS)
+	$(PYTEST) -n 3 -m "long and not slow and not integration" $(PYTEST_FLAGS)
 
-test-all:
-	$(MAKE) test LONG=1
+test-all: $(VENV)/.installed-dev
+	$(PYTEST) -n 3 -m "not slow and not integration" $(PYTEST_FLAGS)
 
 # Each test of test-all is in exactly one of these parts.
 .PHONY: test-unit test-cluster test-spark test-papers test-portable
@@ -97,10 +93,10 @@ MARKS_unit = not cluster and not spark
 MARKS_cluster = cluster and not spark
 MARKS_spark = spark
 test-unit test-cluster test-spark: test-%: $(VENV)/.installed-dev
-	$(BIN)/python -m pytest -n 3 -m "$(MARKS_$*) and not slow and not integration" $(addprefix --ignore=,$(PAPER_TESTS)) $(PYTEST_FLAGS)
+	$(PYTEST) -n 3 -m "$(MARKS_$*) and not slow and not integration" $(addprefix --ignore=,$(PAPER_TESTS)) $(PYTEST_FLAGS)
 
 test-papers: $(VENV)/.installed-dev
-	$(BIN)/python -m pytest -n 3 -m "not slow and not integration" $(PAPER_TESTS) $(PYTEST_FLAGS)
+	$(PYTEST) -n 3 -m "not slow and not integration" $(PAPER_TESTS) $(PYTEST_FLAGS)
 
 # The clients talk to a fake cluster.
 PORTABLE_TESTS = $(addprefix tests/,embedded/test_api.py embedded/test_saving.py client/test_client.py client/test_aio.py)
@@ -187,8 +183,8 @@ simulate: $(VENV)/.installed-dev
 
 fuzz: simulate
 	OPENBLAS_NUM_THREADS=1 $(BIN)/python -m tests.support.input_fuzz $(addprefix --inputs=,$(INPUTS)) $(addprefix --seed=,$(SEED))
-	NUMBA_BOUNDSCHECK=1 PUBSUB_CLUSTER_CACHE=$(abspath $(CHECKED_CACHE)) $(BIN)/python -m tests.support.scan_fuzz --minutes $(MINUTES) $(addprefix --seed=,$(SEED))
-	HYPOTHESIS_PROFILE=default $(BIN)/python -m pytest -n 3 -m "hypothesis and not slow and not integration" $(addprefix --hypothesis-seed=,$(SEED))
+	NUMBA_BOUNDSCHECK=1 $(BIN)/python -m tests.support.scan_fuzz --minutes $(MINUTES) $(addprefix --seed=,$(SEED))
+	HYPOTHESIS_PROFILE=random PUBSUB_CLUSTER_TESTS_SCALE=$(or $(SCALE),1) $(BIN)/python -m pytest -n 3 -m "hypothesis and not slow and not integration" $(addprefix --hypothesis-seed=,$(SEED))
 
 .PHONY: http-faults
 http-faults: $(VENV)/.installed-dev
@@ -309,18 +305,17 @@ site: $(VENV)/.installed-docs
 kernels: kernels-interpreted kernels-checked
 
 # Coverage is taken of the same examples every time: what chance finds is no measure.
-# A quarter of the random cases is enough for it; LONG=1 runs all.
 kernels-interpreted: $(VENV)/.installed-dev
 	HYPOTHESIS_PROFILE=same NUMBA_DISABLE_JIT=1 $(BIN)/coverage run --branch --source=workers/kernels --omit='*/kernels/_*.py' \
-		-m pytest -q $(if $(LONG),,-p tests.support.fewer_cases) $(KERNEL_TESTS)
+		-m pytest -q $(KERNEL_TESTS)
 	$(BIN)/coverage report --show-missing --fail-under=$(KERNEL_COVERAGE)
 
 kernels-checked: $(VENV)/.installed-dev
-	NUMBA_BOUNDSCHECK=1 PUBSUB_CLUSTER_CACHE=$(abspath $(CHECKED_CACHE)) $(BIN)/python -m pytest -q $(KERNEL_TESTS)
+	NUMBA_BOUNDSCHECK=1 $(BIN)/python -m pytest -q $(KERNEL_TESTS)
 
 matcher-kernels: $(VENV)/.installed-dev
 	NUMBA_DISABLE_JIT=1 $(BIN)/python -m pytest -q $(MATCHER_TESTS)
-	NUMBA_BOUNDSCHECK=1 PUBSUB_CLUSTER_CACHE=$(abspath $(CHECKED_CACHE)) $(BIN)/python -m pytest -q $(MATCHER_TESTS)
+	NUMBA_BOUNDSCHECK=1 $(BIN)/python -m pytest -q $(MATCHER_TESTS)
 
 KERNEL_COVERAGE := 90
 

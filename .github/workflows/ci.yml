@@ -5,12 +5,14 @@ on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: "17 3 * * *"
 
 permissions:
   contents: read
 
 concurrency:
-  group: ${{ github.workflow }}-${{ github.ref }}
+  group: ${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
@@ -59,3 +61,5 @@ jobs:
       - run: .ci/run ${{ matrix.step }}
         env:
           PYTHON: python${{ matrix.python }}
+          # The nightly run gives generated tests their full numbers of cases.
+          PUBSUB_CLUSTER_TESTS_SCALE: ${{ github.event_name == 'schedule' && '1' || '' }}

@@ -37,6 +37,7 @@ def offers_of(events):
     return keys, Offers(event, (rule << 32).view(np.uint64), np.ones(len(rule), np.uint32), 0 * rule)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "settings",
     [{}, {"cooldown_s": 5}, {"cooldown_s": 5, "repeat": True}, {"cooldown_s": 5, "hold_s": 0}, {"hold_s": 5}],

@@ -27,6 +27,7 @@ from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.language.syntax.json_form import expression_from_json
 from tests.support.core_cases import INTEGERS, NUMBERS, catalogues, check_core, rows
 from tests.support.matching_cases import raw_batch
+from tests.support.scale import scaled
 from tests.support.strategies import cases
 
 LT, LE, EQ, NE, GE, GT = Comparison
@@ -87,7 +88,7 @@ def test_supported_expressions_match_like_the_naive_matcher(case: Any, data: st.
 TRIPLES = st.lists(st.tuples(st.just(0), st.sampled_from(Comparison), INTEGERS), max_size=6)
 
 
-@settings(max_examples=300)
+@settings(max_examples=scaled(300))
 @given(triples=TRIPLES, values=st.lists(NUMBERS, min_size=1, max_size=8))
 def test_shortest_form_is_equivalent_and_has_one_bound_per_side(
     triples: list[Any], values: list[float]

@@ -31,6 +31,7 @@ from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.language.expression import And, Atom, Operator
 from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries, NumberEntries, RawBatch
 from tests.algorithms.references import htree as reference
+from tests.support.scale import scaled
 
 ATTRIBUTES = 5
 HUGE = float(np.finfo(np.float64).max)
@@ -86,7 +87,7 @@ def make_core(kind: str, plan: TreePlan) -> RangeCore:
 
 
 @pytest.mark.parametrize("kind", ["planned", "h-tree", "tama", "tama, domain", "simple"])
-@settings(max_examples=60)
+@settings(max_examples=scaled(60))
 @given(rows=st.lists(ROW, max_size=14), events=EVENTS, plan=plans(), data=st.data())
 def test_cores_agree_with_a_linear_scan(
     kind: str, rows: list[Any], events: list[Any], plan: TreePlan, data: st.DataObject
@@ -220,7 +221,7 @@ def test_figure_2_example_gives_the_papers_buckets() -> None:
     assert reference.buckets([{0, 3}, {2, 3}], 4) == {2, 3, 14, 15}
 
 
-@settings(max_examples=50)
+@settings(max_examples=scaled(50))
 @given(data=st.data(), count=st.integers(1, 5))
 def test_pooled_lists_behave_like_python_lists(data: st.DataObject, count: int) -> None:
     """Push and remove in any order, so that pool pieces are reused."""

@@ -24,12 +24,13 @@ from pubsub_cluster.benchmarks.workloads.lesub import LeSubscribe
 from tests.algorithms.references import lesub as reference
 from tests.algorithms.references import sequences as sequence_reference
 from tests.support.core_cases import catalogues, check_core, conjunctions_of, rows
+from tests.support.scale import scaled
 
 CORES = [FairPredicate, EqualityPreferred, Quarantining]
 
 
 @pytest.mark.parametrize("make", CORES)
-@settings(max_examples=60)
+@settings(max_examples=scaled(60))
 @given(catalogue=catalogues(), values=rows(), data=st.data())
 def test_cores_agree_with_brute_force(make: Any, catalogue: Any, values: Any, data: st.DataObject) -> None:
     check_core(make, catalogue, values, data)

@@ -35,6 +35,7 @@ from pubsub_cluster.language.expression import And, Atom, Operator
 from tests.algorithms.references import lesub_trees as tree_reference
 from tests.support.core_cases import INTEGERS, NUMBERS, catalogues, check_core, conjunctions_of, rows
 from tests.support.matching_cases import raw_batch
+from tests.support.scale import scaled
 
 LT, LE, EQ, NE, GE, GT = Comparison
 CORES = [Gough, Aguilera, Hanson, lambda: Hanson("least selective"), Neon]
@@ -49,7 +50,7 @@ def columns(catalogue: Any, first: int = 0) -> Conjunctions:
 
 
 @pytest.mark.parametrize("make", CORES)
-@settings(max_examples=150)
+@settings(max_examples=scaled(150))
 @given(catalogue=CATALOGUES, values=rows(), data=st.data())
 def test_trees_agree_with_brute_force(make: Any, catalogue: Any, values: Any, data: st.DataObject) -> None:
     with pytest.MonkeyPatch.context() as patch:
@@ -58,7 +59,7 @@ def test_trees_agree_with_brute_force(make: Any, catalogue: Any, values: Any, da
         check_core(make, catalogue, values, data)
 
 
-@settings(max_examples=60)
+@settings(max_examples=scaled(60))
 @given(catalogue=CATALOGUES, values=rows(), data=st.data())
 def test_kernels_agree_with_their_references(catalogue: Any, values: Any, data: st.DataObject) -> None:
     places = [
@@ -81,7 +82,7 @@ def test_kernels_agree_with_their_references(catalogue: Any, values: Any, data: 
         assert work[:, compared].tolist() == core.work[:, compared].tolist()
 
 
-@settings(max_examples=60)
+@settings(max_examples=scaled(60))
 @given(catalogue=CATALOGUES, values=rows())
 def test_gough_tree_visits_one_path_and_has_the_expected_node_count(catalogue: Any, values: Any) -> None:
     """LESUB-07: a node is visited per level; and no more nodes than the ranges between constants need."""
@@ -122,7 +123,7 @@ def test_gough_tree_refuses_growth_beyond_its_limit() -> None:
         Gough(held_max=5).build(columns([[((0, EQ, 1.0),)]] * 6))
 
 
-@settings(max_examples=60)
+@settings(max_examples=scaled(60))
 @given(catalogue=CATALOGUES, data=st.data())
 def test_aguilera_tree_has_the_expected_node_count_in_any_order(catalogue: Any, data: st.DataObject) -> None:
     """LESUB-09: one node per distinct path to a test and one leaf per distinct path, in any order."""
@@ -184,7 +185,7 @@ def check_forest(core: Hanson, intervals: dict[int, tuple[float, float]]) -> Non
     assert free + sizes[3] == sizes[1]
 
 
-@settings(max_examples=150)
+@settings(max_examples=scaled(150))
 @given(catalogue=catalogues(attributes=1, constants=FINITE), data=st.data())
 def test_hansons_trees_stay_balanced(catalogue: Any, data: st.DataObject) -> None:
     """LESUB-14: after any insertions and deletions, marks are where a new tree would have them."""
@@ -266,7 +267,7 @@ def test_only_operations_of_the_events_type_are_read() -> None:
     assert core.work[:, 0].tolist() == [2, 2, 2, 2, 0]
 
 
-@settings(max_examples=60)
+@settings(max_examples=scaled(60))
 @given(
     triples=st.lists(
         st.tuples(st.integers(0, 2), st.sampled_from(Comparison), st.integers(0, 2)), min_size=1, max_size=8
@@ -297,7 +298,7 @@ ATOMS = st.builds(
 )
 
 
-@settings(max_examples=150)
+@settings(max_examples=scaled(150))
 @given(
     expressions=st.lists(st.lists(ATOMS, min_size=1, max_size=3).map(tuple).map(And), max_size=8),
     events=st.lists(

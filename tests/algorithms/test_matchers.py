@@ -34,6 +34,7 @@ from pubsub_cluster.language.syntax.json_form import expression_from_json
 from pubsub_cluster.language.syntax.wellformed import check_tree
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from tests.support.matching_cases import raw_batch
+from tests.support.scale import scaled
 from tests.support.strategies import cases
 from tests.support.vectors import load_vectors, run_vector
 
@@ -186,13 +187,15 @@ def run_all(names: list[str], trial: Trial) -> None:
         trial.run(name)
 
 
+@pytest.mark.quick
 @given(case=cases(), data=st.data())
 def test_matchers_agree_with_the_naive_matcher(case: Any, data: st.DataObject) -> None:
     """Supported expressions match correctly after the build and after changes; the others are refused."""
     run_all(OTHERS, Trial(case.expressions, case.events, data, case.schema))
 
 
-@settings(max_examples=20)
+@pytest.mark.quick
+@settings(max_examples=scaled(20))
 @given(case=cases(), data=st.data())
 def test_sql_matchers_agree_with_the_naive_matcher(case: Any, data: st.DataObject) -> None:
     run_all(DATABASES, Trial(case.expressions, case.events, data, case.schema))
@@ -272,7 +275,8 @@ def test_warm_up_compiles_everything(
     assert signature_counts() == before
 
 
-@settings(max_examples=150)
+@pytest.mark.quick
+@settings(max_examples=scaled(150))
 @given(expressions=st.lists(box_expressions(), max_size=14), events=BOX_EVENTS, data=st.data())
 def test_box_matchers_agree_with_the_naive_matcher(
     expressions: list[Expression], events: list[Any], data: st.DataObject

@@ -15,6 +15,7 @@ from pubsub_cluster.algorithms.conjunctions import ABSENT, Comparison, truth
 from pubsub_cluster.algorithms.predicate_index import PredicateIndex
 from tests.algorithms.references import predicates as predicate_reference
 from tests.support.core_cases import INTEGERS, NUMBERS, conjunctions_of
+from tests.support.scale import scaled
 
 PREDICATES = st.tuples(st.integers(0, 3), st.sampled_from(Comparison), st.one_of(INTEGERS, NUMBERS))
 ROWS = st.lists(st.one_of(NUMBERS, st.just(ABSENT)), min_size=1, max_size=6).map(np.array)
@@ -29,7 +30,7 @@ def holding(predicates: dict[int, Any], row: Any) -> list[int]:
     )
 
 
-@settings(max_examples=200)
+@settings(max_examples=scaled(200))
 @given(
     built=st.lists(PREDICATES, max_size=10),
     steps=st.lists(st.tuples(st.booleans(), PREDICATES, st.integers(0, 99)), max_size=25),

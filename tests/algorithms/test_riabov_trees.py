@@ -16,6 +16,7 @@ from pubsub_cluster.algorithms.riabov import s_tree_packing as packing
 from pubsub_cluster.algorithms.riabov.packed_tree import Forest, Searcher, bounded, one_leaf
 from pubsub_cluster.base.errors import CallerError
 from tests.algorithms.references import riabov as reference
+from tests.support.scale import scaled
 
 PACKERS = {"s-tree": s_tree.pack, "hilbert": hilbert_r_tree.pack}
 
@@ -50,7 +51,7 @@ def searched(tree: packed_tree.Tree, points: Any) -> list[list[int]]:
 
 
 @pytest.mark.parametrize("name", sorted(PACKERS))
-@settings(max_examples=40)
+@settings(max_examples=scaled(40))
 @given(
     seed=st.integers(0, 1 << 20),
     count=st.integers(1, 300),
@@ -76,7 +77,7 @@ def finite(tree: packed_tree.Tree) -> list[Any]:
     return [np.clip(array, -100, 100) if array.dtype == np.float64 else array for array in tree[:7]]
 
 
-@settings(max_examples=30)
+@settings(max_examples=scaled(30))
 @given(seed=st.integers(0, 1 << 20), room=st.integers(0, 40), begin=st.integers(0, 5))
 def test_search_kernel_agrees_with_its_reference(seed: int, room: int, begin: int) -> None:
     """The same boxes, visits and offsets; both stop when the output is full."""
@@ -94,7 +95,7 @@ def test_search_kernel_agrees_with_its_reference(seed: int, room: int, begin: in
     assert answers[0] == answers[1]
 
 
-@settings(max_examples=60)
+@settings(max_examples=scaled(60))
 @given(
     seed=st.integers(0, 1 << 20),
     count=st.integers(3, 80),
@@ -229,7 +230,7 @@ def test_nodes_of_the_packed_r_tree_are_full() -> None:
     assert len(hilbert_r_tree.pack(lo[:, :1], hi[:, :1]).first_child) == 1
 
 
-@settings(max_examples=30, deadline=None)
+@settings(max_examples=scaled(30), deadline=None)
 @given(data=st.data(), name=st.sampled_from(sorted(PACKERS)))
 def test_forest_follows_insertions_and_deletions(data: st.DataObject, name: str) -> None:
     """Any mix of changes, through several repackings and with dimensions added later."""

@@ -29,6 +29,7 @@ from pubsub_cluster.tuner.planner.clustering import Clustering
 from pubsub_cluster.tuner.planner.dynamic import DynamicClustering
 from tests.algorithms.references import rr4089 as reference
 from tests.support.core_cases import catalogues, check_core, conjunctions_of, rows
+from tests.support.scale import scaled
 
 CHEAP = Costs(retrieving=0.0, hashing=0.01, per_attribute=0.001)
 EAGER = Thresholds(margin_max=0.05, benefit_min=1.0, power_min=1.0)
@@ -42,7 +43,7 @@ CORES = {
 
 
 @pytest.mark.parametrize("name", CORES)
-@settings(max_examples=100)
+@settings(max_examples=scaled(100))
 @given(catalogue=catalogues(), values=rows(), data=st.data())
 def test_cores_agree_with_brute_force(name: str, catalogue: Any, values: Any, data: st.DataObject) -> None:
     check_core(CORES[name], catalogue, values, data)
@@ -69,7 +70,7 @@ def clusterings(draw: st.DrawFn) -> Clusters:
     return clusters
 
 
-@settings(max_examples=200)
+@settings(max_examples=scaled(200))
 @given(clusters=clusterings(), event=rows(5, st.integers(0, 2).map(float)), data=st.data())
 def test_each_subscription_is_in_its_cheapest_cluster_once(
     clusters: Clusters, event: Any, data: st.DataObject
@@ -114,7 +115,7 @@ def equalities_and_others(clusters: Clusters, number: int) -> tuple[list[int], l
     return equal, [one for one in parts if one not in equal]
 
 
-@settings(max_examples=200)
+@settings(max_examples=scaled(200))
 @given(clusters=clusterings())
 def test_schema_sums_agree_with_the_reference(clusters: Clusters) -> None:
     """The sums return to zero after removal, and count as movers the subscriptions that gain."""
@@ -170,7 +171,7 @@ def test_all_check_kernels_find_the_same_rows(
         holds &= flags[lines[column]] != 0
 
 
-@settings(max_examples=50)
+@settings(max_examples=scaled(50))
 @given(catalogue=catalogues(), values=rows(), hits=st.booleans())
 def test_counting_adds_a_hit_per_satisfied_predicate(catalogue: Any, values: Any, hits: bool) -> None:
     """Also when capacity runs out."""
@@ -254,7 +255,7 @@ def test_table_removals_are_spread_over_rounds_and_lose_no_match(monkeypatch: py
     assert not core.maintenance.is_budget_spent
 
 
-@settings(max_examples=15)
+@settings(max_examples=scaled(15))
 @given(seed=st.integers(0, 999))
 def test_candidate_table_powers_agree_with_the_reference(seed: int) -> None:
     """After any changes, the sums by schema cover exactly the members of candidate clusters."""

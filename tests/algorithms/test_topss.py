@@ -39,6 +39,7 @@ from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.language.expression import And, Atom, Operator
 from tests.algorithms.references import topss as reference
 from tests.support.core_cases import INTEGERS, NUMBERS, catalogues, check_core, conjunctions_of, rows
+from tests.support.scale import scaled
 
 LT, LE, EQ, NE, GE, GT = Comparison
 PREDICATES: list[type[Predicates]] = [PredicateTable, OrderedLists]
@@ -66,7 +67,7 @@ TWINS = {
 
 
 @pytest.mark.parametrize(("make_predicates", "make_association"), COUNTING)
-@settings(max_examples=50)
+@settings(max_examples=scaled(50))
 @given(catalogue=catalogues(), values=rows(), data=st.data())
 def test_counting_agrees_with_brute_force(
     make_predicates: Any, make_association: Any, catalogue: Any, values: Any, data: Any
@@ -75,7 +76,7 @@ def test_counting_agrees_with_brute_force(
     check_core(lambda: Counting(make_predicates(), make_association()), catalogue, values, data)
 
 
-@settings(max_examples=50)
+@settings(max_examples=scaled(50))
 @given(catalogue=catalogues(constants=NUMBERS), values=rows(), data=st.data())
 def test_ordered_lists_accept_any_number(catalogue: Any, values: Any, data: Any) -> None:
     check_core(lambda: Counting(OrderedLists(), BitMatrix()), catalogue, values, data)
@@ -83,7 +84,7 @@ def test_ordered_lists_accept_any_number(catalogue: Any, values: Any, data: Any)
 
 @pytest.mark.parametrize("make_database", DATABASES)
 @pytest.mark.parametrize("query", [Sequential, Grouping])
-@settings(max_examples=15)
+@settings(max_examples=scaled(15))
 @given(catalogue=catalogues(constants=NUMBERS), values=rows(), data=st.data())
 def test_sql_queries_agree_with_brute_force(
     query: Callable[[Any], Sql], make_database: Any, catalogue: Any, values: Any, data: Any
@@ -132,7 +133,7 @@ CONJUNCTION = st.lists(
 
 
 @pytest.mark.parametrize(("make_predicates", "make_association"), COUNTING)
-@settings(max_examples=20)
+@settings(max_examples=scaled(20))
 @given(
     built=st.lists(CONJUNCTION, max_size=6),
     steps=st.lists(st.tuples(st.booleans(), CONJUNCTION, st.integers(0, 99)), max_size=12),

@@ -41,6 +41,7 @@ def by_update(engine, details):
         engine.update(rule["id"], rule["expr"], **details(rule["id"]))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fill", [in_bulk, one_by_one, by_update])
 def test_metadata_takes_little_more_memory_than_its_text(fill):
     def filled(details):

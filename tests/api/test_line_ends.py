@@ -17,7 +17,6 @@ def test_a_client_sends_lines_that_fit_without_their_ends():
         publication_of(DOCUMENT, Answer.NONE, False, {}, SIZE_BYTES - 1, COUNT)
 
 
-@pytest.mark.heavy
 def test_an_engine_matches_lines_that_fit_without_their_ends():
     engine = Engine(limits=Limits(batch_size_bytes_max=SIZE_BYTES))
     engine.subscribe("a = 1")

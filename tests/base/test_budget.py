@@ -18,6 +18,7 @@ from pubsub_cluster.language.subscription import ExpressionReader, compile_withi
 from pubsub_cluster.language.syntax.json_form import expression_to_json
 from pubsub_cluster.language.syntax.text_form import format_text, parse_text
 from tests.support.input_fuzz import TARGETS, fuzz
+from tests.support.scale import scaled
 from tests.support.shared_data import needs_rules, sigma_rule_set
 
 LIMITS = Limits(nodes_per_subscription_max=100, string_size_bytes_max=1_000)
@@ -51,18 +52,17 @@ def test_a_long_string_is_parsed_in_little_memory() -> None:
         tracemalloc.stop()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", TARGETS)
-@pytest.mark.heavy
 def test_damaged_input_raises_only_typed_errors(name: str) -> None:
-    outcomes = fuzz(TARGETS[name], 1_000, seed=1)
+    outcomes = fuzz(TARGETS[name], count := scaled(1_000), seed=1)
     assert outcomes["accepted"] > 0
-    assert (outcomes["accepted"] == 1_000) == (name == "search")  # in which any text is valid
+    assert (outcomes["accepted"] == count) == (name == "search")  # in which any text is valid
 
 
 @needs_rules
 @pytest.mark.long
 @pytest.mark.xdist_group("sigma")
-@pytest.mark.heavy
 @pytest.mark.parametrize("stride", [10, pytest.param(1, marks=pytest.mark.slow)])
 def test_sigma_rules_need_a_fraction_of_the_budget(stride: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Takes the longest rules, all with a regular expression, and one in `stride` of the others."""

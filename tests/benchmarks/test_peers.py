@@ -172,7 +172,6 @@ def test_oracle_and_engine_agree_on_campaigns_and_log_alerts(name: str) -> None:
     assert any(found)
 
 
-@pytest.mark.heavy
 def test_regex_libraries_are_measured_on_the_patterns_they_accept(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -210,7 +209,6 @@ def test_a_run_that_no_selected_system_can_do_is_reported(monkeypatch: pytest.Mo
         command.main(["WORDS:5", "--system", QUAMINA])
 
 
-@pytest.mark.heavy
 def test_rules_that_a_peer_had_no_time_to_add_are_not_expected_of_it() -> None:
     script = "import sys\nfor line in sys.stdin: open('answers', 'w').write('r7\\n'); print(1, flush=True)"
     peer = Contender(System("peer", (sys.executable, "-c", script)))
@@ -219,7 +217,6 @@ def test_rules_that_a_peer_had_no_time_to_add_are_not_expected_of_it() -> None:
     assert (answers, peer.unsupported) == ({0: [7]}, {8, 9})
 
 
-@pytest.mark.heavy
 def test_churn_and_loading_are_measured(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(churn, "EVENTS", 20)
     found = {one.figure: one for one in churn.measure(50).figures()}
@@ -294,7 +291,6 @@ def test_lost_deliveries_are_counted_and_repeated_ones_refused(monkeypatch: pyte
         Repeater(0).turn()
 
 
-@pytest.mark.heavy
 def test_a_missing_or_failing_nats_server_is_explained(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

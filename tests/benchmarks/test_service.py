@@ -51,7 +51,6 @@ def test_a_missing_repeated_or_extra_user_is_caught(wrong: list[str]) -> None:
         oracle.check(event, wrong, ignored={"editing"})
 
 
-@pytest.mark.heavy
 def test_the_meter_counts_a_child_that_has_ended_once(tmp_path: Path) -> None:
     child = "import time\nfor s in 0.1, 0.3:\n while time.process_time() < s: pass\n print(); input()"
     parent = "import subprocess, sys; subprocess.run(sys.argv[1:]); print(); input()"
@@ -66,7 +65,6 @@ def test_the_meter_counts_a_child_that_has_ended_once(tmp_path: Path) -> None:
     assert seconds == pytest.approx([0.1, 0, 0, 0.2], abs=0.07)
 
 
-@pytest.mark.heavy
 def test_another_checkout_is_run_and_never_recorded(tmp_path: Path, monkeypatch, capsys) -> None:
     monkeypatch.setattr("pubsub_cluster.benchmarks.quiet.await_quiet", lambda: None)
     for name, status in (("pubsub_cluster", 42), ("benchmarks", 43)):

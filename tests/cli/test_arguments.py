@@ -34,6 +34,7 @@ def records(command, exit_code=0):
     return [json.loads(line) for line in run(f"{command} --json", exit_code).stdout.splitlines()]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("command", "field", "expected"),
     [

@@ -114,6 +114,7 @@ def test_help_imports_nothing_heavy() -> None:
     subprocess.run([sys.executable, "-c", code], check=True, cwd=ROOT, timeout=60)
 
 
+@pytest.mark.long
 def test_reference_page_is_current() -> None:
     assert reference.main(["--check"]) == 0, "run python -m docgen.commands"
 
@@ -227,6 +228,7 @@ def test_bad_endpoint_is_a_clean_error(endpoint: str) -> None:
     assert f'seen:    "{endpoint}"' in result.stderr
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("arguments", [["doctor", "--json"], ["--help"]])
 def test_unwritable_output_is_an_error_without_a_traceback(arguments: list[str]) -> None:
     command = [sys.executable, "-m", "pubsub_cluster.cli", *arguments]
@@ -237,6 +239,7 @@ def test_unwritable_output_is_an_error_without_a_traceback(arguments: list[str])
     assert "No space left" in seen
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("arguments", [["doctor"], ["--help"], ["start", "--help"], ["--version"]])
 def test_closed_pipe_ends_a_command_silently(arguments: list[str]) -> None:
     read, write = os.pipe()
@@ -247,6 +250,7 @@ def test_closed_pipe_ends_a_command_silently(arguments: list[str]) -> None:
     assert (done.returncode, done.stderr) == (0, b"")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("delay_s", [0.12, 0.2, 0.3, 0.5])
 def test_ctrl_c_at_any_time_ends_without_a_traceback(delay_s: float, tmp_path: Path) -> None:
     code = (

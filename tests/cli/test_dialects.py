@@ -46,6 +46,7 @@ def test_exported_rules_load_in_every_json_layout():
         assert items[0]["expr"]["filter"] == rules[0]["EventPattern"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("dialect", "text"),
     [

@@ -54,6 +54,7 @@ def printed(command: str, field: str, given: Any = None) -> list[Any]:
     return [json.loads(line)[field] for line in result.stdout.splitlines()]
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:.*is the header")
 @pytest.mark.parametrize("name", SUBSCRIPTIONS)
 def test_every_subscription_file_format_is_read(name: str) -> None:

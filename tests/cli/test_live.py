@@ -23,7 +23,7 @@ from tests.support.clusters import wait_until
 ROOT = Path(__file__).resolve().parents[2]
 TIMEOUT_S = 60.0
 
-pytestmark = [pytest.mark.cluster, pytest.mark.long]
+pytestmark = pytest.mark.cluster
 
 
 def run(*arguments: str, text: str = "") -> subprocess.CompletedProcess[str]:

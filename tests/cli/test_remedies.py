@@ -51,7 +51,6 @@ def test_the_suggested_date_format_works(date_format: str, suffix: str) -> None:
     assert (second.exit_code, second.stderr, json.loads(second.stdout)["match_count"]) == (0, "", 1)
 
 
-@pytest.mark.heavy
 def test_match_and_explain_warn_about_a_rule_that_matches_too_much() -> None:
     name = events("%Y/%m/%d", "ndjson")
     assert "--date-format %Y/%m/%d" in run("explain", RULE, "--event", name, "--line", "1").stdout
@@ -76,7 +75,6 @@ def test_the_suggested_format_reads_validity_dates(command: tuple[str, ...], tex
     assert run(*command, "alerts", *suggested(run(*command, "alerts"))).exit_code == 0
 
 
-@pytest.mark.heavy
 @pytest.mark.parametrize("name", ["price", "unitPrice"])
 @pytest.mark.parametrize("text", ["NAME,n\n5,1", '{"NAME": 5}'])
 def test_names_in_another_case_get_one_note(name: str, text: str) -> None:

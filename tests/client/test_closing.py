@@ -122,7 +122,7 @@ asyncio.run(main())
 """
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 @pytest.mark.parametrize("call", ["publish_soon", "send"])
 def test_the_interpreter_waits_at_exit(cluster: FakeCluster, tmp_data_dir: Path, call: str) -> None:
     cluster.script = script = BusyAtFirst()

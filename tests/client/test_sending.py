@@ -121,6 +121,7 @@ def drawn_events(seed: int) -> tuple[list[Any], list[int]]:
     return events, good
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize("is_async", [False, True])
 def test_each_event_is_published_in_order_or_reported(
@@ -180,7 +181,7 @@ def test_an_exception_in_a_with_block_is_not_replaced(recorder: Recorder, client
         raise KeyError
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 @pytest.mark.parametrize("has_reader", [False, True])
 def test_ctrl_c_at_any_call_of_flush_loses_no_event(
     cluster: FakeCluster, tmp_data_dir: Path, monkeypatch: pytest.MonkeyPatch, has_reader: bool

@@ -48,6 +48,7 @@ def data_dir(request, tmp_data_dir):
     return tmp_data_dir / "data"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("with_snapshot", [True, False])
 @pytest.mark.parametrize("refusal", REFUSALS)
 def test_a_refused_start_changes_no_file(data_dir, refusal, with_snapshot):

@@ -101,7 +101,7 @@ def test_the_commands_and_http_get_the_valid_disabled_rules_paused(export):
     assert states(item for _, item in posted if item is not None) == {"live": True, "off": False}
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_a_disabled_rule_fails_no_command(export):
     matched = run("match", "--rules", export, "--envelope", "none", "--json", "-", given='{"n": 1}\n')
     assert [json.loads(line)["rule_id"] for line in matched.stdout.splitlines()] == ["live"]
@@ -110,7 +110,6 @@ def test_a_disabled_rule_fails_no_command(export):
     run("explain", "live", "--rules", export, "--envelope", "none", "--event", '{"n": 1}')
 
 
-@pytest.mark.heavy
 @pytest.mark.parametrize("enabled_at", [0, 1, 2, None])
 def test_a_disabled_copy_does_not_take_the_place_of_a_rule(enabled_at, tmp_path):
     for region in range(3):
@@ -123,7 +122,6 @@ def test_a_disabled_copy_does_not_take_the_place_of_a_rule(enabled_at, tmp_path)
     run("load", tmp_path, "--dry-run")
 
 
-@pytest.mark.heavy
 @pytest.mark.parametrize("is_on", [False, True])
 def test_a_warning_about_a_disabled_rule_fails_no_strict_check(is_on, tmp_path):
     (path := tmp_path / "rules.json").write_text(SOURCES["listing"]([("old", is_on, {"gone": [1]})]))
@@ -150,7 +148,6 @@ def test_a_pause_in_our_own_format_is_passed_on(name, text, tmp_path):
     assert states(read(tmp_path / name)[0]) == {"a": False}
 
 
-@pytest.mark.heavy
 def test_input_without_the_fields_of_the_rules_fails_only_on_request(tmp_path):
     (tmp_path / "rules.txt").write_text("error_code > 0\n")
     match = ("match", "--rules", tmp_path / "rules.txt", "-")

@@ -77,6 +77,7 @@ def test_released_layout_statistics_and_backup_open(stored: Path) -> None:
         assert_whole(client, stored, "data")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["layout", "statistics", "matches"])
 @every_release
 def test_released_outputs_are_recognised_as_earlier_results(stored: Path, name: str) -> None:

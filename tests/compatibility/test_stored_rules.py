@@ -55,6 +55,7 @@ def test_a_cluster_starts_with_a_watchlist_in_capitals_that_0_3_0_stored(tmp_dat
         assert client.publish(event, ids=True).ids_of(0) == ["cheap", "watch"]
 
 
+@pytest.mark.long
 def test_a_watchlist_in_capitals_is_accepted():
     rule = functools.reduce(operator.or_, [full(f'"{name} BANK AG"') for name in NAMES])
     assert check_tree(rule.expression) == 1 + 4 * len(NAMES)

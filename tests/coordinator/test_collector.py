@@ -7,7 +7,6 @@ import sys
 
 import pytest
 
-pytestmark = pytest.mark.heavy
 # The sizes are those of the whole process, so each test needs a new one.
 PRELUDE = """
 import resource, sys, weakref

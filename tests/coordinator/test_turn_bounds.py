@@ -1,4 +1,4 @@
-"""At ten times the size, the longest turn of any request has at most twice the calls.
+"""At several times the size, the longest turn of any request has at most twice the calls.
 
 The size is that of the stored state: subscriptions, owners, waiting notifications and dead letters. They come
 in one batch, or in a batch each. Work inside one call of NumPy or SQLite is not counted.
@@ -28,10 +28,10 @@ from pubsub_cluster.coordinator.queues.store import chunk_cache
 from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.protocol.queues import ACTIONS
 from tests.simulation.cluster import SimulatedCluster
-
-pytestmark = pytest.mark.heavy
+from tests.support.scale import scaled
 
 SIZE, STEP = 120, 8
+FACTOR = scaled(10, at_least=5)
 CALL_S = 100e-6  # so that the smaller size, too, fills the time slices and the time between checkpoints
 STEPS = {
     identities: ["SLICE_ROWS"],
@@ -188,9 +188,10 @@ def longest_turns(size, is_one_batch, folder):
     return longest
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_one_batch", [True, False])
 def test_the_longest_turn_does_not_grow_with_the_size(tmp_path, is_one_batch):
-    small, large = (longest_turns(size, is_one_batch, tmp_path) for size in (SIZE, 10 * SIZE))
+    small, large = (longest_turns(size, is_one_batch, tmp_path) for size in (SIZE, FACTOR * SIZE))
     declared = {op.value for op in Op if op is not Op.QUEUE} | {f"queue {action}" for action in ACTIONS}
     assert not declared - {name.partition(",")[0] for name in small}, "these requests need a sample"
     # Periodic work may fall into a request's turn at one size and not at the other.

@@ -42,6 +42,7 @@ def prefilter(*literals: str, operator: Operator = Operator.CONTAINS) -> Any:
     return compile_line_filter(Atom(None, operator, literal, ignore_case=True) for literal in literals)
 
 
+@pytest.mark.long
 def test_prefilter_folds_case_like_predicates() -> None:
     same = {chr(point) for point in range(128, 0x110000) if not 0xD800 <= point < 0xE000}
     folding = {char: fold(char) for char in same if fold(char).isascii()}
@@ -62,6 +63,7 @@ def test_prefilter_is_not_built_for_very_many_literals() -> None:
     assert prefilter(*(f"word{number}x" for number in range(LITERALS_MAX + 1))) is None
 
 
+@pytest.mark.long
 @given(
     st.text(max_size=6), st.text(max_size=20), st.text(max_size=6), st.booleans(), st.sampled_from(["", "*"])
 )
@@ -268,6 +270,7 @@ def test_subscriptions_get_the_raw_lines_and_no_gate_is_tested(gate_tests: list[
     assert (naive.asked, gate_tests) == (lines_of(*events), [])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("per_block", [7, 200])
 @pytest.mark.parametrize(
     "condition",

@@ -114,6 +114,7 @@ def publish_untidily(client, events, hour, draw):
     return events
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(2))
 def test_price_alerts_on_a_generated_history(seed, tmp_data_dir):
     draw, plain, told = Random(seed), PlainPrices(), []
@@ -137,6 +138,7 @@ def test_price_alerts_on_a_generated_history(seed, tmp_data_dir):
     assert sorted(told) == sorted(plain.told) and len(told) > 30
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(2))
 def test_sensor_alarms_on_a_generated_history(seed, tmp_data_dir):
     draw, plain, told = Random(seed), PlainRooms(), []

@@ -51,6 +51,7 @@ def anchors(page: Path) -> set[str]:
     return {re.sub(r"[^\w -]", "", title.lower()).replace(" ", "-") for title in titles}
 
 
+@pytest.mark.long
 @each_page
 def test_paths_and_links_resolve(page: Path) -> None:
     named = re.findall(rf"`((?:{FOLDERS})/[\w./-]*)`", page.read_text())
@@ -59,6 +60,7 @@ def test_paths_and_links_resolve(page: Path) -> None:
     assert [anchor for path, anchor in links(page) if anchor and anchor not in anchors(path)] == []
 
 
+@pytest.mark.long
 @each_page
 def test_names_are_defined_where_the_page_says(page: Path) -> None:
     for name, path in re.findall(rf"`([\w.]+)`\s+in\s+`((?:{FOLDERS})/[\w/]+\.py)`", prose(page)):

@@ -13,6 +13,7 @@ from docgen import commands, python_reference
 from pubsub_cluster import client
 
 
+@pytest.mark.long
 def test_pages_show_the_recorded_figures() -> None:
     assert [page for page in figures.PAGES if figures.rendered(page) != page.read_text()] == []
 
@@ -118,6 +119,7 @@ def test_each_option_is_described_with_its_command_or_linked_from_there():
             assert name == "--json" or row in own + connection + sections["Shared options"] * is_linked
 
 
+@pytest.mark.long
 def test_the_python_reference_is_current() -> None:
     assert python_reference.main(["--check"]) == 0
 

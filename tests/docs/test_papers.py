@@ -48,6 +48,7 @@ def test_each_failing_claim_has_one_cause():
     assert sorted(", ".join(cells).split(", ")) == sorted(failing)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", FIGURES)
 def test_recorded_runs_used_their_mechanism_and_decide_nothing_within_noise(name: str) -> None:
     lines = read_lines(RESULTS / "papers" / f"{name}.csv")

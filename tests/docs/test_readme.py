@@ -27,6 +27,7 @@ def blocks(page: str, language: str) -> str:
     return "".join(re.findall(rf"```{language}\n(.*?)```", (ROOT / page).read_text(), re.DOTALL))
 
 
+@pytest.mark.quick
 @pytest.mark.cluster
 @pytest.mark.parametrize("page", ["README.md", "docs/guides/publishing.md", "docs/papers/README.md"])
 def test_python_prints_what_its_comments_say(page: str, capsys: pytest.CaptureFixture[str]) -> None:

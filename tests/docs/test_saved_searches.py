@@ -148,6 +148,7 @@ class ToldPairs:
         return len(sent)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 def test_the_site_equals_a_table_of_told_pairs_with_edits_outages_and_leavers(db, seed):
     draw, both, users, count = random.Random(seed), ToldPairs(db), ["a", "b", "c"], 0

@@ -39,6 +39,7 @@ HISTORIES = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("source", sorted({*ROWS, *HISTORIES}))
 def test_the_settings_send_the_right_messages(source):
     settings = eval(f"dict({ROWS[source]})")

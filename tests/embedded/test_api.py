@@ -210,6 +210,7 @@ def test_limits_and_errors_are_exported() -> None:
         assert getattr(pubsub_cluster, kind.__name__) is kind and kind.__name__ in pubsub_cluster.__all__
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("end", ["", "\n", "\n\n", "\f"])
 @pytest.mark.parametrize("odd", ["{}", "{broken}", "", " ", "{}\r", "{}\f", "\f{}", "{", '{"a":"}'])
 def test_large_ndjson_reads_the_same_as_bytes_and_as_text(odd: str, end: str) -> None:

@@ -62,6 +62,7 @@ def test_shapes_with_holes_and_islands_agree_with_shapely(step, tmp_path):
     assert matched(Engine.load(tmp_path / "saved"), spots) == expected
 
 
+@pytest.mark.long
 @pytest.mark.skipif(not (SHARED / "data/places").exists(), reason="needs the external test data")
 @pytest.mark.parametrize("name", ["countries", "districts", pytest.param("drawn", marks=pytest.mark.slow)])
 def test_real_areas_agree_with_shapely(name):

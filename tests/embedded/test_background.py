@@ -93,6 +93,7 @@ def test_calls_go_on_during_a_job(start):
     }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 def test_changes_between_any_two_steps_are_kept(seed, monkeypatch):
     """Without a thread the callers do every step, one per call, so a seed fixes the interleaving."""
@@ -235,6 +236,7 @@ def test_growth_keeps_the_index(monkeypatch):
     assert engine.generation == 1
 
 
+@pytest.mark.long
 @JOBS
 @pytest.mark.parametrize("waits", [True, False])
 def test_a_forked_child_goes_on_without_the_thread(start, waits, monkeypatch):
@@ -271,6 +273,7 @@ def test_an_engine_dropped_during_a_job_is_freed_after_it(start):
         gc.enable()
 
 
+@pytest.mark.long
 def test_only_a_large_changing_engine_starts_a_thread_and_exit_waits_for_it():
     script = """
 import atexit, threading

@@ -80,6 +80,7 @@ def test_a_cached_engine_is_neither_compiled_nor_indexed(engine, path):
         assert outcome(made) == expected and not was_compiled and made.generation == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("updates", [5, 4_000])  # the second compacts before the first match
 def test_a_cached_engine_changes_like_a_compiled_one(path, updates):
     def changed(engine):
@@ -93,6 +94,7 @@ def test_a_cached_engine_changes_like_a_compiled_one(path, updates):
     assert changed(loaded(path)[0]) == changed(compiled) and was_compiled
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "column", ["catalogue.literal", "layout.cluster_blob", "sources", "metadata", "paused"]
 )

@@ -18,6 +18,9 @@ from pubsub_cluster.embedded import interpreter
 from pubsub_cluster.workers.kernels import _cache
 from pubsub_cluster.workers.precompile import run_matching_kernels
 from tests.support import strategies
+from tests.support.scale import scaled
+
+pytestmark = pytest.mark.long
 
 START = """
 import logging, sys, time
@@ -51,7 +54,6 @@ def test_a_short_script_does_not_import_the_compiler(tmp_path: Path) -> None:
 
 
 @needs_jit
-@pytest.mark.long
 def test_child_process_compiles_missing_kernels(tmp_path: Path) -> None:
     run_matching_kernels()
     left_out = shutil.ignore_patterns("keep_visible-*", "*.tmp")
@@ -84,7 +86,7 @@ def outcome(engine: Engine, batch: Any) -> tuple[object, ...]:
 
 
 @pytest.mark.usefixtures("interpreted")
-@settings(max_examples=60, deadline=None, suppress_health_check=list(HealthCheck))
+@settings(max_examples=scaled(60), deadline=None, suppress_health_check=list(HealthCheck))
 @given(case=strategies.cases(), data=st.data())
 def test_interpreter_and_kernels_give_the_same_answers_and_refusals(
     case: strategies.Case, data: st.DataObject

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import math
 import sys
 from collections.abc import Callable
 from functools import partial
@@ -18,6 +19,7 @@ from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.workers.events import names
 from pubsub_cluster.workers.kernels.parsing.names import FLAGS
 from pubsub_cluster.workers.kernels.parsing.scan import WANTED
+from tests.support.scale import SCALE
 
 # Their `with` and `finally` lines can be traced at points where no signal handler runs.
 UNTRACED = (
@@ -78,6 +80,7 @@ def outcome(engine: Engine) -> list[Any]:
     return seen
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kernels", [False, True])
 @pytest.mark.parametrize("kind", CHANGES)
 def test_a_change_applies_fully_or_not_at_all(
@@ -87,7 +90,7 @@ def test_a_change_applies_fully_or_not_at_all(
         request.getfixturevalue("interpreted")
     CHANGES[kind](changed := small_engine())
     expected, seen = [outcome(small_engine()), outcome(changed)], set()
-    for line in itertools.count(0, 11 if kernels else 5):
+    for line in itertools.count(0, math.ceil(11 / SCALE) if kernels else 5):
         engine = small_engine()
         assert engine.match({"a": 1}) == ["x", "y"]
         if not is_interrupted(partial(CHANGES[kind], engine), line):
@@ -96,6 +99,7 @@ def test_a_change_applies_fully_or_not_at_all(
     assert seen == {0, 1}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("batch", [False, True])
 def test_an_interrupted_match_leaves_no_misses(batch: bool) -> None:
     def prepared() -> Callable[[], Any]:

@@ -108,6 +108,7 @@ def test_a_copy_is_equal_and_independent(duplicate: Callable[[Named], Named]) ->
     ]
 
 
+@pytest.mark.long
 def test_a_spawned_pool_takes_an_engine() -> None:
     engine = Engine()
     engine.subscribe("a = 1", id="s")
@@ -159,6 +160,7 @@ def test_memory_is_released_with_the_last_reference(
         gc.enable()
 
 
+@pytest.mark.long
 def test_fifty_small_engines_fit_a_data_limit() -> None:
     script = """
 import resource
@@ -173,6 +175,7 @@ print([engine.match({"a": 7}) for engine in engines].index(["s"]))
     assert subprocess.check_output([sys.executable, "-c", script], text=True, timeout=600) == "7\n"
 
 
+@pytest.mark.long
 def test_growth_changes_no_result(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     def history() -> list[Any]:
         engine = Engine()

@@ -49,6 +49,7 @@ def test_load_restores_everything_that_was_saved(engine: Engine, path: Path) -> 
         loaded.subscribe("a = 1", id="x" * 51)
 
 
+@pytest.mark.long
 def test_compacted_and_empty_engines_can_be_saved(engine: Engine, path: Path) -> None:
     engine.subscribe_many({"id": f"r{n}", "expr": "a = 5"} for n in range(1_100))
     engine.update_many({"id": f"r{n * 7 % 1_100}", "expr": f"a = {n}"} for n in range(4_100))

@@ -26,6 +26,7 @@ def random_rule(rng: random.Random) -> str:
     return rng.choice([f"a = {a} AND n.b{b} = {b}", f"a > {a} OR NOT n.b1 = {b}", f't CONTAINS "{a}{b}"'])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("background", [False, True])
 @pytest.mark.parametrize("kernels", [True, False])
 def test_churn_gives_the_answers_of_the_naive_matcher(
@@ -61,6 +62,7 @@ def test_churn_gives_the_answers_of_the_naive_matcher(
     assert engine.generation >= (1 if background else 8) if kernels else engine.generation == 0
 
 
+@pytest.mark.long
 def test_full_engine_accepts_unlimited_replacements() -> None:
     engine = Engine(rows_max=500)
     engine.subscribe_many({"id": f"r{n}", "expr": "a = -1", "metadata": {"n": n}} for n in range(500))
@@ -140,6 +142,7 @@ def test_ctrl_c_does_not_shift_ids(bulk: bool) -> None:
     assert engine.match({"a": 2}) == ["later"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("background", [False, True])
 def test_threads_get_their_own_answers(background, request, monkeypatch) -> None:
     if background:

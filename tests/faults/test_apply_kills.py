@@ -26,7 +26,6 @@ def generation(number):
 
 
 @pytest.mark.cluster
-@pytest.mark.long
 def test_a_kill_leaves_one_whole_set_and_the_call_finishes_after_the_restart(
     tmp_data_dir, tmp_path, monkeypatch
 ):

@@ -27,7 +27,6 @@ def test_no_damage_goes_unnoticed(tmp_path: Path) -> None:
 
 
 @pytest.mark.cluster
-@pytest.mark.long
 def test_no_damage_goes_unnoticed_by_a_cluster(tmp_data_dir: Path) -> None:
     assert not damage.run(tmp_data_dir, 3, seed=2, read=damage.open_cluster)[1]
 

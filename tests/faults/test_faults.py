@@ -30,7 +30,6 @@ def test_few_kills_violate_no_guarantee() -> None:
     assert outcome.counts["notifications judged"] > 0
 
 
-@pytest.mark.long
 def test_mixed_faults_lose_nothing_silently() -> None:
     outcome = run(seed=1, kills=30, shards=1, with_resizes=False, with_restores=False, is_mixed=True)
     assert not outcome.violations, outcome.line()

@@ -7,7 +7,6 @@ from queue_faults import judge, run
 
 
 @pytest.mark.cluster
-@pytest.mark.long
 def test_queues_survive_poison_neighbours_kills_resets_and_a_restore():
     outcome = run(seed=1, faults=2, kinds=("restores", "consumer", "connection resets", "coordinator"))
     assert not outcome.violations

@@ -8,7 +8,6 @@ import site_soak
 
 
 @pytest.mark.cluster
-@pytest.mark.long
 def test_the_mails_equal_those_of_the_model():
     # It is a process of its own, which can enter a mount namespace.
     command = [sys.executable, site_soak.__file__, "--users=200", "--days=9", "--restarts=1"]

@@ -9,8 +9,8 @@ import soak
 
 
 @pytest.mark.cluster
-@pytest.mark.long
-def test_neither_tenant_loses_a_notification():
+def test_neither_tenant_loses_a_notification(monkeypatch):
+    monkeypatch.setattr("loud_tenant.REFRESHES", 2)
     outcome, peaks = soak.run(seed=1, seconds=8, alert_count=100)
     assert not outcome.violations
     assert all(outcome.counts[name] for name in ("received", "storms", "refreshes", "backups"))

@@ -17,6 +17,7 @@ def load(http, **items):
     assert http.post("/v1/subscriptions", json=body).json()["loaded"] == len(items)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("dialect", "text"),
     [

@@ -19,7 +19,7 @@ from pubsub_cluster.protocol.queues import Receive
 from tests.support.clusters import wait_until
 from tests.support.gateways import raw_response, tenant_client, waiting_receive
 
-pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("gateway")]
+pytestmark = [pytest.mark.quick, pytest.mark.cluster, pytest.mark.xdist_group("gateway")]
 BIG = 2**63 - 1
 QUEUE = "/v1/queues/q"
 HOOK = "http://127.0.0.1:9/hook"  # never called: these queues get no notification

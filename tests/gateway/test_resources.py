@@ -8,7 +8,7 @@ import pytest
 
 from tests.support.gateways import tenant_client
 
-pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("gateway")]
+pytestmark = [pytest.mark.quick, pytest.mark.cluster, pytest.mark.xdist_group("gateway")]
 URL = "/v1/subscriptions/a"
 
 

@@ -28,6 +28,8 @@ from tests.support.clusters import wait_until
 from tests.support.gateways import listening
 from tests.support.services import COMMAND, started
 
+pytestmark = pytest.mark.real_start
+
 
 def make_certificate(folder, kind="ec -pkeyopt ec_paramgen_curve:P-256"):
     """Write the files `cert` and `key`, and return a context that trusts only them."""
@@ -163,6 +165,7 @@ def test_a_busy_port_or_bad_certificate_fails_the_start(tmp_path: Path) -> None:
                 GatewayProcess(ClusterConfig(tmp_path, http=address, http_cert=cert), address)
 
 
+@pytest.mark.long
 def test_a_broken_installation_fails_the_start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "uvicorn.py").write_text("raise ImportError")
     monkeypatch.setenv("PYTHONPATH", str(tmp_path))

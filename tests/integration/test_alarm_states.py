@@ -78,7 +78,7 @@ def edit(client, rules, draw, step):
         client.update(name, metadata={"step": step})
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_all_settings_agree_with_the_model_across_kills_resends_and_edits():
     draw, numbers, rules, now_s = random.Random(27), itertools.count(), {}, 1_000
     models = {name: DeduplicationModel(**settings) for name, settings in QUEUES.items()}
@@ -177,6 +177,7 @@ def test_a_rule_that_cannot_match_is_not_cleared(client, how):
     assert told(client) == [("matched", "a", 9), ("cleared", "a", 2)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("clear_when", [None, "v < 6", "v < 99"])
 @pytest.mark.parametrize("how", ["expiry", "pause", "owners"])
 def test_a_recovery_while_a_rule_is_off_does_not_hide_the_next_failure(client, cluster, how, clear_when):
@@ -232,7 +233,7 @@ def test_a_digest_lists_every_change_but_not_of_removed_rules(client):
     ]
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_many_alarms_with_their_own_conditions_clear_in_one_batch(client, cluster):
     cluster.patch.setattr(planning, "AT_ONCE_GAPS_MAX", 1_024)  # so that it is a storm, of several steps
     cluster.patch.setattr(buckets, "STEP_MATCHES", 1_024)
@@ -260,6 +261,7 @@ def keep_publishing(cluster, events):
     return link
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("count", "rounds"), [(1, 30), (100, 2)])
 def test_a_batch_sees_the_condition_of_the_rule_that_it_was_matched_against(cluster, count, rounds):
     def apply(above, clear_when):
@@ -325,6 +327,7 @@ def test_a_stream_yields_what_counted_before_a_batch_that_the_client_refuses(cli
     assert len(results) == len(told(client)) == 2
 
 
+@pytest.mark.long
 def test_the_verdict_says_while_most_matches_lack_the_key(client, cluster):
     def is_said():
         with cluster.client() as operator:

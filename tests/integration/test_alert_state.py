@@ -84,6 +84,7 @@ def test_other_tenants_are_served_while_a_read_waits(cluster, client):
     assert pending.result().counts.sum() == 3 * RULES
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("cause", ["expiry", "deletion", "deletion and crash", "leaver"])
 def test_alerts_are_freed_on_a_full_disk_and_refused_batches_leave_none(cluster, client, cause):
     client.publish(listings(300))
@@ -105,6 +106,7 @@ def test_alerts_are_freed_on_a_full_disk_and_refused_batches_leave_none(cluster,
     assert not cluster.parts.durable.memory.table.totals().row_count
 
 
+@pytest.mark.long
 def test_the_verdict_warns_before_the_limit_and_before_the_disk_is_full(cluster, client):
     client.publish(listings(1_400))
     assert not problems(cluster)
@@ -139,6 +141,7 @@ def test_batches_that_are_matched_together_share_a_record_and_are_recognised_alo
         assert found == [(f"b{at}", 1, batches[at][1]) for at in range(count)]
 
 
+@pytest.mark.long
 def test_a_group_that_does_not_fit_fills_the_queue_as_its_batches_would(cluster, client):
     client.queue_put("q", key="id", backlog_max=10)
     pending = submit_together(cluster, client, [listings(n, n + 1) for n in range(20)])
@@ -174,6 +177,7 @@ def test_discards_do_not_have_a_large_state_read_again_and_again(cluster, client
     assert not cluster.parts.durable.memory.table.size
 
 
+@pytest.mark.long
 def test_expired_keys_make_room_at_the_limit_soon(cluster, client):
     client.queue_put("q", key="id", key_ttl_s=20)
     client.publish(listings(2_000))

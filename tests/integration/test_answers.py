@@ -14,6 +14,7 @@ from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from tests.support import strategies
 from tests.support.clusters import ClusterAdapter
 from tests.support.naive_answers import DECLARED, SERIAL, check_against_naive
+from tests.support.scale import scaled
 from tests.support.vectors import load_vectors, run_vector
 
 pytestmark = pytest.mark.cluster
@@ -41,10 +42,13 @@ def test_cluster_passes_the_vectors(client: Client, vector: dict[str, Any]) -> N
 
 
 SETTINGS = settings(
-    max_examples=25, deadline=None, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large]
+    max_examples=scaled(25),
+    deadline=None,
+    suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large],
 )
 
 
+@pytest.mark.quick
 @SETTINGS
 @given(data=st.data())
 def test_cluster_agrees_with_the_naive_matcher(client: Client, data: st.DataObject) -> None:
@@ -62,7 +66,6 @@ def test_cluster_agrees_with_the_naive_matcher(client: Client, data: st.DataObje
 
 @SETTINGS
 @given(data=st.data())
-@pytest.mark.long
 def test_cluster_agrees_with_the_naive_matcher_with_declared_domains(
     declared_client: Client, data: st.DataObject
 ) -> None:

@@ -26,7 +26,7 @@ from pubsub_cluster.protocol.messages import MAGIC
 from tests.support.clusters import wait_until
 from tests.support.raw_requests import publish_header, raw_request
 
-pytestmark = [pytest.mark.cluster, pytest.mark.long]
+pytestmark = pytest.mark.cluster
 
 
 @pytest.fixture(scope="module")

@@ -11,6 +11,7 @@ from concurrent.futures import FIRST_COMPLETED, ThreadPoolExecutor, wait
 from contextlib import ExitStack
 from random import Random
 
+import psutil
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
@@ -18,7 +19,9 @@ from hypothesis import strategies as st
 from pubsub_cluster import AsyncClient, Cluster, LimitError, QuotaError
 from pubsub_cluster.base.limits import INTERPRETED_SUBSCRIPTIONS_MAX, Limits
 from pubsub_cluster.protocol.health import health
+from pubsub_cluster.system.compilers import free_cores
 from pubsub_cluster.system.compiling import PREFIX, PROGRESS_VARIABLE, WAIT_VARIABLE
+from pubsub_cluster.system.entry_points import COMPILER_MODULE
 from pubsub_cluster.workers.cold_start import KERNEL_COUNT
 from pubsub_cluster.workers.compilation.store import CACHE_VARIABLE, KernelStore
 from pubsub_cluster.workers.matching.plain import ATTRIBUTE_VALUES_MAX
@@ -27,6 +30,7 @@ from tests.support.clusters import ClusterAdapter, next_generation, wait_until
 from tests.support.gateways import tenant_client
 from tests.support.mixed_catalogue import mixed_events, mixed_rules, naive_matches
 from tests.support.naive_answers import DECLARED, check_against_naive
+from tests.support.scale import scaled
 from tests.support.vectors import load_vectors, run_vector
 
 pytestmark = [pytest.mark.cluster, pytest.mark.filterwarnings("ignore::pubsub_cluster.SubscriptionWarning")]
@@ -73,6 +77,7 @@ def outcome(client, batch):
     return found.ids, found.offsets.tolist(), found.handles.tolist(), refused
 
 
+@pytest.mark.real_start
 def test_a_cluster_with_an_empty_cache_matches_and_delivers(empty_cache):
     with Cluster(shards=2, http="127.0.0.1:0") as cluster, cluster.client() as client:
         client.subscribe("delay > 60", id="late", owner="ann")
@@ -90,6 +95,26 @@ def test_a_cluster_with_an_empty_cache_matches_and_delivers(empty_cache):
             client.subscribe("delay > 80")
         status = client.status()
         assert status["compiling"] and health(status).verdict == "healthy"
+
+
+def test_a_lone_worker_gets_help_and_nothing_is_said_until_a_batch_waits(
+    finish_compiling, monkeypatch, capfd
+):
+    def compilers():
+        children = psutil.Process(cluster.pids()["coordinator"]).children()
+        return [child for child in children if COMPILER_MODULE in child.cmdline()]
+
+    monkeypatch.setenv(PROGRESS_VARIABLE, "1")
+    with Cluster(shards=1, replicas=1) as cluster, cluster.client() as client:
+        client.subscribe("a = 1", id="kept")
+        assert client.publish({"a": 1}, ids=True).ids == ["kept"]
+        assert len(compilers()) == free_cores(busy_count=1)
+        assert PREFIX not in capfd.readouterr().err
+        with cluster.client() as other, ThreadPoolExecutor(1) as pool:
+            waiting = pool.submit(other.publish, [NEEDS_KERNELS], ids=True)
+            wait_until(lambda: "first use only" in capfd.readouterr().err, "the reason of the wait")
+            switch(client, finish_compiling)
+            assert waiting.result().ids == ["kept"]
 
 
 def test_answers_and_refusals_are_the_same_before_and_after_the_switch(finish_compiling):
@@ -125,7 +150,7 @@ def test_the_interpreter_passes_the_vectors(finish_compiling):
 
 
 def test_the_interpreter_agrees_with_the_naive_matcher_on_declared_attributes(finish_compiling):
-    @settings(max_examples=60, suppress_health_check=list(HealthCheck))
+    @settings(max_examples=scaled(60), suppress_health_check=list(HealthCheck))
     @given(
         st.lists(strategies.expressions(DECLARED), min_size=1, max_size=6),
         st.lists(strategies.events(DECLARED, refusable=True), min_size=1, max_size=5),
@@ -197,7 +222,6 @@ def test_http_verify_and_a_shared_index_wait_for_the_kernels(finish_compiling):
         assert shared.result() == "['kept']\n"
 
 
-@pytest.mark.long
 def test_compaction_a_resize_a_crash_and_a_restore_need_no_kernels(finish_compiling, tmp_path):
     def check():
         assert client.publish([{"a": 1}, {"a": 2}], ids=True).ids == ["kept"]
@@ -224,6 +248,7 @@ def test_compaction_a_resize_a_crash_and_a_restore_need_no_kernels(finish_compil
         assert client.status()["counters"]["worker_restarts"] == 1
 
 
+@pytest.mark.real_start
 @pytest.mark.parametrize("reason", ["many subscriptions", "the variable"])
 def test_a_start_that_waits_shows_one_bar(reason, finish_compiling, tmp_data_dir, monkeypatch, capfd):
     if reason == "the variable":

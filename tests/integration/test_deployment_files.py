@@ -84,7 +84,6 @@ def test_the_manual_uses_the_folders_of_the_deployment_files():
     assert "WORKDIR /volume\n" in DOCKERFILE and "--restart unless-stopped" in manual
 
 
-@pytest.mark.heavy
 def test_the_first_process_of_a_container_ends_on_a_sigterm_during_its_imports():
     code = (
         "import os, signal; from pubsub_cluster.cli.interrupts import run_interruptibly\n"

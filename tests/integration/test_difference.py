@@ -16,6 +16,7 @@ from pubsub_cluster.coordinator.queues.store.state import writing
 from pubsub_cluster.coordinator.queues.store.state.schema import read_rows
 from tests.simulation.cluster import SimulatedCluster
 from tests.support.queue_items import drain
+from tests.support.scale import SCALE
 
 SETTINGS = [
     {"key": "k", "key_ttl_s": 2_000} | cooldown | cleared | digest | hold | order
@@ -40,6 +41,11 @@ SETTINGS += [
     if not one.keys() & {"hold_s", "repeat", "notify_once", "event_time"}
 ]
 FIGURES = ("suppressed", "withdrawn", "without_key", "late", "remembered")
+
+
+def is_sampled(seed, more_queues):
+    """Take every 17th combination of settings. Below the full scale, further queues come in every other."""
+    return seed % 17 == 0 and (SCALE >= 1 or more_queues == 2 * (seed % 2))
 
 
 def stored_alerts(cluster):
@@ -120,14 +126,20 @@ def history(seed, more, crowded_size_bytes):
         return seen, stored_alerts(cluster)
 
 
-@pytest.mark.parametrize("more_queues", [0, 2])
+@pytest.mark.long
 @pytest.mark.parametrize(
-    "seed", [pytest.param(at, marks=[pytest.mark.slow] if at % 17 else []) for at in range(len(SETTINGS))]
+    ("seed", "more_queues"),
+    [
+        pytest.param(seed, more_queues, marks=[] if is_sampled(seed, more_queues) else [pytest.mark.slow])
+        for seed in range(len(SETTINGS))
+        for more_queues in (0, 2)
+    ],
 )
 def test_generated_histories_give_the_same_with_and_without_the_comparison(seed, more_queues):
     assert history(seed, more_queues, 1) == history(seed, more_queues, 10**9)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("settings", "clear_when"),
     [

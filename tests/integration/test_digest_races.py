@@ -9,6 +9,8 @@ from pubsub_cluster.coordinator.queues.deduplication import planning
 from pubsub_cluster.coordinator.queues.deduplication.retest import Retest
 from tests.simulation.cluster import SimulatedCluster
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(params=["small", "storm"])
 def cluster(request):

@@ -41,6 +41,7 @@ def indexed_count(engine):
     return len(engine._matcher._index._built.layout.row_catalogue)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("builds", [True, False])
 @pytest.mark.parametrize("singly", [True, False])
 def test_engine_matches_from_the_first_microsecond(builds, singly, monkeypatch):

@@ -17,7 +17,7 @@ from pubsub_cluster.shm.segments.owner import SHM_DIRECTORY
 from tests.support.clusters import wait_until
 
 KEEPER_WAIT_S_MAX = 180.0  # it has the lowest priority of all
-pytestmark = [pytest.mark.cluster, pytest.mark.long]
+pytestmark = pytest.mark.cluster
 SNAPSHOT_AFTER = 500
 COUNT = SNAPSHOT_AFTER + 200
 

@@ -120,7 +120,7 @@ LIVE = [  # fewer, because each starts a cluster
 ]
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 @pytest.mark.parametrize(("case", "entrance"), IN_PROCESS + LIVE)
 def test_work_is_close_to_that_of_an_informed_engine(case, entrance):
     rules, events, match_count, least = reference(case)

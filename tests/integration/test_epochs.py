@@ -19,7 +19,7 @@ from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.shm.segments.owner import list_segments, parse_name
 from tests.support.clusters import next_generation, wait_until
 
-pytestmark = [pytest.mark.cluster, pytest.mark.long]
+pytestmark = pytest.mark.cluster
 TURNS, TUNER_DIES, WORKER_DIES = 90, 30, 60
 MOVES, MOST_S = 3, 90.0  # epochs to reach; a fast machine needs more rounds for them
 PAUSE_S = 0.005  # of the watcher, which checks answers and should not saturate the CPUs

@@ -19,6 +19,7 @@ from pubsub_cluster.protocol.messages import Op
 from tests.simulation import limits
 from tests.simulation.cluster import SimulatedCluster
 from tests.support.queue_items import drain
+from tests.support.scale import scaled
 
 MARK, DAY_S = "zqxjw", 86_400
 LEAVER = f"{MARK}@example.org"
@@ -53,7 +54,8 @@ def cluster():
         yield cluster
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(scaled(8, at_least=4)))
 def test_no_file_has_an_erased_owner_and_the_others_lose_nothing(seed, monkeypatch):
     def stored():
         lists = [
@@ -169,6 +171,7 @@ def reads(cluster, monkeypatch):
     return found
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["digest", "plain", "dead letters"])
 def test_erasures_do_not_each_read_the_backlog(cluster, reads, kind):
     client = cluster.client()
@@ -240,7 +243,8 @@ def test_the_error_of_a_dropped_dead_letter_is_not_stored_again_after_a_scrub(cl
     assert not traces(cluster)
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(scaled(8, at_least=4)))
 def test_an_erasure_finds_a_notification_in_every_state(seed, monkeypatch):
     def stored(name):
         found = [*client.queue_waiting(name, max=10_000), *client.queue_dead_letters(name, max=10_000)]
@@ -280,6 +284,7 @@ def test_an_erasure_finds_a_notification_in_every_state(seed, monkeypatch):
             assert sorted(one.sequence for one in drain(client, name)) == waiting
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("step_count", range(0, 130, 18))
 def test_a_scrub_beside_a_publisher_survives_a_kill(cluster, monkeypatch, step_count):
     monkeypatch.setattr(rewrite, "STEP_ROWS", 3)

@@ -64,6 +64,7 @@ def messages_of(readings, hold_s=None, cooldown_s=0, repeat=False, notify_once=F
             since, is_reported = None, False
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("sizes", [[1], [2, 12, 30], [999]])
 def test_the_messages_do_not_depend_on_batches_delays_or_restarts(rooms, sizes):
     draw, cluster = random.Random(len(sizes)), rooms.cluster
@@ -99,6 +100,7 @@ def local(time_s):
     return datetime.fromtimestamp(time_s, ZoneInfo("Europe/Berlin")).replace(tzinfo=None).isoformat()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "start_s", "spell"),
     [

@@ -42,6 +42,7 @@ def indexed_count(engine):
     return len(engine._matcher._index._built.layout.row_catalogue)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 def test_engine_answers_for_any_time_in_any_order(seed):
     rng, items, engine = random.Random(seed), offers(seed), Engine()
@@ -69,6 +70,7 @@ def test_looking_back_builds_once():
     assert engine.generation == 2
 
 
+@pytest.mark.long
 def test_engine_drops_expired_subscriptions_by_itself_and_saves_them(tmp_path):
     items, engine = offers(0), Engine(injected_clock=True, sampling=False)
     engine.subscribe_many(items)

@@ -64,6 +64,7 @@ def test_a_failed_batch_shows_in_the_verdict_and_may_be_sent_again(cluster, clie
     assert len(drain(client)) == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("step_s", [2 * HOUR_S, YEAR_S])
 @pytest.mark.parametrize("restarts", [False, True])
 def test_cooldowns_and_lifetimes_keep_their_length_after_a_wrong_clock(cluster, client, step_s, restarts):
@@ -85,6 +86,7 @@ def test_cooldowns_and_lifetimes_keep_their_length_after_a_wrong_clock(cluster, 
         assert len(drain(client)) == count
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("was_polled", [False, True])
 @pytest.mark.parametrize(
     ("before_s", "after_s", "due_in_s"),
@@ -108,6 +110,7 @@ def test_a_daily_digest_follows_the_time_of_day(cluster, client, was_polled, bef
     assert len(drain(client, wait_s=1)) == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("fate", "kept"),
     [("answer", []), ("fail", []), (slow_condition(8, 0), ["ann"]), (ClusterError("failed"), ["ann", "bob"])],
@@ -138,6 +141,7 @@ def test_a_slow_retest_outlasts_the_timeout_and_the_lease(cluster, client, tenan
     assert client.queue_ack("q", items) == {"settled": 1, "late": 0}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("timeout_s", [5, 5.3, 5.6])
 def test_a_slow_refusal_names_the_full_queue(cluster, client, tenant, timeout_s):
     client.queue_put("q", key="room", backlog_max=10)
@@ -258,6 +262,7 @@ def test_resent_administration_undoes_nothing_after_a_crash(cluster, tmp_path):
     assert client.tune_show()["settings"]["self_check_rows"] == 7
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("change", "sequences"),
     [

@@ -43,6 +43,7 @@ def run(cluster, *arguments):
         return CliRunner().invoke(cli, list(map(str, arguments)))
 
 
+@pytest.mark.long
 def test_the_host_is_lost_a_moment_after_a_backup(backup, caplog):
     with simulated() as old:
         client = old.client()

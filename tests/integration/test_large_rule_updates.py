@@ -20,7 +20,7 @@ def block_list(turn):
     return f"host IN ({', '.join(repr(host(n)) for n in range(turn, turn + 200))})"
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 @pytest.mark.parametrize("changes_rule", [True, False])
 def test_engine(changes_rule):
     engine = Engine()
@@ -46,7 +46,6 @@ def test_removing_large_rules_frees_their_space():
 
 
 @pytest.mark.cluster
-@pytest.mark.long
 def test_cluster(tmp_data_dir):
     with Cluster(tmp_data_dir, durability="normal") as cluster, cluster.client() as client:
 

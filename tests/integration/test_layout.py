@@ -12,7 +12,7 @@ from tests.support.clusters import wait_until
 pytest.importorskip("pyarrow", reason="the extra `spark` is not installed")
 from tests.support.layout_folders import Row, build_folder
 
-pytestmark = [pytest.mark.cluster, pytest.mark.long]
+pytestmark = pytest.mark.cluster
 
 COUNT = 50
 EVENTS = [{"a": n % 5, "b": n} for n in range(20)]

@@ -57,6 +57,7 @@ class Expected:
         assert [sorted(matcher.match(event)) for event in self.events] == self.answers
 
 
+@pytest.mark.long
 def test_an_engine_agrees_after_changes_and_with_a_saved_index(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:

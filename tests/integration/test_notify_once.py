@@ -9,6 +9,8 @@ from pubsub_cluster.coordinator.queues.deduplication import planning, table
 from tests.simulation.cluster import SimulatedCluster
 from tests.support.queue_items import drain
 
+pytestmark = pytest.mark.long
+
 ONCE = {"key": "id", "notify_once": True}
 
 

@@ -32,6 +32,7 @@ def is_working(cluster, tenant):
         return hello["working"]
 
 
+@pytest.mark.long
 def test_others_are_served_while_the_shards_of_a_storm_are_merged():
     events = STORM[:8_000]  # too few matches to be a storm in one shard
     with (
@@ -51,6 +52,7 @@ def test_others_are_served_while_the_shards_of_a_storm_are_merged():
         assert found.ids_of(7_900) == [f"s{n}" for n in range(151)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_indexed", [False, True])
 def test_others_are_served_while_a_storm_is_matched(is_indexed):
     with (

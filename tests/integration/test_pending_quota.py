@@ -66,6 +66,7 @@ def test_a_pending_event_cannot_grow_beyond_the_quota(cluster):
     assert [(one.event["order"], len(one.event["cart"])) for one in drain(shop, "q")] == [(2, 7)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 def test_the_quota_holds_and_each_lasting_match_is_reported_once(cluster, seed):
     draw, shop, lasting = random.Random(seed), shop_with(cluster), set()

@@ -17,7 +17,7 @@ from pubsub_cluster.language.syntax.text_form import parse_text
 from tests.support.clusters import wait_until
 from tests.support.matching_cases import raw_batch
 
-pytestmark = [pytest.mark.cluster, pytest.mark.long]
+pytestmark = pytest.mark.cluster
 
 
 @pytest.fixture(scope="module")

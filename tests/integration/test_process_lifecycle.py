@@ -23,7 +23,7 @@ from pubsub_cluster.coordinator.transport.backend import WORKER_NICENESS
 from pubsub_cluster.shm.segments.owner import list_segments
 from tests.support.clusters import next_generation, wait_until
 
-pytestmark = [pytest.mark.cluster, pytest.mark.long]
+pytestmark = [pytest.mark.cluster, pytest.mark.real_start]
 EVENTS_PER_BATCH = 200
 
 
@@ -104,6 +104,7 @@ def test_killed_tuner_is_restarted_and_builds(cluster: Cluster) -> None:
         assert client.status()["counters"]["tuner_restarts"] == 1
 
 
+@pytest.mark.quick
 def test_killed_coordinator_ends_its_children_and_loses_nothing(cluster: Cluster) -> None:
     with cluster.client() as client:
         subscribe_numbers(client, 50)

@@ -104,7 +104,6 @@ def test_closing_gives_up_on_a_stopped_cluster(cluster: Cluster) -> None:
         assert client.publish([{"x": 1}]).match_count == 1
 
 
-@pytest.mark.long
 def test_pending_publications_survive_a_restart(tmp_data_dir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(session, "SILENCE_S", 0.2)
     with Cluster(tmp_data_dir) as cluster, cluster.client() as client:

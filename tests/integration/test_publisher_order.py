@@ -78,6 +78,7 @@ def consume_slowly(cluster):
     return found
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("publish", [as_stream, as_columns, as_pending])
 @pytest.mark.parametrize("backlog_max", [1_000, 4])
 def test_every_rise_is_told_in_order(cluster, client, publish, backlog_max):

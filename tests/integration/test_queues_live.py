@@ -119,6 +119,7 @@ def received(client, name):
     return [one.event["n"] for one in items]
 
 
+@pytest.mark.quick
 def test_every_kind_of_consumer_gets_a_storm_once_and_in_order(client):
     subscribe_owners(client)
     client.queue_put("digest", key="symbol", digest_s=1e-3, owners=["o1"])

@@ -26,7 +26,7 @@ from pubsub_cluster.protocol.messages import MAGIC
 from tests.support.clusters import next_generation, wait_until
 from tests.support.raw_requests import publish_header, raw_request
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.quick]
 LIMITS = Limits(matches_per_batch_max=3_000, events_per_batch_max=2_000, subscriptions_per_request_max=500)
 
 

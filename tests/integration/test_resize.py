@@ -17,7 +17,7 @@ from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.shm.segments.owner import list_segments, parse_name
 from tests.support.clusters import WAIT_S_MAX, wait_until
 
-pytestmark = [pytest.mark.cluster, pytest.mark.long]
+pytestmark = [pytest.mark.cluster, pytest.mark.quick]
 SHAPES = ((2, 2), (1, 1))
 SUBSCRIPTIONS = 60
 PAUSE_S = 0.02

@@ -18,7 +18,7 @@ from pubsub_cluster.language.schema.extensions import is_extension
 from pubsub_cluster.protocol.messages import Op
 from tests.support.clusters import next_generation
 
-pytestmark = [pytest.mark.cluster, pytest.mark.long]
+pytestmark = pytest.mark.cluster
 GIVEN = Schema.from_json(
     {
         "attributes": [{"name": "price", "domain": "float"}],

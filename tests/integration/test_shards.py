@@ -11,7 +11,7 @@ from pubsub_cluster.language.reference.naive import compile_expression
 from pubsub_cluster.language.syntax.json_form import expression_from_any
 from tests.support.clusters import next_generation
 
-pytestmark = [pytest.mark.cluster, pytest.mark.long]
+pytestmark = pytest.mark.cluster
 TEMPLATES = (
     "n = {0} AND a.b = 'q\"{1}'",
     "n > {0} OR m = {1}",

@@ -67,6 +67,7 @@ class Model:
                     self.heard[key] = now_s, one["n"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 def test_messages_equal_a_model_across_batches_edits_and_crashes(fleet, seed):
     draw, cluster, numbers, models = random.Random(seed), fleet.cluster, itertools.count(), {}
@@ -104,6 +105,7 @@ def test_messages_equal_a_model_across_batches_edits_and_crashes(fleet, seed):
     assert {one.key for one in fleet.client.queue_active("q0")} == models["q0"].open
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fleet", [False], indirect=True)
 @pytest.mark.parametrize("outage", ["stop", "crash", "freeze", "forward", "back", "disk", "workers"])
 def test_only_dead_devices_are_reported_after_an_outage(fleet, outage):
@@ -131,6 +133,7 @@ def test_only_dead_devices_are_reported_after_an_outage(fleet, outage):
     assert fleet.received() == ["dead"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("restarts", [False, True])
 @pytest.mark.parametrize("paused_s", [[20], [70, 500, 5]])
 def test_a_pause_does_not_count(fleet, paused_s, restarts):

@@ -100,6 +100,7 @@ def test_the_clock_advances_although_timers_wait_for_room(client):
         assert [one.event["n"] for one in items] == [n]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("expr", ["n < 5", attr("n") < 5, search("bike") & (attr("n") < 5)], ids=repr)
 def test_apply_leaves_a_saved_rule_alone_in_any_order_of_its_fields(client, expr):
     rule = {"id": "r", "owner": "ann", "expr": expr, "clear_when": attr("n") > 6}

@@ -37,6 +37,7 @@ def history(seed, now_s):
     return batches, counted
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 def test_a_cluster_ignores_an_older_time_in_another_form(seed):
     with SimulatedCluster(seed=seed, has_tuner=False, workers=1) as cluster:
@@ -54,6 +55,7 @@ def test_a_cluster_ignores_an_older_time_in_another_form(seed):
         assert found == counted
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 def test_a_batch_counts_the_same_events_as_late(seed):
     with SimulatedCluster(seed=seed, has_tuner=False, workers=1) as cluster:

@@ -18,6 +18,7 @@ from pubsub_cluster.protocol.health import health
 from tests.simulation import limits
 from tests.simulation.cluster import SimulatedCluster
 from tests.support.queue_items import drain
+from tests.support.scale import scaled
 
 
 @pytest.fixture
@@ -96,7 +97,8 @@ class Model:
         self.run_timers(now_s)
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(scaled(12, at_least=3)))
 def test_messages_and_open_alarms_equal_the_model(seed, monkeypatch):
     draw, numbers, thresholds, now_s = random.Random(seed), itertools.count(), range(3, 8), 1_000
     if seed % 3:
@@ -182,6 +184,7 @@ def test_a_timer_waits_for_an_end_that_was_accepted_in_time(cluster, client):
     assert told(client) == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("change", "expected"),
     [

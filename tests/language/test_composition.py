@@ -16,7 +16,7 @@ def test_it_agrees_with_python():
         assert composed(text) == unicodedata.normalize("NFC", text)
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 @pytest.mark.timeout(60)
 def test_a_very_long_run_is_not_sorted_by_insertion():
     (place,) = highlight(search("solar"), {"t": "e" + "\u0301\u0323" * 100_000 + " solar"})

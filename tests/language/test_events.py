@@ -13,6 +13,7 @@ from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN, Limits
 from pubsub_cluster.language.events import EventReader, flatten_event
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Attribute, DomainKind, Schema
+from tests.support.scale import scaled
 
 SMALL = Limits(
     nesting_depth_max=3, attributes_per_event_max=4, string_size_bytes_max=8, name_size_bytes_max=8
@@ -191,7 +192,7 @@ scalars = st.one_of(
 )
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=scaled(100), deadline=None)
 @given(st.dictionaries(st.text("abc", min_size=1, max_size=2), scalars, max_size=5))
 def test_flat_event_fast_path_agrees_with_the_general_path(event: dict[str, Any]) -> None:
     assert flatten_event(event) == {name: (value,) for name, value in event.items() if value is not None}

@@ -46,6 +46,7 @@ SOUND = [
 ]  # fmt: skip
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("code", "text"), [*MISTAKES, *[(None, text) for text in SOUND]])
 def test_each_mistake_gets_its_finding(code: str | None, text: str) -> None:
     engine = Engine(SCHEMA)

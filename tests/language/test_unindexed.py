@@ -42,6 +42,7 @@ def cost_findings(text: str) -> list[str]:
     return [finding.message for finding in found if finding.code == COST_CODE]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("cause", "text"), CASES, ids=[text for _, text in CASES])
 def test_an_unindexed_condition_is_reported_unless_its_branch_has_a_key(cause: Unindexed, text: str) -> None:
     assert cost_findings(text) == cost_findings(f"k = 1 OR ({text})") == [cause.finding().message]

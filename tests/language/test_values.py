@@ -20,6 +20,7 @@ from pubsub_cluster.language.values import (
     number_keys_int64,
     number_of_key,
 )
+from tests.support.scale import scaled
 
 EDGES: list[int | float] = [
     0, -0.0, 1, 1.0, -1, -1.0, 0.5, -0.5, 1.5, -1.5, 5e-324, -5e-324,
@@ -41,7 +42,7 @@ def exact(number: int | float) -> tuple[int, Fraction]:
     return 0, Fraction(number)
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=scaled(100), deadline=None)
 @given(numbers, numbers)
 def test_keys_order_as_the_numbers_do(left: int | float, right: int | float) -> None:
     assert (number_key(left) < number_key(right)) == (exact(left) < exact(right))
@@ -55,7 +56,7 @@ def test_keys_order_all_pairs_of_edge_values() -> None:
             assert (number_key(left) == number_key(right)) == (exact(left) == exact(right)), (left, right)
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=scaled(60), deadline=None)
 @given(st.lists(numbers, max_size=20))
 def test_vectorised_keys_equal_the_scalar_ones(values: list[int | float]) -> None:
     floats = [value for value in values if isinstance(value, float)]
@@ -68,13 +69,14 @@ def test_vectorised_keys_equal_the_scalar_ones(values: list[int | float]) -> Non
     assert list(zip(whole.tolist(), part.tolist(), strict=True)) == [number_key(value) for value in ints]
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=scaled(60), deadline=None)
 @given(numbers)
 def test_number_round_trips_through_its_key(number: int | float) -> None:
     back = number_of_key(*number_key(number))
     assert exact(back) == exact(number)
 
 
+@pytest.mark.long
 def test_fold_follows_its_definition_on_every_character() -> None:
     for code_point in range(sys.maxunicode + 1):
         if 0xD800 <= code_point <= 0xDFFF:
@@ -103,7 +105,7 @@ def test_fold_gives_the_expected_text_of_equal_length(text: str, expected: str) 
     assert len(fold(text)) == len(text)
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=scaled(100), deadline=None)
 @given(st.text(max_size=12), st.text(max_size=12))
 def test_fold_is_character_by_character(left: str, right: str) -> None:
     assert fold(left + right) == fold(left) + fold(right)

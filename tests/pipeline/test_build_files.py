@@ -42,6 +42,7 @@ from pubsub_cluster.pipeline.build.parts import (  # noqa: E402
 )
 from tests.support.layout_answers import answers  # noqa: E402
 from tests.support.layout_folders import Row, batch_of, fragments_of, write_fragments  # noqa: E402
+from tests.support.scale import scaled  # noqa: E402
 
 
 def refused_in(folder: Path, written: Sequence[WrittenFile]) -> dict[str, str]:
@@ -100,7 +101,7 @@ def rows_of(found: Any) -> list[Row]:
     ]
 
 
-@settings(max_examples=30)
+@settings(max_examples=scaled(30))
 @given(found=cases(max_expressions=9), size=st.integers(1, 4))
 def test_merged_fragments_equal_a_clusters_catalogue(found: Any, size: int, tmp_path_factory: Any) -> None:
     folder = tmp_path_factory.mktemp("work")
@@ -113,7 +114,7 @@ def test_merged_fragments_equal_a_clusters_catalogue(found: Any, size: int, tmp_
     assert merged.counts == loaded(rows, found.schema).counts
 
 
-@settings(max_examples=25)
+@settings(max_examples=scaled(25))
 @given(found=cases(max_expressions=9), part_count=st.integers(1, 3))
 def test_parts_agree_with_the_naive_matcher(found: Any, part_count: int, tmp_path_factory: Any) -> None:
     folder = tmp_path_factory.mktemp("work")
@@ -134,7 +135,7 @@ def test_parts_agree_with_the_naive_matcher(found: Any, part_count: int, tmp_pat
         assert sorted(handles) == expected
 
 
-@settings(max_examples=30)
+@settings(max_examples=scaled(30))
 @given(found=cases(max_expressions=9), size=st.integers(1, 4))
 def test_change_files_hold_the_input_rows(found: Any, size: int, tmp_path_factory: Any) -> None:
     folder = tmp_path_factory.mktemp("work")

@@ -90,6 +90,7 @@ def column(kind: pa.DataType, values: list[Any]) -> pa.Array:
     return pa.array(values, kind)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(12))
 def test_a_rule_has_the_same_matches_alone_and_among_others(seed: int, tmp_path: Path) -> None:
     random = Random(seed)

@@ -45,6 +45,7 @@ from pubsub_cluster.tuner.multicast.groups import (  # noqa: E402
     keep_cells,
     pack_bits,
 )
+from tests.support.scale import scaled  # noqa: E402
 
 GRID = make_grid([Dimension("x", np.array([1.0, 2.0, 4.0])), Dimension("kind", None, (b"a", b"b"))])
 
@@ -74,7 +75,7 @@ def many_interests(draw: st.DrawFn) -> Interests:
     return Interests(tuple(sorted(f"é{number}" for number in range(count))), cells)
 
 
-@settings(max_examples=60)
+@settings(max_examples=scaled(60))
 @given(interests=many_interests(), sizes=st.lists(st.integers(0, 50), max_size=3), seed=st.integers(0, 9))
 def test_worker_steps_agree_with_local_group_forming(
     interests: Interests, sizes: list[int], seed: int

@@ -60,6 +60,7 @@ def test_older_runs_are_searched_merged_and_freed(spark, tmp_path, monkeypatch):
     assert not list(site.checkpoint.glob("*/alerts-2/*/*=alerts"))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("size_bytes", [10**4, 10**7])
 def test_runs_stay_few_and_are_rewritten_rarely(size_bytes):
     draw, runs, written_bytes, count = random.Random(1), [], 0, 20_000

@@ -34,6 +34,7 @@ from pubsub_cluster.pipeline.streaming.records import read_batch
 from pubsub_cluster.protocol.batch.inputs import payload_of
 from pubsub_cluster.protocol.queues import read_settings
 from tests.pipeline.alarm_history import QUEUE, History, told_in
+from tests.support.scale import scaled
 
 WARM = {"id": "warm", "owner": "duty", "expr": "celsius > 8", "clear_when": "celsius < 6"}
 DETAILS = ResultRows(pa.schema({"id": pa.string(), "owner": pa.string()}), ("id", "owner"))
@@ -55,8 +56,9 @@ FURTHER = {
 DAY_US = 86_400 * 10**6
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def cluster():
+    """One for each test, because its clock never goes back."""
     with Cluster(shards=1, replicas=1, pin=False, injected_clock=True) as running:
         yield running
 
@@ -86,7 +88,7 @@ class Tasks:
         return {row[FIGURE]: row[COUNT] for row in rows if row[FIGURE]}
 
 
-@pytest.mark.parametrize("seed", range(int(os.environ.get("KEYED_SEEDS", "8"))))
+@pytest.mark.parametrize("seed", range(scaled(8, at_least=8)))
 def test_tasks_equal_a_keyed_queue(spark, cluster, tmp_path, monkeypatch, seed):
     rng, at_us = random.Random(seed), (20_000 + seed) * DAY_US
     monkeypatch.setattr(layer_store, "OPEN_ROWS_MAX", 3)

@@ -30,6 +30,7 @@ from pubsub_cluster.pipeline.prepare.events import prepare_events
 from pubsub_cluster.readers.options import ReadOptions
 from tests.pipeline.folders import write_folder
 from tests.pipeline.random_tables import RandomTable
+from tests.support.scale import scaled
 
 ROUTES = ("auto", "spark")
 BASIC = {"de": 'country = "DE"', "other": 'amount > 10 AND NOT country = "DE"'}
@@ -67,7 +68,7 @@ def matched(spark: SparkSession, path: Path | str, layout: Path, **options: Any)
     return outcome(match_files(spark, [str(path)], layout, ids=True, **options))
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", range(scaled(3)))
 def test_random_tables_match_correctly_on_every_route(spark: SparkSession, tmp_path: Path, seed: int) -> None:
     lake, layout = RandomTable(seed), tmp_path / "layout"
     write_folder(layout, lake.subscriptions)

@@ -102,6 +102,7 @@ def test_deferred_predicates_and_computed_attributes_agree(spark: SparkSession, 
     assert pairs(found) == [(at, name) for at, names in answers for name in names]
 
 
+@pytest.mark.quick
 def test_matches_and_rejects_are_written_separately(spark: SparkSession, place: Path, tmp_path: Path) -> None:
     (place / "events" / "c.parquet").write_bytes(b"PAR1 and nothing else")
     try:

@@ -40,6 +40,7 @@ from pubsub_cluster.protocol.batch import Payload
 from pubsub_cluster.shm.files.layout_folder import open_folder
 from tests.pipeline.folders import write_folder
 from tests.support.json_events import has_json
+from tests.support.scale import scaled
 from tests.support.strategies import Case, cases
 from tests.support.vectors import Result, load_vectors, run_vector
 
@@ -111,12 +112,14 @@ class FolderAdapter:
         return results
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("vector", load_vectors(), ids=lambda vector: vector["id"])
 def test_worker_passes_the_vectors(vector: dict[str, Any], tmp_path: Path) -> None:
     run_vector(vector, FolderAdapter(tmp_path))
 
 
-@settings(max_examples=20)
+@pytest.mark.long
+@settings(max_examples=scaled(20))
 @given(case=cases())
 def test_partitioned_layout_agrees_with_the_naive_matcher(case: Case) -> None:
     assume(all(map(has_json, case.events)))

@@ -27,7 +27,7 @@ print(json.dumps([store.__file__, kernels.read("one.nbc").decode(), str(kernels.
 """
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_the_unpacked_archive_has_the_package_and_finds_its_kernels(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -30,6 +30,7 @@ from tests.pipeline.folders import write_folder
 from tests.pipeline.random_tables import RandomTable
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(40))
 def test_nested_rows_become_their_documents(seed: int) -> None:
     for _, table, events in RandomTable(seed).files:
@@ -44,6 +45,7 @@ def test_values_are_encoded_at_each_width(size: int) -> None:
     assert encoded_values(pa.array([[Decimal(size << 64)]])) == [[size << 64]]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(20))
 def test_engine_and_direct_route_equal_the_naive_matcher(
     seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

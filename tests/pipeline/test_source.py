@@ -133,6 +133,7 @@ def test_forwarding_tells_equal_readings_from_a_replay() -> None:
     assert first == replayed != second
 
 
+@pytest.mark.long
 def test_forwarding_needs_no_data_source_api() -> None:
     code = f"import sys, pyspark; sys.modules['pyspark.sql.datasource'] = None; import {Forwarder.__module__}"
     subprocess.run([sys.executable, "-c", code], check=True)

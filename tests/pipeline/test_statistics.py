@@ -176,6 +176,7 @@ def test_events_of_an_unsupported_type_are_reported(tmp_path: Path) -> None:
     assert from_bytes(row["frequencies"]).event_count == 0 and len(row["rejects"]) == 1
 
 
+@pytest.mark.long
 def test_summary_reports_exactness_and_error_bounds(tmp_path: Path) -> None:
     many = [(str(part), 0, trades(10_000 * part, 10_000)) for part in range(2)]
     frequencies = one_process(many, Schema())

@@ -167,7 +167,7 @@ def test_options_without_an_effect_are_named(spark: SparkSession) -> None:
         assert text in said
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_a_star_import_leaves_the_name_spark_alone() -> None:
     program = "import pubsub_cluster.pipeline.spark\nspark = 1\nfrom pubsub_cluster.pipeline import *\n"
     program += "assert spark == 1 and all(map(callable, (build, match, match_stream, RuleTable)))"

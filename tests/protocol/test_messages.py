@@ -13,6 +13,7 @@ from pubsub_cluster.coordinator.requests import check_request
 from pubsub_cluster.protocol import messages as protocol
 from pubsub_cluster.protocol.change_items import parse_change
 from pubsub_cluster.protocol.messages import MAGIC, Op, packed, unpacked
+from tests.support.scale import scaled
 
 
 def test_request_round_trips() -> None:
@@ -76,7 +77,7 @@ def test_a_request_with_other_fields_is_refused(header: dict[str, object], condi
         check_request(message)
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=scaled(100), deadline=None)
 @given(st.lists(st.binary(max_size=40), max_size=4), st.booleans())
 def test_garbage_raises_only_protocol_errors(frames: list[bytes], with_magic: bool) -> None:
     try:

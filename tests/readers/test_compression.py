@@ -97,6 +97,7 @@ def test_a_message_of_empty_blocks_is_refused_early(start, filler, work):
     assert work["bytes"] <= compression.OVERHEAD_BYTES_MAX
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("module", COMPRESSIONS)
 def test_a_full_batch_may_have_a_member_for_each_event(module):
     event = b'{"n": 1}\n'

@@ -96,7 +96,7 @@ def test_the_schema_decides_types() -> None:
     assert repr(event) == repr({"zip": "10115", "n": 7, "ok": True, "at": 17})
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_pyarrow_agrees_with_the_standard_library(monkeypatch: pytest.MonkeyPatch) -> None:
     usual = [
         ["1", "-20", "0", ""],

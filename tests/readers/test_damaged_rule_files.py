@@ -32,6 +32,8 @@ from tests.readers.reading import tarred, zipped
 from tests.support.rule_files import cloud_assembly
 from tests.support.workbooks import flat, rewritten, saved, strict
 
+pytestmark = pytest.mark.long
+
 TRIES = 6
 """For each kind of file and of harm."""
 

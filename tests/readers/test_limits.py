@@ -20,7 +20,7 @@ from pubsub_cluster.readers import Reader, archives, columns, streams
 from pubsub_cluster.readers.formats import csv_rows
 from tests.readers.reading import Read, tarred, zipped
 
-pytestmark = pytest.mark.heavy
+pytestmark = pytest.mark.long
 
 EVENT = b'{"x": 1}\n'
 

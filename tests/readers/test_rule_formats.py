@@ -172,6 +172,7 @@ def test_unresolved_values_are_named_with_their_place(value: str, message: str) 
     assert len(items) == 5
 
 
+@pytest.mark.long
 def test_templates_that_cannot_be_evaluated_are_errors() -> None:
     huge: Any = "x"
     for _ in range(40):

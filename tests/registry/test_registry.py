@@ -114,6 +114,7 @@ def test_bulk_staging_equals_staging_one_by_one() -> None:
     assert content(many) == content(one)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(6))
 def test_all_ways_to_subscribe_give_the_same_catalogue(seed: int) -> None:
     rng = Random(seed)

@@ -41,7 +41,7 @@ def made(done):
 
 def test_the_workflow_runs_every_step(run):
     jobs = {*MATRIX["step"], *(job["step"] for job in MATRIX["include"])}
-    assert jobs == listed(run("--help").stdout).keys() - {"tests"}  # which it runs in parts
+    assert jobs == listed(run("--help").stdout).keys() - {"quick-tests", "long-tests"}  # it has them in parts
 
 
 def test_the_workflow_has_the_oldest_and_newest_python():
@@ -51,7 +51,7 @@ def test_the_workflow_has_the_oldest_and_newest_python():
 
 def test_each_step_has_its_targets(run):
     targets = " ".join(re.findall(r"(?m)^([a-z][a-z -]*):", (ROOT / "Makefile").read_text()))
-    assert set(" ".join(listed(run("--help").stdout).values()).split()) <= {*targets.split(), "LONG=1"}
+    assert set(" ".join(listed(run("--help").stdout).values()).split()) <= set(targets.split())
 
 
 def test_without_a_name_each_local_step_runs_once(run):

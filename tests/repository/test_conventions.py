@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-pytestmark = pytest.mark.xdist_group("tidy")  # every module is parsed once
+pytestmark = [pytest.mark.xdist_group("tidy"), pytest.mark.long]  # every module is parsed once
 
 ROOT = Path(__file__).parents[2]
 PACKAGE = ROOT / "pubsub_cluster"

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-pytestmark = [pytest.mark.heavy, pytest.mark.long, pytest.mark.xdist_group("wheel")]
+pytestmark = [pytest.mark.long, pytest.mark.xdist_group("wheel")]
 
 ROOT = Path(__file__).parents[2]
 MOVED = {
@@ -43,11 +43,17 @@ def installed(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return folder
 
 
+@pytest.fixture(scope="module")
+def linked(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """As in an editable install, only the package is in this folder. The tests share its bytecode."""
+    folder = tmp_path_factory.mktemp("editable")
+    (folder / "pubsub_cluster").symlink_to(ROOT / "pubsub_cluster")
+    return folder
+
+
 @pytest.mark.parametrize("name", MOVED)
-def test_a_released_name_runs_from_a_checkout_in_any_folder(name: str, tmp_path: Path) -> None:
-    # As in an editable install, only the package is on the path.
-    (tmp_path / "pubsub_cluster").symlink_to(ROOT / "pubsub_cluster")
-    done = run(name, tmp_path, tmp_path)
+def test_a_released_name_runs_from_a_checkout_in_any_folder(name: str, linked: Path, tmp_path: Path) -> None:
+    done = run(name, linked, tmp_path)
     assert (done.returncode, done.stderr) == (0, "")
     assert ("--baseline" in done.stdout) == (name == "benchmarks.peers")
 

@@ -7,6 +7,7 @@ rules and events; neither rules nor events are in this repository.
 from __future__ import annotations
 
 import json
+from functools import cache
 from pathlib import Path
 from typing import Any
 from xml.sax.saxutils import escape
@@ -31,6 +32,7 @@ def frozen() -> set[Triple]:
     return {(rule, file, line) for (rule, file), lines in from_text(text).items() for line in lines}
 
 
+@cache
 def book() -> RuleBook:
     pytest.importorskip("sigma", reason="pySigma is not installed (the extra `sigma`)")
     return read_book([SIGMA_RULES])

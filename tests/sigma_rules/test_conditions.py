@@ -30,6 +30,7 @@ def from_python(node: ast.expr) -> Expression:
     raise SyntaxError("a call or a tuple")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("length", range(7))
 def test_parser_agrees_with_python_on_all_short_token_sequences(length: int) -> None:
     for tokens in itertools.product(["a", "not", "and", "or", "(", ")"], repeat=length):

@@ -56,6 +56,7 @@ def test_yaml_bomb_is_refused(text: str, tmp_path: Path) -> None:
     assert not found.rules and found.refused
 
 
+@pytest.mark.long
 def test_yaml_bomb_does_not_affect_other_rules(tmp_path: Path) -> None:
     with zipfile.ZipFile(tmp_path / "rules.zip", "w", zipfile.ZIP_DEFLATED) as archive:
         archive.writestr("a.yml", b"# " + b" " * (64 << 20))
@@ -85,6 +86,7 @@ def test_inconsistent_or_truncated_archive_is_refused_by_member(tmp_path: Path) 
     assert [rule.id for rule in found.rules] == [RULE_ID] and "cannot be extracted" in found.refused[0].reason
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("detection", "message"),
     [
@@ -122,6 +124,7 @@ def test_conditions_may_nest_64_deep(opened: str, tmp_path: Path) -> None:
     assert importer_matches(rule, {"a": "x"}) is True
 
 
+@pytest.mark.long
 def test_many_long_needles_match_like_the_naive_matcher() -> None:
     """Ten thousand long needles and megabytes of text: the same answers as one by one."""
     engine = Engine()
@@ -157,6 +160,7 @@ def match(tmp_path: Path, *events: Path) -> Result:
     return CliRunner().invoke(cli, ["match", "--rules", str(rule), "--json", *map(str, events)])
 
 
+@pytest.mark.long
 def test_hostile_events_are_reported_and_the_others_matched(tmp_path: Path) -> None:
     good = json.dumps({"EventID": 1})
     lines = [

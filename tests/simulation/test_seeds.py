@@ -14,8 +14,9 @@ from tests.simulation import run
 from tests.simulation.plants import PLANTS
 from tests.simulation.violation import Violation
 from tests.simulation.world import run_seed
+from tests.support.scale import scaled
 
-SEEDS, GROUP = 200, 25
+SEEDS, GROUP = 200, 10
 SITUATIONS = (
     "storm", "full queue", "failed write", "repeated batch", "leaver", "notified", "cleared",
     "restart by crash", "restart by stop", "shared record", "read of state", "merge", "journal", "narrowed",
@@ -44,11 +45,15 @@ def checked(seed, trace=None):
         raise
 
 
-@pytest.mark.parametrize("first", range(0, SEEDS, GROUP))
+@pytest.mark.parametrize(
+    "first",
+    [pytest.param(at, marks=[pytest.mark.long] if at else []) for at in range(0, scaled(SEEDS), GROUP)],
+)
 def test_the_invariants_hold(first):
     assert sum(map(checked, range(first, first + GROUP)), Counter())["notified"]
 
 
+@pytest.mark.long
 def test_every_request_and_situation_occurs():
     missing = {*map(str, DECLARATIONS), *SITUATIONS, *(f"queue {action}" for action in ACTIONS)}
     missing |= {f"settle {action}" for action in ("ack", "nack", "release", "extend")}
@@ -59,6 +64,7 @@ def test_every_request_and_situation_occurs():
     assert not missing
 
 
+@pytest.mark.long
 def test_a_seed_repeats_every_event_at_the_same_time():
     def events(seed):
         found = []
@@ -69,6 +75,7 @@ def test_a_seed_repeats_every_event_at_the_same_time():
     assert first == list(map(events, range(3))) and first[0] != first[1]
 
 
+@pytest.mark.long
 def test_alerts_that_outlive_a_failed_write_are_noticed(monkeypatch):
     monkeypatch.setattr(Memory, "failed", lambda *_: None)
     with pytest.raises(Violation):
@@ -76,6 +83,7 @@ def test_alerts_that_outlive_a_failed_write_are_noticed(monkeypatch):
             run_seed(seed)
 
 
+@pytest.mark.long
 def test_a_wrong_last_message_is_noticed(monkeypatch):
     monkeypatch.setattr(Timers, "tick", lambda *_: None)
     with pytest.raises(Violation, match=r"newest reading|reports what is due"):
@@ -93,6 +101,7 @@ def test_a_planted_fault_is_noticed(monkeypatch, name, likely_seed):
         warnings.warn(f"to save time, give {name} the seed {seed} in NOTICED", stacklevel=1)
 
 
+@pytest.mark.long
 def test_the_command_names_a_failure_and_its_seed(monkeypatch, capsys):
     monkeypatch.setattr(outbox_format, "delete_records", lambda *_: None)
     assert run.main(["--seed", "7", "--seeds", "1"]) == 1

@@ -75,7 +75,7 @@ class ClusterAdapter:
     prefix : str
         Of every id; `clean` removes what is left.
     swap_every : int
-        A new generation is published once in this many batches; 0: never.
+        A new generation is published after this many batches, and then at doubling intervals; 0: never.
     """
 
     def __init__(self, client: Client, prefix: str, swap_every: int = 0) -> None:
@@ -108,6 +108,7 @@ class ClusterAdapter:
         self._batches += 1
         if self._swap_every and self._batches % self._swap_every == 0:
             next_generation(self._client)
+            self._swap_every *= 2
         matches = self._client.publish(list(events), at=at, ids=True)
         return _results(matches, self._prefix)
 

@@ -9,7 +9,6 @@ import pytest
 
 import pubsub_cluster
 
-pytestmark = pytest.mark.heavy
 PROGRAM = """
 import os, subprocess, sys
 generation = int(sys.argv[1])
@@ -24,6 +23,7 @@ if generation < 2:
 INSTALL = "sys.path.append(os.path.abspath('installed'))"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("prepare", "python_path", "files"),
     [

@@ -81,7 +81,7 @@ def run(code: str, *arguments: object, exit_code: int = 0, stdin: str = "") -> s
     return done.stdout + done.stderr
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_engine_and_match_run_on_macos(tmp_path: Path) -> None:
     (tmp_path / "rules.ndjson").write_text('{"id": "found", "expr": "a > 1"}\n')
     arguments = tmp_path, "match", "--rules", "rules.ndjson", "-"
@@ -96,12 +96,11 @@ def test_clients_and_commands_on_macos_reach_a_cluster_over_tcp() -> None:
         assert "ann" in run(MACOS + COMMAND, "list", "--endpoint", endpoint)
 
 
-@pytest.mark.heavy
 def test_waiting_on_macos() -> None:
     run(MACOS + POLLING)
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 @pytest.mark.parametrize("command", ["start", "doctor"])
 def test_macos_is_sent_to_a_container(command: str, tmp_path: Path) -> None:
     output = run(MACOS + COMMAND, command, "--data", tmp_path / "data", exit_code=1)
@@ -125,7 +124,6 @@ def test_a_command_on_macos_without_an_endpoint_is_not_sent_to_start(command, mo
     assert "in a container" in output and "--endpoint" in output and "pubsub-cluster start" not in output
 
 
-@pytest.mark.heavy
 def test_windows_is_sent_to_wsl() -> None:
     [line] = run(WINDOWS + COMMAND, "--help", exit_code=1).splitlines()
     assert "WSL" in line

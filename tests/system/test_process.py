@@ -95,6 +95,7 @@ def start_at_low_priority(folder: Path, module: str, nice: int = 0) -> subproces
     )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("nice", [0, 15])
 def test_low_priority_start_restores_priority_after_importing(tmp_path: Path, nice: int) -> None:
     (tmp_path / "tells.py").write_text(PRIORITY_MODULE)

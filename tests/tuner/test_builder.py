@@ -23,6 +23,7 @@ from pubsub_cluster.workers.encoding.encoder import Encoder
 from pubsub_cluster.workers.matching.engine import MatchEngine
 from pubsub_cluster.workers.strings.bits import TextBits
 from tests.support.matching_cases import Case, raw_batch, rows_of_events
+from tests.support.scale import scaled
 from tests.support.strategies import cases
 from tests.workers.kernels.reference_match import unpack_sections
 
@@ -145,7 +146,8 @@ def test_large_clusters_are_split() -> None:
     assert layout.partition_cost.sum() > 0
 
 
-@settings(max_examples=40)
+@pytest.mark.long
+@settings(max_examples=scaled(40))
 @given(case=cases(), data=st.data())
 def test_build_is_deterministic_and_round_trips_through_a_segment(case: object, data: st.DataObject) -> None:
     """Equal work gives equal bytes, and an attached layout is the one written."""
@@ -174,7 +176,7 @@ def test_build_is_deterministic_and_round_trips_through_a_segment(case: object, 
     assert by_layout == rows_of_events(engine.match(raw, 0, counts))
 
 
-@settings(max_examples=40)
+@settings(max_examples=scaled(40))
 @given(case=cases())
 def test_sample_encodes_as_the_encoder_does(case: object) -> None:
     """Statistics see the labels that matching sees."""

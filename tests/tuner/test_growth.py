@@ -27,6 +27,8 @@ from pubsub_cluster.workers.kernels.matching.observe import CANDIDATES, PLACES
 from pubsub_cluster.workers.matching.layout_index import LayoutIndex
 from tests.support.matching_cases import Case, raw_batch
 
+pytestmark = pytest.mark.long
+
 Rule = dict[str, Any]
 Event = dict[str, tuple[Any, ...]]
 Random = random.Random
@@ -188,7 +190,6 @@ def run(shape: Shape, rule_count: int, is_sampled: bool = True, checked_count: i
     return Run(layout, work[PLACES], work[CANDIDATES])
 
 
-@pytest.mark.heavy
 @pytest.mark.parametrize("is_sampled", [True, False], ids=["sampled", "unsampled"])
 @pytest.mark.parametrize("name", SHAPES)
 def test_ten_times_the_rules_take_at_most_three_times_the_work(name: str, is_sampled: bool) -> None:
@@ -202,7 +203,6 @@ def test_ten_times_the_rules_take_at_most_three_times_the_work(name: str, is_sam
         assert 0.2 < observed / large.layout.partition_cost.sum() < 2
 
 
-@pytest.mark.heavy
 def test_thresholds_are_searched_beyond_16_bit_labels() -> None:
     """40,000 constants have 80,000 labels."""
     found = run(SHAPES["threshold"], 40_000, is_sampled=False, checked_count=2)
@@ -213,7 +213,6 @@ def test_thresholds_are_searched_beyond_16_bit_labels() -> None:
 LONG = list(range(0, 4_000, 2))
 
 
-@pytest.mark.heavy
 @pytest.mark.parametrize("limits", [DEFAULT_LIMITS, AS_PROGRAMS], ids=["clauses", "programs"])
 @pytest.mark.parametrize("value_count", [1, 3])
 @pytest.mark.parametrize(
@@ -240,7 +239,6 @@ def test_a_list_that_many_rules_have_is_not_copied_for_each(
     assert found.candidates < 150 * value_count * len(shape.rule(Random(0), 0)["and"])
 
 
-@pytest.mark.heavy
 def test_products_of_lists_are_taken_only_while_they_are_small() -> None:
     """Two lists of 3 are combined in a table; two of 200 would need 40,000 entries for each rule."""
 
@@ -254,7 +252,6 @@ def test_products_of_lists_are_taken_only_while_they_are_small() -> None:
     assert len(run(lists(200), 1_000).layout.cluster_blob) < 3 * 200 * 1_000
 
 
-@pytest.mark.heavy
 def test_a_long_list_beside_a_selective_equality_is_only_tested() -> None:
     """Each rule has one entry, although its list is rarer than its equality."""
     shape = Shape(

@@ -30,6 +30,7 @@ from tests.support.strategies import cases
 RANDOM = np.random.default_rng(1)
 
 
+@pytest.mark.long
 @given(case=cases(), wrong=st.integers(0, 7), row_count=st.integers(1, 40))
 def test_exactly_the_planted_differences_are_found(case: Any, wrong: int, row_count: int) -> None:
     catalogue = Case(case.expressions, case.schema)
@@ -52,6 +53,7 @@ def test_exactly_the_planted_differences_are_found(case: Any, wrong: int, row_co
         assert (found.handle, found.expected) == (catalogue.reader.columns.handle[row], row in right)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("row_count", [1, ROWS_PER_PAUSE, 250, 10_000])
 def test_check_yields_the_processor(row_count: int, monkeypatch: pytest.MonkeyPatch) -> None:
     rests: list[float] = []

@@ -39,6 +39,7 @@ def test_references_and_explain_pass_the_vectors(vector):
             assert engine.explain("it", event).tree.holds is truth, event
 
 
+@pytest.mark.long
 def test_engine_passes_the_vectors_before_and_after_a_build_and_a_save(expected, tmp_path):
     engine = Engine()
     engine.subscribe("ANY gone (x * 2 = 1)", id="gone")
@@ -70,6 +71,7 @@ def test_cluster_and_retained_events_pass_the_vectors(expected):
             client.tune_now()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("options", [[], ["--map", "body.*=*"]], ids=["plain", "renamed"])
 def test_match_command_passes_the_vectors(expected, options, tmp_path):
     rules = [{"id": vector["id"], "expr": vector["expr"]} for vector in VECTORS]

@@ -11,6 +11,7 @@ from tests.support.clusters import EngineAdapter
 from tests.support.vectors import load_vectors, run_vector
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("vector", load_vectors(), ids=lambda vector: vector["id"])
 @pytest.mark.parametrize("first_batch", ["layout", "delta"])
 def test_engine_passes_the_vectors(vector: dict[str, Any], first_batch: str) -> None:
@@ -20,6 +21,7 @@ def test_engine_passes_the_vectors(vector: dict[str, Any], first_batch: str) -> 
     run_vector(vector, EngineAdapter(engine))
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("interpreted")
 @pytest.mark.parametrize("vector", load_vectors(), ids=lambda vector: vector["id"])
 def test_interpreter_passes_the_vectors(vector: dict[str, Any]) -> None:

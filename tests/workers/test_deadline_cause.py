@@ -67,6 +67,7 @@ def worker_of(matchers: Matchers) -> Any:
     )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_measured", [False, True], ids=["ended before any test", "ended later"])
 def test_one_of_many_equally_costly_checks_is_named(monkeypatch, is_measured: bool) -> None:
     matchers = Matchers([f"ANY i (@ > 0 AND @ * @ > {1_000 + number})" for number in range(300)])
@@ -115,7 +116,7 @@ def spend(cpu_s: float) -> None:
         pass
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 @pytest.mark.parametrize(("work_s", "is_refused"), [(0.6, False), (1.5, True)])
 def test_only_matching_counts_towards_the_deadline(monkeypatch, work_s: float, is_refused: bool) -> None:
     matcher = worker_of(Matchers(["ANY i (@ > 0 AND @ * @ > 1000)"]))

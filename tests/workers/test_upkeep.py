@@ -131,7 +131,6 @@ def test_the_deadline_of_a_fork_pauses_even_if_upkeep_fails():
 
 
 @pytest.mark.cluster
-@pytest.mark.long
 def test_only_its_own_work_makes_a_batch_poison(tmp_data_dir, tmp_path, monkeypatch):
     (tmp_path / "sitecustomize.py").write_text(SITECUSTOMIZE)
     monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=os.pathsep)

@@ -8,13 +8,16 @@ import re
 import shutil
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from pubsub_cluster.system.compilers import free_cores
 from pubsub_cluster.system.compiling import PREFIX, PROGRESS_VARIABLE
-from pubsub_cluster.workers.compilation.store import CACHE_VARIABLE
+from pubsub_cluster.workers.compilation.store import CACHE_VARIABLE, KernelStore
+from tests.support.clusters import wait_until
 
 ROOT = Path(__file__).parents[3]
 CLI = ("-m", "pubsub_cluster.cli")
@@ -114,6 +117,18 @@ def test_detached_start_shows_compilation_progress(cache: Path, tmp_data_dir: Pa
         python(*CLI, "stop", f"--data={tmp_data_dir}")
     assert json.loads(done.stdout)["ready"]
     assert f"{PREFIX} into {cache}" in done.stderr
+
+
+def test_another_process_takes_the_parts_that_follow_a_slow_one(cache: Path) -> None:
+    if not free_cores(busy_count=1):
+        pytest.skip("there is only one core")
+    first, last = (next(cache.rglob(f"{name}-*.nbc")) for name in ("has_nan", "pack_texts"))
+    first.write_bytes(b"damaged")
+    last.unlink()
+    with ThreadPoolExecutor(1) as pool, KernelStore([cache]).lock(first.name):
+        running = pool.submit(python, *CLI, "precompile", "--json", cache=cache)
+        wait_until(last.exists, "the last kernel is compiled while the first is awaited", 80)
+    assert json.loads(running.result().stdout)["compiled"] == 2
 
 
 def test_unusable_folder_is_refused(tmp_path: Path) -> None:

@@ -17,7 +17,7 @@ from pubsub_cluster import AsyncClient, CallerError, Cluster, read_subscriptions
 from pubsub_cluster.cli.main import cli
 from tests.support.clusters import wait_until
 
-pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("apply-command")]
+pytestmark = [pytest.mark.quick, pytest.mark.cluster, pytest.mark.xdist_group("apply-command")]
 _tenants = (f"t{number}" for number in itertools.count())
 
 

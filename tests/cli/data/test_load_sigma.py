@@ -201,6 +201,7 @@ def test_named_log_source_takes_a_sample_of_plain_text(folder: Path) -> None:
     assert json.loads(result.stdout)["sampled_events"] == 2
 
 
+@pytest.mark.long
 def test_dry_run_estimates_every_rule_of_a_set_with_many_clauses(tmp_path: Path) -> None:
     detection = "sel:\n" + "".join(f"    - f{n}: x\n" for n in range(30)) + "condition: sel"
     rules = [rule_text(detection, rule_id=f"{RULE_ID[:-3]}{n:03}") for n in range(600)]

@@ -131,6 +131,7 @@ def answer() -> tuple[list[Any], verify.Reported]:
     return right_answer(60)
 
 
+@pytest.mark.long
 def test_check_accepts_the_right_answer_and_finds_each_wrong_one(
     answer: tuple[list[Any], verify.Reported], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -211,7 +212,6 @@ def test_demo_reports_why_spark_was_skipped(monkeypatch: pytest.MonkeyPatch) -> 
 
 
 @pytest.mark.cluster
-@pytest.mark.long
 def test_full_demo_survives_a_killed_worker(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     pytest.importorskip("matplotlib")
     killed: list[int] = []

@@ -134,6 +134,7 @@ def test_input_without_any_of_the_rules_fields_is_no_all_clear(match, tmp_path):
     assert match("NOT price EXISTS", "events.ndjson", None)[0] == 3
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("rules", "last", "options"),
     [

@@ -58,6 +58,7 @@ def rule(folder: Path, selection: Any, **logsource: str) -> str:
     return f"--rules {path}"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", EXPORTS)
 def test_every_windows_export_gives_the_same_detections(name: str) -> None:
     result = run(f"{WINDOWS} --json windows/{name}")
@@ -85,12 +86,14 @@ def test_index_gives_the_same_detections_and_counts(monkeypatch: pytest.MonkeyPa
     assert "12 events of no known log source" in indexed.stderr
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", OTHERS)
 @pytest.mark.parametrize("options", ["", "--logsources logsources.toml"])
 def test_other_logs_are_recognised(name: str, options: str) -> None:
     assert found(f"--rules rules {options} other/{name}") == [3 if name == "iis.log" else 1]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "name", ["windows/events.xml", *(f"other/{name}" for name in OTHERS if ".log" in name)]
 )
@@ -144,6 +147,7 @@ def test_unrecognised_events_are_counted_by_file(tmp_path: Path) -> None:
     assert found(f"{keywords} --logsource windows -", stdin='{"a": "needle"}') == [1]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("arguments", "lines"),
     [

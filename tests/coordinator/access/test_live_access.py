@@ -410,7 +410,6 @@ def test_publish_quotas_refuse_only_their_tenant(cluster, login, owner):
     assert matched(other, {"x": 1}) == []
 
 
-@pytest.mark.long
 def test_accounts_secure_an_open_port_and_survive_a_crash_and_a_restore(tmp_path, monkeypatch, capfd):
     monkeypatch.setattr(session, "SILENCE_S", 1.0)
     monkeypatch.setenv("PUBSUB_CLUSTER_LOG_LEVEL", "info")

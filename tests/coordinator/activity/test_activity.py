@@ -50,7 +50,6 @@ def test_history_reports_finished_seconds_and_forgets_old_ones():
     assert history.between(0, 5_000)[0].second == 11
 
 
-@pytest.mark.heavy
 def test_a_tenants_history_has_only_its_traffic(owner, tenant):
     tenant.history()
     tenant.subscribe("x = 1")
@@ -94,7 +93,6 @@ def test_the_tail_samples_both_kinds_within_the_tenant(owner, tenant):
     assert owner.tail() == []
 
 
-@pytest.mark.heavy
 def test_search_pages_through_the_tenants_subscriptions(owner, tenant):
     owner.subscribe('city = "Zürich"', id="foreign")
     tenant.subscribe_many({"id": f"n{n}", "expr": f"x = {n}", "owner": f"team{n % 2}"} for n in range(2_500))

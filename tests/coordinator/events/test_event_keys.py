@@ -101,6 +101,7 @@ def random_member(draw, depth):
     return random_object(draw, depth - 1)
 
 
+@pytest.mark.long
 def test_a_path_with_positions_finds_what_the_tree_has():
     draw, found_count = random.Random(1), 0
     events = [random_object(draw, 4) for _ in range(100)]

@@ -213,7 +213,7 @@ class ChangingCatalogue:
         return SimpleNamespace(header=plain(page))
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_listing_has_each_surviving_subscription_once(monkeypatch: pytest.MonkeyPatch) -> None:
     for name, value in (("LISTED_MAX", 5), ("ROWS_PER_PAGE_MAX", 12)):
         monkeypatch.setattr(describe_module, name, value)

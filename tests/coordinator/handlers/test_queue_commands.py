@@ -45,6 +45,7 @@ def state(one):
     return queue and (queue.definition, queue.waiting_count, queue.dead_count)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("action", sorted(set(ACTIONS) - set(READING_ACTIONS)))
 def test_a_kill_at_the_reply_keeps_the_change_and_a_resend_has_no_effect(tmp_path, action):
     live, killed, fields = tmp_path / "live", tmp_path / "killed", FIELDS.get(action, {})

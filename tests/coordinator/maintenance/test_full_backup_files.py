@@ -65,6 +65,7 @@ def with_free_bytes(monkeypatch, free_bytes):
     monkeypatch.setattr(os, "statvfs", lambda _: volume)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("can_exchange", [True, False])
 def test_a_kill_at_any_step_leaves_a_complete_backup(data_dir, path, monkeypatch, can_exchange):
     if not can_exchange:

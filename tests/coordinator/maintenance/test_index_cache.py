@@ -9,7 +9,7 @@ from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.registry.index_cache import CACHE_FILE, CACHED_FROM_ROWS
 from tests.support.clusters import next_generation, wait_until
 
-pytestmark = [pytest.mark.cluster, pytest.mark.long]
+pytestmark = pytest.mark.cluster
 TENANT, NUMBERS = "shop", 400
 EVENTS = [{"n": n, "title": f"word{n}"} for n in range(NUMBERS)]
 

@@ -47,7 +47,7 @@ from tests.support.kept_catalogue import (
     task_for,
 )
 
-pytestmark = pytest.mark.heavy
+pytestmark = pytest.mark.long
 
 FIRST, LATER = 1_500, 500  # changes before the snapshot and after it
 

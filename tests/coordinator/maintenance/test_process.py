@@ -25,11 +25,10 @@ from pubsub_cluster.shm.catalogue import CatalogueWriter
 from pubsub_cluster.shm.segments.owner import current_owner
 from tests.support.kept_catalogue import change_at_random, contents, new_registry, replayed, table, task_for
 
-pytestmark = pytest.mark.heavy
-
 CHANGES = 1_500
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["snapshot", "verify"])
 def test_maintenance_task_completes_on_a_replaced_catalogue(
     kind: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -33,7 +33,6 @@ from pubsub_cluster.registry.snapshots import RESTORE_FILE
 from pubsub_cluster.shm.files.packed_file import CONTENT_VERSIONS, PackedWriter, opened
 from tests.support.kept_catalogue import new_registry, task_for
 
-pytestmark = pytest.mark.heavy
 HOOK = QueueSettings(webhook=Webhook("http://127.0.0.1:1/", headers={"Authorization": "Bearer hush"}))
 SECRET, PREVIOUS = new_webhook_secret(), new_webhook_secret()
 QUEUES = {
@@ -201,6 +200,7 @@ def test_prepared_restore_that_was_not_committed_adds_nothing(old: Path, new: Pa
     assert start(new) is None and not queues_of(new) and not Accounts(new).by_name
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("instant", ["after.accounts.write", "after.outbox.write"])
 def test_next_start_completes_a_restore_that_was_killed(old: Path, new: Path, instant: str) -> None:
     exchange(new)

@@ -121,6 +121,7 @@ def test_the_first_digest_decodes_only_its_own_rows(tmp_path, monkeypatch, resta
         assert len(decoded) <= 50 + 200
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_stuck", [False, True])
 def test_a_receive_waits_while_the_backlog_is_being_read(is_stuck):
     with SimulatedCluster(has_tuner=False, workers=1) as cluster:

@@ -31,6 +31,7 @@ def is_taken(settings, row):
     return owner in settings.get("owners", NAMES) and owner.startswith(settings.get("owner_prefix", ""))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(16))
 def test_queues_agree_with_the_model(tmp_path, monkeypatch, seed):
     monkeypatch.setattr(packing, "PACK_ALERTS_MAX", 5)
@@ -189,6 +190,7 @@ def test_a_decision_that_waited_for_a_worker_sees_a_failed_write(tmp_path, monke
         assert site.drain("q") == [(2, 5)]
 
 
+@pytest.mark.long
 def test_updates_do_not_put_a_digest_off(tmp_path):
     with Site(tmp_path) as site:
         site.driver.create_queue("q", key="k", digest_s=1_000)

@@ -12,6 +12,8 @@ from pubsub_cluster.coordinator.queues.figures import queue_status
 from pubsub_cluster.protocol.queues import Receive
 from tests.support.keyed_site import Site, event
 
+pytestmark = pytest.mark.long
+
 DAY_S = 86_400
 
 

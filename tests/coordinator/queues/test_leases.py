@@ -73,8 +73,8 @@ class Driver:
                 return lease.number, [Item(one, lease.attempts.get(one, 1)) for one in lease.owners]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(60))
-@pytest.mark.heavy
 def test_random_operations_keep_order_and_lose_nothing(seed, monkeypatch):
     if seed % 3:
         monkeypatch.setattr(progress, "CHECKPOINT_CREDIT", 0)

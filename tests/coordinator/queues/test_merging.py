@@ -95,6 +95,7 @@ def test_a_damaged_chunk_loses_only_its_own_publication(tmp_path, lost, damage):
         assert driver.status()["dropped"] == 2 * (1 + lost)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(12))
 def test_what_happens_while_a_merge_is_written_counts(tmp_path, monkeypatch, seed):
     draw, waiting, dead, leased = random.Random(seed), {"a": {}, "b": {}}, set(), []

@@ -21,6 +21,7 @@ from pubsub_cluster.coordinator.queues.backlog.stored import (
 )
 from tests.support.outbox_disk import Disk
 from tests.support.outbox_driver import stage
+from tests.support.scale import scaled
 
 OWNERS, NAMES = ("ann", "bob"), ("a", "b")
 BOUNDS = OutboxQuotas(receivers_max=4, notifications_max=6, shares_max=9)
@@ -196,7 +197,7 @@ class OutboxMachine(RuleBasedStateMachine):
         )
 
 
-OutboxMachine.TestCase.settings = settings(max_examples=100, stateful_step_count=40, deadline=None)
+OutboxMachine.TestCase.settings = settings(max_examples=scaled(100), stateful_step_count=40, deadline=None)
 test_outbox_against_the_model = OutboxMachine.TestCase
 
 

@@ -15,6 +15,7 @@ from pubsub_cluster.coordinator.queues.backlog.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.queues.backlog.stored import RecordHeader, StoredQueue
 from tests.support.outbox_disk import Disk
 from tests.support.outbox_driver import stage
+from tests.support.scale import scaled
 
 Key = tuple[str, int]
 WINDOW = 3
@@ -206,5 +207,5 @@ class AlertMachine(RuleBasedStateMachine):
         assert not self.disk.records
 
 
-AlertMachine.TestCase.settings = settings(max_examples=300, stateful_step_count=25, deadline=None)
+AlertMachine.TestCase.settings = settings(max_examples=scaled(300), stateful_step_count=25, deadline=None)
 test_receiver_and_outbox_lose_and_repeat_nothing = AlertMachine.TestCase

@@ -134,8 +134,8 @@ def test_dropped_count_never_decreases(tmp_path: Path) -> None:
         assert totals(outbox) == [5, 2, 3, 0]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("killed_at", [None, ("insert_queue", "0"), ("insert_records", "2")])
-@pytest.mark.heavy
 def test_format_1_is_migrated_even_after_a_crash(tmp_path: Path, killed_at: tuple[str, str] | None) -> None:
     three_batches_in_format_1(tmp_path)
     if killed_at is not None:

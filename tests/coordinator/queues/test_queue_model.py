@@ -194,8 +194,8 @@ class Tenant:
         assert backlog.size_bytes == queue.size_bytes and bool(queue.size_bytes) == bool(self.open)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(6))
-@pytest.mark.heavy
 def test_acceptable_notifications_are_delivered_whatever_others_do(seed, tmp_path, monkeypatch):
     if seed % 2:  # searches then read the disk, and take many turns and requests
         monkeypatch.setattr(chunk_cache, "CACHE_SIZE_BYTES_MAX", 2_000)

@@ -86,6 +86,7 @@ def test_damaged_counts_are_counted_again(folder, damage):
     assert not find_damage(folder).outbox
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", [*schema.TABLES, "alert_keys"])
 def test_a_malformed_table_is_replaced(folder, name, caplog):
     zero_root_page(folder, name)
@@ -96,6 +97,7 @@ def test_a_malformed_table_is_replaced(folder, name, caplog):
     assert not find_damage(folder).outbox
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(24))
 def test_a_flipped_bit_in_a_key_silences_nothing(folder, seed):
     draw, data = random.Random(seed), bytearray((folder / OUTBOX_FILE).read_bytes())

@@ -27,7 +27,10 @@ from pubsub_cluster.coordinator.runner import Line
 from pubsub_cluster.protocol.queues import QueueSettings, Receive
 from tests.support.intake_catalogue import Catalogue
 from tests.support.keyed_site import QUEUES, Site, event
+from tests.support.scale import scaled
 from tests.support.steps import finished
+
+pytestmark = pytest.mark.long
 
 STORM = [event(n, n % 5, *range(n % 3, 12)) for n in range(10)]
 
@@ -80,8 +83,7 @@ def leftovers(site):
         ).fetchall()
 
 
-@pytest.mark.heavy
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", range(scaled(10, at_least=10)))  # few reach a cooldown without a key
 def test_steps_give_what_one_turn_does(tmp_path, monkeypatch, seed):
     draw, numbers, write = random.Random(seed), itertools.count(), outbox_store._write
     names = draw.sample(sorted(QUEUES), draw.choice([1, 3, len(QUEUES)]))
@@ -125,7 +127,6 @@ def test_steps_give_what_one_turn_does(tmp_path, monkeypatch, seed):
                     assert by_owner(site, name) == by_owner(reference, name), (turn, name)
 
 
-@pytest.mark.heavy
 def test_after_a_crash_all_or_nothing_is_stored_and_a_resent_batch_counts_once(tmp_path, monkeypatch):
     names, write, images = ["plain", "keyed", "digest"], outbox_store._write, []
     earlier = [event(100 + key, key, 0, 20) for key in range(5)]

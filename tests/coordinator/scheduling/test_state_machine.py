@@ -31,6 +31,7 @@ from pubsub_cluster.coordinator.scheduling.instructions import (
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
 from pubsub_cluster.coordinator.scheduling.worker_pool import Work
 from pubsub_cluster.workers import messages as wire
+from tests.support.scale import scaled
 
 SHARDS, REPLICAS = 2, 2
 WORKERS_MAX = 12
@@ -354,5 +355,5 @@ class SchedulerMachine(RuleBasedStateMachine):
         assert made - self.unlinked == {self.catalogue()}, "an old catalogue was never released"
 
 
-SchedulerMachine.TestCase.settings = settings(max_examples=150, stateful_step_count=50, deadline=None)
+SchedulerMachine.TestCase.settings = settings(max_examples=scaled(150), stateful_step_count=50, deadline=None)
 TestScheduler = SchedulerMachine.TestCase

@@ -137,7 +137,6 @@ def test_a_migration_does_not_hide_a_damaged_body(tmp_path: Path) -> None:
         replay(tmp_path)
 
 
-@pytest.mark.heavy
 def test_watermarks_are_converted_and_survive_any_flipped_bit(tmp_path: Path) -> None:
     path = tmp_path / MARKS_FILE
     path.write_bytes(struct.pack("<8s8x6q", b"PSCMARK\x01", 70, 70, 6, 5, 3, 3).ljust(4_096, b"\0"))

@@ -90,6 +90,7 @@ def cut(folder: Path, version: int) -> None:
     (folder / "marks").unlink()
 
 
+@pytest.mark.long
 def test_request_is_applied_once_across_a_restart(tmp_path: Path) -> None:
     (tmp_path / "whole").mkdir()
     whole = Incarnation(tmp_path / "whole").run()

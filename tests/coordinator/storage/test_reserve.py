@@ -18,8 +18,6 @@ from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, Change
 from tests.support.clusters import wait_until
 from tests.support.outbox_driver import OutboxDriver
 
-pytestmark = pytest.mark.heavy
-
 VOLUME_SIZE_BYTES = 4 << 20
 RESERVE_SIZE_BYTES = VOLUME_SIZE_BYTES // 8
 EVENT = "x" * 50_000

@@ -117,6 +117,7 @@ def store(request, tmp_path, monkeypatch):
     os.close(store.wake_fd)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("store", range(6), indirect=True)
 def test_it_keeps_all_changes_and_nothing_that_was_deleted_before(store):
     assert store.has_mark()
@@ -126,6 +127,7 @@ def test_it_keeps_all_changes_and_nothing_that_was_deleted_before(store):
     assert not store.has_mark() and store.file.path.stat().st_mode & 0o777 == 0o640
 
 
+@pytest.mark.long
 def test_it_ends_although_the_writer_changes_more_than_a_step_copies(store):
     store.run(lambda: store.change(20 if store.file.copy_path.exists() else 0))
     store.check()
@@ -143,6 +145,7 @@ def test_it_keeps_the_state_row_that_another_connection_writes(store):
     store.check()
 
 
+@pytest.mark.long
 def test_it_waits_for_another_reader_and_then_gives_up(store, monkeypatch):
     reader, turns = store.file.connect(), iter(range(400, -10_000, -1))
     store.run(lambda: reader.close() if not next(turns) else store.change(1))

@@ -44,6 +44,8 @@ from pubsub_cluster.shm.catalogue.copy import copy_live_rows
 from pubsub_cluster.shm.catalogue.cutover import Copy, free_some
 from pubsub_cluster.shm.catalogue.store import CatalogueStore
 
+pytestmark = pytest.mark.long
+
 STEP, SIZE, TURNS_MAX = 8, 60, 5_000
 NAMES = [f"r{number}" for number in range(2 * SIZE)]
 Rules = dict[str, tuple[int, dict[str, Any]]]  # digest and members, by id

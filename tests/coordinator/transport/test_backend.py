@@ -27,7 +27,6 @@ def refuses(*_: Any, **__: Any) -> None:
 
 
 @pytest.mark.parametrize("call", ["fork", "pidfd"])
-@pytest.mark.heavy
 def test_a_child_that_cannot_be_started_is_tried_again(
     call: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -47,7 +46,6 @@ def test_a_child_that_cannot_be_started_is_tried_again(
     backend.close()
 
 
-@pytest.mark.heavy
 def test_child_starts_at_lower_priority(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "waits.py").write_text("import time; time.sleep(60)")
     monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=os.pathsep)
@@ -60,7 +58,6 @@ def test_child_starts_at_lower_priority(tmp_path: Path, monkeypatch: pytest.Monk
         child.reap()
 
 
-@pytest.mark.heavy
 def test_workers_are_pinned_to_distinct_cpus_while_any_are_free(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -4,7 +4,6 @@ import itertools
 import tracemalloc
 
 import orjson
-import pytest
 
 from pubsub_cluster import Schema
 from pubsub_cluster.base.errors import BusyError
@@ -84,7 +83,6 @@ def test_a_reply_outlasts_those_of_other_ops_but_not_its_time():
     assert one.begin()
 
 
-@pytest.mark.heavy
 def test_every_command_sent_on_two_connections_has_one_effect_and_one_reply(tmp_path):
     numbers, tried = itertools.count(), set()
 

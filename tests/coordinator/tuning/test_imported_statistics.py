@@ -111,7 +111,6 @@ def test_imported_statistics_apply_until_cleared(
 
 
 @pytest.mark.cluster
-@pytest.mark.long
 def test_cluster_chooses_tables_by_imported_statistics(tmp_path: Path, tmp_data_dir: Path) -> None:
     """Also after a restart; a failed import changes nothing."""
     with Cluster(data_dir=tmp_data_dir) as cluster, cluster.client() as client:

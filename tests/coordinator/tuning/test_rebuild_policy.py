@@ -132,6 +132,7 @@ def test_statistics_are_refreshed_while_events_arrive() -> None:
     assert reason(policy, 201.0) == "new statistics"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("task_us", [50, 800, 20_000])
 def test_builds_for_statistics_take_a_fraction_of_matching_time(task_us: int) -> None:
     policy, build_count = built(100_000, sample=1), 0

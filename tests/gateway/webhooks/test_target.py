@@ -151,6 +151,7 @@ def test_failures_are_described_without_the_url_or_the_response(server):
     assert failure == Failure("the connection failed: Connection refused", was_sent=False)
 
 
+@pytest.mark.long
 def test_only_a_trusted_certificate_is_accepted(tmp_path):
     make_certificate = (
         "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key -out cert "

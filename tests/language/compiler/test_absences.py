@@ -58,6 +58,7 @@ def test_a_null_that_adds_no_clause_makes_no_program(text):
     assert len(normalise(parse_text(text)).clauses or ()) == 5
 
 
+@pytest.mark.long
 def test_rules_that_filled_the_clauses_of_a_released_catalogue_still_fit():
     text, count = f"({one_of('a', 8)}) AND (b = 1 OR b IS NULL) AND (c = 1 OR c IS NULL)", 1_500
     assert len(normalise(parse_text(text), is_compact=False).clauses) == 2 * CAPACITY_PER_ROW.clauses

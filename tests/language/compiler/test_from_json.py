@@ -78,6 +78,7 @@ def test_fast_path_errors_equal_those_of_the_general_path(obj: Any) -> None:
     same(JsonCompiler(), obj, EMPTY_SCHEMA, Limits())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "limits", [Limits(), SMALL, Limits(nodes_per_subscription_max=9), Limits(nesting_depth_max=2)]
 )
@@ -128,6 +129,7 @@ def test_equal_constants_of_different_types_are_distinguished() -> None:
     assert [form.predicates[0].value_kind for form in forms] == [2, 1, 2, 3]
 
 
+@pytest.mark.long
 def test_caches_are_bounded() -> None:
     compiler = JsonCompiler()
     for value in range(LITERALS_KEPT_MAX + 10):

@@ -59,6 +59,7 @@ def check(compiler: PatternCompiler, data: bytes, schema: Schema, limits: Limits
     return form
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("schema", "limits"),
     [

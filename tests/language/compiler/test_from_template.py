@@ -100,7 +100,7 @@ def other_json(rng: random.Random, obj: Any, key: str = "") -> Any:
     return rng.choice([obj, *[one for one in JSON_CONSTANTS if isinstance(one, str) is isinstance(obj, str)]])
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 @pytest.mark.parametrize(("schema", "limits"), SETTINGS)
 def test_texts_with_other_constants_agree_with_the_parser(schema: Schema, limits: Limits) -> None:
     rng, reader = random.Random(repr((schema.names, limits))), ExpressionReader(schema, limits)
@@ -109,7 +109,7 @@ def test_texts_with_other_constants_agree_with_the_parser(schema: Schema, limits
             check(reader, variant, schema, limits)
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 @pytest.mark.parametrize(("schema", "limits"), SETTINGS)
 def test_json_with_other_constants_agrees_with_the_general_compiler(schema: Schema, limits: Limits) -> None:
     rng, reader = random.Random(repr((schema.names, limits))), ExpressionReader(schema, limits)

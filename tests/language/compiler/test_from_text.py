@@ -19,6 +19,7 @@ from pubsub_cluster.language.subscription import ExpressionReader
 from pubsub_cluster.language.syntax.text_form import format_text, parse_text
 from tests.support import strategies
 from tests.support.compiled_text import check
+from tests.support.scale import scaled
 
 DECLARED = (Attribute("a", DomainKind.INTEGER, unique=True), Attribute("orders", DomainKind.STRING))
 NAMES = ["a", "b", "b", "orders", "order", "`order`", "not.x", "é", "`x AND y`", "$c", "any", "ignore"]
@@ -66,6 +67,7 @@ def random_text(rng: random.Random) -> str:
     return "".join(rng.choice([token, token.lower()]) + rng.choice(gaps) for token in tokens)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("schema", "limits"),
     [
@@ -77,14 +79,13 @@ def random_text(rng: random.Random) -> str:
         *[(EMPTY_SCHEMA, Limits(nesting_depth_max=depth)) for depth in range(3)],
     ],
 )
-@pytest.mark.heavy
 def test_fast_path_agrees_with_the_parser_on_random_and_damaged_texts(schema: Schema, limits: Limits) -> None:
     rng, reader = random.Random(repr((schema.names, limits))), ExpressionReader(schema, limits)
     for _ in range(600):
         check(reader, random_text(rng), schema, limits)
 
 
-@settings(max_examples=40)
+@settings(max_examples=scaled(40))
 @given(st.data())
 def test_fast_path_agrees_with_the_parser_under_any_schema(data: st.DataObject) -> None:
     schema = data.draw(strategies.schemas())

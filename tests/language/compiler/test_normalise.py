@@ -18,6 +18,7 @@ from pubsub_cluster.language.reference.normal_form import form_holds
 from pubsub_cluster.language.schema import Schema
 from tests.support import strategies
 from tests.support.normal_forms import SCHEMA, form, predicate
+from tests.support.scale import scaled
 
 INF = float("inf")
 RANGE, NUMBER, TEXT, BOOLEAN = PredicateKind.RANGE, ValueKind.NUMBER, ValueKind.TEXT, ValueKind.BOOLEAN
@@ -43,7 +44,7 @@ def check_form(form: NormalForm) -> None:
 
 
 @given(strategies.cases())
-@settings(max_examples=100)
+@settings(max_examples=scaled(100, at_least=100))
 def test_normal_form_agrees_with_the_naive_matcher(case: strategies.Case) -> None:
     events = [flatten_event(event, case.schema, DEFAULT_LIMITS) for event in case.events]
     for expression in case.expressions:
@@ -54,7 +55,7 @@ def test_normal_form_agrees_with_the_naive_matcher(case: strategies.Case) -> Non
 
 
 @given(strategies.cases(max_expressions=3))
-@settings(max_examples=60)
+@settings(max_examples=scaled(60, at_least=60))
 def test_programs_agree_with_clauses(case: strategies.Case) -> None:
     events = [flatten_event(event, case.schema, DEFAULT_LIMITS) for event in case.events]
     for expression in case.expressions:
@@ -66,7 +67,7 @@ def test_programs_agree_with_clauses(case: strategies.Case) -> None:
 
 
 @given(strategies.cases(max_expressions=3, max_events=1))
-@settings(max_examples=60)
+@settings(max_examples=scaled(60, at_least=60))
 def test_normalisation_is_deterministic_and_never_is_sound(case: strategies.Case) -> None:
     for expression in case.expressions:
         found = normalise(expression, case.schema)

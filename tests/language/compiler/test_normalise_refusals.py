@@ -19,6 +19,7 @@ from pubsub_cluster.language.schema import Attribute, Schema
 from pubsub_cluster.language.syntax.json_form import expression_from_json
 from tests.support import strategies
 from tests.support.normal_forms import SCHEMA, form, predicate
+from tests.support.scale import scaled
 
 
 @pytest.mark.parametrize(
@@ -119,7 +120,7 @@ def test_malformed_tree_is_refused() -> None:
 
 
 @given(strategies.schemas(), strategies.expressions(max_leaves=3), strategies.events())
-@settings(max_examples=200)
+@settings(max_examples=scaled(200))
 def test_refuses_what_the_naive_matcher_refuses(
     schema: Schema, expression: Expression, event: dict[str, Any]
 ) -> None:

@@ -30,6 +30,7 @@ def test_fields_multiply_neither_clauses_nor_predicates():
     assert ExpressionReader().normalised(format_text(tree)) == form == normalise(expression_of(form))
 
 
+@pytest.mark.long
 def test_repeated_shapes_compile_as_in_the_general_compiler():
     draw, reader = Random(1), ExpressionReader()
     for _ in range(150):

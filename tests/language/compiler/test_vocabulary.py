@@ -17,6 +17,7 @@ from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.subscription import ExpressionReader
 from pubsub_cluster.language.syntax.json_form import expression_to_json
 from tests.support import strategies
+from tests.support.scale import scaled
 from tests.support.vectors import load_vectors
 
 SMALL = Limits(nodes_per_subscription_max=90, string_size_bytes_max=3, name_size_bytes_max=3)
@@ -37,7 +38,7 @@ def check(conjunctions: ConjunctionCompiler, data: bytes, schema: Schema, limits
     return True
 
 
-@settings(max_examples=40)
+@settings(max_examples=scaled(40))
 @given(st.data(), st.sampled_from([DEFAULT_LIMITS, SMALL]))
 def test_fast_path_agrees_with_the_general_path(data: st.DataObject, limits: Limits) -> None:
     schema = data.draw(st.one_of(st.just(EMPTY_SCHEMA), strategies.schemas()))

@@ -42,11 +42,11 @@ def answers(dialect, pairs):
     return found
 
 
+@pytest.mark.long
 @pytest.mark.skipif(not CASES.exists(), reason=f"{CASES} is not there")
 @pytest.mark.parametrize(
     ("file", "dialect"), [("eventbridge", "eventbridge"), ("sns", "sns"), ("jms", "sql")]
 )
-@pytest.mark.heavy
 def test_public_cases_match_as_published(file, dialect):
     valid = []
     for case in map(json.loads, (CASES / f"{file}.ndjson").read_bytes().splitlines()):
@@ -106,11 +106,11 @@ def test_selectors_use_three_valued_logic(selector, true, false, unknown):
     assert answers("sql", pairs) == [True, False, False, False, True, False]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("dialect", "draw", "event"),
     [("eventbridge", random_pattern, random_document), ("sql", random_selector, random_properties)],
 )
-@pytest.mark.heavy
 def test_random_filters_match_as_in_the_naive_matcher(dialect, draw, event):
     rng = Random(2)
     assert 20 < sum(answers(dialect, [(draw(rng), event(rng)) for _ in range(200)])) < 180

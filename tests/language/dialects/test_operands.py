@@ -44,6 +44,7 @@ def truth(expression, event):
     return holds(expression_from_json(expression), flatten_event(event))
 
 
+@pytest.mark.long
 def test_combined_filters_match_as_their_operands_do_and_are_stored_as_written(interpreted):
     rng = Random(25)
     rules = {f"r{number}": random_combination(rng) for number in range(80)}

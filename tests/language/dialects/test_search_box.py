@@ -23,6 +23,7 @@ def finds(rule, event):
     return bool(engine.match(event))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("text", "found", "missed"),
     [
@@ -62,6 +63,7 @@ def test_what_a_text_finds(text, found, missed):
     assert finds(rule, {"title": found}) and not finds(rule, {"title": missed, "other": found})
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("syntax", ["simple", "full"])
 @pytest.mark.parametrize("stemmed", [None, "english"])
 @pytest.mark.parametrize(
@@ -118,6 +120,7 @@ def test_a_text_without_a_word_restricts_nothing(text):
     assert finds(rule, {"price": 1}) and not finds(rule, {"price": 9})
 
 
+@pytest.mark.long
 def test_generated_searches_find_what_their_terms_say():
     draw, engine = Random(1), Engine()
     searches = [random_search(draw) for _ in range(300)]
@@ -130,6 +133,7 @@ def test_generated_searches_find_what_their_terms_say():
         }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("stemmed", [None, "french"])
 @pytest.mark.parametrize("ignore_accents", [False, True])
 def test_no_text_is_an_error_or_reaches_the_rest_of_the_rule(stemmed, ignore_accents):
@@ -201,6 +205,7 @@ def test_wrong_settings_are_refused_whatever_the_text(settings):
         search(**{"text": ""} | settings)
 
 
+@pytest.mark.long
 def test_only_thousands_of_different_words_are_too_many():
     assert finds(search("bike " * 50_000, FIELDS), {"text": "bike"})
     words = [f"w{number}" for number in range(15_000)]

@@ -68,6 +68,7 @@ def test_the_simple_syntax_closes_up_every_contraction():
     check("Shell", ["She'll"], [], syntax="simple")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("typed", "found", "missed"),
     [
@@ -148,6 +149,7 @@ def test_exact_quotes_are_stored_only_if_asked_for():
         search("a", exact_quotes="no")
 
 
+@pytest.mark.long
 def test_templates_keep_the_forms_apart():
     draw, reader = Random(0), ExpressionReader()
     parts = ["US", "U.S.", '"US"', '"US aid"', '-"WHO aid"', "aid", '"aid"', '"UN aid"~1', "OR", "W/1"]

@@ -166,7 +166,7 @@ def test_only_the_full_syntax_is_named_in_a_rule():
         search("a", syntax="lucene")
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 @pytest.mark.parametrize(("stemmed", "ignore_accents"), [(None, False), ("french", True), ("turkish", False)])
 def test_no_text_is_an_error_or_reaches_the_rest_of_the_rule(stemmed, ignore_accents):
     draw, engine, oracles = Random(2), Engine(), {}
@@ -183,7 +183,7 @@ def test_no_text_is_an_error_or_reaches_the_rest_of_the_rule(stemmed, ignore_acc
         assert not engine.match(event | {"live": 0})
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 @pytest.mark.parametrize("piece", ["(", "a b OR c AND d W/1 -(", "NOT ", "title:", "a W/9 ", "a* ", "a", "9"])
 def test_long_and_deep_texts_are_no_error(piece):
     for around in ("{}a*", '"{}"~3', '"a b"~{}', '"{}*"'):

@@ -58,8 +58,8 @@ def comparison_count(monkeypatch: pytest.MonkeyPatch) -> Callable[[], int]:
     return calls.__len__
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("text", MISSES)
-@pytest.mark.heavy
 def test_long_arrays_take_few_comparisons(text: str, comparison_count: Callable[[], int]) -> None:
     engine, event = Engine(), {**EVENT, "inner": [EVENT]}
     engine.subscribe(text, id="s")

@@ -43,6 +43,7 @@ class Refusing(Watch):
             raise OutOfTime(name)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("rule", "event"),
     [
@@ -89,4 +90,4 @@ def test_a_string_takes_little_memory_however_deep_it_is():
     finally:
         tracemalloc.stop()
     assert [one.path for one in found] == [("k",) * 100 + (at,) for at in range(2)]
-    assert peak_bytes < 300 * COUNT
+    assert peak_bytes < 500 * COUNT  # about 300, less what Python's free lists hold; a path would add 800

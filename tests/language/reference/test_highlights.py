@@ -107,6 +107,7 @@ def random_text(random, words, count):
     return "".join(random.choice(words) + random.choice(JOINTS) for _ in range(count))
 
 
+@pytest.mark.long
 def test_a_predicate_has_places_exactly_if_it_holds_and_each_matches_by_itself():
     random, match_count = Random(1), 0
     for _ in range(ROUNDS):
@@ -153,6 +154,7 @@ def test_a_tree_has_places_exactly_if_it_holds():
         assert bool(highlight(expression, event)) == holds(expression, flatten_event(event))
 
 
+@pytest.mark.long
 def test_a_search_has_the_places_and_errors_of_its_tree():
     random, marked = Random(3), 0
     terms = [
@@ -248,7 +250,6 @@ def test_explain_shows_the_word_in_a_long_text():
     assert 'text has "… «Subsidies» end. …"' in str(engine.explain("1", event))
 
 
-@pytest.mark.heavy
 def test_numba_is_not_needed():
     code = "import sys, pubsub_cluster as p; assert p.highlight(p.search('a'), {'t': 'a'})"
     subprocess.run([sys.executable, "-c", f"{code}; assert 'numba' not in sys.modules"], check=True)

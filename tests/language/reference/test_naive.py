@@ -28,6 +28,7 @@ from pubsub_cluster.language.schema import EMPTY_SCHEMA, Attribute, DomainKind, 
 from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.protocol.batch import decode_payload, event_values, payload_from_dicts
 from tests.support import strategies
+from tests.support.scale import scaled
 
 SCHEMA = Schema(
     (
@@ -245,7 +246,7 @@ def test_limits_are_enforced() -> None:
         matcher.subscribe("wide", Atom("a", Operator.IN, (1, 2, 3, 4, 5)))
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=scaled(100), deadline=None)
 @given(st.data())
 def test_boolean_laws_hold(data: st.DataObject) -> None:
     schema = data.draw(strategies.schemas())
@@ -262,7 +263,7 @@ def test_boolean_laws_hold(data: st.DataObject) -> None:
     assert truth(Not(And((first, second)))) is truth(Or((Not(first), Not(second))))
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=scaled(100), deadline=None)
 @given(st.data())
 def test_decoded_events_match_like_the_originals(data: st.DataObject) -> None:
     schema = data.draw(strategies.schemas())
@@ -282,7 +283,7 @@ def test_decoded_events_match_like_the_originals(data: st.DataObject) -> None:
             assert matcher.match_canonical(event_values(raw, event_idx)) == expected
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=scaled(100), deadline=None)
 @given(st.data())
 def test_naive_matcher_refuses_what_normalisation_refuses(data: st.DataObject) -> None:
     schema = data.draw(st.one_of(st.just(EMPTY_SCHEMA), strategies.schemas()))

@@ -15,6 +15,7 @@ from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKin
 from pubsub_cluster.language.strings import match as text_match
 from pubsub_cluster.language.strings.match import TextTest, compile_like, compile_matches, compile_text
 from pubsub_cluster.language.values import fold
+from tests.support.scale import scaled
 
 
 def text_test(operator: str, *patterns: str, ignore_case: bool = False) -> TextTest:
@@ -53,13 +54,13 @@ def like_oracle(pattern: str, text: str) -> bool:
     return rest(0, 0)
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=scaled(100), deadline=None)
 @given(st.text("ab*?\\\n😀", max_size=8), st.text("ab*?\\\n😀", max_size=8))
 def test_like_equals_its_definition(pattern: str, text: str) -> None:
     assert compile_like(pattern)(text) == like_oracle(pattern, text)
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=scaled(100), deadline=None)
 @given(st.text("aAßİ\u017f*?", max_size=6), st.text("aAßİsSẞ", max_size=6))
 def test_like_can_ignore_case(pattern: str, text: str) -> None:
     assert compile_like(pattern, ignore_case=True)(text) == like_oracle(fold(pattern), fold(text))
@@ -87,7 +88,7 @@ def test_like_gives_the_expected_result_on_examples(pattern: str, text: str, hol
     assert text_test("like", pattern)(text) is holds
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=scaled(200), deadline=None)
 @given(st.text("ab*??*", max_size=12), st.text("ab\n", max_size=14))
 def test_like_handles_runs_of_both_wildcards(pattern: str, text: str) -> None:
     assert compile_like(pattern)(text) == like_oracle(pattern, text)
@@ -146,7 +147,7 @@ def test_regular_expressions_with_too_many_steps_are_refused(monkeypatch: pytest
         compile_matches(r"\\x{168}")
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=scaled(100), deadline=None)
 @given(st.text("abAB", max_size=4), st.text("abAB", max_size=8), st.booleans())
 def test_prefix_suffix_and_contains_match(pattern: str, text: str, ignore_case: bool) -> None:
     left, right = (text.lower(), pattern.lower()) if ignore_case else (text, pattern)
@@ -194,7 +195,7 @@ def test_regular_expressions_match_as_expected(
     assert text_test("matches", pattern, ignore_case=ignore_case)(text) is holds
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=scaled(100), deadline=None)
 @given(st.text("ab", max_size=8), st.sampled_from(["a*b", "a+", "(a|b)b", "^a.b$", "a{2}", "[^a]", "b?$"]))
 def test_matches_agrees_with_another_library_on_common_syntax(text: str, pattern: str) -> None:
     assert compile_matches(pattern)(text) == (re.search(pattern, text) is not None)

@@ -38,6 +38,7 @@ def random_pattern(random, depth=0):
     return "|".join("".join(item() for _ in range(random.randint(0, 3))) for _ in branches)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 def test_literals_never_lose_a_match_and_decide_only_when_exact(seed):
     random = Random(seed)
@@ -93,7 +94,7 @@ def test_literals_of_usual_patterns(pattern, choices, is_decided):
     assert (found.choices, found.is_decided) == (choices, is_decided)
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_characters_in_folded_literals_have_no_case_that_only_re2_knows():
     chars = [
         chr(code) for code in range(0x20000) if unicodedata.category(chr(code)) not in ("Cs", "Co", "Lo")

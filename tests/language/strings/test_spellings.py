@@ -79,6 +79,7 @@ WITHOUT_ACCENTS = [
 ACCENTS, STEMS = {"ignore_accents": True}, {"stemmed": "english"}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("modifiers", "cases"),
     [
@@ -103,6 +104,7 @@ def test_phrases_in_listings(modifiers, cases, is_built):
         assert (f"{at}" in ids, f"{at} in any" in ids) == (is_found, is_found), (phrase, text)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("modifiers", [STEMS, ACCENTS, ACCENTS | STEMS, {"stemmed": "turkish"}], ids=str)
 def test_every_run_of_names_is_found_whatever_joins_them(modifiers):
     random, engine, cases = Random(1), Engine(), []

@@ -73,6 +73,7 @@ def test_new_keywords_are_still_names(name):
     assert parse_text(f"{name} = {name}") == Atom(name, Operator.EQ, other=name)
 
 
+@pytest.mark.long
 def test_forms_and_fast_paths_agree():
     random, from_text, from_json = Random(0), TextCompiler(EMPTY_SCHEMA, DEFAULT_LIMITS), JsonCompiler()
     for _ in range(500):

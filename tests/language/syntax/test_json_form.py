@@ -20,6 +20,7 @@ from pubsub_cluster.language.syntax.json_form import (
 )
 from pubsub_cluster.language.syntax.wellformed import check_tree
 from tests.support import strategies
+from tests.support.scale import scaled
 
 INF = float("inf")
 EQ = Operator.EQ
@@ -35,7 +36,7 @@ def same(left: Expression, right: Expression) -> bool:
 
 
 @given(strategies.schemas().flatmap(strategies.expressions))
-@settings(max_examples=100)
+@settings(max_examples=scaled(100))
 def test_json_form_round_trips(expression: Expression) -> None:
     text = json.dumps(expression_to_json(expression), allow_nan=False)
     assert same(expression_from_json(json.loads(text)), expression)
@@ -251,8 +252,9 @@ json_values = st.recursive(
 )
 
 
+@pytest.mark.long
 @given(json_values)
-@settings(max_examples=200)
+@settings(max_examples=scaled(200))
 def test_garbage_raises_only_typed_errors(obj: Any) -> None:
     try:
         expression = expression_from_json(obj)

@@ -15,6 +15,7 @@ from pubsub_cluster.language.syntax.json_form import expression_to_json
 from pubsub_cluster.language.syntax.python_form import Condition, any_attribute, attr, to_expression
 from pubsub_cluster.language.syntax.text_form import format_text, parse_text
 from tests.support import strategies
+from tests.support.scale import scaled
 
 a, b = attr("a"), attr("b")
 
@@ -129,7 +130,7 @@ def test_mistakes_are_refused_at_once(make: Any) -> None:
 
 
 @given(strategies.expressions())
-@settings(max_examples=50)
+@settings(max_examples=scaled(50))
 def test_to_expression_takes_every_form(expression: Expression) -> None:
     assert to_expression(expression) == expression
     assert to_expression(Condition(expression)) == expression

@@ -17,6 +17,7 @@ from pubsub_cluster.language.schema import Attribute, Schema
 from pubsub_cluster.language.syntax.text_form import format_text, parse_text
 from pubsub_cluster.language.syntax.wellformed import check_tree
 from tests.support import strategies
+from tests.support.scale import scaled
 
 INF = float("inf")
 A1, B2, C3 = (Atom(name, Operator.EQ, number) for name, number in (("a", 1), ("b", 2), ("c", 3)))
@@ -28,7 +29,7 @@ def same(left: Expression, right: Expression) -> bool:
 
 
 @given(strategies.schemas().flatmap(strategies.expressions))
-@settings(max_examples=150)
+@settings(max_examples=scaled(150))
 def test_text_form_round_trips(expression: Expression) -> None:
     assert same(parse_text(format_text(expression)), expression)
 
@@ -207,7 +208,7 @@ def test_error_excerpt_shows_part_of_one_line() -> None:
 
 
 @given(st.text(st.sampled_from("a1\"'`\\ ()[],=<>!-.é\nu") | st.characters(), max_size=20))
-@settings(max_examples=200)
+@settings(max_examples=scaled(200))
 def test_garbage_raises_only_typed_errors(text: str) -> None:
     with contextlib.suppress(CallerError):
         check_tree(parse_text(text))
@@ -238,7 +239,7 @@ WORDS = [
 @given(
     st.lists(st.sampled_from([*WORDS, "ANY", "ATTRIBUTE", "IGNORE", "CASE", "TRUE", "FALSE"]), max_size=14)
 )
-@settings(max_examples=300)
+@settings(max_examples=scaled(300))
 def test_random_token_sequences_parse_or_are_refused(words: list[str]) -> None:
     try:
         expression = parse_text(" ".join(words))

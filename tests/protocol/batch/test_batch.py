@@ -32,6 +32,7 @@ from pubsub_cluster.protocol.batch import (
 )
 from tests.support.batch_strategies import CLOSED, TIGHT, events_lists
 from tests.support.payload_cases import SCHEMA, check_arrays, column_batches
+from tests.support.scale import scaled
 
 settings_of_cluster = st.sampled_from(
     [(EMPTY_SCHEMA, DEFAULT_LIMITS), (SCHEMA, DEFAULT_LIMITS), (CLOSED, DEFAULT_LIMITS), (SCHEMA, TIGHT)]
@@ -68,7 +69,7 @@ def check_against_flatten(
     return raw
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=scaled(100), deadline=None)
 @given(events_lists, settings_of_cluster)
 def test_dictionaries_decode_as_they_flatten(
     events: list[dict[str, Any]], cluster: tuple[Schema, Limits]
@@ -78,7 +79,7 @@ def test_dictionaries_decode_as_they_flatten(
     assert set(payload.refused) <= set(raw.refused)
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=scaled(100), deadline=None)
 @given(events_lists, settings_of_cluster, st.booleans())
 def test_json_decodes_as_it_flattens(
     events: list[dict[str, Any]], cluster: tuple[Schema, Limits], as_array: bool
@@ -99,7 +100,7 @@ def _words(line: str) -> list[str]:
     return "".join(char if char.isalpha() else " " for char in line).split()
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=scaled(100), deadline=None)
 @given(column_batches(), settings_of_cluster)
 def test_columns_decode_as_their_events_flatten(
     batch: tuple[dict[str, Any], list[Any], list[dict[str, Any]]], cluster: tuple[Schema, Limits]
@@ -113,7 +114,7 @@ def test_columns_decode_as_their_events_flatten(
             assert back == _spelt(present)
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=scaled(100), deadline=None)
 @given(events_lists)
 def test_single_event_round_trips(events: list[dict[str, Any]]) -> None:
     payload = payload_from_dicts(events)
@@ -125,7 +126,7 @@ def test_single_event_round_trips(events: list[dict[str, Any]]) -> None:
             )
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=scaled(100), deadline=None)
 @given(st.one_of(column_batches(), events_lists), settings_of_cluster, st.data())
 def test_selected_events_decode_as_in_the_whole_batch(
     batch: Any, cluster: tuple[Schema, Limits], draw: st.DataObject
@@ -201,6 +202,7 @@ def test_irregular_columns_fall_back_to_rows(column: Any, refused: list[int]) ->
         assert event_values(raw, event_idx)["b"] == (event_idx,)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("unit", ["Y", "M", "W", "D", "h", "m", "s", "ms", "us", "ns"])
 @given(counts=st.lists(st.integers(-(2**63) + 1, 2**63 - 1) | st.integers(-(10**7), 10**7), min_size=1))
 def test_datetimes_not_representable_in_microseconds_are_refused(unit: str, counts: list[int]) -> None:

@@ -18,6 +18,7 @@ from pubsub_cluster.protocol.batch import dense as payload_dense
 from pubsub_cluster.protocol.batch.dense import coalesced_columns, dense_columns
 from pubsub_cluster.protocol.batch.text_columns import utf8_of_array
 from pubsub_cluster.protocol.messages import unpacked
+from tests.support.scale import scaled
 
 HAS_ARROW = importlib.util.find_spec("pyarrow") is not None
 needs_arrow = pytest.mark.skipif(not HAS_ARROW, reason="pyarrow is an extra")
@@ -36,7 +37,7 @@ def events_of(columns: Any) -> tuple[list[dict[str, Any]], set[int]]:
     return [event_values(raw, at) for at in range(raw.event_count)], set(raw.refused)
 
 
-@settings(max_examples=100)
+@settings(max_examples=scaled(100))
 @given(st.lists(texts, max_size=6), st.sampled_from(["=", "<", ">"]))
 def test_numpy_strings_equal_their_python_values(values: list[str], order: str) -> None:
     array = np.array(values, dtype=f"{order}U6")
@@ -72,7 +73,7 @@ def arrow_of(values: list[Any], kind: str) -> Any:
 
 
 @needs_arrow
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=scaled(100), deadline=None)
 @given(st.data(), st.integers(0, 6), st.integers(0, 3))
 def test_arrow_columns_equal_their_python_values(draw: st.DataObject, count: int, skip: int) -> None:
     """Every carried type, with nulls, sliced, chunked and as a dictionary."""

@@ -19,6 +19,7 @@ from pubsub_cluster.protocol.batch import (
     payload_from_columns,
 )
 from tests.support.payload_cases import SCHEMA, cells, check_arrays, column_batches
+from tests.support.scale import scaled
 
 
 def int64s(*numbers: int) -> bytes:
@@ -91,7 +92,7 @@ def test_inconsistent_payloads_are_refused(header: Any, buffers: list[Any]) -> N
         check_payload(header, buffers)
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=scaled(100), deadline=None)
 @given(column_batches(), st.data())
 def test_damaged_payloads_are_refused_or_decoded(
     batch: tuple[dict[str, Any], list[Any], list[dict[str, Any]]], data: st.DataObject
@@ -129,7 +130,7 @@ def test_damaged_payloads_are_refused_or_decoded(
     check_arrays(decode_payload(header, buffers, SCHEMA))
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=scaled(100), deadline=None)
 @given(st.sampled_from(["json", "msgpack"]), st.lists(st.binary(max_size=8), max_size=4))
 def test_rows_of_random_bytes_decode_or_are_refused(batch_format: str, documents: list[bytes]) -> None:
     offsets = np.cumsum([0, *map(len, documents)], dtype=np.int64).tobytes()

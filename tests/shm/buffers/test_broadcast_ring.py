@@ -177,7 +177,7 @@ def _read_all(facts: dict[str, Any], pipe: Connection) -> None:
     pipe.send((wrong, read, reader.lapped_count))
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_overrun_by_another_process_is_always_detected() -> None:
     ring = BroadcastRing.create(current_owner("0123abcd"), RING_SIZE_BYTES)
     here, there = multiprocessing.Pipe()

@@ -40,7 +40,6 @@ def test_other_process_attaches_by_name(counters: CounterSegment) -> None:
     assert reader.pids() == [0, os.getpid()]
 
 
-@pytest.mark.heavy
 def test_successor_process_continues_the_counts(counters: CounterSegment) -> None:
     code = """
 import os, signal, sys

@@ -25,6 +25,7 @@ from pubsub_cluster.shm.buffers.slab import (
 )
 from pubsub_cluster.shm.segments.family import FamilySegment
 from pubsub_cluster.shm.segments.segment import Owner, current_owner, list_segments, unlink_segment
+from tests.support.scale import scaled
 
 ROOT = Path(__file__).resolve().parents[3]
 BATCH_BYTES = 1 << 20
@@ -43,7 +44,7 @@ def slab(owner: Owner) -> BatchSlab:
     return BatchSlab.create(owner, 3, BATCH_BYTES)
 
 
-@settings(max_examples=60, suppress_health_check=[HealthCheck.function_scoped_fixture])
+@settings(max_examples=scaled(60), suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(
     st.dictionaries(st.text(max_size=5), st.integers(-5, 5), max_size=3),
     st.lists(st.binary(max_size=40), max_size=20),
@@ -160,7 +161,6 @@ def test_a_chunk_without_a_payload_is_refused(slab: BatchSlab) -> None:
         reader.read(0)
 
 
-@pytest.mark.heavy
 def test_another_process_reads_in_place(slab: BatchSlab) -> None:
     chunk_idx = slab.place(b'{"event_count":2}', [np.arange(1000), "äöü".encode()])
     code = """

@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter, NewRow
 from pubsub_cluster.shm.catalogue.bulk import RowColumns, decimal_ids
+from tests.support.scale import scaled
 
 
 def point(attribute: str, value: int) -> Predicate:
@@ -43,7 +44,7 @@ def columns_of(rows: list[list[list[int]]], first_id: int = 1) -> RowColumns:
     )
 
 
-@settings(max_examples=50, deadline=None)
+@settings(max_examples=scaled(50), deadline=None)
 @given(before=ROWS, rows=ROWS)
 def test_bulk_append_equals_append_many(before: list[list[list[int]]], rows: list[list[list[int]]]) -> None:
     one, other = CatalogueWriter.in_memory(64), CatalogueWriter.in_memory(64)

@@ -39,6 +39,7 @@ from tests.support.catalogue_forms import (
     predicates,
     row,
 )
+from tests.support.scale import scaled
 
 ROOT = Path(__file__).resolve().parents[3]
 SMALL = Limits(subscriptions_max=50)
@@ -68,7 +69,7 @@ def contents(writer: CatalogueWriter) -> dict[str, list[Any]]:
     }
 
 
-@settings(max_examples=80)
+@settings(max_examples=scaled(80))
 @given(st.lists(forms(), max_size=8), st.integers(0, 8))
 def test_normal_forms_round_trip(all_forms: list[NormalForm], split: int) -> None:
     writer = CatalogueWriter.in_memory(100)
@@ -91,7 +92,7 @@ def test_normal_forms_round_trip(all_forms: list[NormalForm], split: int) -> Non
     assert counts == other
 
 
-@settings(max_examples=80)
+@settings(max_examples=scaled(80))
 @given(st.lists(predicates, unique=True, max_size=8))
 def test_equal_predicates_are_stored_once(found: list[Predicate]) -> None:
     writer = CatalogueWriter.in_memory(100)
@@ -246,7 +247,6 @@ def test_segment_grows_with_the_rows(owner: Owner) -> None:
     assert reader.capacity == capacity_for(DEFAULT_LIMITS.subscriptions_max)
 
 
-@pytest.mark.heavy
 def test_other_process_reads_up_to_the_given_counts(owner: Owner) -> None:
     writer = CatalogueWriter.create(owner, SMALL)
     writer.append_many([row(1, exists("a")), row(2, exists("ä"))])
@@ -286,7 +286,7 @@ def test_count_fields_equal_the_length_symbols() -> None:
         capacity_for(1 << 31)
 
 
-@settings(max_examples=40)
+@settings(max_examples=scaled(40))
 @given(
     st.lists(st.tuples(names, st.none() | names, forms(), *[st.none() | st.integers(0, 9)] * 2), max_size=4)
 )

@@ -25,6 +25,7 @@ from pubsub_cluster.shm.catalogue.rows import is_removed, window_of
 from pubsub_cluster.shm.catalogue.store import CatalogueStore
 from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, Change
 from tests.support.catalogue_forms import forms, meaning
+from tests.support.scale import scaled
 from tests.support.strategies import expressions
 
 ROWS_MAX = 512
@@ -59,7 +60,8 @@ def loads(draw: st.DrawFn) -> list[tuple[NewRow, bool]]:
     return rows
 
 
-@settings(max_examples=60, deadline=None)
+@pytest.mark.long
+@settings(max_examples=scaled(60), deadline=None)
 @given(loads(), st.integers(0, 10))
 def test_copy_equals_a_fresh_load(load: list[tuple[NewRow, bool]], now_us: int) -> None:
     writer = CatalogueWriter.in_memory(ROWS_MAX)
@@ -243,7 +245,7 @@ def seen_by(reader: CatalogueReader, counts: Any, version: int) -> list[Any]:
     return sorted(row_contents(reader, counts.windows, live.tolist()))
 
 
-EpochMachine.TestCase.settings = settings(max_examples=20, stateful_step_count=40, deadline=None)
+EpochMachine.TestCase.settings = settings(max_examples=scaled(20), stateful_step_count=40, deadline=None)
 
 
 class TestEpochs(EpochMachine.TestCase):

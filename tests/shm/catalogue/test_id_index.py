@@ -11,6 +11,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, 
 
 from pubsub_cluster.shm.catalogue import id_index
 from pubsub_cluster.shm.catalogue.id_index import IdIndex
+from tests.support.scale import scaled
 
 IDS = st.sampled_from([f"id{number}" for number in range(60)] + ["", "é", "x" * 300])
 
@@ -91,6 +92,7 @@ class IdIndexMachine(RuleBasedStateMachine):
         assert {text_id: self.index.find(text_id) for text_id in self.expected} == self.expected
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("tag_mask", "slots", "load"),
     [
@@ -101,7 +103,6 @@ class IdIndexMachine(RuleBasedStateMachine):
         (0, 2, 1),
     ],
 )
-@pytest.mark.heavy
 def test_index_behaves_like_a_dictionary(
     tag_mask: int, slots: int, load: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -112,10 +113,11 @@ def test_index_behaves_like_a_dictionary(
     monkeypatch.setattr(id_index, "_FIRST_MASK", 1)
     monkeypatch.setattr(id_index, "MANY_IDS", 2)
     run = IdIndexMachine.TestCase
-    run.settings = settings(max_examples=40, stateful_step_count=60, deadline=None)
+    run.settings = settings(max_examples=scaled(40), stateful_step_count=60, deadline=None)
     run().runTest()
 
 
+@pytest.mark.long
 def test_many_ids_take_few_bytes() -> None:
     ids = [f"subscription {number}".encode() for number in range(100_000)]
     index = IdIndex(lambda row: ids[row])

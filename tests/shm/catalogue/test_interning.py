@@ -53,7 +53,7 @@ def test_nothing_is_forgotten_once_a_share_of_the_room_is_used(monkeypatch):
     assert 100 < writer.counts().predicates <= 100 + 32
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_rules_with_repeated_predicates_match_as_the_naive_matcher():
     random, engine = Random(2), Engine()
     rules = {**mixed_rules(Random(1), "a-"), **mixed_rules(Random(1), "b-")}

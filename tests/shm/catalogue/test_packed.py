@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import numpy as np
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -12,6 +13,7 @@ from pubsub_cluster.shm.catalogue.id_index import SLOTS, IdIndex
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue, pack_catalogue
 from pubsub_cluster.shm.catalogue.rows import window_of
 from tests.support.catalogue_forms import exists, forms, meaning, row
+from tests.support.scale import scaled
 
 
 def facts(writer: CatalogueWriter, number: int) -> tuple[object, ...]:
@@ -32,7 +34,8 @@ def again(packed: PackedCatalogue) -> CatalogueWriter:
     return writer
 
 
-@settings(max_examples=60)
+@pytest.mark.long
+@settings(max_examples=scaled(60))
 @given(st.lists(forms(), max_size=8), st.data())
 def test_packing_keeps_only_live_rows_in_handle_order(found: list[NormalForm], data: st.DataObject) -> None:
     handles = data.draw(st.permutations(range(1, len(found) + 1)))

@@ -18,6 +18,7 @@ from pubsub_cluster.shm.segments.column_plan import ColumnPlan, length_symbols, 
 from pubsub_cluster.shm.segments.columns import FAMILIES, FRAMES
 from pubsub_cluster.shm.segments.family import FamilySegment
 from pubsub_cluster.shm.segments.segment import Owner, Segment, current_owner, list_segments, unlink_segment
+from tests.support.scale import scaled
 
 
 @pytest.fixture
@@ -35,7 +36,7 @@ def plans(draw: st.DrawFn) -> tuple[str, dict[str, int], ColumnPlan]:
     return family, lengths, plan(family, lengths)
 
 
-@settings(max_examples=100)
+@settings(max_examples=scaled(100))
 @given(plans())
 def test_columns_are_aligned_and_disjoint(case: tuple[str, dict[str, int], ColumnPlan]) -> None:
     family, lengths, found = case

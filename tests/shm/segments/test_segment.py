@@ -113,7 +113,6 @@ def test_views_and_segment_can_be_released_in_any_order(owner: Owner, order: tup
             assert held["slice"].tolist() == [7] * 10
 
 
-@pytest.mark.heavy
 def test_nothing_is_printed_when_an_interpreter_ends_with_live_views(owner: Owner) -> None:
     code = """
 import sys
@@ -131,7 +130,6 @@ segment.unlink()
 
 
 @pytest.mark.parametrize("kill", [False, True])
-@pytest.mark.heavy
 def test_segment_outlives_a_process_that_attached_it(owner: Owner, kill: bool) -> None:
     segment = Segment.create("test", 1, 4096, owner)
     segment.array("i8", 64, 4)[:] = 9
@@ -142,7 +140,6 @@ def test_segment_outlives_a_process_that_attached_it(owner: Owner, kill: bool) -
     assert Segment.attach(segment.name).array("i8", 64, 4).tolist() == [9] * 4
 
 
-@pytest.mark.heavy
 def test_segment_outlives_a_forked_child(owner: Owner) -> None:
     code = """
 import os, sys
@@ -161,7 +158,6 @@ segment.unlink()
     assert (done.returncode, done.stderr) == (0, "")
 
 
-@pytest.mark.heavy
 def test_no_tracker_is_started_and_no_global_is_patched(owner: Owner) -> None:
     code = """
 import sys
@@ -181,7 +177,6 @@ assert shared_memory.resource_tracker is resource_tracker
     assert shared_memory.resource_tracker is resource_tracker  # type: ignore[attr-defined]
 
 
-@pytest.mark.heavy
 def test_leftovers_of_a_killed_owner_are_swept_and_maps_stay_valid(owner: Owner) -> None:
     alive = Segment.create("test", 1, 4096, owner)
     code = """
@@ -209,7 +204,6 @@ def test_reused_pid_does_not_protect_a_leftover(owner: Owner) -> None:
     assert sweep_dead(owner.cluster_id) == [segment.name]
 
 
-@pytest.mark.heavy
 def test_zombie_owner_counts_as_dead() -> None:
     child = subprocess.Popen([sys.executable, "-c", ""])
     os.waitid(os.P_PID, child.pid, os.WEXITED | os.WNOWAIT)

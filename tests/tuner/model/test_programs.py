@@ -36,6 +36,7 @@ def run(steps: list[list[int]], truth: list[int]) -> tuple[bool, list[int]]:
     return at == PROGRAM_HOLDS, seen
 
 
+@pytest.mark.long
 @given(
     codes=st.lists(programs(), min_size=1, max_size=3),
     truth=st.lists(st.integers(0, 1), min_size=PREDICATES, max_size=PREDICATES),

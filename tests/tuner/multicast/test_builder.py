@@ -112,6 +112,7 @@ def test_unsampled_cells_have_some_weight() -> None:
 # Groups
 
 
+@pytest.mark.long
 @given(
     boxes=st.lists(
         st.tuples(st.sampled_from("abcdefgh"), *[st.tuples(st.integers(-1, SIDE), st.integers(1, 6))] * 2),

@@ -24,6 +24,7 @@ from pubsub_cluster.tuner.multicast.clustering import (
 from pubsub_cluster.tuner.multicast.groups import pack_bits
 from tests.support import plain_groups
 from tests.support.plain_groups import PlainCell, waste_by_definition, waste_by_recursion
+from tests.support.scale import scaled
 
 OWNERS = 70  # more than one word
 
@@ -69,7 +70,7 @@ def test_printed_recursion_differs_from_the_expected_waste() -> None:
 MEASURED = st.sampled_from(group_forming.MEASURES)
 
 
-@settings(max_examples=150)
+@settings(max_examples=scaled(150))
 @given(
     cells=cell_lists(),
     count=st.integers(1, 5),
@@ -93,7 +94,7 @@ def test_forgy_follows_its_definition(
     assert sorted(set(found.group.tolist())) == list(range(min(count, len(cells)))), "no group is empty"
 
 
-@settings(max_examples=150)
+@settings(max_examples=scaled(150))
 @given(cells=cell_lists(), count=st.integers(1, 5), measure=MEASURED)
 def test_pairwise_grouping_follows_its_definition(
     cells: list[PlainCell], count: int, measure: Measure
@@ -109,7 +110,7 @@ def test_equally_close_pairs_are_joined_in_order_of_first_cells() -> None:
     assert found.group.tolist() == plain_groups.plain_pairwise(cells, 3, "total") == [0, 0, 1, 1, 0, 2, 0]
 
 
-@settings(max_examples=150)
+@settings(max_examples=scaled(150))
 @given(cells=cell_lists(), count=st.integers(1, 5), measure=MEASURED)
 def test_spanning_tree_follows_its_definition(cells: list[PlainCell], count: int, measure: Measure) -> None:
     found = form("spanning-tree", *arrays_of(cells), count, measure)

@@ -32,6 +32,7 @@ from pubsub_cluster.tuner.multicast.interest import OwnerPartition, owner_cells
 from tests.support.interests import catalogue_interests
 from tests.support.matching_cases import raw_batch
 from tests.support.owned_catalogue import owned_catalogue
+from tests.support.scale import scaled
 from tests.support.strategies import NAMES, cases
 
 CUTS = np.array([1.0, 2.0, 4.0])
@@ -195,7 +196,8 @@ def test_single_literal_selects_the_expected_cells() -> None:
     assert {text: " ".join(names[cell] for cell in sorted(found.get(text, ()))) for text in rows} == rows
 
 
-@settings(max_examples=120)
+@pytest.mark.long
+@settings(max_examples=scaled(120))
 @given(
     case=cases(max_events=12), draw=st.data(), limits=st.sampled_from((DEFAULT_LIMITS, Limits(clauses_max=0)))
 )

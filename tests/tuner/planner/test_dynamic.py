@@ -25,6 +25,7 @@ from tests.support.plain_clustering import (
     nu_of,
     powers,
 )
+from tests.support.scale import scaled
 
 ATTRIBUTES = 4
 NEVER = Thresholds(bm_max=1e9, b_min=0.0, rp_min=1e9)
@@ -66,8 +67,9 @@ class Recorder(Clustering):
         self.moves += numbers.tolist()
 
 
+@pytest.mark.long
 @given(steps, st.booleans())
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=scaled(100), deadline=None)
 def test_random_changes_keep_clusters_and_metrics_consistent(steps: list, is_adaptive: bool) -> None:
     clustering = Recorder(*_statistics([1 / DOMAIN] * 12))
     dynamic = DynamicClustering(clustering, thresholds=Thresholds() if is_adaptive else EAGER)
@@ -122,7 +124,7 @@ def _is_best(dynamic: DynamicClustering, number: int) -> bool:
 
 
 @given(st.lists(subscription, min_size=1, max_size=40), st.lists(chance, min_size=12, max_size=12))
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=scaled(100), deadline=None)
 def test_redistribution_empties_excessive_clusters_of_movable_subscriptions(
     subscriptions: list, nu: list
 ) -> None:
@@ -139,6 +141,7 @@ def test_redistribution_empties_excessive_clusters_of_movable_subscriptions(
     assert dynamic.maintain() == [], "a second pass moves nothing"
 
 
+@pytest.mark.long
 def test_sampled_powers_return_to_zero_after_removal(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -162,6 +165,7 @@ def test_sampled_powers_return_to_zero_after_removal(
     assert np.abs(sums.saved).max() < 1e-6 and np.abs(sums.checked).max() < 1e-6
 
 
+@pytest.mark.long
 def test_unchanged_statistics_cause_no_further_work(monkeypatch: pytest.MonkeyPatch) -> None:
     """New atoms are appended; the sums restart with a larger sampling step once they cover too many."""
     monkeypatch.setattr(reparation, "COUNTED_MAX", 1_000)

@@ -31,6 +31,7 @@ def tables_of(layout: Any, catalogue: CatalogueReader) -> set[FrozenTable]:
     return found
 
 
+@pytest.mark.long
 def test_frozen_tables_are_kept_when_the_subscriptions_change(monkeypatch: pytest.MonkeyPatch) -> None:
     changing, live = Changing(2 * SIZE), LiveTables()
     sample = sample_of(WORKLOAD.events(400, False))
@@ -57,6 +58,7 @@ def test_frozen_tables_are_kept_when_the_subscriptions_change(monkeypatch: pytes
     changing.check(layout, WORKLOAD.events(3, False))
 
 
+@pytest.mark.long
 def test_thaw_catches_up_with_changes_made_while_frozen() -> None:
     changing, live = Changing(SIZE), LiveTables()
     sample = sample_of(WORKLOAD.events(400, False))

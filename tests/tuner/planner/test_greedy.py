@@ -29,6 +29,7 @@ from pubsub_cluster.tuner.planner.cost import fit_table
 from pubsub_cluster.tuner.planner.greedy import Search, choose_configuration
 from tests.support.assignment import assign_clauses, place_block
 from tests.support.configuration_cases import ht_problem, make_problem, w0_problem
+from tests.support.scale import scaled
 
 A, B, C, D = range(4)
 CHECKS = CostConstants(*[0.0] * 11)._replace(entry_ns=1.0)
@@ -145,7 +146,8 @@ def cost_with(problem: Problem, tables: tuple[TableSchema, ...]) -> float:
     return Search(sample_clauses(problem, (), DEFAULT_CONSTANTS), DEFAULT_CONSTANTS).cost_with(tables)
 
 
-@settings(max_examples=40, deadline=None)
+@pytest.mark.long
+@settings(max_examples=scaled(40), deadline=None)
 @given(tiny_problems())
 def test_greedy_is_near_the_optimum_on_tiny_cases(problem: Problem) -> None:
     """RR-44, RR-45: never worse than singles, a local optimum, near the best of few or maximal tables."""
@@ -232,11 +234,13 @@ def test_no_clauses_or_only_tautologies_give_no_tables() -> None:
     assert assign_clauses(always, EMPTY_CONFIGURATION) == ()
 
 
+@pytest.mark.long
 def test_choice_is_deterministic() -> None:
     problem = w0_problem(60_000)
     assert choose_configuration(problem) == choose_configuration(problem)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("problem", [w0_problem(5_000), ht_problem(3_000)], ids=["W0", "HT"])
 def test_members_have_the_attributes_of_their_table(problem: Problem) -> None:
     chosen = choose_configuration(problem)
@@ -262,6 +266,7 @@ def test_members_have_the_attributes_of_their_table(problem: Problem) -> None:
             assert np.all(problem.predicate_hi[predicate] < last[mine.cell[:, part]])
 
 
+@pytest.mark.long
 def test_ranges_of_a_tenth_get_ten_slices() -> None:
     """HTREE-04: c <= floor(1/W), and every range then lies in a cell."""
     problem = ht_problem(2_000)

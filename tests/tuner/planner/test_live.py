@@ -51,6 +51,7 @@ def check_sums(dynamic: DynamicClustering) -> None:
         assert first == pytest.approx(second, abs=1e-9), name
 
 
+@pytest.mark.long
 def test_tables_follow_changes_and_every_layout_matches_correctly() -> None:
     changing, live = Changing(3 * SIZE), LiveTables()
     sample = sample_of(WORKLOAD.events(400, False))
@@ -117,6 +118,7 @@ def test_unused_atoms_stay_known() -> None:
     assert again is None, "it comes back with another probability"
 
 
+@pytest.mark.long
 def test_greedy_replans_when_most_clauses_are_new() -> None:
     changing, live = Changing(2 * SIZE), LiveTables()
     sample = sample_of(WORKLOAD.events(400, False))
@@ -156,6 +158,7 @@ class Builds:
         return {tuple(sorted(table["attributes"])) for table in found}
 
 
+@pytest.mark.long
 def test_untracked_tables_stay_until_many_clauses_are_new(monkeypatch: pytest.MonkeyPatch) -> None:
     """As with cells, or with more than two million clauses."""
     monkeypatch.setattr(live_module, "CLAUSES_MAX", SIZE // 2)
@@ -179,6 +182,7 @@ def test_untracked_tables_stay_until_many_clauses_are_new(monkeypatch: pytest.Mo
     assert live.reason == "the sample of events is much better"
 
 
+@pytest.mark.long
 def test_a_drift_replans_tables_unless_they_are_frozen():
     builds, fresh = Builds(LiveTables()), Builds(LiveTables())
     live, before = builds.live, builds.next()
@@ -190,6 +194,7 @@ def test_a_drift_replans_tables_unless_they_are_frozen():
     assert builds.next() == fresh.next() and live.reason == "events have changed"
 
 
+@pytest.mark.long
 def test_tables_outlive_an_epoch() -> None:
     """An epoch renumbers everything, but the tables keep their attribute names."""
     before = Builds(LiveTables())

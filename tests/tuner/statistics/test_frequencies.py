@@ -38,6 +38,7 @@ from pubsub_cluster.tuner.statistics.value_counts import (
     text_hashes,
 )
 from tests.support.matching_cases import Case, raw_batch
+from tests.support.scale import scaled
 from tests.support.strategies import FLOATS, INTEGERS, TEXTS
 
 Event = dict[str, tuple[Any, ...]]
@@ -86,7 +87,7 @@ def canonical(value: Any) -> tuple[str, Any]:
     return ("text", value.encode()) if isinstance(value, str) else ("number", number_key(value))
 
 
-@settings(max_examples=60)
+@settings(max_examples=scaled(60))
 @given(events=EVENTS)
 def test_counts_agree_with_a_plain_loop(events: list[Event]) -> None:
     found = counted(events, CountLimits())
@@ -109,7 +110,8 @@ def test_counts_agree_with_a_plain_loop(events: list[Event]) -> None:
         assert mine.distinct_count(found.limits) == len(expected)
 
 
-@settings(max_examples=150)
+@pytest.mark.long
+@settings(max_examples=scaled(150))
 @given(events=EVENTS, data=st.data())
 def test_parts_merge_into_the_whole_in_any_order_and_grouping(
     events: list[Event], data: st.DataObject
@@ -143,6 +145,7 @@ def test_an_attribute_is_exact_if_and_only_if_its_distinct_values_are_few() -> N
     assert not counted([{"a": ("x" * 7, "y" * 6)}]).attributes["a"].is_exact  # too many bytes
 
 
+@pytest.mark.long
 def test_the_number_of_distinct_values_is_estimated_within_its_error() -> None:
     limits = CountLimits(distinct=10, hashes=1_024)
     for values in (np.arange(20_000), np.arange(20_000) / 8, [f"text number {i}" for i in range(20_000)]):
@@ -172,6 +175,7 @@ def test_the_sample_is_uniform_and_its_stated_error_holds() -> None:
     assert np.abs(shares - np.arange(0, count, 1_000) / count).max() < 4 * frequencies.error("a")
 
 
+@pytest.mark.long
 def test_events_in_small_batches_are_sampled_as_those_of_a_large_one() -> None:
     events: list[Event] = [{"a": (number,)} for number in range(300)]
     limits = CountLimits(distinct=10, events=4)
@@ -204,7 +208,7 @@ def rows_sorted(found: LabelStatistics) -> list[Any]:
     return [found.label.tolist(), found.present.tolist(), sorted(found.events.tolist())]
 
 
-@settings(max_examples=60)
+@settings(max_examples=scaled(60))
 @given(events=EVENTS)
 def test_exact_counts_agree_with_a_full_sample(events: list[Event]) -> None:
     spaces, names = spaces_of(EXPRESSIONS)
@@ -299,7 +303,8 @@ def test_frequencies_under_different_limits_do_not_merge() -> None:
     assert merge([]).event_count == 0
 
 
-@settings(max_examples=60)
+@pytest.mark.long
+@settings(max_examples=scaled(60))
 @given(events=EVENTS)
 def test_frequencies_round_trip_through_a_file(
     events: list[Event], tmp_path_factory: pytest.TempPathFactory
@@ -314,6 +319,7 @@ def test_frequencies_round_trip_through_a_file(
         assert stored.schema == {"closed": False} and stored.about == {"files": 3}
 
 
+@pytest.mark.long
 def test_a_damaged_or_foreign_file_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     path = tmp_path / "statistics.packed"
     write_frequencies(path, StoredFrequencies(counted([{"a": (1, "x")}]), {}, {}))

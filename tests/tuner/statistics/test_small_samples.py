@@ -8,7 +8,7 @@ from pubsub_cluster import Engine
 from tests.support.counted_work import engine_work
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_a_few_events_do_not_spoil_the_cells_of_geofences():
     random, engine = Random(1), Engine()
 

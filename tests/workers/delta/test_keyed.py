@@ -21,6 +21,7 @@ from pubsub_cluster.workers.delta.keyed import choose_pairs
 from pubsub_cluster.workers.kernels.delta.keyed_tables import PREDICATES
 from pubsub_cluster.workers.matching.engine import MatchEngine
 from tests.support.matching_cases import Case, raw_batch, rows_of_events
+from tests.support.scale import scaled
 from tests.support.strategies import cases
 
 
@@ -41,7 +42,8 @@ def delta_of(engine: MatchEngine) -> DeltaIndex:
     return engine._generations[1].delta
 
 
-@settings(max_examples=60)
+@pytest.mark.long
+@settings(max_examples=scaled(60))
 @given(case=cases(max_expressions=10), draw=st.data())
 def test_churn_agrees_with_the_naive_matcher(case: Any, draw: st.DataObject) -> None:
     """Additions, removals and batches in any order, at the current or an earlier version."""

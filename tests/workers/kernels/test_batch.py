@@ -26,6 +26,7 @@ from pubsub_cluster.workers.events.dense import ColumnPlan, ColumnReader, DenseC
 from pubsub_cluster.workers.events.names import NameTable
 from pubsub_cluster.workers.strings.bits import TextBits
 from tests.support.matching_cases import Case
+from tests.support.scale import scaled
 from tests.support.strategies import cases
 
 
@@ -83,7 +84,7 @@ def json_payload(events: list[Any]) -> Payload:
     )
 
 
-@settings(max_examples=50, deadline=None)
+@settings(max_examples=scaled(50), deadline=None)
 @given(case=cases())
 def test_rows_encode_as_their_decoded_values(case: Any) -> None:
     """JSON and dictionaries; the same for both encoders, bits included."""
@@ -143,7 +144,7 @@ SUBSCRIPTIONS = [
 ]
 
 
-@settings(max_examples=70, deadline=None)
+@settings(max_examples=scaled(70), deadline=None)
 @given(st.integers(0, 6), st.sampled_from(SCHEMAS), st.sampled_from([3, 1 << 20]), st.data())
 def test_columns_encode_as_their_decoded_values(
     event_count: int, schema: Schema, size_max: int, draw: st.DataObject

@@ -34,6 +34,7 @@ def test_the_digest_depends_on_imported_sources_only(edited: str, tmp_path: Path
     assert is_same == (edited == "sub/unused.py")
 
 
+@pytest.mark.long
 def test_no_import_of_a_kernel_module_is_overlooked() -> None:
     modules = (_sources.PACKAGE / "workers" / "kernels").rglob("*.py")
     for path in set().union(*map(_sources.imported_sources, modules)):

@@ -12,6 +12,9 @@ from pubsub_cluster.protocol.batch import payload_from_columns, payload_from_dic
 from pubsub_cluster.workers.checks import checker
 from tests.support import computed
 from tests.support.check_matchers import Matchers
+from tests.support.scale import scaled
+
+pytestmark = pytest.mark.long
 
 
 @pytest.mark.parametrize("seed", range(4))
@@ -40,7 +43,7 @@ def test_checks_agree_with_the_naive_matcher_on_random_columns():
     assert Matchers([computed.expression(random) for _ in range(300)]).compare(events, payload) > 1_000
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", range(scaled(3)))
 def test_equalities_on_long_arrays_agree_with_the_naive_matcher(seed):
     r = Random(seed)
     values = [*range(-2, 6), 1.0, 0.5, 1e30, True, False, "", "x", "X", "a long text 1", "a long text 2"]
@@ -89,7 +92,7 @@ def test_alternatives_for_null_and_missing_agree_with_the_naive_matcher(clauses_
     assert matchers.compare(events) == matchers.compare(events, generation=0) > 1_000
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", range(scaled(12, at_least=3)))
 def test_word_boundaries_and_shared_literals_agree_with_the_naive_matcher(seed):
     r, pieces = Random(seed), ["ask", "s", "k", "Art", "1", "_", " ", " ", "-", "é"]
 

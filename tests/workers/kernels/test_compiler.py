@@ -43,6 +43,7 @@ def shuffle(source: Any, indices: Any, out: Any, count: Any) -> Any:
     return previous
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("source_type", "index_type", "out_type", "step"),
     [("i8", "i1", "u1", 1), ("i1", "u1", "f8", 1), ("u4", "u8", "i8", 1), ("f4", "i8", "i2", 2)],
@@ -128,6 +129,7 @@ print(second(np.array([3, 4])), len(second.stats.cache_hits), "numba.np.linalg" 
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("allocates", "tested", "loads_registries"),
     [(False, _cache.NUMBA_TESTED, False), (True, _cache.NUMBA_TESTED, True), (False, (0, 0), True)],

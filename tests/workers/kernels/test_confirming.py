@@ -56,6 +56,7 @@ def compare_all_forms(matchers, random):
     matchers.compare(events, payload_from_columns(columns))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("seed", "share", "clauses_max"), [(0, 1.0, 64), (1, 0.5, 64), (2, 0.7, 1)])
 def test_deferring_any_predicates_keeps_the_answers(monkeypatch, seed, share, clauses_max):
     defer(monkeypatch, share)
@@ -69,6 +70,7 @@ def test_deferring_any_predicates_keeps_the_answers(monkeypatch, seed, share, cl
     assert matchers.engine._generations[1].confirmer.deferred.is_needed(matchers.counts)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("seed", "clauses_max"), [(0, 64), (1, 64), (2, 64), (3, 1)])
 def test_computing_all_shared_parts_and_terms_keeps_the_answers(monkeypatch, seed, clauses_max):
     compute_everything(monkeypatch)

@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.kernels._jit import OK, OVERFLOW
 from pubsub_cluster.workers.kernels.delta import bitmaps as delta
+from tests.support.scale import scaled
 from tests.workers.kernels import reference
 
 LABEL_START = frozen(np.array([0, 5, 12], np.int64))
@@ -45,7 +46,7 @@ def bitmaps(run: ModuleType, found: list, spans: list, set_bits: list) -> list:
     return [slot_stop.tolist(), slot_event.tolist(), bitmap.tolist()]
 
 
-@settings(max_examples=60)
+@settings(max_examples=scaled(60))
 @given(found=entries, spans=intervals, set_bits=bits)
 def test_bitmaps_agree_with_the_reference(found: list, spans: list, set_bits: list) -> None:
     """A bit is set for every event with a label in one of the predicate's intervals, or with its bit."""
@@ -68,7 +69,7 @@ def programs(draw: st.DrawFn) -> list[int]:
     return [*code, -2 * depth - draw(st.integers(0, 1))]
 
 
-@settings(max_examples=60)
+@settings(max_examples=scaled(60))
 @given(
     rows=st.lists(programs(), max_size=6),
     words=st.lists(st.integers(0, 2**64 - 1) | st.sampled_from((0, 1, 1 << 63)), min_size=10, max_size=10),

@@ -27,6 +27,7 @@ from pubsub_cluster.workers.kernels.delta.direct import BUCKETS, GUARDED_ROWS_MI
 from pubsub_cluster.workers.matching.engine import MatchEngine
 from pubsub_cluster.workers.strings.automata import FOLDED_MAX
 from tests.support.matching_cases import Case, rows_of_events
+from tests.support.scale import scaled
 from tests.support.strategies import cases
 
 PROGRAMS = Limits(clauses_max=1)
@@ -82,7 +83,7 @@ class Checked:
         return found
 
 
-@settings(max_examples=60)
+@settings(max_examples=scaled(60))
 @given(case=cases(), limits=st.sampled_from((DEFAULT_LIMITS, PROGRAMS)))
 def test_direct_matcher_agrees_with_the_naive_matcher_under_any_schema(case: Any, limits: Limits) -> None:
     for expression in case.expressions:  # one by one, so that a rule that needs bitmaps hides no other
@@ -123,7 +124,7 @@ def test_churn_across_all_delta_matchers_stays_correct(
     assert had_parts == {False, True}
 
 
-@settings(max_examples=40)
+@settings(max_examples=scaled(40))
 @given(case=cases())
 def test_guards_hide_no_match_under_any_schema(case: Any) -> None:
     checked = Checked(*case.expressions * GUARDED_ROWS_MIN, schema=case.schema)

@@ -16,6 +16,7 @@ from pubsub_cluster.workers.encoding import lookups
 from pubsub_cluster.workers.encoding.lookups import build_lookup, choices_of
 from pubsub_cluster.workers.kernels.encoding import columns, encode
 from pubsub_cluster.workers.kernels.encoding import lookup as lookup_kernels
+from tests.support.scale import scaled
 from tests.support.strategies import FLOATS, INTEGERS, TEXTS
 from tests.workers.kernels import reference_encode as reference
 
@@ -67,7 +68,7 @@ dense = st.integers(-40, 40)
 
 @modules
 @orders
-@settings(max_examples=60)
+@settings(max_examples=scaled(60))
 @given(
     constants=st.lists(numbers, max_size=12) | st.lists(dense, max_size=30),
     values=st.lists(numbers | dense | st.floats(-40, 40), max_size=8),
@@ -99,7 +100,7 @@ def test_number_labels_give_the_position_among_the_constants(
 
 @modules
 @orders
-@settings(max_examples=60)
+@settings(max_examples=scaled(60))
 @given(constants=st.lists(texts, max_size=12), values=st.lists(texts, max_size=8), more=st.data())
 def test_text_labels_give_the_position_among_the_constants(
     run: ModuleType, test: np.ndarray | None, constants: list[str], values: list[str], more: st.DataObject
@@ -165,7 +166,7 @@ def test_tables_of_many_attributes_are_not_made_larger(monkeypatch: pytest.Monke
         assert np.diff(build_lookup(spaces_of(constants)).numbers.number_table)[1] == size
 
 
-@settings(max_examples=60)
+@settings(max_examples=scaled(60))
 @given(
     st.lists(
         st.lists(st.tuples(st.integers(0, 3), st.integers(0, 2), st.integers(0, 9)), max_size=40), max_size=5
@@ -262,8 +263,9 @@ def payload_of(
     return np.frombuffer(content + bytes(8), np.uint8), frozen(table), doubles
 
 
+@pytest.mark.long
 @orders
-@settings(max_examples=80)
+@settings(max_examples=scaled(80))
 @given(
     # Only close integers get a direct table.
     constants=st.lists(dense | texts | st.just(2**63 - 1) | st.floats(-3, 3), max_size=30)
@@ -313,7 +315,7 @@ def test_prefixes_order_like_texts(text: str) -> None:
     assert int(lookup_kernels.prefix_of(data, 1, len(data))) == reference.prefix_of(data, 1, len(data))
 
 
-@settings(max_examples=50)
+@settings(max_examples=scaled(50))
 @given(columns=st.lists(st.lists(st.integers(0, 4), max_size=6), max_size=5))
 def test_arrange_agrees_with_the_reference(columns: list[list[int]]) -> None:
     """Entries become event-major and keep the order of the columns."""

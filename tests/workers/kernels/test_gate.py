@@ -17,6 +17,7 @@ from pubsub_cluster.workers.delta.bitmaps import compile_rows
 from pubsub_cluster.workers.encoding import gate
 from pubsub_cluster.workers.strings import bits, sources
 from tests.support.matching_cases import Case
+from tests.support.scale import scaled
 from tests.support.tenant_rules import Rules
 from tests.support.words import watch_readings
 
@@ -62,7 +63,7 @@ def random_event(r, form):
     return event if form == "columns" else event | {r.choice("stkc"): r.choice([None, [0, 2], ["x", 1], 1.0])}
 
 
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.parametrize("seed", range(scaled(30, at_least=6)))
 def test_the_matches_are_those_of_the_naive_matcher(seed, monkeypatch):
     r, naive = Random(seed), NaiveMatcher()
     if seed % 3 == 0:

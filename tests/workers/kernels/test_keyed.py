@@ -31,6 +31,7 @@ from pubsub_cluster.workers.kernels.delta.keyed_tables import (
 from pubsub_cluster.workers.kernels.encoding.lookup import HASH
 from pubsub_cluster.workers.strings.bits import TextBits
 from tests.support.matching_cases import Case, raw_batch
+from tests.support.scale import scaled
 from tests.support.strategies import cases
 from tests.workers.kernels import reference_keyed as reference
 
@@ -45,7 +46,7 @@ def made_of(catalogue: Case, predicate_count: int) -> tuple[KeyedRows, Encoder, 
     return KeyedRows(catalogue.reader, layout, encoder.lookup), encoder, spaces, known.attribute_id
 
 
-@settings(max_examples=60)
+@settings(max_examples=scaled(60))
 @given(case=cases(max_expressions=12), draw=st.data())
 def test_keyed_tables_and_matches_agree_with_the_reference(case: Any, draw: st.DataObject) -> None:
     """Tests match the labels, no clause is lost or changed, and every pair is found once."""

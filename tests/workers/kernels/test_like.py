@@ -15,6 +15,7 @@ from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.kernels.strings.bits import TextRows
 from pubsub_cluster.workers.strings.search import TextSearch
 from pubsub_cluster.workers.strings.search_plan import plan_search
+from tests.support.scale import scaled
 
 # One to four bytes, shared first bytes, sizes that change when folded, signs 0x20 apart, and wildcards.
 LETTERS = "aAbkK\u212as\u017féÉèßẞȺⱥİ€😀𐐀𐐨@`\x00 \n*?\\"
@@ -58,7 +59,7 @@ def test_like_agrees_with_the_naive_matcher_on_all_short_patterns(ignore_case: b
 
 
 @pytest.mark.parametrize("ignore_case", [False, True])
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", range(scaled(20)))
 def test_like_agrees_with_the_naive_matcher_on_derived_patterns(seed: int, ignore_case: bool) -> None:
     rng = random.Random(seed)
     letters = rng.sample(LETTERS, rng.choice((2, 4, 12)))

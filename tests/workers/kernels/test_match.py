@@ -18,6 +18,7 @@ from pubsub_cluster.workers.kernels.encoding import encode
 from pubsub_cluster.workers.kernels.matching import check, match
 from pubsub_cluster.workers.matching.engine import MatchEngine
 from tests.support.matching_cases import Case, raw_batch
+from tests.support.scale import scaled
 from tests.support.strategies import cases
 from tests.workers.kernels import reference_match
 
@@ -45,7 +46,7 @@ def engine_parts(case: Any) -> tuple[Any, Any, Any]:
     return base._tables, base.encode(raw_batch(values)).tables, base._scratch
 
 
-@settings(max_examples=60)
+@settings(max_examples=scaled(60))
 @given(
     case=cases(),
     mine=st.lists(st.integers(0, 1), min_size=3, max_size=3),
@@ -82,7 +83,7 @@ def signature_counts() -> list[int]:
     return [len(kernel.signatures) for kernel in kernels]
 
 
-@settings(max_examples=10)
+@settings(max_examples=scaled(10))
 @given(case=cases())
 def test_warm_up_compiles_everything(case: Any) -> None:
     """After `warm_up`, no batch compiles anything, whatever its arrays look like."""

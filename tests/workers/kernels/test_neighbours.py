@@ -13,6 +13,7 @@ from pubsub_cluster.tuner.model import tenants as default_rows
 from pubsub_cluster.workers.delta import index as delta
 from pubsub_cluster.workers.delta.bitmaps import BitmapPart
 from pubsub_cluster.workers.matching import visibility
+from tests.support.scale import scaled
 from tests.support.tenant_rules import Rules
 
 TENANTS = "default", "shop", "logs"
@@ -43,7 +44,7 @@ def random_event(r, form):
     return event
 
 
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", range(scaled(40)))
 def test_the_matches_are_those_of_the_naive_matcher_before_and_after_rows_become_visible(seed):
     r, naive = Random(seed), NaiveMatcher()
     rules = [(r.choice(TENANTS), random_rule(r)) for _ in range(r.randint(2, 12))]

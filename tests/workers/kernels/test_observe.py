@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import numpy as np
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -15,11 +16,13 @@ from pubsub_cluster.workers.kernels.matching.observe import CANDIDATES, PLACES, 
 from pubsub_cluster.workers.matching.engine import MatchEngine
 from tests.support.configurations import configurations
 from tests.support.matching_cases import Case, raw_batch
+from tests.support.scale import scaled
 from tests.support.strategies import cases
 from tests.workers.kernels import reference_match
 
 
-@settings(max_examples=40)
+@pytest.mark.long
+@settings(max_examples=scaled(40))
 @given(case=cases(), data=st.data())
 def test_observed_counts_agree_with_the_reference(case: Any, data: st.DataObject) -> None:
     """Clusters met and candidates agree, of tables and slots; a table's cluster takes a probe."""

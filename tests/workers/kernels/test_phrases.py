@@ -19,6 +19,7 @@ from pubsub_cluster.workers.strings.words import search as word_search
 from pubsub_cluster.workers.strings.words import unindexed
 from pubsub_cluster.workers.strings.words.plan import plan_words
 from pubsub_cluster.workers.strings.words.search import WordSearch
+from tests.support.scale import scaled
 from tests.support.words import compounds_of, rows_of
 
 pytestmark = pytest.mark.filterwarnings("ignore::pubsub_cluster.SubscriptionWarning")
@@ -80,7 +81,7 @@ def by_definition(terms, distance, words, stemmed):
     )
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 @pytest.mark.parametrize("stemmed", [None, "english"])
 def test_the_kernel_and_python_follow_the_definition(stemmed):
     draw = Random(1)
@@ -92,6 +93,7 @@ def test_the_kernel_and_python_follow_the_definition(stemmed):
         assert in_kernel(pattern, text, stemmed) == expected, (pattern, text)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("stemmed", [None, "english", "french", "turkish"])
 def test_a_pattern_finds_all_that_the_phrase_finds(stemmed):
     draw = Random(2)
@@ -103,7 +105,7 @@ def test_a_pattern_finds_all_that_the_phrase_finds(stemmed):
                 assert compile_operator("matches words", pattern, True, True, stemmed)(text), (pattern, text)
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_engine_agrees_with_the_naive_matcher():
     draw, naive, engine = Random(3), NaiveMatcher(), Engine()
     for at in range(300):
@@ -124,7 +126,6 @@ def test_engine_agrees_with_the_naive_matcher():
         engine.rebuild()
 
 
-@pytest.mark.heavy
 @pytest.mark.parametrize("stemmed", [None, "english"])
 @pytest.mark.parametrize("pattern", ["ask be* ~0", "ask bee* ~0", "as* bees", "ask bees ~0"])
 def test_words_are_found_at_every_place_of_a_long_text(pattern, stemmed):
@@ -163,8 +164,8 @@ def test_much_work_on_one_text_can_be_interrupted_and_repeated(patterns, monkeyp
         compile_operator("matches words", "a b ~2")("a b")
 
 
-@pytest.mark.heavy
-@pytest.mark.parametrize("seed", [4] if config.DISABLE_JIT else range(6))
+@pytest.mark.long
+@pytest.mark.parametrize("seed", [4] if config.DISABLE_JIT else range(scaled(6, at_least=3)))
 def test_plans_and_single_tests_agree_with_python_on_unusual_words(seed, monkeypatch):
     draw, predicates = Random(seed), {}
     monkeypatch.setattr(word_search, "SLICE_BYTES", 200)
@@ -204,7 +205,6 @@ def test_plans_and_single_tests_agree_with_python_on_unusual_words(seed, monkeyp
     assert match_count > 300
 
 
-@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("pattern", "text"),
     [
@@ -223,7 +223,6 @@ def test_python_decides_what_exceeds_the_kernels_bounds(pattern, text):
     assert engine.publish([{}, *({"t": ["", text.format(end)]} for end in "cb")]).counts.tolist() == [0, 0, 1]
 
 
-@pytest.mark.heavy
 def test_a_text_with_more_matches_than_the_output_holds_has_them_all():
     (word,) = normalise(attr("t").contains_words("a").expression).predicates
     events, bits = WordSearch(plan_words([(bit, word) for bit in range(9_000)]), None).find(

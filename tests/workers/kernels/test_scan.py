@@ -22,6 +22,7 @@ from pubsub_cluster.workers.events.scanner import Scanner
 from pubsub_cluster.workers.kernels.parsing import decimal
 from tests.support.batch_strategies import CLOSED, TIGHT, events_lists
 from tests.support.payload_cases import SCHEMA
+from tests.support.scale import scaled
 from tests.support.scan_fuzz import compare, rows_payload, run_seed
 
 clusters = st.sampled_from(
@@ -196,6 +197,7 @@ def check(payload, schema, limits):
     return names
 
 
+@pytest.mark.long
 def test_scanner_agrees_with_the_decoder_on_random_documents():
     total, scanned = np.sum([run_seed(seed) for seed in range(200)], axis=0)
     assert total / 3 < scanned < total
@@ -208,7 +210,7 @@ def test_scanner_agrees_with_the_decoder_on_json_examples(schema: Schema, limits
     check(rows_payload("json", DOCUMENTS), schema, limits)
 
 
-@settings(max_examples=80, deadline=None)
+@settings(max_examples=scaled(80), deadline=None)
 @given(events_lists, clusters, st.booleans(), st.sampled_from([(",", ":"), (" , ", " : ")]))
 def test_scanner_agrees_with_the_decoder_on_json_events(
     events: list[dict[str, Any]], cluster: tuple[Schema, Limits], is_ascii: bool, marks: tuple[str, str]
@@ -217,7 +219,7 @@ def test_scanner_agrees_with_the_decoder_on_json_events(
     check(rows_payload("json", [text.encode("utf-8", "surrogatepass") for text in texts]), *cluster)
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=scaled(150), deadline=None)
 @given(st.sampled_from(DOCUMENTS), st.integers(0, 60), st.binary(max_size=3), st.integers(0, 2), clusters)
 def test_scanner_agrees_with_the_decoder_on_damaged_json(
     document: bytes, at: int, inserted: bytes, removed: int, cluster: tuple[Schema, Limits]
@@ -227,6 +229,7 @@ def test_scanner_agrees_with_the_decoder_on_damaged_json(
     check(rows_payload("json", [damaged, b'{"a":1}', damaged]), *cluster)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "key", [b"ab", b"", b"a long key of words", b'a\\"', b"a\\\\", b"a\\n", b"b.c", b"c"]
 )
@@ -294,6 +297,7 @@ PACKED = [
 ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "schema, limits", [(EMPTY_SCHEMA, DEFAULT_LIMITS), (SCHEMA, DEFAULT_LIMITS), (CLOSED, TIGHT)]
 )
@@ -302,7 +306,7 @@ def test_scanner_agrees_with_the_decoder_on_msgpack_examples(schema: Schema, lim
         check(rows_payload("msgpack", [document, b"\x81\xa1a\x01"]), schema, limits)
 
 
-@settings(max_examples=80, deadline=None)
+@settings(max_examples=scaled(80), deadline=None)
 @given(events_lists, clusters)
 def test_scanner_agrees_with_the_decoder_on_msgpack_events(
     events: list[dict[str, Any]], cluster: tuple[Schema, Limits]
@@ -310,7 +314,7 @@ def test_scanner_agrees_with_the_decoder_on_msgpack_events(
     check(payload_from_dicts(events), *cluster)
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=scaled(200), deadline=None)
 @given(
     st.sampled_from([document for document in PACKED if len(document) < 100]),
     st.integers(0, 30),
@@ -325,7 +329,7 @@ def test_scanner_agrees_with_the_decoder_on_damaged_msgpack(
     check(rows_payload("msgpack", [damaged, b"\x81\xa1a\x01", damaged]), *cluster)
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=scaled(150), deadline=None)
 @given(
     st.floats(allow_nan=False, allow_infinity=False),
     st.from_regex(r"-?(0|[1-9][0-9]{0,22})(\.[0-9]{1,24})?([eE][+-]?[0-9]{1,3})?", fullmatch=True),
@@ -336,14 +340,14 @@ def test_scanner_agrees_with_the_decoder_on_json_numbers(number: float, spelt: s
     check(rows_payload("json", documents), EMPTY_SCHEMA, DEFAULT_LIMITS)
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=scaled(300), deadline=None)
 @given(st.integers(0, 2**64 - 1), st.integers(-345, 310) | st.integers(-30, 30))
 def test_decimals_are_rounded_to_the_nearest(digits: int, exponent: int) -> None:
     found = float(decimal.nearest_double(np.uint64(digits), exponent))
     assert math.isnan(found) or found == float(f"{digits}e{exponent}")
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=scaled(100), deadline=None)
 @given(st.integers(2**52, 2**53 - 1), st.integers(1, 11))
 def test_halfway_decimals_round_to_even(mantissa: int, shift: int) -> None:
     exact = Fraction(2 * mantissa + 1) * 2 ** (shift - 1)

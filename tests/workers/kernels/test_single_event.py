@@ -20,10 +20,11 @@ from pubsub_cluster.workers.delta import pairs
 from pubsub_cluster.workers.kernels.matching.visible import ORDERED_MAX
 from pubsub_cluster.workers.matching import layout_index
 from tests.support import computed
+from tests.support.scale import scaled
 from tests.support.strategies import cases
 
 
-@settings(max_examples=40)
+@settings(max_examples=scaled(40))
 @given(case=cases(), indexed=st.integers(0, 7))
 def test_single_event_path_agrees_with_the_naive_matcher(case: Any, indexed: int) -> None:
     engine, naive = Engine(case.schema), NaiveMatcher(case.schema)
@@ -35,6 +36,7 @@ def test_single_event_path_agrees_with_the_naive_matcher(case: Any, indexed: int
     assert list(map(engine.match, case.events)) == list(map(naive.match, case.events))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("third", ["b < {}", 't CONTAINS "{}"'])
 def test_changes_between_events_and_batches_are_seen(third: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Every buffer has to grow, and updates make the order of handles differ from that of rows."""
@@ -67,6 +69,7 @@ def test_changes_between_events_and_batches_are_seen(third: str, monkeypatch: py
     assert min(sizes) < ORDERED_MAX < max(sizes)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(2))
 def test_checks_of_single_events_agree_with_the_naive_matcher(seed: int) -> None:
     """New shapes and attributes arrive between the events."""

@@ -35,7 +35,7 @@ def test_targets_of_a_processor_without_avx2(monkeypatch, machine, name, feature
     assert _target.can_run(name, features) == runs
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 @pytest.mark.parametrize(("before", "target"), [("", "generic\n"), ("numba.njit(lambda: 0)", "")])
 def test_the_target_is_replaced_or_refused_if_numba_has_it_already(before, target):
     env = os.environ | {"NUMBA_CPU_NAME": "x86-64-v3", "NUMBA_DISABLE_JIT": "0"}

@@ -18,6 +18,7 @@ from pubsub_cluster.workers.strings.automata import AutomatonNeedles, build_auto
 from pubsub_cluster.workers.strings.cache import SEED, TextCache
 from pubsub_cluster.workers.strings.search import TextSearch
 from pubsub_cluster.workers.strings.search_plan import plan_search
+from tests.support.scale import scaled
 from tests.workers.kernels import reference_text
 
 # Folded letters of one to four bytes, those that change their size when folded, and signs.
@@ -44,7 +45,7 @@ def needles_of(found: list[tuple[bool, dict[str, list[int]]]]) -> list[Automaton
 machine_lists = st.lists(st.tuples(st.booleans(), outputs), min_size=1, max_size=3).map(needles_of)
 
 
-@settings(max_examples=60)
+@settings(max_examples=scaled(60))
 @given(machines=machine_lists)
 def test_tries_and_links_agree_with_the_reference(machines: list[AutomatonNeedles]) -> None:
     """States, the edges between them, where they fail to and what ends in them."""
@@ -123,7 +124,7 @@ predicates = st.builds(
 )
 
 
-@settings(max_examples=80)
+@settings(max_examples=scaled(80))
 @given(
     held=st.lists(predicates, min_size=1, max_size=12),
     found=st.lists(st.tuples(st.integers(0, 3), st.integers(-1, 1), texts), max_size=8),
@@ -173,7 +174,7 @@ def bits_found(run: ModuleType, search: TextSearch, rows: TextRows, room: int) -
     return [steps, reported_bits, *(column.tolist() for column in (*slow, spans)), kept_of(table)]
 
 
-@settings(max_examples=60)
+@settings(max_examples=scaled(60))
 @given(
     entered=st.lists(
         st.tuples(st.integers(0, 1), texts, st.lists(st.integers(0, 30), max_size=12)), max_size=40

@@ -18,6 +18,7 @@ from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.kernels.matching import visible
 from pubsub_cluster.workers.matching.engine import MatchResult
 from pubsub_cluster.workers.matching.visibility import Visibility
+from tests.support.scale import scaled
 from tests.workers.kernels import reference
 
 ROWS = 40
@@ -67,7 +68,7 @@ def matches(draw: st.DrawFn) -> Any:
     return found, lives, windows, moment, refused
 
 
-@settings(max_examples=150)
+@settings(max_examples=scaled(150))
 @given(matches())
 def test_kernel_agrees_with_its_reference(case: Any) -> None:
     assert kept(visible, *case) == kept(reference, *case)
@@ -101,6 +102,7 @@ def test_events_with_many_rows_are_still_ordered() -> None:
         assert kept.rows[kept.event_offsets[event] : kept.event_offsets[event + 1]].tolist() == expected
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("older", [0, 20, 33, 700])
 @pytest.mark.parametrize("newer", [0, 1, 20, 150, 300])
 def test_the_deltas_rows_are_placed_among_the_layouts(older: int, newer: int) -> None:

@@ -47,6 +47,7 @@ def rewritten_texts(texts, how, words=table.WORD_TABLE):
     return found
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "how",
     [
@@ -68,7 +69,7 @@ def test_batches_are_rewritten_like_single_texts(how):
     assert rewritten_texts(texts, how) == list(map(how.text, texts))
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_every_canonical_variant_has_the_same_words():
     chars = [char for char in map(chr, range(sys.maxunicode)) if not unicodedata.is_normalized("NFD", char)]
     parts = [unicodedata.normalize("NFD", char) for char in chars]
@@ -107,6 +108,7 @@ def test_an_unusual_word_sends_only_itself_to_python(monkeypatch):
     assert sorted(seen) == [long, "cafe\u0301", "café"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("how", [WORDS, Reading(True, True), Reading(True, compounds=True)], ids=str)
 def test_text_outside_nfc_is_split_as_python_splits_it(how):
     random = Random(4)
@@ -155,7 +157,6 @@ def engine_with(*typed):
     return engine
 
 
-@pytest.mark.heavy
 def test_a_text_is_split_once_and_its_words_serve_every_thread(monkeypatch):
     typed, event = ["bikes", "bik*", '"red bik*"', "bikes -6"], {"t": "Two red bikes, 6.1 kg"}
     engine_with(*typed).match(event)
@@ -167,7 +168,6 @@ def test_a_text_is_split_once_and_its_words_serve_every_thread(monkeypatch):
     assert len(calls) == 1
 
 
-@pytest.mark.heavy
 def test_engines_in_threads_stay_right_while_they_clear_each_others_words(monkeypatch):
     def wrong_count(letter):
         engine = engine_with(f"{letter}yes", f"{letter}no")
@@ -179,7 +179,6 @@ def test_engines_in_threads_stay_right_while_they_clear_each_others_words(monkey
         assert list(pool.map(wrong_count, "abc")) == [0, 0, 0]
 
 
-@pytest.mark.heavy
 @pytest.mark.filterwarnings("ignore:.*multi-threaded:DeprecationWarning")
 def test_a_fork_matches_though_the_parent_held_the_table():
     engine = engine_with("bikes")

@@ -101,6 +101,7 @@ def make_events(rng: random.Random) -> list[dict[str, object]]:
     return [*events, {}]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("limits", [DEFAULT_LIMITS, Limits(clauses_max=0)], ids=["clauses", "programs"])
 @pytest.mark.parametrize("seed", range(2))
 def test_every_operator_agrees_with_the_naive_matcher(seed: int, limits: Limits) -> None:

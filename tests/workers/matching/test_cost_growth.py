@@ -34,7 +34,10 @@ from tests.support.operator_workloads import (
     SMALL,
     number,
 )
+from tests.support.scale import scaled
 from tests.support.words import watch_readings
+
+pytestmark = pytest.mark.long
 
 EVENT_COUNT = 100
 WORK_MIN = 40
@@ -145,22 +148,20 @@ def warning_of(rule):
     return next((one.message for one in warnings if one.code == "unindexed"), None)
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("half", [0, pytest.param(1, marks=pytest.mark.slow)])
 @pytest.mark.parametrize("operator", OPERATORS)
-def test_work_grows_with_the_rules_only_where_the_table_and_a_warning_say_so(operator, half):
-    """Each half has every pair of operator, position and size. Together they have every triple."""
+def test_work_grows_with_the_rules_only_where_the_table_and_a_warning_say_so(operator):
+    """Has every pair of operator, position and size, and at full scale every triple."""
     make_test, make_values = OPERATORS[operator]
     rows = {one.name: one for one in UNINDEXED}
-    for turn, position in enumerate(POSITIONS, list(OPERATORS).index(operator) + half):
-        size = (8, 1)[turn % 2]
+    first, count = list(OPERATORS).index(operator), 2 * len(POSITIONS)
+    for turn in range(first, first + min(count, scaled(count, at_least=len(POSITIONS)))):
+        position, size = list(POSITIONS)[turn % len(POSITIONS)], (8, 1)[turn % 2]
         row = rows.get(EXCEPTIONS.get((operator, position)))
         assert grows(make_test, make_values, position, size) == (row is not None), (position, size)
         warning = warning_of(POSITIONS[position].format(test=make_test(1, size), service=1))
         assert warning == (row and row.finding().message), position
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("operator", OPERATORS)
 def test_rules_of_another_service_add_no_work(operator):
     make_test, make_values = OPERATORS[operator]
@@ -169,7 +170,6 @@ def test_rules_of_another_service_add_no_work(operator):
     assert not catalogue_work(*arguments, others=others).exceeds(catalogue_work(*arguments), 2)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("operator", OPERATORS)
 def test_a_small_sample_is_not_much_worse_than_none(operator):
     none, *small = (
@@ -178,7 +178,6 @@ def test_a_small_sample_is_not_much_worse_than_none(operator):
     assert not any(one.exceeds(none, 3) for one in small)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     "operator", [name for name in OPERATORS if name != "within"]
 )  # which takes one point

@@ -24,7 +24,7 @@ from pubsub_cluster.workers.matching.engine import MatchEngine
 from pubsub_cluster.workers.matching.prepared import with_prepared
 from tests.support.operator_workloads import OPERATORS
 
-pytestmark = [pytest.mark.heavy, pytest.mark.xdist_group("loop_work")]
+pytestmark = [pytest.mark.xdist_group("loop_work")]
 SMALL, LARGE = 12, 120
 EVENTS = [{"service": key, **values(key, 1)} for _, values in OPERATORS.values() for key in (1, 2)]
 
@@ -101,6 +101,7 @@ def turns(key_count):
     return work
 
 
+@pytest.mark.long
 def test_a_swap_an_edit_and_a_step_of_the_cost_report_do_not_grow_with_the_catalogue(monkeypatch):
     monkeypatch.setattr(costs, "BLOCK_ROWS", 256)
     small, large = turns(SMALL), turns(LARGE)
@@ -109,6 +110,7 @@ def test_a_swap_an_edit_and_a_step_of_the_cost_report_do_not_grow_with_the_catal
         assert large[turn].size_bytes <= 2 * small[turn].size_bytes, (turn, small, large)
 
 
+@pytest.mark.long
 def test_no_edit_of_a_long_series_compiles_all_earlier_ones_again(monkeypatch):
     monkeypatch.setattr(delta, "MERGE_WORK_MAX", 8_000)
     writer = CatalogueWriter.in_memory(1 << 16)

@@ -15,6 +15,7 @@ from pubsub_cluster.tuner.builder import build_layout
 from pubsub_cluster.tuner.statistics.selectivity import EventSample
 from pubsub_cluster.workers.matching.engine import MatchEngine
 from tests.support.matching_cases import Case, raw_batch, rows_of_events
+from tests.support.scale import scaled
 from tests.support.strategies import cases
 
 PARTITION_COUNT = 4
@@ -62,14 +63,14 @@ def check(case: object, draw: st.DataObject, limits: Limits) -> None:
     assert rows_of_events(engine.match(raw, 1, base_counts)) == only_base, "layout alone"
 
 
-@settings(max_examples=100)
+@settings(max_examples=scaled(100, at_least=100))  # fewer miss faults in normal forms
 @given(case=cases(), draw=st.data())
 def test_engine_agrees_with_the_naive_matcher(case: object, draw: st.DataObject) -> None:
     """Rows stored as clauses."""
     check(case, draw, DEFAULT_LIMITS)
 
 
-@settings(max_examples=60)
+@settings(max_examples=scaled(60, at_least=60))
 @given(case=cases(), draw=st.data())
 def test_programs_agree_with_the_naive_matcher(case: object, draw: st.DataObject) -> None:
     """The same rows, all stored as Boolean programs."""

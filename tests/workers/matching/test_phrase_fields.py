@@ -36,6 +36,7 @@ def expected(rules):
     return [[row for row, test in enumerate(tests) if test(values)] for values in map(flatten_event, EVENTS)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("rules", [RULES, BESIDE_A_TERM], ids=["mixed", "beside a computed attribute"])
 @pytest.mark.parametrize("indexed_share", [0, 0.5, 1])
 def test_layout_and_delta_agree_with_the_naive_matcher_after_a_compaction(rules, indexed_share):
@@ -56,6 +57,7 @@ def test_layout_and_delta_agree_with_the_naive_matcher_after_a_compaction(rules,
     assert [match([event])[0] for event in EVENTS] == match(EVENTS) == expected(rules)
 
 
+@pytest.mark.long
 def test_stored_forms_agree_with_the_naive_matcher_and_fit_their_reservation():
     tests = []
     for form in map(ExpressionReader().normalised, RULES):

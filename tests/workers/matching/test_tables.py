@@ -26,7 +26,10 @@ from pubsub_cluster.tuner.packing import prefilters as fronts
 from pubsub_cluster.workers.matching.engine import MatchEngine
 from tests.support.configurations import configurations
 from tests.support.matching_cases import Case, raw_batch, rows_of_events
+from tests.support.scale import scaled
 from tests.support.strategies import cases
+
+pytestmark = pytest.mark.long
 
 PARTITION_COUNT = 4
 NAMES = "abcd"
@@ -68,7 +71,7 @@ def build(catalogue: Case, configuration: Configuration | None) -> LayoutArrays:
 def test_any_table_configuration_agrees_with_the_naive_matcher(ways: dict[str, Any]) -> None:
     """With any tables, the shards return every matching row, each shard at most once."""
 
-    @settings(max_examples=60)
+    @settings(max_examples=scaled(60))
     @given(case=cases(), draw=st.data())
     def check(case: Any, draw: st.DataObject) -> None:
         with pytest.MonkeyPatch.context() as monkeypatch:

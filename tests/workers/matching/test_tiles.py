@@ -58,6 +58,7 @@ def columns(with_gaps: bool, with_texts: bool) -> dict[str, Any]:
     return found
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("with_gaps", [False, True])
 @pytest.mark.parametrize("with_texts", [False, True])
 def test_tiled_matching_equals_whole_batch_matching(

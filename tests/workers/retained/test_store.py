@@ -24,6 +24,7 @@ from pubsub_cluster.workers.retained.columns import block_of, joined, selected
 from pubsub_cluster.workers.retained.query import events_of
 from tests.support.naive_retained import NaiveRetained
 from tests.support.retained_vectors import VECTORS, run_retained
+from tests.support.scale import scaled
 from tests.support.strategies import NAMES, events, expressions, schemas
 
 
@@ -68,7 +69,7 @@ def test_a_phrase_is_found_in_each_field_of_a_search() -> None:
     assert _matching(form, [{"a": "red"}, {"b": "red"}, {"c": "red"}], 1, EMPTY_SCHEMA) == [0, 1]
 
 
-@settings(max_examples=60)
+@settings(max_examples=scaled(60))
 @given(st.data())
 def test_block_agrees_with_the_naive_matcher(data: st.DataObject) -> None:
     schema = data.draw(st.one_of(st.just(EMPTY_SCHEMA), schemas()))
@@ -82,7 +83,7 @@ def test_block_agrees_with_the_naive_matcher(data: st.DataObject) -> None:
     assert _matching(form, given_events, parts, schema) == expected
 
 
-@settings(max_examples=30)
+@settings(max_examples=scaled(30))
 @given(st.lists(events(), min_size=1, max_size=8), st.sampled_from(["=", "!="]))
 def test_two_attributes_are_compared_without_case(given_events: list[Any], operator: str) -> None:
     atom = Atom(NAMES[0], Operator(operator), other=NAMES[1], ignore_case=True)

@@ -36,7 +36,7 @@ def expression_of(random):
     return random.choice([f"a {test}", f"NOT b {test}", f"ALL a (@ {test})", f"ANY ATTRIBUTE {test}"])
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(2))
 def test_engine_agrees_with_the_naive_matcher(seed):
     random, naive, engine = Random(seed), NaiveMatcher(), Engine()

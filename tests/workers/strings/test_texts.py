@@ -26,6 +26,7 @@ from pubsub_cluster.workers.strings import search_plan
 from pubsub_cluster.workers.strings.automata import FOLDED_MAX, folding
 from pubsub_cluster.workers.strings.bits import TextBits
 from pubsub_cluster.workers.strings.networks import Networks
+from tests.support.scale import scaled
 from tests.support.text_predicates import check, entries_of, on_a
 
 # Letters that fold to others, also from one size in UTF-8 to another, and letters that only seem to.
@@ -96,7 +97,8 @@ def predicates(draw: st.DrawFn) -> Predicate:
 rows = st.lists(st.tuples(st.integers(0, 3), texts), max_size=6)
 
 
-@settings(max_examples=150)
+@pytest.mark.long
+@settings(max_examples=scaled(150))
 @given(
     held=st.lists(predicates(), min_size=1, max_size=25),
     batches=st.lists(st.fixed_dictionaries({"a": rows, "b": rows, "c": rows}), min_size=1, max_size=4),
@@ -127,7 +129,7 @@ def test_bits_agree_with_the_predicates(
             check(bits, held, batch, 4)
 
 
-@settings(max_examples=300)
+@settings(max_examples=scaled(300))
 @given(predicate=predicates(), text=texts, needle_max=st.sampled_from((256, 1, 2)))
 @example(
     Predicate(PredicateKind.TEXT, "a", constants=((ValueKind.TEXT, b"ab+c?"),), text_operator="matches"),
@@ -205,6 +207,7 @@ def test_a_new_search_takes_over_the_compiled_patterns_of_the_one_it_replaces() 
     assert [test() for test in tests] == [None, None]
 
 
+@pytest.mark.long
 def test_overlapping_needles_in_a_large_text_are_reported_once() -> None:
     """Every needle occurs at every position of a 1 MB text, and is reported once."""
     held = [

@@ -17,7 +17,7 @@ def test_all_delivery_costs_are_measured() -> None:
     assert all(math.isfinite(cost) and cost > 0.0 for cost in found)
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_calibration_process_reports_the_costs() -> None:
     assert calibration_process.__name__ == DELIVERY_MEASURE_MODULE
     made = Measurement(DELIVERY_MEASURE_MODULE)
@@ -25,7 +25,6 @@ def test_calibration_process_reports_the_costs() -> None:
     assert DeliveryCosts(**made.values())
 
 
-@pytest.mark.heavy
 def test_calibration_that_cannot_run_reports_no_costs() -> None:
     made = Measurement("pubsub_cluster.nothing.of.that.name")
     assert made.is_done(wait_s=60.0) and made.values() == {}

@@ -22,6 +22,7 @@ from pubsub_cluster.coordinator.delivery.multicast.membership import (
     Membership,
 )
 from pubsub_cluster.protocol.multicast import token_of, token_topic, wake_topic, whole_topic
+from tests.support.scale import scaled
 
 CONNECTIONS = [b"a", b"b", b"c"]
 NUMBERS = st.integers(0, 4)
@@ -133,7 +134,7 @@ class MembershipMachine(RuleBasedStateMachine):
             assert all(self.membership.has_joined(identity, number) for number in numbers)
 
 
-MembershipMachine.TestCase.settings = settings(max_examples=60, stateful_step_count=40, deadline=None)
+MembershipMachine.TestCase.settings = settings(max_examples=scaled(60), stateful_step_count=40, deadline=None)
 TestMembership = MembershipMachine.TestCase
 
 

@@ -35,6 +35,7 @@ from pubsub_cluster.coordinator.delivery.multicast.sender import Multicast
 from pubsub_cluster.protocol.messages import Message, parse_message
 from pubsub_cluster.protocol.multicast import MulticastRecord
 from tests.support.dispatched_rows import Rows, merged_of
+from tests.support.scale import scaled
 
 OWNERS, CONNECTIONS, GROUPS = 4, 3, 3
 ROWS_OF_OWNER = 2
@@ -288,7 +289,7 @@ class DeliveryMachine(RuleBasedStateMachine):
                 self.check(peer, name)
 
 
-DeliveryMachine.TestCase.settings = settings(max_examples=40, stateful_step_count=30, deadline=None)
+DeliveryMachine.TestCase.settings = settings(max_examples=scaled(40), stateful_step_count=30, deadline=None)
 TestDelivery = DeliveryMachine.TestCase
 
 
