@@ -161,6 +161,8 @@ constraints: | $(BIN)/python
 	$(BIN)/uv pip compile pyproject.toml --quiet --all-extras --universal --python-version 3.11 $(UPGRADE) \
 		--no-annotate --custom-compile-command 'make constraints' --output-file constraints.txt
 
+matchers slow: export PUBSUB_CLUSTER_TESTS_SCALE ?= 1
+
 matchers: $(VENV)/.installed-dev
 	$(BIN)/python -m pytest -n 2 $(MATCHER_TESTS) $(EXPERIMENT_TESTS) $(PYTEST_FLAGS)
 

@@ -12,7 +12,13 @@ from pubsub_cluster.base.limits import INTERPRETED_SUBSCRIPTIONS_MAX
 from pubsub_cluster.coordinator.scheduling.instructions import Instruction
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
 from pubsub_cluster.system.compilers import Compilers, free_cores
-from pubsub_cluster.system.compiling import INTERVAL_S, WAIT_VARIABLE, progress_bar, report_progress
+from pubsub_cluster.system.compiling import (
+    FIRST_USE,
+    INTERVAL_S,
+    WAIT_VARIABLE,
+    progress_bar,
+    report_progress,
+)
 from pubsub_cluster.system.log_setup import event
 from pubsub_cluster.workers.messages import Compiling
 
@@ -40,15 +46,20 @@ class Compilation:
         if (report := self._furthest()) is None:
             self._finish()
             return []
+        is_cache_sound = report.note.endswith(FIRST_USE)
         if self._compilers is None:
             self._compilers = Compilers(free_cores(busy_count=len(scheduler.workers)))
+            if is_cache_sound:
+                log.info("the workers compile their kernels", extra=event("compiling"))
+            else:
+                report_progress(report.note)  # this may repeat at every start
         if self._may_interpret and subscription_count <= INTERPRETED_SUBSCRIPTIONS_MAX:
             instructions = scheduler.admit_compiling_workers(now_s)
         members = scheduler.pool_manager.pool.members
         is_awaited = any(one.compiling and (one.compiling.is_awaited or not one.ready) for one in members)
         is_new = self._shown is None or (report.done > self._shown.done and now_s >= self._show_at_s)
         if is_awaited and is_new and report.done < report.total:
-            if self._shown is None:
+            if self._shown is None and is_cache_sound:
                 report_progress(report.note)
             self._shown, self._show_at_s = report, now_s + INTERVAL_S
             report_progress(progress_bar(report.done, report.total))

@@ -143,7 +143,7 @@ def serve_demo(options: DemoOptions, screen: Screen) -> None:
 
 def _compiling_ahead() -> contextlib.closing[Compilers]:
     """Compile missing kernels while the data is prepared and loaded, which often uses only one core."""
-    return contextlib.closing(Compilers(free_cores(busy_count=1)))
+    return contextlib.closing(Compilers(min(1, free_cores(busy_count=1))))
 
 
 def _inputs(options: DemoOptions, screen: Screen) -> tuple[Flights, list[Alert]]:
@@ -291,8 +291,9 @@ def _await_kernels(control: Client, screen: Screen) -> None:
                     limit=f"{KERNELS_WAIT_S_MAX:.0f} s",
                     remedy="Run `pubsub-cluster precompile` first.",
                 )
-            bar.advance(compiling["done"] - shown)
-            shown = compiling["done"]
+            done = max(shown, compiling["done"])  # a restarted worker counts from 0
+            bar.advance(done - shown)
+            shown = done
             time.sleep(KERNELS_POLL_S)
 
 

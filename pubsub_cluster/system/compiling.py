@@ -12,6 +12,7 @@ from pubsub_cluster.system.log_setup import event, logs_json
 PROGRESS_VARIABLE = "PUBSUB_CLUSTER_PROGRESS"
 WAIT_VARIABLE = "PUBSUB_CLUSTER_WAIT_FOR_KERNELS"
 PREFIX = "pubsub-cluster: compiling kernels"
+FIRST_USE = "(first use only)"
 INTERVAL_S = 3.0
 """Between two lines of progress."""
 BAR_WIDTH = 20

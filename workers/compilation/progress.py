@@ -6,7 +6,7 @@ import os
 import time
 from collections.abc import Callable
 
-from pubsub_cluster.system.compiling import INTERVAL_S, report_progress
+from pubsub_cluster.system.compiling import FIRST_USE, INTERVAL_S, report_progress
 from pubsub_cluster.workers.compilation.store import CACHE_VARIABLE, KernelStore
 
 
@@ -15,7 +15,7 @@ def cache_note(store: KernelStore) -> str:
     if store.writable is None:
         text = f" at every start: set {CACHE_VARIABLE} to a writable folder"
     else:
-        text = f" into {store.writable} (first use only)"
+        text = f" into {store.writable} {FIRST_USE}"
     for folder in store.folders:
         if folder != store.writable:
             text += f"; the read-only {folder} lacks some for this CPU and version"
