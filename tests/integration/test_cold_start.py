@@ -97,6 +97,7 @@ def test_a_cluster_with_an_empty_cache_matches_and_delivers(empty_cache):
         assert status["compiling"] and health(status).verdict == "healthy"
 
 
+@pytest.mark.real_start
 def test_a_lone_worker_gets_help_and_nothing_is_said_until_a_batch_waits(
     finish_compiling, monkeypatch, capfd
 ):
