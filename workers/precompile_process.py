@@ -6,7 +6,9 @@ import argparse
 import os
 import threading
 
-from pubsub_cluster.system.process import lasting_imports
+from pubsub_cluster.system.process import DEFAULT_SLICE_US, lasting_imports, set_time_slice
+
+NICENESS = 5  # that of the workers, which match meanwhile
 
 
 def main() -> None:
@@ -15,6 +17,8 @@ def main() -> None:
     parser.add_argument("--only-matching", action="store_true", help="only the kernels of `Engine`")
     parser.add_argument("matchers", nargs="*", help="also the kernels of these matchers")
     options = parser.parse_args()
+    os.nice(NICENESS)
+    set_time_slice(DEFAULT_SLICE_US)  # a coordinator's is short
     threading.Thread(target=_exit_with_parent, daemon=True).start()
     with lasting_imports():
         from pubsub_cluster.workers.kernels import _cache

@@ -87,7 +87,8 @@ def spark_session(
 ) -> Any:
     """Return the session that a command runs in. `inputs` is all that it will read, if that is known.
 
-    `defaults` are Spark settings that suit the command; ``--conf`` overrides them.
+    `defaults` are Spark settings that suit the command. ``--conf`` overrides them, and a submitted job
+    does not get them.
 
     Raises
     ------
@@ -97,11 +98,13 @@ def spark_session(
     from pubsub_cluster.base.errors import StartError
 
     try:
-        from pubsub_cluster.pipeline.spark.session import get_session
+        from pubsub_cluster.pipeline.spark.session import SUBMITTED_VARIABLES, get_session
     except ImportError as error:
         raise StartError(f"the pipeline needs Spark: {error}", remedy=install_advice("spark")) from None
     ctx = click.get_current_context(silent=True)
     given = None if ctx is None else ctx.meta.get(SETTINGS_KEY)
+    if any(name in os.environ for name in SUBMITTED_VARIABLES):
+        defaults = None
     return get_session(cores, {**(defaults or {}), **(given or {})}, inputs)
 
 
