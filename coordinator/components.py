@@ -10,6 +10,8 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any, NamedTuple
 
+from msgspec.structs import replace
+
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.coordinator.access.accounts import Accounts
 from pubsub_cluster.coordinator.access.control import AccessControl
@@ -43,7 +45,12 @@ from pubsub_cluster.coordinator.identities import SubscriptionIdentities
 from pubsub_cluster.coordinator.incidents import Incidents
 from pubsub_cluster.coordinator.index_announcer import IndexAnnouncer
 from pubsub_cluster.coordinator.maintenance.backup import finish_restore
-from pubsub_cluster.coordinator.maintenance.full_backup.marker import take_into_use
+from pubsub_cluster.coordinator.maintenance.full_backup.last_backup import LastBackup
+from pubsub_cluster.coordinator.maintenance.full_backup.recovery import (
+    SKIPPED_HANDLES,
+    begin_recovery,
+    end_recovery,
+)
 from pubsub_cluster.coordinator.maintenance.jobs import Job, MaintenanceService, report_restore
 from pubsub_cluster.coordinator.maintenance.layout_import import open_store
 from pubsub_cluster.coordinator.maintenance.scrub import ScrubSchedule
@@ -128,7 +135,8 @@ class Components:
 
     def _open(self, transports: Transports) -> None:
         resources = self.resources
-        take_into_use(resources.data_dir)
+        self._last_backup = LastBackup(resources.data_dir)
+        self._is_recovering = begin_recovery(resources.data_dir, self._last_backup)
         tried = try_upgrade(resources)  # now: the next steps convert the files
         self.access = AccessControl(Accounts(resources.data_dir))
         self.admin_log = AdminLog(resources.data_dir)
@@ -156,7 +164,7 @@ class Components:
         self.self_check = SelfCheck(config.self_check_rows)
         self.reply_cache = ReplyCache()
         self.refusals = RefusalLog()
-        outbox = self._open_outbox()
+        self._outbox_store = outbox = self._open_outbox()
         self.frontend = transports.frontend([resources.client_endpoint], config.limits, self.access.is_valid)
         self.commands = CommandReplies(self.frontend.send, self.frontend.offer)
         self.backend = transports.backend(resources.worker_endpoint, pinnable_cpus() if config.pin else [])
@@ -223,6 +231,7 @@ class Components:
             tuner=self.tuner,
             runner=self.runner,
             scrubs=ScrubSchedule(self.resources.data_dir),
+            last_backup=self._last_backup,
             scrub_outbox=self.durable.scrub,
             after_checkpoint=self.durable.after_checkpoint,
             restart=self._restart,
@@ -231,14 +240,19 @@ class Components:
         )
 
     def _open_outbox(self) -> OutboxStore:
-        """Open the outbox, and complete a restore before any client can connect."""
+        """Open the outbox, and prepare its queues before any client can connect."""
         data_dir, policy = self.resources.data_dir, AddressPolicy(self.config.webhook_allow)
         outbox = OutboxStore(data_dir, self.config.durability, self.store.was_interrupted)
         registry, lineage = self.registry, self.store.lineage
         outbox.catalogue_now = lambda: CatalogueMark(lineage, registry.version, registry.next_handle)
+        if self._is_recovering:
+            outbox.renumber(self._last_backup.taken_at or time.time())
         if (summary := finish_restore(data_dir, self.store.lineage, outbox, policy.check)) is not None:
             self.access = AccessControl(Accounts(data_dir))
             report_restore(self._jobs, summary, self.admin_log)
+        if self.config.suspend_queues:
+            outbox.add_queues([replace(one, is_catching_up=True) for _, one in outbox.queues() if one])
+            outbox.sync()
         return outbox
 
     def _open_queues(self, outbox: OutboxStore, clock: Clock, is_log_new: bool) -> None:
@@ -362,9 +376,21 @@ class Components:
         )
 
     def skip_lost_changes(self) -> None:
-        """After recovery, keep the handles and versions that the outbox knows from being used again."""
-        if (mark := self._earlier_mark) is None:
-            return
+        """Once the catalogue is loaded, keep the handles and versions of lost changes from coming again."""
+        registry, outbox = self.registry, self._outbox_store
+        if self._earlier_mark is not None:
+            self._continue_after(self._earlier_mark)
+        # Changes are rarer than notifications, so the lost host has not reached this version either.
+        registry.continue_after(outbox.first_sequence - 1, registry.next_handle)
+        registry.staging.version_min = registry.staging.next_version
+        if self._is_recovering:
+            registry.continue_after(registry.version, registry.next_handle + SKIPPED_HANDLES)
+            outbox.store_catalogue_mark()
+            outbox.sync()
+            end_recovery(self.resources.data_dir)
+        self.matched.leave_out_gaps(registry.catalogue.columns.handle[: registry.catalogue.counts().rows])
+
+    def _continue_after(self, mark: CatalogueMark) -> None:
         if mark.version > self.registry.version:
             log.warning(
                 "the change log ends at version %d, but the outbox has seen version %d: the later changes of "

@@ -137,6 +137,9 @@ class ClusterConfig:
         `restore`.
     layout : Path or None
         Layout folder, written by ``pipeline build``, from which to initialise an empty data directory.
+    suspend_queues : bool
+        Suspend all existing queues, with their timers, until ``queue resume``. It is for catching up after a
+        recovery, and applies at each start that has it.
     """
 
     data_dir: Path
@@ -175,6 +178,7 @@ class ClusterConfig:
     cors_allow: Sequence[str] = ()
     remembered_max: int = 2_000_000_000
     routing_bytes_max: int = 0
+    suspend_queues: bool = False
 
     def __post_init__(self) -> None:
         if self.shards < 1 or self.replicas < 1 or self.shards * self.replicas > WORKERS_MAX:

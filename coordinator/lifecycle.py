@@ -63,6 +63,6 @@ def _run(
         if lives[0].was_ready:
             on_ready = None
         pool = lives[0].parts.scheduler.pool_manager.pool
-        config = replace(config, shards=pool.shards, replicas=pool.replica_count)
+        config = replace(config, shards=pool.shards, replicas=pool.replica_count, suspend_queues=False)
         lives = []
         gc.collect()  # reference cycles would keep the old segments mapped

@@ -30,6 +30,7 @@ def main(argv: list[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog="pubsub_cluster.coordinator.main")
     parser.add_argument("--ready-fd", type=int, required=True)
     parser.add_argument("--parent", type=int, default=None, help="stop when this process ends")
+    parser.add_argument("--was-ready-fd", type=int, default=None, help="a file that gets a byte when ready")
     options = parser.parse_args(argv)
     with lasting_imports():
         import numpy.ma  # noqa: F401 - or the first `np.unique` imports it, while a client waits
@@ -45,6 +46,8 @@ def main(argv: list[str] | None = None) -> int:
         if reported:
             return
         reported = True
+        if "ready" in body and options.was_ready_fd is not None:
+            os.write(options.was_ready_fd, b"1")
         with os.fdopen(options.ready_fd, "wb") as pipe:
             pipe.write(orjson.dumps(body) + b"\n")
 

@@ -20,6 +20,7 @@ import time
 
 from pubsub_cluster.base.backoff import backoff_s
 from pubsub_cluster.coordinator.main import CANNOT_START
+from pubsub_cluster.shm.segments.anonymous_file import anonymous_file
 from pubsub_cluster.system.child_process import child_environment
 from pubsub_cluster.system.entry_points import COORDINATOR_MODULE
 from pubsub_cluster.system.liveness import CHECK_INTERVAL_S, LivenessCheck
@@ -65,7 +66,12 @@ class Supervisor:
         is_first = True
         while not self._stopping:
             started_s = time.monotonic()
-            status = self._run_once()
+            with anonymous_file("ready") as was_ready:
+                status = self._run_once(was_ready.fileno())
+                if os.fstat(was_ready.fileno()).st_size:  # a crash must not suspend the resumed queues again
+                    self._settings = json.dumps(
+                        json.loads(self._settings) | {"suspend_queues": False}
+                    ).encode()
             if status == 0 or self._stopping or (is_first and status == CANNOT_START):
                 return status
             is_first = False
@@ -92,12 +98,13 @@ class Supervisor:
         if self._process is not None:
             self._process.send_signal(signal.SIGHUP)
 
-    def _run_once(self) -> int:
+    def _run_once(self, was_ready_fd: int) -> int:
         arguments = ["--ready-fd", str(self._ready_fd), "--parent", str(os.getpid())]
+        arguments += ["--was-ready-fd", str(was_ready_fd)]
         self._process = subprocess.Popen(
             [sys.executable, "-m", COORDINATOR_MODULE, *arguments],
             stdin=subprocess.PIPE,
-            pass_fds=[self._ready_fd],
+            pass_fds=[self._ready_fd, was_ready_fd],
             env=child_environment(),
             process_group=0,  # a terminal's Ctrl-C comes to it through `stop`, once
         )

@@ -31,6 +31,7 @@ OPTIONS: Final = {
     "schema": "--schema",
     "engine": "--engine",
     "layout": "--layout",
+    "suspend_queues": "--suspend-queues",
     "listen": "--listen",
     "http": "--http",
     "http_cert": "--http-cert",

@@ -23,6 +23,7 @@ from pubsub_cluster.cli.cluster.status_summary import open_port_warning
 from pubsub_cluster.cli.common import LOG_NAME, data_option, emit_json, is_running, json_option, note
 from pubsub_cluster.cli.inline import FileOrJson
 from pubsub_cluster.cli.output.render import counted, printable
+from pubsub_cluster.protocol.health import catching_up_notice, recovery_notice
 from pubsub_cluster.system.entry_points import COORDINATOR_MODULE, SUPERVISOR_MODULE
 from pubsub_cluster.system.log_setup import (
     FORMAT_VARIABLE,
@@ -99,6 +100,12 @@ LOG_TAIL_LINES = 8
     help="`full` survives a power loss, `normal` only a process crash.",
 )
 @click.option("--pin/--no-pin", default=None, help="Bind each worker to a CPU of its own [default: pin].")
+@click.option(
+    "--suspend-queues",
+    is_flag=True,
+    default=None,
+    help="Accept events and changes, but hold all existing queues and their timers until `queue resume`.",
+)
 @click.option("--detach", is_flag=True, help="Run in the background; return once the cluster is ready.")
 @click.option("--supervise", is_flag=True, help="Restart the coordinator if it exits unexpectedly.")
 @click.option(
@@ -240,6 +247,8 @@ def _start_detached(config: ClusterConfig, as_json: bool, supervise: bool) -> No
     if "error" in report:
         raise error_from_dict(report["error"])
     if "ready" in report:
+        if (taken_at := report["ready"]["durable"]["recovered_from"]) is not None:  # the log is not shown
+            note(f"Note: {recovery_notice(taken_at)}.")
         _print_ready(
             config, report["ready"], as_json, f"Stop it: pubsub-cluster stop --data {config.data_dir}"
         )
@@ -288,6 +297,8 @@ def _print_ready(config: ClusterConfig, status: dict[str, Any], as_json: bool, h
     endpoint = client_endpoint(config.data_dir)
     if not logs_json() and (warning := open_port_warning(status)):
         note("\n".join(warning))
+    if not logs_json() and (count := status.get("delivery_queues", {}).get("catching_up")):
+        note(f"Note: {catching_up_notice(count)}.")
     pids = process_ids(status)
     links = {}
     if gateway := status.get("http"):

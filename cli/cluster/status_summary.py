@@ -95,6 +95,7 @@ def _overview(status: dict[str, Any]) -> dict[str, Any]:
     shape = _shape(status) + (f", resizing to {_shape(status['resizing'])}" if status["resizing"] else "")
     index = f"generation {status['generation']}, {counted(status['delta_rows'], 'delta row')}"
     matches = counted(count["matches"], "match", "matches")
+    backup_age_s = status["durable"].get("backup_age_s")
     private, shared = (size(sum(status[name].values())) for name in ("memory", "segments"))
     return {
         "endpoint": status["endpoint"],
@@ -112,6 +113,7 @@ def _overview(status: dict[str, Any]) -> dict[str, Any]:
         f"{receivers['dropped']:,} dropped)",
         **({"queues": _queues(status["delivery_queues"])} if "delivery_queues" in status else {}),
         **({"longest_turn": _turn(status["longest_turn"])} if "longest_turn" in status else {}),
+        **({} if backup_age_s is None else {"last_full_backup": f"began {age(backup_age_s)} ago"}),
         "restarts": f"workers {count['worker_restarts']:,}, tuner {count['tuner_restarts']:,}",
         "memory": f"{private} private, {shared} shared",
     }

@@ -16,7 +16,7 @@ from pubsub_cluster.cli.alert_options import ALERT_OPTIONS, SECONDS
 from pubsub_cluster.cli.common import cluster_options, emit_json, json_option, note
 from pubsub_cluster.cli.groups import CommandGroup
 from pubsub_cluster.cli.output import queue_text
-from pubsub_cluster.cli.output.render import counted
+from pubsub_cluster.cli.output.render import counted, printable
 from pubsub_cluster.protocol.queues import (
     ATTEMPTS_DEFAULT,
     BACKLOG_DEFAULT,
@@ -572,15 +572,37 @@ def rotate_secret(connect: Callable[[], Client], name: str, as_json: bool) -> No
     note(SECRET_NOTE)
 
 
-@_queue_command()
-def resume(connect: Callable[[], Client], name: str, as_json: bool) -> None:
-    """End a webhook's suspension and all retry delays.
+@queue.command()
+@click.argument("name", required=False)
+@click.option(
+    "--all",
+    "resumes_all",
+    is_flag=True,
+    help="Resume all queues that `start --suspend-queues` has suspended.",
+)
+@cluster_options
+@json_option
+def resume(connect: Callable[[], Client], name: str | None, resumes_all: bool, as_json: bool) -> None:
+    """End a queue's suspension and all retry delays.
 
     \b
     Example:
       pubsub-cluster queue resume orders
+      pubsub-cluster queue resume --all
     """
+    if resumes_all == (name is not None):
+        raise click.UsageError("Specify either NAME or --all.")
     with connect() as client:
-        found = client.queue_resume(name)
+        found = client.queue_resume_all() if name is None else client.queue_resume(name)
+    if name is None:
+        text = f"Resumed {counted(found['count'], 'queue')}."
+        if left := found["still_suspended"]:
+            text += f" Still suspended for another reason: {counted(left, 'webhook')}; see `queue list`."
+        _print_result(found, text, as_json)
+        return
+    if reason := found["suspended"]:
+        text = f"The webhook is still suspended: {printable(reason)}. Resume it again to end that."
+        _print_result(found, text, as_json)
+        return
     waiting = counted(found["backlog"], "notification")
     _print_result(found, f"Resumed the queue {name}, with {waiting}.", as_json)

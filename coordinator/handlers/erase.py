@@ -36,7 +36,9 @@ class EraseHandler:
 
         def steps() -> Steps[None]:
             if (result := durable.earlier_result(digest)) is None:
-                erased = yield from erase(durable, owner, after, partial(self._leave, owner, scope))
+                erased = yield from erase(
+                    durable, self.queues.feed, owner, after, partial(self._leave, owner, scope)
+                )
                 if erased["next"] is None:
                     self.schedule.request()  # last, so that a scrub that has begun meanwhile does not count
                 result = dict(erased)

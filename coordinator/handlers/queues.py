@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import hashlib
 import logging
 import secrets
@@ -26,7 +27,7 @@ from pubsub_cluster.base.errors import (
 )
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.base.tenants import Scope, check_label, qualified
-from pubsub_cluster.coordinator.access.rules import Principal
+from pubsub_cluster.coordinator.access.rules import LOCAL_OWNER, Principal
 from pubsub_cluster.coordinator.access.webhook_accounts import WebhookAccounts
 from pubsub_cluster.coordinator.queues import commands
 from pubsub_cluster.coordinator.queues.backlog.queues import (
@@ -63,6 +64,7 @@ from pubsub_cluster.protocol.replies import QueueReply
 from pubsub_cluster.system.log_setup import event
 
 LISTED_MAX = 500
+RESUMED_TOGETHER = 128
 TASK_SIZE_BYTES = 124 << 10  # what a request counts as while it waits, so that a tenant may have 256
 PREVIOUS_SECRET_S = 86_400.0
 log = logging.getLogger("pubsub_cluster.coordinator")
@@ -129,6 +131,15 @@ class QueueHandler:
                 queue = self.find(asked.name, scope)
                 self._start(
                     identity, message, queue, self._list_alarms(identity, message, queue, page, scope)
+                )
+            case "resume_all":
+                line, refuse = (
+                    Line("queue", scope.tenant, object()),
+                    partial(self._respond, identity, message, {}),
+                )
+                self.durable.runner.check_room(line)
+                self.durable.runner.start(
+                    line, self._resume_all(identity, message, who, digest), TASK_SIZE_BYTES, refuse
                 )
             case "watch":
                 self.feed.watch(identity, message.request, page.after, now_s)
@@ -246,6 +257,38 @@ class QueueHandler:
             self.durable.outbox.carried_out(command)
         self.durable.after_checkpoint(partial(self._respond, identity, message, command.result))
 
+    def _resume_all(self, identity: bytes, message: Message, who: Principal, digest: str) -> Steps[None]:
+        """End ``--suspend-queues`` for the sender's queues; for the cluster's owner, in all tenants."""
+        queues = self.durable.outbox.queues
+        chosen = queues if who == LOCAL_OWNER else queues.of_tenant(who.scope.tenant)
+        own = [one for one in chosen if _is_visible(one, who.scope)]
+        held = [one for one in own if one.defined.is_catching_up]
+        for first in range(0, len(held), RESUMED_TOGETHER):
+            yield from self._resume_together(held[first : first + RESUMED_TOGETHER])
+        result = {"count": len(held), "still_suspended": sum(bool(one.defined.suspended) for one in own)}
+        self._answer_when_stored(identity, message, Command(digest, result))
+
+    def _resume_together(self, queues: list[Queue]) -> Steps[None]:
+        """Resume some queues, which can so share a commit; raises `StoreError`."""
+        keys = [(queue.tenant, queue.name) for queue in queues]
+        outcomes: list[StoreError | None] = []
+
+        def done(queue: Queue, _: dict[str, Any], error: StoreError | None) -> None:
+            self._changing.remove((queue.tenant, queue.name))
+            outcomes.append(error)
+
+        while not self._changing.isdisjoint(keys):
+            yield lambda: self._changing.isdisjoint(keys)
+        existing = [queue for queue in queues if queue in self.durable.outbox.queues]
+        for queue in existing:
+            self._redefine(
+                queue, replace(queue.defined, is_catching_up=False), "resume", partial(done, queue)
+            )
+            self._changing.add((queue.tenant, queue.name))
+        yield lambda: len(outcomes) == len(existing)
+        for error in filter(None, outcomes):
+            raise copy.copy(error)
+
     def _change(
         self, identity: bytes, message: Message, asked: QueueAction, scope: Scope, account: str, digest: str
     ) -> dict[str, Any] | None:
@@ -349,6 +392,8 @@ class QueueHandler:
                     if settings.webhook is None or kept.secret
                     else replace(kept, secret=new_webhook_secret())
                 )
+            case "resume" if before.is_catching_up:
+                return replace(before, is_catching_up=False)
             case "resume":
                 _check_credentials(before, asked.name)
                 return replace(before, suspended=None)
@@ -449,7 +494,7 @@ def _tag(queue: Queue | None) -> str:
     if queue is None or (defined := queue.definition) is None:
         return ""
     # With the secret in it, a reader cannot use the tag to test guesses of a webhook's headers.
-    parts = defined.token, defined.settings, defined.secret, defined.suspended
+    parts = defined.token, defined.settings, defined.secret, defined.suspension
     return hashlib.blake2b(msgspec.json.encode(parts), digest_size=12).hexdigest()
 
 

@@ -126,6 +126,8 @@ class ReceiverHandler:
         """
         if type(number) is not int or type(sequence) is not int:
             raise ProtocolError("an acknowledgement must contain two integers", seen=[number, sequence])
+        if 0 < sequence < self._durable.outbox.first_sequence:
+            return  # it is from the lost host, where the number may have been another owner's
         if check_owner is not None and (receiver := self._queues.get(number)) is not None:
             check_owner(receiver.owner)
         if (receiver := self._durable.outbox.acknowledge(number, sequence)) is not None:

@@ -26,12 +26,18 @@ from pubsub_cluster.base.errors import LimitError, SegmentError, StartError, Sto
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.coordinator.maintenance import service_state
 from pubsub_cluster.coordinator.maintenance.full_backup.marker import check_not_full_backup
+from pubsub_cluster.coordinator.maintenance.full_backup.recovery import RECOVERING_FILE
 from pubsub_cluster.coordinator.maintenance.scrub import ERASED_FILE
 from pubsub_cluster.coordinator.maintenance.task import MaintenanceTask
 from pubsub_cluster.coordinator.queues.store.outbox_store import OutboxStore
 from pubsub_cluster.coordinator.storage.admin_log import ADMIN_LOG_FILE
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE
-from pubsub_cluster.coordinator.storage.change_log_format import LogState, Row, insert_rows
+from pubsub_cluster.coordinator.storage.change_log_format import (
+    LogState,
+    Row,
+    insert_rows,
+    keep_first_lineage,
+)
 from pubsub_cluster.coordinator.storage.log_compaction import LiveChanges, kept_groups
 from pubsub_cluster.coordinator.storage.reserve import RESERVE_FILE
 from pubsub_cluster.coordinator.storage.settings_file import SETTINGS_FILE
@@ -114,7 +120,8 @@ def _check_not_reserved(task: MaintenanceTask) -> None:
     is_own = path.name.startswith(prefixes) or path.suffix.startswith((".sqlite-", ".sock", ".json", ".key"))
     is_snapshot = path.parent == data_dir / SNAPSHOT_DIR and path.match(f"{SNAPSHOT_PATTERN}*")
     if is_snapshot or (
-        (is_own or path.name in (RESERVE_FILE, ERASED_FILE, COPY_FILE)) and path.parent == data_dir
+        (is_own or path.name in (RESERVE_FILE, ERASED_FILE, COPY_FILE, RECOVERING_FILE))
+        and path.parent == data_dir
     ):
         raise StoreError(
             "the cluster uses this name for its own files",
@@ -339,6 +346,7 @@ def _rows(groups: Iterable[tuple[bytes, list[Change]]], version: int) -> Iterato
 
 @fault_point("restore.write")
 def _replace(connection: sqlite3.Connection, rows: Iterable[Row], state: dict[str, Any]) -> None:
+    keep_first_lineage(connection)
     connection.execute("DELETE FROM changes")
     insert_rows(connection, rows)
     write_state(connection, msgspec.structs.replace(read_state(connection, LogState), **state))

@@ -35,7 +35,9 @@ from pubsub_cluster.coordinator.config import LAYOUT_ENGINE, ClusterConfig
 from pubsub_cluster.coordinator.maintenance.backup import exchange
 from pubsub_cluster.coordinator.maintenance.checksum_upgrade import add_checksums
 from pubsub_cluster.coordinator.maintenance.damage import DamageReport
+from pubsub_cluster.coordinator.maintenance.full_backup.last_backup import LastBackup
 from pubsub_cluster.coordinator.maintenance.full_backup.progress import read_progress
+from pubsub_cluster.coordinator.maintenance.full_backup.watch import BackupWatch
 from pubsub_cluster.coordinator.maintenance.scrub import ScrubSchedule
 from pubsub_cluster.coordinator.maintenance.task import UNREADABLE_LOG, MaintenanceTask
 from pubsub_cluster.coordinator.queues.store.state.jobs import Removal
@@ -143,6 +145,7 @@ class MaintenanceService:
     tuner: TunerState
     runner: Runner
     scrubs: ScrubSchedule
+    last_backup: LastBackup
     scrub_outbox: Callable[[], Steps[None]]
     after_checkpoint: Callable[[Callable[[Exception | None], None]], None]  # see `DurableService`
     restart: Callable[[], None]
@@ -157,6 +160,8 @@ class MaintenanceService:
         self._running: Job | None = None
         self._process: subprocess.Popen[bytes] | None = None
         self._progress: IO[bytes] | None = None  # the process writes it
+        self._watch: BackupWatch | None = None
+        self._abandoned: list[subprocess.Popen[bytes]] = []  # killed, but perhaps still waiting for a disk
         self._started_s = 0.0
         self.restoring: Job | None = None
         # While the catalogue has rows that a scrub has taken out of the files: its name, and that version.
@@ -357,14 +362,19 @@ class MaintenanceService:
             "scrub_error": self.scrubs.error,
             "damage": self.damage,
             "damaged": self.damage is not None,
+            **self.last_backup.status(),
             **self.store.health.status(),
         }
 
     def tick(self, now_s: float) -> None:
         """Collect a finished job or start the next one."""
+        if self._abandoned:
+            self._abandoned = [process for process in self._abandoned if process.poll() is None]
         if self._process is not None:
             if self._process.poll() is not None:
                 self._finish(now_s)
+            elif self._watch is not None:
+                self._watch_backup(self._watch, now_s)
             return
         if self.restoring is not None:  # another restore would overwrite its files
             return
@@ -382,6 +392,25 @@ class MaintenanceService:
             self._start(Job(0, "check"), now_s)
         elif self._snapshot_is_due(now_s) or self._log_has_dead_bytes(now_s):
             self._start(Job(0, "snapshot"), now_s)
+
+    def _watch_backup(self, watch: BackupWatch, now_s: float) -> None:
+        try:
+            watch.check(self._progress and read_progress(self._progress.fileno()), now_s)
+        except StoreError as error:
+            job, self._running = self._running, None
+            assert job is not None
+            job.seconds = round(now_s - self._started_s, 3)
+            self._abandon_process()
+            self._failed(job, error.to_dict(), now_s)
+
+    def _abandon_process(self) -> None:
+        self._close_progress()
+        if self._process is not None:
+            self._process.kill()
+            if self._process.stdout is not None:
+                self._process.stdout.close()
+            self._abandoned.append(self._process)
+            self._process = None
 
     def _log_has_dead_bytes(self, now_s: float) -> bool:
         """Return whether few but large changes call for a snapshot, which lets the log be compacted."""
@@ -445,6 +474,10 @@ class MaintenanceService:
             self._failed(job, failure.to_dict(), now_s)
         else:
             job.state, self._running, self._started_s = "running", job, now_s
+            is_backup = job.kind == "backup"
+            self._watch = (
+                BackupWatch(self.resources.data_dir, self._process.pid, now_s) if is_backup else None
+            )
 
     def _task(self, job: Job) -> MaintenanceTask:
         catalogue, generation = self.resources.catalogue, self.scheduler.generations[self.scheduler.current]
@@ -517,6 +550,10 @@ class MaintenanceService:
         job.answer = answer
         if job.warnings:
             answer["warnings"] += job.warnings
+        if job.is_full:
+            self.last_backup.succeeded(answer["taken_at"])
+            for warning in answer["warnings"]:
+                log.warning("backup: %s", warning)
         if job.number == 0:
             self.damage = None
         if job.kind == "check":
@@ -575,6 +612,9 @@ class MaintenanceService:
 
     def _failed(self, job: Job, error: dict[str, Any], now_s: float) -> None:
         job.state, job.error = "failed", error
+        if job.is_full:
+            log.error("the backup failed: %s", error_from_dict(error), extra=event("backup_failed"))
+            self.last_backup.failed(error["condition"])
         if job.kind != "check" and error["condition"] == UNREADABLE_LOG:
             self._check_at_s = now_s  # counts the damage
         if job.number == 0:
@@ -620,13 +660,10 @@ class MaintenanceService:
 
     def close(self) -> None:
         """Kill the maintenance process, abandoning its job."""
-        self._close_progress()
-        if self._process is not None:
-            self._process.kill()
-            self._process.wait(STOP_S)
-            if self._process.stdout is not None:
-                self._process.stdout.close()
-            self._process = None
+        self._abandon_process()
+        while self._abandoned:
+            with contextlib.suppress(subprocess.TimeoutExpired):  # its volume does not answer
+                self._abandoned.pop().wait(STOP_S)
 
 
 def report_restore(jobs: dict[int, Job], summary: dict[str, Any], admin_log: AdminLog) -> None:

@@ -82,7 +82,7 @@ def collect(data_dir: Path, with_credentials: bool) -> ServiceState:
     """Read the state from the files of a running cluster; raise `StoreError` if one is damaged."""
     stored, found = read_accounts(data_dir), _stored_queues(data_dir)
     key = read_server_key(data_dir, stored)
-    queues = [(row.name, definition) for row, definition in found if definition is not None]
+    queues = [(row.name, replace(one, is_catching_up=False)) for row, one in found if one is not None]
     accounts = {name: one for name, one in stored.accounts.items() if one.expires_at is None}
     state = ServiceState(
         queues, accounts, stored.quotas, key, True, key is not None, len(found) - len(queues)
@@ -199,7 +199,7 @@ def install(
             renewed = _renewed(definition, number, unchanged, check_webhook)
             if has_deleted and renewed.settings.webhook is not None:
                 renewed = replace(renewed, suspended=renewed.suspended or DELETED)
-            added.append(AddQueue(StoredQueue(number, "", name, 0, 1, 0), renewed))
+            added.append(AddQueue(StoredQueue.new(number, "", name, outbox.first_sequence), renewed))
         outbox.add_queues(added)
     reasons = [one.definition.suspended for one in added if one.definition and one.definition.suspended]
     remedies = {

@@ -2,6 +2,7 @@
 
 Counters are indexed by handle, which is stable across updates and epochs, modulo `COUNTED_MAX`. A
 subscription is no longer counted once that many newer ones have been created. Only touched pages use memory.
+The handles that a recovery has skipped do not count as subscriptions.
 """
 
 from __future__ import annotations
@@ -39,6 +40,15 @@ class MatchCounters:
         self._last_s = _untouched(counted_max, np.uint32)
         self._end = next_handle()  # slots are valid for smaller handles
         self._is_used = False
+        self._gaps: list[tuple[int, int]] = []  # the handle that follows each, and its size; the last first
+
+    def leave_out_gaps(self, handles: U8) -> None:
+        """Give no slots to long runs of unused handles. Call it with all handles, before any is counted."""
+        if (following := self._next_handle()) > self._counted_max:
+            ends = np.append(np.sort(handles).view(np.int64), following)
+            sizes = np.diff(ends, prepend=0) - 1
+            is_long = sizes >= self._counted_max
+            self._gaps = list(zip(ends[is_long].tolist(), sizes[is_long].tolist(), strict=True))[::-1]
 
     def add_rows(self, rows: I4, handle_of_row: U8, event_count: int, second: int) -> None:
         """Do `add` for the matches of some events, given as catalogue rows.
@@ -84,6 +94,8 @@ class MatchCounters:
     ) -> tuple[npt.NDArray[np.int64], npt.NDArray[np.bool_] | slice]:
         """Return the slots of the handles still counted, and a selector for those handles."""
         counted: npt.NDArray[np.bool_] | slice = slice(None)
+        for end, size in self._gaps:
+            handles = np.where(handles >= end, handles - np.uint64(size), handles)
         if self._end > self._counted_max:
             counted = handles >= np.uint64(self._end - self._counted_max)
             handles = handles[counted] & np.uint64(self._counted_max - 1)
@@ -91,7 +103,7 @@ class MatchCounters:
 
     def _make_room(self) -> None:
         """Clear the slots that new subscriptions reuse."""
-        end = max(self._next_handle(), self._end)
+        end = max(self._next_handle() - sum([size for _, size in self._gaps]), self._end)
         start = max(self._end, self._counted_max, end - self._counted_max)
         self._end = end
         if start < end and self._is_used:

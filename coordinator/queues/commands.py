@@ -13,6 +13,7 @@ from pubsub_cluster.base.tenants import tenant_of, unqualified
 from pubsub_cluster.coordinator.queues.backlog.queues import Queue
 from pubsub_cluster.coordinator.queues.consuming.erasure import erase_some
 from pubsub_cluster.coordinator.queues.consuming.searches import Search
+from pubsub_cluster.coordinator.queues.consuming.webhook_feed import WebhookFeed
 from pubsub_cluster.coordinator.queues.deduplication.open_alarms import AlarmListing
 from pubsub_cluster.coordinator.queues.service import DurableService
 from pubsub_cluster.coordinator.steps import Steps
@@ -63,7 +64,11 @@ def change_dead(
 
 
 def erase(
-    durable: DurableService, owner: str, after: Place | None, leave: Callable[[Queue], Steps[bool]]
+    durable: DurableService,
+    feed: WebhookFeed,
+    owner: str,
+    after: Place | None,
+    leave: Callable[[Queue], Steps[bool]],
 ) -> Steps[Erased]:
     """Remove all that a tenant's queues have of a qualified owner, or a request's worth of it.
 
@@ -88,6 +93,7 @@ def erase(
                     result["next"] = [queue.number, sequence, through]
                     return result
                 yield None
+    yield from [feed.recall(leases, name) for leases in durable.consumers.leasing_to(tenant, name)]
     for queue in queues.naming(owner):
         if queue.definition is None:
             if not (queue.is_open and queue in queues):

@@ -33,7 +33,7 @@ def describe(
         "name": queue.name,
         **settings,
         **described_key(queue.defined.settings.key),
-        "suspended": queue.defined.suspended,
+        "suspended": queue.defined.suspension,
         "backlog": queue.waiting_count - queue.dead_count,
         "leased": consumed.leases.leased_count,
         "dead_letters": queue.dead_count,
@@ -63,14 +63,15 @@ def queue_status(durable: DurableService, tenant: str | None, now_s: float) -> d
         for one, age_s in zip(waiting, ages, strict=True)
     ]
     filtered = [one for name, one in durable.memory.totals.items() if tenant in (None, name)]
-    largest = heapq.nlargest(SHOWN_MAX, queues, lambda one: (bool(one.defined.suspended), one.waiting_count))
+    largest = heapq.nlargest(SHOWN_MAX, queues, lambda one: (bool(one.defined.suspension), one.waiting_count))
     consumed = [durable.consumers.of(one) for one in queues]
     # Deleted queues count too: a total that falls would look like a restart to Prometheus.
     totals = [one for name, one in durable.consumers.removed_totals.items() if tenant in (None, name)]
     counts = [*totals, *(one.totals() for one in consumed)]
     return {
         "count": len(queues),
-        "suspended": sum(one.defined.suspended is not None for one in queues),
+        "suspended": sum(one.defined.suspension is not None for one in queues),
+        "catching_up": sum(one.defined.is_catching_up for one in queues),
         "leased": sum(one.leases.leased_count for one in consumed),
         "consumers": sum(one.consumer_count(now_s) for one in consumed),
         "size_bytes": sum(one.size_bytes for one in queues),

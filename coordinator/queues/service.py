@@ -147,7 +147,7 @@ class DurableService:
         self.health, self.is_disk_filling = store.health, store.is_disk_filling
         self.on_backlog: Callable[[Queue], None] = lambda _: None
         self.accepted_are_answered: Callable[[str | None], Condition] = lambda _: lambda: True
-        self.outbox = Outbox(bounds)
+        self.outbox = Outbox(bounds, store.first_sequence)
         self.outbox.dropped.update(store.state.forgotten_dropped)
         now_s, wall_s = time.monotonic(), time.time()
         self.outbox.restore(
@@ -181,6 +181,7 @@ class DurableService:
             running,
         )
         self.silence = Silence(times.pauses, restored.waits, self.memory, runner, self._run)
+        self.silence.follow_suspensions(self.outbox.queues)
         self.memory.on_unheard = self.silence.note_unheard
         self.memory.quotas_of = lambda tenant: self.outbox.quotas_of(tenant)
         self.outbox.pending_bytes_of = self.memory.pending_bytes
@@ -333,7 +334,9 @@ class DurableService:
 
         try:
             self._submit_for(
-                queue, AddQueue(StoredQueue(queue.number, owner, name, 0, 1, 0), queue.definition), finish
+                queue,
+                AddQueue(StoredQueue.new(queue.number, owner, name, queue.head), queue.definition),
+                finish,
             )
         except StoreError:
             self.outbox.forget(queue)
@@ -353,6 +356,7 @@ class DurableService:
             if definition.settings.key != queue.defined.settings.key:
                 self.memory.recent.pop(queue.number, None)
             self.outbox.redefine(queue, definition)
+            self.silence.follow_suspension(queue.number, definition)
             if not queue.filters and queue.number in self.memory.table.counts:
                 self.expiry.request(self.memory.table.counts[queue.number])
             done(None)
@@ -376,6 +380,7 @@ class DurableService:
                 done(error)
                 return
             identity = self.outbox.forget(queue)
+            self.silence.follow_suspension(queue.number, None)
             self.memory.figures.pop(queue.number, None)
             self.memory.recent.pop(queue.number, None)
             if queue.number in self.memory.table.counts:

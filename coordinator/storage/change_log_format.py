@@ -39,6 +39,7 @@ TABLES = {
     "body BLOB NOT NULL, request TEXT, first_item INTEGER, refused BLOB, checksum INTEGER NOT NULL)",
 }
 MIGRATED_ROWS_PER_STEP = 64
+_FIRST_LINEAGE_KEY = "first lineage"
 # The casts let a damaged value reach the checksum instead of failing the query.
 _SELECT = (
     "SELECT first_version, last_version, CAST(body AS BLOB), CAST(request AS BLOB), first_item, "
@@ -137,6 +138,17 @@ def last_version(connection: sqlite3.Connection) -> int:
     """Return the highest version ever stored; raises `DamagedError`."""
     row = next(select_rows(connection, "ORDER BY first_version DESC LIMIT 1"), None)
     return 0 if row is None else intact(row).last_version
+
+
+def first_lineage(connection: sqlite3.Connection) -> str:
+    """Return the lineage from before any restore, which identifies the cluster; raises `DamagedError`."""
+    kept = read_meta(connection, _FIRST_LINEAGE_KEY)
+    return kept.decode(errors="replace") if kept else read_state(connection, LogState).lineage
+
+
+def keep_first_lineage(connection: sqlite3.Connection) -> None:
+    """Store `first_lineage` before the lineage is replaced."""
+    write_meta(connection, _FIRST_LINEAGE_KEY, first_lineage(connection))
 
 
 def _format(connection: sqlite3.Connection) -> str:

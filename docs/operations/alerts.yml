@@ -71,6 +71,16 @@ groups:
         expr: pubsub_cluster_clock_ahead_seconds > 60
         labels: {severity: warning}
         annotations: {summary: "The system clock has stepped back; subscriptions may count as expired."}
+      - alert: PubSubClusterBackupFailed
+        expr: pubsub_cluster_last_backup_failed > 0
+        labels: {severity: warning}
+        annotations: {summary: "The last full backup failed; `pubsub-cluster status` says why."}
+      - alert: PubSubClusterBackupOld # for an hourly schedule; the second part finds one that has never run
+        expr: >-
+          pubsub_cluster_backup_age_seconds > 3 * 3600
+          or (pubsub_cluster_uptime_seconds > 3 * 3600 unless pubsub_cluster_backup_age_seconds)
+        labels: {severity: warning}
+        annotations: {summary: "No full backup has succeeded for three hours; check the schedule."}
       - alert: PubSubClusterDeadLetters
         expr: pubsub_cluster_queues_dead_letters > 0
         labels: {severity: warning}
@@ -78,7 +88,7 @@ groups:
       - alert: PubSubClusterWebhookSuspended
         expr: pubsub_cluster_queues_suspended > 0
         labels: {severity: warning}
-        annotations: {summary: "A webhook gets no requests until `pubsub-cluster queue resume`."}
+        annotations: {summary: "A queue delivers nothing until `pubsub-cluster queue resume`."}
       - alert: PubSubClusterLiveNotificationsLost
         expr: >-
           increase(pubsub_cluster_notifications_dropped_total[5m]) > 0

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 import numpy as np
@@ -40,9 +40,11 @@ class Policies:
         It has `hold_s`, which may be 0, or `silence_s`; `hold_us` is that time.
     listens : bool[slots]
         It has `silence_s`.
+    is_suspended : bool[slots]
+        None of its timers runs out.
     """
 
-    def __init__(self, settings: Mapping[int, QueueSettings]) -> None:
+    def __init__(self, settings: Mapping[int, QueueSettings], suspended: Sequence[int] = ()) -> None:
         rows = [
             (
                 number,
@@ -66,6 +68,7 @@ class Policies:
         self.holds, self.is_digest, self.has_key, self.repeats, self.notifies_cleared = columns[4:9] != 0
         self.notifies_once, self.has_event_time = columns[9:11] != 0
         self.order_ttl_s, self.listens = columns[11], columns[12] != 0
+        self.is_suspended = np.isin(self._numbers, suspended)
         self.any_listens = bool(self.listens.any())
         self.any_event_time = bool(self.has_event_time.any())
         self.any_notifies_once = bool(self.notifies_once.any())
@@ -120,7 +123,7 @@ class Policies:
     def is_due(self, alerts: Alerts, slots: I8, now: Now) -> Mask:
         """Return which pending alerts are to be reported. One that is `LISTENING` may yet be postponed."""
         is_free: Mask = (alerts.alarm == LISTENING) | ~self.is_cooling(alerts, slots, now)
-        return self.has_lasted(alerts, slots, now) & is_free
+        return self.has_lasted(alerts, slots, now) & is_free & ~self.is_suspended[slots]
 
     def is_cooling(self, alerts: Alerts, slots: I8, now: Now) -> Mask:
         """Return which alerts are in a cooldown. One from the future is over: its age is unknown.

@@ -250,6 +250,7 @@ class Client:
     queue_purge = _blocking(Calls.queue_purge)
     queue_rotate_secret = _blocking(Calls.queue_rotate_secret)
     queue_resume = _blocking(Calls.queue_resume)
+    queue_resume_all = _blocking(Calls.queue_resume_all)
 
     def publish_soon(
         self,

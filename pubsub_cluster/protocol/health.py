@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 from typing import Any, NamedTuple
 
 from pubsub_cluster.base.tenants import DEFAULT_TENANT
@@ -67,6 +67,8 @@ def health(status: dict[str, Any]) -> Health:
         warnings.append("the webhook process is restarting")
     if error := status["durable"].get("scrub_error"):
         warnings.append(f"erased data is still in the files, because a scrub failed: {error}")
+    if error := status["durable"].get("backup_error"):
+        warnings.append(f"the last full backup failed: {error}")
     warnings += _delivery_problems(status)
     for kind, count in status.get("incidents", {}).items():
         warnings.append(f"{INCIDENTS.get(kind, kind)} in the last minute: {count:,}")
@@ -87,12 +89,27 @@ def queue_totals(status: dict[str, Any]) -> dict[str, Any]:
     return totals
 
 
+def catching_up_notice(count: int) -> str:
+    """Say that ``start --suspend-queues`` still holds some queues."""
+    return f"{_counted(count, 'queue is', 'queues are')} suspended until `pubsub-cluster queue resume --all`"
+
+
+def recovery_notice(taken_at: float) -> str:
+    """Say when the backup began from which a cluster starts."""
+    return (
+        f"starting from a backup of {datetime.fromtimestamp(taken_at, UTC):%Y-%m-%d %H:%M:%S} UTC: repeat "
+        "the later changes, and set each source of events back to before that time"
+    )
+
+
 def _delivery_problems(status: dict[str, Any]) -> Iterator[str]:
     totals = queue_totals(status)
     see = "see `pubsub-cluster queue list`"
     if any(one.get("tenant", DEFAULT_TENANT) != DEFAULT_TENANT for one in totals.get("queues", ())):
         see += " (with --tenant for another tenant's)"
-    if count := totals.get("suspended"):
+    if catching_up := totals.get("catching_up", 0):
+        yield catching_up_notice(catching_up)
+    if count := totals.get("suspended", 0) - catching_up:
         yield f"{_counted(count, 'webhook is', 'webhooks are')} suspended: {see}"
     if (overdue_s := totals.get("overdue_s", 0.0)) > OVERDUE_S:
         yield f"a notification is overdue by {_duration(overdue_s)}: {see}"

@@ -31,7 +31,7 @@ SearchAction: TypeAlias = Literal["waiting", "skip", "discard"]
 SEARCHES: tuple[SearchAction, ...] = ("waiting", "skip", "discard")
 ACTIONS = (
     "put", "check", "get", "list", "delete", "dead", "replay", "purge", "rotate", "resume", "suspend",
-    "watch", "active", *SEARCHES,
+    "watch", "active", "resume_all", *SEARCHES,
 )  # fmt: skip
 READING_ACTIONS = ("get", "list", "check", "dead", "waiting", "watch", "active")
 Key: TypeAlias = str | tuple[str, ...]

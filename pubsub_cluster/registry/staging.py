@@ -251,6 +251,8 @@ class Staging:
     ----------
     expressions : ExpressionReader
     conditions : ClearConditions
+    version_min : int
+        Earlier versions may have been given to changes that were lost.
     next_version, next_handle : int
         Of the next change and of the next new subscription.
     general_count : int
@@ -279,7 +281,7 @@ class Staging:
     ) -> None:
         self.schema = schema
         self.limits = limits
-        self.next_version = 1
+        self.next_version = self.version_min = 1
         self.next_handle = 1
         self.linter = Linter(schema, real_clock=False)
         self.conditions = ClearConditions(self.linter)
@@ -840,5 +842,5 @@ class Staging:
         self.reserved = NO_COUNTS
         self._staged_live = 0
         self._clear_overlay()
-        self.next_version = version + 1
+        self.next_version = max(version + 1, self.version_min)
         # Handles are never reused, so the ones given to the forgotten changes stay unused.

@@ -125,7 +125,7 @@ export class Queues {
     return (await this.#transport.change<Reply<"rotate_secret">>("POST", route, options)).body.secret;
   }
 
-  /** Ends a webhook's suspension and all retry delays. */
+  /** Ends a queue's suspension and all retry delays. */
   async resume(name: string, options: CallOptions = {}) {
     return (await this.#transport.send<Reply<"resume">>("POST", path(name, "/resume"), options)).body;
   }

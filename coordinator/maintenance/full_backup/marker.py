@@ -2,28 +2,47 @@
 
 from __future__ import annotations
 
-import logging
-import time
+import sqlite3
+from contextlib import closing
 from pathlib import Path
 
 import msgspec
 
-from pubsub_cluster.base.errors import StartError, StoreError
+from pubsub_cluster.base.errors import StoreError
+from pubsub_cluster.coordinator.queues.store.outbox_store import OUTBOX_FILE
+from pubsub_cluster.coordinator.storage.change_log import STORE_FILE
+from pubsub_cluster.coordinator.storage.change_log_format import first_lineage
+from pubsub_cluster.coordinator.storage.sqlite_checks import SQLITE_ERRORS, read_meta, write_meta
 from pubsub_cluster.protocol.paths import sync_directory
 from pubsub_cluster.shm.files.checked_json import decode_checked, encode_checked
 from pubsub_cluster.shm.files.packed_file import write_atomically
 
 MARKER_FILE = "backup.json"
 INCOMPLETE_FILE = "incomplete"
-log = logging.getLogger("pubsub_cluster.coordinator")
+DATABASES = (STORE_FILE, OUTBOX_FILE)
+_SPARE_KEY = "backup"
 
 
 class Marker(msgspec.Struct, frozen=True):
-    """When a backup began, in seconds since the epoch, and the relative paths of all else that is in it."""
+    """What a backup says about itself. One of 0.5.0 has no `cluster` and no `sizes`.
+
+    Attributes
+    ----------
+    taken_at : float
+        When the backup began, in seconds since the epoch.
+    files : list of str
+        The relative paths of all else that is in it.
+    cluster : str
+        The `first_lineage` of the cluster that took it.
+    sizes : dict of str to int
+        The bytes of each file.
+    """
 
     taken_at: float
     files: list[str]
     format: int = 1
+    cluster: str = ""
+    sizes: dict[str, int] = {}
 
 
 def write_marker(directory: Path, marker: Marker) -> None:
@@ -39,25 +58,46 @@ def read_marker(directory: Path) -> Marker | None:
         return None
 
 
-def take_into_use(data_dir: Path) -> None:
-    """At a start, turn a full backup into an ordinary data directory; raises `StartError` if incomplete."""
-    if (data_dir / INCOMPLETE_FILE).exists():
-        raise StartError(
-            "the directory is an incomplete backup",
-            seen=str(data_dir),
-            remedy="Start on a complete one. The previous backup, if any, has this name without `.part`.",
-        )
-    if (marker := read_marker(data_dir)) is not None:
-        log.warning(
-            "starting from a backup of %s: what came later is lost, and what was delivered later may repeat",
-            time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(marker.taken_at)),
-        )
-        try:
-            (data_dir / MARKER_FILE).unlink()
-            sync_directory(data_dir)
-        except OSError as error:  # with the marker, a later backup would replace this directory
-            remedy = "Make the directory writable for the cluster's user."
-            raise StartError("the backup cannot be used", seen=str(error), remedy=remedy) from error
+def keep_spare_markers(directory: Path, marker: Marker) -> None:
+    """Store the marker in both SQLite files too, so that a copy without its marker is still recognised."""
+    for name in DATABASES:
+        with closing(sqlite3.connect(directory / name)) as connection, connection:
+            write_meta(connection, _SPARE_KEY, encode_checked(marker).decode())
+
+
+def read_spare_marker(database: Path) -> Marker | None:
+    """Return the marker in a SQLite file; None if there is none, or it is unreadable."""
+    try:
+        with closing(_unchanging(database)) as connection:
+            return msgspec.convert(decode_checked(read_meta(connection, _SPARE_KEY) or b""), Marker)
+    except (*SQLITE_ERRORS, ValueError, msgspec.DecodeError):
+        return None
+
+
+def remove_markers(directory: Path) -> None:
+    """Remove the marker and its spares; raises `OSError` or one of `SQLITE_ERRORS`."""
+    for name in DATABASES:
+        if read_spare_marker(directory / name) is not None:
+            with closing(sqlite3.connect(directory / name)) as connection, connection:
+                connection.execute("DELETE FROM meta WHERE key = ?", (_SPARE_KEY,))
+    (directory / MARKER_FILE).unlink(missing_ok=True)
+    sync_directory(directory)
+
+
+def cluster_of(backup: Path) -> str | None:
+    """Return whose backup a directory is; None if that is unknown. A marker of 0.5.0 does not say."""
+    if (marker := read_marker(backup)) is not None and marker.cluster:
+        return marker.cluster
+    try:
+        with closing(_unchanging(backup / STORE_FILE)) as connection:
+            return first_lineage(connection)
+    except SQLITE_ERRORS:
+        return None
+
+
+def _unchanging(database: Path) -> sqlite3.Connection:
+    """Open a file without its write-ahead log, so that no file is created, locked or changed."""
+    return sqlite3.connect(f"{database.absolute().as_uri()}?mode=ro&immutable=1", uri=True)
 
 
 def check_not_full_backup(path: Path) -> None:

@@ -35,17 +35,24 @@ class Room:
             )
 
     def check_during(self, wal_growth_bytes: int) -> None:
-        """Raise `StoreError` before the backup makes the cluster refuse writes.
+        """Do `check_data_volume`."""
+        check_data_volume(self._reserve, wal_growth_bytes, self._is_shared)
 
-        The write-ahead logs cannot be emptied meanwhile, and their checkpoint may take as much room again.
-        """
-        takes_room = self._is_shared or wal_growth_bytes > self._reserve.checkpoint_size_bytes
-        free_bytes, needed_bytes = self._reserve.free_bytes(), wal_growth_bytes + self._kept_bytes
-        if self._reserve.size_bytes and takes_room and free_bytes < needed_bytes:
-            raise StoreError(
-                "the backup was given up, because the data directory's volume is nearly full",
-                seen=f"{free_bytes:,} bytes free",
-                limit=f"at least {needed_bytes:,} bytes",
-                remedy="Nothing was changed. All that the cluster writes during a backup takes room until "
-                "its end. Free some space, or take the backup at a quieter time.",
-            )
+
+def check_data_volume(reserve: Reserve, wal_growth_bytes: int, has_backup: bool) -> None:
+    """Raise `StoreError` before a backup makes the cluster refuse writes.
+
+    The write-ahead logs cannot be emptied meanwhile, and their checkpoint may take as much room again.
+    With `has_backup`, the backup itself is being written to this volume.
+    """
+    takes_room = has_backup or wal_growth_bytes > reserve.checkpoint_size_bytes
+    free_bytes = reserve.free_bytes()
+    needed_bytes = wal_growth_bytes + RESERVES_KEPT_FREE * reserve.size_bytes
+    if reserve.size_bytes and takes_room and free_bytes < needed_bytes:
+        raise StoreError(
+            "the backup was given up, because the data directory's volume is nearly full",
+            seen=f"{free_bytes:,} bytes free",
+            limit=f"at least {needed_bytes:,} bytes",
+            remedy="Nothing was changed. All that the cluster writes during a backup takes room until "
+            "its end. Check that the backup's volume answers, free some space, or choose a quieter time.",
+        )

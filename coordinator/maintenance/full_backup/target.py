@@ -1,6 +1,7 @@
 """Where a full backup goes: it is written as ``NAME.part``, and then takes the place of ``NAME``.
 
-Nothing is ever deleted except an incomplete backup, or a complete one that nobody has used or added to.
+Nothing is ever deleted except an incomplete backup, or a complete one of the same cluster that has not been
+used or added to. Another cluster's backup gets a dated name instead: the service may have come up empty.
 """
 
 from __future__ import annotations
@@ -8,15 +9,18 @@ from __future__ import annotations
 import contextlib
 import ctypes
 import errno
+import itertools
 import os
 import shutil
-from collections.abc import Iterator
+import time
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.coordinator.maintenance.full_backup.marker import (
     INCOMPLETE_FILE,
     MARKER_FILE,
+    cluster_of,
     read_marker,
 )
 from pubsub_cluster.protocol.paths import LOCK_FILE, sync_directory
@@ -45,8 +49,20 @@ def checked_target(given: str, data_dir: Path) -> Path:
 
 
 @contextlib.contextmanager
-def replacing(path: Path) -> Iterator[Path]:
-    """Yield a new private directory, which replaces `path` unless the block raises."""
+def replacing(path: Path, cluster: str, on_kept: Callable[[Path], None]) -> Iterator[Path]:
+    """Yield a new private directory, which replaces `path` unless the block raises.
+
+    `on_kept` is called with the new path of each backup that is not one of `cluster`.
+    """
+
+    def clear_away(leftover: Path) -> None:
+        marker = None if (leftover / INCOMPLETE_FILE).exists() else read_marker(leftover)
+        if marker is None or cluster_of(leftover) == cluster:
+            _discard(leftover)
+        else:
+            _check_replaceable(leftover)
+            on_kept(leftover.rename(_dated_path(path, marker.taken_at)))
+
     part, previous, lock = (Path(f"{path}{end}") for end in (PART_SUFFIX, PREVIOUS_SUFFIX, LOCK_SUFFIX))
     with contextlib.ExitStack() as stack:
         try:
@@ -59,8 +75,8 @@ def replacing(path: Path) -> Iterator[Path]:
         stack.callback(lock.unlink, missing_ok=True)
         if previous.exists() and not path.exists():  # killed between the two renames of `_put_in_place`
             previous.rename(path)
-        _discard(previous)
-        _discard(part)
+        clear_away(previous)
+        clear_away(part)
         part.mkdir(0o700)
         try:
             with contextlib.suppress(PermissionError):  # some file systems have no modes
@@ -71,8 +87,14 @@ def replacing(path: Path) -> Iterator[Path]:
             _put_in_place(part, path, previous)
         finally:
             with contextlib.suppress(OSError, StoreError):  # the next backup tries again, and reports it
-                _discard(part)
-                _discard(previous)
+                clear_away(part)
+                clear_away(previous)
+
+
+def _dated_path(path: Path, taken_at: float) -> Path:
+    dated = f"{path}-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime(taken_at))}"
+    names = itertools.chain([dated], (f"{dated}-{number}" for number in itertools.count(2)))
+    return Path(next(name for name in names if not os.path.lexists(name)))
 
 
 def _check_replaceable(path: Path) -> None:

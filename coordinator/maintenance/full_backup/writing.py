@@ -1,6 +1,6 @@
 """Writes a full backup, in the maintenance process.
 
-The copy is what a crash would have left, so a start needs no special steps. Its files are of slightly
+The copy is what a crash would have left, and `recovery` starts from it. Its files are of slightly
 different moments, in an order that is safe: the watermarks, which may lag; the outbox; then the change log,
 which so has every subscription that the outbox names; and last the other files. Jobs run one at a time, so no
 snapshot, compaction or scrub interferes.
@@ -17,12 +17,19 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import IO, Any
 
+from msgspec.structs import replace
+
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.coordinator.access.account_file import ACCOUNTS_FILE, SERVER_KEY_FILE
 from pubsub_cluster.coordinator.maintenance import service_state
 from pubsub_cluster.coordinator.maintenance.damage import find_damage
 from pubsub_cluster.coordinator.maintenance.full_backup.live_database import STEP_SIZE_BYTES, LiveDatabase
-from pubsub_cluster.coordinator.maintenance.full_backup.marker import INCOMPLETE_FILE, Marker, write_marker
+from pubsub_cluster.coordinator.maintenance.full_backup.marker import (
+    INCOMPLETE_FILE,
+    Marker,
+    keep_spare_markers,
+    write_marker,
+)
 from pubsub_cluster.coordinator.maintenance.full_backup.progress import write_progress
 from pubsub_cluster.coordinator.maintenance.full_backup.room import Room
 from pubsub_cluster.coordinator.maintenance.full_backup.target import checked_target, replacing
@@ -31,7 +38,7 @@ from pubsub_cluster.coordinator.maintenance.task import MaintenanceTask
 from pubsub_cluster.coordinator.queues.store.outbox_store import OUTBOX_FILE
 from pubsub_cluster.coordinator.storage.admin_log import ADMIN_LOG_FILE
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE, check_change_log
-from pubsub_cluster.coordinator.storage.change_log_format import last_version
+from pubsub_cluster.coordinator.storage.change_log_format import first_lineage, last_version
 from pubsub_cluster.coordinator.storage.log_compaction import live_changes
 from pubsub_cluster.coordinator.storage.settings_file import SETTINGS_FILE
 from pubsub_cluster.coordinator.storage.sqlite_checks import SQLITE_ERRORS
@@ -67,13 +74,25 @@ def write_full_backup(task: MaintenanceTask) -> dict[str, Any]:
     """
     data_dir, taken_at = Path(task.data_dir), time.time()
     target = checked_target(task.path, data_dir)
-    with _explained(target), replacing(target) as part:
+    cluster = ""  # if the log is damaged, the check of the copy says so
+    with contextlib.suppress(StoreError), check_change_log(data_dir, "full").peeking() as connection:
+        cluster = first_lineage(connection)
+    kept: list[Path] = []
+    with _explained(target), replacing(target, cluster, kept.append) as part:
         size_bytes = _copy(task, part, Room(data_dir, target))
         write_progress(task.progress_fd, "checking", size_bytes, size_bytes)
         summary = _checked(part)
         files = sorted(str(one.relative_to(part)) for one in part.rglob("*") if one.name != INCOMPLETE_FILE)
-        write_marker(part, Marker(taken_at, files))
-    return {**summary, "size_bytes": size_bytes, "full": True, "directory": str(target)}
+        marker = Marker(taken_at, files, cluster=cluster)
+        keep_spare_markers(part, marker)
+        sizes = {name: (part / name).stat().st_size for name in files if (part / name).is_file()}
+        write_marker(part, replace(marker, sizes=sizes))
+    summary["warnings"] += [
+        f"The previous backup is another cluster's, so it was kept as {path}. If this cluster has lost its "
+        "data, recover from that one."
+        for path in kept
+    ]
+    return {**summary, "size_bytes": size_bytes, "full": True, "directory": str(target), "taken_at": taken_at}
 
 
 @contextlib.contextmanager

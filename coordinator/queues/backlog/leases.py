@@ -346,12 +346,17 @@ class Leases:
         """
         if front := self.lanes.take_front(owner, through, count_max):
             return self._outbox.settle(self.queue, sorted(front)), True
-        own = self.lanes.sequences_of(owner)
+        own = self.lanes.sequences_of(owner) + self.leased_of(owner)
+        found = set(filter(through.__ge__, own))
+        return self.discard({owner: found}, now_s) if found else 0, False
+
+    def leased_of(self, owner: str) -> list[int]:
+        """Return the sequences that are leased for an owner; some may be settled."""
+        own: list[int] = []
         for lease in self._leases.values() if owner in self.lanes.leased else ():
             if owner in lease.owners.values():
                 own += [sequence for sequence, name in lease.owners.items() if name == owner]
-        found = set(filter(through.__ge__, own))
-        return self.discard({owner: found}, now_s) if found else 0, False
+        return own
 
     def discard_share(self, share: Share) -> int:
         """Delete a share's waiting notifications; return how many. Lanes keep them until `Lanes.tidy`."""

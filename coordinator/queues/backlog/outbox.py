@@ -1,7 +1,7 @@
 """Tracks notifications until they are settled; a pure state machine.
 
 A *record* holds all stored notifications of one publication, or of small ones that were matched together.
-A *share* is one queue's part of it. Each queue numbers its notifications from 1.
+A *share* is one queue's part of it. Each queue numbers its notifications, with a gap at each recovery.
 A notification is *settled* once it is acknowledged, purged, discarded or dropped; a share is closed when all
 of its notifications are, and a record is deleted with its last share.
 
@@ -65,6 +65,8 @@ class Outbox:
     Parameters
     ----------
     bounds : OutboxQuotas
+    first_sequence : int
+        Of a new queue.
 
     Attributes
     ----------
@@ -78,8 +80,8 @@ class Outbox:
         Returns what counts against a tenant's quota ``pending_bytes``.
     """
 
-    def __init__(self, bounds: OutboxQuotas) -> None:
-        self.bounds = bounds
+    def __init__(self, bounds: OutboxQuotas, first_sequence: int = 1) -> None:
+        self.bounds, self.first_sequence = bounds, first_sequence
         self.queues = Queues()
         self.usage = Usage()
         self.digest_clock = DigestClock()
@@ -204,6 +206,8 @@ class Outbox:
         It gets no notifications until it is stored and `is_open`.
         """
         queue = Queue(self._next_queue, owner, name, None if define is None else define(self._next_queue))
+        queue.head = queue.next = queue.pushed = self.first_sequence
+        queue.acked = queue.kept = self.first_sequence - 1
         self.bounds.check_new(self.queues, queue)
         self._next_queue += 1
         self.queues.enter(queue)

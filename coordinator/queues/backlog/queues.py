@@ -24,6 +24,7 @@ NO_ACCOUNT = ""
 """Recorded as the account of the cluster's owner, and of a client of an open TCP port."""
 NO_SECRET = "restored without its secret and header values; first rotate the secret and set the headers"
 """Why a webhook from a backup without credentials is suspended."""
+CATCHING_UP = "the cluster was started with --suspend-queues"
 MARKED_ORDER = "m"
 """Begins an `order_token` unless 0.4.0 made it, which did not store in which forms the times have come."""
 _Key = TypeVar("_Key")
@@ -73,6 +74,9 @@ class Definition(msgspec.Struct, frozen=True):
         Names the newest values of `order_by`. Queues with the same `QueueSettings.order` share them.
     has_indexed_alarms : bool
         It has had `notify_cleared` since this release made it, so `alarm_index` has all its open alarms.
+    is_catching_up : bool
+        ``start --suspend-queues`` has suspended it, with its timers. This is apart from `suspended`, because
+        a ``put`` must not end it, and its end must not resume a revoked account's webhook.
     """
 
     number: int
@@ -93,6 +97,12 @@ class Definition(msgspec.Struct, frozen=True):
     has_foreign_pairs: bool = False
     order_token: str = ""
     has_indexed_alarms: bool = False
+    is_catching_up: bool = False
+
+    @property
+    def suspension(self) -> str | None:
+        """Why the queue hands out nothing."""
+        return CATCHING_UP if self.is_catching_up else self.suspended
 
     def following(self, before: Definition | None, neighbours: Iterable[Queue]) -> Definition:
         """Set the fields that depend on its earlier definition, and on its tenant's queues."""

@@ -37,6 +37,11 @@ class StoredQueue(NamedTuple):
     waiting: int | None = None
     is_bound: bool = False
 
+    @classmethod
+    def new(cls, number: int, owner: str, name: str, first_sequence: int) -> StoredQueue:
+        """Return the row of a queue that has had no notification yet."""
+        return cls(number, owner, name, acked=first_sequence - 1, head=first_sequence, dropped=0)
+
 
 class StoredShare(msgspec.Struct, array_like=True, gc=False, omit_defaults=True):
     """One queue's part of a record; see `Share`.

@@ -180,6 +180,11 @@ class Consumers:
         self.removed_totals[queue.tenant].update(consumed.totals())
         return consumed.leases
 
+    def leasing_to(self, tenant: str, owner: str) -> list[Leases]:
+        """Return the leases of a tenant's queues in which an owner has leased notifications."""
+        found = [consumed.leases for consumed in self._active]
+        return [leases for leases in found if leases.queue.tenant == tenant and owner in leases.lanes.leased]
+
     def end_updates(self) -> None:
         """See `Leases.end_updates`."""
         for consumed in self._consumed.values():
@@ -271,7 +276,7 @@ class Consumers:
         leases.expire(now_s)
         is_indexing = leases.queue.tenant in self.paused_tenants and leases.queue.is_keyed_digest
         is_indexing |= leases.is_reviving and leases.queue.defined.settings.is_digest
-        while waiters and not is_indexing and leases.queue.defined.suspended is None:
+        while waiters and not is_indexing and leases.queue.defined.suspension is None:
             waiter = waiters[0]
             if leases.lanes.is_exhausted:
                 break

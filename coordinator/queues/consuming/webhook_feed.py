@@ -8,7 +8,9 @@ from typing import Any
 
 import msgspec
 
+from pubsub_cluster.coordinator.queues.backlog.leases import Leases
 from pubsub_cluster.coordinator.queues.backlog.queues import Queue, Queues
+from pubsub_cluster.coordinator.steps import Condition
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
 from pubsub_cluster.protocol.messages import Buffer
 
@@ -22,7 +24,9 @@ class WebhookFeed:
         self._queues, self._reply = queues, reply
         self._webhooks = {(one.tenant, one.name) for one in queues if _has_webhook(one)}
         self._changed: dict[tuple[str, str], int] = {}  # revisions by tenant and name
+        self._recalled: dict[tuple[str, str], list[int]] = {}  # sequences, until the process has seen them
         self._revision = 1
+        self._seen_revision = 0
         self._waiting: tuple[bytes, str, float] | None = None
 
     @property
@@ -43,10 +47,28 @@ class WebhookFeed:
         self._changed[key] = self._revision
         self._answer()
 
+    def recall(self, leases: Leases, owner: str) -> Condition:
+        """Keep the process from posting an owner's deleted notifications that it has fetched ahead.
+
+        Return the condition that it begins no more requests with them. If it is dead, its leases expire.
+        """
+        queue = leases.queue
+        sequences = [one for one in leases.leased_of(owner) if queue.deliverable(one) is None]
+        if not (sequences and _has_webhook(queue)):
+            return lambda: True
+        self._recalled.setdefault((queue.tenant, queue.name), []).extend(sequences)
+        self.touch(queue)
+        revision = self._revision
+        return lambda: (
+            self._seen_revision >= revision or owner not in leases.lanes.leased or queue not in self._queues
+        )
+
     def watch(self, identity: bytes, request: str, after: int, now_s: float) -> None:
         """Answer with the changes since a revision once there are any; after 0, with every backlog."""
         self._answer()
         self._changed = {key: revision for key, revision in self._changed.items() if revision > after}
+        self._recalled = {key: own for key, own in self._recalled.items() if key in self._changed}
+        self._seen_revision = after or self._revision  # a new process has fetched nothing
         if not after:
             queues = [self._queues.named(*key) for key in self._webhooks]
             with_backlog = [one for one in queues if one is not None and one.waiting_count > one.dead_count]
@@ -83,7 +105,8 @@ class WebhookFeed:
             "attempts_max": found.settings.attempts_max,
             "digest_s": found.settings.digest_s,
             "digest_at": found.settings.digest_at,
-            "suspended": found.suspended,
+            "suspended": found.suspension,
+            "recalled": self._recalled.get((tenant, name), ()),
         }
 
 

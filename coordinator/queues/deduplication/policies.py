@@ -50,7 +50,8 @@ class QueuePolicies(Policies):
     def __init__(self, queues: Iterable[Queue], totals: Totals, before: QueuePolicies | None = None) -> None:
         types = {one.salt: one.types for own in before.sources.values() for one in own} if before else {}
         ordered = sorted(queues, key=lambda queue: queue.number)
-        super().__init__({queue.number: queue.defined.settings for queue in ordered})
+        suspended = [queue.number for queue in ordered if queue.defined.is_catching_up]
+        super().__init__({queue.number: queue.defined.settings for queue in ordered}, suspended)
         self.sources: dict[str, list[KeySource]] = {}
         self.source = np.zeros(len(ordered) + 1, np.int64)
         self.definitions = {queue.number: queue.defined for queue in ordered}

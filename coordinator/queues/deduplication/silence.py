@@ -1,7 +1,8 @@
 """Keeps outages and pauses from counting towards `silence_s`.
 
 A timer runs by the `RunningClock`, which is stored every few seconds. A pause changes no timer, since a rule
-may have millions. Its times are noted instead, and a timer that runs out too early is postponed.
+may have millions. Its times are noted instead, and a timer that runs out too early is postponed. A queue
+that is suspended to catch up has a pause of its own, which counts for all its rules.
 """
 
 from __future__ import annotations
@@ -19,9 +20,10 @@ from pubsub_cluster.alerts.policies import Now, seconds_of
 from pubsub_cluster.base.arrays import U4
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.base.tenants import tenant_of
+from pubsub_cluster.coordinator.queues.backlog.queues import Definition, Queues
 from pubsub_cluster.coordinator.queues.deduplication.memory import Memory
 from pubsub_cluster.coordinator.queues.deduplication.notes import decode_heard, encode_note
-from pubsub_cluster.coordinator.queues.store.silence_times import Pauses, SilenceTimes
+from pubsub_cluster.coordinator.queues.store.silence_times import QUEUE_PAUSES, Pauses, SilenceTimes
 from pubsub_cluster.coordinator.queues.store.state.jobs import Waits
 from pubsub_cluster.coordinator.runner import Line, Runner
 from pubsub_cluster.coordinator.steps import Steps
@@ -65,6 +67,19 @@ class Silence:
                 self._add_lost(handle)
             self._add(handle, self._memory.now().running_us)
 
+    def follow_suspension(self, queue: int, defined: Definition | None) -> None:
+        """Begin or end the pause of a queue that has changed; `defined` is None if it is deleted."""
+        is_suspended = defined is not None and defined.is_catching_up and bool(defined.settings.silence_s)
+        if is_suspended != self._is_paused(QUEUE_PAUSES + queue):
+            self._add(QUEUE_PAUSES + queue, self._memory.now().running_us)
+
+    def follow_suspensions(self, queues: Queues) -> None:
+        """Do `follow_suspension` for all queues, at a start."""
+        definitions = {queue.number: queue.definition for queue in queues.filtering()}
+        paused = {number - QUEUE_PAUSES for number in self._pauses if number >= QUEUE_PAUSES}
+        for number in paused | definitions.keys():
+            self.follow_suspension(number, definitions.get(number))
+
     def note_unheard(self, queues: U4, handles: U4) -> None:
         """Take note that watched keys have had events which their rules could not match."""
         for own in set(zip(queues.tolist(), handles.tolist(), strict=True)):
@@ -104,9 +119,12 @@ class Silence:
             is_off, silent_us = not (is_active[at] or is_paused), 0
             if not (is_off or heard.was_off):
                 from_us = due.since.item(at) if heard.counted_us is None else heard.counted_us
-                silent_us = heard.silent_us + self._unpaused_us(handle, from_us, now.running_us)
+                queue = due.queue.item(at)
+                unheard_us = self._unheard_us.get((queue, handle), 0)
                 silent_us = min(
-                    silent_us, now.running_us - self._unheard_us.get((due.queue.item(at), handle), 0)
+                    heard.silent_us
+                    + self._unpaused_us((handle, QUEUE_PAUSES + queue), from_us, now.running_us),
+                    self._unpaused_us((QUEUE_PAUSES + queue,), unheard_us, now.running_us),
                 )
             left_us = max(silence_us - silent_us, cooling_us.item(at))
             if is_paused:
@@ -119,14 +137,17 @@ class Silence:
                 )
         return waits
 
-    def _unpaused_us(self, handle: int, from_us: int, until_us: int) -> int:
-        own = self._pauses.get(handle, ())
-        pauses = zip_longest(own[::2], own[1::2], fillvalue=until_us)
-        return (
-            until_us
-            - from_us
-            - sum(max(min(end, until_us) - max(start, from_us), 0) for start, end in pauses)
-        )
+    def _unpaused_us(self, numbers: tuple[int, ...], from_us: int, until_us: int) -> int:
+        """Return how much of a period lies outside all pauses of some rules and queues."""
+        pauses: list[tuple[int, int]] = []
+        for number in numbers:
+            if times := self._pauses.get(number):
+                pauses += zip_longest(times[::2], times[1::2], fillvalue=until_us)
+        unpaused_us = until_us - from_us
+        for start_us, end_us in sorted(pauses):
+            unpaused_us -= max(min(end_us, until_us) - max(start_us, from_us), 0)
+            from_us = max(from_us, end_us)  # pauses may overlap
+        return unpaused_us
 
     # ---- storing -------------------------------------------------------------------------------
 

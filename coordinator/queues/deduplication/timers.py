@@ -76,6 +76,8 @@ class Timers:
         for (number, alarm), (first, last) in list(self.waits.items()):
             if (queue := self.queues.get(number)) is None:
                 del self.waits[number, alarm]
+            elif queue.defined.is_catching_up:
+                continue
             elif first <= _due_from_us(queue, alarm, now) or (last > now.latest_us and alarm != LISTENING):
                 found.setdefault(queue.tenant, {})[queue] = None
         return found

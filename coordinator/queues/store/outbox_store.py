@@ -45,6 +45,7 @@ from pubsub_cluster.coordinator.queues.store import (
     command_log,
     outbox_format,
     outbox_migration,
+    renumbering,
     silence_times,
     thinning,
 )
@@ -201,6 +202,8 @@ class OutboxStore:
         As of the last commit.
     catalogue : CatalogueMark or None
         As of the last commit. Each commit stores what `catalogue_now` returns, if that is newer.
+    first_sequence : int
+        Of a new queue; see `renumbering`.
     health : StoreHealth
         While writes fail, it has the error "the outbox of durable receivers could not be written".
 
@@ -232,6 +235,7 @@ class OutboxStore:
                 self.alerts_damaged(1)
             self.state = read_state(connection, OutboxState)
             self.catalogue = catalogue_mark.read(connection)
+            self.first_sequence = renumbering.first_sequence(connection)
             self._marks.outbox_committed(self.state.commit)
             if not self.state.record_count:
                 _let_it_shrink(connection)
@@ -400,6 +404,16 @@ class OutboxStore:
         if queues:
             with self._file.explained("written"):
                 self._commit(queues)
+
+    def renumber(self, taken_at: float) -> None:
+        """Skip the sequences that may have followed a backup, before `queues`; raises `StoreError`."""
+        with self._file.explained("written"), self._own_connection() as connection:
+            self.first_sequence = renumbering.renumber(connection, self.state, taken_at, time.time())
+
+    def sync(self) -> None:
+        """Make the commits so far durable, whatever the durability, before `start`; raises `StoreError`."""
+        with self._file.explained("written"):
+            truncate_wal(self._own_connection())
 
     def store_catalogue_mark(self) -> None:
         """Store `catalogue_now` at once, before `start`; raises `StoreError`."""

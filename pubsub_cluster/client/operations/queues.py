@@ -322,8 +322,16 @@ class QueueCalls:
         return str((await self._queue_request("rotate", name))["secret"])
 
     async def queue_resume(self, name: str) -> dict[str, Any]:
-        """End a webhook's suspension and all retry delays; return the queue's description."""
+        """End a queue's suspension and all retry delays; return the queue's description."""
         return await self._queue_request("resume", name)
+
+    async def queue_resume_all(self) -> dict[str, Any]:
+        """Resume all queues that ``start --suspend-queues`` has suspended, and return their ``count``.
+
+        For the cluster's own user, that covers all tenants. Webhooks that are suspended for another reason
+        stay so, and are counted in ``still_suspended``.
+        """
+        return await self._queue_request("resume_all", None)
 
     async def _queue_request(self, action: str, name: str | None, **fields: Any) -> dict[str, Any]:
         if isinstance(given := fields.get("settings"), dict) and isinstance(

@@ -113,7 +113,7 @@ class QueueSummary(Struct, kw_only=True):
     event_time: bool = False
     silence_s: float | None = None
     webhook: ShownWebhook | None
-    suspended: Annotated[str | None, Meta(description="Why the webhook gets no requests.")]
+    suspended: Annotated[str | None, Meta(description="Why the queue hands out and posts nothing.")]
     backlog: Annotated[int, Meta(description="Unsettled notifications, without dead letters.")]
     leased: int
     dead_letters: int

@@ -209,7 +209,7 @@ async def rotate_secret(caller: CurrentCaller, name: str, idempotency_key: Idemp
 
 @router.post("/{name}/resume", **documented(None, models.Queue))
 async def resume(caller: CurrentCaller, name: str) -> Response:
-    """End a webhook's suspension and all retry delays."""
+    """End a queue's suspension and all retry delays."""
     return json_response(queue_with_times(await caller.client.queue_resume(name)))
 
 

@@ -159,6 +159,7 @@ class QueueTotals(_Report):
 
     count: int
     suspended: int
+    catching_up: int
     backlog: int
     leased: int
     dead_letters: int

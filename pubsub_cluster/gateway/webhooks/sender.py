@@ -46,6 +46,7 @@ class WatchedQueue(msgspec.Struct, frozen=True):
     digest_s: float = 0.0
     suspended: str | None = None
     digest_at: str | None = None
+    recalled: tuple[int, ...] = ()  # the sequences of leased notifications that have been erased
 
     @property
     def is_digest(self) -> bool:
@@ -78,6 +79,7 @@ class Sender:
         self._room = asyncio.Event()
         self._recent_count, self._counted_s = 0.0, time.monotonic()
         self._has_logged = False
+        self._recalled: set[int] = set()
 
     def update(self, queue: WatchedQueue) -> bool:
         """Take a new report of the queue; return False if this sender cannot go on with it."""
@@ -88,6 +90,7 @@ class Sender:
             self._signer, self._breaker = Signer(queue.secrets, queue.previous_until), Breaker()
             self._room.set()
         self._queue = queue
+        self._recalled.update(queue.recalled)
         self._news.set()
         return True
 
@@ -187,8 +190,11 @@ class Sender:
 
     async def _post_lane(self, lane: Lane) -> None:
         end_s, tried = time.monotonic() + TURN_S, 0
-        for batch in lane:
+        for fetched in lane:
+            batch = lane[tried] = self._without_recalled(fetched)
             tried += 1
+            if not batch:
+                continue
             body = self._body(batch)
             sequences = [item.sequence for item in batch]
             identifier = message_id(self._queue.token, sequences, self._consumer.nonces_of(batch))
@@ -205,6 +211,15 @@ class Sender:
                 break
         if tried < len(lane):
             self._consumer.settle(chain.from_iterable(lane[tried:]), RELEASE)
+
+    def _without_recalled(self, batch: Batch) -> Batch:
+        if not self._recalled:
+            return batch
+        recalled = [item for item in batch if item.sequence in self._recalled]
+        kept = [item for item in batch if item.sequence not in self._recalled]
+        self._consumer.settle(recalled, RELEASE)
+        self._recalled.difference_update(item.sequence for item in recalled)
+        return kept
 
     def _may_post(self) -> bool:
         return not self._is_stopped and time.monotonic() >= self._breaker.paused_until_s

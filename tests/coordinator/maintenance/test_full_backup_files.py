@@ -16,8 +16,10 @@ from pubsub_cluster.base.errors import StartError, StoreError
 from pubsub_cluster.cli.cluster.accounts_offline import OfflineAccounts
 from pubsub_cluster.coordinator.maintenance.damage import find_damage
 from pubsub_cluster.coordinator.maintenance.full_backup import live_database, target
+from pubsub_cluster.coordinator.maintenance.full_backup.last_backup import LastBackup
 from pubsub_cluster.coordinator.maintenance.full_backup.live_database import LiveDatabase
-from pubsub_cluster.coordinator.maintenance.full_backup.marker import read_marker, take_into_use
+from pubsub_cluster.coordinator.maintenance.full_backup.marker import read_marker
+from pubsub_cluster.coordinator.maintenance.full_backup.recovery import begin_recovery
 from pubsub_cluster.coordinator.maintenance.full_backup.room import Room
 from pubsub_cluster.coordinator.maintenance.full_backup.writing import write_full_backup
 from pubsub_cluster.coordinator.queues.store.outbox_store import OutboxStore
@@ -92,7 +94,7 @@ def test_a_kill_at_any_step_leaves_a_complete_backup(data_dir, path, monkeypatch
         for folder in filter(os.path.isdir, moment.iterdir()):
             if os.listdir(folder) and not is_complete(folder):
                 with pytest.raises(StartError, match="incomplete"):
-                    take_into_use(folder)
+                    begin_recovery(folder, LastBackup(folder))
         back_up(data_dir, moment / "full")
         assert os.listdir(moment) == ["full"] and is_complete(moment / "full")
 

@@ -100,7 +100,7 @@ export function overview({ identity, signal }) {
   ];
 }
 
-function headlineFigures({ counters, subscriptions, generation, memory, segments }, timeline) {
+function headlineFigures({ counters, subscriptions, generation, memory, segments, durable }, timeline) {
   const rate = (name) => {
     const values = timeline.recent(name, RECENT_S);
     const mean = sum(values) / (values.length || 1);
@@ -118,7 +118,18 @@ function headlineFigures({ counters, subscriptions, generation, memory, segments
     tile("Median latency", latest("p50_ms"), `99th percentile ${latest("p99_ms")}`),
     tile("Subscriptions", integer(subscriptions), counters && `Index generation ${generation}`),
     memory && tile("Memory", size(memory, segments), `${size(segments)} shared`),
+    durable &&
+      tile(
+        "Last full backup",
+        durable.backup_age_s == null ? NONE : duration(durable.backup_age_s),
+        backupNote(durable),
+      ),
   ];
+}
+
+function backupNote({ backup_age_s, backup_failed }) {
+  if (backup_failed) return "The latest attempt failed";
+  return backup_age_s == null ? "None so far" : "Since it began";
 }
 
 function deliveryCard(signal) {
@@ -140,7 +151,7 @@ function deliveryCard(signal) {
       fact("Failed attempts", integer(totals.failed)),
       fact("Dead letters", integer(totals.dead_letters), totals.dead_letters),
       fact("Dropped", integer(totals.dropped), totals.dropped),
-      fact("Suspended webhooks", integer(totals.suspended), totals.suspended),
+      fact("Suspended queues", integer(totals.suspended), totals.suspended),
     );
     backlog.add(totals.backlog);
   }
