@@ -12,6 +12,7 @@ import httpx
 import pytest
 import yaml
 
+from tests.support.operator_shell import shell
 from tests.support.services import COMMAND, started
 
 ROOT = Path(__file__).parents[2]
@@ -61,8 +62,9 @@ def test_the_service_serves_http_and_logs_no_login_link(name, tmp_data_dir, tmp_
         commands = [one["exec"]["command"] for one in probes if "exec" in one]
         assert not any(run(command).returncode for command in commands)
         if name == "systemd":
-            done = run([one.replace("/var/lib/alerts-backups", str(tmp_path)) for one in BACKUP])
-            assert done.returncode == 0 and (tmp_path / "full/backup.json").exists(), done.stderr
+            words = [one.replace("/var/lib/alerts-backups", str(tmp_path)) for one in BACKUP]
+            shell(" ".join(words).replace("/opt/alerts/bin", str(ROOT / "deploy")), tmp_path, tmp_data_dir)
+            assert len(list(tmp_path.glob("archives/*/*.tar.gz"))) == 1
     assert process.returncode == 0 and "#login=" not in log.read_text()
     assert all(run(command).returncode for command in commands)
 
@@ -79,8 +81,11 @@ def test_the_image_gets_every_folder_of_the_package():
 def test_the_manual_uses_the_folders_of_the_deployment_files():
     manual = (ROOT / "docs/operations/deploy.md").read_text()
     assert f"{re.search('Environment=(.+)', UNIT)[1]} /opt/alerts/bin/pubsub-cluster precompile" in manual
-    [backup] = [Path(one) for one in BACKUP if "backups" in one]
-    assert f"`{backup}`" in manual and backup.parent.name in re.search("StateDirectory=(.+)", UNIT)[1].split()
+    for folder in map(Path, BACKUP[-2:]):
+        assert (
+            f"`{folder}`" in manual
+            and folder.parent.name in re.search("StateDirectory=(.+)", UNIT)[1].split()
+        )
     assert "WORKDIR /volume\n" in DOCKERFILE and "--restart unless-stopped" in manual
 
 

@@ -274,8 +274,15 @@ class NamedAttribute(Operand, AnyAttribute):
         self._name = None if steps else name  # with it, an atom needs no `at_path`
 
     @property
-    def _term(self) -> Term:  # type: ignore[override]  # read-only, and made only when it is used
+    def _term(self) -> Term:  # made only when it is used
         return Reference(self._path)
+
+    @_term.setter
+    def _term(self, term: Term) -> None:
+        """`pickle` and `copy` restore the inherited slot. Pickles of 0.4.0 have no `_name`."""
+        assert isinstance(term, Reference)
+        self._path = term.path
+        self._name = str(term.path[0]) if len(term.path) == 1 else None
 
     def __getitem__(self, step: str | int) -> NamedAttribute:
         """An array position or a member: ``attr("items")[0]["sku"]``."""
