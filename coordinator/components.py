@@ -60,6 +60,7 @@ from pubsub_cluster.coordinator.queues.consuming.webhook_feed import WebhookFeed
 from pubsub_cluster.coordinator.queues.figures import queue_status
 from pubsub_cluster.coordinator.queues.service import DurableService
 from pubsub_cluster.coordinator.queues.store.catalogue_mark import CatalogueMark
+from pubsub_cluster.coordinator.queues.store.order_migration import forget_misread_times
 from pubsub_cluster.coordinator.queues.store.outbox_store import OutboxStore
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.runner import Runner
@@ -244,6 +245,7 @@ class Components:
         data_dir, policy = self.resources.data_dir, AddressPolicy(self.config.webhook_allow)
         outbox = OutboxStore(data_dir, self.config.durability, self.store.was_interrupted)
         registry, lineage = self.registry, self.store.lineage
+        forget_misread_times(outbox, registry.schema)
         outbox.catalogue_now = lambda: CatalogueMark(lineage, registry.version, registry.next_handle)
         if self._is_recovering:
             outbox.renumber(self._last_backup.taken_at or time.time())

@@ -10,7 +10,8 @@ Scales and ranks are stored, so their meaning must not change.
 from __future__ import annotations
 
 import math
-from datetime import UTC, datetime, tzinfo
+from bisect import bisect_left
+from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -21,7 +22,7 @@ from pubsub_cluster.base.arrays import I8, U8
 from pubsub_cluster.base.grouping import distinct
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
-from pubsub_cluster.language.timestamps import UNIT_NS, datetime_us, local_timestamp_us
+from pubsub_cluster.language.timestamps import EPOCH, UNIT_NS, datetime_us, local_timestamp_us
 
 AHEAD_S_MAX = 300  # a sender's clock may be so fast
 NO_SCALE, _TIME, _FIRST_NUMBERS = range(3)
@@ -30,6 +31,7 @@ _DAY_S, _PRESENT_S_MIN = 86_400, 10**9  # an injected clock near 0 must not divi
 _UNITS = (1, 10**3, 10**6, 10**9)
 _EXACT_SCALE_MIN = _FIRST_NUMBERS + 6  # above the present in microseconds, floats soon skip integers
 _DIGITS_MAX = 19
+_NOT_UTC = timezone(timedelta(hours=1))
 _NUMBER_UNITS = {_FIRST_NUMBERS + 2 * at: unit for at, unit in enumerate(_UNITS)}  # up to the present
 TIME_SCALES = (_TIME, *_NUMBER_UNITS)
 
@@ -45,6 +47,19 @@ def zone_of(attribute: str, schema: Schema) -> tzinfo:
     """Return the zone in which rules read an attribute's times without an offset."""
     declared = _declared(attribute, schema)
     return UTC if declared is None else declared.time_zone
+
+
+def is_ahead_of_utc(zone: tzinfo) -> bool:
+    """Return whether a zone's times may look newer than they are if read as UTC, which 0.4.0 did."""
+    year = datetime.now(UTC).year
+    days = [datetime(year, month, 1, tzinfo=UTC) for month in range(1, 13)]
+    return any(day.replace(tzinfo=zone) < day for day in days)
+
+
+def depends_on_zone(scale: U8) -> Mask:
+    """Return which positions may have come from a time without an offset."""
+    found: Mask = scale == _TIME
+    return found
 
 
 def _declared(attribute: str, schema: Schema) -> Attribute | None:
@@ -65,7 +80,7 @@ def positions_of(values: list[Any], now_us: int, zone: tzinfo = UTC) -> Position
                 numbers[at] = value
         elif (
             type(value) in (str, datetime)
-            and (time_us := _time_us(value, zone)) is not None
+            and (time_us := _time_us(value, zone, now_us)) is not None
             and time_us <= latest_us
         ):
             times[at] = time_us
@@ -81,16 +96,46 @@ def positions_of(values: list[Any], now_us: int, zone: tzinfo = UTC) -> Position
     return found
 
 
-def _time_us(value: str | datetime, zone: tzinfo) -> int | None:
+def _time_us(value: str | datetime, zone: tzinfo, now_us: int) -> int | None:
     if isinstance(value, datetime):
         return datetime_us(value)
     if value[10:11] not in ("T", " ", "") and value[8:9] not in ("T", " "):
-        return local_timestamp_us(value, zone)  # Python would take a digit of the hour for the separator
+        return _rare_form_us(value, zone, now_us)  # Python would take a digit of the hour for the separator
     try:
         moment = datetime.fromisoformat(value)  # several times as fast
     except ValueError:
-        return local_timestamp_us(value, zone)
-    return datetime_us(moment if moment.tzinfo else moment.replace(tzinfo=zone))
+        return _rare_form_us(value, zone, now_us)
+    return datetime_us(moment) if moment.tzinfo else _local_us(moment, zone, now_us)
+
+
+def _rare_form_us(text: str, zone: tzinfo, now_us: int) -> int | None:
+    time_us = local_timestamp_us(text)
+    if time_us is None or zone is UTC or time_us == local_timestamp_us(text, _NOT_UTC):  # it has an offset
+        return time_us
+    try:
+        return _local_us(EPOCH + timedelta(microseconds=time_us), zone, now_us)
+    except OverflowError:  # zones are undefined outside the years 1 to 9999
+        return time_us
+
+
+def _local_us(shown: datetime, zone: tzinfo, now_us: int) -> int:
+    """Return when a time counts that the clocks of a zone have shown.
+
+    If they show it twice, it counts at its arrival, but within the two hours in question. So such times keep
+    the order in which they come, and still lie between those before and after.
+    """
+    last = shown.replace(tzinfo=zone, fold=1)
+    if isinstance(zone, timezone) or zone.utcoffset(shown) == last.utcoffset():
+        return datetime_us(last)
+    first_us, last_us = datetime_us(last.replace(fold=0)), datetime_us(last)
+    step_us = last_us - first_us  # negative if the clocks skip this time
+    if step_us < 0 or first_us > now_us + AHEAD_S_MAX * 10**6:
+        return first_us
+    seconds = range(first_us // 10**6, last_us // 10**6 + 1)
+    change_us = (
+        seconds[bisect_left(seconds, 1, key=lambda one: datetime.fromtimestamp(one, zone).fold)] * 10**6
+    )
+    return min(max(now_us, change_us - step_us), change_us + step_us - 1)
 
 
 def _of_numbers(floats: np.ndarray, integers: I8, now_us: int) -> Positions:

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass
-from datetime import UTC
+from datetime import UTC, tzinfo
 from typing import Any
 
 import pyarrow as pa
@@ -145,11 +145,14 @@ class KeyedAlerts:
                 raise incomplete(state.folder / f"{last}.json")
             remove(checkpoint / OLD_DIR)  # only now, so that a failed upgrade can be undone
         elif last not in recorded and names_in(checkpoint / OLD_DIR):
-            migrate(spark, checkpoint, record, rules)
+            migrate(spark, checkpoint, record, rules, self._zone(rules))
         elif not recorded:
             state.finish([], last, record.at_us, rules.origin)
         runs, self._has_begun = state.begin(record.batch_id, checks_files=not self._has_begun), True
         return runs
+
+    def _zone(self, rules: Layers) -> tzinfo:
+        return UTC if self.settings.order_by is None else zone_of(self.settings.order_by, rules.schema)
 
     def _matched(
         self, events: EventInput, rules: Layers, shape: Shape, at_us: int, options: dict[str, Any]
@@ -157,7 +160,7 @@ class KeyedAlerts:
         of_alerts = {STATE_COLUMN, SEQUENCE_COLUMN, *shape.detail_columns}
         fields = [one for one in shape.result_type(events, rules) if one.name not in of_alerts]
         kind = T.StructType([*fields, *_fields(T.LongType(), *NUMBERS), *_fields(T.BinaryType(), *BYTES)])
-        zone = UTC if self.settings.order_by is None else zone_of(self.settings.order_by, rules.schema)
+        zone = self._zone(rules)
         described = (
             kind,
             EventRows(self.settings, at_us, rules.tests_events(self.settings.notify_cleared), zone),

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from contextlib import closing
+from datetime import tzinfo
 from functools import partial
 
 import numpy as np
@@ -14,6 +15,7 @@ import pyarrow as pa
 from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql import functions as F
 
+from pubsub_cluster.alerts.ordering import depends_on_zone, is_ahead_of_utc
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.pipeline.keyed.event_rows import BUCKET
@@ -38,8 +40,10 @@ _LIKELY_HANDLE_MAX = 1 << 24
 _VALUES = f"{BUCKET} long, {VALUE} binary"
 
 
-def migrate(spark: SparkSession, checkpoint: Location, record: BatchRecord, rules: Layers) -> None:
-    """Write the old state as the run of the micro-batch before this one."""
+def migrate(
+    spark: SparkSession, checkpoint: Location, record: BatchRecord, rules: Layers, zone: tzinfo
+) -> None:
+    """Write the old state as the run of the micro-batch before this one. `zone` is that of `order_by`."""
     state, old, last = State(spark, checkpoint), checkpoint / OLD_DIR, record.batch_id - 1
     with closing(Generations(checkpoint)) as stored:
         before, written = read_batch(checkpoint, last), list[int]()
@@ -48,7 +52,9 @@ def migrate(spark: SparkSession, checkpoint: Location, record: BatchRecord, rule
         elif before is not None and (stored.root / generation_name(before.generation)).exists():
             is_known, (rules, _) = True, stored.open(open_generation(stored.root, before.generation))
         [selection] = select_layers(spark, rules, [tuple(range(len(rules.layouts[0].parts)))])
-        convert = partial(_converted, selection if rules.origin or not is_known else None, is_known, last)
+        convert = partial(
+            _converted, selection if rules.origin or not is_known else None, is_known, last, zone
+        )
         decided = [int(name) for name in names_in(old / "decided") if name.isdecimal() and int(name) <= last]
 
         def write(everything: DataFrame, own_batch_id: int) -> None:
@@ -85,7 +91,7 @@ def _old_query(spark: SparkSession, requests: Location) -> DataFrame:
 
 
 def _converted(
-    cluster: Selection | None, is_known: bool, batch_id: int, batches: Iterable[pa.RecordBatch]
+    cluster: Selection | None, is_known: bool, batch_id: int, zone: tzinfo, batches: Iterable[pa.RecordBatch]
 ) -> Iterator[pa.RecordBatch]:
     for batch in batches:
         old, counts = joined(batch[VALUE], _RECORD)
@@ -98,7 +104,12 @@ def _converted(
                 handle = rest * ((rest == handle) | (rest < _LIKELY_HANDLE_MAX))
             records["handle"] = handle * (records["name"] != NEWEST)
             records["owner"] ^= records["handle"]
-        values = split(records, counts.cumsum() - counts).cast(pa.binary())
+        starts = counts.cumsum() - counts
+        if is_ahead_of_utc(zone):  # its stored times would make the next readings late
+            is_time = (records["name"] == NEWEST) & depends_on_zone(records["owner"])
+            kept = (~is_time).nonzero()[0]
+            records, starts = records[kept], kept.searchsorted(starts)
+        values = split(records, starts).cast(pa.binary())
         yield pa.RecordBatch.from_pydict(
             {BUCKET: batch[BUCKET], VALUE: values, WRITTEN_BY: np.full(len(batch), batch_id)}
         )
