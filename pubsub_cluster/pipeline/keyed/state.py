@@ -5,12 +5,14 @@
 
 Of a bucket's rows the newest counts. A micro-batch takes over the newest runs if they are small or many, and
 all once the oldest is stale, which frees what has expired. It changes no earlier run, so it can be replayed.
+A run is durable before a list names it, and stays until none of the last few lists does.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import NamedTuple
 
 import msgspec
@@ -27,6 +29,7 @@ from pubsub_cluster.pipeline.storage.files import (
     read_own,
     remove,
     store_json,
+    sync_table,
     table_size_bytes,
 )
 from pubsub_cluster.pipeline.streaming.records import RECORDS_DIR
@@ -38,6 +41,7 @@ COLUMNS = f"{BUCKET} long, {VALUE} binary, {WRITTEN_BY} long"
 SMALL_SIZE_BYTES = 2 << 20  # writing so much again is cheaper than the job that lists the needed buckets
 SIZE_RATIO = 2.5  # of the newer runs to one that is merged with them
 RUNS_MAX = 24
+EARLIER_STATES = 3  # a stream can go back so many micro-batches; the states share most of their runs
 SEEK_SIZE_BYTES = 1 << 20  # reading so much takes about as long as finding one bucket
 SEEKS_MAX, SCAN_SEEKS = 4_096, 128  # Parquet's filter for one scan is nested as deeply as it has values
 PARQUET = {
@@ -86,25 +90,39 @@ class State:
         ]
 
     def begin(self, batch_id: int, checks_files: bool) -> list[Run]:
-        """Return the runs before a micro-batch, oldest first, and delete all else; raises `StoreError`."""
-        last = max((one for one in self.recorded() if one < batch_id), default=batch_id - 1)
-        try:
-            runs = msgspec.convert(load_json(path := self.folder / f"{last}.json"), dict[str, list[Run]])[
-                "runs"
-            ]
-        except (FileNotFoundError, ValueError, KeyError, msgspec.ValidationError):
-            raise incomplete(path) from None
+        """Return the runs before a micro-batch, oldest first; raises `StoreError`.
+
+        Delete all but the last `EARLIER_STATES` states before it.
+        """
+        earlier = sorted(one for one in self.recorded() if one < batch_id)[-EARLIER_STATES:]
+        last = earlier.pop() if earlier else batch_id - 1
+        runs = self._runs_after(last)
         for run in runs if checks_files else ():
             if table_size_bytes(self.table(run.batch_id)) != run.size_bytes:
                 raise incomplete(self.table(run.batch_id))
-        used = {path.name, f"{path.name}.part", *[str(one.batch_id) for one in runs]}
+            self._sync(run.batch_id)  # it may be a fresh copy, or from 0.5.0, which synced no run
+        used = _names_of(last, runs)
+        for one in earlier:
+            with suppress(StoreError):  # a damaged spare must not stop the stream
+                used |= _names_of(one, self._runs_after(one))
         for name in names_in(self.folder):
             if name not in used and not name.startswith("."):
                 remove(self.folder / name)
         return runs
 
+    def _runs_after(self, batch_id: int) -> list[Run]:
+        path = self.folder / f"{batch_id}.json"
+        try:
+            return msgspec.convert(load_json(path), dict[str, list[Run]])["runs"]
+        except (FileNotFoundError, ValueError, KeyError, msgspec.ValidationError):
+            raise incomplete(path) from None
+
+    def _sync(self, batch_id: int) -> None:
+        sync_table(self.table(batch_id), self.folder.parent)
+
     def finish(self, kept: Sequence[Run], batch_id: int, at_us: int, origin: str) -> int:
         """Record the runs after a micro-batch, and return their size."""
+        self._sync(batch_id)
         runs = [*kept, Run(batch_id, at_us, origin, table_size_bytes(self.table(batch_id)))]
         store_json(self.folder / f"{batch_id}.json", {"runs": [list(one) for one in runs if one.size_bytes]})
         return sum(one.size_bytes for one in runs)
@@ -128,11 +146,18 @@ class State:
         return [rows.where(f"{BUCKET} IN ({one})") for one in lists]
 
 
+def _names_of(batch_id: int, runs: Sequence[Run]) -> set[str]:
+    """Return the entries of the state's folder that make up the state after a micro-batch."""
+    return {f"{batch_id}.json", f"{batch_id}.json.part", *[str(one.batch_id) for one in runs]}
+
+
 def incomplete(place: Location) -> StoreError:
     """Return the error for a part of the state that is missing or damaged."""
     return StoreError(
         "the alert state does not fit this micro-batch",
         seen=f"{place} is missing or damaged",
         remedy="Restore the whole checkpoint from one moment. Copy it only while the stream is stopped. "
-        "An older copy needs a new output.",
+        "An older copy needs a new output. "
+        f"Or go back before the damage, by up to {EARLIER_STATES} micro-batches: delete their files in the "
+        "checkpoint's `offsets` and `commits`.",
     )

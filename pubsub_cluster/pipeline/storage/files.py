@@ -17,6 +17,7 @@ from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.pipeline.io.paths import absolute, has_scheme, local_path
 from pubsub_cluster.pipeline.spark.features import is_connect
 from pubsub_cluster.pipeline.storage.remote import ConnectPath, RemotePath, escape_glob
+from pubsub_cluster.protocol.paths import sync_directory
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
@@ -77,6 +78,22 @@ def table_size_bytes(folder: Location) -> int:
     """Return the size of the data files that Spark has written into a folder; 0 if it does not exist."""
     files = [folder / name for name in names_in(folder) if name.startswith("part-")]
     return sum(one.stat().st_size if isinstance(one, Path) else one.size_bytes() for one in files)
+
+
+def sync_table(folder: Location, root: Location) -> None:
+    """Make a table that Spark has written durable, with the folders that lead to it from `root`.
+
+    Hadoop never syncs a local file. Other stores have taken a file over once it is closed.
+    """
+    if not isinstance(folder, Path) or not folder.exists():
+        return
+    for path in folder.iterdir():  # also the hidden checksums, since a damaged one makes its file unreadable
+        with path.open("rb") as file:
+            os.fsync(file.fileno())
+    for path in (folder, *folder.parents):
+        sync_directory(path)
+        if path == root:
+            break
 
 
 def highest_number(folder: Location, pattern: str, default: int = -1) -> int:
