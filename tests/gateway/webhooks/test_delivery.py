@@ -7,6 +7,7 @@ import os
 import random
 import signal
 import subprocess
+import threading
 from functools import partial
 
 import psutil
@@ -175,6 +176,20 @@ def test_a_digest_is_split_only_if_it_could_not_arrive_whole(client, server):
     wait_for(client, backlog=0, acknowledged=37)
     assert accepted[30:] == [0, 1, 2, 4, 5, 6, 7]
     assert [letter.event["n"] for letter in client.queue_dead_letters("q")] == [3]
+
+
+@pytest.mark.parametrize("settings", [{}, {"digest_s": 0.01}, {"owners": ["a", "b"]}])
+def test_no_request_begins_for_an_erased_owner(client, server, settings):
+    erased = threading.Event()
+    server.respond = lambda request: erased.wait(60) and 200
+    client.queue_put("q", webhook={"url": server.url, "digest_max": 1}, **settings)
+    publish(client, "a" * 20)
+    server.take(1)
+    assert client.queue_get("q")["leased"] > 1 and client.erase_owner("a")["notifications"] == 20
+    erased.set()
+    publish(client, "b")
+    wait_for(client, leased=0, backlog=0)
+    assert b'"owner":"b"' in server.take(1)[0].body and server.requests.empty()
 
 
 def test_skipping_or_discarding_ends_the_owners_retry_delay(client, server):
