@@ -75,6 +75,7 @@ class Operator(User):
         await calls.queue_rotate_secret("hook")
         await self.session.ask(Op.QUEUE, {"action": "watch"})
         await calls._queue_request("suspend", "hook")
+        await calls.queue_resume_all()
         await self.world.next_burst()
         await calls.queue_delete("hook")
 

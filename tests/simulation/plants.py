@@ -59,6 +59,12 @@ PLANTS = {
     "once-ended-by-edit": Plant(
         "alerts.timeline", "Timeline._following_edits", "if follows.any()", "if False"
     ),
+    "no-renumbering": Plant(
+        "coordinator.components", "Components._open_outbox", "if self._is_recovering:", "if False:"
+    ),
+    "receiver-backlog-not-moved": Plant(
+        f"{QUEUES}.store.renumbering", "renumber", "if row.owner}", "if False}"
+    ),
     # These are at or beside statements that were drawn at random. The seeds do not notice all of them.
     "edited-alert-kept": Plant("alerts.decision", "decide", "state[line.is_edited] = 0", "pass"),
     "due-when-indexed": Plant(

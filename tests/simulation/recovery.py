@@ -10,7 +10,9 @@ from pubsub_cluster.protocol.health import health
 from tests.simulation import churn
 from tests.simulation.actors import pause
 from tests.simulation.deliveries import DAY_S, next_digest_at
+from tests.simulation.lost_host import backup_path
 from tests.simulation.narrowing import narrow_during_lease
+from tests.simulation.survivors import Survivors
 from tests.simulation.users import LEASE_S
 from tests.simulation.violation import require
 
@@ -19,6 +21,7 @@ VERDICT_S = 1.3  # incidents are sampled once a second
 KEY_TTL_S = 1.5 * DAY_S  # beyond the clock steps of a run, and within the days that its end skips
 OUTAGE_S, TIMERS_S = 0.3, 0.4
 NARROWING_SHARE, OUTAGE_SHARE, RESTART_SHARE, PUBLISHED_AGAIN_SHARE = 0.6, 0.5, 0.2, 0.15  # of the runs
+SURVIVORS_SHARE = 0.2
 REASONS = {"full queue": "full queue", "failed write": "writes"}
 
 
@@ -55,7 +58,12 @@ def recover(world, users, consumers):
     _check_last_arrivals(world)
     _check_expiry(world)
     with world.cluster.client() as client:
+        if world.has_failed_backup:  # the verdict shows it until one succeeds
+            with backup_path(world.cluster) as path:
+                client.backup(path, full=True)
         _check_space(world, client)
+        if world.random.random() < SURVIVORS_SHARE:
+            Survivors(world).run()
         if world.random.random() < 0.05:
             _check_backup(world, client)
     world.wait_for([])

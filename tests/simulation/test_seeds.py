@@ -22,7 +22,7 @@ SITUATIONS = (
     "restart by crash", "restart by stop", "shared record", "read of state", "merge", "journal", "narrowed",
     "timer", "quota subscriptions", "quota event_rate", "quota durable_backlog", "expired key",
     "kept event", "reported early", "event time", "silence",
-    "start from a full backup",
+    "start from a full backup", "host outlived", "second start from a backup", "readers that a backup lacks",
 )  # fmt: skip
 # Each with the seed to try first. Any change of the coordinator may move it, which only costs time.
 NOTICED = {
@@ -30,10 +30,12 @@ NOTICED = {
     "delay-ignored": 9,
     "expired-keys-kept": 0,
     "no-final-checkpoint": 5,
-    "failed-checkpoint-forgotten": 18,
+    "failed-checkpoint-forgotten": 4,
     "newest-kept-after-failure": 27,
     "kept-event-deleted": 8,
     "once-ended-by-edit": 4,
+    "no-renumbering": 7,
+    "receiver-backlog-not-moved": 7,
 }
 
 

@@ -105,7 +105,7 @@ class World:
         self.history = History(cluster.clock, cluster.disk)
         self.oracle = Oracle(cluster, self.history, chance, "REPLIES_MAX" in tiny, self.trace)
         self.faults = [name for name in FAULTS if chance.random() < 0.3]
-        self.has_faults = self._wants_restart = False
+        self.has_faults = self.has_failed_backup = self._wants_restart = False
         self._sessions, self._actors = [], []
         self.clock.reading_s = chance.choice((5e-6, 50e-6, 400e-6))
         cluster.disk.write_s, cluster.workers.task_s = (chance.choice((0.000_3, 0.003)) for _ in range(2))
