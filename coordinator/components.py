@@ -252,6 +252,7 @@ class Components:
         if (summary := finish_restore(data_dir, self.store.lineage, outbox, policy.check)) is not None:
             self.access = AccessControl(Accounts(data_dir))
             report_restore(self._jobs, summary, self.admin_log)
+        self._earlier_mark = outbox.catalogue  # the next commit replaces it
         if self.config.suspend_queues:
             outbox.add_queues([replace(one, is_catching_up=True) for _, one in outbox.queues() if one])
             outbox.sync()
@@ -277,7 +278,7 @@ class Components:
             clock,
         )
         self.durable.accepted_are_answered = lambda tenant: self.publishing.accepted_are_answered(tenant)
-        self._earlier_mark = mark = outbox.catalogue
+        mark = self._earlier_mark
         if mark is not None and mark.lineage != self.store.lineage:
             self._earlier_mark, is_log_new = None, True
         if is_log_new:

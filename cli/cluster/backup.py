@@ -67,8 +67,8 @@ def backup(
     """Write subscriptions, queue definitions and accounts to FILE, or with --full all stored data.
 
     With --full, FILE becomes a data directory with all that was acknowledged before the backup began. To
-    recover, run `start --data` on it. Without --full, FILE is a file for `restore`, and has no waiting
-    notifications, alert state, durable receivers or tuning settings.
+    recover, run `start --suspend-queues --data` on a copy. Without --full, FILE is a file for `restore`, and
+    has no waiting notifications, alert state, durable receivers or tuning settings.
 
     The cluster serves meanwhile, and FILE is a path on its machine. A backup has the data and secrets of all
     tenants, so only its owner can read it. A previous one is replaced only once the new one is complete.
@@ -103,7 +103,7 @@ def backup(
             f"{counted(found['accounts'], 'account')}, and all waiting notifications and alert state."
         )
         _note_omissions(found)
-        note(f"To recover: pubsub-cluster start --data {shlex.quote(found['directory'])}")
+        note(f"To recover: pubsub-cluster start --data {shlex.quote(found['directory'])} --suspend-queues")
     elif not as_json and "queues" in found:  # a cluster of an earlier release does not report them
         note(f"It also has {counted(found['queues'], 'queue')} and {counted(found['accounts'], 'account')}.")
         _note_omissions(found)

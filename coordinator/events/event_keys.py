@@ -46,11 +46,11 @@ class BatchKeys(msgspec.Struct):
                 self.known[key] = keys
         return keys
 
-    def positions(self, name: str, now_us: int, zone: tzinfo) -> Steps[Positions]:
+    def positions(self, name: str, now_us: int, zone: tzinfo, for_event_time: bool) -> Steps[Positions]:
         """Return where each event stands in the order of an attribute."""
 
         def read(header: Mapping[str, Any], buffers: Sequence[Buffer], refused: Collection[int]) -> Positions:
-            return positions_of(values_of(header, buffers, refused, name), now_us, zone)
+            return positions_of(values_of(header, buffers, refused, name), now_us, zone, for_event_time)
 
         parts = yield from self._read((name,), POSITION_WEIGHT, read)
         return Positions._make(map(np.concatenate, zip(*parts, strict=True)))

@@ -56,6 +56,11 @@ def is_ahead_of_utc(zone: tzinfo) -> bool:
     return any(day.replace(tzinfo=zone) < day for day in days)
 
 
+def repeats_hours(zone: tzinfo) -> bool:
+    """Return whether a zone's clocks may be set back."""
+    return not isinstance(zone, timezone)
+
+
 def depends_on_zone(scale: U8) -> Mask:
     """Return which positions may have come from a time without an offset."""
     found: Mask = scale == _TIME
@@ -66,8 +71,10 @@ def _declared(attribute: str, schema: Schema) -> Attribute | None:
     return schema.get(attribute) or schema.get(name_of(path_of(attribute)))
 
 
-def positions_of(values: list[Any], now_us: int, zone: tzinfo = UTC) -> Positions:
-    """Read numbers, digits and times. A time without an offset is in `zone`."""
+def positions_of(
+    values: list[Any], now_us: int, zone: tzinfo = UTC, for_event_time: bool = False
+) -> Positions:
+    """Read numbers, digits and times. A time without an offset is in `zone`; see `_local_us`."""
     if set(map(type, values)) == {int} and min(values) >= INT64_MIN and max(values) <= INT64_MAX:
         integers = np.array(values, np.int64)
         return _of_numbers(integers.astype(np.float64), integers, now_us)
@@ -80,7 +87,7 @@ def positions_of(values: list[Any], now_us: int, zone: tzinfo = UTC) -> Position
                 numbers[at] = value
         elif (
             type(value) in (str, datetime)
-            and (time_us := _time_us(value, zone, now_us)) is not None
+            and (time_us := _time_us(value, zone, now_us, for_event_time)) is not None
             and time_us <= latest_us
         ):
             times[at] = time_us
@@ -96,40 +103,43 @@ def positions_of(values: list[Any], now_us: int, zone: tzinfo = UTC) -> Position
     return found
 
 
-def _time_us(value: str | datetime, zone: tzinfo, now_us: int) -> int | None:
+def _time_us(value: str | datetime, zone: tzinfo, now_us: int, for_event_time: bool) -> int | None:
     if isinstance(value, datetime):
         return datetime_us(value)
     if value[10:11] not in ("T", " ", "") and value[8:9] not in ("T", " "):
-        return _rare_form_us(value, zone, now_us)  # Python would take a digit of the hour for the separator
+        # Python would take a digit of the hour for the separator.
+        return _rare_form_us(value, zone, now_us, for_event_time)
     try:
         moment = datetime.fromisoformat(value)  # several times as fast
     except ValueError:
-        return _rare_form_us(value, zone, now_us)
-    return datetime_us(moment) if moment.tzinfo else _local_us(moment, zone, now_us)
+        return _rare_form_us(value, zone, now_us, for_event_time)
+    return datetime_us(moment) if moment.tzinfo else _local_us(moment, zone, now_us, for_event_time)
 
 
-def _rare_form_us(text: str, zone: tzinfo, now_us: int) -> int | None:
+def _rare_form_us(text: str, zone: tzinfo, now_us: int, for_event_time: bool) -> int | None:
     time_us = local_timestamp_us(text)
     if time_us is None or zone is UTC or time_us == local_timestamp_us(text, _NOT_UTC):  # it has an offset
         return time_us
     try:
-        return _local_us(EPOCH + timedelta(microseconds=time_us), zone, now_us)
+        return _local_us(EPOCH + timedelta(microseconds=time_us), zone, now_us, for_event_time)
     except OverflowError:  # zones are undefined outside the years 1 to 9999
         return time_us
 
 
-def _local_us(shown: datetime, zone: tzinfo, now_us: int) -> int:
+def _local_us(shown: datetime, zone: tzinfo, now_us: int, for_event_time: bool) -> int:
     """Return when a time counts that the clocks of a zone have shown.
 
     If they show it twice, it counts at its arrival, but within the two hours in question. So such times keep
-    the order in which they come, and still lie between those before and after.
+    the order in which they come, and still lie between those before and after. `event_time` measures
+    the distances between readings, so it takes the first of the two. Its wait then begins again when
+    the clocks go back.
     """
     last = shown.replace(tzinfo=zone, fold=1)
-    if isinstance(zone, timezone) or zone.utcoffset(shown) == last.utcoffset():
+    if not repeats_hours(zone) or zone.utcoffset(shown) == last.utcoffset():
         return datetime_us(last)
     first_us, last_us = datetime_us(last.replace(fold=0)), datetime_us(last)
     step_us = last_us - first_us  # negative if the clocks skip this time
-    if step_us < 0 or first_us > now_us + AHEAD_S_MAX * 10**6:
+    if for_event_time or step_us < 0 or first_us > now_us + AHEAD_S_MAX * 10**6:
         return first_us
     seconds = range(first_us // 10**6, last_us // 10**6 + 1)
     change_us = (

@@ -86,6 +86,8 @@ class AckTracker:
         if is_new:
             self.number = number
             self._next = sequence
+            for _ in range(min(len(self._open), len(self._key_order))):  # unprocessed ones must come again
+                self._keys.discard(self._key_order.pop())
             self._open.clear()
         self._next = max(self._next, sequence)
         self._acknowledged = sequence - 1
@@ -191,6 +193,7 @@ class BaseDurableListener(BaseListener):
 
     def begin(self, source: Any, sequence: int, last: int | None = None) -> None:
         """Start or resume at `sequence`; the last item of `source` is the receiver's number."""
+        self.receipts.mark_processed(self._queue.handled_sequence)
         had_begun = self.receipts.number is not None
         if self.receipts.begin(source[-1], sequence, last) and had_begun:
             self._queue.clear()

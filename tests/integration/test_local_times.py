@@ -48,6 +48,19 @@ def test_the_repeated_hour_counts_in_the_order_of_arrival(separator, arrival_day
         assert client.queue_get("q")["late"] == 2
 
 
+def test_a_later_upload_reports_an_alarm_within_the_repeated_hour():
+    with cluster_in("Europe/Berlin") as cluster:
+        client = watching(cluster)
+        client.queue_put("q", key="room", order_by="time", event_time=True, hold_s=1_200)
+        readings = [("01:55", 12), ("02:00", 12), ("02:55", 4), ("02:05", 12), ("02:25", 12), ("02:30", 4)]
+        told = [
+            time
+            for time, celsius in readings
+            if is_told(client, f"2026-10-25T{time}", celsius, "2026-10-26T08:00Z")
+        ]
+        assert told == ["02:25"]
+
+
 def upgraded(cluster, stores_mark=False):
     """Store a reading as 0.4.0 did, and restart. With the mark, 0.5.0 has run on that outbox."""
     with pytest.MonkeyPatch.context() as patch:

@@ -2,6 +2,7 @@
 
 import os
 import sqlite3
+import time
 from contextlib import closing
 from unittest import mock
 
@@ -100,6 +101,22 @@ def test_a_running_receiver_gets_all_that_is_new(cluster, client, backup, is_in_
         assert not any(one.dropped for one in heard)
 
 
+def test_a_receiver_that_the_backup_lacks_gets_the_replay_of_what_it_had_buffered(cluster, client, backup):
+    client.backup(backup, full=True)
+    client.queue_put("other")  # so that the receiver gets another number later
+    pager = cluster.client()
+    inbox = pager.listen("ann", durable="pager", timeout_s=5)
+    client.publish(events(3), batch_id="b")
+    assert next(inbox).event["n"] == 0
+    inbox.acknowledge()
+    recover(cluster, backup)
+    for _ in range(10):
+        pager.status()
+        cluster.advance(0.5)
+    client.publish(events(3), batch_id="b")
+    assert numbers_of(inbox) == [1, 2]
+
+
 def test_a_digest_is_updated_across_the_gap(cluster, client, backup):
     client.queue_put("daily", key="id", digest_s=100)
     client.publish([{"id": id, "n": 0} for id in range(3)])
@@ -123,6 +140,7 @@ def test_handles_and_revisions_do_not_come_again(cluster, client, backup, fails_
         with failure, pytest.raises(StoreError, match="full"):
             cluster.start()
     cluster.start()
+    assert cluster.parts.durable.outbox.first_sequence <= first_unused(1, time.time() - 1, time.time())
     cluster.crash()
     cluster.start()
     with (

@@ -472,7 +472,7 @@ export interface paths {
         put?: never;
         /**
          * Resume
-         * @description End a webhook's suspension and all retry delays.
+         * @description End a queue's suspension and all retry delays.
          */
         post: operations["resume"];
         delete?: never;
@@ -1229,7 +1229,7 @@ export interface components {
             size_bytes: number;
             /** @description Matches that were duplicates, or came during a cooldown. */
             suppressed: number;
-            /** @description Why the webhook gets no requests. */
+            /** @description Why the queue hands out and posts nothing. */
             suspended: string | null;
             tenant: string;
             time_zone: string;
@@ -1694,7 +1694,7 @@ export interface components {
             size_bytes: number;
             /** @description Matches that were duplicates, or came during a cooldown. */
             suppressed: number;
-            /** @description Why the webhook gets no requests. */
+            /** @description Why the queue hands out and posts nothing. */
             suspended: string | null;
             tenant: string;
             time_zone: string;
@@ -1820,6 +1820,8 @@ export interface components {
         QueueTotals: {
             /** Backlog */
             backlog: number;
+            /** Catching Up */
+            catching_up: number;
             /** Count */
             count: number;
             /** Dead Letters */
@@ -2171,7 +2173,7 @@ export interface components {
             size_bytes: number;
             /** @description Matches that were duplicates, or came during a cooldown. */
             suppressed: number;
-            /** @description Why the webhook gets no requests. */
+            /** @description Why the queue hands out and posts nothing. */
             suspended: string | null;
             tenant: string;
             time_zone: string;

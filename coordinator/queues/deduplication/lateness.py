@@ -16,6 +16,7 @@ from pubsub_cluster.alerts.ordering import (
     TIME_SCALES,
     find_late,
     find_late_across,
+    repeats_hours,
     times_s,
     times_us,
     zone_of,
@@ -96,11 +97,14 @@ def find_lateness(
         # Before an injected clock has a time, all times would be in its future.
         present_us = time.time_ns() // 1_000 if now_us == INT64_MIN else now_us
         zone = zone_of(order.attribute, matched.schema)
-        scale, rank = yield from matched.positions_of(order.attribute, present_us, zone)
+        scale, rank = yield from matched.positions_of(order.attribute, present_us, zone, False)
         usable = ((keys != NO_KEY) & (scale != NO_SCALE)).nonzero()[0]
         keyed_count, ordered_count, timed_count = int(np.count_nonzero(keys)), len(usable), 0
         if policies.has_event_time[policies.order == order.salt].any():
-            own_us = times_us(scale, rank, order.attribute, matched.schema, present_us)
+            timed = rank
+            if repeats_hours(zone):
+                _, timed = yield from matched.positions_of(order.attribute, present_us, zone, True)
+            own_us = times_us(scale, timed, order.attribute, matched.schema, present_us)
             timed_count = int(np.count_nonzero(own_us[usable] != NO_RANK))
             times.append((order.salt, np.where(own_us == NO_RANK, present_us, own_us)))
         is_late, forms = np.zeros(len(keys), np.bool_), _forms_in(order, scale[usable], rank[usable])

@@ -86,7 +86,7 @@ class Matched(NamedTuple):
     members : sequence of Member
         If it stands for several publications of one tenant. It is then named after the first.
     positions_of : callable
-        Returns where each event stands in the order of an attribute, given the present time and its zone.
+        Does `ordering.positions_of` for the values of an attribute.
     """
 
     publisher: str
@@ -102,7 +102,7 @@ class Matched(NamedTuple):
     size_bytes: int = 0
     endings: Endings | None = None
     members: Sequence[Member] = ()
-    positions_of: Callable[[str, int, tzinfo], Steps[Positions]] | None = None
+    positions_of: Callable[[str, int, tzinfo, bool], Steps[Positions]] | None = None
     schema: Schema = EMPTY_SCHEMA
 
     def publications(self) -> Sequence[Member]:

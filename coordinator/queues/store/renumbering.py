@@ -27,16 +27,21 @@ BLIND_STEP = 2**38  # a month of the clock's sequences
 _KEY = "first sequence"
 
 
-class _Row(msgspec.Struct):
-    sequence: int
+class _Recovery(msgspec.Struct):
+    sequence: int = 1
+    taken_at: float | None = None  # of its backup
+
+
+def _last_recovery(connection: sqlite3.Connection) -> _Recovery:
+    try:
+        return msgspec.convert(decode_checked(read_meta(connection, _KEY) or b""), _Recovery)
+    except (ValueError, msgspec.ValidationError):
+        return _Recovery()
 
 
 def first_sequence(connection: sqlite3.Connection) -> int:
     """Return where new queues begin: 1, unless the outbox comes from a backup."""
-    try:
-        return msgspec.convert(decode_checked(read_meta(connection, _KEY) or b""), _Row).sequence
-    except (ValueError, msgspec.ValidationError):
-        return 1
+    return _last_recovery(connection).sequence
 
 
 def first_unused(highest: int, taken_at: float, now: float) -> int:
@@ -53,6 +58,8 @@ def renumber(
     connection: sqlite3.Connection, state: outbox_format.OutboxState, taken_at: float, now: float
 ) -> int:
     """Move all queues in the caller's transaction, and return the new `first_sequence`."""
+    if _last_recovery(connection).taken_at == taken_at:  # an interrupted start has done it
+        return first_sequence(connection)
     rows = {row.number: row for row, _ in outbox_format.read_queues(connection, state)}
     receivers = {number for number, row in rows.items() if row.owner}
     recorded: dict[int, int] = {}  # the last sequence in the records, by queue
@@ -75,7 +82,7 @@ def renumber(
         for number, row in rows.items()
     ]
     outbox_format.update_queues(connection, moved)
-    write_meta(connection, _KEY, encode_checked(_Row(first)).decode())
+    write_meta(connection, _KEY, encode_checked(_Recovery(first, taken_at)).decode())
     return first
 
 

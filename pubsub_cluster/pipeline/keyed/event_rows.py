@@ -14,7 +14,7 @@ import pyarrow as pa
 from pubsub_cluster.alerts.attributes import values_of
 from pubsub_cluster.alerts.columns import NO_KEY
 from pubsub_cluster.alerts.keys import event_keys
-from pubsub_cluster.alerts.ordering import positions_of
+from pubsub_cluster.alerts.ordering import positions_of, repeats_hours
 from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.base.grouping import mixed
 from pubsub_cluster.language.timestamps import iso_text
@@ -30,8 +30,14 @@ from pubsub_cluster.protocol.batch.slicing import take_payload
 from pubsub_cluster.protocol.batch.validation import ColumnView
 from pubsub_cluster.protocol.queues import QueueSettings
 
-BUCKET, HASH, SCALE, RANK = NUMBERS = "__psc_bucket", "__psc_hash", "__psc_scale", "__psc_rank"
-"""An event without a key needs no state, and has a negative bucket."""
+BUCKET, HASH, SCALE, RANK, TIME_RANK = NUMBERS = (
+    "__psc_bucket",
+    "__psc_hash",
+    "__psc_scale",
+    "__psc_rank",
+    "__psc_time_rank",
+)
+"""An event without a key needs no state, and has a negative bucket. The last is for `event_time`."""
 MATCHES, DOCUMENT, HEADER = BYTES = "__psc_matches", "__psc_document", "__psc_header"
 """The last two make a payload of the event. They are null unless some rule has a condition."""
 LANE, PLACE = "__psc_lane", "__psc_place"
@@ -73,6 +79,12 @@ class EventRows:
         if order_by is not None:
             scale, rank = positions_of(values_of(*batch, order_by), self.at_us, self.zone)
             columns |= {SCALE: pa.array(scale), RANK: pa.array(rank)}
+            if self.settings.event_time:
+                if repeats_hours(self.zone):
+                    _, rank = positions_of(
+                        values_of(*batch, order_by), self.at_us, self.zone, for_event_time=True
+                    )
+                columns[TIME_RANK] = pa.array(rank)
         return columns | _as_documents(payload) if self.has_conditions else columns
 
 

@@ -20,7 +20,7 @@ from pubsub_cluster.base.arrays import I8, U4, U8
 from pubsub_cluster.base.grouping import distinct
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.pipeline.directory import REMOVED
-from pubsub_cluster.pipeline.keyed.event_rows import BUCKET, HASH, MATCH, MATCHES, RANK, SCALE
+from pubsub_cluster.pipeline.keyed.event_rows import BUCKET, HASH, MATCH, MATCHES, SCALE, TIME_RANK
 from pubsub_cluster.pipeline.keyed.lookup import Found, Lookup
 from pubsub_cluster.pipeline.keyed.ordering import in_order
 from pubsub_cluster.pipeline.keyed.pieces import Group, groups_of
@@ -211,7 +211,7 @@ class Decider:
         return np.where(records["name"] == NEWEST, is_recent, matters)
 
     def _times_us(self, events: pa.RecordBatch, figures: Counter[str]) -> I8:
-        scale, rank = events[SCALE].to_numpy().view(np.uint64), events[RANK].to_numpy()
+        scale, rank = events[SCALE].to_numpy().view(np.uint64), events[TIME_RANK].to_numpy()
         found = times_us(scale, rank, self.settings.order_by or "", self._lookup.engine.schema, self.at_us)
         is_ordered = (scale != NO_SCALE) & (events[HASH].to_numpy() != NO_KEY)  # `in_order` counts the others
         figures["without_order"] += int((is_ordered & (found == NO_RANK)).sum())
