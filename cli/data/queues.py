@@ -287,6 +287,8 @@ def receive(
             count, is_lost = count + len(items), False
             if not (is_endless or (follow and items)):
                 break
+        if not count and (reason := client.queue_get(name)["suspended"]):
+            note(f"The queue is suspended: {printable(reason)}.")
     state = "acknowledged" if acknowledges else f"leased for {lease_s:g} s"
     note(f"{counted(count, 'notification')} {state}." if count else "No notification is ready.")
 

@@ -392,7 +392,7 @@ class QueueHandler:
                     if settings.webhook is None or kept.secret
                     else replace(kept, secret=new_webhook_secret())
                 )
-            case "resume" if before.is_catching_up:
+            case "resume" if before.is_catching_up and scope.owner is None:  # a user must not end a recovery
                 return replace(before, is_catching_up=False)
             case "resume":
                 _check_credentials(before, asked.name)

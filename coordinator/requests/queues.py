@@ -70,7 +70,8 @@ def _selection(header: dict[str, Any]) -> Waiting:
         **dict.fromkeys(
             ("get", "list", "dead", "waiting", "active", "replay", "purge", "resume"), rules.READER
         ),
-        **dict.fromkeys(("skip", "discard", "resume_all"), rules.READER._replace(is_logged=True)),
+        **dict.fromkeys(("skip", "discard"), rules.READER._replace(is_logged=True)),
+        "resume_all": rules.OPERATOR._replace(is_logged=True),
         **dict.fromkeys(("watch", "suspend"), rules.LOCAL_ONLY._replace(is_logged=False)),
     },
     reading=READING_ACTIONS,

@@ -73,6 +73,11 @@ class AckTracker:
         self._key_order: deque[EventKey] = deque()
 
     @property
+    def acknowledged(self) -> int:
+        """The last sequence that is acknowledged."""
+        return self._acknowledged
+
+    @property
     def unacknowledged_count(self) -> int:
         """How much of the window is used, including duplicates."""
         return self._next - 1 - self._acknowledged

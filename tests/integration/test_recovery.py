@@ -6,13 +6,16 @@ import time
 from contextlib import closing
 from unittest import mock
 
+import httpx
 import pytest
 
+from pubsub_cluster import Cluster
 from pubsub_cluster.base.errors import PreconditionError, StoreError
 from pubsub_cluster.coordinator.maintenance.full_backup.marker import DATABASES, read_marker
 from pubsub_cluster.coordinator.queues.store.renumbering import first_unused
 from pubsub_cluster.shm.files.checked_json import encode_checked
 from tests.simulation.cluster import SimulatedCluster
+from tests.support.gateways import listening
 from tests.support.queue_items import drain
 from tests.support.recovery import put_copy_in_place, recover
 
@@ -214,3 +217,24 @@ def test_only_another_clusters_backup_is_kept(cluster, client, backup, tmp_path,
     assert str(kept) in warning
     recover(cluster, kept)
     assert client.status()["subscriptions"] == 1
+
+
+@pytest.mark.cluster
+def test_a_durable_http_stream_hears_of_the_recovery_and_misses_nothing_new(tmp_data_dir, backup):
+    last_id = None
+    for folder, expected in (tmp_data_dir / "data", ["ready"]), (backup, ["gap", "ready"]):
+        with Cluster(folder, pin=False, http="127.0.0.1:0") as cluster, cluster.client() as client:
+            if last_id is None:
+                token = client.account_add("app", roles=["subscriber"])["token"]
+                client.subscribe("n >= 0", owner="ann")
+                client.listen("ann", durable="app").close()
+                client.backup(backup, full=True)
+            client.publish({"n": len(expected)})
+            options = {"headers": {"Authorization": f"Bearer {token}"}, "trust_env": False, "timeout": 60}
+            with (
+                httpx.Client(base_url=client.status()["http"]["url"], **options) as http,
+                listening(http, last_id, owner="ann", durable="app") as stream,
+            ):
+                *signs, heard = [next(stream) for _ in range(len(expected) + 1)]
+            assert [one.kind for one in signs] == expected and heard.data["event"]["n"] == len(expected)
+            last_id = heard.id

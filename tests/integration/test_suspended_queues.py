@@ -9,10 +9,12 @@ import pytest
 from click.testing import CliRunner
 
 from pubsub_cluster import Client
+from pubsub_cluster.base.tenants import Scope
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.client import blocking
 from pubsub_cluster.protocol.health import health
 from pubsub_cluster.protocol.messages import Op
+from pubsub_cluster.protocol.queues import QueueAction
 from tests.simulation.cluster import SimulatedCluster
 from tests.support.queue_items import drain
 from tests.support.recovery import start_once_with
@@ -134,3 +136,14 @@ def test_a_supervised_recovery_posts_only_after_the_resume(tmp_data_dir):
             for folder in data, backup:
                 run("stop", "--data", folder)
             psutil.wait_procs(set(psutil.Process().children()) - earlier_children, timeout=60)
+
+
+def test_an_account_that_is_bound_to_an_owner_cannot_end_the_suspension(cluster, client):
+    client.queue_put("q", owners=["ann"])
+    restart(cluster, suspend_queues=True)
+    held = cluster.parts.durable.outbox.queues.named("default", "q").defined
+    for owner in "ann", None:
+        after = cluster.parts.queue_handler._redefined(
+            held, QueueAction("resume"), Scope("default", owner), ""
+        )
+        assert after.is_catching_up == (owner == "ann")

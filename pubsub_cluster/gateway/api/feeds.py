@@ -23,6 +23,7 @@ EVENT_OVERHEAD_BYTES = 128
 WRITE_BYTES = 64 << 10
 KEEPALIVE_S = 15.0
 RECONNECT_MS = 250
+RECOVERY_JUMP_MIN = 1_000_000  # ten seconds between two starts from a backup
 GIVE_UP_MS = 24 * 3_600_000
 
 
@@ -49,12 +50,12 @@ def problem_event(error: PubSubError) -> bytes:
 class Feed:
     """The latest events of one listener, at the positions from `first` up to `end`.
 
-    `name` is the prefix of its event ids.
+    `name` is the prefix of its event ids. A durable one follows the sequence `acknowledged`.
     """
 
     def __init__(self, name: str, is_durable: bool) -> None:
         self.name, self.is_durable = name, is_durable
-        self.first = self.end = self.size_bytes = self.reader_count = 0
+        self.first = self.end = self.size_bytes = self.reader_count = self.acknowledged = 0
         self.read_at_s = time.monotonic()
         self.last_event: bytes | None = None
         self._events: dict[int, bytes] = {}
@@ -83,6 +84,10 @@ class Feed:
         """Return where a live stream resumes; None if the id is not from this feed."""
         name, _, number = event_id.rpartition("-")
         return int(number) if name == self.name and int(number) <= self.end else None
+
+    def follows_recovery(self, event_id: str) -> bool:
+        """Return whether a durable stream's last id is from a lost host, which may have had more for it."""
+        return bool(event_id) and self.acknowledged - int(event_id.rpartition("-")[2]) >= RECOVERY_JUMP_MIN
 
     async def read(self, position: int | None) -> AsyncGenerator[bytes, None]:
         """Yield the stream from `position`; None reports a gap of unknown size and starts with the oldest."""

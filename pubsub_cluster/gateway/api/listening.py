@@ -86,6 +86,8 @@ class Feeds:
             listener = await listen()
             slot = opening.pop_all()
         feed = Feed(name(listener), isinstance(listener, AsyncDurableListener))
+        if isinstance(listener, AsyncDurableListener):
+            feed.acknowledged = listener.receipts.acknowledged
         self._all.add(feed)
         caller.use_count += 1
         task = asyncio.create_task(self._fill(feed, caller, listener))

@@ -69,7 +69,8 @@ async def listen(
         return EventStream(feed.read(feed.position_after(last_event_id) if last_event_id else feed.end))
     if last_event_id:
         await listening.acknowledge(caller, owner, durable, last_event_id)
-    return EventStream((await feeds.durable(caller, owner, durable, window)).read(0))
+    feed = await feeds.durable(caller, owner, durable, window)
+    return EventStream(feed.read(None if feed.follows_recovery(last_event_id) else 0))
 
 
 @router.post("/ack", status_code=204)

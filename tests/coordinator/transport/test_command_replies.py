@@ -107,7 +107,7 @@ def test_every_command_sent_on_two_connections_has_one_effect_and_one_reply(tmp_
     with cluster, cluster.client() as client:
         hook = {"owners": ["nobody"], "webhook": {"url": "http://127.0.0.1:9/"}}
         assert "secret" in twice(Op.QUEUE, action="put", name="hook", settings=hook)["result"]
-        for action in "rotate", "suspend", "resume", "delete":
+        for action in "rotate", "suspend", "resume", "resume_all", "delete":
             twice(Op.QUEUE, action=action, name="hook")
 
         twice(Op.QUEUE, action="put", name="mail", settings={"attempts_max": 1})
