@@ -30,6 +30,7 @@ from pubsub_cluster.coordinator.events.publish_queue import (
     tenant_fields,
 )
 from pubsub_cluster.coordinator.notifications.notifications import Merged
+from pubsub_cluster.coordinator.queues.deduplication.planning import Unfit
 from pubsub_cluster.coordinator.queues.routing.endings import Endings
 from pubsub_cluster.coordinator.queues.routing.intake import Matched, Member
 from pubsub_cluster.coordinator.queues.service import DurableService
@@ -185,13 +186,15 @@ class BatchService:
 
     def notify_group(
         self, batch: OpenBatch, group: Sequence[Publication], spans: Sequence[tuple[int, int]]
-    ) -> Steps[int | None]:
+    ) -> Steps[int | Unfit]:
         """Do `notify` for consecutive publications of one tenant; see `Recorder.keep_group`."""
         merged = batch.matches(spans[0][0], spans[-1][1])
         if self.clock.is_injected:
             yield from self._durable.follow_injected(batch.now_us)
         record = yield from self._durable.recorder.keep_group(self._matched(batch, group, merged, spans))
-        for publication, span in zip(group, spans, strict=True) if record is not None else ():
+        if isinstance(record, Unfit):
+            return record
+        for publication, span in zip(group, spans, strict=True):
             if self._delivery.unmatched:
                 self._notify_unmatched(publication, batch.matches(*span), list(batch.refused_between(*span)))
             if self._delivery.active:

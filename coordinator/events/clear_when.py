@@ -12,12 +12,11 @@ import msgspec
 import numpy as np
 
 from pubsub_cluster.alerts.columns import Mask
-from pubsub_cluster.alerts.timeline import NEVER
 from pubsub_cluster.base.arrays import I4, I8, U4
 from pubsub_cluster.base.errors import ClusterError, PoisonBatchError, PubSubError
 from pubsub_cluster.base.grouping import run_starts
 from pubsub_cluster.base.tenants import tenant_of, unqualified
-from pubsub_cluster.coordinator.queues.routing.endings import NO_ROW
+from pubsub_cluster.coordinator.queues.routing.endings import NEVER, NO_ROW
 from pubsub_cluster.coordinator.queues.routing.intake import RuleTexts
 from pubsub_cluster.coordinator.scheduling.instructions import CarryOut
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
@@ -111,7 +110,7 @@ class PublishedConditions(msgspec.Struct):
     def of(self, handles: U4) -> Steps[tuple[I4, list[bytes | None]]]:
         """Return the row and the `clear_when` of each handle; `NO_ROW` and None if it could not match."""
         known = self.service.looked_up(self.catalogue, self.version, tenant_of(self.publisher))
-        if lacking := [one for one in handles.tolist() if one not in known]:
+        if lacking := sorted(set(handles.tolist()).difference(known)):
             known.update((yield from self._look_up(np.array(lacking, np.uint32))))
         found = [known.get(one, _INACTIVE) for one in handles.tolist()]
         rows = np.array([row for row, _ in found], np.int32)

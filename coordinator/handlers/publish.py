@@ -34,6 +34,7 @@ from pubsub_cluster.coordinator.events.poison_batches import save_poison_batch
 from pubsub_cluster.coordinator.events.publish_queue import Publication, PublishQueue
 from pubsub_cluster.coordinator.events.publisher_order import PublisherOrder
 from pubsub_cluster.coordinator.events.retained import RetainedService
+from pubsub_cluster.coordinator.queues.deduplication.planning import Unfit
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.runner import ENTRY_SIZE_BYTES, Line, Runner, reported
 from pubsub_cluster.coordinator.scheduling.instructions import CarryOut
@@ -331,14 +332,15 @@ class PublishHandler:
 
     def _deliver_group(self, batch: OpenBatch, line: Line, deliveries: list[_Delivery]) -> Steps[None]:
         """Deliver publications together or else one by one, so that none is refused for another."""
-        group, record = [one.publication for one in deliveries], None
+        group = [one.publication for one in deliveries]
+        record: int | Unfit = Unfit.GROUP
         try:
             steps = self.batches.notify_group(batch, group, [one.span for one in deliveries])
             record = yield from self._in_order(batch, group, steps)
         except Exception as error:
             reported(error, line)
         for one in deliveries:
-            if record is not None:
+            if not isinstance(record, Unfit):
                 one.succeed(record, self.batches.take_warning(line.tenant))
                 continue
             try:

@@ -18,7 +18,7 @@ from typing import Any, Protocol
 
 from msgspec.structs import replace
 
-from pubsub_cluster.alerts.policies import seconds_of
+from pubsub_cluster.alerts.transitions import seconds_of
 from pubsub_cluster.base.arrays import I4, U8
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.base.tenants import unqualified

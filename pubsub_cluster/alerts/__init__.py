@@ -1,6 +1,9 @@
-"""Decides which matches are reported, given what is remembered of their keys. All functions are pure.
+"""Decides which matches are reported, given what is remembered of their keys. Nothing here does I/O.
 
-Start at `transitions`, which has the rules for one alert (a key and a subscription). `timeline` lines up a
-batch's events for each alert, and `decision` applies the rules to all alerts at once. `packing` turns the
-state into bytes. Before all that, `attributes` reads values from events, and `ordering` finds the late ones.
+An *alert* is the state of one key and one subscription in one queue. Start at `transitions`, which has the
+whole rule for one alert. `history` lists what a batch does to each alert, and `decision` applies the rule.
+
+The other modules change no result. `columns` and `packing` hold many alerts, `copying` decides equal alerts
+once, and `difference` finds those that a batch cannot change. Before a decision, `attributes` and `keys` read
+values from the events, and `ordering` finds the late ones.
 """

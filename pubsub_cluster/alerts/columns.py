@@ -3,23 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
 
+from pubsub_cluster.alerts.transitions import Alarm, Stored
 from pubsub_cluster.base.arrays import I8, U4, U8
 from pubsub_cluster.base.grouping import is_uniform, mixed
 
 NO_KEY = 0
+COMPARED_MIN = 32  # for fewer alerts, a call for each is quicker than looking for equal ones
 
 Mask = npt.NDArray[np.bool_]
 DTYPES = (np.uint64, np.uint64, np.uint32, np.uint32, np.int64, np.int64, np.int8, np.int64, np.object_)
-UNKNOWN_TIME = 2**63 - 1
-# The values of `Alerts.alarm`, which are stored. A timer waits for `hold_s`, a cooldown or `silence_s`.
-NO_ALARM, OPEN, HELD, COOLING, LISTENING = range(5)
-TIMED = HELD, COOLING, LISTENING
-UPDATED, LASTING, RESTING = -1, -2, -3
+_ODD = np.uint64(1_000_003)  # keeps two hashed values from being interchangeable
+_CHECKSUM = 2**32 - 1
 
 
 class Alerts(NamedTuple):
@@ -32,24 +31,12 @@ class Alerts(NamedTuple):
     rule : uint64[n]
         The low half of the subscription's handle, above a checksum of its id and expression.
     queue : uint32[n]
-    seen : uint32[n]
-        If the key's latest event matched, its time in seconds since the epoch, rounded up; otherwise 0.
-        With `notify_once`, every event after a report counts as matching.
-    told : int64[n]
-        When a cooldown began, in microseconds since the epoch; or 0.
+    seen, told, alarm, since
+        The fields of `Stored`.
     sequence : int64[n]
         Of the notification that has the alert in a digest; or 0.
-    alarm : int8[n]
-        `OPEN` if it is reported and will be cleared; `HELD` or `COOLING` if a timer will report it. `UPDATED`
-        if it has matched again while its digest was leased or dead, even if a cooldown held that back. Should
-        an edit of the subscription take it out of that digest, the later event is reported instead.
-        With `event_time`, `LASTING` if a later match will report it, and `RESTING` if it only cools down. The
-        `since` of the latter is the cluster's time, for its expiry. All others, and `told`, are the events'.
-        With `silence_s`, `LISTENING` until it is reported. Its `since` is then by `Now.running_us`.
-    since : int64[n]
-        When an alarm began, in microseconds since the epoch, or `UNKNOWN_TIME`; without an alarm, 0.
     note : bytes[n]
-        What the caller keeps of an alarm's event; without an alarm, empty.
+        An event that may yet be reported, or the key of an open alarm; otherwise empty.
     """
 
     key: U8
@@ -87,6 +74,28 @@ class Alerts(NamedTuple):
         """Return some of the alerts."""
         return Alerts._make(column[chosen] for column in self)
 
+    def states(self) -> list[Stored]:
+        """Return the state of each alert."""
+        return list(
+            map(Stored, self.seen.tolist(), self.told.tolist(), self.alarm.tolist(), self.since.tolist())
+        )
+
+    def put_states(self, chosen: I8 | Mask, states: I8) -> None:
+        """Change some alerts, given the fields of `Stored` in a row for each."""
+        self.seen[chosen], self.told[chosen], self.alarm[chosen], self.since[chosen] = states.T
+
+    def state_hashes(self) -> U8:
+        """Return a hash of each alert's queue and state."""
+        return hash_of(self.queue, self.seen, self.told, self.alarm, self.since)
+
+    def distinct_states(self) -> tuple[list[tuple[int, Stored]], I8]:
+        """Return some pairs of a queue and a state, and for each alert the index of its own pair."""
+        examples, indices = self, np.arange(self.size)
+        if self.size >= COMPARED_MIN:
+            _, firsts, indices = np.unique(self.state_hashes(), return_index=True, return_inverse=True)
+            examples = self.take(firsts)
+        return list(zip(examples.queue.tolist(), examples.states(), strict=True)), indices
+
     def is_blank(self) -> Mask:
         """Return which alerts have nothing to remember."""
         is_blank: Mask = (self.seen == 0) & (self.told == 0)
@@ -94,16 +103,16 @@ class Alerts(NamedTuple):
 
     def is_pending(self) -> Mask:
         """Return which alerts wait for a timer."""
-        return self.alarm >= HELD
+        return self.alarm >= Alarm.HELD.value
 
     def is_unreported(self) -> Mask:
         """Return which alerts wait for a timer, or for a later match."""
-        found: Mask = self.is_pending() | (self.alarm == LASTING)
+        found: Mask = self.is_pending() | (self.alarm == Alarm.LASTING.value)
         return found
 
     def has_event(self) -> Mask:
         """Return which alerts have a whole event as their note."""
-        found: Mask = self.is_pending() | (self.alarm == UPDATED)
+        found: Mask = self.is_pending() | (self.alarm == Alarm.UPDATED.value)
         return found
 
     def handles(self) -> U4:
@@ -121,6 +130,34 @@ NO_ALERTS = Alerts.zeros(0)
 def alert_identities(key: U8, rule: U8, queue: U4) -> U8:
     """Return one number for each triple."""
     return key ^ mixed(mixed(rule) + queue)
+
+
+def own_keys(rule: U8, queue: U4) -> U8:
+    """Return the keys under which the cooldowns of matches without a key are remembered."""
+    return mixed(alert_identities(np.zeros_like(rule), rule, queue))
+
+
+def hash_of(*columns: np.ndarray) -> U8:
+    """Return a hash of each row of some integer columns. It is not stored."""
+    hashes = np.ones(len(columns[0]), np.uint64)
+    for column in columns:
+        hashes = mixed(hashes * _ODD + column.astype(np.uint64, copy=False))
+    return hashes
+
+
+def handle_of(rule: int) -> int:
+    """Return the low half of the handle in a value of `Alerts.rule`."""
+    return rule >> 32
+
+
+def outdated(rule: int) -> int:
+    """Return a value of `Alerts.rule` without its checksum, so that any expression counts as an edit."""
+    return rule & ~_CHECKSUM
+
+
+def is_outdated(rule: Any) -> Any:
+    """Return whether a value of `Alerts.rule` has no checksum; also for arrays."""
+    return rule & _CHECKSUM == 0
 
 
 def joined(parts: Sequence[Alerts]) -> Alerts:

@@ -30,6 +30,7 @@ NO_RANK = INT64_MIN
 _DAY_S, _PRESENT_S_MIN = 86_400, 10**9  # an injected clock near 0 must not divide small versions
 _UNITS = (1, 10**3, 10**6, 10**9)
 _EXACT_SCALE_MIN = _FIRST_NUMBERS + 6  # above the present in microseconds, floats soon skip integers
+_TIME_RANK_MIN = np.float64(_PRESENT_S_MIN).view(np.int64)
 _DIGITS_MAX = 19
 _NOT_UTC = timezone(timedelta(hours=1))
 _NUMBER_UNITS = {_FIRST_NUMBERS + 2 * at: unit for at, unit in enumerate(_UNITS)}  # up to the present
@@ -155,6 +156,11 @@ def _of_numbers(floats: np.ndarray, integers: I8, now_us: int) -> Positions:
     scale, bits = _FIRST_NUMBERS + bounds.searchsorted(floats), np.abs(floats).view(np.int64)
     rank = np.where(scale >= _EXACT_SCALE_MIN, integers, np.where(floats < 0, -bits, bits))
     return Positions(scale.astype(np.uint64), rank)
+
+
+def are_versions(scale: U8, rank: I8) -> bool:
+    """Return whether all positions are numbers that are too small to be times."""
+    return not np.count_nonzero((scale != _FIRST_NUMBERS) | (rank >= _TIME_RANK_MIN))
 
 
 def times_s(scale: U8, rank: I8) -> I8:

@@ -16,7 +16,8 @@ from typing import NamedTuple
 import msgspec
 import numpy as np
 
-from pubsub_cluster.alerts.columns import COOLING, LASTING, NO_ALERTS, RESTING, Alerts
+from pubsub_cluster.alerts.columns import NO_ALERTS, Alerts
+from pubsub_cluster.alerts.transitions import Alarm
 from pubsub_cluster.base.arrays import I8, U8
 from pubsub_cluster.base.grouping import lengths_of, run_starts, with_end
 
@@ -200,10 +201,10 @@ def alarms_of(values: Sequence[bytes]) -> Iterator[tuple[int, int, int, int]]:
         one, found = _decode(values[at]), dict[tuple[int, int], int]()
         for run, (alarm, since) in zip(_iter_runs(one.runs), _iter_alarms(one.alarms), strict=True):
             _, queue, _, told, _ = run
-            began = told if alarm == COOLING else since
+            began = told if alarm == Alarm.COOLING else since
             found[queue, alarm] = min(began, found.get((queue, alarm), began))
         for (queue, alarm), began in found.items():
-            if alarm not in (LASTING, RESTING):  # nothing looks for these but their key's events
+            if alarm not in (Alarm.LASTING, Alarm.RESTING):  # nothing looks for these but their key's events
                 yield at, queue, alarm, began
 
 

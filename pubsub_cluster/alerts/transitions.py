@@ -1,115 +1,465 @@
-"""The table of transitions in ``docs/reference/alarms.md``, for one alert at one moment.
+"""The whole rule for one alert, as ``docs/reference/alarms.md`` describes it.
 
-`on_match` and `on_end` are the only statement of the rules. `MATCH` and `END` list their results for all
-arguments, so that NumPy can look up many alerts at once.
+`step` takes a queue's settings, an alert and one thing that has happened. It returns the new alert, and what
+the queue must do. `load` comes before the first step, and lets the time pass since the alert was stored.
+`store` comes after the last step, and keeps only what will matter later.
+
+An alert is *normal*, *pending* (it matches, but must wait) or *reported*. With ``hold_s=60``, for example::
+
+    10:00:00  MATCH  normal   -> pending
+    10:01:00  TIMER  pending  -> reported  REPORT
+    10:02:00  MATCH  reported
+    10:03:00  MISS   reported -> normal    CLEAR, if the queue has notify_cleared
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from enum import IntEnum
-from itertools import product
-from typing import NamedTuple
+import math
+from enum import IntEnum, auto
+from typing import Any, NamedTuple, assert_never
 
-import numpy as np
-import numpy.typing as npt
+from msgspec import Struct
+from msgspec.structs import replace
 
-from pubsub_cluster.alerts.columns import Mask
+from pubsub_cluster.protocol.queues import QueueSettings
 
-Codes = npt.NDArray[np.int8]
-ModeCodes = npt.NDArray[np.int16]
+SECOND_US = 1_000_000
+SECONDS_MAX = 2**32 - 1
+UNKNOWN_TIME = 2**63 - 1
+TTL_SLACK_RATIO, TTL_SLACK_S_MAX = 100, 600
+"""A key's time is rounded up by a part of its lifetime, so that frequent events need no write."""
 
 
-class Phase(IntEnum):
-    """What the owner knows of an alert."""
+class Alarm(IntEnum):
+    """The state of an alert. The values are stored."""
 
-    NORMAL = 0
-    REPORTED = 1
-    WAITING = 2  # in a digest
-    PENDING = 3
-    DUE = 4  # pending for long enough; its timer repeats its latest event
+    NONE = 0  # normal, or reported by a queue that sends no clearings
+    OPEN = 1  # reported, and a clearing will follow
+    HELD = 2  # pending until `hold_s` is over
+    COOLING = 3  # pending until the cooldown is over
+    LISTENING = 4  # pending until its key has been silent for `silence_s`
+    UPDATED = -1  # it has matched again while its digest was `Digest.UNSETTLED`, and keeps that event
+    LASTING = -2  # with `event_time`: pending until a match shows that `hold_s` is over
+    RESTING = -3  # with `event_time`: normal, and perhaps still in a cooldown
+
+
+TIMED = (Alarm.HELD, Alarm.COOLING, Alarm.LISTENING)
+"""A timer will report these."""
+PENDING = (*TIMED, Alarm.LASTING)
+KEEPS_EVENT = (*TIMED, Alarm.UPDATED)
+
+
+class Digest(IntEnum):
+    """Where an alert's notification is, in a queue whose later events replace what waits."""
+
+    NONE = 0
+    WAITING = 1  # it can still be replaced or withdrawn
+    UNSETTLED = 2  # it is leased, or a dead letter. An edit of the rule may yet leave it out
+
+
+class Happening(IntEnum):
+    """One thing that happens to an alert. A *miss* is an event of its key that does not match its rule."""
+
+    MATCH = auto()
+    MISS = auto()  # and the rule has no `clear_when`
+    MISS_THAT_CLEARS = auto()  # it satisfies `clear_when`
+    MISS_IN_BETWEEN = auto()  # it satisfies neither the rule nor `clear_when`
+    MISS_AFTER_EDIT = auto()  # precedes one of those three if the expression has changed
+    EDIT = auto()  # precedes the first match of a changed expression
+    PAUSED = auto()  # an event came while the rule was paused, expired or left out by the queue
+    RECOVERED_IN_PAUSE = auto()  # the same, and that event would have ended the match
+    TIMER = auto()
+    NO_ROOM = auto()  # the alert or its event cannot be stored
 
 
 class Action(IntEnum):
-    """What an event does to the queue."""
+    """What the queue must do."""
 
-    NOTHING = 0
-    REPORT = 1
-    CLEAR = 2
-    REPLACE = 3
-    WITHDRAW = 4
-    HOLD = 5
-
-
-class State(NamedTuple):
-    """The state of an alert."""
-
-    phase: Phase
-    is_cooling: bool
+    NOTHING = auto()
+    REPORT = auto()
+    CLEAR = auto()
+    REPLACE = auto()  # give the notification that waits in a digest this event
+    WITHDRAW = auto()  # take it out of the digest
 
 
-class Mode(NamedTuple):
-    """The settings that the transitions depend on; see `Policies`."""
+class Policy(Struct, frozen=True, cache_hash=True):
+    """The settings of a queue that the rule depends on. The defaults remember nothing."""
 
-    has_cooldown: bool
-    repeats: bool
-    is_digest: bool
-    holds: bool = False
-    delays: bool = False  # `hold_s` is above 0
+    has_key: bool = False
+    ttl_s: int = -SECONDS_MAX
+    cooldown_us: int = 0
+    holds: bool = False  # it has `hold_s`, which may be 0, or `silence_s`
+    hold_us: int = 0
+    listens: bool = False  # it has `silence_s`
+    is_digest: bool = False  # not with `notify_cleared`, whose digests list every change
+    repeats: bool = False
+    notifies_cleared: bool = False
     notifies_once: bool = False
+    has_event_time: bool = False
+    is_suspended: bool = False  # none of its timers runs out
+
+    @classmethod
+    def of(cls, settings: QueueSettings, is_suspended: bool = False) -> Policy:
+        """Return the policy of a queue."""
+        return cls(
+            has_key=settings.key is not None,
+            ttl_s=math.ceil(settings.key_ttl_s),
+            cooldown_us=round(settings.cooldown_s * 1e6),
+            holds=settings.holds,
+            hold_us=round((settings.hold_s or settings.silence_s or 0) * 1e6),
+            listens=settings.silence_s is not None,
+            is_digest=settings.is_digest and not settings.notify_cleared,
+            repeats=settings.repeat,
+            notifies_cleared=settings.notify_cleared,
+            notifies_once=settings.notify_once,
+            has_event_time=settings.event_time,
+            is_suspended=is_suspended,
+        )
+
+    def for_events_without_key(self) -> Policy:
+        """Such events never silence each other, except by the cooldown of a queue that has no key."""
+        if self.listens:
+            return Policy(holds=True, hold_us=self.hold_us)  # so none is reported
+        return Policy(cooldown_us=0 if self.has_key else self.cooldown_us)
+
+    @property
+    def minds_pauses(self) -> bool:
+        """Whether `Happening.PAUSED` can have another effect than `Happening.MISS`."""
+        return self.notifies_cleared or self.listens
 
 
-def on_match(mode: Mode, state: State) -> tuple[Action, State]:
-    """Return the effect of an event that matches."""
-    must_wait = mode.holds and (mode.delays or state.is_cooling)
-    if state.phase is Phase.PENDING or (state.phase is Phase.NORMAL and must_wait):
-        return Action.HOLD, State(Phase.PENDING, state.is_cooling)
-    if (state.phase in (Phase.NORMAL, Phase.DUE) or mode.repeats) and not state.is_cooling:
-        return Action.REPORT, State(Phase.WAITING if mode.is_digest else Phase.REPORTED, mode.has_cooldown)
-    if state.phase is Phase.WAITING:
-        return Action.REPLACE, state
-    return Action.NOTHING, state
+class Now(NamedTuple):
+    """The time of a decision. A stored time beyond `latest_us` is from before the clock was set back.
+
+    `running_us` is the same moment by a clock that stands while the cluster is down.
+    """
+
+    at_us: int
+    latest_us: int
+    running_us: int = 0
 
 
-def on_end(mode: Mode, state: State) -> tuple[Action, State]:
-    """Return the effect of an event that ends the match."""
-    if state.phase is Phase.REPORTED and mode.notifies_once:
-        return Action.NOTHING, state
-    if state.phase is Phase.REPORTED:
-        return Action.CLEAR, State(Phase.NORMAL, state.is_cooling)
-    if state.phase is Phase.WAITING:
-        return Action.WITHDRAW, State(Phase.NORMAL, is_cooling=False)
-    return Action.NOTHING, State(Phase.NORMAL, state.is_cooling)
+class Stored(Struct, frozen=True, gc=False):
+    """What is kept of an alert between batches; `is_legal` says which values go together.
+
+    Attributes
+    ----------
+    seen_s : int
+        If the alert is pending or reported, the time of its key's latest event, rounded up; otherwise 0.
+    told_us : int
+        When its cooldown began, or 0. With `event_time`, this is the time of the event.
+    alarm : int
+        A value of `Alarm`.
+    since_us : int
+        When that began, or `UNKNOWN_TIME`. For `Alarm.LISTENING` it is by `Now.running_us`. With
+        `event_time` it is the time of the event, except for `Alarm.RESTING`.
+    """
+
+    seen_s: int = 0
+    told_us: int = 0
+    alarm: int = Alarm.NONE
+    since_us: int = 0
 
 
-# The code of a state or a mode is its index here.
-STATES = [State(*one) for one in product(Phase, (False, True))]
-MODES = [Mode(*one) for one in product((False, True), repeat=len(Mode._fields))]
-PHASE = np.array([one.phase for one in STATES], np.int8)
-IS_COOLING = np.array([one.is_cooling for one in STATES])
+BLANK = Stored()
+"""An alert that has nothing to remember. It takes no room."""
 
 
-def state_codes(phase: Codes, is_cooling: Mask) -> Codes:
-    """Return the code of each state."""
-    codes: Codes = 2 * phase + is_cooling
-    return codes
+class Alert(Struct, frozen=True, gc=False):
+    """An alert between `load` and `store`. The defaults are those of a new one."""
+
+    stored: Stored = BLANK  # what it was loaded from
+    alarm: int = Alarm.NONE
+    since_us: int = 0
+    told_us: int = 0  # 0 unless it is in a cooldown
+    is_reported: bool = False
+    is_due: bool = False  # it is pending, and need not wait any longer
+    digest: int = Digest.NONE
+    has_new_notification: bool = False
+    is_outdated: bool = False  # its next match counts as one after an edit
 
 
-def mode_codes(*fields: Mask) -> ModeCodes:
-    """Return the code of each mode, given a column for each of its fields."""
-    codes = fields[0].astype(np.int16)
-    for column in fields[1:]:
-        codes = 2 * codes + column
-    return codes
+# ---- what happens ------------------------------------------------------------------------------
 
 
-class Table:
-    """A transition's `action` and next `state`, by the codes of the mode and the state."""
+def step(
+    policy: Policy, alert: Alert, happening: Happening, now: Now, event_us: int = 0
+) -> tuple[Alert, Action]:
+    """Return the effect of one happening. With `event_time`, a match needs its own time as `event_us`."""
+    match happening:
+        case Happening.MATCH if policy.listens:
+            return _on_sign_of_life(policy, alert, now)
+        case Happening.MATCH if policy.has_event_time:
+            return _on_match(policy, _at_event_time(policy, alert, event_us), event_us)
+        case Happening.MATCH:
+            return _on_match(policy, alert, now.at_us)
+        case Happening.MISS_IN_BETWEEN:
+            return alert, Action.NOTHING
+        case Happening.MISS if policy.listens:  # only `clear_when` retires a device
+            return alert, Action.NOTHING
+        case Happening.MISS | Happening.MISS_THAT_CLEARS:
+            return _on_end(policy, alert)
+        case Happening.MISS_AFTER_EDIT:
+            # The edit may have excluded this device. If so, its timer will drop the alarm.
+            return replace(alert, is_outdated=policy.listens and alert.alarm in PENDING), Action.NOTHING
+        case Happening.EDIT:
+            return _on_edit(policy, alert, now)
+        case Happening.PAUSED | Happening.RECOVERED_IN_PAUSE:
+            return _on_event_in_pause(policy, alert, happening is Happening.RECOVERED_IN_PAUSE)
+        case Happening.TIMER:
+            return _report(policy, replace(alert, stored=BLANK), now.at_us)  # the key's lifetime begins again
+        case Happening.NO_ROOM:  # an early report is better than none
+            since_us = now.at_us if alert.alarm == Alarm.LISTENING else alert.since_us
+            return _report(policy, replace(alert, since_us=since_us), now.at_us)
+    assert_never(happening)
 
-    def __init__(self, transition: Callable[[Mode, State], tuple[Action, State]]) -> None:
-        results = [[transition(mode, state) for state in STATES] for mode in MODES]
-        self.action = np.array([[action for action, _ in row] for row in results], np.int8)
-        self.state = np.array([[STATES.index(state) for _, state in row] for row in results], np.int8)
+
+def _on_match(policy: Policy, alert: Alert, time_us: int) -> tuple[Alert, Action]:
+    is_cooling = alert.told_us != 0
+    if alert.is_reported:
+        if policy.repeats and not is_cooling:
+            return _report(policy, alert, time_us)
+        if alert.digest == Digest.WAITING:
+            return replace(alert, alarm=Alarm.NONE, has_new_notification=True), Action.REPLACE
+        return _suppress(policy, alert)
+    if alert.alarm in PENDING:
+        return _report(policy, alert, time_us) if alert.is_due else _hold(policy, alert)
+    alert = replace(alert, since_us=time_us)
+    if policy.holds and (policy.hold_us or is_cooling):
+        return _hold(policy, alert)
+    if is_cooling:
+        return _suppress(policy, alert)
+    return _report(policy, alert, time_us)
 
 
-MATCH, END = Table(on_match), Table(on_end)
+def _on_end(policy: Policy, alert: Alert) -> tuple[Alert, Action]:
+    if alert.digest == Digest.WAITING:  # the owner has heard nothing, so the cooldown ends too
+        return Alert(alert.stored), Action.WITHDRAW
+    if alert.is_reported and policy.notifies_once:
+        return replace(alert, alarm=Alarm.NONE), Action.NOTHING
+    normal = replace(alert, alarm=Alarm.NONE, is_reported=False, is_due=False)
+    return normal, Action.CLEAR if alert.is_reported and policy.notifies_cleared else Action.NOTHING
+
+
+def _on_sign_of_life(policy: Policy, alert: Alert, now: Now) -> tuple[Alert, Action]:
+    """With `silence_s`, a match ends the alarm and begins the next wait."""
+    alert, action = _on_end(policy, alert)
+    return replace(alert, alarm=Alarm.LISTENING, since_us=now.running_us), action
+
+
+def _on_edit(policy: Policy, alert: Alert, now: Now) -> tuple[Alert, Action]:
+    """A changed expression begins with a new alert, so that it reports each key again."""
+    if policy.notifies_once and alert.stored.alarm not in PENDING:
+        return alert, Action.NOTHING
+    if policy.listens:
+        return Alert(), _on_end(policy, alert)[1]
+    action = Action.WITHDRAW if alert.digest == Digest.WAITING else Action.NOTHING
+    if alert.is_reported and policy.holds:  # if it were held again, it might never be cleared
+        since_us = UNKNOWN_TIME if policy.has_event_time else now.at_us
+        return Alert(alarm=Alarm.HELD, since_us=since_us, is_due=True), action
+    return Alert(), action
+
+
+def _on_event_in_pause(policy: Policy, alert: Alert, has_recovered: bool) -> tuple[Alert, Action]:
+    """That a paused rule has no match says nothing about the key, so its owner must not hear "cleared"."""
+    if policy.notifies_cleared and alert.alarm not in PENDING:
+        # After a recovery, the next failure must not count as a repeat.
+        return replace(alert, is_outdated=has_recovered and not policy.listens), Action.NOTHING
+    if policy.listens and not has_recovered:
+        return alert, Action.NOTHING
+    return _on_end(policy, alert)
+
+
+def _report(policy: Policy, alert: Alert, time_us: int) -> tuple[Alert, Action]:
+    time_us = time_us or (-1 if policy.has_event_time else 1)  # 0 stands for no cooldown
+    reported = Alert(
+        alert.stored,
+        alarm=Alarm.OPEN if policy.notifies_cleared else Alarm.NONE,
+        since_us=alert.since_us,
+        told_us=time_us if policy.cooldown_us else 0,
+        is_reported=True,
+        digest=Digest.WAITING if policy.is_digest else Digest.NONE,
+        has_new_notification=True,
+    )
+    return reported, Action.REPORT
+
+
+def _hold(policy: Policy, alert: Alert) -> tuple[Alert, Action]:
+    if policy.has_event_time:
+        return replace(alert, alarm=Alarm.LASTING), Action.NOTHING
+    if alert.alarm in TIMED:
+        return alert, Action.NOTHING
+    return replace(alert, alarm=Alarm.HELD), Action.NOTHING
+
+
+def _suppress(policy: Policy, alert: Alert) -> tuple[Alert, Action]:
+    if alert.digest == Digest.UNSETTLED:  # see `after_left_out`
+        return replace(alert, alarm=Alarm.UPDATED), Action.NOTHING
+    if alert.is_reported and policy.notifies_cleared:  # the report may be older than that setting
+        return replace(alert, alarm=Alarm.OPEN), Action.NOTHING
+    return alert, Action.NOTHING
+
+
+def _at_event_time(policy: Policy, alert: Alert, time_us: int) -> Alert:
+    """Let time pass until a match. A clock that has stepped back ends the cooldown, and restarts the wait."""
+    if alert.told_us and not alert.told_us <= time_us < alert.told_us + policy.cooldown_us:
+        alert = replace(alert, told_us=0)
+    if alert.alarm not in PENDING:
+        return alert
+    since_us = min(alert.since_us, time_us)
+    has_lasted = time_us - since_us >= policy.hold_us
+    return replace(alert, since_us=since_us, is_due=alert.is_due or (has_lasted and not alert.told_us))
+
+
+def after_left_out(stored: Stored) -> Stored:
+    """Return an alert whose notification an edit has taken out of a digest, so that its owner was not told.
+
+    If it has kept a later event, it is due at once. Its timer then tests that event against the edited rule.
+    """
+    if stored.alarm == Alarm.UPDATED:
+        return Stored(seen_s=stored.seen_s or 1, alarm=Alarm.HELD)
+    return BLANK
+
+
+def minds_misses(policy: Policy, alert: Alert) -> bool:
+    """Return whether a miss can change an alert. If not, its `clear_when` need not be tested."""
+    if alert.is_reported and not policy.notifies_once:
+        return True
+    return alert.alarm != Alarm.NONE or alert.digest == Digest.WAITING
+
+
+# ---- from one batch to the next ----------------------------------------------------------------
+
+
+def load(policy: Policy, stored: Stored, digest: int, now: Now) -> Alert:
+    """Return a stored alert as it is now. Its key may have expired, and the settings may have changed."""
+    if policy.notifies_once:
+        stored = replace(stored, seen_s=_last_seen_s(policy, stored))
+    if digest == Digest.WAITING and not stored.seen_s:  # its match ended during a lease that has failed
+        digest = Digest.UNSETTLED
+    told_us = stored.told_us if is_cooling(policy, stored, now) else 0
+    matches = is_matching(policy, stored, now) or digest == Digest.WAITING  # no key expires in a digest
+    if matches and stored.alarm in PENDING:
+        return Alert(stored, stored.alarm, stored.since_us, told_us, is_due=is_due(policy, stored, now))
+    stays_open = stored.alarm == Alarm.OPEN and matches and policy.notifies_cleared
+    stays_updated = stored.alarm == Alarm.UPDATED and digest != Digest.NONE
+    alarm = stored.alarm if stays_open or stays_updated else Alarm.NONE
+    since_us = stored.since_us if stays_open else UNKNOWN_TIME
+    return Alert(stored, alarm, since_us, told_us, is_reported=matches, digest=digest)
+
+
+def store(policy: Policy, alert: Alert, now: Now) -> Stored:
+    """Return what must be kept of an alert whose key has just had an event."""
+    before = alert.stored
+    if alert.is_reported or alert.alarm in PENDING:
+        seen_s = before.seen_s
+        if not is_recent(seen_s, now):
+            slack_s = min(policy.ttl_s // TTL_SLACK_RATIO, TTL_SLACK_S_MAX)
+            seen_s = min(seconds_of(now.at_us) + slack_s, SECONDS_MAX)
+        return Stored(seen_s, alert.told_us, alert.alarm, alert.since_us if alert.alarm else 0)
+    if alert.alarm == Alarm.UPDATED and keeps_notification(policy, alert):
+        return Stored(0, before.told_us, Alarm.UPDATED, UNKNOWN_TIME)
+    if alert.told_us and policy.has_event_time:  # only the cluster's time can expire such a cooldown
+        has_rested = before.alarm == Alarm.RESTING and before.told_us == alert.told_us
+        return Stored(0, alert.told_us, Alarm.RESTING, before.since_us if has_rested else now.at_us)
+    return Stored(0, alert.told_us)
+
+
+def keeps_notification(policy: Policy, alert: Alert) -> bool:
+    """Return whether an alert must still know which notification it had in a digest when it was loaded."""
+    if alert.is_reported:
+        return not alert.has_new_notification
+    if alert.digest != Digest.UNSETTLED or policy.holds:  # with `hold_s`, a timer reports the next match
+        return False
+    # The notification may never arrive, and then its cooldown must not have cost the owner a match.
+    has_held_back = alert.alarm == Alarm.UPDATED and not alert.stored.seen_s
+    return alert.told_us != 0 or has_held_back
+
+
+def is_legal(stored: Stored, has_notification: bool, has_note: bool) -> bool:
+    """Return whether an alert may be stored like this. Its *note* is a kept event, or an open alarm's key."""
+    if has_note != (stored.alarm in (*KEEPS_EVENT, Alarm.OPEN)):
+        return False
+    is_blank = not (stored.seen_s or stored.told_us)
+    match stored.alarm:
+        case Alarm.NONE:
+            return stored.since_us == 0 and not (is_blank and has_notification)
+        case Alarm.OPEN:
+            return stored.seen_s > 0
+        case Alarm.HELD | Alarm.COOLING | Alarm.LISTENING | Alarm.LASTING:
+            return stored.seen_s > 0 and stored.since_us != UNKNOWN_TIME and not has_notification
+        case Alarm.UPDATED:
+            return has_notification and stored.since_us == UNKNOWN_TIME and not is_blank
+        case Alarm.RESTING:
+            return stored.seen_s == 0 and stored.told_us != 0
+    return False
+
+
+# ---- what time does ----------------------------------------------------------------------------
+
+
+def is_matching(policy: Policy, stored: Stored, now: Now) -> bool:
+    """Return whether an alert is pending or reported, and its key has not expired."""
+    if stored.alarm in TIMED and policy.has_key:
+        return True
+    seen_s = stored.seen_s or _last_seen_s(policy, stored)
+    return seen_s > 0 and seen_s + policy.ttl_s >= seconds_of(now.at_us)
+
+
+def _last_seen_s(policy: Policy, stored: Stored) -> int:
+    """With `notify_once`, a cooldown from before that setting proves a report."""
+    if stored.seen_s or not (policy.notifies_once and stored.told_us):
+        return stored.seen_s
+    return seconds_of((stored.since_us if stored.alarm == Alarm.RESTING else stored.told_us) + 1)
+
+
+def is_cooling(policy: Policy, stored: Stored, now: Now) -> bool:
+    """Return whether an alert is in a cooldown.
+
+    With `event_time` only the next match can tell, so the cooldown is kept for a further `key_ttl_s`.
+    """
+    if not (stored.told_us and policy.cooldown_us):
+        return False
+    if policy.has_event_time and stored.alarm not in TIMED:
+        arrived_us = stored.since_us if stored.alarm == Alarm.RESTING else stored.seen_s * SECOND_US
+        return now.at_us < max(arrived_us, stored.told_us) + policy.cooldown_us + policy.ttl_s * SECOND_US
+    return bool(is_running(stored.told_us, policy.cooldown_us, now))
+
+
+def is_due(policy: Policy, stored: Stored, now: Now) -> bool:
+    """Return whether an alert's timer has run out. A pause may yet postpone one that is listening."""
+    if stored.alarm not in TIMED or policy.is_suspended or not policy.has_key:
+        return False
+    if stored.alarm == Alarm.LISTENING:
+        return stored.since_us + policy.hold_us <= now.running_us
+    return not (is_running(stored.since_us, policy.hold_us, now) or is_cooling(policy, stored, now))
+
+
+def present_alarm(policy: Policy, stored: Stored, now: Now) -> int:
+    """Return an alert's `Alarm`, which for a pending one says what its timer waits for now."""
+    if stored.alarm not in (Alarm.HELD, Alarm.COOLING):
+        return stored.alarm
+    is_held = is_running(stored.since_us, policy.hold_us, now) or not policy.has_key
+    return Alarm.HELD if is_held else Alarm.COOLING
+
+
+def matters(policy: Policy, stored: Stored, now: Now) -> bool:
+    """Return whether an alert must be kept even if no notification of it waits in a digest."""
+    has_held_back = stored.alarm == Alarm.UPDATED and not stored.seen_s and policy.is_digest
+    return has_held_back or is_matching(policy, stored, now) or is_cooling(policy, stored, now)
+
+
+def is_running(began_us: Any, length_us: Any, now: Now) -> Any:
+    """Return whether a period goes on; also for arrays. One from the future is over: its age is unknown."""
+    return (began_us <= now.latest_us) & (now.at_us < began_us + length_us)
+
+
+def is_recent(seen_s: Any, now: Now) -> Any:
+    """Return whether `Stored.seen_s` was rounded up far enough to cover an event now; also for arrays."""
+    latest_s = min(seconds_of(now.latest_us) + TTL_SLACK_S_MAX, SECONDS_MAX)
+    return (seen_s >= seconds_of(now.at_us)) & (seen_s <= latest_s)
+
+
+def seconds_of(time_us: int) -> int:
+    """Round a time up to seconds, within the range of `Stored.seen_s`."""
+    return min(max(-(-time_us // SECOND_US), 1), SECONDS_MAX)

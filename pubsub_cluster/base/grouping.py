@@ -42,6 +42,13 @@ def distinct(values: npt.NDArray[_Whole]) -> npt.NDArray[_Whole]:
     return ordered[run_starts(ordered)]
 
 
+def distinct_with_indices(values: npt.NDArray[_Whole]) -> tuple[npt.NDArray[_Whole], I8]:
+    """Return the distinct values, ascending, and the index of each value among them."""
+    if len(values) < 2:
+        return values, np.zeros(len(values), np.int64)
+    return np.unique(values, return_inverse=True)
+
+
 def is_among(values: U8, ascending: U8) -> npt.NDArray[np.bool_]:
     """Return which of the values occur in a sorted array."""
     if not len(ascending):

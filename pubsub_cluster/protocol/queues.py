@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import math
 import re
 import secrets
 import zoneinfo
@@ -113,6 +114,11 @@ class QueueSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     def order(self) -> tuple[object, ...]:
         """Equal for the queues of a tenant that share their keys' newest values."""
         return self.key, self.order_by, self.order_ttl_s
+
+    @property
+    def newest_ttl_s(self) -> int:
+        """How long a key's newest value of `order_by` is kept."""
+        return math.ceil(self.order_ttl_s or self.key_ttl_s)
 
     @property
     def filters(self) -> bool:

@@ -1,102 +1,108 @@
-"""The decision for a whole batch equals the transitions applied event by event, without a coordinator."""
+"""A batch gives what its events give one by one, whether or not NumPy copies and skips alerts."""
 
+import contextlib
+import itertools
 import random
-from collections import defaultdict
 
 import numpy as np
 import pytest
 
-from pubsub_cluster.alerts import decision
+from pubsub_cluster.alerts import copying
 from pubsub_cluster.alerts.columns import NO_ALERTS, joined
-from pubsub_cluster.alerts.decision import decide, decide_new
-from pubsub_cluster.alerts.packing import Packs, pack, unpack
-from pubsub_cluster.alerts.policies import Now, Policies
-from pubsub_cluster.alerts.timeline import Offers, Timeline
-from pubsub_cluster.alerts.transitions import (
-    MODES,
-    STATES,
-    Action,
-    Mode,
-    Phase,
-    State,
-    mode_codes,
-    on_end,
-    on_match,
-    state_codes,
-)
-from pubsub_cluster.protocol.queues import QueueSettings
+from pubsub_cluster.alerts.decision import decide
+from pubsub_cluster.alerts.difference import at_rest
+from pubsub_cluster.alerts.history import Batch, Matches, histories_of
+from pubsub_cluster.alerts.policies import Policies
+from pubsub_cluster.alerts.transitions import SECOND_US, Now, Policy
+from pubsub_cluster.base.errors import CallerError
+from pubsub_cluster.protocol.queues import read_settings
+from tests.support.scale import scaled
 
-NOW, RULES = Now(10**15, 10**16), range(1, 4)
+RULES = range(1, 6)
+CHOICES = {
+    "cooldown_s": [0, 5],
+    "hold_s": [None, 0, 4],
+    "silence_s": [None, 4],
+    "key_ttl_s": [3, 90],
+    **{name: [False, True] for name in ("repeat", "notify_cleared", "notify_once", "event_time")},
+}
 
 
-def offers_of(events):
+def all_policies():
+    for values in itertools.product(*CHOICES.values()):
+        with contextlib.suppress(CallerError):
+            given = dict(zip(CHOICES, values, strict=True), key="k", order_by="t")
+            yield Policies({1: Policy.of(read_settings(given))})
+
+
+def decided(policies, stored, events, now):
+    """Return the messages and the new state. An event is a number, a key and the rules that it matches."""
+    keys = np.array([key for _, key, _ in events], np.uint64)
     event, rule = (
-        np.array([(at, one) for at, (_, own) in enumerate(events) for one in own], int).reshape(-1, 2).T
+        np.array([(at, one) for at, own in enumerate(events) for one in own[2]], int).reshape(-1, 2).T
     )
-    keys = np.array([key for key, _ in events], np.uint64)
-    return keys, Offers(event, (rule << 32).view(np.uint64), np.ones(len(rule), np.uint32), 0 * rule)
+    matches = Matches(event, (rule << 32 | 1).view(np.uint64), np.ones(len(rule), np.uint32))
+    known = stored.take(is_known := np.isin(stored.key, keys))
+    times_us = {1: np.array([SECOND_US * number for number, *_ in events])}
+    copies = copying.Copies(
+        Batch(keys, matches, known, np.zeros(known.size, int), policies, now, times_us=times_us)
+    )
+    found = copies.expand(decide(copies.models, histories_of(copies.models)[0]))
+    messages = [(events[at][0], handle, "cleared") for handle, _, at in found.cleared]
+    messages += [(events[event[at]][0], rule[at], "matched") for at in found.is_notified.nonzero()[0]]
+    unchanged = known.take(np.delete(np.arange(known.size), found.replaced))
+    return messages, joined([stored.take(~is_known), unchanged, found.after.take(~found.after.is_blank())])
 
 
-@pytest.mark.long
-@pytest.mark.parametrize(
-    "settings",
-    [{}, {"cooldown_s": 5}, {"cooldown_s": 5, "repeat": True}, {"cooldown_s": 5, "hold_s": 0}, {"hold_s": 5}],
-)
-@pytest.mark.parametrize("seed", range(10))
-def test_a_batch_gives_what_its_events_do_in_turn(settings, seed):
-    policies = Policies({1: QueueSettings(key="k", notify_cleared=True, **settings)})
-    draw, mode = (
-        random.Random(seed),
-        Mode(
-            "cooldown_s" in settings,
-            "repeat" in settings,
-            False,
-            "hold_s" in settings,
-            bool(settings.get("hold_s")),
-        ),
-    )
-    states, stored = defaultdict(lambda: State(Phase.NORMAL, False)), Packs()
-    for _ in range(6):
+def batches(seed):
+    draw, numbers, now_us = random.Random(seed), itertools.count(1), 10**15
+    for _ in range(scaled(40, at_least=8)):
+        now_us += draw.choice([0, 0, 1, 3, 7]) * SECOND_US
         events = [
-            (draw.randint(1, 3), draw.sample(RULES, draw.randrange(4))) for _ in range(draw.choice([1, 70]))
+            (next(numbers), draw.randrange(4), draw.sample(RULES, draw.choice([0, 3, 5, 5])))
+            for _ in range(draw.choice([1, 3, 12]))
         ]
-        expected = defaultdict(set)
-        for at, (key, matched) in enumerate(events):
-            for rule in RULES:
-                action, states[key, rule] = (on_match if rule in matched else on_end)(mode, states[key, rule])
-                expected[action].add((at, rule))
-        known, (keys, offers) = unpack(stored), offers_of(events)
-        gaps = (line := Timeline(known, keys, offers, policies, NOW, None)).gaps
-        found = decide(line, gaps.start)
-        reports = offers.event[found.is_notified], offers.rule[found.is_notified] >> np.uint64(32)
-        cleared = gaps.events[gaps.start[found.cleared]], gaps.handle[found.cleared]
-        assert set(zip(*reports, strict=True)) == expected[Action.REPORT]
-        assert set(zip(*cleared, strict=True)) == expected[Action.CLEAR]
-        stored = pack(joined([known.take(np.delete(np.arange(known.size), found.replaced)), found.after]))
+        yield events, Now(now_us, now_us, now_us)
 
 
-@pytest.mark.parametrize("settings", [{}, {"cooldown_s": 5}, {"digest_s": 5}])
-def test_the_shortcut_for_new_keys_gives_the_same(settings):
-    def outcome(found):
-        columns = *found.after, found.digested, found.was_waiting, found.is_told
-        return found.is_notified.tolist(), sorted(zip(*columns, strict=True))
-
-    arguments = (
-        *offers_of([(7, [1, 2]), (5, []), (3, [2])]),
-        Policies({1: QueueSettings(key="k", **settings)}),
-        NOW,
-    )
-    line = Timeline(NO_ALERTS, *arguments, None)
-    assert outcome(decide_new(*arguments)) == outcome(decide(line, line.gaps.start))
+def rows(alerts):
+    return sorted(zip(*[column.tolist() for column in alerts], strict=True))
 
 
-def test_codes_are_the_indices_of_states_and_modes():
-    phase, is_cooling = np.array(STATES).T
-    codes = state_codes(phase, is_cooling > 0)
-    assert codes.tolist() == list(range(len(STATES)))
-    assert mode_codes(*np.array(MODES).T).tolist() == list(range(len(MODES)))
+def test_a_batch_sends_what_its_events_send_in_turn():
+    for seed, policies in enumerate(all_policies()):
+        if policies.of(1).notifies_once and policies.of(1).cooldown_us:
+            continue  # between batches, the cooldown of an expired key counts as a report
+        together = in_turn = NO_ALERTS
+        for events, now in batches(seed):
+            (messages, together), expected = decided(policies, together, events, now), []
+            for event in events:
+                own, in_turn = decided(policies, in_turn, [event], now)
+                expected += own
+            assert sorted(messages) == sorted(expected), policies.of(1)
 
 
-def test_an_offer_and_its_gap_change_nothing_the_third_time_in_a_row():
-    for step in decision._OFFER_AND_GAP.reshape(-1, len(STATES)):
-        assert step[step[step]].tolist() == step[step].tolist()
+def test_copying_changes_no_result():
+    for seed, policies in enumerate(all_policies()):
+        stored = NO_ALERTS
+        for events, now in batches(seed):
+            with pytest.MonkeyPatch.context() as patch:
+                patch.setattr(copying, "COPIED_MIN", 1)
+                messages, copied = decided(policies, stored, events, now)
+            expected, stored = decided(policies, stored, events, now)
+            assert (sorted(messages), rows(copied)) == (sorted(expected), rows(stored)), policies.of(1)
+
+
+def test_an_alert_at_rest_is_one_that_the_decision_leaves_alone():
+    counts = [0, 0]
+    for seed, policies in enumerate(all_policies()):
+        stored = NO_ALERTS
+        for events, now in batches(seed):
+            for at, rests in enumerate(at_rest(stored, policies, now)):
+                resting = stored.take(rests & (stored.key == 1))
+                event = events[0][0], 1, [] if at else resting.handles().tolist()
+                messages, after = decided(policies, resting, [event], now)
+                assert not messages and rows(after) == rows(resting), policies.of(1)
+                counts[at] += resting.size
+            _, stored = decided(policies, stored, events, now)
+    assert min(counts) > 20

@@ -203,7 +203,7 @@ def test_a_slow_paused_rule_gets_no_batch_refused(client, cluster):
 
     run = cluster.parts.clear_when.run
     cluster.patch.setattr(cluster.parts.clear_when, "run", slow_recoveries)
-    cluster.patch.setattr(planning, "AT_ONCE_GAPS_MAX", 1)
+    cluster.patch.setattr(planning, "AT_ONCE_MODELS_MAX", 1)
     cluster.patch.setattr(buckets, "STEP_MATCHES", 8)
     client.subscribe_many({"id": id, "expr": "v > 8", "clear_when": "v < 6"} for id in "ab")
     client.publish([{"k": k, "v": 9} for k in range(20)])
@@ -213,7 +213,7 @@ def test_a_slow_paused_rule_gets_no_batch_refused(client, cluster):
 
 
 def test_any_event_is_a_recovery_for_a_key_with_too_many_paused_rules(client, cluster):
-    cluster.patch.setattr("pubsub_cluster.alerts.recovery.TESTED_PER_KEY_MAX", 1)
+    cluster.patch.setattr("pubsub_cluster.alerts.history.TESTED_PER_KEY_MAX", 1)
     for enabled in (True, False, True):
         client.apply("s", [{"id": f"r{n}", "expr": f"v > {n}", "enabled": enabled} for n in (1, 5)])
         client.publish([{"k": 1, "v": 3}, {"k": 2, "v": 9}])
@@ -235,7 +235,7 @@ def test_a_digest_lists_every_change_but_not_of_removed_rules(client):
 
 @pytest.mark.long
 def test_many_alarms_with_their_own_conditions_clear_in_one_batch(client, cluster):
-    cluster.patch.setattr(planning, "AT_ONCE_GAPS_MAX", 1_024)  # so that it is a storm, of several steps
+    cluster.patch.setattr(planning, "AT_ONCE_MODELS_MAX", 1_024)  # so that it is a storm, of several steps
     cluster.patch.setattr(buckets, "STEP_MATCHES", 1_024)
     thresholds = range(1, 600, 7)
     client.subscribe_many({"id": n, "expr": "v > 9000", "clear_when": f"v < {n}"} for n in thresholds)

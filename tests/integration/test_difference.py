@@ -158,11 +158,11 @@ def test_a_tick_decides_and_writes_only_what_it_changes(settings, clear_when):
         )
         client.publish({"k": 1, "v": 600})
         assert len(drain(client, "q")) == 600
-        sizes, rows, timeline, insert = [], [], judging.Timeline, writing.Writer._insert
+        sizes, rows, batch, insert = [], [], judging.Batch, writing.Writer._insert
         cluster.patch.setattr(
             judging,
-            "Timeline",
-            lambda *all: (sizes.append(all[0].size + len(all[2].rule)), timeline(*all))[1],
+            "Batch",
+            lambda *all: (sizes.append(all[2].size + len(all[1].rule)), batch(*all))[1],
         )
         cluster.patch.setattr(
             writing.Writer, "_insert", lambda *all: (rows.extend(all[2].values), insert(*all))

@@ -19,7 +19,7 @@ TINY = {
     "queues.backlog.merging": {"UNMERGED_MAX": (1, 3), "MERGED_SHARES": (8,)},
     "queues.deduplication.planning": {
         "AT_ONCE_ALERTS_MAX": (8,),
-        "AT_ONCE_GAPS_MAX": (4,),
+        "AT_ONCE_MODELS_MAX": (4,),
         "AT_ONCE_KEYS_MAX": (3,),
     },
     "queues.deduplication.expiry": {"PAGE_ROWS": (8,), "INTERVAL_S": (0.5,), "PAUSE_S": (0.1,)},
@@ -89,6 +89,7 @@ def shrink(patch, random):
     }
     if random.random() < TINY_SHARE:
         chosen["alerts.packing", "PACK_ALERTS_MAX"] = 4
+        chosen["alerts.copying", "COPIED_MIN"] = chosen["alerts.columns", "COMPARED_MIN"] = 2
     for (module, name), value in (PACE | chosen).items():
         for holder in _holders(module, name):
             patch.setattr(holder, name, value)

@@ -11,11 +11,13 @@ from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from pubsub_cluster.alerts.transitions import is_legal
 from pubsub_cluster.base.errors import QuotaError
 from pubsub_cluster.base.tenants import tenant_of
 from pubsub_cluster.client.queue_items import items_of
 from pubsub_cluster.coordinator.queues.backlog.chunks import decode_chunk
 from pubsub_cluster.coordinator.queues.backlog.stored import Checkpoint, MergeRecords
+from pubsub_cluster.coordinator.queues.deduplication.memory import Memory
 from pubsub_cluster.coordinator.queues.deduplication.origins import origins_of
 from pubsub_cluster.coordinator.queues.store.outbox_store import (
     AddChunks,
@@ -100,6 +102,7 @@ class Oracle(logging.Handler):
         disk.on_read = lambda _: self.seen.update(["read of state"])
         cluster.patch.setattr(OutboxStore, "_delete", history.one_checkpoint()(OutboxStore._delete))
         self._watch_rules()
+        self._watch_decisions(cluster.patch)
 
     def _kept(self, hook):
         def kept(*arguments):
@@ -109,6 +112,22 @@ class Oracle(logging.Handler):
                 self.failures.append(error)
 
         return kept
+
+    def _watch_decisions(self, patch):
+        """Each decision, also a timer's or a storm's, passes `figures_of` before it is stored."""
+        figures_of = Memory.figures_of
+
+        def check(after):
+            for stored, sequence, note in zip(after.states(), after.sequence, after.note, strict=True):
+                require(
+                    is_legal(stored, sequence > 0, bool(note)), "stored alerts are legal", stored, sequence
+                )
+
+        def checked(_, decision, *rest):
+            self._kept(check)(decision.after)
+            return figures_of(decision, *rest)
+
+        patch.setattr(Memory, "figures_of", checked)
 
     def _watch_rules(self):
         atom_test = naive._atom_test

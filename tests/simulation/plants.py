@@ -36,13 +36,13 @@ def _codes_in(code):
 
 
 PLANTS = {
-    "hold-in-milliseconds": Plant("alerts.policies", "Policies.__init__", "or 0) * 1e6", "or 0) * 1e3"),
+    "hold-in-milliseconds": Plant("alerts.transitions", "Policy.of", "or 0) * 1e6", "or 0) * 1e3"),
     "delay-ignored": Plant(f"{QUEUES}.backlog.leases", "Leases.nack", "now_s + delay_s", "now_s"),
     "expired-keys-kept": Plant(
         f"{QUEUES}.deduplication.expiry",
         "Expiry._is_needed",
-        "is_matching(alerts, slots, now.at_us)",
-        "is_matching(alerts, slots, 0)",
+        "select(matters, alerts, now)",
+        "select(matters, alerts, now._replace(at_us=0))",
     ),
     "no-final-checkpoint": Plant(
         f"{QUEUES}.service", "DurableService.close", "self._checkpoint(is_final=True)", "pass"
@@ -54,11 +54,11 @@ PLANTS = {
         f"{QUEUES}.deduplication.memory", "Memory.failed", "self.newest.failed()", "pass"
     ),
     "kept-event-deleted": Plant(
-        f"{QUEUES}.deduplication.digested", "StaleAlerts.is_needed", " | (alerts.alarm == UPDATED)", ""
+        "alerts.transitions", "after_left_out", "stored.alarm == Alarm.UPDATED", "False"
     ),
-    "once-ended-by-edit": Plant(
-        "alerts.timeline", "Timeline._following_edits", "if follows.any()", "if False"
-    ),
+    "once-ended-by-edit": Plant("alerts.transitions", "_on_edit", "policy.notifies_once", "False"),
+    "digest-not-updated": Plant("alerts.transitions", "_on_match", "Action.REPLACE", "Action.NOTHING"),
+    "illegal-state": Plant("alerts.transitions", "store", " if alert.alarm else 0", ""),
     "no-renumbering": Plant(
         "coordinator.components", "Components._open_outbox", "if self._is_recovering:", "if False:"
     ),
@@ -66,7 +66,9 @@ PLANTS = {
         f"{QUEUES}.store.renumbering", "renumber", "if row.owner}", "if False}"
     ),
     # These are at or beside statements that were drawn at random. The seeds do not notice all of them.
-    "edited-alert-kept": Plant("alerts.decision", "decide", "state[line.is_edited] = 0", "pass"),
+    "edited-alert-kept": Plant(
+        "alerts.decision", "_Changes.add", "history.rule, BLANK,", "history.rule, history.alert.stored,"
+    ),
     "due-when-indexed": Plant(
         f"{QUEUES}.consuming.consumers", "Consumers._index_ahead", "-math.inf", "math.inf"
     ),

@@ -34,6 +34,8 @@ NOTICED = {
     "newest-kept-after-failure": 27,
     "kept-event-deleted": 8,
     "once-ended-by-edit": 4,
+    "digest-not-updated": 0,
+    "illegal-state": 0,
     "no-renumbering": 7,
     "receiver-backlog-not-moved": 7,
 }

@@ -6,9 +6,8 @@ from functools import partial
 
 import numpy as np
 
-from pubsub_cluster.alerts.timeline import NEVER
 from pubsub_cluster.coordinator.events.event_keys import BatchKeys
-from pubsub_cluster.coordinator.queues.routing.endings import Endings
+from pubsub_cluster.coordinator.queues.routing.endings import NEVER, Endings
 from pubsub_cluster.protocol.batch import events_as_json, payload_from_dicts
 from tests.support.deduplication_model import message_of
 from tests.support.intake_catalogue import Catalogue

@@ -2,6 +2,9 @@
 
 What `at_rest` lets stay is left out of the decision, together with its matches, and its packs are not built
 again. Leaving nothing out is always right, so whatever is unusual goes to the decision.
+
+An alert is *steady* if a match would change nothing, as for a threshold that is reported already. It is
+*inert* if a miss would change nothing, as for one that only cools down.
 """
 
 from __future__ import annotations
@@ -18,10 +21,10 @@ from pubsub_cluster.alerts.difference import at_rest
 from pubsub_cluster.alerts.packing import Packs, Runs, without
 from pubsub_cluster.base.arrays import I4, I8, U8
 from pubsub_cluster.base.grouping import distinct, is_among, lengths_of, run_starts
-from pubsub_cluster.base.tenants import tenant_of
 from pubsub_cluster.coordinator.notifications.notifications import Merged
 from pubsub_cluster.coordinator.queues.deduplication.judging import Judge
 from pubsub_cluster.coordinator.queues.deduplication.memory import Memory
+from pubsub_cluster.coordinator.queues.routing.intake import Matched
 from pubsub_cluster.coordinator.steps import Steps
 
 STEP_MATCHES = 1 << 20
@@ -84,17 +87,19 @@ class _Key(NamedTuple):
     lists: list[tuple[I4, list[int]]]
 
 
-def find_difference(judge: Judge, memory: Memory, keys: U8, packs: Packs) -> Steps[Difference]:
+def find_difference(
+    judge: Judge, memory: Memory, matches: Merged, keys: U8, packs: Packs
+) -> Steps[Difference]:
     """Compare a publication with all packs of some keys, in which those of one key are adjacent.
 
     `keys` has the events' keys, for each of the tenant's sources in turn.
     """
-    matches = judge.matched.matches
     if not packs.keys:
         return Difference(matches)
-    comparison, is_late = _Comparison(judge, memory, stored := Runs.of(packs)), _late_for_all(judge)
+    stored, is_late = Runs.of(packs), _late_for_all(judge)
+    comparison = _Comparison(judge, memory, matches, stored)
     left = {} if is_late is None else dict.fromkeys(is_late.nonzero()[0].tolist(), matches.rows[:0])
-    for key in _crowded_keys(judge, memory, keys, stored, is_late):
+    for key in _crowded_keys(judge, memory, matches, keys, stored, is_late):
         for rest, (_, events) in zip((yield from comparison.compare(key)), key.lists, strict=True):
             for event in events:  # it may have several keys
                 left[event] = rest[np.isin(rest, left[event])] if event in left else rest
@@ -114,13 +119,13 @@ class _Comparison:
         The matches that are left out, by queue.
     """
 
-    def __init__(self, judge: Judge, memory: Memory, stored: Runs) -> None:
-        self._matched, self._intake, self._identities = judge.matched, judge.intake, memory.identities
+    def __init__(self, judge: Judge, memory: Memory, matches: Merged, stored: Runs) -> None:
+        self._takers, self._identities = judge.takers, judge.identities
         self._stored, (self._is_steady, self._is_inert) = stored, _at_rest(judge, memory, stored)
-        self._queue_count = judge.intake.common_queue_count(judge.matched, filters=True)
+        self._queue_count = judge.takers.common_count
         self._queues = None if self._queue_count == 1 else stored.shared.queue.repeat(stored.counts)
         # A set of rows, which is empty between its uses. No match has the last, which stands for all others.
-        self._has = np.zeros(int(judge.matched.matches.rows.max(initial=0)) + 2, np.bool_)
+        self._has = np.zeros(int(matches.rows.max(initial=0)) + 2, np.bool_)
         self._work = 0
         self.is_left, self.counts = np.ones(len(stored.rules), np.bool_), Counter[int]()
 
@@ -169,7 +174,7 @@ class _Comparison:
         rest = rest if self._queues is None else rows  # with several queues, a row has several alerts
         if len(rest) and len(lacking := (is_steady & ~is_found).nonzero()[0]):
             rules, wanted = (
-                self._identities(self._matched.catalogue, rest),
+                self._identities(rest),
                 self._stored.rules[key.alerts][lacking],
             )
             match = rules[:-1].searchsorted(wanted)
@@ -183,10 +188,10 @@ class _Comparison:
         assert self._queues is not None
         at = is_found.nonzero()[0]
         if self._queue_count is None:
-            at = at[self._intake.takes(self._matched, self._queues[key.alerts][at], key.rows[at])]
+            at = at[self._takers.takes(self._queues[key.alerts][at], key.rows[at])]
         rows, row_idx, counts = np.unique(key.rows[at], return_inverse=True, return_counts=True)
         is_found = np.zeros_like(is_found)
-        is_found[at] = (counts == self._intake.queue_counts(self._matched, rows, filters=True))[row_idx]
+        is_found[at] = (counts == self._takers.counts(rows))[row_idx]
         return is_found
 
     def _count(self, key: _Key, is_found: Mask) -> None:
@@ -200,7 +205,7 @@ class _Comparison:
 
     def _leave_out_inert(self, key: _Key, lists: list[I4]) -> None:
         if len(at := (self._is_inert[key.alerts] & self.is_left[key.alerts]).nonzero()[0] + key.alerts.start):
-            handles = self._matched.catalogue.columns.handle.take(np.concatenate(lists)) << _HALF >> _HALF
+            handles = self._takers.catalogue.columns.handle.take(np.concatenate(lists)) << _HALF >> _HALF
             self.is_left[at] = is_among(self._stored.rules[at] >> _HALF, distinct(handles))
 
     def _worked(self, count: int) -> Steps[None]:
@@ -210,34 +215,33 @@ class _Comparison:
             yield None
 
 
-def difference_of_storm(judge: Judge, memory: Memory) -> Steps[Difference]:
+def difference_of_storm(judge: Judge, memory: Memory, matched: Matched) -> Steps[Difference]:
     """Compare the keys of those of a storm's events that have many matches, unless they are too many."""
-    counts, packs, keys = lengths_of(judge.matched.matches.offsets), Packs(), NO_ALERTS.key
+    counts, packs, keys = lengths_of(matched.matches.offsets), Packs(), NO_ALERTS.key
     if not memory.is_empty and len(at := (counts >= STORM_MATCHES_MIN).nonzero()[0]):
-        keys = yield from memory.keys_with_alerts(judge.matched, judge.policies)
+        keys = yield from memory.keys_with_alerts(matched, judge.policies)
         wanted = distinct(keys.reshape(-1, len(counts))[:, at].ravel())
         wanted = wanted[wanted != NO_KEY]
         if np.count_nonzero(is_among(keys, wanted)) <= STORM_EVENTS_MAX:
             found = yield from memory.table.find(wanted, STORM_EVENTS_MAX)
             packs = packs if found is None else found.crowded
-    return (yield from find_difference(judge, memory, keys, packs))
+    return (yield from find_difference(judge, memory, matched.matches, keys, packs))
 
 
 def _late_for_all(judge: Judge) -> Mask | None:
     """Return the late events, if the tenant's queues agree on which they are."""
-    tenant = tenant_of(judge.matched.publisher)
-    for salt, is_late in judge.lateness.late:
-        count = sum([len(source.queues) for source in judge.policies.sources[tenant]])
-        if len(judge.policies.orders[tenant][int(salt)].queues) == count:
+    for order, is_late in judge.lateness.late:
+        count = sum([len(source.queues) for source in judge.policies.sources[judge.tenant]])
+        if len(order.queues) == count:
             return is_late
     return None
 
 
 def _crowded_keys(
-    judge: Judge, memory: Memory, keys: U8, stored: Runs, is_ignored: Mask | None
+    judge: Judge, memory: Memory, matches: Merged, keys: U8, stored: Runs, is_ignored: Mask | None
 ) -> list[_Key]:
     """Return the stored keys, except those whose events count for only some queues."""
-    offsets, rows = judge.matched.matches
+    offsets, rows = matches
     at = is_among(keys, distinct(np.array(stored.packs.keys, np.uint64))).nonzero()[0]
     event, excluded = at % (len(offsets) - 1), set[int]()
     if is_ignored is not None:
@@ -259,7 +263,7 @@ def _crowded_keys(
         if (key := owners[first]) not in excluded:
             own_bounds = [one - bounds[first] for one in bounds[first : stop + 1]]
             known = memory.known_rows.of(
-                judge.matched.catalogue, key, stored.packs.values[first:stop], own_bounds
+                judge.takers.catalogue, key, stored.packs.values[first:stop], own_bounds
             )
             crowded.append(_Key(slice(bounds[first], bounds[stop]), known, lists[key]))
     return crowded
@@ -269,7 +273,7 @@ def _at_rest(judge: Judge, memory: Memory, stored: Runs) -> tuple[Mask, Mask]:
     """Return `at_rest` for each stored alert."""
     policies, shared = judge.policies, stored.shared
     is_steady, is_inert = (one.repeat(stored.counts) for one in at_rest(shared, policies, judge.now))
-    if (is_digest := policies.is_digest[policies.slots(shared.queue)]).any():
+    if (is_digest := policies.column("is_digest")[policies.slots(shared.queue)]).any():
         alerts = stored.take(at := (is_digest.repeat(stored.counts) & (is_steady | is_inert)).nonzero()[0])
         at = at[
             (alerts.sequence > 0) & (alerts.seen == 0)

@@ -6,9 +6,11 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 import numpy as np
+from msgspec.structs import astuple
 
-from pubsub_cluster.alerts.columns import HELD, UPDATED, Alerts, Mask
-from pubsub_cluster.alerts.decision import NO_OFFER, Decision
+from pubsub_cluster.alerts.columns import Alerts, Mask
+from pubsub_cluster.alerts.decision import NO_MATCH, Decision
+from pubsub_cluster.alerts.transitions import after_left_out
 from pubsub_cluster.base.arrays import F8, I4, I8
 from pubsub_cluster.base.grouping import distinct, is_among, mixed
 from pubsub_cluster.coordinator.queues.backlog.queues import Queues
@@ -36,7 +38,7 @@ class Digested(NamedTuple):
 
 def digest_changes(decision: Decision, first_report_idx: int = 0) -> Digested | None:
     """Return what a decision means to digests, if anything."""
-    enters, was_waiting = decision.digested != NO_OFFER, decision.was_waiting
+    enters, was_waiting = decision.digested != NO_MATCH, decision.was_waiting
     if not (enters.any() or was_waiting.any()):
         return None
     report_idx = decision.is_notified.cumsum(dtype=np.int32)[decision.digested[enters]] + (
@@ -97,8 +99,7 @@ class Successors:
 class StaleAlerts:
     """The alerts of some notifications, each with one subscription, that an edit has taken out of a digest.
 
-    Their owners were not told, so they are deleted. One that has a later event becomes due instead: a timer
-    then tests that event against the edited subscription, and reports it.
+    `after_left_out` says what becomes of them.
     """
 
     def __init__(self, queue: int, sequences: Sequence[int], handles: Sequence[int]) -> None:
@@ -108,19 +109,15 @@ class StaleAlerts:
 
     def is_needed(self, alerts: Alerts) -> Mask:
         """Return which alerts stay."""
-        found: Mask = ~self._is_stale(alerts) | (alerts.alarm == UPDATED)
-        return found
+        return ~self.revised(alerts).is_blank()
 
     def revised(self, alerts: Alerts) -> Alerts:
         """Return the alerts as they stay."""
-        is_due = self._is_stale(alerts) & (alerts.alarm == UPDATED)
-        return alerts._replace(
-            seen=np.maximum(alerts.seen, is_due),  # or one that a cooldown has held back would be blank
-            told=alerts.told * ~is_due,
-            sequence=alerts.sequence * ~is_due,
-            alarm=np.where(is_due, np.int8(HELD), alerts.alarm),
-            since=alerts.since * ~is_due,
-        )
+        stale, revised = self._is_stale(alerts).nonzero()[0], Alerts._make(map(np.copy, alerts.columns()))
+        states = [astuple(after_left_out(stored)) for stored in alerts.take(stale).states()]
+        revised.put_states(stale, np.array(states, np.int64).reshape(-1, 4))
+        revised.sequence[stale] = 0
+        return revised
 
     def _is_stale(self, alerts: Alerts) -> Mask:
         names = mixed(alerts.sequence.view(np.uint64)) + alerts.handles()

@@ -13,7 +13,8 @@ from functools import partial
 
 import numpy as np
 
-from pubsub_cluster.alerts.columns import UPDATED, Alerts, Mask
+from pubsub_cluster.alerts.columns import Alerts, Mask
+from pubsub_cluster.alerts.transitions import matters
 from pubsub_cluster.base.arrays import U4
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.coordinator.queues.deduplication.kept_updates import without_updates
@@ -102,13 +103,9 @@ class Expiry:
 
     def _is_needed(self, is_removed: RemovedTest, alerts: Alerts) -> Mask:
         policies, now = self._memory.policies, self._memory.now()
-        slots = policies.slots(alerts.queue)
-        is_needed = policies.is_matching(alerts, slots, now.at_us) | policies.is_cooling(alerts, slots, now)
-        # `without_updates` drops the event once its notification is settled.
-        is_needed |= (alerts.alarm == UPDATED) & (alerts.seen == 0) & policies.is_digest[slots]
-        held = np.flatnonzero(
-            ~is_needed & (alerts.seen > 0) & (alerts.sequence > 0) & policies.is_digest[slots]
-        )
+        is_needed = policies.select(matters, alerts, now)
+        is_digest = policies.column("is_digest")[policies.slots(alerts.queue)]
+        held = np.flatnonzero(~is_needed & (alerts.seen > 0) & (alerts.sequence > 0) & is_digest)
         is_needed[held] = self._memory.is_waiting(alerts.queue[held], alerts.sequence[held])
         # A digest does not need these alerts: it looks for removed subscriptions when it is leased.
         return is_needed & ~is_removed(alerts.handles())

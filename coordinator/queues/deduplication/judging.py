@@ -1,140 +1,147 @@
-"""Makes the decision for some events of a publication, and asks workers where `clear_when` matters."""
+"""Makes the decision for some events of a publication.
+
+`pubsub_cluster.alerts` does no I/O. So this module answers its questions about `clear_when` and pauses, for
+which it may wait for a worker. Afterwards it adds the events that pending alerts must keep.
+"""
 
 from __future__ import annotations
 
 import contextlib
-import math
 from collections.abc import Callable
 from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.alerts.columns import Alerts, Mask, counts_by_queue
-from pubsub_cluster.alerts.decision import NO_OFFER, Decision, decide, decide_new, report_early
-from pubsub_cluster.alerts.policies import Now
-from pubsub_cluster.alerts.recovery import is_outdated, is_tested
-from pubsub_cluster.alerts.timeline import NEVER, Gaps, Offers, Timeline
-from pubsub_cluster.base.arrays import I4, I8, U4, U8
+from pubsub_cluster.alerts.columns import Alerts, Mask, counts_by_queue, handle_of
+from pubsub_cluster.alerts.copying import Copies
+from pubsub_cluster.alerts.decision import NO_MATCH, Decision, decide, report_early
+from pubsub_cluster.alerts.history import Batch, Matches, Question, answer_paused, histories_of
+from pubsub_cluster.alerts.transitions import Now
+from pubsub_cluster.base.arrays import I4, I8, U8
 from pubsub_cluster.base.errors import LimitError, PubSubError
-from pubsub_cluster.base.grouping import distinct
 from pubsub_cluster.coordinator.queues.deduplication.lateness import Lateness
-from pubsub_cluster.coordinator.queues.deduplication.notes import add_notes
+from pubsub_cluster.coordinator.queues.deduplication.notes import NoteSource, add_notes
 from pubsub_cluster.coordinator.queues.deduplication.pending_room import PendingRoom
 from pubsub_cluster.coordinator.queues.deduplication.policies import QueuePolicies
 from pubsub_cluster.coordinator.queues.routing.endings import NO_ROW, Endings
-from pubsub_cluster.coordinator.queues.routing.intake import Matched, QueueIntake, Reports
+from pubsub_cluster.coordinator.queues.routing.intake import Reports
+from pubsub_cluster.coordinator.queues.routing.takers import Takers
 from pubsub_cluster.coordinator.steps import Steps
+
+STEP_ALERTS = 2_048  # with more, other tenants get a turn between the stages
 
 
 class Judge(NamedTuple):
-    """What all decisions about one publication share."""
+    """What all decisions about one publication share. A storm takes many.
 
-    matched: Matched
-    intake: QueueIntake
+    In its methods, `events` has the index in the publication for each of `Batch.keys`.
+    """
+
+    tenant: str
+    takers: Takers
+    endings: Endings
+    notes: NoteSource
     policies: QueuePolicies
     now: Now
-    is_waiting: Callable[[U4, I8], Mask]
-    is_unsettled: Callable[[U4, I8], Mask]
-    within_limit: Callable[[Decision], Mask]
-    identities: Callable[[I4], U8]
-    on_unheard: Callable[[U4, U4], None]
+    lateness: Lateness
     room: PendingRoom
-    lateness: Lateness = Lateness()
+    digests_of: Callable[[Alerts], I8]
+    within_limit: Callable[[Decision], Mask]
+    identities: Callable[[I4], U8]  # returns `Alerts.rule` for catalogue rows
+    on_unheard: Callable[[int, int], None]  # see `Silence.note_unheard`
 
-    def decide(
-        self, known: Alerts, keys: U8, events: I8, offers: Offers, gap_count_max: float = math.inf
-    ) -> Steps[tuple[Decision, Reports | None] | None]:
-        """Return the decision and its clearings, or None if the subscriptions of too many gaps are needed.
+    def prepare(self, known: Alerts, keys: U8, events: I8, matches: Matches) -> Copies:
+        """Return the input of `decide`; for the arguments, see `Batch`."""
+        late: dict[int, Mask] = {}
+        times_us: dict[int, I8] = {}
+        for order, is_late in self.lateness.late:
+            late |= dict.fromkeys(order.queues, is_late[events])
+        for order, own_us in self.lateness.times:
+            times_us |= dict.fromkeys(order.queues, own_us[events])
+        digests, has_conditions = self.digests_of(known), self.endings.conditions.exist
+        return Copies(
+            Batch(keys, matches, known, digests, self.policies, self.now, has_conditions, late, times_us)
+        )
 
-        `events` has the index in the publication for each of the `keys`. No offer may be late.
-        """
-        policies, lateness = self.policies, self.lateness
-        is_new = not known.size and np.count_nonzero(distinct(keys)) == len(keys)
-        if is_new and not policies.has_alarms[offers.slot].any():
-            return decide_new(keys, offers, policies, self.now), None
-        if lateness.late:
-            keys, events, offers = lateness.apart(keys, events, offers, policies.order[offers.slot])
-            known = lateness.toggled(known, policies)
-        if (found := (yield from self._decide(known, keys, events, offers, gap_count_max))) is None:
-            return None
-        decision, cleared = found
-        if lateness.late:
-            before, after = (lateness.toggled(one, policies) for one in (decision.before, decision.after))
-            decision = decision._replace(before=before, after=after)
-        self._keep_events(decision, events[offers.event])
-        return decision, cleared
+    def decide(self, copies: Copies, events: I8) -> Steps[tuple[Decision, Reports | None]]:
+        """Return the decision, and its clearings if it has any."""
+        histories, questions = histories_of(copies.models)
+        pauses = [None] if len(histories) > STEP_ALERTS else []
+        yield from pauses
+        if questions:
+            yield from self._answer(questions, events)
+            yield from pauses
+        decision = copies.expand(decide(copies.models, histories))
+        yield from pauses
+        if np.count_nonzero(decision.after.alarm) or np.count_nonzero(decision.before.alarm):
+            self._keep_events(decision, events[copies.batch.matches.event])
+        if not decision.cleared:
+            return decision, None
+        handles, queues, cleared = np.array(sorted(decision.cleared)).T
+        rows, _ = yield from self.endings.conditions.of(handles.astype(np.uint32))
+        return decision, Reports(
+            events[cleared], rows, queues.astype(np.uint32), np.ones(len(rows), np.bool_)
+        )
 
-    def _keep_events(self, decision: Decision, events: I8) -> None:
+    def _answer(self, questions: list[Question], events: I8) -> Steps[None]:
+        handles = np.array([handle_of(one.history.rule) for one in questions], np.uint32)
+        queues = np.array([one.history.queue for one in questions], np.uint32)
+        rows, conditions = yield from self.endings.conditions.of(handles)
+        is_active = rows != NO_ROW
+        is_active[is_active] = self.takers.takes(queues[is_active], rows[is_active])
+        active = is_active.nonzero()[0].tolist()
+
+        tests = [(questions[at], condition) for at in active if (condition := conditions[at])]
+        offsets = yield from self.endings.first_satisfying(tests, events)
+        for (question, _), offset in zip(tests, offsets, strict=True):
+            question.answer_clear_when(offset)
+        listening = [at for at in active if questions[at].history.policy.listens]
+        for at, rule in zip(listening, self.identities(rows[listening]).tolist(), strict=True):
+            if rule != questions[at].history.rule:
+                questions[at].answer_edited()
+        if len(active) < len(questions):
+            yield from self._answer_paused(
+                [questions[at] for at in (~is_active).nonzero()[0].tolist()], events
+            )
+
+    def _answer_paused(self, questions: list[Question], events: I8) -> Steps[None]:
+        """A rule may have been paused because it is too slow, so its test must not get a batch refused."""
+        untested = answer_paused(questions, self.now)
+        if alarms := [one for one in untested if not one.history.policy.listens]:
+            with contextlib.suppress(PubSubError):
+                yield from self._test_recoveries(alarms, events, needs_clear_when=False)
+        if devices := [one for one in untested if one.history.policy.listens]:
+            for question in devices:
+                self.on_unheard(question.history.queue, handle_of(question.history.rule))
+            with contextlib.suppress(LimitError):
+                yield from self._test_recoveries(devices, events, needs_clear_when=True)
+
+    def _test_recoveries(self, questions: list[Question], events: I8, needs_clear_when: bool) -> Steps[None]:
+        handles, rule_idx = np.unique(
+            np.array([handle_of(one.history.rule) for one in questions], np.uint32), return_inverse=True
+        )
+        conditions = yield from self.endings.conditions.recoveries(handles, needs_clear_when)
+        tests = []
+        for question, at in zip(questions, rule_idx.tolist(), strict=True):
+            if (condition := conditions[at]) is None:
+                question.answer_paused(has_recovered=False)
+            else:
+                tests.append((question, condition))
+        offsets = yield from self.endings.first_satisfying(tests, events)
+        for (question, _), offset in zip(tests, offsets, strict=True):
+            question.answer_paused(has_recovered=offset >= 0)
+
+    def _keep_events(self, decision: Decision, event_of_match: I8) -> None:
         """Add the notes. An alarm that there is no room to keep is reported at once, or it never would be."""
         if (is_pending := decision.after.is_unreported()).any():
             self._report_early(decision, is_pending & ~self.within_limit(decision))
-        add_notes(decision, events, self.matched, self.policies)
+        add_notes(decision, event_of_match, self.notes, self.policies)
         if (is_excess := self.room.take(decision)).any():
             self._report_early(decision, is_excess)
-            early = decision._replace(noted=np.where(is_excess, decision.noted, NO_OFFER))
-            add_notes(early, events, self.matched, self.policies)
+            early = decision._replace(noted=np.where(is_excess, decision.noted, NO_MATCH))
+            add_notes(early, event_of_match, self.notes, self.policies)
 
     def _report_early(self, decision: Decision, is_early: Mask) -> None:
         if is_early.any():
             report_early(decision, is_early, self.policies, self.now)
             self.room.early_counts.update(dict(counts_by_queue(decision.after.queue[is_early])))
-
-    def _decide(
-        self, known: Alerts, keys: U8, events: I8, offers: Offers, gap_count_max: float
-    ) -> Steps[tuple[Decision, Reports | None] | None]:
-        line = Timeline(known, keys, offers, self.policies, self.now, self.is_waiting, self.is_unsettled)
-        endings, times_us = self.matched.endings, None
-        if self.lateness.times:
-            times_us = self.lateness.times_of(self.policies.order[offers.slot], events[offers.event])
-        gaps = line.gaps
-        slots = self.policies.slots(gaps.queue)
-        notifies, listens = self.policies.notifies_cleared[slots], self.policies.listens[slots]
-        if endings is None or not len(slots) or not (endings.conditions.exist or (notifies | listens).any()):
-            return decide(line, gaps.start, times_us), None
-        if len(gaps.start) > gap_count_max:
-            return None
-        ends, rows = yield from endings.find(gaps := gaps._replace(events=events[gaps.events]), listens)
-        ends, outdating = yield from self._follow_pauses_and_edits(line, endings, gaps, rows, ends)
-        decision = decide(line, ends, times_us, outdating)
-        if not len(due := decision.cleared):
-            return decision, None
-        due = due[gaps.handle[due].argsort(kind="stable")]
-        return decision, Reports(
-            gaps.events[ends[due]], rows[due], gaps.queue[due], np.ones(len(due), np.bool_)
-        )
-
-    def _follow_pauses_and_edits(
-        self, line: Timeline, endings: Endings, gaps: Gaps, rows: I4, ends: I8
-    ) -> Steps[tuple[I8, I8]]:
-        """Return the corrected `ends` of the gaps, and those after which their alerts count as edited."""
-        slots = self.policies.slots(gaps.queue)
-        notifies, listens = self.policies.notifies_cleared[slots], self.policies.listens[slots]
-        is_off, is_pending = ~self._is_active(gaps, rows), line.begins_pending()
-        # That a paused rule has no match says nothing about the key, so its owner must not hear "cleared".
-        stays = notifies & ~is_pending
-        ends = np.where(is_off, np.where(stays | listens, NEVER, gaps.start), ends)
-        if len(outdating := (is_off & stays & ~listens & ~is_outdated(gaps.rule)).nonzero()[0]):
-            outdating = outdating[(yield from _have_recovered(endings, gaps.take(outdating)))]
-        if listens.any():
-            if (may_retire := is_off & listens & ~stays).any():
-                self.on_unheard(gaps.queue[may_retire], gaps.handle[may_retire])
-                with contextlib.suppress(LimitError):
-                    ends[may_retire] = yield from endings.recoveries(gaps.take(may_retire), True)
-            ends = np.where(line.is_renewed[line.gap_idx] & (ends == NEVER), gaps.stop, ends)
-            # A key that speaks after an edit, without matching, may be one that the edit has excluded.
-            at = (listens & is_pending & ~is_off).nonzero()[0]
-            outdating = np.append(outdating, at[self.identities(rows[at]) != gaps.rule[at]])
-        return ends, outdating
-
-    def _is_active(self, gaps: Gaps, rows: I4) -> Mask:
-        is_active: Mask = rows != NO_ROW
-        is_active[is_active] = self.intake.takes(self.matched, gaps.queue[is_active], rows[is_active])
-        return is_active
-
-
-def _have_recovered(endings: Endings, gaps: Gaps) -> Steps[Mask]:
-    """What cannot be tested counts as a recovery: a rule may have been paused because it is too slow."""
-    found, at = np.ones(len(gaps.key), np.bool_), is_tested(gaps.key)
-    with contextlib.suppress(PubSubError):
-        found[at] = (yield from endings.recoveries(gaps.take(at), False)) != NEVER
-    return found

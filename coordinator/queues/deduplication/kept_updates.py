@@ -9,7 +9,8 @@ import contextlib
 
 import numpy as np
 
-from pubsub_cluster.alerts.columns import NO_ALARM, UPDATED, Alerts
+from pubsub_cluster.alerts.columns import Alerts
+from pubsub_cluster.alerts.transitions import Alarm
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.base.grouping import distinct, is_among
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
@@ -49,7 +50,7 @@ class KeptUpdates:
     def _drop(self, number: int) -> Steps[int]:
         table, first, row_count = self._memory.table, INT64_MIN, 0
         while True:
-            job = Read((), 0, row_count_max=STEP_ROWS, open_from=(number, first), open_alarm=UPDATED)
+            job = Read((), 0, row_count_max=STEP_ROWS, open_from=(number, first), open_alarm=Alarm.UPDATED)
             keys = (yield from table.read(job)).open_keys
             yield from table.visit(distinct(np.array(keys, np.int64).view(np.uint64)), self._trim)
             row_count += len(keys)
@@ -67,9 +68,9 @@ class KeptUpdates:
 
 def without_updates(memory: Memory, alerts: Alerts) -> Alerts:
     """Drop the kept event from each row whose notifications are all settled; for `AlertTable.trim`."""
-    if not len(at := (alerts.alarm == UPDATED).nonzero()[0]):
+    if not len(at := (alerts.alarm == Alarm.UPDATED).nonzero()[0]):
         return alerts
     own, is_kept = (alerts.queue[at], alerts.sequence[at]), np.ones(alerts.size, np.bool_)
     is_kept[at] = memory.is_waiting(*own) | memory.is_unsettled(*own)
     is_kept = is_among(alerts.key, distinct(alerts.key[is_kept]))
-    return alerts._replace(alarm=np.where(is_kept, alerts.alarm, np.int8(NO_ALARM)))
+    return alerts._replace(alarm=np.where(is_kept, alerts.alarm, np.int8(Alarm.NONE)))

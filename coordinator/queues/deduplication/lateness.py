@@ -1,4 +1,9 @@
-"""Finds a publication's late events, and hides them from the queues that have `order_by`."""
+"""Finds a publication's late events, and hides them from the queues that have `order_by`.
+
+An event is *late* if its key has had a newer one. Its *rank* is its value of `order_by` as an integer, and is
+compared only within a *scale*, such as ISO text or epoch seconds. Queues with the same settings share an
+*order*, which is the newest rank of each key.
+"""
 
 from __future__ import annotations
 
@@ -9,11 +14,12 @@ from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.alerts.columns import NO_KEY, Alerts, Mask
+from pubsub_cluster.alerts.columns import NO_KEY, Mask
 from pubsub_cluster.alerts.ordering import (
     NO_RANK,
     NO_SCALE,
     TIME_SCALES,
+    are_versions,
     find_late,
     find_late_across,
     repeats_hours,
@@ -21,10 +27,9 @@ from pubsub_cluster.alerts.ordering import (
     times_us,
     zone_of,
 )
-from pubsub_cluster.alerts.policies import SECONDS_MAX, seconds_of
-from pubsub_cluster.alerts.timeline import Offers
+from pubsub_cluster.alerts.transitions import SECONDS_MAX, seconds_of
 from pubsub_cluster.base.arrays import I8, U8
-from pubsub_cluster.base.grouping import distinct, mixed
+from pubsub_cluster.base.grouping import distinct, distinct_with_indices, mixed
 from pubsub_cluster.base.limits import INT64_MIN
 from pubsub_cluster.base.tenants import tenant_of
 from pubsub_cluster.coordinator.queues.deduplication.newest import NewestRanks
@@ -40,47 +45,27 @@ class Lateness(NamedTuple):
 
     Attributes
     ----------
-    late : sequence of (uint64, bool[events])
-        The salt of each order that has late events, and which these are.
+    late : sequence of (Order, bool[events])
+        Each order that has late events, and which these are.
     ranks : bytes
         See `Update`.
     figures : sequence of (str, int, int)
         A figure's name, a queue and a count.
-    times : sequence of (uint64, int64[events])
-        The salt of each order that has a queue with `event_time`, and when each event counts.
+    times : sequence of (Order, int64[events])
+        Each order that has a queue with `event_time`, and when each event counts.
     """
 
-    late: Sequence[tuple[np.uint64, Mask]] = ()
+    late: Sequence[tuple[Order, Mask]] = ()
     ranks: bytes = b""
     figures: Sequence[tuple[str, int, int]] = ()
-    times: Sequence[tuple[np.uint64, I8]] = ()
+    times: Sequence[tuple[Order, I8]] = ()
 
-    def times_of(self, order: U8, event: I8) -> I8:
-        """Return when each of some matches counts with `event_time`; for the arguments, see `counts`."""
-        found = np.zeros(len(event), np.int64)
-        for salt, own_us in self.times:
-            np.copyto(found, own_us[event], where=order == salt)
-        return found
-
-    def counts(self, order: U8, event: I8) -> Mask:
-        """Return which matches count, given the order of each one's queue, and its event."""
+    def counts(self, salt: U8, event: I8) -> Mask:
+        """Return which matches count, given the `Order.salt` of each one's queue, and its event."""
         counts = np.ones(len(event), np.bool_)
-        for salt, is_late in self.late:
-            counts &= (order != salt) | ~is_late[event]
+        for order, is_late in self.late:
+            counts &= (salt != order.salt) | ~is_late[event]
         return counts
-
-    def apart(self, keys: U8, events: I8, offers: Offers, order: U8) -> tuple[U8, I8, Offers]:
-        """Give each order a copy of the events with `toggled` keys, in which the late ones have none."""
-        parts, event = [keys], offers.event.copy()
-        for salt, is_late in self.late:
-            event[order == salt] += len(keys) * len(parts)
-            parts.append((keys ^ salt) * ((keys != NO_KEY) & ~is_late[events]))
-        return np.concatenate(parts), np.tile(events, len(parts)), offers._replace(event=event)
-
-    def toggled(self, alerts: Alerts, policies: QueuePolicies) -> Alerts:
-        """Change the keys of alerts to those of `apart`, or back."""
-        order = policies.order[policies.slots(alerts.queue)]
-        return alerts._replace(key=alerts.key ^ order * np.isin(order, [salt for salt, _ in self.late]))
 
 
 def find_lateness(
@@ -88,7 +73,7 @@ def find_lateness(
 ) -> Steps[Lateness]:
     """Compare a publication's events with the newest of their keys; raises `StoreError`."""
     late, ranks, figures = [], list[bytes](), list[tuple[str, int, int]]()
-    times: list[tuple[np.uint64, I8]] = []
+    times: list[tuple[Order, I8]] = []
     for order in policies.orders.get(tenant_of(matched.publisher), {}).values():
         assert matched.positions_of is not None
         if ranks:
@@ -100,35 +85,36 @@ def find_lateness(
         scale, rank = yield from matched.positions_of(order.attribute, present_us, zone, False)
         usable = ((keys != NO_KEY) & (scale != NO_SCALE)).nonzero()[0]
         keyed_count, ordered_count, timed_count = int(np.count_nonzero(keys)), len(usable), 0
-        if policies.has_event_time[policies.order == order.salt].any():
+        settings = [policies.definitions[queue].settings for queue in order.queues]
+        if any(one.event_time for one in settings):
             timed = rank
             if repeats_hours(zone):
                 _, timed = yield from matched.positions_of(order.attribute, present_us, zone, True)
             own_us = times_us(scale, timed, order.attribute, matched.schema, present_us)
             timed_count = int(np.count_nonzero(own_us[usable] != NO_RANK))
-            times.append((order.salt, np.where(own_us == NO_RANK, present_us, own_us)))
+            times.append((order, np.where(own_us == NO_RANK, present_us, own_us)))
         is_late, forms = np.zeros(len(keys), np.bool_), _forms_in(order, scale[usable], rank[usable])
         if forms:
             own = keys[usable], scale[usable], rank[usable]
             is_late[usable] = yield from _late_in_other_forms(order, forms, *own, newest, seconds_of(now_us))
             usable = usable[~is_late[usable]]
-        names, series = np.unique(_names(order, keys[usable], scale[usable]), return_inverse=True)
+        names, series = distinct_with_indices(_names(order, keys[usable], scale[usable]))
         before = yield from newest.find(names, seconds_of(now_us))
         has_counted = np.zeros(len(names), np.bool_)
         is_late[usable], after = find_late(series, rank[usable], before)
         has_counted[series[~is_late[usable]]] = True
-        ttl_s = int(policies.order_ttl_s[policies.order == order.salt].max())
+        ttl_s = max(one.newest_ttl_s for one in settings)
         until_s = min(seconds_of(now_us) + ttl_s, SECONDS_MAX)
         ranks.append(entries_of(names[has_counted], after[has_counted], until_s))
         if forms and has_counted.any():
             marks = _form_names(order, sorted(order.forms))
             ranks[-1] += entries_of(marks, np.zeros(len(marks), np.int64), until_s)
-        late_count = int(is_late.sum())
+        late_count = int(np.count_nonzero(is_late))
         for queue in order.queues:
             usable_count = timed_count if policies.definitions[queue].settings.event_time else ordered_count
             figures += _figures(queue, keyed_count, keyed_count - usable_count, late_count)
         if late_count:
-            late.append((order.salt, is_late))
+            late.append((order, is_late))
     return Lateness(late, b"".join(ranks), figures, times)
 
 
@@ -159,6 +145,8 @@ def _forms_in(order: Order, scale: U8, rank: I8) -> list[int]:
     scales = distinct(scale)
     if order.forms.issuperset(known := scales.tolist()):
         return list(known)
+    if are_versions(scale, rank):
+        return []
     highest = np.array([rank[scale == one].max() for one in scales], np.int64)
     forms: list[int] = scales[times_s(scales, highest) != NO_RANK].tolist()
     return forms

@@ -14,15 +14,10 @@ from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.alerts.columns import (
-    Alerts,
-    Mask,
-    counts_by_queue,
-    joined,
-)
+from pubsub_cluster.alerts.columns import Alerts, Mask, counts_by_queue, joined
 from pubsub_cluster.alerts.decision import Decision
 from pubsub_cluster.alerts.packing import Packs, pack
-from pubsub_cluster.alerts.policies import Now
+from pubsub_cluster.alerts.transitions import Digest, Now
 from pubsub_cluster.base.arrays import I4, I8, U4, U8
 from pubsub_cluster.base.grouping import distinct
 from pubsub_cluster.base.limits import INT64_MAX
@@ -37,20 +32,22 @@ from pubsub_cluster.coordinator.queues.deduplication.key_types import check_key_
 from pubsub_cluster.coordinator.queues.deduplication.known_rows import KnownRows
 from pubsub_cluster.coordinator.queues.deduplication.lateness import Lateness, find_lateness
 from pubsub_cluster.coordinator.queues.deduplication.newest import NewestRanks
+from pubsub_cluster.coordinator.queues.deduplication.notes import NoteSource
 from pubsub_cluster.coordinator.queues.deduplication.order_health import LEADS, OrderHealth
 from pubsub_cluster.coordinator.queues.deduplication.origins import Origins, origins_of
 from pubsub_cluster.coordinator.queues.deduplication.pending_room import PendingRoom
 from pubsub_cluster.coordinator.queues.deduplication.policies import KeySource, QueuePolicies
 from pubsub_cluster.coordinator.queues.deduplication.running_clock import RunningClock
 from pubsub_cluster.coordinator.queues.deduplication.table import AlertTable
-from pubsub_cluster.coordinator.queues.routing.intake import Matched, QueueIntake, Reports
+from pubsub_cluster.coordinator.queues.routing.intake import Matched, Reports
+from pubsub_cluster.coordinator.queues.routing.takers import Takers
 from pubsub_cluster.coordinator.queues.store.state.jobs import Update, Withdrawal
 from pubsub_cluster.coordinator.queues.store.state.reading import Restored
 from pubsub_cluster.coordinator.steps import Condition, Steps
 from pubsub_cluster.registry.clock import AHEAD_US_MAX, Clock
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
-RECENT_OFFERS = 1_000
+RECENT_MATCHES = 1_000
 WARNING_SHARE = 0.7  # of the limit
 OPEN_SHARE = 0.8  # of the limit; the rest is kept for queues that have less than an equal share
 FIGURES = (
@@ -107,7 +104,7 @@ class Memory:
     totals : dict of str to Counter of str
         The same by tenant, including deleted queues.
     recent : dict of int to Counter of str
-        A keyed queue's latest matches: about `RECENT_OFFERS` ``offered``, and those ``without_key``.
+        A keyed queue's latest matches: about `RECENT_MATCHES` ``offered``, and those ``without_key``.
     withdrawn_nonces : list of int
         Of the publications whose withdrawals are carried out, but still stored.
     warnings : dict of str to str
@@ -141,7 +138,7 @@ class Memory:
         self._staged: dict[int, tuple[Change, Callable[[], None]]] = {}  # by record; see `Origins.stage`
         self._staged_counts, self._staged_added = Counter[int](), Counter[int]()  # the sums of their alerts
         self._staged_pending_bytes = Counter[str]()  # by tenant
-        self.on_unheard: Callable[[U4, U4], None] = lambda *_: None  # see `Silence.note_unheard`
+        self.on_unheard: Callable[[int, int], None] = lambda *_: None  # see `Silence.note_unheard`
         self.quotas_of: Callable[[str], Mapping[str, int]] = lambda _: {}
         self._policies, self._revision = QueuePolicies((), table.totals()), -1
 
@@ -196,14 +193,26 @@ class Memory:
             return None
         return [one for one in origins_of(matched) if not self.origins.is_resent(one)]
 
-    def judge(self, matched: Matched, intake: QueueIntake, added: Mapping[int, int]) -> Steps[Judge]:
+    def judge(self, matched: Matched, takers: Takers, added: Mapping[int, int]) -> Steps[Judge]:
         """Return what decides about a publication, at the present time; for `added`, see `within_limit`."""
         policies, now = self.policies, self.now(matched.matched_at)
         lateness = yield from find_lateness(matched, policies, self.newest, now.at_us)
-        tenant, fitting = tenant_of(matched.publisher), partial(self._fitting, added=added)
-        room = PendingRoom(tenant, self.quotas_of(tenant).get("pending_bytes"), self.pending_bytes)
-        asked = self.is_waiting, self.is_unsettled, fitting, partial(self.identities, matched.catalogue)
-        return Judge(matched, intake, policies, now, *asked, self.on_unheard, room, lateness)
+        tenant = tenant_of(matched.publisher)
+        assert matched.endings is not None
+        return Judge(
+            tenant=tenant,
+            takers=takers,
+            endings=matched.endings,
+            notes=NoteSource(matched.events_json, matched.version, matched.matched_at),
+            policies=policies,
+            now=now,
+            lateness=lateness,
+            room=PendingRoom(tenant, self.quotas_of(tenant).get("pending_bytes"), self.pending_bytes),
+            digests_of=self.digests_of,
+            within_limit=partial(self._fitting, added=added),
+            identities=partial(self.identities, matched.catalogue),
+            on_unheard=self.on_unheard,
+        )
 
     def pending_bytes(self, tenant: str) -> int:
         """Return the size of the events that a tenant's alerts keep, including those being written."""
@@ -361,10 +370,10 @@ class Memory:
             if queue.defined.settings.key is None:
                 return
             recent = self.recent[number]
-            if name == "offered" and (earlier := recent[name]) > 2 * RECENT_OFFERS:
+            if name == "offered" and (earlier := recent[name]) > 2 * RECENT_MATCHES:
                 recent[name], recent["without_key"] = (
-                    RECENT_OFFERS,
-                    recent["without_key"] * RECENT_OFFERS // earlier,
+                    RECENT_MATCHES,
+                    recent["without_key"] * RECENT_MATCHES // earlier,
                 )
             recent[name] += count
         self.figures[number][name] += count
@@ -389,7 +398,10 @@ class Memory:
 
         `added` counts, by queue, the new alerts of a storm that are not in the table yet.
         """
-        return self._fitting(decision, added) | decision.after.is_unreported()  # `Judge` has admitted these
+        fits = self._fitting(decision, added)
+        if np.count_nonzero(fits) == len(fits):
+            return fits
+        return fits | decision.after.is_unreported()  # `Judge` has admitted these
 
     def _fitting(self, decision: Decision, added: Mapping[int, int]) -> Mask:
         table, queues = self.table, decision.after.queue
@@ -427,6 +439,19 @@ class Memory:
             if (queue := self._queues.get(number)) is not None:
                 found |= (queues == number) & (sequences < queue.head)
         return found
+
+    def digests_of(self, alerts: Alerts) -> I8:
+        """Return the `Digest` of each alert."""
+        digests, policies = np.zeros(alerts.size, np.int64), self.policies
+        if np.count_nonzero(alerts.sequence):
+            at = np.flatnonzero(
+                policies.column("is_digest")[policies.slots(alerts.queue)] & (alerts.sequence > 0)
+            )
+            is_waiting = self.is_waiting(alerts.queue[at], alerts.sequence[at])
+            digests[at[is_waiting]] = Digest.WAITING
+            at = at[~is_waiting]
+            digests[at[self.is_unsettled(alerts.queue[at], alerts.sequence[at])]] = Digest.UNSETTLED
+        return digests
 
     def is_waiting(self, queues: U4, sequences: I8) -> Mask:
         """Return which notifications can still be updated."""

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from typing import NamedTuple
+
 import msgspec
 import numpy as np
 
 from pubsub_cluster.alerts.attributes import key_json
-from pubsub_cluster.alerts.columns import LASTING, LISTENING, OPEN
-from pubsub_cluster.alerts.decision import NO_OFFER, Decision
+from pubsub_cluster.alerts.decision import NO_MATCH, Decision
+from pubsub_cluster.alerts.transitions import Alarm
 from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.coordinator.queues.deduplication.policies import QueuePolicies
-from pubsub_cluster.coordinator.queues.routing.intake import Matched
 
 
 class Note(msgspec.Struct, array_like=True, gc=False):
@@ -25,7 +27,7 @@ class Note(msgspec.Struct, array_like=True, gc=False):
 
 
 class Heard(Note):
-    """The note of an alert that is `LISTENING`; `at_us` is the cluster's time of the match.
+    """The note of an alert that is `Alarm.LISTENING`; `at_us` is the cluster's time of the match.
 
     If its timer was postponed, it had been silent for `silent_us` at the running time `counted_us`.
     With `was_off`, its rule could not match then, although it was not paused.
@@ -41,21 +43,29 @@ encode_note, decode_note = msgspec.msgpack.Encoder().encode, msgspec.msgpack.Dec
 decode_heard = msgspec.msgpack.Decoder(Heard).decode
 
 
-def add_notes(decision: Decision, events: I8, matched: Matched, policies: QueuePolicies) -> None:
-    """Fill in the notes that a decision asks for, given each offer's event in the publication."""
-    if not len(at := ((decision.noted != NO_OFFER) & (decision.after.alarm != LASTING)).nonzero()[0]):
+class NoteSource(NamedTuple):
+    """What notes are made of; the fields are those of `Matched`."""
+
+    events_json: Callable[[list[int]], list[bytes]]
+    version: int
+    matched_at: int
+
+
+def add_notes(decision: Decision, events: I8, source: NoteSource, policies: QueuePolicies) -> None:
+    """Fill in the notes that a decision asks for, given each match's event in the publication."""
+    if not len(at := ((decision.noted != NO_MATCH) & (decision.after.alarm != Alarm.LASTING)).nonzero()[0]):
         return
     after, event = decision.after, events[decision.noted[at]]
     wanted = list(zip(event.tolist(), after.queue[at].tolist(), after.alarm[at].tolist(), strict=True))
     indices = np.unique(event).tolist()
-    texts = dict(zip(indices, matched.events_json(indices), strict=True))
+    texts = dict(zip(indices, source.events_json(indices), strict=True))
     notes, shared = {}, dict[object, bytes]()  # many queues must not mean many copies of an event
     for index, queue, alarm in set(wanted):
         defined = policies.definitions[queue]
-        key = defined.settings.key if alarm == OPEN else None
-        if (own := (index, key, defined.key_changes, alarm == LISTENING)) not in shared:
-            rest = (texts[index], matched.version) if key is None else (key_json(texts[index], key), 0)
+        key = defined.settings.key if alarm == Alarm.OPEN else None
+        if (own := (index, key, defined.key_changes, alarm == Alarm.LISTENING)) not in shared:
+            rest = (texts[index], source.version) if key is None else (key_json(texts[index], key), 0)
             fields = defined.key_changes, *rest
-            shared[own] = encode_note(Heard(*fields, matched.matched_at) if own[-1] else Note(*fields))
+            shared[own] = encode_note(Heard(*fields, source.matched_at) if own[-1] else Note(*fields))
         notes[index, queue, alarm] = shared[own]
     after.note[at] = np.fromiter(map(notes.__getitem__, wanted), np.object_, len(wanted))

@@ -13,8 +13,8 @@ from typing import Any
 import numpy as np
 import orjson
 
-from pubsub_cluster.alerts.columns import OPEN, UNKNOWN_TIME
 from pubsub_cluster.alerts.packing import unpack
+from pubsub_cluster.alerts.transitions import UNKNOWN_TIME, Alarm, is_matching
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.base.grouping import distinct
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
@@ -93,13 +93,13 @@ class AlarmListing:
 
     def _take(self, page: Page) -> Steps[None]:
         alerts, policies, queue = unpack(page.packs), self._memory.policies, self._queue
-        is_open = policies.is_matching(alerts, policies.slots(alerts.queue), self._memory.now().at_us)
+        is_open = policies.select(is_matching, alerts, self._memory.now())
         keys, (key, handle) = alerts.key.view(np.int64), self._after
         is_open &= (keys > key) | (alerts.handles() > handle)
         alerts = alerts.take(is_open & (alerts.queue == queue.number) & ~alerts.is_unreported())
         places = zip(alerts.key.view(np.int64).tolist(), alerts.handles().tolist(), strict=True)
         named = self._rules.names(queue.tenant, alerts.handles())
-        alerts.note[alerts.alarm != OPEN] = b""  # a digest may have left an event there
+        alerts.note[alerts.alarm != Alarm.OPEN] = b""  # a digest may have left an event there
         notes = {one: decode_note(one) for one in set(alerts.note) if one}
         for place, names, note, since in zip(
             places, named, map(notes.get, alerts.note), alerts.since.tolist(), strict=True

@@ -10,7 +10,7 @@ from typing import TypeAlias
 import numpy as np
 
 from pubsub_cluster.alerts.columns import Alerts, Mask
-from pubsub_cluster.alerts.decision import NO_OFFER, Decision
+from pubsub_cluster.alerts.decision import NO_MATCH, Decision
 from pubsub_cluster.alerts.packing import alarms_size_bytes
 
 _Group: TypeAlias = tuple[int, bytes]
@@ -52,7 +52,7 @@ class PendingRoom:
         if self._quota_bytes is None:
             return is_excess
         had_event, keeps = before.has_event(), after.has_event()
-        is_replaced = decision.noted != NO_OFFER
+        is_replaced = decision.noted != NO_MATCH
         for (key, note), size_bytes in _sizes(before, had_event).items():
             # Several steps of a storm may replace the alerts of one row, which has their note only once.
             self.growth_bytes -= 0 if (key, hash(note)) in self._freed else size_bytes

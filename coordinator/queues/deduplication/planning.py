@@ -1,31 +1,62 @@
-"""Decides about a publication as a whole, unless it is a storm. Nothing changes until the plan is staged."""
+"""Plans what a publication means to the queues that deduplicate: route, look up, decide, and build the plan.
+
+Nothing changes until the plan is staged with its record. A publication that is too much work for one step is
+a *storm*, and takes the same stages piece by piece.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from enum import Enum, auto
 from itertools import compress
 from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.alerts.columns import NO_ALERTS, NO_KEY, Alerts, joined
+from pubsub_cluster.alerts.columns import NO_ALERTS, NO_KEY, Alerts, joined, own_keys
 from pubsub_cluster.alerts.decision import NO_DECISION, Decision
+from pubsub_cluster.alerts.history import Matches
 from pubsub_cluster.alerts.packing import Packs
-from pubsub_cluster.alerts.policies import Now
-from pubsub_cluster.alerts.timeline import Offers, own_keys
-from pubsub_cluster.base.arrays import I4, I8, U8
+from pubsub_cluster.alerts.transitions import Now, is_due
+from pubsub_cluster.base.arrays import I4, I8, U4, U8
 from pubsub_cluster.base.grouping import distinct, is_among, lengths_of
 from pubsub_cluster.base.tenants import tenant_of
 from pubsub_cluster.coordinator.notifications.notifications import Merged
 from pubsub_cluster.coordinator.queues.deduplication.difference import Difference, find_difference
 from pubsub_cluster.coordinator.queues.deduplication.judging import Judge
 from pubsub_cluster.coordinator.queues.deduplication.memory import DeduplicationPlan, Memory
-from pubsub_cluster.coordinator.queues.routing.intake import Matched, QueueIntake, Reports
+from pubsub_cluster.coordinator.queues.routing.intake import Matched, Reports, is_storm
+from pubsub_cluster.coordinator.queues.routing.takers import Takers
 from pubsub_cluster.coordinator.steps import Steps
 
 AT_ONCE_ALERTS_MAX = 1 << 15  # a publication with more events, or whose keys have more, is a storm
-AT_ONCE_GAPS_MAX = 1 << 13  # and so is one that must look up the subscriptions of more
+AT_ONCE_MODELS_MAX = 1 << 13  # and so is one with more alerts that differ; see `Copies`
 AT_ONCE_KEYS_MAX = 1 << 11  # or that changes more keys, each of which writes a page of the index
+MATCHES_PER_MODEL = 4  # so many matches take as long as a known alert
+
+
+class Unfit(Enum):
+    """Why a publication cannot be stored in one step. Nothing has changed."""
+
+    STORM = auto()  # it is too much work
+    GROUP = auto()  # it stands for several publications, which must be stored one by one
+
+
+class _Routed(NamedTuple):
+    """The matches that are not late, with the publication's event and the catalogue row of each."""
+
+    matches: Matches
+    event: I8
+    rows: I4
+
+
+class _Input(NamedTuple):
+    """What the decision gets. `keys` has the events' keys for each of the tenant's sources in turn."""
+
+    keys: U8
+    routed: _Routed
+    known: _Known
+    without_key: U4  # the queue of each match whose event has no key
 
 
 class _Known(NamedTuple):
@@ -50,68 +81,106 @@ def plan_publication(
     memory: Memory,
     matched: Matched,
     origins: list[int],
-    intake: QueueIntake,
+    takers: Takers,
     report_due: Callable[[U8, Now], Steps[None]],
-) -> Steps[DeduplicationPlan | None]:
-    """Decide which matches are reported; None if that is too much for one step, or not for a group.
+) -> Steps[DeduplicationPlan | Unfit]:
+    """Decide which matches are reported.
 
     It may wait for the disk and for a worker. The plan is valid unless a write has failed meanwhile.
     It first calls `report_due` with the keys whose timers have run out: its events may end their alarms.
     """
-    tenant, count = tenant_of(matched.publisher), len(matched.matches.offsets) - 1
+    event_count = len(matched.matches.offsets) - 1
     if memory.is_empty:
-        if intake.is_storm(matched, rows := matched.matches.rows, filters=True):
-            return None
-        if not (tenant in memory.policies.orders or len(intake.offered(matched, rows).match)):
+        if is_storm(takers, matched.matches.rows):
+            return Unfit.STORM
+        has_order = tenant_of(matched.publisher) in memory.policies.orders
+        if not (has_order or takers.counts(matched.matches.rows).any()):  # so no key needs to be read
             none = NO_ALERTS.queue
             return DeduplicationPlan(None, NO_DECISION, NO_ALERTS, NO_ALERTS.key, [], origins, none, none)
-    if count > AT_ONCE_ALERTS_MAX:
-        return None
-    judge = yield from memory.judge(matched, intake, {})
-    keys = yield from memory.keys_with_alerts(matched, judge.policies)
-    known = yield from _look_up(memory, judge, keys)
-    if known is not None and len(due := _due_keys(known.joined(), judge)):
-        yield from report_due(due, judge.now)
-        known = yield from _look_up(memory, judge, keys)
-    if known is None or intake.is_storm(matched, known.difference.matches.rows, filters=True):
-        return None
-    offers, event, rows = _offers(memory, judge, known.difference.matches)
-    keys = yield from _with_offered_keys(memory, judge, keys, offers.slot)
-    if matched.members and memory.may_replace_each_other(tenant, keys):
-        return None
-    if len(without_key := offers.queue[is_lacking := keys[offers.event] == NO_KEY]):
-        own = distinct(own_keys(offers.rule[is_lacking], without_key))
-        if (cooldowns := (yield from memory.table.find(own, AT_ONCE_ALERTS_MAX))) is None:
-            return None
-        known = known._replace(alerts=joined([known.alerts, cooldowns.whole()]))
-    if (alerts := known.joined()).size > AT_ONCE_ALERTS_MAX:
-        return None
-    events = np.arange(len(keys)) % max(count, 1)
-    if (decided := (yield from judge.decide(alerts, keys, events, offers, AT_ONCE_GAPS_MAX))) is None:
-        return None
-    decision, cleared = decided
-    if len(changed_keys := distinct(decision.after.key)) > AT_ONCE_KEYS_MAX:
-        return None
-    reports = _reports(decision, event, rows, offers, cleared)
-    has_effect = [bool(len(reports.event) or len(changed_keys))]
-    if matched.members:
-        concerned = matched.members_of(np.append(reports.event, events[is_among(keys, changed_keys)]))
-        has_effect = (np.bincount(concerned, minlength=len(origins)) > 0).tolist()
-    unchanged, kept = known.unchanged(changed_keys, decision.replaced)
-    return DeduplicationPlan(
-        reports,
-        decision,
-        unchanged,
-        changed_keys,
-        list(compress(origins, has_effect)),
-        list(compress(origins, [not one for one in has_effect])),
-        offers.queue,
-        without_key,
-        judge.lateness,
-        judge.room,
-        kept=kept,
-        figures=known.difference.figures,
+    if event_count > AT_ONCE_ALERTS_MAX:
+        return Unfit.STORM
+    judge = yield from memory.judge(matched, takers, {})
+    given = yield from _gather(memory, judge, matched, report_due)
+    if isinstance(given, Unfit):
+        return given
+    events = np.arange(len(given.keys)) % max(event_count, 1)
+    decided = yield from _decide(judge, given, events)
+    if isinstance(decided, Unfit):
+        return decided
+    plan = _build(judge, given, *decided)
+    if len(plan.changed_keys) > AT_ONCE_KEYS_MAX:
+        return Unfit.STORM
+    has_effect = _have_effects(matched, plan, given.keys, events)
+    return plan._replace(
+        origins=list(compress(origins, has_effect)),
+        passed=list(compress(origins, [not one for one in has_effect])),
     )
+
+
+def _gather(
+    memory: Memory, judge: Judge, matched: Matched, report_due: Callable[[U8, Now], Steps[None]]
+) -> Steps[_Input | Unfit]:
+    """Look up the keys, and route the matches that can change something."""
+    keys = yield from memory.keys_with_alerts(matched, judge.policies)
+    known = yield from _look_up(memory, judge, matched.matches, keys)
+    if isinstance(known, _Known) and len(due := _due_keys(known.joined(), judge)):
+        yield from report_due(due, judge.now)
+        known = yield from _look_up(memory, judge, matched.matches, keys)
+    if isinstance(known, Unfit) or is_storm(judge.takers, known.difference.matches.rows):
+        return Unfit.STORM
+    routed = _route(judge, known.difference.matches)
+    keys = yield from _with_matched_keys(memory, judge, matched, keys, routed.matches.queue)
+    if matched.members and memory.may_replace_each_other(judge.tenant, keys):
+        return Unfit.GROUP
+    without_key = routed.matches.take(keys[routed.matches.event] == NO_KEY)
+    if len(without_key.event):
+        cooldowns = yield from memory.table.find(
+            distinct(own_keys(without_key.rule, without_key.queue)), AT_ONCE_ALERTS_MAX
+        )
+        if cooldowns is None:
+            return Unfit.STORM
+        known = known._replace(alerts=joined([known.alerts, cooldowns.whole()]))
+    return _Input(keys, routed, known, without_key.queue)
+
+
+def _decide(judge: Judge, given: _Input, events: I8) -> Steps[tuple[Decision, Reports | None] | Unfit]:
+    alerts, matches = given.known.joined(), given.routed.matches
+    if not (alerts.size or len(matches.event)):
+        return NO_DECISION, None
+    if alerts.size > AT_ONCE_ALERTS_MAX:
+        return Unfit.STORM
+    copies = judge.prepare(alerts, given.keys, events, matches)
+    if copies.models.known.size + len(copies.models.matches.event) // MATCHES_PER_MODEL > AT_ONCE_MODELS_MAX:
+        return Unfit.STORM
+    return (yield from judge.decide(copies, events))
+
+
+def _build(judge: Judge, given: _Input, decision: Decision, cleared: Reports | None) -> DeduplicationPlan:
+    changed_keys = distinct(decision.after.key)
+    unchanged, kept = given.known.unchanged(changed_keys, decision.replaced)
+    return DeduplicationPlan(
+        reports=_reports(decision, given.routed, cleared),
+        decision=decision,
+        unchanged=unchanged,
+        changed_keys=changed_keys,
+        origins=[],
+        passed=[],
+        offered=given.routed.matches.queue,
+        without_key=given.without_key,
+        lateness=judge.lateness,
+        room=judge.room,
+        kept=kept,
+        figures=given.known.difference.figures,
+    )
+
+
+def _have_effects(matched: Matched, plan: DeduplicationPlan, keys: U8, events: I8) -> list[bool]:
+    """Return whether each publication of a group, or the only one, has a report or changes a key."""
+    assert plan.reports is not None
+    if not matched.members:
+        return [bool(len(plan.reports.event) or len(plan.changed_keys))]
+    concerned = matched.members_of(np.append(plan.reports.event, events[is_among(keys, plan.changed_keys)]))
+    return [count > 0 for count in np.bincount(concerned, minlength=len(matched.members)).tolist()]
 
 
 def unchanged_of(known: Alerts, changed_keys: U8, replaced: I8) -> Alerts:
@@ -123,47 +192,49 @@ def unchanged_of(known: Alerts, changed_keys: U8, replaced: I8) -> Alerts:
     return known.take(is_unchanged)
 
 
-def _look_up(memory: Memory, judge: Judge, keys: U8) -> Steps[_Known | None]:
+def _look_up(memory: Memory, judge: Judge, matches: Merged, keys: U8) -> Steps[_Known | Unfit]:
     found = yield from memory.table.find(distinct(keys[keys != NO_KEY]), AT_ONCE_ALERTS_MAX)
     if found is None:
-        return None
-    return _Known(found.alerts, (yield from find_difference(judge, memory, keys, found.crowded)))
+        return Unfit.STORM
+    return _Known(found.alerts, (yield from find_difference(judge, memory, matches, keys, found.crowded)))
 
 
 def _due_keys(alerts: Alerts, judge: Judge) -> U8:
     if not (alerts.size and alerts.is_pending().any()):
         return NO_ALERTS.key
-    return distinct(alerts.key[judge.policies.is_due(alerts, judge.policies.slots(alerts.queue), judge.now)])
+    return distinct(alerts.key[judge.policies.select(is_due, alerts, judge.now)])
 
 
-def _offers(memory: Memory, judge: Judge, matches: Merged) -> tuple[Offers, I8, I4]:
-    """Return the offers that are not late, and the event and the catalogue row of each."""
-    matched, policies, count = judge.matched, judge.policies, len(matches.offsets) - 1
-    match, queue = judge.intake.offered(matched, matches.rows)
-    slots, event = policies.slots(queue), np.arange(count).repeat(lengths_of(matches.offsets))[match]
+def _route(judge: Judge, matches: Merged) -> _Routed:
+    policies, event_count = judge.policies, len(matches.offsets) - 1
+    match, queue = judge.takers.of(matches.rows)
+    slots, event = policies.slots(queue), np.arange(event_count).repeat(lengths_of(matches.offsets))[match]
     counts = slots < len(policies)
     if judge.lateness.late:
         counts &= judge.lateness.counts(policies.order[slots], event)
     if not counts.all():
         match, queue, slots, event = match[counts], queue[counts], slots[counts], event[counts]
-    rows, has_one_key = matches.rows[match], len(policies.sources[tenant_of(matched.publisher)]) == 1
-    key_idx = event if has_one_key else event + policies.source[slots] * count
-    return Offers(key_idx, memory.identities(matched.catalogue, rows), queue, slots), event, rows
+    rows, has_one_key = matches.rows[match], len(policies.sources[judge.tenant]) == 1
+    key_idx = event if has_one_key else event + policies.source[slots] * event_count
+    return _Routed(Matches(key_idx, judge.identities(rows), queue), event, rows)
 
 
-def _with_offered_keys(memory: Memory, judge: Judge, keys: U8, slots: I8) -> Steps[U8]:
-    """Add those that `Memory.keys_with_alerts` has left out, if the queues of some slots need them."""
-    if len(sources := judge.policies.sources[tenant_of(judge.matched.publisher)]) > 1 and len(slots):
+def _with_matched_keys(memory: Memory, judge: Judge, matched: Matched, keys: U8, queues: U4) -> Steps[U8]:
+    """Add the keys that `Memory.keys_with_alerts` has left out, if some queues have matches and need them."""
+    policies = judge.policies
+    if len(sources := policies.sources[judge.tenant]) > 1 and len(queues):
         by_source = keys.reshape(len(sources), -1)
-        for at in set(judge.policies.source[slots].tolist()):
+        for at in set(policies.source[policies.slots(queues)].tolist()):
             if not by_source[at].any():
-                by_source[at] = yield from memory.keys_by(sources[at], judge.matched)
+                by_source[at] = yield from memory.keys_by(sources[at], matched)
     return keys
 
 
-def _reports(decision: Decision, event: I8, rows: I4, offers: Offers, cleared: Reports | None) -> Reports:
+def _reports(decision: Decision, routed: _Routed, cleared: Reports | None) -> Reports:
     told = decision.is_notified.nonzero()[0]
-    reports = Reports(event[told], rows[told], offers.queue[told], np.zeros(len(told), np.bool_))
+    reports = Reports(
+        routed.event[told], routed.rows[told], routed.matches.queue[told], np.zeros(len(told), np.bool_)
+    )
     if cleared is None:
         return reports
     return Reports._make(np.append(getattr(reports, one), getattr(cleared, one)) for one in Reports._fields)

@@ -9,6 +9,7 @@ import numpy as np
 
 from pubsub_cluster.alerts.columns import NO_KEY
 from pubsub_cluster.alerts.policies import Policies
+from pubsub_cluster.alerts.transitions import Policy
 from pubsub_cluster.base.arrays import U8
 from pubsub_cluster.base.grouping import mixed
 from pubsub_cluster.coordinator.queues.backlog.queues import MARKED_ORDER, Queue
@@ -50,8 +51,9 @@ class QueuePolicies(Policies):
     def __init__(self, queues: Iterable[Queue], totals: Totals, before: QueuePolicies | None = None) -> None:
         types = {one.salt: one.types for own in before.sources.values() for one in own} if before else {}
         ordered = sorted(queues, key=lambda queue: queue.number)
-        suspended = [queue.number for queue in ordered if queue.defined.is_catching_up]
-        super().__init__({queue.number: queue.defined.settings for queue in ordered}, suspended)
+        super().__init__(
+            {one.number: Policy.of(one.defined.settings, one.defined.is_catching_up) for one in ordered}
+        )
         self.sources: dict[str, list[KeySource]] = {}
         self.source = np.zeros(len(ordered) + 1, np.int64)
         self.definitions = {queue.number: queue.defined for queue in ordered}

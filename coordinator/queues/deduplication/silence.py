@@ -15,9 +15,8 @@ from itertools import islice, zip_longest
 import numpy as np
 from msgspec.structs import replace
 
-from pubsub_cluster.alerts.columns import LISTENING, Alerts, Mask
-from pubsub_cluster.alerts.policies import Now, seconds_of
-from pubsub_cluster.base.arrays import U4
+from pubsub_cluster.alerts.columns import Alerts, Mask
+from pubsub_cluster.alerts.transitions import Alarm, Now, is_cooling, seconds_of
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.base.tenants import tenant_of
 from pubsub_cluster.coordinator.queues.backlog.queues import Definition, Queues
@@ -39,7 +38,9 @@ LINE = Line("sweep", name="silence")
 
 def latest_running_us(stored: SilenceTimes, waits: Waits) -> int:
     """Return where the running clock continues after a start."""
-    return max([stored.running_us, *[last for (_, alarm), (_, last) in waits.items() if alarm == LISTENING]])
+    return max(
+        [stored.running_us, *[last for (_, alarm), (_, last) in waits.items() if alarm == Alarm.LISTENING]]
+    )
 
 
 class Silence:
@@ -80,12 +81,11 @@ class Silence:
         for number in paused | definitions.keys():
             self.follow_suspension(number, definitions.get(number))
 
-    def note_unheard(self, queues: U4, handles: U4) -> None:
-        """Take note that watched keys have had events which their rules could not match."""
-        for own in set(zip(queues.tolist(), handles.tolist(), strict=True)):
-            if not self._is_paused(own[1]):
-                self._unheard_us[own] = self._memory.running.running_us
-                self._unheard_us.move_to_end(own)
+    def note_unheard(self, queue: int, handle: int) -> None:
+        """Take note that a watched key has had an event which its rule could not match."""
+        if not self._is_paused(handle):
+            self._unheard_us[queue, handle] = self._memory.running.running_us
+            self._unheard_us.move_to_end((queue, handle))
 
     def _is_paused(self, handle: int) -> bool:
         return len(self._pauses.get(handle, ())) % 2 == 1
@@ -101,36 +101,36 @@ class Silence:
         self._add(handle, max([self._started_us, *self._pauses.get(handle, ())]))
 
     def postpone(self, due: Alerts, is_active: Mask, now: Now) -> Mask:
-        """Give new timers to those of some `LISTENING` alerts that must wait longer; return which."""
+        """Give new timers to those of some `Alarm.LISTENING` alerts that must wait longer; return which."""
         policies, handles = self._memory.policies, due.handles()
         for handle in set(handles[is_active].tolist()):
             if self._is_paused(handle) and self._pauses[handle][-1] <= self._started_us:
                 self._add_lost(handle)
-        slots, waits = policies.slots(due.queue), np.zeros(due.size, np.bool_)
-        cooling_us = (due.told + policies.cooldown_us[slots] - now.at_us) * policies.is_cooling(
-            due, slots, now
-        )
-        is_forgotten = due.seen + policies.ttl_s[slots] < seconds_of(now.at_us)
-        for at, (handle, silence_us) in enumerate(
-            zip(handles.tolist(), policies.hold_us[slots].tolist(), strict=True)
+        waits = np.zeros(due.size, np.bool_)
+        for at, (handle, queue, stored) in enumerate(
+            zip(handles.tolist(), due.queue.tolist(), due.states(), strict=True)
         ):
+            policy = policies.of(queue)
+            silence_us = policy.hold_us
             heard, is_paused = decode_heard(due.note[at]), self._is_paused(handle)
             # Nothing says when a rule's validity or a queue's owners changed, so the wait then begins again.
             is_off, silent_us = not (is_active[at] or is_paused), 0
             if not (is_off or heard.was_off):
-                from_us = due.since.item(at) if heard.counted_us is None else heard.counted_us
-                queue = due.queue.item(at)
+                from_us = stored.since_us if heard.counted_us is None else heard.counted_us
                 unheard_us = self._unheard_us.get((queue, handle), 0)
                 silent_us = min(
                     heard.silent_us
                     + self._unpaused_us((handle, QUEUE_PAUSES + queue), from_us, now.running_us),
                     self._unpaused_us((QUEUE_PAUSES + queue,), unheard_us, now.running_us),
                 )
-            left_us = max(silence_us - silent_us, cooling_us.item(at))
+            left_us = silence_us - silent_us
+            if is_cooling(policy, stored, now):
+                left_us = max(left_us, stored.told_us + policy.cooldown_us - now.at_us)
             if is_paused:
                 paused_us = now.running_us - self._pauses[handle][-1]
                 left_us = int(max(left_us, SILENCE_SHARE * silence_us, PAUSE_SHARE * paused_us))
-            if left_us > 0 and not (is_off and is_forgotten[at]):
+            is_forgotten = is_off and stored.seen_s + policy.ttl_s < seconds_of(now.at_us)
+            if left_us > 0 and not is_forgotten:
                 waits[at], due.since[at] = True, now.running_us - max(silence_us - left_us, 0)
                 due.note[at] = encode_note(
                     replace(heard, silent_us=silent_us, counted_us=now.running_us, was_off=is_off)
@@ -181,7 +181,7 @@ class Silence:
 
     def _forget_some(self) -> None:
         """Forget pauses that ended before any present timer began."""
-        firsts = [first for (_, alarm), (first, _) in self._waits.items() if alarm == LISTENING]
+        firsts = [first for (_, alarm), (first, _) in self._waits.items() if alarm == Alarm.LISTENING]
         needed_from_us = min([*firsts, self._memory.running.running_us - UNCOMMITTED_US_MAX])
         for own, at_us in list(islice(self._unheard_us.items(), STEP_RULES)):
             if at_us < needed_from_us:

@@ -13,11 +13,11 @@ from functools import partial
 
 import numpy as np
 
-from pubsub_cluster.alerts.columns import COOLING, LISTENING, NO_ALERTS, TIMED, Alerts, Mask, joined
-from pubsub_cluster.alerts.decision import decide_due, refiled
+from pubsub_cluster.alerts import transitions
+from pubsub_cluster.alerts.columns import NO_ALERTS, Alerts, Mask, is_outdated, joined
+from pubsub_cluster.alerts.decision import report_due
 from pubsub_cluster.alerts.packing import unpack
-from pubsub_cluster.alerts.policies import Now
-from pubsub_cluster.alerts.recovery import is_outdated
+from pubsub_cluster.alerts.transitions import TIMED, Alarm, Now
 from pubsub_cluster.base.arrays import I4, I8, U8
 from pubsub_cluster.base.errors import BusyError, PubSubError
 from pubsub_cluster.base.grouping import distinct
@@ -25,7 +25,7 @@ from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.base.tenants import tenant_of, unqualified
 from pubsub_cluster.coordinator.queues.backlog.queues import Queue, Queues
 from pubsub_cluster.coordinator.queues.deduplication.memory import DeduplicationPlan, Memory
-from pubsub_cluster.coordinator.queues.deduplication.notes import Note, add_notes, decode_heard
+from pubsub_cluster.coordinator.queues.deduplication.notes import Note, NoteSource, add_notes, decode_heard
 from pubsub_cluster.coordinator.queues.deduplication.planning import unchanged_of
 from pubsub_cluster.coordinator.queues.deduplication.retest import Rules, StoredMatch
 from pubsub_cluster.coordinator.queues.deduplication.silence import Silence
@@ -78,7 +78,9 @@ class Timers:
                 del self.waits[number, alarm]
             elif queue.defined.is_catching_up:
                 continue
-            elif first <= _due_from_us(queue, alarm, now) or (last > now.latest_us and alarm != LISTENING):
+            elif first <= _due_from_us(queue, alarm, now) or (
+                last > now.latest_us and alarm != Alarm.LISTENING
+            ):
                 found.setdefault(queue.tenant, {})[queue] = None
         return found
 
@@ -155,12 +157,13 @@ class Timers:
     def _report(self, tenant: str, page: Page, queue: Queue | None, now: Now) -> Steps[bool]:
         """Report a page's due alarms, of one queue or all; return whether some had to be left."""
         alerts, policies = unpack(page.packs), self.memory.policies
-        slots = policies.slots(alerts.queue)
-        is_due = policies.is_due(alerts, slots, now) | (alerts.is_pending() & ~policies.has_key[slots])
+        is_orphaned = alerts.is_pending() & ~policies.column("has_key")[policies.slots(alerts.queue)]
+        is_due = policies.select(transitions.is_due, alerts, now) | is_orphaned
         due = (is_due if queue is None else is_due & (alerts.queue == queue.number)).nonzero()[0]
         if not (count := len(due)) and queue is None:
             return False
-        alerts, self._reporting[tenant] = refiled(alerts, policies, now), object()
+        alerts = alerts._replace(alarm=policies.apply(transitions.present_alarm, alerts, now).astype(np.int8))
+        self._reporting[tenant] = object()
         try:
             while True:
                 matched, plan = yield from self._plan(tenant, page, alerts, due[:count], now)
@@ -200,15 +203,16 @@ class Timers:
         matched = matched._replace(version=max([matched.version, *[one.version for one in notes]]))
         own_notes, postponed = [notes[at] for at in event.tolist()], NO_ALERTS
         is_current, rows = yield from self._rows(matched, pending, own_notes)
-        if len(at := (is_current & (pending.alarm == LISTENING)).nonzero()[0]):
+        if len(at := (is_current & (pending.alarm == Alarm.LISTENING)).nonzero()[0]):
             at = at[np.array(list(map(bool, self.rules.names(tenant, pending.handles()[at]))))]
             waits = self.silence.postpone(postponed := pending.take(at), rows[at] != NO_ROW, now)
             postponed, rows[at[waits]] = postponed.take(waits), NO_ROW
             pending.since[at] = [own_notes[one].at_us for one in at.tolist()]
         yield from self._follow_edits(matched, pending, own_notes, rows)
         is_told, policies = rows != NO_ROW, self.memory.policies
-        decision = decide_due(pending, is_told, policies, now)
-        add_notes(decision, event[is_told], matched, policies)
+        decision = report_due(pending, is_told, policies, now)
+        source = NoteSource(matched.events_json, matched.version, matched.matched_at)
+        add_notes(decision, event[is_told], source, policies)
         reports = Reports(event[is_told], rows[is_told], pending.queue[is_told], ~decision.is_notified)
         unchanged = joined([unchanged_of(alerts, keys := distinct(alerts.key), due), postponed])
         plan = DeduplicationPlan(reports, decision, unchanged, keys, [], [], reports.queue, NO_ALERTS.queue)
@@ -224,7 +228,8 @@ class Timers:
             if number not in definitions or definitions[number].key_changes != note.key_changes:
                 is_current[index], rows[index] = False, NO_ROW
         live = (rows != NO_ROW).nonzero()[0]
-        rows[live[~self.intake.takes(matched, pending.queue[live], rows[live])]] = NO_ROW
+        takers = self.intake.takers(matched, filters=True)
+        rows[live[~takers.takes(pending.queue[live], rows[live])]] = NO_ROW
         return is_current, rows
 
     def _follow_edits(
@@ -234,7 +239,7 @@ class Timers:
         assert self.rules is not None
         catalogue, live = matched.catalogue, (rows != NO_ROW).nonzero()[0]
         # A key that has not spoken since the edit has had no chance to match it.
-        is_tested = ((pending.alarm != LISTENING) | is_outdated(pending.rule))[live]
+        is_tested = ((pending.alarm != Alarm.LISTENING) | is_outdated(pending.rule))[live]
         identities = self.memory.identities(catalogue, rows[live])
         edited, pending.rule[live] = live[is_tested & (identities != pending.rule[live])], identities
         matches = []
@@ -255,12 +260,12 @@ def _kinds(queue: Queue) -> list[tuple[int, int]]:
 def _due_from_us(queue: Queue, alarm: int, now: Now) -> int:
     """Return when a wait began that is just over."""
     settings = queue.defined.settings
-    wait_s = settings.cooldown_s if alarm == COOLING else settings.hold_s or settings.silence_s or 0
-    return (now.running_us if alarm == LISTENING else now.at_us) - round(1e6 * wait_s)
+    wait_s = settings.cooldown_s if alarm == Alarm.COOLING else settings.hold_s or settings.silence_s or 0
+    return (now.running_us if alarm == Alarm.LISTENING else now.at_us) - round(1e6 * wait_s)
 
 
 def _ranges(queue: Queue, now: Now) -> Ranges:
     """Return when the waits began that are over: long enough ago, or before the clock was set back."""
     found = [(*own, INT64_MIN, _due_from_us(queue, own[1], now)) for own in _kinds(queue)]
-    found += [(*own, now.latest_us + 1, INT64_MAX) for own in _kinds(queue) if own[1] != LISTENING]
+    found += [(*own, now.latest_us + 1, INT64_MAX) for own in _kinds(queue) if own[1] != Alarm.LISTENING]
     return [one if one[2] <= one[3] else (one[0], one[1], 1, 0) for one in found]  # SQLite has 64 bits

@@ -27,17 +27,19 @@ from pubsub_cluster.coordinator.queues.backlog.stored import (
 from pubsub_cluster.coordinator.queues.consuming.consumers import Consumers
 from pubsub_cluster.coordinator.queues.consuming.sender import DurableSender
 from pubsub_cluster.coordinator.queues.deduplication.memory import Change, DeduplicationPlan, Memory
-from pubsub_cluster.coordinator.queues.deduplication.planning import plan_publication
+from pubsub_cluster.coordinator.queues.deduplication.planning import Unfit, plan_publication
 from pubsub_cluster.coordinator.queues.deduplication.timers import Timers
 from pubsub_cluster.coordinator.queues.recording.storm.budget import Budget
 from pubsub_cluster.coordinator.queues.recording.storm.deduplication import StormDeduplication
 from pubsub_cluster.coordinator.queues.recording.storm.record import StormRecord
 from pubsub_cluster.coordinator.queues.recording.storm.writer import StormWriter
 from pubsub_cluster.coordinator.queues.routing.intake import (
+    PLACES_PER_MATCH,
     Matched,
     QueueIntake,
     Routed,
     check_record_size,
+    is_storm,
 )
 from pubsub_cluster.coordinator.queues.store import outbox_format
 from pubsub_cluster.coordinator.queues.store.chunk_cache import ChunkCache
@@ -124,27 +126,28 @@ class Recorder:
         """
         if not self.outbox.queues.of_tenant(tenant_of(matched.publisher)):
             return 0
-        if (small := (yield from self._build_small(matched))) is None:
+        small = yield from self._build_small(matched)
+        if isinstance(small, Unfit):
             yield from self.keep_storm(matched)
             return 0
         return self._store_small(matched, *small)
 
-    def keep_group(self, matched: Matched) -> Steps[int | None]:
+    def keep_group(self, matched: Matched) -> Steps[int | Unfit]:
         """Do `keep` for several publications, which share one decision and one record.
 
-        If this returns None or raises, nothing has changed, and each must be kept by itself.
+        If this returns `Unfit` or raises, nothing has changed, and each must be kept by itself.
         """
         if not self.outbox.queues.of_tenant(tenant_of(matched.publisher)):
             return 0
-        # While writes fail, a publication that needs none must still succeed.
-        if self.store.health.write_error or any(
-            [self.outbox.queues_with(*one[:3]) for one in matched.members]
-        ):
-            return None
-        if (small := (yield from self._build_small(matched))) is None or small[0].left_out:
-            return None
+        if self.store.health.write_error:  # a publication that needs no write must still succeed
+            return Unfit.GROUP
+        if any([self.outbox.queues_with(*one[:3]) for one in matched.members]):  # one of them is resent
+            return Unfit.GROUP
+        small = yield from self._build_small(matched)
+        if isinstance(small, Unfit) or small[0].left_out:
+            return Unfit.GROUP
         if any([self.outbox.queues[share.queue].definition is None for share in small[0].shares]):
-            return None  # a push to a durable receiver is of one record, and names one publication
+            return Unfit.GROUP  # a push to a durable receiver is of one record, and names one publication
         return self._store_small(matched, *small)
 
     def keep_planned(self, matched: Matched, routed: Routed, plan: DeduplicationPlan) -> Steps[None]:
@@ -160,16 +163,13 @@ class Recorder:
         if self._failure is not None and (plan is not None or routed.chunks):
             # Even if it changes nothing: its publisher's last batch may be taken back, but not yet refused.
             raise copy.copy(self._failure)
-        if not routed.chunks and (
-            plan is None
-            or (
-                plan.decision is NO_DECISION
-                and not (plan.figures or plan.lateness.figures or self.memory.needs_record(plan))
-            )
-        ):
-            if plan is not None:
+        if not routed.chunks:
+            if plan is None:
+                return 0
+            has_figures = plan.decision is not NO_DECISION or plan.figures or plan.lateness.figures
+            if not (has_figures or self.memory.needs_record(plan)):
                 self.memory.origins.pass_over(plan.origins + plan.passed)
-            return 0
+                return 0
         if matched.members and not routed.members:
             routed = routed._replace(members=[StoredMember(*one[:3], []) for one in matched.members])
         number = self.store_routed(*matched[:3], routed, plan)
@@ -177,31 +177,32 @@ class Recorder:
             self.outbox.not_stored(self.outbox.queues[share.queue], share.count)
         return number
 
-    def _build_small(self, matched: Matched) -> Steps[tuple[Routed, DeduplicationPlan | None] | None]:
-        """Decide and build a publication as a whole, which changes nothing; return None if it is a storm."""
-        memory, intake, tenant = self.memory, self.intake, tenant_of(matched.publisher)
+    def _build_small(self, matched: Matched) -> Steps[tuple[Routed, DeduplicationPlan | None] | Unfit]:
+        """Decide and build a publication as a whole, which changes nothing."""
+        memory, intake = self.memory, self.intake
         yield from self.timers.follow_injected(matched)
-        if intake.is_storm(matched, matched.matches.rows, filters=False):
-            return None
-        origins, plan = memory.unseen_origins(matched), None
+        if is_storm(intake.takers(matched, filters=False), matched.matches.rows, PLACES_PER_MATCH):
+            return Unfit.STORM
+        origins = memory.unseen_origins(matched)
         if origins is not None and len(origins) < len(matched.members):
-            return None
-        report_due = partial(self.timers.report_keys, tenant)
-        for _ in range(DECISIONS_MAX):
-            failure_count = memory.table.failure_count
+            return Unfit.GROUP
+        report_due = partial(self.timers.report_keys, tenant_of(matched.publisher))
+        for _ in range(DECISIONS_MAX):  # a failed write takes back the state that a plan has built on
+            failure_count, plan = memory.table.failure_count, None
             if origins:
-                if (
-                    plan := (yield from plan_publication(memory, matched, origins, intake, report_due))
-                ) is None:
-                    return None
+                takers = intake.takers(matched, filters=True)
+                planned = yield from plan_publication(memory, matched, origins, takers, report_due)
+                if isinstance(planned, Unfit):
+                    return planned
                 if memory.table.failure_count != failure_count:
                     continue
+                plan = planned
             routed = (yield from intake.route(matched, plan and plan.reports)) or Routed([], [])
             if sum([one.text_bytes for one in routed.chunks]) > AT_ONCE_SIZE_BYTES_MAX:
-                return None
+                return Unfit.STORM
             if plan is None or memory.table.failure_count == failure_count:
                 return routed, plan
-        return None
+        return Unfit.STORM
 
     def store_routed(
         self,

@@ -11,14 +11,11 @@ from typing import Protocol
 
 import numpy as np
 
-from pubsub_cluster.alerts.columns import Mask
-from pubsub_cluster.alerts.timeline import NEVER, Gaps
+from pubsub_cluster.alerts.history import Question
 from pubsub_cluster.base.arrays import I4, I8, U4
-from pubsub_cluster.base.grouping import lengths_of, run_starts, with_end
 from pubsub_cluster.coordinator.steps import Steps
 
-NO_ROW = -1
-_Test = tuple[bytes, int, int, int]  # a condition, a key, and the first and the last event
+NO_ROW = NEVER = -1
 
 
 class Conditions(Protocol):
@@ -43,45 +40,32 @@ class Endings:
 
     def __init__(self, conditions: Conditions) -> None:
         self.conditions = conditions
-        self._known: dict[_Test, int] = {}  # the answer counts from the start of the gap
+        self._known: dict[tuple[bytes, bytes], int] = {}  # by a condition and its events
 
-    def find(self, gaps: Gaps, needs_clear_when: Mask) -> Steps[tuple[I8, I4]]:
-        """Return the index in `Gaps.events` that ends each gap's match or `NEVER`, and its catalogue row."""
-        handles, rule_idx = np.unique(gaps.handle, return_inverse=True)
-        rows, conditions = yield from self.conditions.of(handles)
-        ends = np.where(needs_clear_when, NEVER, gaps.start)
-        return (yield from self._test(gaps, conditions, rule_idx, ends)), rows[rule_idx]
+    def first_satisfying(self, tests: Sequence[tuple[Question, bytes]], events: I8) -> Steps[list[int]]:
+        """Return which of each question's events is the first to satisfy its condition; below 0 if none.
 
-    def recoveries(self, gaps: Gaps, needs_clear_when: bool) -> Steps[I8]:
-        """Return the ends that `find` would, were the gaps' subscriptions active."""
-        handles, rule_idx = np.unique(gaps.handle, return_inverse=True)
-        conditions = yield from self.conditions.recoveries(handles, needs_clear_when)
-        return (yield from self._test(gaps, conditions, rule_idx, np.full(len(rule_idx), NEVER)))
-
-    def _test(self, gaps: Gaps, conditions: list[bytes | None], rule_idx: I8, ends: I8) -> Steps[I8]:
-        """Replace the `ends` of the gaps that have a condition."""
-        numbers = {one: at for at, one in enumerate(dict.fromkeys([None, *conditions]))}
-        number = np.fromiter(map(numbers.__getitem__, conditions), np.int64, len(conditions))[rule_idx]
-        # Many subscriptions have the same condition, and their gaps the same events.
-        every = ((number > 0) & (gaps.start < gaps.stop)).nonzero()[0]
-        every = every[np.lexsort((gaps.stop[every], gaps.start[every], number[every]))]
-        firsts = run_starts(number[every], gaps.start[every], gaps.stop[every])
-        start = gaps.start[asked := every[firsts]]
-        columns = rule_idx[asked], gaps.key[asked], gaps.events[start], gaps.events[gaps.stop[asked] - 1]
-        tests = [
-            (conditions[rule] or b"", key, first, last)
-            for rule, key, first, last in zip(*[column.tolist() for column in columns], strict=True)
-        ]
-        known = self._known
-        if needed := {one: at for one, at in zip(tests, asked.tolist(), strict=True) if one not in known}:
-            at, texts = np.fromiter(needed.values(), np.int64), [one[0] for one in needed]
-            found = yield from self.conditions.first_satisfying(
-                texts, gaps.events, gaps.start[at], gaps.stop[at]
-            )
-            known = self._known = {one: known[one] for one in known.keys() & tests} if known else {}
-            known.update(zip(needed, (found - gaps.start[at]).tolist(), strict=True))
-        offsets = np.fromiter(map(known.__getitem__, tests), np.int64, len(tests))
-        ends[every] = np.where(offsets < 0, NEVER, start + offsets).repeat(
-            lengths_of(with_end(firsts, len(every)))
-        )
-        return ends
+        `events` has the index in the publication for each of `Batch.keys`. Many subscriptions have the same
+        condition, and ask about the same events. These share one test.
+        """
+        if not tests:
+            return []
+        listed: list[int] = []  # the events of one key after another
+        firsts: dict[int, int] = {}
+        spans = []
+        for question, condition in tests:
+            if (first := firsts.get(id(question.key_events))) is None:
+                first = firsts[id(question.key_events)] = len(listed)
+                listed += question.key_events
+            spans.append((condition, first + question.start, first + question.stop))
+        published = events[listed]
+        contents = {own: published[slice(*own)].tobytes() for own in {span[1:] for span in spans}}
+        names = {span: (span[0], contents[span[1:]]) for span in spans}
+        known = {name: self._known[name] for name in names.values() if name in self._known}
+        if needed := [span for span, name in names.items() if name not in known]:
+            conditions, starts, stops = zip(*needed, strict=True)
+            start = np.array(starts)
+            found = yield from self.conditions.first_satisfying(conditions, published, start, np.array(stops))
+            known.update(zip(map(names.__getitem__, needed), (found - start).tolist(), strict=True))
+            self._known = known
+        return [known[names[span]] for span in spans]

@@ -29,6 +29,7 @@ from pubsub_cluster.coordinator.queues.backlog.queues import Queue, Queues
 from pubsub_cluster.coordinator.queues.backlog.stored import StoredMember, StoredShare
 from pubsub_cluster.coordinator.queues.routing.endings import Endings
 from pubsub_cluster.coordinator.queues.routing.routes import Routes
+from pubsub_cluster.coordinator.queues.routing.takers import Takers
 from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.protocol.pushes import split_text
@@ -118,13 +119,6 @@ class Matched(NamedTuple):
         return self.first_events().searchsorted(events, "right") - 1
 
 
-class QueueMatches(NamedTuple):
-    """Indices of a publication's matches, ascending, each with the number of a queue that deduplicates."""
-
-    match: I8
-    queue: U4
-
-
 class Reports(NamedTuple):
     """What the queues that deduplicate get. Of one event and state, handles ascend."""
 
@@ -160,36 +154,17 @@ class QueueIntake:
         self._routes = Routes(queues, lambda owner: tuple(q for q in queues.taking(owner) if not q.filters))
         self._filtering = Routes(queues, lambda owner: tuple(q for q in queues.taking(owner) if q.filters))
 
-    def is_storm(self, matched: Matched, rows: I4, filters: bool) -> bool:
-        """Return whether some matches are too many to route at once; for `filters`, see `queue_counts`."""
+    def takers(self, matched: Matched, filters: bool) -> Takers:
+        """Return the publisher's queues that deduplicate or, without `filters`, the others."""
         queues, tenant = self._queues, tenant_of(matched.publisher)
         count = queues.filtering_count(tenant)
-        if len(rows) * (count if filters else len(queues.of_tenant(tenant)) - count) <= AT_ONCE_MATCHES_MAX:
-            return False
-        count_max = AT_ONCE_MATCHES_MAX * (1 if filters else PLACES_PER_MATCH)
-        return len(rows) > AT_ONCE_MATCHES_MAX or bool(
-            self.queue_counts(matched, rows, filters).sum() > count_max
+        return Takers(
+            count=count if filters else len(queues.of_tenant(tenant)) - count,
+            of_all=[queue.number for queue in queues.taking_all(tenant) if queue.filters == filters],
+            routes=self._filtering if filters else self._routes,
+            catalogue=matched.catalogue,
+            owner_count=matched.owner_count,
         )
-
-    def common_queue_count(self, matched: Matched, filters: bool) -> int | None:
-        """Return the result of `queue_counts` for any row, unless a queue takes only some owners."""
-        queues, tenant = self._queues, tenant_of(matched.publisher)
-        count = queues.filtering_count(tenant)
-        count = count if filters else len(queues.of_tenant(tenant)) - count
-        return (
-            count if count == sum(queue.filters == filters for queue in queues.taking_all(tenant)) else None
-        )
-
-    def queue_counts(self, matched: Matched, rows: I4, filters: bool) -> I8:
-        """Return how many queues take each catalogue row: of those that deduplicate, or of the others."""
-        if (count := self.common_queue_count(matched, filters)) is not None:
-            return np.full(len(rows), count)
-        of_all = sum(one.filters == filters for one in self._queues.taking_all(tenant_of(matched.publisher)))
-        routes, owner = (
-            self._filtering if filters else self._routes,
-            matched.catalogue.columns.owner.take(rows),
-        )
-        return of_all + routes.sizes(routes.of_owners(owner, matched.catalogue, matched.owner_count))
 
     def measure(self, matched: Matched, plain: I8, reports: Reports) -> tuple[int, dict[int, int]]:
         """Return a close lower bound of the bytes of some matches' rows, without building them.
@@ -197,7 +172,7 @@ class QueueIntake:
         Also return the notifications of each queue.
         """
         matches, catalogue, tenant = matched.matches, matched.catalogue, tenant_of(matched.publisher)
-        plain = plain[self.queue_counts(matched, matches.rows[plain], filters=False) > 0]
+        plain = plain[self.takers(matched, filters=False).counts(matches.rows[plain]) > 0]
         size_bytes, skip_bytes = 0, len(prefix_of(tenant))
         for event, rows in (reports[:2], (matches.events_of(plain), matches.rows[plain])):
             key = np.sort((event << 32) + catalogue.columns.owner.take(rows))
@@ -226,33 +201,6 @@ class QueueIntake:
         """Return whether any personal queue of the publisher's tenant has `include`."""
         queues = self._queues.of_tenant(tenant_of(matched.publisher))
         return any(one.definition and one.definition.settings.include and one.is_personal for one in queues)
-
-    def offered(self, matched: Matched, rows: I4) -> QueueMatches:
-        """Return which of some matched rows concern the queues that deduplicate."""
-        tenant = tenant_of(matched.publisher)
-        of_all = np.array([q.number for q in self._queues.taking_all(tenant) if q.filters], np.uint32)
-        match, queue = np.arange(len(rows)).repeat(len(of_all)), of_all[None].repeat(len(rows), 0).ravel()
-        if len(rows) and self._queues.filtering_count(tenant) > len(of_all):
-            owner = matched.catalogue.columns.owner.take(rows)
-            selected = self._filtering.expand(
-                self._filtering.of_owners(owner, matched.catalogue, matched.owner_count)
-            )
-            match, queue = np.append(match, selected[0]), np.append(queue, selected[1])
-            order = match.argsort(kind="stable")
-            match, queue = match[order], queue[order]
-        return QueueMatches(match, queue)
-
-    def takes(self, matched: Matched, queue: U4, rows: I4) -> npt.NDArray[np.bool_]:
-        """Return whether each of some queues, which deduplicate, takes the owner of its row."""
-        tenant, routes = tenant_of(matched.publisher), self._filtering
-        of_all = [one.number for one in self._queues.taking_all(tenant) if one.filters]
-        if not len(rows) or self.common_queue_count(matched, filters=True) is not None:
-            return np.ones(len(rows), np.bool_)
-        owner = matched.catalogue.columns.owner.take(rows)
-        at, selecting = routes.expand(routes.of_owners(owner, matched.catalogue, matched.owner_count))
-        takes = np.isin(queue, of_all)
-        takes[at[selecting == queue[at]]] = True
-        return takes
 
     def route(self, matched: Matched, reports: Reports | None = None) -> Steps[Routed | None]:
         """Return what is to be stored, if anything; raises `LimitError`."""
@@ -478,6 +426,15 @@ class QueueIntake:
             for holder, own in zip(chunks, kept, strict=True):
                 setattr(holder, field, texts_of(own))
         return np.add.reduceat(np.array(added, np.int64), offsets[:-1])
+
+
+def is_storm(takers: Takers, rows: I4, places_per_match: int = 1) -> bool:
+    """Return whether some matches are too many for one step. A *place* is a match in one queue."""
+    if len(rows) * takers.count <= AT_ONCE_MATCHES_MAX:
+        return False
+    if len(rows) > AT_ONCE_MATCHES_MAX:
+        return True
+    return bool(takers.counts(rows).sum() > AT_ONCE_MATCHES_MAX * places_per_match)
 
 
 def _chunks_of(chunks: Sequence[Chunk], offsets: I8, match: I8) -> I8:

@@ -17,9 +17,8 @@ from functools import partial
 import msgspec
 import numpy as np
 
-from pubsub_cluster.alerts.columns import DTYPES, Alerts, counts_by_queue, joined
+from pubsub_cluster.alerts.columns import DTYPES, Alerts, counts_by_queue, joined, own_keys
 from pubsub_cluster.alerts.packing import pack
-from pubsub_cluster.alerts.timeline import own_keys
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.base.progress import show_life
 from pubsub_cluster.coordinator.queues.store.outbox_format import LogRange, OutboxState, read_queues

@@ -10,9 +10,9 @@ import msgspec
 import numpy as np
 import pyarrow as pa
 
-from pubsub_cluster.alerts.columns import Mask
-from pubsub_cluster.alerts.recovery import is_outdated, is_tested
-from pubsub_cluster.alerts.timeline import NEVER, Gaps
+from pubsub_cluster.alerts.columns import Mask, handle_of
+from pubsub_cluster.alerts.history import Question, answer_paused
+from pubsub_cluster.alerts.transitions import Now
 from pubsub_cluster.base.arrays import I4, I8, U4, U8
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.events import FlatEvent
@@ -76,19 +76,8 @@ class Lookup:
         found.is_active[(found.status < UNCONDITIONAL) | is_left_out] = False
         return found
 
-    def ends(self, gaps: Gaps, rules: Found, events: pa.RecordBatch) -> I8:
-        """Return where each gap ends its match, for `decide`. The handles are indices into `rules`."""
-        conditions = np.where(rules.is_active, rules.status, UNCONDITIONAL)
-        return self._first(gaps, rules.part[gaps.handle], conditions[gaps.handle], events)
-
-    def recovered(self, gaps: Gaps, is_off: Mask, rules: Found, events: pa.RecordBatch) -> I8:
-        """Return those of some gaps that would end a match if their rules were active; see `recovery`."""
-        gaps = gaps.take(at := np.flatnonzero(is_off & ~is_outdated(gaps.rule)))
-        conditions = np.where(is_tested(gaps.key), rules.recovery[gaps.handle], UNCONDITIONAL)
-        found: I8 = at[self._first(gaps, rules.part[gaps.handle], conditions, events) != NEVER]
-        return found
-
-    def _first(self, gaps: Gaps, parts: I4, conditions: I4, events: pa.RecordBatch) -> I8:
+    def answer(self, questions: list[Question], rules: Found, events: pa.RecordBatch, now: Now) -> None:
+        """Answer the questions of a decision, whose handles are indices into `rules`."""
 
         @functools.lru_cache(CONDITIONS_KEPT)
         def values(event: int) -> FlatEvent:
@@ -96,14 +85,24 @@ class Lookup:
             payload = payload_from_documents(header["format"], [events[DOCUMENT][event].as_py()])
             return next(exact_values(payload.header | header, payload.buffers, [0], self.engine.schema))
 
-        @functools.cache
-        def first(start: int, stop: int, part: int, condition: int) -> int:
-            holds = self._compiled(self._directories[part].condition(condition))
-            return next((at for at in range(start, stop) if holds(values(gaps.events.item(at)))), NEVER)
+        offsets: dict[tuple[int, ...], int] = {}
 
-        ends = gaps.start.copy()
-        asked = np.flatnonzero(conditions >= 0)
-        asked = asked[gaps.start[asked].argsort()]  # so that an event is decoded once
-        columns = gaps.start, gaps.stop, parts, conditions
-        ends[asked] = list(map(first, *[one[asked].tolist() for one in columns]))
-        return ends
+        def first_satisfying(question: Question, condition: int) -> int:
+            part, own = rules.part.item(handle_of(question.history.rule)), question.key_events
+            name = part, condition, own[question.start], question.stop
+            if name not in offsets:
+                holds = self._compiled(self._directories[part].condition(condition))
+                found = (at for at in range(question.start, question.stop) if holds(values(own[at])))
+                offsets[name] = next(found, -1) - question.start
+            return offsets[name]
+
+        paused = []
+        for question in sorted(questions, key=lambda one: one.key_events[one.start]):  # to decode events once
+            rule = handle_of(question.history.rule)
+            if not rules.is_active[rule]:
+                paused.append(question)
+            elif (condition := rules.status.item(rule)) >= 0:
+                question.answer_clear_when(first_satisfying(question, condition))
+        for question in answer_paused(paused, now):
+            if (condition := rules.recovery.item(handle_of(question.history.rule))) >= 0:
+                question.answer_paused(has_recovered=first_satisfying(question, condition) >= 0)

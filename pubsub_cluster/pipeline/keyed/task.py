@@ -10,13 +10,15 @@ from functools import cached_property
 import numpy as np
 import pyarrow as pa
 
-from pubsub_cluster.alerts.columns import LASTING, NO_KEY, OPEN, Alerts, Mask
+from pubsub_cluster.alerts.columns import NO_KEY, Alerts, Mask
+from pubsub_cluster.alerts.copying import Copies
 from pubsub_cluster.alerts.decision import decide
 from pubsub_cluster.alerts.difference import at_rest
+from pubsub_cluster.alerts.history import Batch, Matches, histories_of
 from pubsub_cluster.alerts.ordering import NO_RANK, NO_SCALE, times_us
-from pubsub_cluster.alerts.policies import Now, Policies, seconds_of
-from pubsub_cluster.alerts.timeline import NEVER, Offers, Timeline
-from pubsub_cluster.base.arrays import I8, U4, U8
+from pubsub_cluster.alerts.policies import Policies
+from pubsub_cluster.alerts.transitions import Alarm, Now, Policy, matters, seconds_of
+from pubsub_cluster.base.arrays import I8, U8
 from pubsub_cluster.base.grouping import distinct
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.pipeline.directory import REMOVED
@@ -50,7 +52,7 @@ FIGURE, COUNT, ALERTS = "__psc_figure", "__psc_count", "__psc_alerts"
 """The last lists the rules of an event's alerts, so that its kept columns are stored only once."""
 CLOCK_STEP_US_MAX = 60 * 10**6
 """A new driver's clock may be so far behind the last one's without ending the cooldowns."""
-_QUEUE = _SLOT = 0
+_QUEUE = 0
 _HALF = np.uint64(32)
 
 
@@ -82,7 +84,7 @@ class Decider:
 
     @cached_property
     def _policies(self) -> Policies:
-        return Policies({_QUEUE: self.settings})
+        return Policies({_QUEUE: Policy.of(self.settings)})
 
     @cached_property
     def _lookup(self) -> Lookup:
@@ -145,7 +147,7 @@ class Decider:
         names, rule = np.unique(
             np.append(lookup.names(matches["part"], matches["row"]), known["name"]), return_inverse=True
         )
-        rules, offered, rule = lookup.find(names), rule[: len(matches)], rule[len(matches) :]
+        rules, match_rule, rule = lookup.find(names), rule[: len(matches)], rule[len(matches) :]
         handle = rules.handle.astype(np.uint32) * (self.current_runs is not None)
         exists = (rules.status[rule] != REMOVED) & (rules.owner[rule] == known["owner"])
         exists &= (known["handle"] == handle[rule]) | (known["handle"] == 0)
@@ -155,29 +157,33 @@ class Decider:
         if len(keys) > 1 and keys[0] == keys[-1]:  # a busy key mostly matches the same rules again
             rests = at_rest(self._alerts(known, rule), self._policies, self._now).if_matched
             rests &= (known["key"] == keys[0]) & (known["checksum"] == rules.checksum[rule])
-            rests &= np.bincount(offered, minlength=len(names))[rule] == len(keys)
-            event, offered = event[is_left := ~np.isin(offered, rule[rests])], offered[is_left]
-        resting, known, slots = known[rests], known[~rests], np.full(len(offered), _SLOT)
-        identities = offered.astype(np.uint64) << _HALF | rules.checksum[offered]
-        offers = Offers(event, identities, slots.astype(np.uint32), slots)
-
-        line = Timeline(
-            self._alerts(known, rule[~rests]), keys, offers, self._policies, self._now, _none_waits
+            rests &= np.bincount(match_rule, minlength=len(names))[rule] == len(keys)
+            event, match_rule = event[is_left := ~np.isin(match_rule, rule[rests])], match_rule[is_left]
+        resting, known = known[rests], known[~rests]
+        identities = match_rule.astype(np.uint64) << _HALF | rules.checksum[match_rule]
+        batch = Batch(
+            keys=keys,
+            matches=Matches(event, identities, np.full(len(event), _QUEUE, np.uint32)),
+            known=self._alerts(known, rule[~rests]),
+            digests=np.zeros(len(known), np.int64),
+            policies=self._policies,
+            now=self._now,
+            has_conditions=bool((rules.status >= 0).any()),
+            times_us={_QUEUE: self._times_us(events, figures)} if self.settings.event_time else {},
         )
-        ends = lookup.ends(gaps := line.gaps, rules, events)
-        # That a paused rule has no match says nothing about the key.
-        stays = ~rules.is_active[gaps.handle] & self.settings.notify_cleared & ~line.begins_pending()
-        ends[stays] = NEVER
-        times = self._times_us(events, figures)[event] if self.settings.event_time else None
-        decision = decide(line, ends, times, lookup.recovered(gaps, stays, rules, events))
+        copies = Copies(batch)
+        histories, questions = histories_of(copies.models)
+        lookup.answer(questions, rules, events, self._now)
+        decision = copies.expand(decide(copies.models, histories))
 
-        cleared = _matches(gaps.events[ends[decision.cleared]], gaps.handle[decision.cleared], rules)
-        matched = _matches(event[decision.is_notified], offered[decision.is_notified], rules)
+        cleared_rule, _, cleared_event = np.array(decision.cleared, np.int64).reshape(-1, 3).T
+        cleared = _matches(cleared_event, cleared_rule, rules)
+        matched = _matches(event[decision.is_notified], match_rule[decision.is_notified], rules)
         for state, found in ("cleared", cleared), ("matched", matched):
             if len(found.event):
                 yield self._told(events, sequences, state, found)
         after = decision.after.take(~decision.after.is_blank())
-        own, is_timed = after.handles(), after.alarm != OPEN
+        own, is_timed = after.handles(), after.alarm != Alarm.OPEN
         of_rules = {
             "name": names[own],
             "owner": rules.owner[own],
@@ -198,17 +204,19 @@ class Decider:
         if self.settings.event_time:
             alerts.alarm[:], alerts.since[:] = records["alarm"], records["since"]
         else:  # it may have been removed, and no timer would report these
-            alerts.seen[records["alarm"] == LASTING] = 0
-        alerts.alarm[(alerts.seen > 0) & (alerts.alarm != LASTING)] = OPEN * self.settings.notify_cleared
+            alerts.seen[records["alarm"] == Alarm.LASTING] = 0
+        alerts.alarm[(alerts.seen > 0) & (alerts.alarm != Alarm.LASTING)] = (
+            Alarm.OPEN * self.settings.notify_cleared
+        )
         return alerts
 
     def _is_live(self, records: Records) -> Mask:
-        policies, alerts = self._policies, self._alerts(records, slots := np.full(len(records), _SLOT))
-        matters = policies.is_matching(alerts, slots, self.at_us) | policies.is_cooling(
-            alerts, slots, self._now
+        is_live: Mask = records["seen"].astype(np.int64) + self.settings.newest_ttl_s >= seconds_of(
+            self.at_us
         )
-        is_recent = alerts.seen + policies.order_ttl_s[slots] >= seconds_of(self.at_us)
-        return np.where(records["name"] == NEWEST, is_recent, matters)
+        at = np.flatnonzero(records["name"] != NEWEST)
+        is_live[at] = self._policies.select(matters, self._alerts(records[at], np.zeros_like(at)), self._now)
+        return is_live
 
     def _times_us(self, events: pa.RecordBatch, figures: Counter[str]) -> I8:
         scale, rank = events[SCALE].to_numpy().view(np.uint64), events[TIME_RANK].to_numpy()
@@ -233,10 +241,6 @@ class Decider:
         buckets = buckets if self.kept_runs else np.unique(buckets_of(records["key"]))
         values = split(records, buckets_of(records["key"]).searchsorted(buckets))
         return self.rows.of_columns({BUCKET: pa.array(buckets), VALUE: values})
-
-
-def _none_waits(queues: U4, _: I8) -> Mask:
-    return np.zeros(len(queues), np.bool_)
 
 
 def _matches(event: I8, rule: np.ndarray, rules: Found) -> BatchMatches:

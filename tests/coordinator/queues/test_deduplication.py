@@ -127,7 +127,6 @@ def test_a_checkpoint_waits_for_the_next_record_but_not_for_long(tmp_path, monke
 
 def test_new_keys_for_many_owners_are_handled_together(tmp_path, monkeypatch):
     for name in (
-        "deduplication.judging.Timeline",
         "routing.intake._shares_by_queue",
         "backlog.leases.Leases._take",
         "backlog.lanes.Lanes._add",

@@ -11,9 +11,8 @@ import msgspec
 import numpy as np
 import pytest
 
-from pubsub_cluster.alerts.columns import DTYPES
+from pubsub_cluster.alerts.columns import DTYPES, own_keys
 from pubsub_cluster.alerts.packing import unpack
-from pubsub_cluster.alerts.timeline import own_keys
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.coordinator.maintenance.damage import find_damage
 from pubsub_cluster.coordinator.queues.store import alert_migration, outbox_migration

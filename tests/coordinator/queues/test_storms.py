@@ -223,13 +223,13 @@ def test_a_digest_that_is_taken_during_a_storm_has_each_key_once(tmp_path, steps
 def test_the_largest_step_does_not_grow_with_the_storm(tmp_path, monkeypatch, name, key_count):
     monkeypatch.setattr(buckets, "STEP_MATCHES", 300)
     monkeypatch.setattr(writer, "WRITE_SIZE_BYTES", 20_000)
-    work, decide, build_rows = [0], Judge.decide, intake.build_rows
+    work, prepare, build_rows = [0], Judge.prepare, intake.build_rows
 
     def counted(size, result):
         work[-1] += size
         return result
 
-    monkeypatch.setattr(Judge, "decide", lambda *given: counted(len(given[4].rule), decide(*given)))
+    monkeypatch.setattr(Judge, "prepare", lambda *given: counted(len(given[4].rule), prepare(*given)))
     monkeypatch.setattr(intake, "build_rows", lambda *given: counted(len(given[3]), build_rows(*given)))
     with site_with(tmp_path, [name]) as site:
         events = [event(n, n % key_count, *range(30)) for n in range(100)]

@@ -18,8 +18,8 @@ import numpy as np
 
 from pubsub_cluster.alerts.columns import NO_ALERTS, NO_KEY, Alerts, Mask
 from pubsub_cluster.alerts.decision import Decision
+from pubsub_cluster.alerts.history import Matches
 from pubsub_cluster.alerts.packing import pack
-from pubsub_cluster.alerts.timeline import Offers
 from pubsub_cluster.base import grouping
 from pubsub_cluster.base.arrays import I4, I8, U8
 from pubsub_cluster.base.grouping import lengths_of, with_end
@@ -41,7 +41,7 @@ from pubsub_cluster.coordinator.queues.store.state.jobs import Update
 from pubsub_cluster.coordinator.steps import Steps
 
 INDEX_SIZE_BYTES = 4
-OFFER_SIZE_BYTES = 150  # while `decide` runs
+MATCH_SIZE_BYTES = 150  # while `decide` runs
 REPORT_SIZE_BYTES = 16  # its match, its queue, and its places in the order of buckets and in its share
 CLEARED_SIZE_BYTES = REPORT_SIZE_BYTES + 8
 WITHDRAWAL_SIZE_BYTES = 160
@@ -60,15 +60,13 @@ class _Part(NamedTuple):
 
 
 def queue_counts_by_event(matched: Matched, intake: QueueIntake, filters: bool) -> Steps[I8]:
-    """Return the sum of `QueueIntake.queue_counts` over each event's matches."""
-    matches = matched.matches
-    if (count := intake.common_queue_count(matched, filters)) is not None:
+    """Return the sum of `Takers.counts` over each event's matches."""
+    matches, takers = matched.matches, intake.takers(matched, filters)
+    if (count := takers.common_count) is not None:
         return count * lengths_of(matches.offsets)
     counts = np.zeros(len(matches.offsets) - 1, np.int64)
     for match in ranges(len(matches.rows)):
-        np.add.at(
-            counts, matches.events_of(match), intake.queue_counts(matched, matches.rows[match], filters)
-        )
+        np.add.at(counts, matches.events_of(match), takers.counts(matches.rows[match]))
         yield None
     return counts
 
@@ -116,21 +114,22 @@ class StormDeduplication:
         """Find the reports."""
         if not self._origins:
             return
-        self._judge = judge = yield from self._memory.judge(self._matched, self._intake, self._added)
+        takers = self._intake.takers(self._matched, filters=True)
+        self._judge = judge = yield from self._memory.judge(self._matched, takers, self._added)
         self._figures.update({one[:2]: one[2] for one in judge.lateness.figures})
         self.ranks = judge.lateness.ranks
         yield from self._leave_out_unchanged()
-        offer_counts = yield from queue_counts_by_event(self._matched, self._intake, filters=True)
-        # Suppressed offers take no memory, but their number must have a limit too.
-        self._budget.check(INDEX_SIZE_BYTES * int(offer_counts.sum()))
+        routed_counts = yield from queue_counts_by_event(self._matched, self._intake, filters=True)
+        # Suppressed matches take no memory, but their number must have a limit too.
+        self._budget.check(INDEX_SIZE_BYTES * int(routed_counts.sum()))
         for source_idx, source in enumerate(judge.policies.sources[tenant_of(self._matched.publisher)]):
             keys = yield from self._memory.keys_by(source, self._matched)
             yield None
-            yield from self._decide_by(source_idx, keys, offer_counts)
+            yield from self._decide_by(source_idx, keys, routed_counts)
         self._figures.update({one[:2]: one[2] for one in judge.room.figures})
 
     def _leave_out_unchanged(self) -> Steps[None]:
-        difference = yield from difference_of_storm(self._judge, self._memory)
+        difference = yield from difference_of_storm(self._judge, self._memory, self._matched)
         self._figures.update({one[:2]: one[2] for one in difference.figures})
         if difference.stored is not None:
             yield None
@@ -141,11 +140,11 @@ class StormDeduplication:
             self._budget.take(self._left_out.nbytes + difference.matches.rows.nbytes)
             yield None
 
-    def _decide_by(self, source_idx: int, keys: U8, offer_counts: I8) -> Steps[None]:
+    def _decide_by(self, source_idx: int, keys: U8, routed_counts: I8) -> Steps[None]:
         matches, handles = self._matched.matches, self._matched.catalogue.columns.handle
         distinct, key_idx, counts = np.unique(keys, return_inverse=True, return_counts=True)
         by_key, starts = key_idx.argsort(kind="stable"), counts.cumsum() - counts
-        of_events = 1 + np.maximum(offer_counts, lengths_of(matches.offsets))
+        of_events = 1 + np.maximum(routed_counts, lengths_of(matches.offsets))
         weights, bounds = np.add.reduceat(of_events[by_key], starts), with_end(starts, len(keys))
         stored = np.zeros(len(distinct), np.int64)
         for some in ranges(len(distinct)):
@@ -178,21 +177,20 @@ class StormDeduplication:
     ) -> Steps[None]:
         matched, memory, policies = self._matched, self._memory, self._judge.policies
         rows = matched.matches.rows[chosen]
-        self._budget.check(OFFER_SIZE_BYTES * int(self._intake.queue_counts(matched, rows, True).sum()))
-        at, queue = self._intake.offered(matched, rows)
+        self._budget.check(MATCH_SIZE_BYTES * int(self._judge.takers.counts(rows).sum()))
+        at, queue = self._judge.takers.of(rows)
         slots = policies.slots(queue)
         is_own = (slots < len(policies)) & (policies.source[slots] == source_idx)
         if self._judge.lateness.late:
             is_own &= self._judge.lateness.counts(
                 policies.order[slots], matched.matches.events_of(chosen)[at]
             )
-        at, queue, slots = at[is_own], queue[is_own], slots[is_own]
+        at, queue = at[is_own], queue[is_own]
         event = events.searchsorted(matched.matches.events_of(chosen))[at]
-        offers = Offers(event, memory.identities(matched.catalogue, rows[at]), queue, slots)
-        alerts = yield from known.of(bucket.part, keys, offers)
-        found = yield from self._judge.decide(alerts, keys, events, offers)
-        assert found is not None  # a bucket has no limit of its own
-        decision, cleared = found
+        matches = Matches(event, memory.identities(matched.catalogue, rows[at]), queue)
+        alerts = yield from known.of(bucket.part, keys, matches)
+        copies = self._judge.prepare(alerts, keys, events, matches)
+        decision, cleared = yield from self._judge.decide(copies, events)
         known.take(decision)
         is_kept = memory.within_limit(decision, self._added)
         for name, number, count in memory.figures_of(decision, queue, queue[keys[event] == NO_KEY], is_kept):

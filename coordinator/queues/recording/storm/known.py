@@ -6,10 +6,10 @@ from collections.abc import Iterator
 
 import numpy as np
 
-from pubsub_cluster.alerts.columns import DTYPES, NO_ALERTS, NO_KEY, Alerts, joined
+from pubsub_cluster.alerts.columns import DTYPES, NO_ALERTS, NO_KEY, Alerts, joined, own_keys
 from pubsub_cluster.alerts.decision import Decision
+from pubsub_cluster.alerts.history import Matches
 from pubsub_cluster.alerts.packing import unpack
-from pubsub_cluster.alerts.timeline import Offers, own_keys
 from pubsub_cluster.base.arrays import I8, U8
 from pubsub_cluster.base.grouping import distinct, is_among
 from pubsub_cluster.coordinator.queues.deduplication.table import AlertTable
@@ -55,16 +55,16 @@ class KnownAlerts:
                 lambda at: buckets.part_of(room.rule[at] >> np.uint64(32), part_count),
             )
 
-    def of(self, part: int, keys: U8, offers: Offers) -> Steps[Alerts]:
-        """Return a part's alerts, followed by the cooldowns of its offers that have no key."""
+    def of(self, part: int, keys: U8, matches: Matches) -> Steps[Alerts]:
+        """Return a part's alerts, followed by the cooldowns of its matches that have no key."""
         self._decided = self._indices(part)
-        found, lacking = [self._alerts.take(self._decided)], keys[offers.event] == NO_KEY
+        found, lacking = [self._alerts.take(self._decided)], keys[matches.event] == NO_KEY
 
         def add(page: Page) -> Steps[None]:
             found.append(unpack(page.packs))
             yield None
 
-        yield from self._table.visit(distinct(own_keys(offers.rule[lacking], offers.queue[lacking])), add)
+        yield from self._table.visit(distinct(own_keys(matches.rule[lacking], matches.queue[lacking])), add)
         return joined(found)
 
     def take(self, decision: Decision) -> None:

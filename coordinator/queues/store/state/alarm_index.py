@@ -11,8 +11,8 @@ import sqlite3
 from collections import Counter
 from collections.abc import Iterable, Sequence
 
-from pubsub_cluster.alerts.columns import OPEN, TIMED, UPDATED
 from pubsub_cluster.alerts.packing import Packs, alarms_of
+from pubsub_cluster.alerts.transitions import KEEPS_EVENT, TIMED, Alarm
 from pubsub_cluster.coordinator.queues.store.state.jobs import Ranges, Waits
 from pubsub_cluster.coordinator.queues.store.state.schema import (
     CRC_SIZE_BYTES,
@@ -56,7 +56,7 @@ def delete(connection: sqlite3.Connection, entries: list[Entry]) -> None:
 def pending_bytes(entries: list[Entry], numbers: Sequence[int], packs: Packs) -> Counter[int]:
     """Return the stored size of those of some rows that keep an event. A row's queues have equal parts."""
     values, found = dict(zip(numbers, packs.values, strict=True)), Counter[int]()
-    uses = {(queue, row) for queue, alarm, _, row in entries if alarm != OPEN}
+    uses = {(queue, row) for queue, alarm, _, row in entries if alarm != Alarm.OPEN}
     queue_counts = Counter([row for _, row in uses])
     for queue, row in uses:
         found[queue] += (CRC_SIZE_BYTES + len(values[row])) // queue_counts[row]
@@ -68,7 +68,7 @@ def all_pending_bytes(connection: sqlite3.Connection, queues: Iterable[int]) -> 
     query = (
         "SELECT queue, ifnull(sum(length(value) / queue_count), 0) FROM "
         "(SELECT *, count(*) OVER (PARTITION BY row) AS queue_count FROM (SELECT DISTINCT queue, row "
-        f"FROM alarms WHERE queue IN {LISTED} AND alarm IN {(UPDATED, *TIMED)})) "
+        f"FROM alarms WHERE queue IN {LISTED} AND alarm IN {tuple(map(int, KEEPS_EVENT))})) "
         "CROSS JOIN alerts ON number = row GROUP BY queue"
     )
     return Counter(dict(connection.execute(query, [as_json(list(queues))])))

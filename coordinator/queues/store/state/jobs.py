@@ -9,8 +9,8 @@ from typing import NamedTuple, TypeAlias
 
 import msgspec
 
-from pubsub_cluster.alerts.columns import OPEN
 from pubsub_cluster.alerts.packing import Packs
+from pubsub_cluster.alerts.transitions import Alarm
 
 WITHDRAWAL_SIZE_BYTES = 16
 
@@ -196,6 +196,6 @@ class Read:
     list_from: int | None = None
     due: Ranges = ()
     open_from: tuple[int | None, int] | None = None
-    open_alarm: int = OPEN
+    open_alarm: int = Alarm.OPEN
     ranked: Sequence[int] = ()
     page: Page = field(default_factory=Page)

@@ -11,8 +11,8 @@ from typing import NamedTuple
 
 import msgspec
 
-from pubsub_cluster.alerts.columns import OPEN
 from pubsub_cluster.alerts.packing import ALERT_SIZE_BYTES, PACK_ALERTS_MAX, alert_counts
+from pubsub_cluster.alerts.transitions import Alarm
 from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.coordinator.queues.store.state import alarm_index, newest_rows
 from pubsub_cluster.coordinator.queues.store.state.jobs import Correction, Page, Read, Waits, Withdrawal
@@ -64,7 +64,7 @@ def _list_keys(
     first: int,
     count: int,
     totals: Totals,
-    alarm: int = OPEN,
+    alarm: int = Alarm.OPEN,
 ) -> list[int]:
     if queue is None:
         query = f"SELECT {integers('key')} FROM (SELECT key FROM alerts WHERE key >= ? ORDER BY key LIMIT ?)"

@@ -1,0 +1,129 @@
+"""Decides once for all alerts that have the same state and the same history.
+
+A new listing may match a million searches, and each of these alerts goes from blank to reported. One of them,
+the *model*, goes through the decision, and NumPy copies its result to the others. Copying nothing is always
+right, so an unusual alert is its own model.
+"""
+
+from __future__ import annotations
+
+import numpy as np
+
+from pubsub_cluster.alerts.columns import NO_KEY, Alerts, hash_of
+from pubsub_cluster.alerts.decision import NO_MATCH, Decision
+from pubsub_cluster.alerts.history import NEW, Batch
+from pubsub_cluster.base.arrays import I8, U8
+from pubsub_cluster.base.grouping import lengths_of, run_starts, with_end
+
+COPIED_MIN = 256  # fewer matches and known alerts are decided sooner than they are compared
+_HALF = np.uint64(32)
+
+
+class Copies:
+    """Reduces a batch to `models`; `expand` turns the decision about those into one about the whole batch."""
+
+    def __init__(self, batch: Batch) -> None:
+        self.batch = self.models = batch
+        if batch.known.size + len(batch.matches.event) >= COPIED_MIN:
+            self._group()
+            self._choose_models()
+
+    def _group(self) -> None:
+        """Sort the *items* by alert. They are the known alerts, followed by the matches."""
+        known, matches = self.batch.known, self.batch.matches
+        key = np.concatenate((known.key, self.batch.alert_keys()))
+        rule, queue = np.concatenate((known.rule, matches.rule)), np.concatenate((known.queue, matches.queue))
+        names = hash_of(key, rule >> _HALF, queue)
+        self._order = names.argsort()
+        self._starts = run_starts(names[self._order])
+        if len(self._starts) < len(names):  # only then is the slower, stable sort needed
+            self._order = names.argsort(kind="stable")
+        self._lengths = lengths_of(with_end(self._starts, len(names)))
+        first, last = self._order[self._starts], self._order[self._starts + self._lengths - 1]
+        self._names, self._key, self._rule, self._queue = names[first], key[first], rule[first], queue[first]
+        self._source = np.where(first < known.size, first, NEW)
+        self._last_match = np.maximum(last - known.size, NO_MATCH)
+        self._is_edited = np.minimum.reduceat(rule[self._order], self._starts) != np.maximum.reduceat(
+            rule[self._order], self._starts
+        )
+
+    def _signatures(self) -> U8:
+        """Return a hash of all that the result of each alert depends on."""
+        batch, known, policies = self.batch, self.batch.known, self.batch.policies
+        slots, is_known = policies.slots(self._queue), self._source != NEW
+        keys = np.sort(batch.keys[batch.keys != NO_KEY])
+        event_counts = keys.searchsorted(self._key, "right") - keys.searchsorted(self._key)
+        match_counts = self._lengths - is_known
+        signatures = hash_of(self._queue, event_counts, match_counts)
+        if known.size:
+            states = hash_of(known.state_hashes(), batch.digests, known.sequence > 0)
+            signatures += states[self._source] * is_known
+        # Alerts of different keys are alike only if it does not matter which events they have.
+        has_misses = match_counts < event_counts
+        needs_events = has_misses & ((match_counts > 0) | bool(batch.late))
+        needs_events |= policies.column("has_event_time")[slots]
+        if needs_events.any():
+            events = np.append(np.zeros(known.size, np.uint64), hash_of(batch.matches.event))
+            signatures += (
+                hash_of(self._key, np.add.reduceat(events[self._order], self._starts)) * needs_events
+            )
+        # The answers to questions differ from rule to rule, and clearings are not copied.
+        is_unusual = has_misses & (policies.column("minds_pauses")[slots] | batch.has_conditions)
+        is_unusual |= (
+            self._is_edited
+            | policies.column("listens")[slots] & np.append(~known.is_pending(), False)[self._source]
+        )
+        return np.where(is_unusual, ~self._names, signatures)
+
+    def _choose_models(self) -> None:
+        batch, size = self.batch, self.batch.known.size
+        _, models, kind = np.unique(self._signatures(), return_index=True, return_inverse=True)
+        if len(models) == len(kind):
+            return
+        self._model: I8 = models[kind]
+        self._is_model = self._model == np.arange(len(kind))
+        items = np.sort(self._order[self._is_model.repeat(self._lengths)])
+        self._known, self._matches = items[items < size], items[items >= size] - size
+        self.models = batch._replace(
+            matches=batch.matches.take(self._matches),
+            known=batch.known.take(self._known),
+            digests=batch.digests[self._known],
+        )
+
+    def expand(self, decision: Decision) -> Decision:
+        """Return the decision about the whole batch, given that about `models`."""
+        if self.models is self.batch:
+            return decision
+        known, after = self.batch.known, decision.after
+        # The n-th item of an alert is notified if the n-th item of its model is.
+        is_notified = np.zeros(len(self._order), np.bool_)
+        is_notified[known.size + self._matches] = decision.is_notified
+        distances = (self._starts[self._model] - self._starts).repeat(self._lengths)
+        is_notified[self._order] = is_notified[self._order[np.arange(len(distances)) + distances]]
+
+        changed = self._names.searchsorted(hash_of(after.key, after.rule >> _HALF, after.queue))
+        row_of = np.full(len(self._names), -1)
+        row_of[changed] = np.arange(after.size)
+        copies = np.flatnonzero((row_of[self._model] >= 0) & ~self._is_model)
+        rows = np.append(np.arange(after.size), row_of[self._model[copies]])
+        last_match = self._last_match[np.append(changed, copies)]
+        return Decision(
+            is_notified[known.size :],
+            decision.cleared,
+            self._as_copies(decision.before.take(rows), copies),
+            self._as_copies(after.take(rows), copies),
+            np.append(np.append(self._known, NEW)[decision.source], self._source[copies]),
+            np.where(decision.digested[rows] == NO_MATCH, NO_MATCH, last_match),
+            np.where(decision.noted[rows] == NO_MATCH, NO_MATCH, last_match),
+            decision.was_waiting[rows],
+            decision.is_told[rows],
+        )
+
+    def _as_copies(self, alerts: Alerts, copies: I8) -> Alerts:
+        """Give the last rows their own keys and rules, and what their models have kept of the rest."""
+        own, known = alerts.take(slice(alerts.size - len(copies), None)), self.batch.known
+        own.key[:], own.rule[:] = self._key[copies], self._rule[copies]
+        for column, stored in ((own.sequence, known.sequence), (own.note, known.note)) if known.size else ():
+            kept = column.nonzero()[0]
+            column[kept] = stored[self._source[copies[kept]]]
+        return alerts

@@ -1,0 +1,257 @@
+"""Lists what a batch does to each alert, in the order of the events.
+
+An alert sees all events of its key. Matching has only said which of them match its rule. What the others mean
+depends on the rule's `clear_when`, and on whether it is paused. So a run of such misses becomes a `Question`,
+which the caller answers before the decision.
+
+Take the rule ``celsius > 8`` with ``clear_when celsius < 6``, and the readings 9, 7, 5, 4 and 9. Its history
+is a match, a question about 7, 5 and 4, and another match. The answer is that 5 clears.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import Counter, defaultdict
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+import numpy as np
+from msgspec import Struct
+
+from pubsub_cluster.alerts.columns import NO_KEY, Alerts, Mask, handle_of, is_outdated, own_keys
+from pubsub_cluster.alerts.policies import Policies
+from pubsub_cluster.alerts.transitions import Alert, Happening, Now, Policy, Stored, load, minds_misses, step
+from pubsub_cluster.base.arrays import I8, U4, U8
+
+NEW = -1
+TESTED_PER_KEY_MAX = 1_000
+"""Paused rules have no index. If a key has more open alarms of them, any event counts as a recovery."""
+
+
+class Matches(NamedTuple):
+    """Matches, each for one queue. Those of one subscription and queue are in the order of their events.
+
+    `event` is an index into `Batch.keys`, and `rule` is as in `Alerts`.
+    """
+
+    event: I8
+    rule: U8
+    queue: U4
+
+    def take(self, chosen: I8 | Mask) -> Matches:
+        """Return some of the matches."""
+        return Matches(self.event[chosen], self.rule[chosen], self.queue[chosen])
+
+
+class Batch(NamedTuple):
+    """All that a decision needs.
+
+    Attributes
+    ----------
+    keys : uint64[events]
+        The key of each event, or `NO_KEY`.
+    matches : Matches
+        None of them may be late.
+    known : Alerts
+        The stored alerts of these keys, and those under the `own_keys` of the matches without a key.
+    digests : int64[known]
+        The `Digest` of each.
+    has_conditions : bool
+        Whether any rule may have a `clear_when`.
+    late : mapping of int to bool[events]
+        By queue, the events that its `order_by` ignores.
+    times_us : mapping of int to int64[events]
+        By queue, when each event counts if the queue has `event_time`.
+    """
+
+    keys: U8
+    matches: Matches
+    known: Alerts
+    digests: I8
+    policies: Policies
+    now: Now
+    has_conditions: bool = False
+    late: Mapping[int, Mask] = {}
+    times_us: Mapping[int, I8] = {}
+
+    def alert_keys(self) -> U8:
+        """Return the key under which each match's alert is stored."""
+        keys = self.keys[self.matches.event]
+        if np.count_nonzero(keys) == len(keys):
+            return keys
+        return np.where(keys == NO_KEY, own_keys(self.matches.rule, self.matches.queue), keys)
+
+
+class History(Struct, gc=False):
+    """One alert, and what happens to it.
+
+    Attributes
+    ----------
+    rule : int
+        As it is stored. `new_rule` is that of its matches, which differs after an edit.
+    source : int
+        Its index in `Batch.known`, or `NEW`.
+    matches : sequence of int
+        Indices into `Batch.matches`.
+    happenings, events : list
+        What happens, and the event at which each does.
+    """
+
+    key: int
+    queue: int
+    policy: Policy
+    rule: int
+    new_rule: int
+    alert: Alert
+    source: int
+    matches: Sequence[int]
+    happenings: list[Happening] = []
+    events: list[int] = []
+
+    def add(self, happening: Happening, event: int) -> None:
+        """Append a happening."""
+        self.happenings.append(happening)
+        self.events.append(event)
+
+
+class Question(Struct, gc=False):
+    """Asks what some consecutive misses mean: ``key_events[start:stop]``.
+
+    They stand at `place` in their history. Without an answer, the first of them is a `Happening.MISS`.
+    """
+
+    history: History
+    place: int
+    key_events: list[int]
+    start: int
+    stop: int
+
+    def answer_clear_when(self, offset: int) -> None:
+        """Say which of the misses is the first to satisfy `clear_when`; below 0 if none does."""
+        if offset < 0:
+            self.history.happenings[self.place] = Happening.MISS_IN_BETWEEN
+        else:
+            self.history.happenings[self.place] = Happening.MISS_THAT_CLEARS
+            self.history.events[self.place] = self.key_events[self.start + offset]
+
+    def answer_paused(self, has_recovered: bool) -> None:
+        """Say that the rule could not match, and whether any of the events would have ended its match."""
+        happening = Happening.RECOVERED_IN_PAUSE if has_recovered else Happening.PAUSED
+        self.history.happenings[self.place] = happening
+
+    def answer_edited(self) -> None:
+        """Add, after any other answer, that the expression has changed. A match would show that itself."""
+        if not self.history.matches:
+            self.history.happenings.insert(0, Happening.MISS_AFTER_EDIT)
+            self.history.events.insert(0, self.key_events[self.start])
+
+
+def histories_of(batch: Batch) -> tuple[list[History], list[Question]]:
+    """Return the history of each known or matched alert, and the questions that these leave open."""
+    histories, questions = _alerts_of(batch), list[Question]()
+    events_by_key: dict[int, list[int]] = {history.key: [] for history in histories}
+    for event, key in enumerate(batch.keys.tolist() if histories else ()):
+        if key in events_by_key:
+            events_by_key[key].append(event)
+    on_time: dict[tuple[int, int], list[int]] = {}
+    event_of_match = batch.matches.event.tolist()
+    for history in histories:
+        events = events_by_key[history.key]
+        if history.queue in batch.late:
+            name, is_late = (history.key, history.queue), batch.late[history.queue]
+            if name not in on_time:
+                on_time[name] = [event for event in events if not is_late[event]]
+            events = on_time[name]
+        asks = batch.has_conditions or history.policy.minds_pauses
+        _add_events(history, events, event_of_match, questions if asks else [])
+    return histories, questions
+
+
+def _alerts_of(batch: Batch) -> list[History]:
+    """Pair the known alerts with their matches. An edit changes a rule's checksum, but not its handle."""
+    known, rules = batch.known, batch.matches.rule.tolist()
+    matches = defaultdict[tuple[int, int, int], list[int]](list)
+    names = zip(batch.alert_keys().tolist(), batch.matches.queue.tolist(), map(handle_of, rules), strict=True)
+    for match, name in enumerate(names):
+        matches[name].append(match)
+    event_keys = batch.keys[batch.matches.event].tolist()
+
+    def policy_of(queue: int, own: Sequence[int]) -> Policy:
+        policy = batch.policies.of(queue)
+        return policy.for_events_without_key() if own and event_keys[own[0]] == NO_KEY else policy
+
+    histories: list[History] = []
+    loaded: dict[tuple[Policy, Stored, int], Alert] = {}
+    columns = known.key.tolist(), known.queue.tolist(), known.rule.tolist(), batch.digests.tolist()
+    exact = set(zip(*columns[:3], strict=True))
+    for source, (key, queue, rule, digest, stored) in enumerate(zip(*columns, known.states(), strict=True)):
+        name = key, queue, handle_of(rule)
+        own: Sequence[int] = matches.get(name, ())
+        if own and rules[own[0]] != rule and (key, queue, rules[own[0]]) in exact:
+            own = ()  # early releases stored an alert for each version of a rule
+        elif own:
+            del matches[name]
+        policy = policy_of(queue, own)
+        if (alert := loaded.get((policy, stored, digest))) is None:
+            alert = loaded[policy, stored, digest] = load(policy, stored, digest, batch.now)
+        histories.append(
+            History(key, queue, policy, rule, rules[own[0]] if own else rule, alert, source, own)
+        )
+    for (key, queue, _), own in matches.items():
+        rule = rules[own[0]]
+        histories.append(History(key, queue, policy_of(queue, own), rule, rule, Alert(), NEW, own))
+    return histories
+
+
+def _add_events(
+    history: History, events: list[int], event_of_match: list[int], questions: list[Question]
+) -> None:
+    """Go through the events of an alert's key. There are none if its matches have no key."""
+    if len(history.matches) == len(events) > 2 and not history.policy.has_event_time:
+        # No time passes between them, so only the first can be news, and only the last is kept.
+        history.matches, events = [history.matches[0], history.matches[-1]], [events[0], events[-1]]
+    start = 0
+    for match in history.matches:
+        event = event_of_match[match]
+        stop = bisect_left(events, event, start)
+        if start < stop:
+            _add_misses(history, events, start, stop, questions)
+        if not start and history.rule != history.new_rule:
+            history.add(Happening.EDIT, event)
+        history.add(Happening.MATCH, event)
+        if not events:  # no later event is about the same thing
+            history.add(Happening.MISS, event)
+        start = stop + 1
+    if start < len(events):
+        _add_misses(history, events, start, len(events), questions)
+
+
+def _add_misses(
+    history: History, events: list[int], start: int, stop: int, questions: list[Question]
+) -> None:
+    if start or minds_misses(history.policy, history.alert):
+        questions.append(Question(history, len(history.happenings), events, start, stop))
+        history.add(Happening.MISS, events[start])
+
+
+def answer_paused(questions: Sequence[Question], now: Now) -> list[Question]:
+    """Answer questions about rules that could not match, and return those for which a recovery matters.
+
+    The caller should test these, and answer them again. Until then each has the answer that loses no report:
+    an open alarm has recovered, and a device that is watched for silence has not been retired.
+    """
+    alarms, devices = [], []
+    for question in questions:
+        question.answer_paused(has_recovered=False)
+        policy, alert = question.history.policy, question.history.alert
+        if step(policy, alert, Happening.PAUSED, now) == step(
+            policy, alert, Happening.RECOVERED_IN_PAUSE, now
+        ):
+            continue
+        if policy.listens:
+            devices.append(question)
+        elif not is_outdated(question.history.rule):
+            question.answer_paused(has_recovered=True)
+            alarms.append(question)
+    counts = Counter(question.history.key for question in alarms)
+    return devices + [question for question in alarms if counts[question.history.key] <= TESTED_PER_KEY_MAX]
