@@ -131,6 +131,9 @@ def _settings(queue: dict[str, Any]) -> dict[str, Any]:
         shown["hold"] = f"{number(hold_s)} s" if hold_s else "until the cooldown ends"
     if queue.get("silence_s"):
         shown["silence"] = f"reported after {number(queue['silence_s'])} s"
+    if queue.get("outage_s"):
+        state = "the feed is down" if queue["in_outage"] else "none now"
+        shown["outage"] = f"after {number(queue['outage_s'])} s without any match; {state}"
     if queue.get("order_by"):
         shown["ordered_by"] = queue["order_by"]
     if queue.get("order_ttl_s"):

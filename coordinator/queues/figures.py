@@ -34,6 +34,7 @@ def describe(
         **settings,
         **described_key(queue.defined.settings.key),
         "suspended": queue.defined.suspension,
+        "in_outage": durable.silence.is_in_outage(queue.number),
         "backlog": queue.waiting_count - queue.dead_count,
         "leased": consumed.leases.leased_count,
         "dead_letters": queue.dead_count,
@@ -90,6 +91,7 @@ def queue_status(durable: DurableService, tenant: str | None, now_s: float) -> d
         "disk_filling": int(durable.is_disk_filling()),
         "keys_missing": sum(map(durable.memory.lacks_keys, queues)),
         "order_missing": sum(durable.memory.order_health(one).lacks_order for one in queues),
+        "in_outage": sum(durable.silence.is_in_outage(one.number) for one in queues),
         "mostly_late": sum(durable.memory.order_health(one).is_mostly_late for one in queues),
         "queues": [describe(durable, one, now_s) for one in largest],
     }

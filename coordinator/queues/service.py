@@ -181,7 +181,8 @@ class DurableService:
             running,
         )
         self.silence = Silence(times.pauses, restored.waits, self.memory, runner, self._run)
-        self.silence.follow_suspensions(self.outbox.queues)
+        self.silence.follow_queues(self.outbox.queues)
+        self.memory.on_heard = self.silence.note_heard
         self.memory.on_unheard = self.silence.note_unheard
         self.memory.quotas_of = lambda tenant: self.outbox.quotas_of(tenant)
         self.outbox.pending_bytes_of = self.memory.pending_bytes
@@ -328,6 +329,7 @@ class DurableService:
         def finish(error: StoreError | None) -> None:
             if error is None:
                 queue.is_open = True
+                self.silence.follow_queue(queue.number, queue.definition)
             else:
                 self.outbox.forget(queue)
             done(error)
@@ -356,7 +358,7 @@ class DurableService:
             if definition.settings.key != queue.defined.settings.key:
                 self.memory.recent.pop(queue.number, None)
             self.outbox.redefine(queue, definition)
-            self.silence.follow_suspension(queue.number, definition)
+            self.silence.follow_queue(queue.number, definition)
             if not queue.filters and queue.number in self.memory.table.counts:
                 self.expiry.request(self.memory.table.counts[queue.number])
             done(None)
@@ -380,7 +382,7 @@ class DurableService:
                 done(error)
                 return
             identity = self.outbox.forget(queue)
-            self.silence.follow_suspension(queue.number, None)
+            self.silence.follow_queue(queue.number, None)
             self.memory.figures.pop(queue.number, None)
             self.memory.recent.pop(queue.number, None)
             if queue.number in self.memory.table.counts:

@@ -81,6 +81,10 @@ groups:
           or (pubsub_cluster_uptime_seconds > 3 * 3600 unless pubsub_cluster_backup_age_seconds)
         labels: {severity: warning}
         annotations: {summary: "No full backup has succeeded for three hours; check the schedule."}
+      - alert: PubSubClusterFeedDown
+        expr: pubsub_cluster_queues_in_outage > 0
+        labels: {severity: warning}
+        annotations: {summary: "A queue hears no device at all, so it reports none; check the publisher."}
       - alert: PubSubClusterDeadLetters
         expr: pubsub_cluster_queues_dead_letters > 0
         labels: {severity: warning}

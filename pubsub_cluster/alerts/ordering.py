@@ -10,6 +10,7 @@ Scales and ranks are stored, so their meaning must not change.
 from __future__ import annotations
 
 import math
+import re
 from bisect import bisect_left
 from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from typing import Any, NamedTuple
@@ -32,6 +33,8 @@ _UNITS = (1, 10**3, 10**6, 10**9)
 _EXACT_SCALE_MIN = _FIRST_NUMBERS + 6  # above the present in microseconds, floats soon skip integers
 _TIME_RANK_MIN = np.float64(_PRESENT_S_MIN).view(np.int64)
 _DIGITS_MAX = 19
+_DECIMAL_TIME = re.compile(r"[1-4][0-9]{9}([0-9]{3}){0,2}\.[0-9]+")
+"""Seconds, milliseconds or microseconds since the epoch. Other decimal text may be a version, as "1.10"."""
 _NOT_UTC = timezone(timedelta(hours=1))
 _NUMBER_UNITS = {_FIRST_NUMBERS + 2 * at: unit for at, unit in enumerate(_UNITS)}  # up to the present
 TIME_SCALES = (_TIME, *_NUMBER_UNITS)
@@ -83,6 +86,8 @@ def positions_of(
     for at, value in enumerate(values):
         if type(value) is str and value.isdecimal() and len(value) <= _DIGITS_MAX:
             value = int(value)
+        elif type(value) is str and _DECIMAL_TIME.fullmatch(value):
+            value = float(value)
         if type(value) is int or (type(value) is float and math.isfinite(value)):
             if INT64_MIN <= value <= INT64_MAX:
                 numbers[at] = value

@@ -72,6 +72,7 @@ QUEUE_TOTALS = (
     Metric("queues_disk_filling", "1 if the disk has little room for the outbox to grow", ("disk_filling",)),
     Metric("queues_keys_missing", "Queues whose recent matches mostly lack the key", ("keys_missing",)),
     Metric("queues_order_missing", "Queues whose recent events mostly lack an order", ("order_missing",)),
+    Metric("queues_in_outage", "Queues in which no key has matched for outage_s", ("in_outage",)),
     Metric("queues_mostly_late", "Queues whose events have been mostly late for an hour", ("mostly_late",)),
 )
 QUEUE_METRICS = (

@@ -123,6 +123,8 @@ def _delivery_problems(status: dict[str, Any]) -> Iterator[str]:
         yield f"most matches lack the key of {_counted(count, 'queue')}: see `pubsub-cluster queue show`"
     if count := totals.get("order_missing"):
         yield f"most events lack a usable order_by of {_counted(count, 'queue')}: check its name and form"
+    if count := totals.get("in_outage"):
+        yield f"the feed of {_counted(count, 'queue')} is down, so no silence is counted: check the publisher"
     if count := totals.get("mostly_late"):
         yield f"most events of {_counted(count, 'queue')} are late: check the clocks, or set order_ttl_s"
     if count := status.get("tenants_blocked"):

@@ -7,6 +7,7 @@ import math
 import re
 import secrets
 import zoneinfo
+from datetime import timedelta
 from typing import Annotated, Any, Literal, TypeAlias, TypeVar
 
 import msgspec
@@ -94,6 +95,7 @@ class QueueSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     order_ttl_s: Annotated[float, Meta(ge=1, le=KEY_TTL_S_MAX)] | None = None
     event_time: bool = False
     silence_s: Annotated[float, Meta(ge=SILENCE_S_MIN, le=KEY_TTL_S_MAX)] | None = None
+    outage_s: Annotated[float, Meta(gt=0, le=KEY_TTL_S_MAX)] | None = None
 
     @property
     def holds(self) -> bool:
@@ -196,10 +198,21 @@ def read_fields(given: Any, kind: type[_Fields], what: str) -> _Fields:
         raise CallerError(f"invalid {what}", seen=reason, remedy=f"The fields are: {fields}.") from None
 
 
+def with_seconds(settings: dict[str, Any]) -> dict[str, Any]:
+    """Return settings in which each `timedelta`, also that of a webhook, is a number of seconds."""
+    converted = dict(settings)
+    for name, value in settings.items():
+        if isinstance(value, timedelta):
+            converted[name] = value.total_seconds()
+        elif name == "webhook" and isinstance(value, dict):
+            converted[name] = with_seconds(value)
+    return converted
+
+
 def read_settings(given: Any) -> QueueSettings:
     """Return the settings of a request; null stands for the default. Raises `CallerError`."""
     if isinstance(given, dict):
-        given = {name: value for name, value in given.items() if value is not None}
+        given = {name: value for name, value in with_seconds(given).items() if value is not None}
         if "webhook" in given:
             given = {"on_full": "drop_oldest", "attempts_max": WEBHOOK_ATTEMPTS_DEFAULT, **given}
         if isinstance(given.get("key"), str):
@@ -250,6 +263,13 @@ def _read_key(text: str) -> Key:
 
 
 def _check_silence(settings: QueueSettings) -> None:
+    if settings.outage_s is not None and settings.outage_s >= (settings.silence_s or 0):
+        raise CallerError(
+            "`outage_s` needs a longer `silence_s`",
+            seen=settings.outage_s,
+            limit=settings.silence_s and f"below {settings.silence_s:g}",
+            remedy="Set `silence_s`, and let `outage_s` be a little above the feed's longest normal pause.",
+        )
     for name, is_given, remedy in (
         ("hold_s", settings.hold_s is not None, "Add that time to `silence_s`, or use two queues."),
         ("event_time", settings.event_time, "Omit it: a silent key has no event to tell the time."),

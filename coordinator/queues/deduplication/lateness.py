@@ -110,22 +110,27 @@ def find_lateness(
             marks = _form_names(order, sorted(order.forms))
             ranks[-1] += entries_of(marks, np.zeros(len(marks), np.int64), until_s)
         late_count = int(np.count_nonzero(is_late))
+        resent_count = 0
+        if late_count or order.overlaps:
+            resent_count = order.overlaps.explained(
+                names[series], is_late[usable], rank[usable] == before[series]
+            )
         for queue in order.queues:
             usable_count = timed_count if policies.definitions[queue].settings.event_time else ordered_count
-            figures += _figures(queue, keyed_count, keyed_count - usable_count, late_count)
+            figures += _figures(queue, keyed_count, keyed_count - usable_count, late_count, resent_count)
         if late_count:
             late.append((order, is_late))
     return Lateness(late, b"".join(ranks), figures, times)
 
 
 def _figures(
-    queue: int, keyed_count: int, unordered_count: int, late_count: int
+    queue: int, keyed_count: int, unordered_count: int, late_count: int, resent_count: int
 ) -> list[tuple[str, int, int]]:
     counts = {
         "without_order": unordered_count,
         "late": late_count,
         UNORDERED_LEAD: 2 * unordered_count - keyed_count,
-        LATE_LEAD: 2 * late_count - keyed_count,
+        LATE_LEAD: 2 * (late_count - resent_count) - keyed_count,
     }
     return [(name, queue, count) for name, count in counts.items() if count]
 

@@ -138,6 +138,7 @@ class Memory:
         self._staged: dict[int, tuple[Change, Callable[[], None]]] = {}  # by record; see `Origins.stage`
         self._staged_counts, self._staged_added = Counter[int](), Counter[int]()  # the sums of their alerts
         self._staged_pending_bytes = Counter[str]()  # by tenant
+        self.on_heard: Callable[[int], None] = lambda _: None  # see `Silence.note_heard`
         self.on_unheard: Callable[[int, int], None] = lambda *_: None  # see `Silence.note_unheard`
         self.quotas_of: Callable[[str], Mapping[str, int]] = lambda _: {}
         self._policies, self._revision = QueuePolicies((), table.totals()), -1
@@ -370,6 +371,8 @@ class Memory:
             if queue.defined.settings.key is None:
                 return
             recent = self.recent[number]
+            if name == "offered":
+                self.on_heard(number)
             if name == "offered" and (earlier := recent[name]) > 2 * RECENT_MATCHES:
                 recent[name], recent["without_key"] = (
                     RECENT_MATCHES,

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from dataclasses import dataclass
 
+from pubsub_cluster.alerts.columns import Mask
+from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 
 UNORDERED_LEAD, LATE_LEAD = LEADS = "unordered_lead", "late_lead"
@@ -13,6 +16,28 @@ LEAD_MAX = 1_000
 LATE_US = 3_600 * 10**6  # a replay is late too, but ends sooner
 PERIOD_US, CARRIED_MAX = 600 * 10**6, 10
 """Late events must lead in each period. A small lead is carried over, or the verdict would flicker."""
+WATCHED_KEYS_MAX = 1 << 16
+
+
+class Overlaps:
+    """Tells uploads that overlap from a clock that is wrong.
+
+    A logger that sends its last six hours every hour has mostly late readings, and loses none. Its late
+    readings lead up to the one that was its newest before, which comes again. A wrong clock's do not.
+    """
+
+    def __init__(self) -> None:
+        self._late_counts = Counter[int]()  # by key; an upload may take several publications
+
+    def explained(self, names: I8, is_late: Mask, is_newest_again: Mask) -> int:
+        """Take some events, each with a name of its key; return how many late ones turn out to be resent."""
+        if len(self._late_counts) > WATCHED_KEYS_MAX:
+            self._late_counts.clear()
+        self._late_counts.update(names[is_late].tolist())
+        return sum([self._late_counts.pop(name, 0) for name in names[is_newest_again & ~is_late].tolist()])
+
+    def __bool__(self) -> bool:
+        return bool(self._late_counts)
 
 
 @dataclass(slots=True)

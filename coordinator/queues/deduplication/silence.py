@@ -2,12 +2,14 @@
 
 A timer runs by the `RunningClock`, which is stored every few seconds. A pause changes no timer, since a rule
 may have millions. Its times are noted instead, and a timer that runs out too early is postponed. A queue
-that is suspended to catch up has a pause of its own, which counts for all its rules.
+that is suspended to catch up has a pause of its own, which counts for all its rules. So has one with
+`outage_s` that hears no key at all: that pause is entered afterwards, from the time of the last match.
 """
 
 from __future__ import annotations
 
 import contextlib
+import math
 from collections import OrderedDict, deque
 from collections.abc import Callable
 from itertools import islice, zip_longest
@@ -22,7 +24,7 @@ from pubsub_cluster.base.tenants import tenant_of
 from pubsub_cluster.coordinator.queues.backlog.queues import Definition, Queues
 from pubsub_cluster.coordinator.queues.deduplication.memory import Memory
 from pubsub_cluster.coordinator.queues.deduplication.notes import decode_heard, encode_note
-from pubsub_cluster.coordinator.queues.store.silence_times import QUEUE_PAUSES, Pauses, SilenceTimes
+from pubsub_cluster.coordinator.queues.store.silence_times import OUTAGES, SUSPENSIONS, Pauses, SilenceTimes
 from pubsub_cluster.coordinator.queues.store.state.jobs import Waits
 from pubsub_cluster.coordinator.runner import Line, Runner
 from pubsub_cluster.coordinator.steps import Steps
@@ -58,6 +60,7 @@ class Silence:
         self._started_us = self._stored_us = memory.running.running_us
         self._ended = deque(sorted((end, handle) for handle, own in pauses.items() for end in own[1::2]))
         self._unstored: set[int] = set()
+        self._heard_us: dict[int, int] = {}  # the latest match of each queue with `outage_s`
         self._unheard_us = OrderedDict[tuple[int, int], int]()  # by queue and handle, the oldest first
 
     def note_pause(self, change: Change) -> None:
@@ -68,18 +71,48 @@ class Silence:
                 self._add_lost(handle)
             self._add(handle, self._memory.now().running_us)
 
-    def follow_suspension(self, queue: int, defined: Definition | None) -> None:
-        """Begin or end the pause of a queue that has changed; `defined` is None if it is deleted."""
+    def follow_queue(self, queue: int, defined: Definition | None) -> None:
+        """Begin or end the pauses of a queue that has changed; `defined` is None if it is deleted."""
         is_suspended = defined is not None and defined.is_catching_up and bool(defined.settings.silence_s)
-        if is_suspended != self._is_paused(QUEUE_PAUSES + queue):
-            self._add(QUEUE_PAUSES + queue, self._memory.now().running_us)
+        if is_suspended != self._is_paused(SUSPENSIONS + queue):
+            self._add(SUSPENSIONS + queue, self._memory.now().running_us)
+        if defined is None or defined.settings.outage_s is None:
+            self._heard_us.pop(queue, None)
+            if self._is_paused(OUTAGES + queue):
+                self._add(OUTAGES + queue, self._memory.now().running_us)
+        elif queue not in self._heard_us:  # the latest timer began with the latest match
+            began = self._waits.get((queue, Alarm.LISTENING), (self._memory.running.running_us,))
+            self._heard_us[queue] = max([*began, *self._pauses.get(OUTAGES + queue, ())])
 
-    def follow_suspensions(self, queues: Queues) -> None:
-        """Do `follow_suspension` for all queues, at a start."""
+    def follow_queues(self, queues: Queues) -> None:
+        """Do `follow_queue` for all queues, at a start."""
         definitions = {queue.number: queue.definition for queue in queues.filtering()}
-        paused = {number - QUEUE_PAUSES for number in self._pauses if number >= QUEUE_PAUSES}
+        paused = {number % SUSPENSIONS for number in self._pauses if number >= SUSPENSIONS}
         for number in paused | definitions.keys():
-            self.follow_suspension(number, definitions.get(number))
+            self.follow_queue(number, definitions.get(number))
+
+    def note_heard(self, queue: int) -> None:
+        """Take note that a queue has had a match, which ends any outage."""
+        if queue in self._heard_us:
+            now_us = self._memory.now().running_us
+            if self._follow_outage(queue):
+                self._add(OUTAGES + queue, now_us)
+            self._heard_us[queue] = now_us
+
+    def is_in_outage(self, queue: int) -> bool:
+        """Return whether a queue has keys, none of which has matched for `outage_s`."""
+        return self._follow_outage(queue) and self._memory.table.counts[queue] > 0
+
+    def _follow_outage(self, queue: int) -> bool:
+        """Begin a queue's outage if it is time; return whether there is one."""
+        if (heard_us := self._heard_us.get(queue)) is None:
+            return False
+        outage_s = self._memory.policies.definitions[queue].settings.outage_s or math.inf
+        if self._memory.running.running_us - heard_us >= outage_s * 1e6 and not self._is_paused(
+            OUTAGES + queue
+        ):
+            self._add(OUTAGES + queue, heard_us)
+        return self._is_paused(OUTAGES + queue)
 
     def note_unheard(self, queue: int, handle: int) -> None:
         """Take note that a watched key has had an event which its rule could not match."""
@@ -106,6 +139,8 @@ class Silence:
         for handle in set(handles[is_active].tolist()):
             if self._is_paused(handle) and self._pauses[handle][-1] <= self._started_us:
                 self._add_lost(handle)
+        for queue in set(due.queue.tolist()):
+            self._follow_outage(queue)
         waits = np.zeros(due.size, np.bool_)
         for at, (handle, queue, stored) in enumerate(
             zip(handles.tolist(), due.queue.tolist(), due.states(), strict=True)
@@ -117,11 +152,11 @@ class Silence:
             is_off, silent_us = not (is_active[at] or is_paused), 0
             if not (is_off or heard.was_off):
                 from_us = stored.since_us if heard.counted_us is None else heard.counted_us
+                of_queue = SUSPENSIONS + queue, OUTAGES + queue
                 unheard_us = self._unheard_us.get((queue, handle), 0)
                 silent_us = min(
-                    heard.silent_us
-                    + self._unpaused_us((handle, QUEUE_PAUSES + queue), from_us, now.running_us),
-                    self._unpaused_us((QUEUE_PAUSES + queue,), unheard_us, now.running_us),
+                    heard.silent_us + self._unpaused_us((handle, *of_queue), from_us, now.running_us),
+                    self._unpaused_us(of_queue, unheard_us, now.running_us),
                 )
             left_us = silence_us - silent_us
             if is_cooling(policy, stored, now):

@@ -76,7 +76,7 @@ class Timers:
         for (number, alarm), (first, last) in list(self.waits.items()):
             if (queue := self.queues.get(number)) is None:
                 del self.waits[number, alarm]
-            elif queue.defined.is_catching_up:
+            elif queue.defined.is_catching_up or self.silence.is_in_outage(number):
                 continue
             elif first <= _due_from_us(queue, alarm, now) or (
                 last > now.latest_us and alarm != Alarm.LISTENING

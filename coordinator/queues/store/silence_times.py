@@ -12,8 +12,8 @@ from pubsub_cluster.shm.files.checked_json import decode_checked, encode_checked
 
 Pauses: TypeAlias = dict[int, tuple[int, ...]]
 """By the low half of a handle, the running times at which it was paused and resumed, in turn."""
-QUEUE_PAUSES = 2**32
-"""The pauses of a whole queue are kept under this plus its number, which is above every handle."""
+SUSPENSIONS, OUTAGES = 1 << 32, 2 << 32
+"""The pauses of a whole queue are kept under one of these plus its number, which is above every handle."""
 _CLOCK = -1  # instead of a handle
 _ROWS = "FROM meta WHERE key > 'silence ' AND key < 'silence!'"
 

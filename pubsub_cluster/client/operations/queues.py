@@ -7,6 +7,7 @@ import contextlib
 import math
 import time
 from collections.abc import AsyncGenerator, Iterable, Mapping, Sequence
+from datetime import timedelta
 from functools import partial
 from typing import Any, Literal, TypeAlias
 
@@ -18,7 +19,7 @@ from pubsub_cluster.client.session import Session
 from pubsub_cluster.client.transport.connection import SILENCE_S, Request
 from pubsub_cluster.language.record import name_text
 from pubsub_cluster.protocol.messages import Op
-from pubsub_cluster.protocol.queues import LEASE_S_DEFAULT, RECEIPTS_MAX, RECEIVE_DEFAULT
+from pubsub_cluster.protocol.queues import LEASE_S_DEFAULT, RECEIPTS_MAX, RECEIVE_DEFAULT, with_seconds
 
 POLL_S_MAX = 0.75 * SILENCE_S  # a longer wait would look like a lost request
 ALARMS_PER_PAGE = 2_000
@@ -34,32 +35,33 @@ class QueueCalls:
         self,
         name: str,
         *,
-        owners: Iterable[str] | None = None,
+        owners: str | Iterable[str] | None = None,
         owner_prefix: str | None = None,
         include: Iterable[Literal["metadata", "expr"]] | None = None,
         attempts_max: int | None = None,
         on_full: Literal["refuse", "drop_oldest"] | None = None,
         backlog_max: int | None = None,
-        digest_s: float | None = None,
+        digest_s: float | timedelta | None = None,
         webhook: Mapping[str, Any] | None = None,
         key: str | Sequence[str] | None = None,
-        key_ttl_s: float | None = None,
-        cooldown_s: float | None = None,
+        key_ttl_s: float | timedelta | None = None,
+        cooldown_s: float | timedelta | None = None,
         digest_at: str | None = None,
         time_zone: str | None = None,
         notify_cleared: bool | None = None,
         repeat: bool | None = None,
-        hold_s: float | None = None,
+        hold_s: float | timedelta | None = None,
         order_by: str | None = None,
         notify_once: bool | None = None,
-        order_ttl_s: float | None = None,
+        order_ttl_s: float | timedelta | None = None,
         event_time: bool | None = None,
-        silence_s: float | None = None,
+        silence_s: float | timedelta | None = None,
+        outage_s: float | timedelta | None = None,
     ) -> dict[str, Any]:
         """Create a queue, or replace its settings and keep its notifications.
 
         Returns its description with ``created``, and with the ``secret`` of a new webhook, which cannot be
-        shown again.
+        shown again. Each time is in seconds, or a `timedelta`. `owners` may be a single name.
 
         Parameters
         ----------
@@ -108,6 +110,9 @@ class QueueCalls:
             an alarm, and no timer does.
         silence_s : float, optional
             With `key`, take matches as signs of life, and report a key whose last one is this long ago.
+        outage_s : float, optional
+            With a longer `silence_s`: once no key at all has matched for this long, the feed counts as down,
+            and the time since its last match is no silence.
         """
         settings = {
             "owners": _listed(owners),
@@ -131,6 +136,7 @@ class QueueCalls:
             "order_ttl_s": order_ttl_s,
             "event_time": event_time,
             "silence_s": silence_s,
+            "outage_s": outage_s,
         }
         for field, value in settings.items():
             if isinstance(value, float) and not math.isfinite(value):  # null in JSON
@@ -334,10 +340,12 @@ class QueueCalls:
         return await self._queue_request("resume_all", None)
 
     async def _queue_request(self, action: str, name: str | None, **fields: Any) -> dict[str, Any]:
-        if isinstance(given := fields.get("settings"), dict) and isinstance(
-            given.get("owners"), list | tuple
-        ):
-            fields["settings"] = given | {"owners": list(map(name_text, given["owners"]))}
+        if isinstance(given := fields.get("settings"), dict):
+            fields["settings"] = given = with_seconds(given)
+            if isinstance(owners := given.get("owners"), list | tuple):
+                given["owners"] = list(map(name_text, owners))
+            elif type(owners) in (str, int):
+                given["owners"] = [name_text(owners)]
         reply = await self._session.ask(Op.QUEUE, {"action": action, "name": name, **fields})
         return dict(reply.header["result"])
 

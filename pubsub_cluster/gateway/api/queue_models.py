@@ -112,6 +112,8 @@ class QueueSummary(Struct, kw_only=True):
     order_ttl_s: float | None = None
     event_time: bool = False
     silence_s: float | None = None
+    outage_s: float | None = None
+    in_outage: Annotated[bool, Meta(description="No key has matched for `outage_s`.")] = False
     webhook: ShownWebhook | None
     suspended: Annotated[str | None, Meta(description="Why the queue hands out and posts nothing.")]
     backlog: Annotated[int, Meta(description="Unsettled notifications, without dead letters.")]

@@ -8,7 +8,7 @@ from typing import Any
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.protocol.queues import QueueSettings, read_settings
 
-_ONLY_IN_CLUSTERS = {"silence_s", "digest_s", "digest_at", "webhook"}
+_ONLY_IN_CLUSTERS = {"silence_s", "outage_s", "digest_s", "digest_at", "webhook"}
 
 
 def keyed_settings(others: Collection[str], **given: Any) -> QueueSettings | None:

@@ -180,6 +180,7 @@ function factsOf(queue) {
     Key: queue.key && `${queue.key_parts.join(" + ")}, forgotten after ${duration(queue.key_ttl_s)}`,
     Cooldown: queue.cooldown_s > 0 && duration(queue.cooldown_s) + (queue.repeat ? ", then repeat" : ""),
     "Reports silence after": queue.silence_s && duration(queue.silence_s),
+    "Assumes an outage after": queue.outage_s && duration(queue.outage_s),
     Hold: queue.hold_s !== null && (queue.hold_s ? duration(queue.hold_s) : "Until the cooldown ends"),
     "Pending events":
       (queue.hold_s !== null || queue.pending_bytes > 0) &&

@@ -8,6 +8,7 @@ const PLAIN = {
   key_ttl_s: ["Forget a key after (s)", { type: "number", step: "any", placeholder: "30 days" }],
   cooldown_s: ["Cooldown (s)", { type: "number", step: "any", placeholder: "None" }],
   hold_s: ["Hold an alarm for (s)", { type: "number", step: "any", placeholder: "No timer" }],
+  outage_s: ["Assume an outage after (s)", { type: "number", step: "any", placeholder: "Never" }],
   silence_s: ["Or report silence after (s)", { type: "number", step: "any", placeholder: "Never" }],
   order_by: ["Order events by", { placeholder: "Arrival" }],
   order_ttl_s: ["Forget the order after (s)", { type: "number", step: "any", placeholder: "As the key" }],
@@ -87,7 +88,8 @@ export function queueEditor({ stored, tag, onClose }) {
     element("h2", title),
     element("div.fields", field("Name", name), field("Owners", owners), row("owner_prefix")),
     element("div.fields", field("Key", keyParts), row("key_ttl_s", "cooldown_s")),
-    element("div.fields", row("hold_s", "silence_s", "order_by", "order_ttl_s")),
+    element("div.fields", row("hold_s", "silence_s", "outage_s")),
+    element("div.fields", row("order_by", "order_ttl_s")),
     element(
       "div.row",
       switches.map((box) => element("label.row.choice", box, SWITCHES[box.value])),

@@ -1,0 +1,88 @@
+"""`outage_s` tells a dead feed from dead devices, and uploads that overlap are no fault."""
+
+from datetime import timedelta
+
+import pytest
+
+from pubsub_cluster.base.errors import CallerError
+from pubsub_cluster.protocol.health import health
+from tests.simulation.cluster import SimulatedCluster
+from tests.support.queue_items import drain
+
+START_S = 1_750_000_000
+FLEET = {
+    "key": "pump",
+    "silence_s": timedelta(minutes=15),
+    "outage_s": timedelta(minutes=2),
+    "owners": "watch",
+}
+
+
+@pytest.fixture
+def cluster():
+    with SimulatedCluster(has_tuner=False, workers=1, injected_clock=True) as cluster:
+        yield cluster
+
+
+def fleet(cluster, tenant=None):
+    client = cluster.client(tenant=tenant)
+    client.queue_put("q", **FLEET)
+    client.subscribe("alive = true", owner="watch")
+    return client
+
+
+def beat(client, minutes, pumps, alive=True):
+    """Return the minute and the pump of each report."""
+    told = []
+    for minute in minutes:
+        client.publish([{"pump": one, "alive": alive} for one in pumps], at=(START_S + 60 * minute) * 10**6)
+        told += [(minute, one.event["pump"]) for one in drain(client, "q")]
+    return told
+
+
+@pytest.mark.parametrize("meanwhile", ["nothing", "other events", "stop", "crash"])
+def test_the_time_of_an_outage_is_no_silence(cluster, meanwhile):
+    client = fleet(cluster)
+    assert beat(client, [0], [1, 2, 3]) + beat(client, range(1, 6), [2, 3]) == []
+    if meanwhile != "nothing":
+        assert beat(client, [6, 8, 30, 60], [1, 2], alive=False) == []
+        if meanwhile != "other events":
+            getattr(cluster, meanwhile)()
+            cluster.start()
+        assert beat(client, [90, 100], [1], alive=False) == [] and client.queue_get("q")["in_outage"]
+        assert "the feed of 1 queue is down" in health(client.status()).problems[0]
+    assert beat(client, range(120, 140), [3]) == [(130, 1), (135, 2)]
+    assert health(client.status()).verdict == "healthy"
+
+
+def test_another_tenants_feed_goes_on_counting(cluster):
+    down, up = fleet(cluster, "a"), fleet(cluster, "b")
+    beat(down, [0], [1, 2]), beat(up, [0], [1, 2])
+    assert beat(up, range(1, 20), [2]) == [(15, 1)] and beat(down, [20], [2]) == []
+
+
+def test_removing_the_setting_ends_the_outage(cluster):
+    client = fleet(cluster)
+    beat(client, [0, 10], [1], alive=False)
+    assert health(client.status()).verdict == "healthy"  # it watches no key yet
+    beat(client, [10], [1]), beat(client, [60], [1], alive=False)
+    client.queue_put("q", **FLEET | {"outage_s": None})
+    assert beat(client, range(61, 80), [9], alive=False) == [(75, 1)]
+
+
+@pytest.mark.parametrize("silence_s", [None, 120])
+def test_it_must_be_below_the_silence(cluster, silence_s):
+    with pytest.raises(CallerError, match="needs a longer `silence_s`"):
+        cluster.client().queue_put("q", **FLEET | {"silence_s": silence_s})
+
+
+@pytest.mark.parametrize(("step", "batch_size", "is_healthy"), [(1, 99, True), (1, 5, True), (-1, 99, False)])
+def test_uploads_may_overlap_but_not_run_backwards(cluster, step, batch_size, is_healthy):
+    client = cluster.client()
+    client.queue_put("q", key="room", order_by="time")
+    for now_s in range(START_S, START_S + 5 * 3_600, 1_800):
+        readings = [{"room": 1, "time": f"{at}.25"} for at in range(now_s - 10_800, now_s, 600)][::step]
+        for first in range(0, len(readings), batch_size):
+            client.publish(readings[first : first + batch_size], at=now_s * 10**6)
+    assert client.queue_get("q")["late"] > 100
+    assert (health(client.status()).verdict == "healthy") == is_healthy
