@@ -1,7 +1,8 @@
-"""What keyed queues cost beside another checkout: ``python -m benchmarks.decisions CHECKOUT [CASE ...]``.
+"""What keyed queues cost beside another checkout: ``python -m benchmarks.decisions CHECKOUT CASE ...``.
 
 Each checkout runs the case in a process of its own, and they take turns. Times are CPU seconds of that
 process and all its descendants. A ratio is this checkout's figure divided by the other's.
+``. gaps/prices`` compares two cases instead: ticks of which half lack a price, and complete ones.
 """
 
 from __future__ import annotations
@@ -68,14 +69,15 @@ def devices(client: Client, rule: str, clear_when: str, **settings: Any) -> Roun
         yield partial(deliver, client, [events[at : at + BATCH] for at in range(0, DEVICES, BATCH)])
 
 
-def ticks(client: Client, clears: bool = False, **settings: Any) -> Rounds:
+def ticks(client: Client, clear_when: str = "", gap_share: float = 0.0, **settings: Any) -> Rounds:
     """Prices move a little, and have passed a tenth of the thresholds. Twenty ticks are sent at a time."""
     rng, prices = Random(1), [100.0] * SYMBOLS
+    price, clock = "NUMBER(price)" if "NUMBER" in clear_when else "price", itertools.count(1_750_000_000_000)
     draw_symbols = partial(rng.choices, range(SYMBOLS), [1 / (n + 1) for n in range(SYMBOLS)])
     levels = [round(100 + rng.uniform(0, 30) * rng.choice([-1, *[1] * 9]), 2) for _ in range(SEARCHES)]
     client.subscribe_many(
-        {"owner": f"u{n}", "expr": f"id = {symbol} AND price > {level}"}
-        | ({"clear_when": f"price < {0.99 * level}"} if clears else {})
+        {"owner": f"u{n}", "expr": f"id = {symbol} AND {price} > {level}"}
+        | ({"clear_when": clear_when.format(0.99 * level)} if clear_when else {})
         for n, (symbol, level) in enumerate(zip(draw_symbols(k=SEARCHES), levels, strict=True))
     )
     client.queue_put("q", key="id", **settings)
@@ -84,7 +86,8 @@ def ticks(client: Client, clears: bool = False, **settings: Any) -> Rounds:
         for _ in range(50):
             for symbol in draw_symbols(k=20):
                 prices[symbol] *= 1 + rng.gauss(0, 0.0001)
-                client.send({"id": symbol, "price": prices[symbol]})
+                value = None if rng.random() < gap_share else prices[symbol]
+                client.send({"id": symbol, "price": value, "time": next(clock)})
             client.flush()
 
     return itertools.repeat(send)
@@ -117,6 +120,9 @@ def micro_batches(_: Client) -> Rounds:
             yield from itertools.repeat(micro_batch)
 
 
+PRICE_GUIDE = partial(
+    ticks, clear_when="EXISTS NUMBER(price)", cooldown_s=3_600, order_by="time", event_time=True
+)
 CASES: dict[str, tuple[Callable[[Client], Rounds], int]] = {
     "listing": (partial(listings, size=1, count=200), 15),
     "listings": (partial(listings, size=BATCH, count=5), 7),
@@ -127,7 +133,9 @@ CASES: dict[str, tuple[Callable[[Client], Rounds], int]] = {
     "heartbeats": (partial(devices, rule="time >= 0", clear_when="retired = true", silence_s=3_600), 7),
     "ticks": (ticks, 15),
     "ticks-cooldown": (partial(ticks, cooldown_s=3_600), 15),
-    "ticks-clear-when": (partial(ticks, clears=True, notify_cleared=True), 15),
+    "ticks-clear-when": (partial(ticks, clear_when="price < {}", notify_cleared=True), 15),
+    "prices": (PRICE_GUIDE, 15),
+    "gaps": (partial(PRICE_GUIDE, gap_share=0.5), 15),
     "micro-batch": (micro_batches, 3),
     "storm": (partial(bystander.storm, event_count=4_000), 3),
     "wide-storm": (wide_storm, 3),
@@ -182,17 +190,22 @@ def serve(case: str) -> None:
 
 def compare(case: str, other: Path) -> None:
     """Print the median of each figure in both checkouts, and that of their ratios with its range."""
+    cases = case.split("/")
     with contextlib.ExitStack() as stack:
-        command, pipe = [sys.executable, "-P", __file__, "--serve", ".", case], subprocess.PIPE
+        command, pipe = [sys.executable, "-P", __file__, "--serve", "."], subprocess.PIPE
         servers = [
             stack.enter_context(
                 subprocess.Popen(
-                    command, stdin=pipe, stdout=pipe, cwd=root, env=os.environ | {"PYTHONPATH": str(root)}
+                    [*command, own],
+                    stdin=pipe,
+                    stdout=pipe,
+                    cwd=root,
+                    env=os.environ | {"PYTHONPATH": str(root)},
                 )
             )
-            for root in (Path(__file__).parents[1], other.absolute())
+            for root, own in ((Path(__file__).parents[1], cases[0]), (other.absolute(), cases[-1]))
         ]
-        rounds = [list(map(_round_of, servers)) for _ in range(CASES[case][1])]
+        rounds = [list(map(_round_of, servers)) for _ in range(CASES[cases[0]][1])]
     for name in rounds[0][0]:
         ratios = [ours[name] / theirs[name] for ours, theirs in rounds]
         ours, theirs = (statistics.median(one[at][name] for one in rounds) for at in (0, 1))
@@ -210,10 +223,10 @@ def _round_of(server: subprocess.Popen[bytes]) -> dict[str, float]:
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("checkout", type=Path)
-    parser.add_argument("cases", nargs="*", metavar="CASE", help=", ".join(CASES))
+    parser.add_argument("cases", nargs="+", metavar="CASE", help=", ".join(CASES))
     parser.add_argument("--serve", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()
-    for chosen in options.cases or CASES:
+    for chosen in options.cases:
         if options.serve:
             serve(chosen)
         else:

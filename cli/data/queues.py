@@ -107,7 +107,7 @@ def _print_result(result: Any, text: str, as_json: bool) -> None:
     click.option("--time-zone", metavar="NAME", help="Of --digest-at, such as Europe/Berlin [default: UTC]."),
     *ALERT_OPTIONS,
     click.option("--silence", "silence_s", **SECONDS, help="Report a key without a match for this long."),
-    click.option("--outage", "outage_s", **SECONDS, help="Count no silence once no key has matched for this long."),
+    click.option("--outage", "outage_s", **SECONDS, help="Count no silence after so long without any match."),
     click.option("--webhook", "url", metavar="URL", help="Post the notifications to this URL."),
     click.option(
         "--body", type=click.Choice(["notification", "event"]), help="What to post [default: notification]."

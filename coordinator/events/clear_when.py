@@ -14,7 +14,7 @@ import numpy as np
 from pubsub_cluster.alerts.columns import Mask
 from pubsub_cluster.base.arrays import I4, I8, U4
 from pubsub_cluster.base.errors import ClusterError, PoisonBatchError, PubSubError
-from pubsub_cluster.base.grouping import run_starts
+from pubsub_cluster.base.grouping import distinct, run_starts
 from pubsub_cluster.base.tenants import tenant_of, unqualified
 from pubsub_cluster.coordinator.queues.routing.endings import NEVER, NO_ROW
 from pubsub_cluster.coordinator.queues.routing.intake import RuleTexts
@@ -31,13 +31,33 @@ from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.catalogue.handle_rows import HandleRows
 from pubsub_cluster.shm.catalogue.rows import is_removed, is_visible
 from pubsub_cluster.shm.files.change_groups import RECOVERY_SEPARATOR, Change, recovery_condition
+from pubsub_cluster.system.memory import untouched_zeros
 from pubsub_cluster.workers.messages import CONDITION_FIELD, ClearTests, Sharing, slow_condition
 
 # These keep a usual task within a worker's time slice. A byte of a new condition costs as much as some tests.
 TASK_EVENTS, TASK_SIZE_BYTES, TASK_TESTS, TESTS_PER_BYTE = 512, 256 << 10, 10_000, 4
-LOOKED_UP_MAX = 1 << 16
-_INACTIVE = NO_ROW, None
-_LookedUp = dict[int, tuple[int, bytes | None]]  # a row and a condition, by the low half of a handle
+KNOWN_CONDITIONS_MAX = 1 << 17
+LOOKED_UP_ROWS = 8_192  # in one step
+
+
+class RowConditions:
+    """The `clear_when` of the catalogue rows that decisions have asked about.
+
+    Any change of a subscription gives it a new row, so an entry never becomes wrong. Rows with the same
+    tenant and condition share a *number*, which is 0 until the row is looked up.
+    """
+
+    def __init__(self, row_count: int) -> None:
+        self.numbers = untouched_zeros(row_count, np.int32)
+        self.entries: list[tuple[str | None, bytes | None]] = [(None, None)]  # no tenant if it is paused
+        self._number_of: dict[tuple[str | None, bytes | None], int] = {}
+
+    def add(self, rows: I4, entries: list[tuple[str | None, bytes | None]]) -> None:
+        """Take the tenant and the condition of some rows."""
+        for entry in entries:
+            if self._number_of.setdefault(entry, len(self.entries)) == len(self.entries):
+                self.entries.append(entry)
+        self.numbers[rows] = [self._number_of[entry] for entry in entries]
 
 
 class ClearWhenService:
@@ -56,18 +76,14 @@ class ClearWhenService:
         self.changes_of, self.texts_of, self.deadline_s = changes_of, texts_of, deadline_s
         self.running: dict[int, bytes | PubSubError | None] = {}
         self.indexes: weakref.WeakKeyDictionary[CatalogueReader, HandleRows] = weakref.WeakKeyDictionary()
-        self._looked_up: dict[str, _LookedUp] = {}  # by tenant
-        self._looked_up_in: tuple[weakref.ref[CatalogueReader], int] | None = None
+        self._known: weakref.WeakKeyDictionary[CatalogueReader, RowConditions] = weakref.WeakKeyDictionary()
 
-    def looked_up(self, catalogue: CatalogueReader, version: int, tenant: str) -> _LookedUp:
-        """Return what earlier publications have found at this version; the caller adds to it.
-
-        Each event of a key asks again for its alerts that are between their rule and their `clear_when`.
-        """
-        moment = weakref.ref(catalogue), version
-        if moment != self._looked_up_in or sum(map(len, self._looked_up.values())) > LOOKED_UP_MAX:
-            self._looked_up, self._looked_up_in = {}, moment
-        return self._looked_up.setdefault(tenant, {})
+    def known(self, catalogue: CatalogueReader) -> RowConditions:
+        """Return what earlier publications have found in a catalogue; the caller adds to it."""
+        found = self._known.get(catalogue)
+        if found is None or len(found.entries) > KNOWN_CONDITIONS_MAX:
+            found = self._known[catalogue] = RowConditions(len(catalogue.columns.handle))
+        return found
 
     def run(self, tests: ClearTests, publisher: str, now_us: int) -> Steps[I4]:
         """Return a worker's answers, or raise its error."""
@@ -109,17 +125,29 @@ class PublishedConditions(msgspec.Struct):
 
     def of(self, handles: U4) -> Steps[tuple[I4, list[bytes | None]]]:
         """Return the row and the `clear_when` of each handle; `NO_ROW` and None if it could not match."""
-        known = self.service.looked_up(self.catalogue, self.version, tenant_of(self.publisher))
-        if lacking := sorted(set(handles.tolist()).difference(known)):
-            known.update((yield from self._look_up(np.array(lacking, np.uint32))))
-        found = [known.get(one, _INACTIVE) for one in handles.tolist()]
-        rows = np.array([row for row, _ in found], np.int32)
-        conditions = [condition for _, condition in found]
-        if self.counts.windows:  # only these depend on the time
-            for at in (~self._is_visible(rows)).nonzero()[0].tolist():
-                rows[at], conditions[at] = _INACTIVE
+        rows, tenant, known = (
+            self._last_rows(handles),
+            tenant_of(self.publisher),
+            self.service.known(self.catalogue),
+        )
+        numbers = yield from self._numbers(known, rows)
+        entries = [known.entries[number] for number in numbers.tolist()]
+        conditions = [condition if owner == tenant else None for owner, condition in entries]
+        rows[[at for at, (owner, _) in enumerate(entries) if owner != tenant]] = NO_ROW
         self.rows = dict(zip(conditions, rows.tolist(), strict=True))
         return rows, conditions
+
+    def most_common(self, handles: U4, known_rows: I4) -> Steps[tuple[bytes | None, I4]]:
+        """See `Conditions`."""
+        rows, known = known_rows.copy(), self.service.known(self.catalogue)
+        if len(unknown := ((rows == NO_ROW) | (rows >= self.counts.rows)).nonzero()[0]):
+            rows[unknown] = self._last_rows(handles[unknown])
+        numbers = yield from self._numbers(known, rows)
+        number = int(np.bincount(numbers).argmax())
+        tenant, condition = known.entries[number]
+        rows[numbers != number] = NO_ROW
+        self.rows = {condition: int(rows.max())}
+        return condition if tenant == tenant_of(self.publisher) else None, rows
 
     def recoveries(self, handles: U4, needs_clear_when: bool) -> Steps[list[bytes | None]]:
         """Return the `recovery_condition` of each handle; None if it is removed, or lacks what is needed."""
@@ -145,22 +173,30 @@ class PublishedConditions(msgspec.Struct):
         index = self.service.indexes.setdefault(self.catalogue, HandleRows())
         return index.last_rows(self.catalogue.columns.handle[: self.counts.rows], handles)
 
-    def _look_up(self, handles: U4) -> Steps[_LookedUp]:
-        """Return the result of `of` for those of some handles that are visible."""
-        catalogue, tenant, rows = self.catalogue, tenant_of(self.publisher), self._last_rows(handles)
-        handles, rows = handles[is_shown := self._is_visible(rows)], rows[is_shown]
-        offsets, text = catalogue.subscription_ids(rows)
-        names = split_text(offsets.tolist(), text)
-        details = yield from self._details(rows, names)
-        found = zip(handles.tolist(), rows.tolist(), names, details, strict=True)
-        return {
-            handle: (row, condition) if is_enabled and tenant_of(name) == tenant else _INACTIVE
-            for handle, row, name, (is_enabled, condition) in found
-        }
+    def _numbers(self, known: RowConditions, rows: I4) -> Steps[I4]:
+        """Return the number of each row, or 0 if the publication does not see the row."""
+        is_visible = self._is_visible(rows)
+        new = distinct(rows[is_visible & (known.numbers[rows] == 0)])
+        for first in range(0, len(new), LOOKED_UP_ROWS):
+            if first:
+                yield None
+            some = new[first : first + LOOKED_UP_ROWS]
+            offsets, text = self.catalogue.subscription_ids(some)
+            names = split_text(offsets.tolist(), text)
+            details = zip(names, (yield from self._details(some, names)), strict=True)
+            known.add(
+                some,
+                [
+                    (tenant_of(name) if is_enabled else None, condition)
+                    for name, (is_enabled, condition) in details
+                ],
+            )
+        numbers: I4 = known.numbers[rows] * is_visible
+        return numbers
 
     def _is_visible(self, rows: I4) -> Mask:
         moment = self.counts.windows, self.version, self.now_us
-        found: Mask = is_visible(self.catalogue.columns, rows.clip(0), *moment) & (rows != NO_ROW)
+        found: Mask = is_visible(self.catalogue.columns, np.maximum(rows, 0), *moment) & (rows != NO_ROW)
         return found
 
     def _details(self, rows: I4, names: list[str]) -> Steps[list[tuple[bool, bytes | None]]]:
@@ -206,10 +242,10 @@ class PublishedConditions(msgspec.Struct):
         if self.spent_s.setdefault(are_recoveries, 0.0) > self.service.deadline_s:
             raise slow_condition(self.service.deadline_s, 0)
         for first, end in pairwise([*run_starts(weights.cumsum() // TASK_TESTS).tolist(), len(weights)]):
-            distinct: dict[bytes, int] = {}
-            numbers = [distinct.setdefault(one, len(distinct)) for one in conditions[first:end]]
+            texts: dict[bytes, int] = {}
+            numbers = [texts.setdefault(one, len(texts)) for one in conditions[first:end]]
             ranges = start[first:end].tolist(), stop[first:end].tolist()
-            tests = ClearTests(events.header, buffers, list(distinct), numbers, *ranges)
+            tests = ClearTests(events.header, buffers, list(texts), numbers, *ranges)
             try:
                 result = yield from self.service.run(tests, self.publisher, self.now_us)
                 answers.append(result[:-2])

@@ -16,7 +16,7 @@ from pubsub_cluster.coordinator.queues.store.state import writing
 from pubsub_cluster.coordinator.queues.store.state.schema import read_rows
 from tests.simulation.cluster import SimulatedCluster
 from tests.support.queue_items import drain
-from tests.support.scale import SCALE
+from tests.support.scale import SCALE, scaled
 
 SETTINGS = [
     {"key": "k", "key_ttl_s": 2_000} | cooldown | cleared | digest | hold | order
@@ -63,7 +63,7 @@ def stored_alerts(cluster):
     return sorted(zip(*[column.tolist() for column in columns], strict=True))
 
 
-def history(seed, more, crowded_size_bytes):
+def history(seed, more, crowded_size_bytes, has_gaps=False):
     draw, seen, now_s, prices = random.Random(seed), [], 1_000, {"a": 5, "b": 5}
     queues = {f"q{at}": dict(one) for at, one in enumerate([SETTINGS[seed], *draw.sample(SETTINGS, more)])}
     if more and seed % 3:
@@ -90,6 +90,8 @@ def history(seed, more, crowded_size_bytes):
             client.queue_put(name, **settings)
         for n in range(16):
             clear_when = f"v < {n // 2 - 1}" if n % 3 == 0 else None
+            if has_gaps and n % 5:
+                clear_when = "v > -1"
             client.subscribe(f"v > {n // 2}", id=f"r{n}", owner=f"o{n % 5}", clear_when=clear_when)
         for step in range(30):
             now_s += draw.choice([0, 0, 1, 1, 6, 25])
@@ -100,6 +102,8 @@ def history(seed, more, crowded_size_bytes):
                 events.append(
                     {"k": key, "j": key == "a", "v": prices[key], "t": step - draw.choice([0] * 7 + [3])}
                 )
+                if has_gaps and draw.random() < 0.4:
+                    events[-1]["v"] = draw.choice([None, None, None, 0])
             client.publish(events, at=now_s * 10**6)
             if (choice := draw.random()) < 0.1:
                 client.update(f"r{draw.randrange(16)}", f"v > {draw.randrange(8)}")
@@ -111,7 +115,8 @@ def history(seed, more, crowded_size_bytes):
                 )
                 client.queue_put(name, **queues[name])
             elif choice < 0.28:
-                client.update(f"r{draw.randrange(16)}", metadata={"step": step})
+                change = {"clear_when": None} if has_gaps else {"metadata": {"step": step}}
+                client.update(f"r{draw.randrange(16)}", **change)
             elif choice < 0.32:
                 cluster.stop()  # after a kill, acknowledged notifications may come again
                 cluster.start()
@@ -137,6 +142,12 @@ def history(seed, more, crowded_size_bytes):
 )
 def test_generated_histories_give_the_same_with_and_without_the_comparison(seed, more_queues):
     assert history(seed, more_queues, 1) == history(seed, more_queues, 10**9)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(0, len(SETTINGS), len(SETTINGS) // scaled(32, at_least=8)))
+def test_ticks_without_a_price_give_the_same_with_and_without_the_comparison(seed):
+    assert history(seed, seed % 3, 1, has_gaps=True) == history(seed, seed % 3, 10**9, has_gaps=True)
 
 
 @pytest.mark.long
@@ -168,7 +179,7 @@ def test_a_tick_decides_and_writes_only_what_it_changes(settings, clear_when):
             writing.Writer, "_insert", lambda *all: (rows.extend(all[2].values), insert(*all))
         )
         cluster.patch.setattr(recorder.Recorder, "keep_storm", None)
-        client.publish([{"k": 1, "v": v} for v in [600] * 60 + [602, 603]])
+        client.publish([{"k": 1, "v": v} for v in [600] * 60 + [None] * bool(clear_when) + [602, 603]])
         assert [one.owner for one in drain(client, "q")] == ["600", "601", "602"]
         assert np.sum(sizes) <= 5 and sum(packing.alert_counts(rows).values()) == 3
         assert client.queue_get("q")["suppressed"] == 62 * 600 + 2

@@ -190,7 +190,7 @@ def test_roles_and_owners_limit_access(client, cluster, tenant):
 @pytest.mark.parametrize(
     ("settings", "message"),
     [
-        ({"owners": "ann"}, "Expected `array"),
+        ({"owners": 1.5}, "Expected `array"),
         ({"owners": []}, "length >= 1"),
         ({"owners": [""]}, "owner"),
         ({"owners": ["a"], "owner_prefix": "b"}, "both"),

@@ -44,6 +44,10 @@ class Conditions:
         rows = handles.astype(np.int32) - 1
         return rows, [b"%d" % row if row >= 4 and self.exist else None for row in rows]
 
+    def most_common(self, handles, _):
+        rows, conditions = yield from self.of(handles)
+        return conditions[0], np.where(rows == rows[0], rows, -1)
+
     def first_satisfying(self, conditions, events, start, stop):
         yield None
         return np.array(

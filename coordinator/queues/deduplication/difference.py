@@ -5,6 +5,9 @@ again. Leaving nothing out is always right, so whatever is unusual goes to the d
 
 An alert is *steady* if a match would change nothing, as for a threshold that is reported already. It is
 *inert* if a miss would change nothing, as for one that only cools down.
+
+A tick without a price matches nothing, and so would send all alerts of its key to the decision. If most of
+them share a `clear_when`, one test shows that they *ignore* it.
 """
 
 from __future__ import annotations
@@ -24,12 +27,14 @@ from pubsub_cluster.base.grouping import distinct, is_among, lengths_of, run_sta
 from pubsub_cluster.coordinator.notifications.notifications import Merged
 from pubsub_cluster.coordinator.queues.deduplication.judging import Judge
 from pubsub_cluster.coordinator.queues.deduplication.memory import Memory
+from pubsub_cluster.coordinator.queues.routing.endings import NEVER, NO_ROW
 from pubsub_cluster.coordinator.queues.routing.intake import Matched
 from pubsub_cluster.coordinator.steps import Steps
 
 STEP_MATCHES = 1 << 20
 STORM_MATCHES_MIN, STORM_EVENTS_MAX = 64, 1 << 15
 MERGED_ALERTS_MAX = 128  # so the alerts that come and go gather in one small pack, and the others stay
+SHARED_RATIO_MAX = 4  # of all alerts to those with the most common `clear_when`, for its test to pay
 _HALF = np.uint64(32)
 
 
@@ -99,7 +104,10 @@ def find_difference(
     stored, is_late = Runs.of(packs), _late_for_all(judge)
     comparison = _Comparison(judge, memory, matches, stored)
     left = {} if is_late is None else dict.fromkeys(is_late.nonzero()[0].tolist(), matches.rows[:0])
-    for key in _crowded_keys(judge, memory, matches, keys, stored, is_late):
+    crowded = _crowded_keys(judge, memory, matches, keys, stored, is_late)
+    if judge.endings.conditions.exist:
+        crowded = yield from _without_ignored_events(judge, stored, crowded, comparison)
+    for key in crowded:
         for rest, (_, events) in zip((yield from comparison.compare(key)), key.lists, strict=True):
             for event in events:  # it may have several keys
                 left[event] = rest[np.isin(rest, left[event])] if event in left else rest
@@ -128,6 +136,15 @@ class _Comparison:
         self._has = np.zeros(int(matches.rows.max(initial=0)) + 2, np.bool_)
         self._work = 0
         self.is_left, self.counts = np.ones(len(stored.rules), np.bool_), Counter[int]()
+
+    def unmatched_events(self, key: _Key) -> list[int]:
+        """Return a key's events without any match, if they could change an alert that is otherwise steady."""
+        events = [event for rows, own in key.lists if not len(rows) for event in own]
+        return events if events and (self._is_steady[key.alerts] & ~self._is_inert[key.alerts]).any() else []
+
+    def decide_anyway(self, places: I8) -> None:
+        """Let some stored alerts count as not steady."""
+        self._is_steady[places] = False
 
     def compare(self, key: _Key) -> Steps[list[I4]]:
         """Return what is left of each of a key's lists."""
@@ -213,6 +230,37 @@ class _Comparison:
         if self._work > STEP_MATCHES:
             self._work = 0
             yield None
+
+
+def _without_ignored_events(
+    judge: Judge, stored: Runs, crowded: list[_Key], comparison: _Comparison
+) -> Steps[list[_Key]]:
+    """Take the events without any match out of the comparison, where most alerts ignore them all.
+
+    The other alerts of such a key go to the decision, which still sees every event.
+    """
+    empty = [comparison.unmatched_events(key) for key in crowded]
+    if not (chosen := [at for at, events in enumerate(empty) if events]):
+        return crowded
+    places = [np.arange(crowded[at].alerts.start, crowded[at].alerts.stop) for at in chosen]
+    every, conditions = np.concatenate(places), judge.endings.conditions
+    handles = (stored.rules[every] >> _HALF).astype(np.uint32)
+    condition, rows = yield from conditions.most_common(
+        handles, np.concatenate([crowded[at].rows for at in chosen])
+    )
+    every, rows = every[rows != NO_ROW], rows[rows != NO_ROW]
+    if condition is None or SHARED_RATIO_MAX * len(rows) < len(handles):
+        return crowded
+    has_condition = np.zeros(len(stored.rules), np.bool_)
+    has_condition[every] = judge.takers.takes(stored.shared.queue.repeat(stored.counts)[every], rows)
+    bounds = np.cumsum([0, *[len(empty[at]) for at in chosen]])
+    events = np.array([event for at in chosen for event in empty[at]])
+    ends = yield from conditions.first_satisfying([condition] * len(chosen), events, bounds[:-1], bounds[1:])
+    for at, own, end in zip(chosen, places, ends.tolist(), strict=True):
+        if end == NEVER:
+            comparison.decide_anyway(own[~has_condition[own]])
+            crowded[at] = crowded[at]._replace(lists=[one for one in crowded[at].lists if len(one[0])])
+    return crowded
 
 
 def difference_of_storm(judge: Judge, memory: Memory, matched: Matched) -> Steps[Difference]:

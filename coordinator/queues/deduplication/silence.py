@@ -204,6 +204,15 @@ class Silence:
         self._unstored.difference_update(pauses)
         return SilenceTimes(self._memory.now().running_us, pauses)
 
+    def store_outages(self) -> Steps[None]:
+        """Store new outages before the timers that they have postponed; raises `StoreError`.
+
+        After a crash, such a timer would otherwise look like that of a recent match.
+        """
+        if self._heard_us and (numbers := [one for one in self._unstored if one >= OUTAGES]):
+            pauses = {one: self._pauses.get(one, ()) for one in numbers}
+            yield from self._run(SilenceTimes(self._memory.running.running_us, pauses))
+
     def _store(self) -> Steps[None]:
         self._forget_some()
         job = self._take_unstored(STEP_RULES)

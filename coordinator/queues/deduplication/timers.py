@@ -208,6 +208,7 @@ class Timers:
             waits = self.silence.postpone(postponed := pending.take(at), rows[at] != NO_ROW, now)
             postponed, rows[at[waits]] = postponed.take(waits), NO_ROW
             pending.since[at] = [own_notes[one].at_us for one in at.tolist()]
+            yield from self.silence.store_outages()
         yield from self._follow_edits(matched, pending, own_notes, rows)
         is_told, policies = rows != NO_ROW, self.memory.policies
         decision = report_due(pending, is_told, policies, now)

@@ -28,6 +28,12 @@ class Conditions(Protocol):
     def of(self, handles: U4) -> Steps[tuple[I4, list[bytes | None]]]:
         """Return the row and the `clear_when` of each handle; `NO_ROW` and None if it could not match."""
 
+    def most_common(self, handles: U4, known_rows: I4) -> Steps[tuple[bytes | None, I4]]:
+        """Return the `clear_when` that most of some handles share, and their rows; `NO_ROW` for the others.
+
+        `known_rows` saves a search. It has a row that each handle has had, or `NO_ROW`.
+        """
+
     def recoveries(self, handles: U4, needs_clear_when: bool) -> Steps[list[bytes | None]]:
         """Return the `recovery_condition` of each handle; None if it is removed, or lacks what is needed."""
 
