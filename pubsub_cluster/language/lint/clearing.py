@@ -5,8 +5,12 @@ from __future__ import annotations
 import re
 from typing import Any
 
+from pubsub_cluster.language.arithmetic import COMPARE
+from pubsub_cluster.language.checks.parts import threshold_of
+from pubsub_cluster.language.checks.storage import check_of
 from pubsub_cluster.language.dialects import filters_in
 from pubsub_cluster.language.dialects.search_box import read_search
+from pubsub_cluster.language.expression import And, Expression, Operator
 from pubsub_cluster.language.lint.findings import CLEAR_CODE, Finding
 from pubsub_cluster.language.lint.rules import span_of
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind
@@ -49,10 +53,38 @@ def implies(condition: NormalForm, rule: NormalForm) -> bool:
             return True
         return _is_narrower(outer, inner) if first & 1 else _is_narrower(inner, outer)
 
-    return all(
+    is_implied = all(
         any(all(any(follows(one, other) for one in clause) for other in needed) for needed in wanted)
         for clause in given
     )
+    return is_implied and _check_follows(check_of(condition), check_of(rule))
+
+
+def _check_follows(given: Expression | None, wanted: Expression | None) -> bool:
+    """Compare the checks themselves: as ranges, their carriers all look alike."""
+    if wanted is None or given == wanted:
+        return True
+    if given is None:
+        return False
+    ones, others = _conjuncts(given), _conjuncts(wanted)
+    if len(ones) * len(others) > COMPARISONS_MAX:
+        return False
+    return all(any(one == other or _is_stricter(one, other) for one in ones) for other in others)
+
+
+def _conjuncts(check: Expression) -> tuple[Expression, ...]:
+    return check.children if isinstance(check, And) else (check,)
+
+
+def _is_stricter(given: Expression, wanted: Expression) -> bool:
+    """Return whether both are thresholds on one term, of which the first implies the second."""
+    inner, outer = threshold_of(given), threshold_of(wanted)
+    if inner is None or outer is None or inner[0] != outer[0]:
+        return False
+    (_, operator, bound), (_, wanted_operator, wanted_bound) = inner, outer
+    both = {operator, wanted_operator}
+    has_one_direction = both <= {Operator.GT, Operator.GE} or both <= {Operator.LT, Operator.LE}
+    return (has_one_direction or operator is Operator.EQ) and COMPARE[wanted_operator](bound, wanted_bound)
 
 
 def _is_narrower(inner: Predicate, outer: Predicate) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from typing import Any, Final, Unpack
 
 from pubsub_cluster.base.errors import ExpressionError
@@ -14,8 +15,10 @@ from pubsub_cluster.language.expression import (
     Constant,
     Expression,
     Modifiers,
+    Not,
     Operator,
     Or,
+    Path,
     Reference,
     Term,
     at_path,
@@ -44,8 +47,19 @@ def compare(operator: Operator, left: Any, right: Any, **modifiers: Unpack[Modif
     return Comparison(operator, left, right)
 
 
+def number_exists(path: Path, negated: bool = False) -> Expression:
+    """Return ``EXISTS NUMBER(path)``, as a comparison that every number satisfies."""
+    test = Comparison(Operator.GE, Reference(path, as_number=True), -math.inf)
+    return Not(test) if negated else test
+
+
 def term_test(term: Term, test: Atom, negated: bool = False) -> Expression:
-    """Apply the ``between`` or ``in`` of an atom to a term. Even negated, it needs the term's value."""
+    """Apply the ``between`` or ``in`` of an atom to a term. Even negated, it needs the term's value.
+
+    ``NUMBER`` also takes ``exists``, whose negation holds without a value.
+    """
+    if test.operator is Operator.EXISTS and isinstance(term, Reference) and term.as_number:
+        return number_exists(term.path, negated)
     constants: Any = test.value
     if test.operator is Operator.IN and (test.ignore_accents or test.stemmed is not None):
         raise ExpressionError("arithmetic cannot ignore accents or be stemmed")

@@ -4,6 +4,7 @@ Shapes::
 
     {"and": [...]}   {"or": [...]}   {"not": x}
     {"attr": "a", "op": "exists"}
+    {"attr": {"$number": "a"}, "op": "exists"}                           a number, or numeric text
     {"attr": "a", "op": "<", "value": 5}
     {"attr": "a", "op": "in", "value": ["x", 2]}
     {"attr": "a", "op": "between", "lo": 1, "hi": 2, "hi_open": true}
@@ -68,7 +69,7 @@ from pubsub_cluster.language.expression import (
     at_path,
 )
 from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.language.syntax.comparisons import compare
+from pubsub_cluster.language.syntax.comparisons import compare, number_exists
 from pubsub_cluster.language.syntax.geojson import read_area
 from pubsub_cluster.language.syntax.json_writer import expression_to_json
 from pubsub_cluster.language.syntax.text_hints import json_operator_hint
@@ -229,6 +230,11 @@ class _Reader:
             point, area = self.point_and(obj, "area")
             node = Inside(point, read_area(area, self.limits.nodes_per_subscription_max))
             self.count(corner_count(node.area) - 1)
+        elif operator in ("exists", "not exists") and _is_conversion(obj.get("attr")):
+            (subject,) = _members(obj, "attr")
+            test = number_exists(self.path(subject["$number"]), operator == "not exists")
+            self.count(check_tree(test, self.limits, depth) - 1)
+            return test
         elif "left" in obj:
             left, right = (self.term(side, depth) for side in _members(obj, "left", "right"))
             node = Comparison(_operator(operator), left, right)
@@ -409,6 +415,10 @@ def _operator(text: Any) -> Operator:
             remedy=json_operator_hint(text),
         )
     return operator
+
+
+def _is_conversion(value: Any) -> bool:
+    return type(value) is dict and value.keys() == {"$number"}
 
 
 def _required(obj: dict[str, Any], key: str, operator: Operator) -> Any:

@@ -47,7 +47,7 @@ from pubsub_cluster.language.expression import (
     at_path,
 )
 from pubsub_cluster.language.names import check_name
-from pubsub_cluster.language.syntax.comparisons import compare
+from pubsub_cluster.language.syntax.comparisons import compare, number_exists
 from pubsub_cluster.language.syntax.geojson import read_area
 from pubsub_cluster.language.syntax.json_form import expression_from_any, expression_to_json
 from pubsub_cluster.language.syntax.text_form import format_text
@@ -263,6 +263,24 @@ class Operand:
         return _checked(compare(operator, self._term, _term(value), **modifiers))
 
 
+class NumericAttribute(Operand):
+    """An attribute whose strings are read as numbers; made by `NamedAttribute.as_number`."""
+
+    __slots__ = ("_path",)
+
+    def __init__(self, path: Path) -> None:
+        super().__init__(Reference(path, as_number=True))
+        self._path = path
+
+    def exists(self) -> Condition:
+        """The attribute has a number, or a string that spells one. Zero and negative numbers count."""
+        return _checked(number_exists(self._path))
+
+    def not_exists(self) -> Condition:
+        """The attribute is missing, or has only values such as null and ``"N/A"``."""
+        return ~self.exists()
+
+
 class NamedAttribute(Operand, AnyAttribute):
     """One attribute by its name; made by `attr`."""
 
@@ -363,9 +381,9 @@ class NamedAttribute(Operand, AnyAttribute):
         """The event has an object here."""
         return _checked(Is(self._path, Presence.OBJECT))
 
-    def as_number(self) -> Operand:
+    def as_number(self) -> NumericAttribute:
         """The value as a number, also if it is a string such as ``"25"``."""
-        return Operand(Reference(self._path, as_number=True))
+        return NumericAttribute(self._path)
 
     def within(self, *, meters: float, lat: float, lon: float) -> Condition:
         """This GeoJSON point is at most `meters` from (`lat`, `lon`)."""

@@ -25,7 +25,7 @@ from pubsub_cluster.language.expression import (
 )
 from pubsub_cluster.language.geometry import METERS_PER_UNIT
 from pubsub_cluster.language.positions import error_at
-from pubsub_cluster.language.syntax.comparisons import compare, term_test
+from pubsub_cluster.language.syntax.comparisons import compare, number_exists, term_test
 from pubsub_cluster.language.syntax.geojson import read_area
 from pubsub_cluster.language.syntax.text_cursor import CONSTANT_WORDS, TEST_KEYWORDS, TEXT_KEYWORDS
 from pubsub_cluster.language.syntax.text_hints import operator_hint, table_hint
@@ -68,6 +68,8 @@ class PredicateParser(TermParser):
     def unchecked_predicate(self) -> Expression:
         if self.sees_word("NOT") or self.sees_word("EXISTS"):
             existence = self.test(ELEMENT)
+            if self.sees_conversion():
+                return number_exists(self.reference().path, existence.operator is Operator.NOT_EXISTS)
             return at_path(self.path(), existence)
         if self.sees_word("ANY") and self.sees_word("ATTRIBUTE", ahead=1):
             self.cursor += 2

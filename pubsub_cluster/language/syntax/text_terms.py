@@ -50,12 +50,21 @@ class TermParser(Cursor):
             term = Arithmetic(token.value, term, self.factor())
         return term
 
+    def sees_conversion(self) -> bool:
+        return self.sees_word("NUMBER") and self.sees_sign("(", ahead=1)
+
+    def reference(self) -> Reference:
+        """Read a path, with or without NUMBER around it."""
+        if not self.sees_conversion():
+            return Reference(self.path())
+        self.cursor += 2
+        path = self.path()
+        self.expect_sign(")", "NUMBER takes one attribute")
+        return Reference(path, as_number=True)
+
     def factor(self) -> Any:
-        if self.sees_word("NUMBER") and self.sees_sign("(", ahead=1):
-            self.cursor += 2
-            path = self.path()
-            self.expect_sign(")", "NUMBER takes one attribute")
-            return Reference(path, as_number=True)
+        if self.sees_conversion():
+            return self.reference()
         if self.sees_name() and not self.sees_date():
             before = self.peek(-1)
             return Reference(self.path(on_right=before.kind is TokenKind.SIGN and before.value[-1] in "=<>"))

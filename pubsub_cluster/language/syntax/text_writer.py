@@ -26,6 +26,7 @@ from pubsub_cluster.language.expression import (
     Term,
     at_path,
 )
+from pubsub_cluster.language.syntax.comparisons import number_exists
 from pubsub_cluster.language.syntax.geojson import to_geojson
 from pubsub_cluster.language.syntax.text_cursor import RESERVED
 from pubsub_cluster.language.syntax.text_lexer import (
@@ -73,6 +74,8 @@ def _format_computed(node: Computed) -> str:
     if isinstance(node, Is):
         return f"{format_path(node.path)} {node.presence.upper()}"
     if isinstance(node, Comparison):
+        if isinstance(node.left, Reference) and node == number_exists(node.left.path):
+            return f"EXISTS {_format_term(node.left)}"
         return f"{_format_term(node.left)} {node.operator} {_format_term(node.right)}"
     if isinstance(node, Spatial):
         paths = ", ".join(map(format_path, node.point))
