@@ -125,6 +125,7 @@ def samples(cluster, size, is_one_batch, folder):
     yield "queue put, a new time", partial(client.queue_put, "daily", key="id", digest_at=in_hours(6))
     yield "queue put, dropping", partial(client.queue_put, "lowered", on_full="drop_oldest", backlog_max=1)
     yield "queue suspend", ask(Op.QUEUE, action="suspend", name="daily")
+    yield "queue resume_all", client.queue_resume_all
     yield "queue resume", partial(client.queue_resume, "daily")
     yield "a step of the clock", partial(cluster.clock.step_wall, 600)
     yield "queue get", partial(client.queue_get, "daily")

@@ -20,6 +20,7 @@ class Plant(NamedTuple):
     def apply(self, patch):
         module = importlib.import_module(f"pubsub_cluster.{self.module}")
         function = functools.reduce(getattr, self.function.split("."), module)
+        function = getattr(function, "__func__", function)  # a class method
         source = inspect.getsource(function)
         assert source.count(self.correct) == 1, f"{self.function} has changed; adapt {self}"
         changed = inspect.getsource(module).replace(source, source.replace(self.correct, self.faulty))

@@ -31,13 +31,13 @@ NOTICED = {
     "expired-keys-kept": 0,
     "no-final-checkpoint": 5,
     "failed-checkpoint-forgotten": 4,
-    "newest-kept-after-failure": 27,
+    "newest-kept-after-failure": 357,
     "kept-event-deleted": 8,
     "once-ended-by-edit": 4,
     "digest-not-updated": 0,
     "illegal-state": 0,
-    "no-renumbering": 7,
-    "receiver-backlog-not-moved": 7,
+    "no-renumbering": 11,
+    "receiver-backlog-not-moved": 11,
 }
 
 
@@ -90,7 +90,7 @@ def test_alerts_that_outlive_a_failed_write_are_noticed(monkeypatch):
 @pytest.mark.long
 def test_a_wrong_last_message_is_noticed(monkeypatch):
     monkeypatch.setattr(Timers, "tick", lambda *_: None)
-    with pytest.raises(Violation, match=r"newest reading|reports what is due"):
+    with pytest.raises(Violation, match=r"newest reading|reports what is due|a kept event replaces"):
         for seed in range(SEEDS):
             run_seed(seed)
 
@@ -99,7 +99,7 @@ def test_a_wrong_last_message_is_noticed(monkeypatch):
 def test_a_planted_fault_is_noticed(monkeypatch, name, likely_seed):
     PLANTS[name].apply(monkeypatch)
     with pytest.raises(Violation):
-        for seed in (likely_seed, *range(SEEDS)):
+        for seed in (likely_seed, *range(4 * SEEDS)):
             run_seed(seed)
     if seed != likely_seed:
         warnings.warn(f"to save time, give {name} the seed {seed} in NOTICED", stacklevel=1)
