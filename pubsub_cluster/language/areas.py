@@ -2,12 +2,17 @@
 
 An area is one constant: `AREA_MARK`, then little-endian doubles. Each ring has a `RingHeader`, followed by
 the longitude and latitude of its positions, of which the last repeats the first. This must not change.
+
+A polygon across the 180th meridian has longitudes above 180, and is followed by its copies 360 degrees
+further west. The boxes in their headers end at the meridian. A header without positions, whose box is empty,
+records a kind of `Skipped` part in the place of `is_hole`.
 """
 
 from __future__ import annotations
 
+import enum
 import struct
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from fractions import Fraction
 from itertools import chain, pairwise
 from typing import NamedTuple, TypeAlias
@@ -22,7 +27,7 @@ Position: TypeAlias = tuple[float, float]
 Polygon: TypeAlias = list[list[Position]]
 """Closed rings: the outline, then the holes."""
 
-_ROUNDING_MAX = 1e-9  # of products below 360 * 180
+_ROUNDING_MAX = 1e-9  # of products below 1,260 * 180
 _HEADER, _POSITION = struct.Struct("<6d"), struct.Struct("<2d")
 HEADER_SIZE_BYTES, POSITION_SIZE_BYTES = _HEADER.size, _POSITION.size
 
@@ -38,15 +43,38 @@ class RingHeader(NamedTuple):
     north: float
 
 
-def packed(polygons: Sequence[Polygon]) -> bytes:
-    """Return the area that some polygons cover."""
+class Skipped(enum.IntEnum):
+    """The parts of a drawing that enclose nothing. The numbers are stored."""
+
+    MARKER = 1
+    LINE = 2
+    NO_GEOMETRY = 3
+    RING = 4
+
+
+def packed(polygons: Sequence[Polygon], skipped: Collection[Skipped] = ()) -> bytes:
+    """Return the area that some polygons cover. None of them may reach west of -180."""
     numbers: list[float] = []
-    for polygon in polygons:
+    for polygon in chain.from_iterable(map(_with_copies, polygons)):
         for at, ring in enumerate(polygon):
             longitudes, latitudes = zip(*ring, strict=True)
-            numbers += len(ring), at > 0, min(longitudes), min(latitudes), max(longitudes), max(latitudes)
+            west, east = _clamped(min(longitudes)), _clamped(max(longitudes))
+            numbers += len(ring), at > 0, west, min(latitudes), east, max(latitudes)
             numbers += chain.from_iterable(ring)
+    for kind in sorted(skipped):
+        numbers += 0, kind, 180, 90, -180, -90
     return AREA_MARK + struct.pack(f"<{len(numbers)}d", *numbers)
+
+
+def _with_copies(polygon: Polygon) -> Iterator[Polygon]:
+    yield polygon
+    while max(map(max, polygon))[0] > 180:
+        polygon = [[(x - 360, y) for x, y in ring] for ring in polygon]
+        yield polygon
+
+
+def _clamped(longitude: float) -> float:
+    return min(max(longitude, -180), 180)
 
 
 def is_area(constant: object) -> bool:
@@ -56,6 +84,15 @@ def is_area(constant: object) -> bool:
 
 def rings_of(area: bytes) -> Iterator[tuple[RingHeader, bytes]]:
     """Yield each ring's header and packed positions."""
+    return (entry for entry in _entries(area) if entry[0].position_count)
+
+
+def skipped_in(area: bytes) -> list[Skipped]:
+    """Return the kinds of parts that were left out of the drawing."""
+    return [Skipped(int(header.is_hole)) for header, positions in _entries(area) if not positions]
+
+
+def _entries(area: bytes) -> Iterator[tuple[RingHeader, bytes]]:
     stop = len(AREA_MARK)
     while stop < len(area):
         header = RingHeader._make(_HEADER.unpack_from(area, stop))
@@ -70,7 +107,7 @@ def corner_count(area: bytes) -> int:
 
 
 def polygons_of(area: bytes) -> list[Polygon]:
-    """Undo `packed`."""
+    """Return the stored polygons, including the copies."""
     polygons: list[Polygon] = []
     for header, positions in rings_of(area):
         if not header.is_hole:
@@ -79,9 +116,16 @@ def polygons_of(area: bytes) -> list[Polygon]:
     return polygons
 
 
+def drawn_polygons(area: bytes) -> list[Polygon]:
+    """Return the polygons that `packed` was given."""
+    return [polygon for polygon in polygons_of(area) if min(map(min, polygon))[0] >= -180]
+
+
 def is_inside(latitude: float, longitude: float, area: bytes) -> bool:
     """Return whether a point is in an area or on its border, without any rounding."""
-    return any(_covers(polygon, longitude, latitude) for polygon in polygons_of(area))
+    return abs(longitude) <= 180 and any(
+        _covers(polygon, longitude, latitude) for polygon in polygons_of(area)
+    )
 
 
 def _covers(polygon: Polygon, x: float, y: float) -> bool:

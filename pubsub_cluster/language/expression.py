@@ -212,17 +212,26 @@ class Comparison:
     right: Term
 
 
+def _restore_place(place: Any, state: list[Any]) -> None:
+    """Unpickle through the constructor, because pickles of 0.5.0 have no `as_numbers`."""
+    place.__init__(*state)
+
+
 @dataclass(frozen=True, slots=True)
 class Within:
     """The event's `point` is at most `meters` from (`latitude`, `longitude`).
 
     `point` has the paths of a latitude and a longitude, or the one path of a GeoJSON point or position.
+    With two paths, `as_numbers` says for each whether a string is read as a number.
     """
 
     point: tuple[Path, ...]
     latitude: float
     longitude: float
     meters: float
+    as_numbers: tuple[bool, bool] = (False, False)
+
+    __setstate__ = _restore_place
 
 
 @dataclass(frozen=True, slots=True)
@@ -231,6 +240,9 @@ class Inside:
 
     point: tuple[Path, ...]
     area: bytes
+    as_numbers: tuple[bool, bool] = (False, False)
+
+    __setstate__ = _restore_place
 
 
 Spatial: TypeAlias = Within | Inside
@@ -287,6 +299,11 @@ def references(*terms: Term) -> Iterator[Reference]:
             yield from references(term.left, term.right)
         elif isinstance(term, Reference):
             yield term
+
+
+def point_references(node: Spatial) -> list[Reference]:
+    """Return the one or two attributes of a point, as they are written."""
+    return list(map(Reference, node.point, node.as_numbers))
 
 
 def paths_of(predicate: Atom | Computed) -> tuple[Path, ...]:

@@ -13,6 +13,7 @@ from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.events import FlatEvent
 from pubsub_cluster.language.expression import And, Expression, Or
+from pubsub_cluster.language.lint.exchanged import ExchangeCounter
 from pubsub_cluster.language.lint.findings import CLEAR_CODE, Finding
 from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.lint.profile import EventProfile, names_in
@@ -56,6 +57,7 @@ class Candidate:
         self.counts = [0] * (1 + len(self.operands))  # of the whole expression, then of each operand
         self._tests = [compile_expression(each, schema) for each in (tree, *self.operands)]
         self._predicate_count = len(self.form.predicates)
+        self._exchanged = ExchangeCounter(tree)
         self.conditions: list[Expression] = []
 
     def add_condition(self, clear_when: bytes, limits: Limits) -> None:
@@ -69,7 +71,7 @@ class Candidate:
             for one in self.conditions
             for _, text in profile.findings(one)
         ]
-        return [*self.findings, *profile.findings(self.tree), *clearing]
+        return [*self.findings, *profile.findings(self.tree), *self._exchanged.findings(), *clearing]
 
     def steps(self, longest: int) -> int:
         """Estimate the work of `test`, which cannot be interrupted; `longest` is the longest list."""
@@ -77,6 +79,7 @@ class Candidate:
 
     def test(self, event: FlatEvent) -> bool:
         """Count an event, and return whether it matches."""
+        self._exchanged.add(event)
         truths = [test(event) for test in self._tests]
         self.counts = [count + truth for count, truth in zip(self.counts, truths, strict=True)]
         return truths[0]

@@ -119,9 +119,9 @@ def test_a_template_gives_the_form_of_the_general_compiler():
     ("area", "message"),
     [
         (polygon([[0, 0], [1, 1], [1, 1], [0, 0]]), "too few distinct points"),
-        (polygon(CORNERS, []), "too few distinct points"),
+        (polygon([], CORNERS), "too few distinct points"),
         (polygon([*CORNERS, [37, -122]]), "not a latitude.*longitude first"),
-        (polygon([*CORNERS, [181, 0]]), "not a longitude"),
+        (polygon([*CORNERS, [1_081, 0]]), "not a longitude"),
         *[(polygon([*CORNERS, [one, 0]]), "not a longitude") for one in (math.nan, "1", True, None, [1, 2])],
         (polygon([*CORNERS, [1]]), "a longitude and a latitude"),
         (polygon(*CORNERS), "position of the area is not a list"),
@@ -173,6 +173,63 @@ def test_an_event_that_is_an_area_gets_a_warning(rule):
     assert not engine.preview(rule, [{"at": {"type": "Point", "coordinates": [1, 1]}}]).warnings
     engine.subscribe(rule, id="r")
     assert "holds a Polygon" in str(engine.explain("r", event))
+
+
+@pytest.mark.parametrize(
+    ("part", "named"),
+    [
+        ({"type": "Point", "coordinates": [9, 9]}, "a marker"),
+        ({"type": "MultiLineString", "coordinates": [[[9, 9], [8, 8]]]}, "a line"),
+        ({"type": "Feature", "geometry": None}, "without a geometry"),
+        (polygon(CORNERS, [[1, 1], [2, 1], [1, 1]]), "a ring"),
+        (polygon([[9, 9]], [[9, 9], [9, 8], [8, 9]]), "a ring"),
+    ],
+)
+def test_a_part_that_encloses_nothing_is_skipped_with_a_warning(part, named):
+    area = {"type": "GeometryCollection", "geometries": [part, polygon(CORNERS)]}
+    rule, engine = inside(area), Engine()
+    for n, written in enumerate([rule, format_text(rule.expression), {**to_json(rule), "area": area}]):
+        warnings = engine.subscribe(written, id=str(n)).warnings
+        assert [(one.code, named in one.message) for one in warnings] == [("area_outline", True)]
+    assert matched(engine, [(1, 1), (9, 9), (3, 3)]) == [[0, 1, 2], [], []]
+
+
+@pytest.mark.parametrize("west", [-700, -350, -185, 172, 175, 179, 185, 535])
+@pytest.mark.parametrize("width", [10, 150, 490])
+def test_longitudes_beyond_180_are_those_of_a_web_map(west, width):
+    notch, hole = shapely.box(west, 1, west + 7, 3), shapely.box(west + 2, 4, west + 6, 6)
+    shape = shapely.box(west, 0, west + width, 7) - notch - hole
+    spots = [(x, y) for x in range(-183, 184) for y in (0, 2, 5)]
+    turns = np.arange(-3, 4) * 360
+    expected = [abs(x) <= 180 and shapely.intersects_xy(shape, x + turns, y).any() for x, y in spots]
+    rule, engine = inside(shape), Engine()
+    assert not engine.subscribe(rule, id="0").warnings
+    assert to_expression(to_json(rule)) == rule.expression
+    assert [is_inside(y, x, rule.expression.area) for x, y in spots] == expected
+    assert list(map(bool, matched(engine, spots))) == expected
+
+
+@pytest.mark.parametrize("sign", [1, -1])
+def test_a_rounding_error_at_180_is_dropped(sign):
+    rounded, exact = (polygon([*CORNERS, [sign * x, 0]]) for x in (180.00000000000017, 180))
+    assert read_area(rounded) == read_area(exact)
+
+
+@pytest.mark.parametrize(
+    "rule",
+    [
+        inside(polygon([[52, 13], [54, 13], [52, 15]])),
+        "POINT(lon, lat) WITHIN 5 km OF (52.5, 13.4)",
+        "ANY stops (at WITHIN 5 km OF (13.4, 52.5))",
+    ],
+)
+def test_a_preview_notices_exchanged_coordinates(rule):
+    def codes(*spots):
+        events = [{"lon": x, "lat": y, "stops": [{"at": [x, y]}]} for x, y in spots]
+        return [one.code for one in Engine().preview(rule, events).warnings]
+
+    assert codes((13.4, 52.5), (0, 0)) == ["exchanged_coordinates"]
+    assert codes((13.4, 52.5), (52.5, 13.4)) == codes((0, 0)) == []
 
 
 @pytest.mark.cluster

@@ -1,15 +1,21 @@
 """`NUMBER` tests for a number and reads positions, and the hints name it."""
 
 import math
+import random
 
 import pytest
 
-from pubsub_cluster import Engine, attr
+from pubsub_cluster import Engine, attr, point
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
+from pubsub_cluster.language.compiler.from_template import TemplateCompiler
+from pubsub_cluster.language.compiler.normalise import normalise
+from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.language.syntax.python_form import to_expression, to_json
 from pubsub_cluster.language.syntax.text_form import format_text
 
 PRICE = attr("price").as_number()
 PRICES = [0, -37.63, "0", " -1e3 ", "101.50", -math.inf, math.inf, ["N/A", "1"]]
+TEXT_POINT = point(attr("lat").as_number(), attr("lon").as_number())
 GAPS = [None, "N/A", "", "NaN", True, [], {"a": 1}]
 
 
@@ -47,3 +53,68 @@ def test_number_is_still_a_name():
 def test_only_a_stricter_threshold_may_never_clear(test, count):
     made = Engine().subscribe("NUMBER(price) > 100", clear_when=f"NUMBER(price) {test}")
     assert [one.code for one in made.warnings] == ["may_never_clear"] * count
+
+
+def places(position, x, y):
+    area = {"type": "Polygon", "coordinates": [[[x, y], [x + 4, y], [x, y + 4]]]}
+    return [position.inside(area), position.within(meters=250_000, lat=y, lon=x)]
+
+
+def test_positions_as_text_match_as_their_numbers_do(tmp_path):
+    def rules(position):
+        plain = [one for x in (-180, 0, 1, 178) for y in range(5) for one in places(position, x, y)]
+        return [*plain, ~plain[10], plain[11] | plain[31], attr("stops").any(plain[12])]
+
+    def matched(engine, events):
+        matches = engine.publish(events, ids=True)
+        return [set(matches.ids_of(at)) for at in range(len(events))]
+
+    draw, of_numbers, engine = random.Random(1), Engine(), Engine()
+    numbers = [
+        {"lat": y, "lon": x} for x in (-180, -179, 0, 1.5, 4, 179, 181) for y in (0, 2.5, 8, *GAPS[:3])
+    ]
+    texts = [{name: draw.choice([one, f" {one}", str(one)]) for name, one in at.items()} for at in numbers]
+    numbers, texts = ([{**one, "stops": [one]} for one in events] for events in (numbers, texts))
+    of_numbers.subscribe_many({"id": str(n), "expr": one} for n, one in enumerate(rules(point("lat", "lon"))))
+    engine.subscribe_many({"id": str(n), "expr": one} for n, one in enumerate(rules(TEXT_POINT)))
+    expected = matched(of_numbers, numbers)
+    assert matched(engine, texts) == expected
+    engine.rebuild()
+    assert matched(engine, texts) == expected
+    engine.save(tmp_path / "saved")
+    assert matched(Engine.load(tmp_path / "saved"), texts) == expected
+    for n, rule in enumerate(rules(TEXT_POINT)):  # a preview runs the naive matcher
+        assert engine.preview(rule, texts).match_count == sum(str(n) in ids for ids in expected)
+
+
+@pytest.mark.parametrize("position", [TEXT_POINT, point(attr("at")[1].as_number(), "lon")])
+def test_a_position_as_text_has_every_form_and_is_indexed(position):
+    compiler = TemplateCompiler(EMPTY_SCHEMA, DEFAULT_LIMITS)
+    for x in range(6):
+        for rule in places(position, x, 3):
+            text, form = format_text(rule.expression), compiler.normal_form(to_json(rule))
+            assert text.startswith("POINT(NUMBER(")
+            assert to_expression(text) == to_expression(to_json(rule)) == rule.expression
+            assert x < 3 or form == normalise(rule.expression)
+            assert not Engine().subscribe(rule).warnings
+
+
+@pytest.mark.parametrize("rule", ["a > 1", "a IN (1, 2)", "a * 2 > 1", "POINT(a, b) WITHIN 1 km OF (2, 3)"])
+@pytest.mark.parametrize("value", ["2.0", "N/A"])
+def test_hints_name_number_for_numeric_text(rule, value):
+    engine, event = Engine(), {"a": value, "b": "3" if value == "2.0" else value}
+    engine.subscribe(rule, id="r")
+    assert ("NUMBER(a)" in str(engine.preview(rule, [{"a": ""}, event]).warnings)) is (value == "2.0")
+    assert ("NUMBER(a)" in str(engine.explain("r", event))) is (value == "2.0")
+
+
+def test_a_preview_names_number_for_mixed_types_and_is_content_with_it():
+    assert "NUMBER(a)" in str(Engine().preview("a > 1", [{"a": 2}, {"a": "2"}]).warnings)
+    assert not Engine().preview(places(TEXT_POINT, 0, 0)[0], [{"lat": "1", "lon": "1"}]).warnings
+
+
+def test_a_place_that_was_pickled_without_conversions_loads():
+    for tree in (one.expression for one in places(point("lat", "lon"), 0, 0)):
+        loaded = object.__new__(type(tree))
+        loaded.__setstate__(tree.__getstate__()[:-1])
+        assert loaded == tree

@@ -164,11 +164,10 @@ class Assembler:
                 test, constant = (
                     (op.WITHIN, node.latitude) if isinstance(node, Within) else (op.INSIDE, node.area)
                 )
-                for latitude, longitude in reversed(coordinate_paths(node)):
+                for paths in reversed(coordinate_paths(node)):
+                    latitude, longitude = map(Reference, paths, node.as_numbers)
                     last = self._emit(test, place, constant=constant)
-                    first = self._operands(
-                        Reference(latitude), Reference(longitude), 0, op.AS_OPERAND, place.then(last)
-                    )
+                    first = self._operands(latitude, longitude, 0, op.AS_OPERAND, place.then(last))
                     place = place._replace(if_false=first)
                 return place.if_false
             case Atom():

@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 
 from pubsub_cluster.base.limits import Limits, for_stored_rules
-from pubsub_cluster.language.areas import Position, polygons_of, rings_of
+from pubsub_cluster.language.areas import Position, drawn_polygons
 from pubsub_cluster.language.expression import Inside, predicates_of
 from pubsub_cluster.language.syntax.json_form import expression_from_any
 
@@ -36,8 +36,9 @@ def outlines_of(expression: Any, limits: Limits) -> list[list[str]]:
 
 def _paths(area: bytes) -> list[str]:
     """Centre the area in a square of `SIZE`, with north at the top and the proportions of a map."""
-    _, _, wests, souths, easts, norths = zip(*[header for header, _ in rings_of(area)], strict=True)
-    west, south, east, north = min(wests), min(souths), max(easts), max(norths)
+    polygons = drawn_polygons(area)
+    longitudes, latitudes = zip(*[one for rings in polygons for ring in rings for one in ring], strict=True)
+    west, south, east, north = min(longitudes), min(latitudes), max(longitudes), max(latitudes)
     narrowing = math.cos(math.radians(south + north) / 2)
     extent = max((east - west) * narrowing, north - south) or 1
 
@@ -49,4 +50,4 @@ def _paths(area: bytes) -> list[str]:
     def path(ring: list[Position]) -> str:
         return f"M{' '.join(one for one, _ in groupby(map(pixel, ring)))}Z"
 
-    return ["".join(map(path, polygon)) for polygon in polygons_of(area)]
+    return ["".join(map(path, polygon)) for polygon in polygons]

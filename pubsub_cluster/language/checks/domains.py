@@ -10,10 +10,10 @@ from pubsub_cluster.language.expression import (
     Computed,
     Is,
     Quantified,
-    Reference,
     Spatial,
     full_name,
     paths_of,
+    point_references,
     references,
 )
 from pubsub_cluster.language.schema import DomainKind, Schema
@@ -29,7 +29,7 @@ def check_domains(node: Computed, schema: Schema, scope: str | None) -> None:
                 schema.resolve(name)
     allowed, read = _NUMERIC, []
     if isinstance(node, Spatial):
-        read = list(map(Reference, node.point))
+        read = point_references(node)
     elif isinstance(node, Comparison):
         read = list(references(node.left, node.right))
         if read == [node.left, node.right] and not any(each.as_number for each in read):

@@ -185,6 +185,12 @@ def _shape(node: Expression | Term, constants: list[Any]) -> list[Any]:
             return ["quantified", path, _shape(condition, constants), every]
         case Is(path, presence):
             return ["is", path, presence]
+        case Within() | Inside() if any(node.as_numbers):
+            return [
+                "as numbers",
+                *node.as_numbers,
+                _shape(replace(node, as_numbers=(False, False)), constants),
+            ]
         case Within(point):
             constants += node.latitude, node.longitude, node.meters
             return ["within", *point]
@@ -226,6 +232,8 @@ def _filled(shape: list[Any], constant: Callable[[], Any]) -> Any:
             return Quantified(tuple(path), _filled(condition, constant), every)
         case ["is", path, presence]:
             return Is(tuple(path), Presence(presence))
+        case ["as numbers", of_latitude, of_longitude, place]:
+            return replace(_filled(place, constant), as_numbers=(of_latitude, of_longitude))
         case ["within", *point]:
             return Within(tuple(map(tuple, point)), constant(), constant(), constant())
         case ["inside", *point]:

@@ -30,6 +30,7 @@ from pubsub_cluster.language.expression import (
     Or,
     Presence,
     Quantified,
+    Reference,
     Spatial,
     full_name,
     has_computed,
@@ -37,7 +38,7 @@ from pubsub_cluster.language.expression import (
     renamed,
     with_full_names,
 )
-from pubsub_cluster.language.geometry import Box, coordinate_paths
+from pubsub_cluster.language.geometry import Box, coordinate_paths, shared_box
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.values import fold
 
@@ -60,7 +61,7 @@ def check_for(expression: Expression, schema: Schema) -> Expression:
     def of_atom(atom: Atom, scope: str | None) -> Expression:
         return checked_atom(atom, canonical_literal(with_full_names(atom, scope), schema))
 
-    return undecided(expression, schema, of_atom)
+    return undecided(expression, schema, of_atom, shared_box)
 
 
 def necessary_condition(
@@ -102,9 +103,9 @@ def _clause_counts(node: Expression, negated: bool) -> tuple[int, int]:
     return math.prod(filter(None, without)) if any(without) else 0, math.prod(counts)
 
 
-def undecided(expression: Expression, schema: Schema, of_atom: _OfAtom) -> Expression:
+def undecided(expression: Expression, schema: Schema, of_atom: _OfAtom, box_of: _BoxOf) -> Expression:
     """Return the conjuncts that need a check, with ``of_atom(atom, scope)`` in place of each atom."""
-    parts = [_canonical(each, schema, None, of_atom) for each in _computed_conjuncts(expression)]
+    parts = [_canonical(each, schema, None, of_atom, box_of) for each in _computed_conjuncts(expression)]
     return parts[0] if len(parts) == 1 else And(tuple(parts))
 
 
@@ -123,7 +124,7 @@ def _necessary(
     node: Expression, negated: bool, schema: Schema, scope: str | None, box_of: _BoxOf
 ) -> Expression:
     """Return a condition on the whole event that follows if the node, or its negation, holds."""
-    if isinstance(node, Spatial):
+    if isinstance(node, Spatial) and not any(node.as_numbers):
         return _TRUE if negated else Or(tuple(_boxes(node, box_of(node), schema, scope)))
     if isinstance(node, Not):
         return _necessary(node.child, not negated, schema, scope, box_of)
@@ -140,9 +141,9 @@ def _necessary(
         return Not(atom) if negated else atom
     if isinstance(node, Quantified) and node.every == negated:
         return _necessary(node.condition, negated, schema, full_name(node.path, scope), box_of)
-    if isinstance(node, Comparison) and not negated:
+    if isinstance(node, Comparison | Spatial) and not negated:
         return And(tuple(Atom(full_name(path, scope), Operator.EXISTS) for path in paths_of(node)))
-    if isinstance(node, Quantified | Comparison | Is):
+    if isinstance(node, Quantified | Comparison | Spatial | Is):
         return _TRUE
     assert_never(node)
 
@@ -158,18 +159,35 @@ def _boxes(node: Spatial, box: Box, schema: Schema, scope: str | None) -> Iterat
             yield And((band, Atom(longitude, Operator.BETWEEN, lo=west, hi=east)))
 
 
-def _canonical(node: Expression, schema: Schema, scope: str | None, of_atom: _OfAtom) -> Expression:
+def _canonical(
+    node: Expression, schema: Schema, scope: str | None, of_atom: _OfAtom, box_of: _BoxOf
+) -> Expression:
     if isinstance(node, Not):
-        return Not(_canonical(node.child, schema, scope, of_atom))
+        return Not(_canonical(node.child, schema, scope, of_atom, box_of))
     if isinstance(node, And | Or):
-        return type(node)(tuple([_canonical(child, schema, scope, of_atom) for child in node.children]))
+        return type(node)(
+            tuple([_canonical(child, schema, scope, of_atom, box_of) for child in node.children])
+        )
     if isinstance(node, Atom):
         return of_atom(node, scope)
     check_domains(node, schema, scope)
     if isinstance(node, Quantified):
-        condition = _canonical(node.condition, schema, full_name(node.path, scope), of_atom)
+        condition = _canonical(node.condition, schema, full_name(node.path, scope), of_atom, box_of)
         return Quantified(node.path, condition, node.every)
+    if isinstance(node, Spatial) and any(node.as_numbers):
+        return _with_thresholds(node, box_of(node))
     return node
+
+
+def _with_thresholds(node: Spatial, box: Box) -> Expression:
+    """Add a place's box as thresholds on NUMBER. A layout can index these, while no range holds for text."""
+    latitude, longitude = (Reference(path, as_number=True) for path in node.point)
+
+    def between(term: Reference, lo: float, hi: float) -> Expression:
+        return And((Comparison(Operator.GE, term, lo), Comparison(Operator.LE, term, hi)))
+
+    longitudes = Or(tuple([between(longitude, *ends) for ends in box.longitudes]))
+    return And((node, between(latitude, *box.latitudes), longitudes))
 
 
 def checked_atom(atom: Atom, literal: Literal | None) -> Expression:

@@ -138,7 +138,7 @@ class Template:
                 assert_never(predicate)
         self._parts: list[_Part] = []
         self._part_numbers: dict[str, int] = {}
-        _, constants = shape_and_constants(undecided(probe, schema, self._marker))
+        _, constants = shape_and_constants(undecided(probe, schema, self._marker, bounding_box))
         # In the order of the stored constants: a slot, or the complement of a part's number.
         self._constants = [~one.start if type(one) is range else self._slot(one) for one in constants]
         self._leaves: list[int] = []  # the parts of the necessary condition, in order
@@ -276,7 +276,7 @@ class Template:
         key = tuple([meaning.shape for meaning in meanings])
         if (known := self._shapes.get(key)) is None:
             atoms = cast(Iterator[Expression], (meaning.check for meaning in meanings))
-            check = undecided(self._probe, self._schema, lambda atom, scope: next(atoms))
+            check = undecided(self._probe, self._schema, lambda atom, scope: next(atoms), bounding_box)
             known = shape_and_constants(check)[0], names_read(check)
             if len(self._shapes) < VARIANTS_MAX:
                 self._shapes[key] = known

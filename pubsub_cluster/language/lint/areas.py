@@ -9,11 +9,24 @@ from itertools import chain, islice, pairwise
 import numpy as np
 
 from pubsub_cluster.base.arrays import F8, I8, expand_slices
-from pubsub_cluster.language.areas import POSITION_SIZE_BYTES, Position, polygons_of, rings_of
+from pubsub_cluster.language.areas import (
+    POSITION_SIZE_BYTES,
+    Position,
+    Skipped,
+    polygons_of,
+    rings_of,
+    skipped_in,
+)
 from pubsub_cluster.language.lint.findings import AREA_CODE, POINT_CODE, Finding, cited
 
 PAIRS_PER_EDGE, PAIRS_MIN = 6, 4_096
 """Bounds the search for a crossing, which runs in the coordinator's loop. Only a scribble needs more."""
+_SKIPPED = {
+    Skipped.MARKER: "a marker encloses nothing and is skipped. If it stands for a circle, use WITHIN.",
+    Skipped.LINE: "a line encloses nothing and is skipped.",
+    Skipped.NO_GEOMETRY: "a feature without a geometry is skipped.",
+    Skipped.RING: "a ring with fewer than three distinct points encloses nothing and is skipped.",
+}
 _NOT_POINTS = frozenset(
     {"MultiPoint", "LineString", "MultiLineString", "Polygon", "MultiPolygon", "GeometryCollection"}
 )
@@ -21,6 +34,7 @@ _NOT_POINTS = frozenset(
 
 def area_findings(area: bytes) -> Iterator[Finding]:
     """Yield the warnings for an area. A site can show them to the person who drew it."""
+    yield from (Finding(AREA_CODE, _SKIPPED[kind]) for kind in skipped_in(area))
     headers, rings = zip(*rings_of(area), strict=True)
     ends = [one[:-POSITION_SIZE_BYTES] for one in rings] + [one[POSITION_SIZE_BYTES:] for one in rings]
     # Each has a row for the edges' starts, and one for their ends.
@@ -28,11 +42,11 @@ def area_findings(area: bytes) -> Iterator[Finding]:
     if any(one.east - one.west > 180 for one in headers):
         # An edge from -180 to 180 is the usual way around a pole, or the world.
         width = abs(x[1] - x[0])
-        for at in ((width > 180) & (width < 360)).nonzero()[0][:1]:
+        for at in ((width > 180) & (width < 360) & (abs(x).max(axis=0) <= 180)).nonzero()[0][:1]:
             yield Finding(
                 AREA_CODE,
                 f"the edge from longitude {x[0, at]:g} to {x[1, at]:g} goes the long way, through 0. "
-                "To cross the 180th meridian, draw one polygon on each side.",
+                "To cross the 180th meridian, continue beyond it, as from 170 to 190.",
             )
     polygon = np.array([not one.is_hole for one in headers]).cumsum()
     polygon = polygon.repeat([int(one.position_count) - 1 for one in headers])
@@ -56,7 +70,7 @@ def _revisited(area: bytes) -> Iterator[Position]:
 def _crossed_edges(x: F8, y: F8, polygon: I8) -> I8:
     """Return edges that another of their polygon crosses. Only those whose shadows overlap are compared."""
     # The shadows fall on a slanted line, because real borders run along meridians and parallels.
-    shadow = x + 0.618 * y + 1_000 * polygon
+    shadow = x + 0.618 * y + 2_500 * polygon
     shadow.sort(axis=0)
     order = shadow[0].argsort()
     following = np.arange(1, len(order) + 1)

@@ -12,10 +12,12 @@ COST_CODE = "unindexed"
 """The one finding that is about speed and not about a mistake."""
 CLEAR_CODE, SET_CODE = "may_never_clear", "joins_set"
 AREA_CODE, POINT_CODE = "area_outline", "not_a_point"
+EXCHANGED_CODE = "exchanged_coordinates"
 ADVICE_CODES = frozenset(
     {
         AREA_CODE,
         POINT_CODE,
+        EXCHANGED_CODE,
         COST_CODE,
         "ascii_boundary",
         CLEAR_CODE,

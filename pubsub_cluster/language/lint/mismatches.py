@@ -12,11 +12,25 @@ from typing import Any
 
 from pubsub_cluster.base.errors import ExpressionError, shown
 from pubsub_cluster.language.date_formats import ISO_DATE, date_advice, formats_of
-from pubsub_cluster.language.expression import WORD_OPERATORS, Atom, Operator
+from pubsub_cluster.language.expression import (
+    WORD_OPERATORS,
+    Atom,
+    Comparison,
+    Operator,
+    Path,
+    Reference,
+    Spatial,
+    full_name,
+    point_references,
+    references,
+)
+from pubsub_cluster.language.geometry import coordinate_paths
 from pubsub_cluster.language.lint.findings import Finding, cited
 from pubsub_cluster.language.lint.rules import MISREAD_EPOCH_US
+from pubsub_cluster.language.reference.computed import is_numeric_text
 from pubsub_cluster.language.schema import DomainKind, Schema
 from pubsub_cluster.language.strings.match import comparable, compile_operator
+from pubsub_cluster.language.syntax.text_writer import format_path
 
 KIND_NAMES = {bool: "boolean", int: "number", float: "number", str: "string"}
 _COMPARED_MAX = 64  # constants, and values, in the search for near misses
@@ -56,7 +70,9 @@ def constants_of(atom: Atom) -> tuple[Any, ...]:
     return tuple(each for each in (atom.value, atom.lo, atom.hi) if each is not None)
 
 
-def value_finding(atom: Atom, seen: Mapping[str, Collection[Any]], schema: Schema) -> Finding | None:
+def value_finding(
+    atom: Atom, seen: Mapping[str, Collection[Any]], schema: Schema, scope: str | None = None
+) -> Finding | None:
     """Compare a predicate with the canonical values seen for its attribute."""
     name = cited(atom.attribute)
     values = seen.get(atom.attribute or "", ())
@@ -71,9 +87,8 @@ def value_finding(atom: Atom, seen: Mapping[str, Collection[Any]], schema: Schem
         return None
     if kinds_of(values).isdisjoint(kinds_of(constants)):
         value, constant = _described(next(iter(values))), _described(next(iter(constants)))
-        return Finding(
-            "type_mismatch", f"{name} holds {value} but is compared with {constant}; types are not converted."
-        )
+        message = f"{name} holds {value} but is compared with {constant}; types are not converted."
+        return Finding("type_mismatch", message + number_advice(atom, seen, scope))
     if (finding := date_finding(atom, seen)) is not None:
         return finding
     if atom.operator is Operator.IN_NETWORK and ":" not in str(atom.value):
@@ -92,6 +107,41 @@ def value_finding(atom: Atom, seen: Mapping[str, Collection[Any]], schema: Schem
     elif atom.operator in _SEARCHES and (advice := _missing_modifier(atom, values)):
         return Finding("near_miss", f"{name} would match with {advice}.")
     return None
+
+
+def number_advice(atom: Atom, seen: Mapping[str, Collection[Any]], scope: str | None) -> str:
+    """Return a further sentence if a predicate with full names compares numeric text with a number."""
+    values = seen.get(atom.attribute or "", ())
+    others = constants_of(atom) if atom.other is None else seen.get(atom.other, ())
+    for name, own, opposite in (atom.attribute, values, others), (atom.other, others, values):
+        if name is not None and "number" in kinds_of(opposite) and any(map(is_numeric_text, own)):
+            # Inside a scope, the rule may have written the name with a position, or relative to an element.
+            remedy = f"Write {_converted((name,))}" if scope is None else "Put it in NUMBER(...)"
+            return f" {remedy} to read the text as a number."
+    return ""
+
+
+def numeric_text_finding(
+    node: Comparison | Spatial, seen: Mapping[str, Collection[Any]], scope: str | None
+) -> Finding | None:
+    """Find an operand of arithmetic, or a coordinate, that has numeric text and no number."""
+    if isinstance(node, Spatial):
+        read = point_references(node)
+    else:
+        read = list(references(*[one for one in (node.left, node.right) if not isinstance(one, Reference)]))
+    for one in read:
+        values = seen.get(name := full_name(one.path, scope), ())
+        if one.as_number or "number" in kinds_of(values) or not any(map(is_numeric_text, values)):
+            continue
+        remedy = _converted(one.path)
+        if isinstance(node, Spatial):
+            remedy = f"POINT({', '.join(map(_converted, coordinate_paths(node)[-1]))})"
+        return Finding("type_mismatch", f"{cited(name)} holds numbers as text. Write {remedy}.")
+    return None
+
+
+def _converted(path: Path) -> str:
+    return f"NUMBER({format_path(path)})"
 
 
 def _missing_modifier(atom: Atom, values: Collection[Any]) -> str:

@@ -20,13 +20,22 @@ from pubsub_cluster.language.expression import (
     Spatial,
     full_name,
     paths_of,
+    point_references,
     predicates_of,
     references,
     with_full_names,
 )
 from pubsub_cluster.language.lint.areas import point_finding
 from pubsub_cluster.language.lint.findings import Finding, cited
-from pubsub_cluster.language.lint.mismatches import constants_of, kinds_of, missing_finding, value_finding
+from pubsub_cluster.language.lint.mismatches import (
+    constants_of,
+    kinds_of,
+    missing_finding,
+    number_advice,
+    numeric_text_finding,
+    value_finding,
+)
+from pubsub_cluster.language.reference.computed import is_numeric_text
 from pubsub_cluster.language.schema import Schema
 
 NAMES_MAX = 10_000
@@ -92,7 +101,9 @@ class EventProfile:
                     elif finding.code != "object_attribute" or isinstance(predicate, Atom | Comparison):
                         yield finding
             if isinstance(predicate, Atom) and predicate.attribute is not None:
-                yield self._of_atom(with_full_names(predicate, scope))
+                yield self._of_atom(with_full_names(predicate, scope), scope)
+            elif isinstance(predicate, Comparison | Spatial) and (as_text := self._of_text(predicate, scope)):
+                yield as_text
             elif isinstance(predicate, Comparison):
                 terms = [
                     term for term in (predicate.left, predicate.right) if not isinstance(term, Reference)
@@ -114,9 +125,18 @@ class EventProfile:
             elif not isinstance(predicate, Atom | Quantified | Is):
                 assert_never(predicate)
 
+    def _seen(self, name: str) -> list[Any]:
+        return [value for known in self._values[name].values() for value in known]
+
+    def _of_text(self, node: Comparison | Spatial, scope: str | None) -> Finding | None:
+        names = [full_name(path, scope) for path in paths_of(node)]
+        return numeric_text_finding(node, {name: self._seen(name) for name in names}, scope)
+
     def _of_point(self, node: Spatial, scope: str | None) -> Finding | None:
-        names = [full_name(path, scope) for path in node.point]
-        for name in names:
+        for coordinate in point_references(node):
+            name = full_name(coordinate.path, scope)
+            if coordinate.as_number and any(map(is_numeric_text, self._seen(name))):
+                continue
             if finding := self._not_points.get(name):
                 return finding
             counts = self.kind_counts(name)
@@ -136,10 +156,10 @@ class EventProfile:
             in_body in self._kinds and any(f"{each}.".startswith(f"{in_body}.") for each in self._names)
         )
 
-    def _of_atom(self, atom: Atom) -> Finding | None:
+    def _of_atom(self, atom: Atom, scope: str | None) -> Finding | None:
         names = [name for name in (atom.attribute, atom.other) if name is not None]
-        seen = {name: [value for known in self._values[name].values() for value in known] for name in names}
-        finding, wanted = value_finding(atom, seen, self._schema), kinds_of(constants_of(atom))
+        seen = {name: self._seen(name) for name in names}
+        finding, wanted = value_finding(atom, seen, self._schema, scope), kinds_of(constants_of(atom))
         if finding is not None or not wanted or self._schema.get(names[0]) is not None:
             return finding
         others = sum(count for kinds, count in self._kinds[names[0]].items() if kinds.isdisjoint(wanted))
@@ -147,4 +167,4 @@ class EventProfile:
         message = (
             f"{cited(names[0])} is not a {' or '.join(sorted(wanted))} in {share}; types are not converted."
         )
-        return Finding("mixed_types", message) if others else None
+        return Finding("mixed_types", message + number_advice(atom, seen, scope)) if others else None

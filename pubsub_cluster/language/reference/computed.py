@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import re
+from collections.abc import Iterator
 from typing import assert_never
 
 from pubsub_cluster.base.deadline import CHECK_STEP, check_deadline
@@ -33,11 +34,7 @@ def computed_holds(node: Is | Comparison | Spatial, root: Node, scope: str | Non
     if isinstance(node, Is):
         return _is(node.presence, members_at(root, node.path, scope))
     if isinstance(node, Spatial):
-        for paths in coordinate_paths(node):
-            latitude, longitude = (_number(Reference(path), root, scope) for path in paths)
-            if latitude is not None and longitude is not None and _has_point(latitude, longitude, node):
-                return True
-        return False
+        return any(has_point(*point, node) for point in points_of(node, root, scope))
     if isinstance(node, Comparison):
         left, right = term_values(node.left, root, scope), term_values(node.right, root, scope)
         check_deadline(CHECK_STEP, _VALUE_S * (len(left) + len(right)))
@@ -45,7 +42,16 @@ def computed_holds(node: Is | Comparison | Spatial, root: Node, scope: str | Non
     assert_never(node)
 
 
-def _has_point(latitude: float, longitude: float, node: Spatial) -> bool:
+def points_of(node: Spatial, root: Node, scope: str | None) -> Iterator[tuple[float, float]]:
+    """Yield each latitude and longitude that a predicate finds in an event or element."""
+    for paths in coordinate_paths(node):
+        latitude, longitude = (_number(one, root, scope) for one in map(Reference, paths, node.as_numbers))
+        if latitude is not None and longitude is not None:
+            yield latitude, longitude
+
+
+def has_point(latitude: float, longitude: float, node: Spatial) -> bool:
+    """Return whether a point is in a circle or an area."""
     if isinstance(node, Within):
         return is_within(latitude, longitude, node)
     check_deadline(CHECK_STEP, _VALUE_S * len(node.area) / POSITION_SIZE_BYTES)
@@ -70,6 +76,11 @@ def term_values(term: Term, root: Node, scope: str | None) -> list[Value]:
         return [term]
     values = values_at(root, term.path, scope)
     return [number for number in map(_cast, values) if number is not None] if term.as_number else values
+
+
+def is_numeric_text(value: Value) -> bool:
+    """Return whether a value is a string that ``NUMBER`` converts."""
+    return isinstance(value, str) and _cast(value) is not None
 
 
 def _number(term: Term, root: Node, scope: str | None) -> float | None:

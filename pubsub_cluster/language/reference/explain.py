@@ -20,6 +20,7 @@ from pubsub_cluster.language.expression import (
     TEXT_OPERATORS,
     And,
     Atom,
+    Comparison,
     Computed,
     Connective,
     Expression,
@@ -33,7 +34,12 @@ from pubsub_cluster.language.expression import (
 )
 from pubsub_cluster.language.geometry import coordinate_paths
 from pubsub_cluster.language.lint.areas import point_finding
-from pubsub_cluster.language.lint.mismatches import date_finding, missing_finding, value_finding
+from pubsub_cluster.language.lint.mismatches import (
+    date_finding,
+    missing_finding,
+    numeric_text_finding,
+    value_finding,
+)
 from pubsub_cluster.language.places.finders import WHOLE_VALUE_OPERATORS, finder_of
 from pubsub_cluster.language.places.passages import excerpt_pieces
 from pubsub_cluster.language.places.text import Text
@@ -108,10 +114,15 @@ def explain(
         hint, passage = None, {}
         if isinstance(expression, Atom):
             atom = with_full_names(expression, scope)
-            hint, passage = _hint(atom, truth, values, schema), _found(atom, test, values) if truth else {}
-        elif isinstance(expression, Spatial) and not truth:
-            name = full_name(expression.point[0], scope)
-            finding = point_finding(name, values.get(f"{name}.type", ()))
+            hint, passage = (
+                _hint(atom, truth, values, schema, scope),
+                _found(atom, test, values) if truth else {},
+            )
+        elif isinstance(expression, Comparison | Spatial) and not truth:
+            finding = numeric_text_finding(expression, values, scope)
+            if finding is None and isinstance(expression, Spatial):
+                name = full_name(expression.point[0], scope)
+                finding = point_finding(name, values.get(f"{name}.type", ()))
             hint = None if finding is None else finding.message
         return Explained(
             expression, truth, 0 if truth else 1, 1 if truth else 0, seen, elements, hint, passage
@@ -142,11 +153,11 @@ def _found(atom: Atom, test: Test, values: Values) -> dict[str, str]:
     return {}
 
 
-def _hint(atom: Atom, truth: bool, values: Values, schema: Schema) -> str | None:
+def _hint(atom: Atom, truth: bool, values: Values, schema: Schema, scope: str | None) -> str | None:
     if atom.attribute is not None and atom.attribute not in values:
         finding = missing_finding(atom.attribute, list(islice(values, HINTED_NAMES_MAX)))
     else:
-        finding = date_finding(atom, values) if truth else value_finding(atom, values, schema)
+        finding = date_finding(atom, values) if truth else value_finding(atom, values, schema, scope)
     return None if finding is None else finding.message
 
 

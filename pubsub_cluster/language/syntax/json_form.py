@@ -227,8 +227,8 @@ class _Reader:
         elif operator == "within":
             node = Within(*self.point_and(obj, "lat", "lon", "meters"))
         elif operator == "inside":
-            point, area = self.point_and(obj, "area")
-            node = Inside(point, read_area(area, self.limits.nodes_per_subscription_max))
+            point, area, as_numbers = self.point_and(obj, "area")
+            node = Inside(point, read_area(area, self.limits.nodes_per_subscription_max), as_numbers)
             self.count(corner_count(node.area) - 1)
         elif operator in ("exists", "not exists") and _is_conversion(obj.get("attr")):
             (subject,) = _members(obj, "attr")
@@ -249,12 +249,15 @@ class _Reader:
         return node
 
     def point_and(self, obj: dict[str, Any], *keys: str) -> list[Any]:
-        """Return the paths of a predicate's point, followed by its other members."""
+        """Return the paths of a predicate's point, its other members, and which paths have `$number`."""
         key = "attr" if "attr" in obj else "point"
         point, *others = _members(obj, key, *keys)
         if key == "point" and (type(point) is not list or len(point) != 2):
             raise ExpressionError("`point` lists the attributes of latitude and longitude", seen=point)
-        return [tuple(map(self.path, [point] if key == "attr" else point)), *others]
+        if key == "attr":
+            return [(self.path(point),), *others, (False, False)]
+        paths = tuple([self.path(one["$number"] if _is_conversion(one) else one) for one in point])
+        return [paths, *others, tuple(map(_is_conversion, point))]
 
     def path(self, value: Any) -> Path:
         """Read a name, or a list of names and positions."""

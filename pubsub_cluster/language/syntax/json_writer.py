@@ -21,6 +21,7 @@ from pubsub_cluster.language.expression import (
     Reference,
     Spatial,
     Term,
+    point_references,
 )
 from pubsub_cluster.language.syntax.geojson import to_geojson
 
@@ -47,7 +48,9 @@ def _computed_to_json(node: Computed) -> dict[str, Any]:
             "right": _term_to_json(node.right),
         }
     if isinstance(node, Spatial):
-        paths = list(map(_path_to_json, node.point))
+        paths = [
+            _term_to_json(one) if one.as_number else _path_to_json(one.path) for one in point_references(node)
+        ]
         point = {"point": paths} if len(paths) == 2 else {"attr": paths[0]}
         if isinstance(node, Inside):
             return {**point, "op": "inside", "area": to_geojson(node.area)}

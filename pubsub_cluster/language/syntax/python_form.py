@@ -425,12 +425,12 @@ class NamedAttribute(Operand, AnyAttribute):
 class Point:
     """An event's position on the earth; made by `point`."""
 
-    def __init__(self, *paths: Path) -> None:
-        self._paths = paths
+    def __init__(self, *paths: Path, as_numbers: tuple[bool, bool] = (False, False)) -> None:
+        self._paths, self._as_numbers = paths, as_numbers
 
     def within(self, *, meters: float, lat: float, lon: float) -> Condition:
         """The point is at most `meters` from (`lat`, `lon`)."""
-        circle = Within(self._paths, _constant(lat), _constant(lon), _constant(meters))
+        circle = Within(self._paths, _constant(lat), _constant(lon), _constant(meters), self._as_numbers)
         check_computed(circle)
         return Condition(circle)
 
@@ -442,16 +442,22 @@ class Point:
         """
         for path in self._paths:
             check_path(path)
-        return Condition(Inside(self._paths, read_area(area)))
+        return Condition(Inside(self._paths, read_area(area), self._as_numbers))
 
 
-def point(latitude: str | NamedAttribute, longitude: str | NamedAttribute) -> Point:
-    """The point in two attributes: ``point("lat", "lon").within(meters=500, lat=52.5, lon=13.4)``."""
-    return Point(_path_of(latitude), _path_of(longitude))
+def point(
+    latitude: str | NamedAttribute | NumericAttribute, longitude: str | NamedAttribute | NumericAttribute
+) -> Point:
+    """The point in two attributes: ``point("lat", "lon").within(meters=500, lat=52.5, lon=13.4)``.
+
+    For a coordinate that may be text, give ``attr("lat").as_number()``.
+    """
+    as_numbers = isinstance(latitude, NumericAttribute), isinstance(longitude, NumericAttribute)
+    return Point(_path_of(latitude), _path_of(longitude), as_numbers=as_numbers)
 
 
-def _path_of(name: str | NamedAttribute) -> Path:
-    return name._path if isinstance(name, NamedAttribute) else (name,)
+def _path_of(name: str | NamedAttribute | NumericAttribute) -> Path:
+    return name._path if isinstance(name, NamedAttribute | NumericAttribute) else (name,)
 
 
 any_attribute = AnyAttribute()

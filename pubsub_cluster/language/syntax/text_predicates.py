@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any, Final, cast
 
 from pubsub_cluster.base.errors import ExpressionError, TextSyntaxError
@@ -76,11 +77,12 @@ class PredicateParser(TermParser):
             return self.test(None)
         if self.sees_word("POINT") and self.sees_sign("(", ahead=1):
             self.cursor += 2
-            latitude = self.path()
+            latitude = self.reference()
             self.expect_sign(",", "POINT takes a latitude and a longitude")
-            longitude = self.path()
+            longitude = self.reference()
             self.expect_sign(")", "POINT takes a latitude and a longitude")
-            return self.place((latitude, longitude))
+            place = self.place((latitude.path, longitude.path))
+            return replace(place, as_numbers=(latitude.as_number, longitude.as_number))
         start = self.cursor
         if not self.sees_term():
             self.name()  # raises

@@ -25,6 +25,7 @@ from pubsub_cluster.language.expression import (
     Spatial,
     Term,
     at_path,
+    point_references,
 )
 from pubsub_cluster.language.syntax.comparisons import number_exists
 from pubsub_cluster.language.syntax.geojson import to_geojson
@@ -78,7 +79,7 @@ def _format_computed(node: Computed) -> str:
             return f"EXISTS {_format_term(node.left)}"
         return f"{_format_term(node.left)} {node.operator} {_format_term(node.right)}"
     if isinstance(node, Spatial):
-        paths = ", ".join(map(format_path, node.point))
+        paths = ", ".join(map(_format_term, point_references(node)))
         point = f"POINT({paths})" if len(node.point) == 2 else paths
         if isinstance(node, Inside):
             return f"{point} INSIDE '{msgspec.json.encode(to_geojson(node.area)).decode()}'"

@@ -245,6 +245,8 @@ def _check_point(node: Spatial) -> None:
         raise ExpressionError(
             "a point is one GeoJSON attribute, or a latitude and a longitude", seen=node.point
         )
+    if len(node.point) == 1 and any(node.as_numbers):
+        raise ExpressionError("NUMBER needs a point of two attributes", seen=node.point)
 
 
 def check_circle(node: Within) -> None:
