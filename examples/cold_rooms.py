@@ -9,23 +9,34 @@ from pubsub_cluster import Client, Cluster, attr
 
 MIDNIGHT_S, HOUR_S = 1_750_032_000, 3_600
 TEXTS = {
-    "warm": {"matched": "is too warm", "cleared": "is back to normal"},
-    "silent": {"matched": "was last heard", "cleared": "is heard again"},
+    "warm": {
+        "matched": "Room {room} is too warm at {at}",
+        "cleared": "Room {room} is back to normal at {at}",
+    },
+    "silent": {"matched": "Room {room} was last heard at {at}", "cleared": "Room {room} is heard again"},
+    "feed": {"matched": "No room has been heard since {at}", "cleared": "The uploads are back"},
 }
 
 
 def create_queues(client: Client) -> None:
     """Report half an hour of warmth by the readings' clock, and three hours of silence by the cluster's."""
+    alarms: dict[str, Any] = {"notify_cleared": True, "key_ttl_s": 365 * 24 * HOUR_S}
     clock: dict[str, Any] = {"order_by": "time", "event_time": True, "order_ttl_s": 6 * HOUR_S}
-    client.queue_put("warm", key="room", owners=["duty"], notify_cleared=True, hold_s=1_800, **clock)
-    client.queue_put("silent", key="room", owners=["repairs"], notify_cleared=True, silence_s=3 * HOUR_S)
-    client.subscribe("EXISTS celsius", clear_when="retired = true", id="alive", owner="repairs", replace=True)
+    client.queue_put("warm", key="room", owners=["duty"], hold_s=1_800, **clock, **alarms)
+
+    # If all uploads stop, `outage_s` holds back the rooms' alarms, and "feed" sends one for the whole site.
+    silence: dict[str, Any] = {"owners": ["repairs"], "silence_s": 3 * HOUR_S, **alarms}
+    client.queue_put("silent", key="room", outage_s=1.5 * HOUR_S, **silence)
+    client.queue_put("feed", key="site", **silence)
+    is_alive = "EXISTS NUMBER(celsius)"
+    client.subscribe(is_alive, clear_when="retired = true", id="alive", owner="repairs", replace=True)
 
 
 def set_limit(client: Client, celsius: float) -> None:
     """Create or edit the rule. Neither noise nor a battery report ends its alarm."""
-    is_cold = attr("celsius") < celsius - 2
-    client.subscribe(attr("celsius") > celsius, clear_when=is_cold, id="warm", owner="duty", replace=True)
+    reading = attr("celsius").as_number()  # also reads text, such as "8.5"
+    is_cold = reading < celsius - 2
+    client.subscribe(reading > celsius, clear_when=is_cold, id="warm", owner="duty", replace=True)
 
 
 def send_messages(client: Client, send: Callable[[str], None]) -> None:
@@ -34,8 +45,8 @@ def send_messages(client: Client, send: Callable[[str], None]) -> None:
         while items := client.queue_receive(queue):
             for item in items:
                 at = datetime.fromtimestamp(item.event["time"], UTC)
-                text = "is retired" if item.event.get("retired") else texts[str(item.state)]
-                send(f"Room {item.event['room']} {text} at {at:%H:%M}")
+                text = "Room {room} is retired" if item.event.get("retired") else texts[str(item.state)]
+                send(text.format(room=item.event["room"], at=f"{at:%H:%M}"))
             client.queue_ack(queue, items)
 
 
@@ -43,11 +54,11 @@ def upload(hour: int) -> Iterator[dict[str, float]]:
     """Yield an hour's readings."""
     noise = random.Random(hour)
     for room in range(50 if hour < 5 else 49):
-        yield {"room": room, "time": MIDNIGHT_S + hour * HOUR_S, "battery": 80}
+        yield {"site": 1, "room": room, "time": MIDNIGHT_S + hour * HOUR_S, "battery": 80}
         for minute in range(60 * hour, 60 * hour + 60):
             warming = max(0, 6 - abs(minute - 300) / 40) if room == 0 else 0
             celsius = round(4 + warming + noise.gauss(0, 0.3), 1)
-            yield {"room": room, "time": MIDNIGHT_S + 60 * minute, "celsius": celsius}
+            yield {"site": 1, "room": room, "time": MIDNIGHT_S + 60 * minute, "celsius": celsius}
 
 
 def main() -> None:

@@ -18,7 +18,8 @@ CREATE TABLE leavers (user PRIMARY KEY, relayed DEFAULT 0);
 CREATE INDEX changed_listings ON listings (id) WHERE relayed < version;
 CREATE INDEX changed_searches ON searches (user) WHERE relayed < version;
 """
-Database, Fields = sqlite3.Connection, dict[str, Any]
+Database = sqlite3.Connection
+Fields = dict[str, Any]
 
 
 def rule_of(form: Fields) -> Any:
@@ -26,11 +27,11 @@ def rule_of(form: Fields) -> Any:
     options: Fields = {"stemmed": "english", "syntax": "full", "exact_quotes": True, "match_case": False}
     rule = search(form.get("q", ""), fields=["title", "text"], **options) & (attr("status") == "live")
     if form.get("price_max") not in (None, ""):
-        rule &= attr("price") <= float(form["price_max"])
+        rule &= attr("price").as_number() <= float(form["price_max"])
     if form.get("categories"):
         rule &= attr("category").is_in(form["categories"])
     if form.get("area"):
-        rule &= point("lat", "lon").inside(form["area"])
+        rule &= point(attr("lat").as_number(), attr("lon").as_number()).inside(form["area"])
     return rule
 
 
@@ -75,8 +76,8 @@ def leave(db: Database, user: str) -> None:
 
 
 def create_queues(client: Client, **daily: Any) -> None:
-    """`daily` says when a digest is due."""
-    once: Fields = {"key": "id", "notify_once": True, "order_by": "version", "key_ttl_s": 365 * 86_400}
+    """`daily` says when a digest is due. A listing is remembered for 30 days after its last edit."""
+    once: Fields = {"key": "id", "notify_once": True, "order_by": "version"}
     client.queue_put("instant", owner_prefix="instant/", **once)
     client.queue_put("daily", owner_prefix="daily/", **once, **daily)
 

@@ -12,14 +12,16 @@ from pubsub_cluster import Client, Cluster, attr
 
 def create_queue(client: Client, **delivery: Any) -> None:
     """Report a crossing at most hourly, by the ticks' own times."""
-    client.queue_put("prices", key="symbol", cooldown_s=3_600, order_by="time", event_time=True, **delivery)
+    hourly: dict[str, Any] = {"cooldown_s": 3_600, "order_by": "time", "event_time": True, **delivery}
+    client.queue_put("prices", key="symbol", owner_prefix="prices/", key_ttl_s=365 * 86_400, **hourly)
 
 
 def save_alert(client: Client, user: str, symbol: str, side: str, price: float) -> None:
     """Create or edit an alert. `side` is "above" or "below", and a user's id has no slash."""
-    passed = {"above": attr("price") > price, "below": attr("price") < price}[side]
-    rule = (attr("symbol") == symbol) & passed
-    client.subscribe(rule, id=f"{user}/{side}/{symbol}", owner=user, replace=True)
+    quote = attr("price").as_number()  # also reads text, such as "101.50"
+    rule = (attr("symbol") == symbol) & {"above": quote > price, "below": quote < price}[side]
+    id, owner = f"{user}/{side}/{symbol}", f"prices/{user}"
+    client.subscribe(rule, clear_when=quote.exists(), id=id, owner=owner, replace=True)
 
 
 def ticks() -> list[dict[str, Any]]:
@@ -35,7 +37,8 @@ class Hook(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         """Tell one user."""
         alert = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
-        print("To {owner}: {symbol} is at {price}".format(owner=alert["owner"], **alert["event"]))
+        user = alert["owner"].removeprefix("prices/")
+        print("To {user}: {symbol} is at {price}".format(user=user, **alert["event"]))
         self.send_response(204)
         self.end_headers()
 

@@ -38,7 +38,7 @@ class PlainPrices:
                     alert.is_told = False
                 elif not alert.is_told and at >= alert.told_at + 3_600:
                     alert.is_told, alert.told_at = True, at
-                    self.told.append((user, at, price))
+                    self.told.append((f"prices/{user}", at, price))
 
 
 class PlainRooms:
@@ -64,7 +64,7 @@ class PlainRooms:
         self.heard[room := reading["room"]] = self.hours, reading
         if room in self.silent:
             self.silent.remove(room)
-            self.tell(reading, "is heard again")
+            self.told.append(f"Room {room} is heard again")
 
     def judge(self, reading):
         room, at = reading["room"], reading["time"]

@@ -47,6 +47,9 @@ def test_the_guide_mails_new_listings_once_across_a_change_of_rate(db, capsys, m
     db.execute("CREATE TABLE listings (id, title, status, price, listed, version, relayed)")
     with SimulatedCluster(has_tuner=False) as cluster, cluster.client() as client:
         exec("".join(steps), guide := {"client": client, "db": db})
+        guide["subscribe"]("ida", "all", {}, 0)
+        guide["erase"]("ida")
+        exec(blocks_of("search-recipes")[-1], guide)
         guide["subscribe"]("eva", "all", {}, [(0, "daily"), (saved, "instant")])
         offer("old", saved - 1)
         offer("waiting", saved)
@@ -71,7 +74,7 @@ def test_the_recipes_hold_and_only_a_price_cut_is_mailed_again():
         cluster.advance(2)
         return [one.event["price"] for one in drain(client, "q")]
 
-    exec("".join(blocks_of("search-recipes")), recipes := {})
+    exec("".join(blocks_of("search-recipes")[:-1]), recipes := {})
     versions = iter(range(99))
     with SimulatedCluster(has_tuner=False) as cluster, cluster.client() as client:
         client.queue_put("q", key=["id", "cuts"], notify_once=True, order_by="version", digest_s=1)

@@ -1,15 +1,11 @@
 """Each row of the alerts guide's table of sources, run on a history of its kind."""
 
-import re
-from pathlib import Path
-
 import pytest
 
+from tests.docs.alert_site import ROWS, owner_of
 from tests.simulation.cluster import SimulatedCluster
 from tests.support.queue_items import drain
 
-GUIDE = (Path(__file__).parents[2] / "docs/guides/alerts.md").read_text()
-ROWS = dict(re.findall(r"^\| \[([a-z ]+)\].*\| `(key=.*)` \|$", GUIDE, re.MULTILINE))
 MIDNIGHT_S, DAY = 20_000 * 86_400, 1_440
 
 # By the minute of their arrival: the events' values by their own minutes, and the values that are then told.
@@ -20,7 +16,7 @@ HISTORIES = {
     "periodic sensors": {
         60: ({0: 9, 20: 10, 30: 11, 40: 4, 60: 12}, [11, -4]),
         120: ({70: 4, 120: 4}, []),
-        190: ({-DAY: 13, 30 - DAY: 14}, [14]),
+        490: ({-DAY: 13, 30 - DAY: 14}, [14]),
     },
     "only changes": {
         0: ({0: 9}, []),
@@ -29,6 +25,8 @@ HISTORIES = {
         9: ({}, [10]),
         60: ({60: 2}, [-2]),
     },
+    "geofences": {0: ({0: 9}, [9]), 5: ({5: 10, 4: 1}, []), 9: ({9: 2}, [-2])},
+    "fleets": {0: ({0: 9}, []), 60: ({}, []), 90: ({90: 10}, [])},
     "heartbeats": {
         0: ({0: 9}, []),
         14: ({14: 10}, []),
@@ -42,11 +40,11 @@ HISTORIES = {
 @pytest.mark.long
 @pytest.mark.parametrize("source", sorted({*ROWS, *HISTORIES}))
 def test_the_settings_send_the_right_messages(source):
-    settings = eval(f"dict({ROWS[source]})")
+    settings = ROWS[source]
     with SimulatedCluster(has_tuner=False, workers=1, injected_clock=True) as cluster:
         client = cluster.client()
         client.queue_put("q", **settings)
-        client.subscribe("v > 8")
+        client.subscribe("v > 8", owner=owner_of(source))
         for minute, (values, expected) in HISTORIES[source].items():
             events = [
                 {settings["key"]: 1, "version": own, "time": MIDNIGHT_S + 60 * own, "v": v}
