@@ -435,6 +435,7 @@ class Components:
             "access": self.access.status(self.config.listen),
             **self.traffic_status(None),
             "tenants_blocked": self.accounts.publish_quotas.blocked_count(),
+            "numeric_text_count": len(self.tuner.numeric_text.attributes),
             "clock_ahead_s": self.batches.clock.ahead_us() / 1e6,
             "retained": self.retained.status(),
             "self_check": self.self_check.status(),
@@ -449,6 +450,7 @@ class Components:
             "durable_receivers": self.receivers.status(tenant),
             "delivery_queues": queues,
             "costliest_subscriptions": self.costliest.status(tenant),
+            "numeric_text": self.tuner.numeric_text_status(tenant),
             "unopened_envelopes": self.ledger.unopened.status(tenant, time.monotonic()),
         }
 

@@ -32,6 +32,7 @@ from pubsub_cluster.base.user_warnings import (
     EventValueWarning,
     PubSubWarning,
     RefusedEventWarning,
+    RefusedItemWarning,
     SubscriptionWarning,
     UnconfirmedEventWarning,
 )
@@ -48,6 +49,7 @@ CLASSES: dict[type, tuple[str, ...] | None] = {
     Plan: ("to_json",),
     Finding: (),
     **dict.fromkeys((PubSubWarning, SubscriptionWarning, RefusedEventWarning, EventValueWarning), ()),
+    RefusedItemWarning: (),
     UnconfirmedEventWarning: (),
     client.Notification: (),
     client.Pending: ("done", "result"),

@@ -45,6 +45,7 @@ if TYPE_CHECKING:
         EventValueWarning,
         PubSubWarning,
         RefusedEventWarning,
+        RefusedItemWarning,
         SubscriptionWarning,
         UnconfirmedEventWarning,
     )
@@ -92,6 +93,7 @@ __all__ = [
     "PubSubWarning",
     "QuotaError",
     "RefusedEventWarning",
+    "RefusedItemWarning",
     "ReplyTimeoutError",
     "Schema",
     "SchemaConflictError",
@@ -148,6 +150,7 @@ _HOMES = {
     "EventValueWarning": "base.user_warnings",
     "UnconfirmedEventWarning": "base.user_warnings",
     "RefusedEventWarning": "base.user_warnings",
+    "RefusedItemWarning": "base.user_warnings",
     "QuotaError": "base.errors",
     "ReplyTimeoutError": "base.errors",
     "Schema": "language.schema",

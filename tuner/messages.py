@@ -107,6 +107,7 @@ class SampleTaken(msgspec.Struct, tag="sample_taken", frozen=True):
     checked_rows: int = 0
     differences: list[Difference] = []
     check_cpu_s: float = 0.0
+    has_numeric_text: bool = False  # so `FindNumericText` is worth sending
 
 
 class ReaderReport(msgspec.Struct, frozen=True):
@@ -129,6 +130,23 @@ class ReportsTaken(msgspec.Struct, tag="reports_taken", frozen=True):
 
     event_count: int
     held_count: int
+    has_numeric_text: bool = False
+
+
+class FindNumericText(msgspec.Struct, tag="find_numeric_text", frozen=True):
+    """Coordinator: look for rules, as of (counts, version), that need numbers where events have text."""
+
+    counts: Counts
+    version: int
+    catalogue_segment: str
+    now_us: int
+
+
+class NumericTextFound(msgspec.Struct, tag="numeric_text_found", frozen=True):
+    """Tuner: the tenant and name of each such attribute. Unless `is_complete`, rules are left to search."""
+
+    attributes: list[tuple[str, str]]
+    is_complete: bool
 
 
 class BuildLayout(msgspec.Struct, tag="fold", frozen=True):
@@ -293,6 +311,7 @@ ToTuner: TypeAlias = (
     | SchemaExtended
     | Sample
     | SampleReports
+    | FindNumericText
     | Tune
     | BuildLayout
     | FormGroups
@@ -306,6 +325,7 @@ FromTuner: TypeAlias = (
     | DeliveryMeasured
     | SampleTaken
     | ReportsTaken
+    | NumericTextFound
     | Built
     | BuildFailed
     | GroupsFormed

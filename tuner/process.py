@@ -13,6 +13,7 @@ import logging
 import math
 import os
 import time
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -24,7 +25,7 @@ from pubsub_cluster.base.errors import ClusterError, PubSubError
 from pubsub_cluster.base.limits import INT64_MAX, Limits
 from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE
 from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.protocol.batch import Payload, check_payload, decode_payload
+from pubsub_cluster.protocol.batch import Buffer, Payload, check_payload, decode_payload
 from pubsub_cluster.protocol.batch.decode import exact_values
 from pubsub_cluster.protocol.batch.slicing import slice_payload
 from pubsub_cluster.protocol.batch.tenants import TENANTS_FIELD, event_tenants
@@ -54,6 +55,7 @@ from pubsub_cluster.tuner.model.constants import (
     Measurement,
 )
 from pubsub_cluster.tuner.multicast.builder import form_group_map
+from pubsub_cluster.tuner.numeric_text import RECENT_VALUES, NumericText
 from pubsub_cluster.tuner.planner.live import LiveTables, decision_record
 from pubsub_cluster.tuner.report import RETIRED_KEYS, summarise
 from pubsub_cluster.tuner.self_check import check_event
@@ -97,6 +99,7 @@ class TunerLoop:
         self._imported: Frequencies | None = None
         self._import_error = ""
         self._held = HeldSegments()
+        self._numeric_text = NumericText()
 
     def run(self) -> int:
         """Handle messages until shutdown."""
@@ -124,6 +127,8 @@ class TunerLoop:
                 run_at_low_priority(functools.partial(self._sample, message))
             case wire.SampleReports(reports):
                 run_at_low_priority(functools.partial(self._sample_reports, reports))
+            case wire.FindNumericText():
+                run_at_low_priority(functools.partial(self._find_numeric_text, message))
             case wire.Tune():
                 self._apply_settings(message)
             case wire.BuildLayout():
@@ -151,6 +156,7 @@ class TunerLoop:
         def free(names: list[str]) -> None:
             for name in names:
                 self._catalogues.drop(name)
+                self._numeric_text.drop(name)
                 self._held.release(name)
             release_memory()
 
@@ -186,7 +192,7 @@ class TunerLoop:
         differences: list[wire.Difference] = []
         try:
             header, buffers = self._slab.read(lent.chunk_idx)
-            event_count = self._events.add(header, buffers)
+            event_count = self._take(header, buffers)
             if lent.check is not None:
                 started_s = time.thread_time()
                 with TimeSlice(CHECK_S_MAX), contextlib.suppress(OutOfTime):
@@ -195,9 +201,21 @@ class TunerLoop:
         except PubSubError as error:
             log.warning("batch not sampled: %s", error)
         held_count = self._events.event_count
-        self._send(
-            wire.SampleTaken(lent.chunk_idx, event_count, held_count, checked_rows, differences, cpu_s)
-        )
+        taken = lent.chunk_idx, event_count, held_count, checked_rows, differences, cpu_s
+        self._send(wire.SampleTaken(*taken, self._numeric_text.is_present))
+
+    def _take(self, header: Mapping[str, Any], buffers: Sequence[Buffer]) -> int:
+        """Add events of a payload to the sample; return how many."""
+        if count := self._events.add(header, buffers):
+            self._numeric_text.observe(self._events.newest(RECENT_VALUES), time.monotonic())
+        return count
+
+    def _find_numeric_text(self, request: wire.FindNumericText) -> None:
+        try:
+            catalogue = self._catalogues.of(request.catalogue_segment)
+        except PubSubError:  # a compaction has replaced it, and the next request names the new one
+            return
+        self._send(self._numeric_text.find(catalogue, request, time.monotonic()))
 
     def _sample_reports(self, reports: list[wire.ReaderReport]) -> None:
         event_count = 0
@@ -208,10 +226,10 @@ class TunerLoop:
             try:
                 check_payload(header, buffers, self._limits)
                 tenants = [report.tenant_key], [header["event_count"]]
-                event_count += self._events.add({**header, TENANTS_FIELD: tenants}, buffers)
+                event_count += self._take({**header, TENANTS_FIELD: tenants}, buffers)
             except PubSubError as error:
                 log.warning("a reader's events were not sampled: %s", error)
-        self._send(wire.ReportsTaken(event_count, self._events.event_count))
+        self._send(wire.ReportsTaken(event_count, self._events.event_count, self._numeric_text.is_present))
 
     def _check(self, payload: Payload, check: wire.Check) -> tuple[int, list[wire.Difference]]:
         header, buffers, _ = slice_payload(payload, check.event_idx, check.event_idx + 1)

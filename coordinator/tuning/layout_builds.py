@@ -65,6 +65,7 @@ class LayoutBuildService:
 
     def __post_init__(self) -> None:
         self._removed_seen = 0
+        self._clock_us = INT64_MIN  # when a build was last considered
         self._built_us = INT64_MIN  # the newest layout lacks the rows that had expired by then
         self._complete_until_us = math.inf  # of the active layout
         self._count_expired_at_s = 0.0
@@ -106,8 +107,12 @@ class LayoutBuildService:
                 chunk_idx = tuner.taken_back(message)
                 if chunk_idx is not None:
                     self.resources.slab.release(chunk_idx)
+                self._find_numeric_text(message.has_numeric_text)
             case wire.ReportsTaken():
                 tuner.reports_taken(message)
+                self._find_numeric_text(message.has_numeric_text)
+            case wire.NumericTextFound():
+                tuner.numeric_text = message
             case wire.Built():
                 tuner.built(message, now_s)
                 self.runtime_settings.layout_built()
@@ -121,7 +126,14 @@ class LayoutBuildService:
             case wire.GroupsFailed():
                 self.groups.failed(message, now_s)
             case wire.TunerHeartbeat():
-                pass
+                self._find_numeric_text(is_sampled=False)
+
+    def _find_numeric_text(self, is_sampled: bool) -> None:
+        """Have the tuner compare sampled numeric text with the rules, or renew its last answer."""
+        last, catalogue = self.tuner.numeric_text, self.registry.catalogue
+        if (is_sampled or last.attributes or not last.is_complete) and not self.epochs.busy:
+            state = tuple(catalogue.counts()), self.registry.version, catalogue.name
+            self.backend.send_tuner(wire.FindNumericText(*state, self._clock_us))
 
     def adopt(self, built: wire.Built, reason: str, now_s: float) -> None:
         """Install a prebuilt layout as if the tuner had built it."""
@@ -157,6 +169,7 @@ class LayoutBuildService:
 
     def fold(self, clock: Clock, now_s: float) -> None:
         """Ask for a generation if one is due."""
+        self._clock_us = clock.last_us
         if self.epochs.busy:  # one after the other
             return
         if self.resources.config.engine != LAYOUT_ENGINE:  # it has no generations

@@ -78,6 +78,12 @@ class TunerState:
     history: list[dict[str, Any]] = field(default_factory=list)
     summary: dict[str, Any] = field(default_factory=dict)
     constants: dict[str, float] = field(default_factory=dict)
+    numeric_text: wire.NumericTextFound = field(default_factory=lambda: wire.NumericTextFound([], True))
+
+    def numeric_text_status(self, tenant: str | None) -> list[dict[str, str]]:
+        """Return the attributes of a tenant, or of all, that rules need as numbers but that come as text."""
+        found = self.numeric_text.attributes
+        return [{"tenant": own, "attribute": name} for own, name in found if tenant in (None, own)]
 
     def wants_sample(self, event_count: int, now_s: float) -> bool:
         """Return whether to lend the tuner the batch just matched."""

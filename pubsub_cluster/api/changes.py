@@ -11,7 +11,7 @@ import enum
 import json
 import re
 from collections import deque
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import date
 from operator import itemgetter
@@ -61,6 +61,7 @@ ITEMS_PER_REQUEST = 2_000
 
 _CARRIED = frozenset({str, dict, orjson.Fragment})
 """Expression types that need no conversion."""
+_EXPRESSION_KEYS = frozenset({"op", "and", "or", "not", "filter"})  # each JSON form has one, and no item
 _ENCODED_MARK = orjson.dumps(MARK)[:-1]  # how a reserved name starts
 
 
@@ -180,6 +181,21 @@ def _decoded_fragment(value: Any) -> Any:
     if not isinstance(value, orjson.Fragment):
         raise TypeError(f"it contains a value of type {type(value).__name__}")
     return json.loads(orjson.dumps(value))
+
+
+def whole_items(items: Iterable[Any]) -> Iterable[Any]:
+    """Return the items of ``subscribe_many`` lazily, with each bare expression as ``{"expr": ...}``."""
+    if isinstance(items, str | bytes | Mapping):  # a mistake: its letters or keys must not become rules
+        return items
+    return (one if type(one) is dict and "expr" in one else _whole_item(one) for one in items)
+
+
+def _whole_item(item: Any) -> Any:
+    if isinstance(item, Mapping):
+        is_item = "expr" in item or "id" in item or _EXPRESSION_KEYS.isdisjoint(item)
+        return item if is_item else {"expr": dict(item)}
+    is_neither = item is None or isinstance(item, int | float | list | tuple)  # `encode_item` refuses it
+    return item if is_neither else {"expr": item}
 
 
 def encode_item(item: Mapping[str, Any], fields: Fields, size_bytes_max: int) -> bytes:

@@ -1,14 +1,22 @@
-"""Turns refused events and the linter's findings into Python warnings, for the clients and `Engine`."""
+"""Turns refusals and the linter's findings into Python warnings, for the clients and `Engine`."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from typing import TypeVar
 
 from pubsub_cluster.api.changes import Subscription
 from pubsub_cluster.api.matches import Matches
-from pubsub_cluster.base.errors import PubSubError
-from pubsub_cluster.base.user_warnings import RefusedEventWarning, SubscriptionWarning, warn
+from pubsub_cluster.base.errors import PubSubError, UnknownIdError
+from pubsub_cluster.base.user_warnings import (
+    RefusedEventWarning,
+    RefusedItemWarning,
+    SubscriptionWarning,
+    warn,
+)
 from pubsub_cluster.language.lint.findings import ADVICE_CODES
+
+T = TypeVar("T")
 
 
 def report_refused(matches: Matches, strict: bool) -> Matches:
@@ -23,6 +31,37 @@ def report_refused(matches: Matches, strict: bool) -> Matches:
             raise error
         warn(f"{summary} (see Matches.refused). Event {first}: {error}", RefusedEventWarning)
     return matches
+
+
+class RefusedItems:
+    """Counts the refused items of one bulk change. In a removal, an unknown id does not count."""
+
+    def __init__(self, is_removal: bool = False) -> None:
+        self._harmless = (UnknownIdError,) if is_removal else ()
+        self._total = self._count = 0
+        self._first = ""
+
+    def add(self, results: Sequence[object]) -> None:
+        """Count the next results."""
+        for at, result in enumerate(results, self._total):
+            if isinstance(result, PubSubError) and not isinstance(result, self._harmless):
+                self._count += 1
+                self._first = self._first or f"Item {at}: {result}"
+        self._total += len(results)
+
+    def report(self) -> None:
+        """Warn if any item was refused."""
+        if self._count:
+            summary = f"{self._count:,} of {self._total:,} items were refused"
+            warn(f"{summary} (see the results). {self._first}", RefusedItemWarning)
+
+
+def report_refused_items(results: list[T], is_removal: bool = False) -> list[T]:
+    """Return all results of a bulk change after a warning about its refused items."""
+    refused = RefusedItems(is_removal)
+    refused.add(results)
+    refused.report()
+    return results
 
 
 def report_findings(results: Iterable[Subscription | PubSubError], reported: set[str]) -> None:

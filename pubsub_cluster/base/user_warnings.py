@@ -23,6 +23,10 @@ class RefusedEventWarning(PubSubWarning):
     """Events of a batch were refused, and so matched nothing."""
 
 
+class RefusedItemWarning(PubSubWarning):
+    """Items of a bulk change were refused; its results have the error in the place of each."""
+
+
 class UnconfirmedEventWarning(PubSubWarning):
     """A client ended with events that were refused or not answered, and no call had reported them."""
 

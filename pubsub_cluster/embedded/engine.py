@@ -21,11 +21,12 @@ from pubsub_cluster.api.changes import (
     replacement,
     subscription_from,
     subscriptions_from,
+    whole_items,
 )
 from pubsub_cluster.api.explanation import Explanation, explain_event
 from pubsub_cluster.api.file_items import keep_disabled
 from pubsub_cluster.api.matches import Matches
-from pubsub_cluster.api.reporting import report_findings
+from pubsub_cluster.api.reporting import report_findings, report_refused_items
 from pubsub_cluster.api.splitting import split_batch
 from pubsub_cluster.api.timestamp_units import UnitCheck
 from pubsub_cluster.base.arrays import I8
@@ -145,18 +146,20 @@ class Engine:
 
     def subscribe_many(
         self,
-        items: Iterable[Mapping[str, Any]],
+        items: Iterable[Any],
         on_progress: Callable[[int], None] | None = None,
         *,
         replace: bool = False,
     ) -> list[Subscription | PubSubError]:
         """Make many subscriptions; a refused item has its error in its place and does not stop the others.
 
+        One `RefusedItemWarning` gives the number of refused items and the first reason.
+
         Parameters
         ----------
-        items : iterable of mapping
-            Each has ``expr``, and may have ``id owner valid_from valid_until metadata enabled clear_when
-            dialect``.
+        items : iterable
+            Each is an expression as for `subscribe`, or a mapping that has ``expr``, and may have ``id owner
+            valid_from valid_until metadata enabled clear_when dialect``.
         on_progress : callable, optional
             Called with the number of items done so far, once per 2,000.
         replace : bool
@@ -164,7 +167,9 @@ class Engine:
         """
         if replace:
             keep_disabled(items)
-        return self._change_many(Op.SUBSCRIBE, SUBSCRIBE_ITEM_FIELDS, items, on_progress, replace)
+        return self._change_many(
+            Op.SUBSCRIBE, SUBSCRIBE_ITEM_FIELDS, whole_items(items), on_progress, replace
+        )
 
     def update(
         self,
@@ -207,7 +212,7 @@ class Engine:
             with self._locks.state:
                 answers = self._table.change_many(Op.UNSUBSCRIBE, list(map(name_text, chunk)))
             results += [answer if isinstance(answer, PubSubError) else None for answer in answers]
-        return results
+        return report_refused_items(results, is_removal=True)
 
     def unsubscribe_expired(self) -> int:
         """Remove all subscriptions whose ``valid_until`` has passed; return their number."""
@@ -257,7 +262,7 @@ class Engine:
             if on_progress is not None:
                 on_progress(len(results))
         report_findings(results, set())
-        return results
+        return report_refused_items(results)
 
     def _replace_existing(self, items: list[Any], answers: list[Any]) -> None:
         """Update the subscriptions whose id was taken, and put the outcomes in `answers`."""

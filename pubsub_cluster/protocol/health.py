@@ -29,6 +29,7 @@ INCIDENTS = {
     "long_turns": "long turns of the coordinator, which held up all clients",
 }
 """What each key of the status's ``incidents`` counts."""
+NAMED_ATTRIBUTES_MAX = 8
 _STORES = {"durable": "change log", "durable_receivers": "outbox"}
 
 
@@ -70,6 +71,7 @@ def health(status: dict[str, Any]) -> Health:
     if error := status["durable"].get("backup_error"):
         warnings.append(f"the last full backup failed: {error}")
     warnings += _delivery_problems(status)
+    warnings += _numeric_text_problems(status)
     for kind, count in status.get("incidents", {}).items():
         warnings.append(f"{INCIDENTS.get(kind, kind)} in the last minute: {count:,}")
     if tuner["pid"] is None or (tuner["restarts"] and not tuner["ready"]):
@@ -131,6 +133,19 @@ def _delivery_problems(status: dict[str, Any]) -> Iterator[str]:
         yield f"{_counted(count, 'tenant')} cannot publish: the backlog has reached its quota"
     if ahead_s := status.get("clock_ahead_s"):
         yield f"the cluster's time is ahead of the system's by {_duration(ahead_s)}: see the log"
+
+
+def _numeric_text_problems(status: dict[str, Any]) -> Iterator[str]:
+    visible = status.get("numeric_text", [])
+    problem = "mostly numeric text, which rules compare with numbers"
+    for one in visible[:NAMED_ATTRIBUTES_MAX]:
+        name, tenant = one["attribute"], one["tenant"]
+        whose = "" if tenant == DEFAULT_TENANT else f" of tenant {tenant}"
+        yield f"`{name}`{whose} is {problem}: write NUMBER({name}), or convert it before publishing"
+    if count := len(visible[NAMED_ATTRIBUTES_MAX:]):
+        yield f"{_counted(count, 'more attribute is', 'more attributes are')} {problem}: see `status --json`"
+    if (count := status.get("numeric_text_count", 0) - len(visible)) > 0:
+        yield f"other tenants have {_counted(count, 'attribute')} of {problem}: see their status"
 
 
 def _duration(seconds: float) -> timedelta:

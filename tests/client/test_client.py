@@ -83,7 +83,7 @@ def test_bad_item_does_not_affect_the_others(cluster: FakeCluster, client: Clien
             {"id": "d", "expr": "x > 1", "colour": "red"},
             {"id": "e", "expr": 7},
             {"id": "f", "expr": "\ud800"},
-            "not an item",  # type: ignore[list-item]
+            None,
             {"id": "g", "expr": "x" * (9 << 20)},
             {"id": "z", "expr": "x > 1"},
         ]

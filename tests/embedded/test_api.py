@@ -100,7 +100,7 @@ def test_bulk_changes_report_each_item() -> None:
         {"id": "text", "expr": "a = 2"},
         {"expr": "a ="},
         {"id": "no expression"},
-        "a = 1",
+        None,
         {"expr": orjson.Fragment(b"{")},
         {"id": "json", "expr": {"attr": "a", "op": "<", "value": 2}},
         {"expr": attr("a") >= 1, "metadata": {"k": None}},

@@ -87,3 +87,13 @@ def test_options_of_a_search_in_a_table_get_a_note_with_a_form_that_works(tmp_pa
 def test_an_exported_null_is_no_condition(tmp_path, cell):
     (path := tmp_path / "rules.csv").write_text(f"id,expr,clear_when\na,t > 8,{cell}\n")
     assert list(read_subscriptions(path)) == [{"id": "a", "expr": "t > 8"}]
+
+
+def test_apply_warns_when_it_removes_a_rule_that_watches_devices(client):
+    client.queue_put("q", key="id", silence_s=900, owners=["fleet"])
+    client.apply("s", [{"expr": "id IN (1, 2)", "owner": "fleet"}, {"id": "other", "expr": "id = 1"}])
+    client.publish({"id": 1})
+    for dry_run in (True, False):
+        plan = client.apply("s", [{"expr": "id IN (1, 2, 3)", "owner": "fleet"}], dry_run=dry_run)
+        [warning] = plan.warnings
+        assert {warning["id"], "other"} == set(plan.removed) and "stops watching" in warning["message"]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import chain, islice
@@ -16,12 +17,14 @@ from pubsub_cluster.language.events import event_reader
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.protocol.batch import Buffer, RawBatch, decode_some
 from pubsub_cluster.protocol.batch.decode_rows import decode_event, transpose_events
+from pubsub_cluster.protocol.batch.raw_batch import event_values
 from pubsub_cluster.protocol.batch.tenants import event_tenants, raw_with_tenants
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.tuner.statistics.selectivity import BATCHES_HELD_MAX, SAMPLE_EVENTS_MAX, EventSample
 
 PENDING_SIZE_BYTES_MAX = 8 << 20
 """Bounds the memory of undecoded events, and the time that a build spends decoding them."""
+NEWEST_SIZE_BYTES = 16 << 10  # about the most that `newest` decodes, unless one event is larger
 EVENTS_PER_BATCH = SAMPLE_EVENTS_MAX // BATCHES_HELD_MAX
 OTHER_TEXTS = "\0"
 """The name under which the texts of all unnamed attributes are pooled, for ANY ATTRIBUTE."""
@@ -105,6 +108,18 @@ class PayloadSample:
     def add_document(self, format: str, document: bytes) -> None:
         """Keep one ``json`` or ``msgpack`` event."""
         self._keep(_Piece(format, [document], 1, len(document)))
+
+    def newest(self, count_max: int) -> Iterator[tuple[int, Mapping[str, tuple[Any, ...]]]]:
+        """Yield the tenant key and values of a few evenly spaced events of the payload that was last kept."""
+        piece, reader = self._recent.pieces[-1], event_reader(self.schema, self._limits)
+        fitting = 1 + piece.event_count * NEWEST_SIZE_BYTES // max(piece.size_bytes, 1)
+        count = min(count_max, piece.event_count, fitting)
+        for at in (number * piece.event_count // count for number in range(count)):
+            if isinstance(piece.events, RawBatch):
+                yield piece.tenants[at], event_values(piece.events, at)
+                continue
+            with contextlib.suppress(EventError):
+                yield piece.tenants[at], reader.flatten(decode_event(piece.events[at], piece.format))
 
     def copy(self) -> PayloadSample:
         """Return a sample of the same events, which another thread may decode."""

@@ -17,7 +17,15 @@ from itertools import islice
 from numbers import Integral
 from typing import TYPE_CHECKING, Any, Literal, TypeAlias, TypeVar
 
-from pubsub_cluster.api.changes import ITEMS_PER_REQUEST, KEEP, Keep, Listed, Subscription, Validity
+from pubsub_cluster.api.changes import (
+    ITEMS_PER_REQUEST,
+    KEEP,
+    Keep,
+    Listed,
+    Subscription,
+    Validity,
+    whole_items,
+)
 from pubsub_cluster.api.encoding import (
     Batch,
     Publication,
@@ -28,7 +36,7 @@ from pubsub_cluster.api.encoding import (
 from pubsub_cluster.api.file_items import keep_disabled
 from pubsub_cluster.api.matches import Matches, matches_from_reply
 from pubsub_cluster.api.plans import joining
-from pubsub_cluster.api.reporting import report_refused
+from pubsub_cluster.api.reporting import RefusedItems, report_refused, report_refused_items
 from pubsub_cluster.api.splitting import ATOMIC_TYPES, is_splittable, joined_matches, split_batch
 from pubsub_cluster.api.timestamp_units import UnitCheck
 from pubsub_cluster.base.errors import CallerError, EventError, PubSubError, UnknownQueueError
@@ -158,11 +166,11 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         }
         if enabled is not True:
             item["enabled"] = enabled
-        return _raised((await self.subscribe_many([item], retained=retained, replace=replace, set=set))[0])
+        return _raised((await _collected(self._subscribe([item], retained, replace, set), None))[0])
 
     async def subscribe_many(
         self,
-        items: Iterable[Mapping[str, Any]],
+        items: Iterable[Any],
         on_progress: Callable[[int], None] | None = None,
         *,
         retained: int = RETAINED_DEFAULT,
@@ -171,12 +179,14 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
     ) -> list[Subscription | PubSubError]:
         """Create many subscriptions with pipelined requests. A rejected item does not affect the others.
 
+        One `RefusedItemWarning` gives the number of refused items and the first reason.
+
         Parameters
         ----------
-        items : iterable of mapping
-            Each has ``expr`` and optionally ``id``, ``owner``, ``valid_from``, ``valid_until``,
-            ``metadata``, ``enabled``, ``clear_when`` and ``dialect``. They are read lazily, a few thousand
-            at a time.
+        items : iterable
+            Each is an expression as for `subscribe`, or a mapping with ``expr`` and optionally ``id``,
+            ``owner``, ``valid_from``, ``valid_until``, ``metadata``, ``enabled``, ``clear_when`` and
+            ``dialect``. They are read lazily, a few thousand at a time.
         on_progress : callable, optional
             Called with the number of items completed, about once per 2,000.
         retained : int
@@ -194,9 +204,14 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         """
         if replace:
             keep_disabled(items)
+        found = self._subscribe(whole_items(items), retained, replace, set)
+        return report_refused_items(await _collected(found, on_progress))
+
+    def _subscribe(
+        self, items: Iterable[Mapping[str, Any]], retained: int, replace: bool, set: str | None
+    ) -> AsyncGenerator[list[Subscription | PubSubError], None]:
         items = (joining(one, set) for one in items)
-        found = self._replace(items, retained) if replace else self._catalogue.subscribe(items, retained)
-        return await _collected(found, on_progress)
+        return self._replace(items, retained) if replace else self._catalogue.subscribe(items, retained)
 
     async def _replace(
         self, items: Iterable[Mapping[str, Any]], retained: int
@@ -206,16 +221,19 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
             yield [result for result, _ in await create_or_replace(self._catalogue, part, retained)]
 
     async def subscribe_stream(
-        self, items: Iterable[Mapping[str, Any]], *, retained: int = RETAINED_DEFAULT
+        self, items: Iterable[Any], *, retained: int = RETAINED_DEFAULT
     ) -> AsyncGenerator[Subscription | PubSubError, None]:
         """Like `subscribe_many`, but yield the results, for inputs that do not fit in memory.
 
-        Items are read a few thousand ahead of the results.
+        Items are read a few thousand ahead of the results. A warning about refused ones comes at the end.
         """
-        async with aclosing(self._catalogue.subscribe(map(joining, items), retained)) as found:
+        refused = RefusedItems()
+        async with aclosing(self._catalogue.subscribe(map(joining, whole_items(items)), retained)) as found:
             async for results in found:
+                refused.add(results)
                 for result in results:
                     yield result
+        refused.report()
 
     async def update(
         self,
@@ -253,13 +271,14 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
             "clear_when": clear_when,
             "if_revision": KEEP if if_revision is None else if_revision,
         }
-        return _raised((await self.update_many([{k: v for k, v in item.items() if v is not KEEP}]))[0])
+        given = {k: v for k, v in item.items() if v is not KEEP}
+        return _raised((await _collected(self._catalogue.update([given]), None))[0])
 
     async def update_many(
         self, items: Iterable[Mapping[str, Any]], on_progress: Callable[[int], None] | None = None
     ) -> list[Subscription | PubSubError]:
         """Update many subscriptions; an item has ``id``, and ``expr`` or other arguments of `update`."""
-        return await _collected(self._catalogue.update(items), on_progress)
+        return report_refused_items(await _collected(self._catalogue.update(items), on_progress))
 
     async def unsubscribe(self, id: str, *, if_revision: int | None = None) -> None:
         """Remove a subscription; no later batch sees it.
@@ -279,7 +298,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
 
     async def unsubscribe_many(self, ids: Iterable[str]) -> list[PubSubError | None]:
         """Remove many subscriptions; the result has an error or None for each id."""
-        return await self._catalogue.remove(ids)
+        return report_refused_items(await self._catalogue.remove(ids), is_removal=True)
 
     async def unsubscribe_owner(self, owner: str, *, discard: bool = False) -> int:
         """Remove all subscriptions of an owner, a page at a time; return their number.

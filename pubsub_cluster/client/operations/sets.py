@@ -203,7 +203,7 @@ class SetCalls(PreviewCalls, QueueCalls):
         given = {id: definition.rules[id].get("owner") for id in plan.changed}
         owners = {id: str(default if owner is None else owner) for id, owner in given.items()}
         found = await self._abandoned_alarms(queues, set(plan.removed), owners)
-        found += await self._unwatched_keys(queues, owners)
+        found += await self._unwatched_keys(queues, plan.removed, owners)
         return [{"id": id, "code": "open_alarms", "message": message} for id, message in found]
 
     async def _abandoned_alarms(
@@ -221,15 +221,24 @@ class SetCalls(PreviewCalls, QueueCalls):
         ]
 
     async def _unwatched_keys(
-        self, queues: list[dict[str, Any]], owners: dict[str, str]
+        self, queues: list[dict[str, Any]], removed: Iterable[str], owners: dict[str, str]
     ) -> list[tuple[str, str]]:
-        if not (watching := [one for one in queues if one.get("silence_s")]):
+        watching = []
+        for name in [one["name"] for one in queues if one.get("silence_s")]:
+            with contextlib.suppress(CallerError):  # deleted meanwhile
+                watching.append(await self.queue_get(name))  # the list of queues omits their owners
+        if not watching:
             return []
-        message = "with its new owner, the queue {} watches each key only from its next match."
+        gone = (
+            "the queue {} stops watching its keys, so a device that has just fallen silent is not reported. "
+            "To edit such a rule, give it an id and keep that."
+        )
+        moved = "with its new owner, the queue {} watches each key only from its next match."
+        ids = [*removed, *owners]
         return [
-            (id, message.format(queue["name"]))
-            for id, before in zip(owners, await self._catalogue.describe(list(owners), False), strict=True)
-            if not isinstance(before, PubSubError) and owners[id] != before["owner"]
+            (id, (moved if id in owners else gone).format(queue["name"]))
+            for id, before in zip(ids, await self._catalogue.describe(ids, False), strict=True)
+            if not isinstance(before, PubSubError) and owners.get(id) != before["owner"]
             for queue in watching
             if _covers(queue, {"owners": [before["owner"]], "owner_prefix": None})
         ][:REPORTED_MAX]
