@@ -1180,6 +1180,11 @@ export interface components {
             failed: number;
             /** @default null */
             hold_s?: number | null;
+            /**
+             * @description No key has matched for `outage_s`.
+             * @default false
+             */
+            in_outage?: boolean;
             include: ("expr" | "metadata")[];
             /** @description Several parts are shown as the text of a JSON list. */
             key: string | null;
@@ -1205,6 +1210,8 @@ export interface components {
             order_by?: string | null;
             /** @default null */
             order_ttl_s?: number | null;
+            /** @default null */
+            outage_s?: number | null;
             owner_count: number | null;
             owner_prefix: string | null;
             /**
@@ -1645,6 +1652,11 @@ export interface components {
             failed: number;
             /** @default null */
             hold_s?: number | null;
+            /**
+             * @description No key has matched for `outage_s`.
+             * @default false
+             */
+            in_outage?: boolean;
             include: ("expr" | "metadata")[];
             /** @description Several parts are shown as the text of a JSON list. */
             key: string | null;
@@ -1670,6 +1682,8 @@ export interface components {
             order_by?: string | null;
             /** @default null */
             order_ttl_s?: number | null;
+            /** @default null */
+            outage_s?: number | null;
             owner_prefix: string | null;
             owners: string[] | null;
             /**
@@ -1800,6 +1814,8 @@ export interface components {
             order_by?: string | null;
             /** @default null */
             order_ttl_s?: number | null;
+            /** @default null */
+            outage_s?: number | null;
             /** @default null */
             owner_prefix?: string | null;
             /** @default null */
@@ -2119,6 +2135,11 @@ export interface components {
             failed: number;
             /** @default null */
             hold_s?: number | null;
+            /**
+             * @description No key has matched for `outage_s`.
+             * @default false
+             */
+            in_outage?: boolean;
             include: ("expr" | "metadata")[];
             /** @description Several parts are shown as the text of a JSON list. */
             key: string | null;
@@ -2144,6 +2165,8 @@ export interface components {
             order_by?: string | null;
             /** @default null */
             order_ttl_s?: number | null;
+            /** @default null */
+            outage_s?: number | null;
             owner_prefix: string | null;
             owners: string[] | null;
             /**
