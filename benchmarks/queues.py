@@ -61,8 +61,8 @@ class Bench:
     def drain(self, names: Sequence[str], expected: int) -> None:
         """Receive and acknowledge the notifications of some queues."""
         for name in names:
-            while items := self.client.queue_receive(name, max=RECEIVED_MAX):
-                self.client.queue_ack(name, items)
+            items = None
+            while items := self.client.queue_receive(name, max=RECEIVED_MAX, ack=items):
                 expected -= len(items)
         if expected:
             raise SystemExit(f"{expected:,} notifications are missing")

@@ -42,12 +42,12 @@ def set_limit(client: Client, celsius: float) -> None:
 def send_messages(client: Client, send: Callable[[str], None]) -> None:
     """Send what waits. A message that is not acknowledged comes again."""
     for queue, texts in TEXTS.items():
-        while items := client.queue_receive(queue):
+        items = None
+        while items := client.queue_receive(queue, ack=items):
             for item in items:
                 at = datetime.fromtimestamp(item.event["time"], UTC)
                 text = "Room {room} is retired" if item.event.get("retired") else texts[str(item.state)]
                 send(text.format(room=item.event["room"], at=f"{at:%H:%M}"))
-            client.queue_ack(queue, items)
 
 
 def upload(hour: int) -> Iterator[dict[str, float]]:

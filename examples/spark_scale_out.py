@@ -31,10 +31,10 @@ def add_listings(folder: Path, first: int) -> None:
 
 def deliver(client: Client) -> None:
     """Drain the queue, as a mailer or a webhook would."""
-    while items := client.queue_receive("mail", wait_s=1):
+    items = None
+    while items := client.queue_receive("mail", wait_s=1, ack=items):
         for item in items:
             print(f"{item.owner} hears of {item.event['title']}")
-        client.queue_ack("mail", items)
 
 
 def main(spark: SparkSession, work: Path) -> None:

@@ -71,8 +71,8 @@ class ClusterSite:
     def drain(self) -> list[Any]:
         """Receive and acknowledge all that the queue has."""
         received: list[Any] = []
-        while items := self.client.queue_receive(QUEUE, max=RECEIVED_MAX):
-            self.client.queue_ack(QUEUE, items)
+        items = None
+        while items := self.client.queue_receive(QUEUE, max=RECEIVED_MAX, ack=items):
             received += items
         return received
 

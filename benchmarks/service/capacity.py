@@ -141,9 +141,11 @@ class CapacityRun(Run):
 
     def _drain(self, wait_s: float, queue: str = QUEUE) -> int:
         received = 0
-        while items := self._client.queue_receive(queue, max=RECEIVE_MAX, wait_s=wait_s, lease_s=LEASE_S):
+        items = None
+        while items := self._client.queue_receive(
+            queue, max=RECEIVE_MAX, wait_s=wait_s, lease_s=LEASE_S, ack=items
+        ):
             received += len(items)
-            self._client.queue_ack(queue, items)
         return received
 
 

@@ -100,19 +100,21 @@ class Traffic(NamedTuple):
     def consume(self) -> tuple[dict[str, list[str]], list[float]]:
         """Return the notified users by event id, and the delay of each notification in seconds."""
         users: dict[str, list[str]] = defaultdict(list)
-        delays_s = []
+        delays_s, items = [], None
         with self.plan.client() as client:
             while time.monotonic() < self.start_s + PHASE_S_MAX:
                 wait_s = 0 if self.published.exists() else RECEIVE_WAIT_S
-                items = client.queue_receive(QUEUE, max=RECEIVE_MAX, wait_s=wait_s, lease_s=LEASE_S)
+                items = client.queue_receive(
+                    QUEUE, max=RECEIVE_MAX, wait_s=wait_s, lease_s=LEASE_S, ack=items
+                )
                 now_s = time.monotonic()
                 for item in items:
                     users[item.event["id"]] += item.ids
                     delays_s.append(now_s - item.event["due"])
-                if items:
-                    client.queue_ack(QUEUE, items)
-                elif not wait_s:
+                if not (items or wait_s):
                     break
+            if items:
+                client.queue_ack(QUEUE, items)
         return users, delays_s
 
     def _schedule(self, rate: int) -> Iterator[float]:

@@ -270,14 +270,18 @@ def receive(
         raise CallerError("standard output is closed", remedy="Redirect it to a file or a pipe.")
     is_endless = follow and wait_s is None
     count, is_lost = 0, False
+    written: Sequence[QueueItem] = ()  # for the next receive to acknowledge
     with connect() as client:
         while True:
+            if is_endless:  # late receipts are reported only when the wait ends
+                wait_s = 1.0 if written else WAIT_S_MAX
             try:
                 items = client.queue_receive(
-                    name, max=max_count, wait_s=WAIT_S_MAX if is_endless else wait_s or 0.0,
-                    lease_s=lease_s, raw=True,
-                )  # fmt: skip
-                _deliver(client, name, items, acknowledges)
+                    name, max=max_count, wait_s=wait_s or 0.0, lease_s=lease_s, raw=True, ack=written
+                )
+                _note_late(items.acknowledged["late"])
+                _deliver(client, name, items)
+                written = items if acknowledges else ()
             except ReplyTimeoutError:
                 if not is_endless:
                     raise
@@ -288,13 +292,15 @@ def receive(
             count, is_lost = count + len(items), False
             if not (is_endless or (follow and items)):
                 break
+        if written:
+            _note_late(client.queue_ack(name, written)["late"])
         if not count and (reason := client.queue_get(name)["suspended"]):
             note(f"The queue is suspended: {printable(reason)}.")
     state = "acknowledged" if acknowledges else f"leased for {lease_s:g} s"
     note(f"{counted(count, 'notification')} {state}." if count else "No notification is ready.")
 
 
-def _deliver(client: Client, name: str, items: Sequence[QueueItem], acknowledges: bool) -> None:
+def _deliver(client: Client, name: str, items: Sequence[QueueItem]) -> None:
     if not items:
         return
     try:
@@ -302,7 +308,10 @@ def _deliver(client: Client, name: str, items: Sequence[QueueItem], acknowledges
     except BaseException:
         client.queue_release(name, items)
         raise
-    if acknowledges and (late_count := client.queue_ack(name, items)["late"]):
+
+
+def _note_late(late_count: int) -> None:
+    if late_count:
         note(f"{counted(late_count, 'lease')} ended before the output was written; raise --lease.")
 
 

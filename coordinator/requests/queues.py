@@ -100,7 +100,7 @@ class Orders(Request[replies.Result[list[str | None]]], frozen=True):
 
 @Declaration(Op.RECEIVE, rules.SUBSCRIBER, Effect.COMMAND, needs_figures=False, starts_work=False)
 class Receive(Request[replies.Leased], frozen=True):
-    """Leases notifications, now or when there are some."""
+    """Acknowledges any receipts at once, and leases notifications now or when there are some."""
 
     name: object
     options: Annotated[queues.Receive, converted(queues.Receive, "options of `receive`")]
@@ -108,10 +108,10 @@ class Receive(Request[replies.Leased], frozen=True):
 
     def handle(self, call: Call) -> None:
         handler = call.parts.queue_handler
-        queue = handler.find(self.name, _scope(self.tenant, call))
-        handler.durable.consumers.receive(
-            queue, call.identity, call.message.request, self.options, call.now_s
-        )
+        queue, consumers = handler.find(self.name, _scope(self.tenant, call)), handler.durable.consumers
+        if self.options.ack and consumers.of(queue).take_found_empty():  # these owners may have more
+            handler.feed.touch(queue)
+        consumers.receive(queue, call.identity, call.message.request, self.options, call.now_s)
 
 
 @Declaration(Op.SETTLE, rules.SUBSCRIBER, Effect.COMMAND, needs_figures=False, starts_work=False)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from operator import attrgetter
+from types import MappingProxyType
 from typing import Any, Literal
 
 import msgspec
@@ -61,7 +62,15 @@ class QueueItem(msgspec.Struct, omit_defaults=True):
 
 
 class QueueItems(list[QueueItem]):
-    """The items of one `queue_receive`. Each owner's are in order."""
+    """The items of one `queue_receive`. Each owner's are in order.
+
+    Attributes
+    ----------
+    acknowledged : mapping
+        The counts ``settled`` and ``late`` for the call's `ack`, as `queue_ack` returns them.
+    """
+
+    acknowledged: Mapping[str, int] = MappingProxyType({"settled": 0, "late": 0})
 
     def by_owner(self) -> dict[str, list[QueueItem]]:
         """Group the items by owner; from a queue with digests, each group is one digest."""

@@ -36,6 +36,7 @@ class Greeting(TypedDict):
     bulk: bool
     unopened: bool
     ordered: bool
+    ack: bool
     compiling: bool
     working: bool
 
@@ -229,6 +230,13 @@ class QueueReply(TypedDict, total=False):
     states: list[Literal["matched", "cleared"]]
 
 
+class Settled(TypedDict):
+    """How many receipts came within their lease, and how many did not."""
+
+    settled: int
+    late: int
+
+
 class Leased(TypedDict):
     """The columns of leased notifications. The last three fields are for the sender of webhooks."""
 
@@ -238,15 +246,9 @@ class Leased(TypedDict):
     include: list[str]
     digests: bool
     more: bool
+    acknowledged: NotRequired[Settled]
     indexed: NotRequired[int]
     states: NotRequired[list[Literal["matched", "cleared"]]]
     version: NotRequired[int]
     due_in_s: NotRequired[float | None]
     nonces: NotRequired[list[int]]
-
-
-class Settled(TypedDict):
-    """How many receipts came within their lease, and how many did not."""
-
-    settled: int
-    late: int

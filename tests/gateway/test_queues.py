@@ -12,6 +12,7 @@ import pytest
 
 from pubsub_cluster import Cluster
 from pubsub_cluster.base.errors import BusyError
+from pubsub_cluster.client.queue_items import QueueItems
 from pubsub_cluster.gateway.api import long_polls
 from pubsub_cluster.gateway.http.draining import Drain
 from pubsub_cluster.gateway.http.slots import Slots
@@ -56,6 +57,17 @@ def test_a_queue_is_created_replaced_listed_and_deleted(http: httpx.Client) -> N
     assert http.delete(QUEUE).status_code == 204
     for response in (http.delete(QUEUE), http.get(QUEUE), http.post(f"{QUEUE}/receive")):
         assert (response.status_code, response.json()["code"]) == (404, "unknown_queue")
+
+
+def test_a_receive_acknowledges_first(http: httpx.Client) -> None:
+    prepare(http, "ann")
+    publish(http, 1, 2)
+    first = receipts(http, max=1)
+    assert http.post(f"{QUEUE}/receive", json={"ack": [*first, "wrong"]}).status_code == 422
+    second = receipts(http, ack=first)
+    last = post(http, "receive", ack=first + second, wait_s=0.01)
+    assert last == {"items": [], "acknowledged": {"settled": 1, "late": 1}}
+    assert post(http, "receive") == {"items": []}
 
 
 def test_notifications_are_leased_and_settled(http: httpx.Client) -> None:
@@ -151,7 +163,9 @@ def test_waits_are_limited(monkeypatch: pytest.MonkeyPatch, limit: str) -> None:
     class Caller:
         def __init__(self, *ready: str) -> None:
             self.identity = {"tenant": "default", "owner": None}
-            self.listening_client = SimpleNamespace(queue_receive=lambda *_, **__: asyncio.sleep(0, ready))
+            self.listening_client = SimpleNamespace(
+                queue_receive=lambda *_, **__: asyncio.sleep(0, QueueItems(ready))
+            )
 
     async def run() -> None:
         drain, request = Drain(), SimpleNamespace(is_disconnected=lambda: asyncio.sleep(0, False))
@@ -160,10 +174,10 @@ def test_waits_are_limited(monkeypatch: pytest.MonkeyPatch, limit: str) -> None:
         await asyncio.sleep(0)
         with pytest.raises(BusyError, match="are waiting for notifications"):
             await polls.receive(request, Caller(), "q", options)
-        assert await polls.receive(request, Caller("ready"), "q", options) == ("ready",)
+        assert await polls.receive(request, Caller("ready"), "q", options) == ["ready"]
         drain.start()
-        assert await first == ()
-        assert await polls.receive(request, Caller(), "q", options) == ()
+        assert await first == []
+        assert await polls.receive(request, Caller(), "q", options) == []
 
     asyncio.run(asyncio.wait_for(run(), 20))
 

@@ -168,6 +168,9 @@ class Oracle(logging.Handler):
         elif request.op == "receive":
             queue, lease_s = self.queues.get(request.header["name"]), request.header["lease_s"]
             self._receives.setdefault((self.life, request.request), (queue, now, lease_s))
+            if queue is not None and (receipts := request.header.get("ack")):
+                queue.deliveries.settling("ack", receipts)
+                self._acks[request.request] = queue, receipts
         elif "action" in request.header:
             self.seen[f"{request.op} {request.header['action']}"] += 1
             if request.op in ("settle", "queue") and request.header.get("name") in self.queues:
@@ -206,11 +209,11 @@ class Oracle(logging.Handler):
             self.trace("reply", header)
             error = header.get("error") or {}
             require("This is a bug" not in str(error), "no request meets a defect", error)
-            if (batch := self._publishes.get(reply.request)) is not None:
-                self._on_published(batch, header, error)
-            elif reply.request in self._acks and not error:
+            if reply.request in self._acks and not error:
                 queue, receipts = self._acks[reply.request]
                 queue.deliveries.acknowledged(receipts)
+            if (batch := self._publishes.get(reply.request)) is not None:
+                self._on_published(batch, header, error)
             elif "results" in header and "version" in header:
                 self.confirmed_version = max(self.confirmed_version, header["version"])
             elif header.get("receipts") and header["receipts"][0] not in self._leases:

@@ -127,6 +127,8 @@ class Consumer(User):
                 continue
             items = await self.receive(max=random.choice((2, 10, 100)), wait_s=random.choice((0, 0, 0.1)))
             choice = random.random()
+            if items and 0.6 < choice < 0.8:
+                items = await self.receive(ack=items, wait_s=0.1 * (choice < 0.65))
             if not items or choice < 0.05:
                 continue
             if choice < 0.25:
@@ -139,16 +141,20 @@ class Consumer(User):
                 if "restarts" in self.world.faults and random.random() < 0.1:
                     self.world.ask_for_restart()  # before a checkpoint has the acknowledgement
 
-    async def receive(self, **options):
+    async def receive(self, ack=(), **options):
         version = self.oracle.confirmed_version
         self.queue.receiving_count += 1
-        items = await retried(self.calls.queue_receive, self.queue.name, lease_s=LEASE_S, **options)
+        items = await retried(self.calls.queue_receive, self.queue.name, lease_s=LEASE_S, ack=ack, **options)
         self.queue.receiving_count -= 1
         self.queue.tested_since(version)
+        self._count(ack)
         return items
 
     async def _acknowledge(self, items):
         await self.calls.queue_ack(self.queue.name, items)
+        self._count(items)
+
+    def _count(self, items):
         self.oracle.seen.update("cleared" if item.state == "cleared" else "notified" for item in items)
 
     async def check_remembered(self):
@@ -164,8 +170,9 @@ class Consumer(User):
 
     async def drain(self):
         while True:
-            while items := await self.receive(max=1_000):
-                await self._acknowledge(items)
+            items = ()
+            while items := await self.receive(max=1_000, ack=items):
+                pass
             if not (await self.calls.queue_get(self.queue.name))["dead_letters"]:
                 return
             await retried(self.calls.queue_replay, self.queue.name)

@@ -37,6 +37,7 @@ export async function consume<Event>(
     throw new RangeError(`\`concurrency\` must be a whole number of at least 1: ${concurrency}`);
   }
   const unsettled = new Set<LeasedItem<Event>[]>();
+  let ack: LeasedItem<Event>[] = []; // for the next receive
 
   async function handleOwner(items: LeasedItem<Event>[]): Promise<void> {
     const untried = [...items];
@@ -51,19 +52,25 @@ export async function consume<Event>(
       }
     }
     try {
-      if (handled.length) await queues.ack(name, handled);
+      // Only the last owner's can wait for the receive: others would wait for a slow handler.
+      if (unsettled.size === 1 && handled.length === items.length) ack = handled;
+      else if (handled.length) await queues.ack(name, handled);
       if (failure) {
         const { item, error } = failure;
         await queues.nack(name, [item], { delay_s: delay_s(item.attempt), error: summary(error) });
       }
       if (untried.length) await queues.release(name, untried);
     } catch (error) {
-      if (!(error instanceof PubSubError && error.isTemporary)) throw error;
-      onError(error); // they come again when their leases end
+      reportUnsettled(error);
     } finally {
       unsettled.delete(items);
       if (failure) onError(failure.error, failure.item);
     }
+  }
+
+  function reportUnsettled(error: unknown): void {
+    if (!(error instanceof PubSubError && error.isTemporary)) throw error;
+    onError(error); // they come again when their leases end
   }
 
   function renew(): void {
@@ -71,30 +78,37 @@ export async function consume<Event>(
   }
 
   let retryForMs: number | undefined; // limited at first, so that a wrong address is reported
-  while (!signal?.aborted) {
-    let items: LeasedItem<Event>[];
-    try {
-      items = await queues.receive(name, {
-        max,
-        lease_s,
-        wait_s: retryForMs ? WAIT_S : 0,
-        signal,
-        retryForMs,
+  try {
+    while (!signal?.aborted) {
+      let items: LeasedItem<Event>[];
+      try {
+        items = await queues.receive(name, {
+          ack,
+          max,
+          lease_s,
+          wait_s: retryForMs ? WAIT_S : 0,
+          signal,
+          retryForMs,
+        });
+        ack = [];
+        retryForMs = Infinity;
+      } catch (error) {
+        if (signal?.aborted) return;
+        throw error;
+      }
+      const waiting = byOwner(items);
+      for (const group of waiting) unsettled.add(group);
+      const renewal = setInterval(renew, (lease_s * 1000) / 3);
+      const lanes = Array.from({ length: Math.min(concurrency, waiting.length) }, async () => {
+        for (let group; (group = waiting.shift());) await handleOwner(group);
       });
-      retryForMs = Infinity;
-    } catch (error) {
-      if (signal?.aborted) return;
-      throw error;
+      await Promise.allSettled(lanes); // no handler may outlive the loop
+      clearInterval(renewal);
+      await Promise.all(lanes);
     }
-    const waiting = byOwner(items);
-    for (const group of waiting) unsettled.add(group);
-    const renewal = setInterval(renew, (lease_s * 1000) / 3);
-    const lanes = Array.from({ length: Math.min(concurrency, waiting.length) }, async () => {
-      for (let group; (group = waiting.shift());) await handleOwner(group);
-    });
-    await Promise.allSettled(lanes); // no handler may outlive the loop
-    clearInterval(renewal);
-    await Promise.all(lanes);
+  } finally {
+    // An aborted receive may not have arrived.
+    if (ack.length) await queues.ack(name, ack).catch(reportUnsettled);
   }
 }
 

@@ -1877,16 +1877,19 @@ export interface components {
         };
         /**
          * Received
-         * @description Leased notifications; each owner's are in order.
+         * @description Leased notifications; each owner's are in order. `acknowledged` counts the receipts of `ack`.
          */
         Received: {
+            acknowledged?: components["schemas"]["Settled"];
             items: components["schemas"]["QueueItem"][];
         };
         /**
          * ReceiveRequest
-         * @description How many notifications to lease, how long to wait for the first, and for how long to lease them.
+         * @description How many notifications to lease, how long to wait and to lease, and receipts to acknowledge first.
          */
         ReceiveRequest: {
+            /** @default [] */
+            ack?: string[];
             /** @default 30 */
             lease_s?: number;
             /** @default 100 */

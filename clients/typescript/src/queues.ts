@@ -1,14 +1,18 @@
 import { consume, type ConsumeOptions, type Handler } from "./consume.js";
+import { PubSubError } from "./errors.js";
 import { segment, type CallOptions, type ChangeOptions, type Transport } from "./transport.js";
 import type { Fields, LeasedItem, QueueItem, QueueSettings, Reply, Schemas } from "./types.js";
 
 type Leases = readonly Pick<LeasedItem, "receipt">[];
 type Settling<Request> = Omit<Request, "receipts"> & CallOptions;
+type ReceiveOptions = Omit<Schemas["ReceiveRequest"], "ack"> & CallOptions & { retryForMs?: number };
+type Received<Event> = LeasedItem<Event>[] & { acknowledged?: Reply<"ack"> };
 type DeadLetterOptions = Schemas["DeadLetterSelection"] & ChangeOptions;
 
 /** Queues store the notifications of many owners until they are acknowledged. */
 export class Queues {
   readonly #transport: Transport;
+  #canReceiveWithAck = true;
 
   constructor(transport: Transport) {
     this.#transport = transport;
@@ -45,14 +49,28 @@ export class Queues {
     return consume(this, name, handler, options);
   }
 
-  /** Leases notifications. Their owners get no others until these are settled or their leases end. */
+  /**
+   * Leases notifications. Their owners get no others until these are settled or their leases end.
+   * The items in `ack` are acknowledged first, and the result has their counts in `acknowledged`.
+   */
   async receive<Event = Fields>(
     name: string,
-    { signal, retryForMs, ...body }: Schemas["ReceiveRequest"] & CallOptions & { retryForMs?: number } = {},
-  ): Promise<LeasedItem<Event>[]> {
-    const call = { body, signal, retryForMs, waitMs: (body.wait_s ?? 0) * 1000 };
-    return (await this.#transport.send<{ items: LeasedItem<Event>[] }>("POST", path(name, "/receive"), call))
-      .body.items;
+    { ack = [], ...options }: ReceiveOptions & { ack?: Leases } = {},
+  ): Promise<Received<Event>> {
+    const receipts = ack.map((item) => item.receipt);
+    if (!receipts.length) return this.#receive(name, options);
+    if (this.#canReceiveWithAck) {
+      try {
+        return await this.#receive(name, { ...options, ack: receipts });
+      } catch (error) {
+        // Gateways up to 0.5.0 refuse the field, and have no code of its own for that.
+        if (!(error instanceof PubSubError && error.message.includes("unknown field `ack`"))) throw error;
+        this.#canReceiveWithAck = false;
+      }
+    }
+    const call = { body: { receipts }, signal: options.signal, retryForMs: options.retryForMs };
+    const acknowledged = (await this.#transport.send<Reply<"ack">>("POST", path(name, "/ack"), call)).body;
+    return Object.assign(await this.#receive<Event>(name, options), { acknowledged });
   }
 
   /** Removes notifications that have been handled. */
@@ -128,6 +146,14 @@ export class Queues {
   /** Ends a queue's suspension and all retry delays. */
   async resume(name: string, options: CallOptions = {}) {
     return (await this.#transport.send<Reply<"resume">>("POST", path(name, "/resume"), options)).body;
+  }
+
+  async #receive<Event>(name: string, { signal, retryForMs, ...body }: ReceiveOptions & { ack?: string[] }) {
+    type Body = Omit<Reply<"receive">, "items"> & { items: LeasedItem<Event>[] };
+    const call = { body, signal, retryForMs, waitMs: (body.wait_s ?? 0) * 1000 };
+    const { items, acknowledged } = (await this.#transport.send<Body>("POST", path(name, "/receive"), call))
+      .body;
+    return acknowledged ? Object.assign(items, { acknowledged }) : items;
   }
 
   async #settle(name: string, action: string, items: Leases, { signal, ...fields }: CallOptions) {

@@ -163,3 +163,34 @@ test("an edited rule keeps its other numbers, and one that may be rounded is not
   await assert.rejects(put({ metadata: structuredClone(rule.metadata) }), /`metadata` .* rounded/);
   await client.subscriptions.put("a", { expr: { n: [1e18] }, metadata: { ns: 2 ** 60 } });
 });
+
+test("a receive acknowledges separately if the gateway is too old", async () => {
+  const refusal = { status: 422, code: "c", detail: "invalid body: Object contains unknown field `ack`" };
+  const { client, requests } = scripted([
+    Response.json(refusal, { status: 422, headers: { "content-type": "application/problem+json" } }),
+    Response.json({ settled: 0, late: 1 }),
+    Response.json({ items: [] }),
+  ]);
+  const items = await client.queues.receive("q", { ack: [{ receipt: "r" }] });
+  assert.deepEqual(items.acknowledged, { settled: 0, late: 1 });
+  assert.deepEqual(await Promise.all(requests.map((one) => one.json())), [
+    { ack: ["r"] },
+    { receipts: ["r"] },
+    {},
+  ]);
+});
+
+test("consume acknowledges the last owner with its next receive, or when it stops", async () => {
+  const leased = (receipt: string) => Response.json({ items: [{ owner: "o", receipt }] });
+  const { client, requests } = scripted([leased("a"), leased("b"), Response.json({ settled: 1, late: 0 })]);
+  const stop = new AbortController();
+  await client.queues.consume(
+    "q",
+    (item) => {
+      if (item.receipt === "b") stop.abort();
+    },
+    { signal: stop.signal },
+  );
+  assert.deepEqual(await requests[1]?.json(), { ack: ["a"], lease_s: 30, wait_s: 20 });
+  assert.deepEqual(await requests[2]?.json(), { receipts: ["b"] });
+});

@@ -11,6 +11,8 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
+from msgspec.structs import replace
+
 from pubsub_cluster.base.errors import BusyError, PubSubError, StoreError
 from pubsub_cluster.coordinator.queues.backlog.digest_room import Refused, needs_room
 from pubsub_cluster.coordinator.queues.backlog.lanes import Lanes
@@ -68,6 +70,7 @@ class Waiter:
     options: Receive
     deadline_s: float
     through: int
+    reply_fields: dict[str, Settled]
 
 
 @dataclass(slots=True, eq=False)
@@ -193,16 +196,22 @@ class Consumers:
     # ---- requests ------------------------------------------------------------------------------
 
     def receive(self, queue: Queue, identity: bytes, request: str, options: Receive, now_s: float) -> None:
-        """Accept a request, which is answered now or later; raises `BusyError`."""
+        """Accept a request, which is answered now or later. If this raises, nothing is acknowledged."""
         consumed = self.of(queue)
         if len(consumed.waiters) >= WAITERS_MAX:
             raise BusyError("too many consumers wait for this queue", limit=WAITERS_MAX, retry_after_s=1.0)
+        fields = {}
+        if options.ack:
+            fields["acknowledged"] = self.settle(queue, Settle("ack", options.ack), now_s)
+            options = replace(options, ack=[])  # thousands of waiters must not keep their receipts
         consumed.was_found_empty = False
         consumed.seen_s.pop(identity, None)
         consumed.seen_s[identity] = now_s
         if len(consumed.seen_s) > 1:
             consumed.consumer_count(now_s)
-        consumed.waiters.append(Waiter(identity, request, options, now_s + options.wait_s, queue.kept))
+        consumed.waiters.append(
+            Waiter(identity, request, options, now_s + options.wait_s, queue.kept, fields)
+        )
         self._active[consumed] = None
         self._serve(consumed, now_s)
 
@@ -291,7 +300,14 @@ class Consumers:
             lease = leases.lease(waiter.options.max, now_s, waiter.options.lease_s)
             if lease.owners:
                 waiters.popleft()
-                self._gather(consumed, waiter.identity, waiter.request, lease, sorted(lease.owners))
+                self._gather(
+                    consumed,
+                    waiter.identity,
+                    waiter.request,
+                    lease,
+                    sorted(lease.owners),
+                    **waiter.reply_fields,
+                )
         if waiters:
             self._end_waits(consumed, is_indexing, now_s)
 
@@ -305,8 +321,9 @@ class Consumers:
         else:
             consumed.waiters = deque([waiter for waiter in waiters if waiter.deadline_s > end_s])
         progress = {"indexed": leases.lanes.indexed} if is_indexing else {}
-        reply = Gathering(leases, Lease(0, now_s), []).reply(is_indexing, **progress)
+        nothing = Gathering(leases, Lease(0, now_s), [])
         for waiter in over:
+            reply = nothing.reply(is_indexing, **progress, **waiter.reply_fields)
             self._offer(waiter.identity, reply.frames(waiter.request))
         consumed.was_found_empty = True
 

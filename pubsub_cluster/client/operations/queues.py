@@ -169,6 +169,7 @@ class QueueCalls:
         wait_s: float = 0.0,
         lease_s: float = LEASE_S_DEFAULT,
         raw: bool = False,
+        ack: Receipts | None = None,
     ) -> QueueItems:
         """Lease notifications. Their owners get no others until these are settled or their leases end.
 
@@ -183,14 +184,22 @@ class QueueCalls:
             After this long without `queue_ack`, a notification is delivered again.
         raw : bool
             Leave events, metadata and expressions as JSON, in `msgspec.Raw`, to pass them on.
+        ack : items or receipts, optional
+            Acknowledge these first, which saves the request of `queue_ack`. The result has the counts in
+            `QueueItems.acknowledged`. If the call raises, they may or may not be acknowledged.
         """
         if not isinstance(wait_s, int | float) or not wait_s >= 0:
             raise CallerError("`wait_s` must be a number of seconds, 0 or more", seen=wait_s)
         session, end_s = self._session, time.monotonic() + wait_s
         indexed, advanced_s = None, end_s
+        receipts, counts = [] if ack is None else _receipts_of(ack), None
+        if receipts and (len(receipts) > RECEIPTS_MAX or "ack" not in await session.hello()):
+            receipts, counts = [], await self._settle("ack", name, receipts)  # older clusters refuse it
         while True:
             poll_s = min(wait_s, POLL_S_MAX, session.timeout_s / 2)
             fields = {"name": name, "max": max, "wait_s": poll_s, "lease_s": lease_s}
+            if receipts:
+                fields["ack"] = receipts
             request = await session.send(Op.RECEIVE, fields)
             try:
                 await session.finish(request)
@@ -200,6 +209,10 @@ class QueueCalls:
                 raise
             reply = request.reply or await session.wait(request)  # which raises its error
             items, wait_s = items_of(reply, raw), builtins.max(0.0, end_s - time.monotonic())
+            if receipts:
+                receipts, counts = [], reply.header["acknowledged"]
+            if counts is not None:
+                items.acknowledged = counts
             if items or not (wait_s or reply.header["more"]):
                 return items
             if indexed != (indexed := reply.header.get("indexed")):  # a long backlog may take any time
@@ -368,8 +381,7 @@ class QueueCalls:
             fields |= {"after": result["next"], "through": result["through"]}
 
     async def _settle(self, action: str, name: str, given: Receipts, **fields: Any) -> dict[str, int]:
-        several = [given] if isinstance(given, QueueItem | str) or not isinstance(given, Iterable) else given
-        receipts = [one.receipt if isinstance(one, QueueItem) else one for one in several]
+        receipts = _receipts_of(given)
         counts = {"settled": 0, "late": 0}
         for first in range(0, len(receipts) or 1, RECEIPTS_MAX):
             part = {"action": action, "name": name, "receipts": receipts[first : first + RECEIPTS_MAX]}
@@ -380,6 +392,12 @@ class QueueCalls:
     def _hand_back(self, name: str, request: Request) -> None:
         if request.reply is not None and (receipts := request.reply.header["receipts"]):
             self._session.post(Op.SETTLE, {"action": "release", "name": name, "receipts": receipts})
+
+
+def _receipts_of(given: Receipts) -> list[Any]:
+    """Return the receipts. Other values pass through, for the cluster to refuse."""
+    several = [given] if isinstance(given, QueueItem | str) or not isinstance(given, Iterable) else given
+    return [one.receipt if isinstance(one, QueueItem) else one for one in several]
 
 
 def _listed(values: Any) -> Any:

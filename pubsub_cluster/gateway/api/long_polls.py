@@ -36,9 +36,9 @@ class LongPolls:
         """Lease notifications, with their JSON undecoded; raises `ClientDisconnect` or `PubSubError`."""
         client, end_s = caller.listening_client, time.monotonic() + options.wait_s
 
-        async def step(wait_s: float) -> QueueItems:
+        async def step(wait_s: float, ack: list[str] | None = None) -> QueueItems:
             items = await client.queue_receive(
-                name, max=options.max, wait_s=wait_s, lease_s=options.lease_s, raw=True
+                name, max=options.max, wait_s=wait_s, lease_s=options.lease_s, raw=True, ack=ack
             )
             if await request.is_disconnected():
                 if items:
@@ -46,11 +46,13 @@ class LongPolls:
                 raise ClientDisconnect
             return items
 
-        items = await step(0.0)
+        items = await step(0.0, options.ack)
+        counts = items.acknowledged
         if not items and options.wait_s:
             with self._waiting(caller):
                 while not (items or self._drain.has_started) and (left_s := end_s - time.monotonic()) > 0:
                     items = await step(min(left_s, STEP_S))
+        items.acknowledged = counts
         return items
 
     @contextlib.contextmanager

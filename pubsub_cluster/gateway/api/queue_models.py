@@ -14,13 +14,14 @@ from pubsub_cluster.protocol.queues import (
     RECEIPTS_MAX,
     Receive,
 )
+from pubsub_cluster.protocol.replies import Settled
 
 REFERENCE = "#/components/schemas/{name}"
 _TimeText = Annotated[str | None, Meta(description="The same instant in RFC 3339.")]
 
 
 class ReceiveRequest(Receive, frozen=True, forbid_unknown_fields=True):
-    """How many notifications to lease, how long to wait for the first, and for how long to lease them."""
+    """How many notifications to lease, how long to wait and to lease, and receipts to acknowledge first."""
 
 
 class AckRequest(Struct, forbid_unknown_fields=True):
@@ -174,14 +175,16 @@ class QueueItem(queue_items.QueueItem, kw_only=True):
 
 
 class Received(Struct):
-    """Leased notifications; each owner's are in order."""
+    """Leased notifications; each owner's are in order. `acknowledged` counts the receipts of `ack`."""
 
     items: list[QueueItem]
+    acknowledged: Settled | msgspec.UnsetType = msgspec.UNSET
 
 
-class DeadLetterPage(Received):
+class DeadLetterPage(Struct):
     """Dead letters, oldest first."""
 
+    items: list[QueueItem]
     next: Annotated[int | None, Meta(description="Pass it as `after`; null on the last page.")]
 
 

@@ -89,7 +89,8 @@ async def receive(request: Request, caller: CurrentCaller, name: str) -> Respons
     """Lease notifications. Their owners get no others until these are settled or their leases end."""
     options = await _body(request, models.ReceiveRequest)
     items = await request.app.state.long_polls.receive(request, caller, name, options)
-    return json_response({"items": _with_times(items)})
+    counts = {"acknowledged": items.acknowledged} if options.ack else {}
+    return json_response({"items": _with_times(items), **counts})
 
 
 @router.post("/{name}/ack", **documented(models.AckRequest, Settled))
