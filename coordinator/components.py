@@ -336,6 +336,7 @@ class Components:
             carry_out=self.carry_out,
             quotas=self.accounts.publish_quotas,
             ledger=self.ledger,
+            has_queues=lambda tenant: bool(self.durable.outbox.queues.of_tenant(tenant)),
             needs_order=lambda tenant: self.durable.outbox.queues.filtering_count(tenant) > 0,
             release_chunk=self.building.sample_or_release,
             report_latency=lambda latency_s, now_s: self.changes.backpressure.answered(latency_s, now_s),

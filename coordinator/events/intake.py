@@ -53,6 +53,8 @@ class Intake:
             raise ProtocolError("`after` must be a batch id", seen=header.after)
         if type(header.ordered) is not bool:
             raise ProtocolError("`ordered` must be true or false", seen=header.ordered)
+        if header.on_beat is not None and type(header.on_beat) is not bool:
+            raise ProtocolError("`on_beat` must be true or false", seen=header.on_beat)
         if header.at is not None:
             self._clock.check(header.at)
         form, buffers, size_bytes = self._forms.read(header.batch, header.sizes, frames)

@@ -15,9 +15,11 @@ Without coalescing, a stream of single events takes 2.8 times as long.
 
 from __future__ import annotations
 
+import math
 from array import array
 from collections import OrderedDict, deque
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from itertools import chain
 from typing import Any
 
 import msgspec
@@ -73,6 +75,10 @@ class Publication(msgspec.Struct, gc=False):
     tenant : str
     owner : str or None
         The qualified owner to whom the sender is confined. The reply has only that owner's matches.
+    wants_beat : bool
+        Its reply names the tenant's beat, if there is one (`coordinator.events.linger`).
+    held_until_s : float
+        It may wait until then for the other batches of its beat.
     """
 
     key: tuple[str, ...]
@@ -90,6 +96,8 @@ class Publication(msgspec.Struct, gc=False):
     fingerprint: int = 0
     tenant: str = DEFAULT_TENANT
     owner: str | None = None
+    wants_beat: bool = False
+    held_until_s: float = -math.inf
 
     @property
     def buffers(self) -> Sequence[Buffer]:
@@ -135,6 +143,10 @@ class PublishQueue:
     def __len__(self) -> int:
         """Return the number of queued publications."""
         return self._count
+
+    def __iter__(self) -> Iterator[Publication]:
+        """Iterate over the queued publications."""
+        return chain(self._returned, *self._waiting.values())
 
     @property
     def is_short(self) -> bool:

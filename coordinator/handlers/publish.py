@@ -1,7 +1,8 @@
 """The `publish` request.
 
 Large batches are scheduled immediately or refused as busy (backpressure). Small ones wait in `PublishQueue`
-until a worker has capacity, so coalescing grows with load and adds no delay when idle.
+until a worker has capacity, so coalescing grows with load and adds no delay when idle. `Linger` may keep
+them there for a few milliseconds more, so that they share a commit.
 
 Reading order: `submit`, `place_waiting`, `done`, `_deliver`.
 """
@@ -28,7 +29,7 @@ from pubsub_cluster.coordinator.access.quotas import PublishQuotas
 from pubsub_cluster.coordinator.activity.ledger import STEP_MATCHES, Ledger
 from pubsub_cluster.coordinator.events.batches import BatchService, plan_of, replies_of
 from pubsub_cluster.coordinator.events.intake import Intake
-from pubsub_cluster.coordinator.events.linger import Linger
+from pubsub_cluster.coordinator.events.linger import HELD_MAX, Linger
 from pubsub_cluster.coordinator.events.open_batch import Answered, OpenBatch
 from pubsub_cluster.coordinator.events.poison_batches import save_poison_batch
 from pubsub_cluster.coordinator.events.publish_queue import Publication, PublishQueue
@@ -71,11 +72,7 @@ class _Delivery(NamedTuple):
 
     def succeed(self, record: int, warning: str | None) -> None:
         """Reply, once the record is committed if there is one."""
-        reply = self.reply
-        if warning is not None:
-            reply = msgspec.structs.replace(
-                reply, members=b'%b,"warning":%b' % (reply.members, orjson.dumps(warning))
-            )
+        reply = _with_field(self.reply, b"warning", warning)
         self.end(msgspec.structs.replace(reply, waits_for=record) if record else reply)
 
 
@@ -94,6 +91,7 @@ class PublishHandler:
     quotas: PublishQuotas
     ledger: Ledger
     carry_out: CarryOut
+    has_queues: Callable[[str], bool]  # of a tenant
     needs_order: Callable[[str], bool]  # whether a tenant's queues depend on the order of events
     release_chunk: Callable[[OpenBatch, float], None]  # of a matched batch; the tuner may sample it first
     report_latency: Callable[[float, float], None]  # of a matched batch, with the current time
@@ -181,7 +179,8 @@ class PublishHandler:
                 self._order.add(publication, request.header.after)
             if publication.small:
                 self.publish_queue.add(publication)
-                self.linger.added(key[1], tenant, len(self.publish_queue), now_s)
+                if request.header.on_beat is not None and self.has_queues(tenant):
+                    self.linger.sent(publication, request.header.on_beat)
             else:
                 # Its publisher's small batches count before it, so they must not see newer rules.
                 while publication in self._order and self.publish_queue.has(key[1]):
@@ -201,21 +200,31 @@ class PublishHandler:
         self._accepted_s = now_s
         return None
 
+    def hurry(self, tenant: str) -> None:
+        """Let a tenant's publications go without the rest of their beat."""
+        for publication in self._may_be_held():
+            if publication.tenant == tenant:
+                publication.held_until_s = -math.inf
+
+    def _may_be_held(self) -> list[Publication]:
+        return list(self.publish_queue) if len(self.publish_queue) <= HELD_MAX else []
+
     def place_waiting(self, now_s: float) -> None:
         """Schedule queued publications while there is capacity, and deliver those whose turn has come."""
-        if self.linger.is_over(now_s) and self.publish_queue:
+        if self.publish_queue or self.linger.is_holding:
             self._place_queued(now_s)
         if self._order.start_due() or self._unsent:
             self.send_replies()
 
     def _place_queued(self, now_s: float) -> None:
         waiting, scheduler = self.publish_queue, self.scheduler
+        held = self.linger.held_publishers(self._may_be_held(), now_s)
         while waiting and self.resources.slab.free_count and scheduler.has_room(waiting.is_short):
             if scheduler.slow_batches:  # their publishers wait for them, or they would take every chunk
                 slow = {self.batches.open[number].group[0].key[1] for number in scheduler.slow_batches}
-                group = waiting.take_except(slow)
+                group = waiting.take_except(slow | held)
             else:
-                group = waiting.take()
+                group = waiting.take_except(held) if held else waiting.take()
             if not group:
                 break
             self._place_or_refuse(group, now_s)
@@ -397,9 +406,8 @@ class PublishHandler:
         """Send the replies that were waiting for an outbox commit."""
         failure = None if error is None else Reply({}, error=error)
         waiting = self._awaiting_commit.pop(record, [])  # a batch that failed later has its reply already
-        now_s = time.monotonic()
-        for publication, _ in waiting:
-            self.linger.committed(publication.key[1], now_s)
+        if waiting:
+            self.linger.committed(waiting[0][0].tenant, record)
         self._answer(
             [(one, failure or msgspec.structs.replace(reply, waits_for=0)) for one, reply in waiting]
         )
@@ -413,6 +421,7 @@ class PublishHandler:
                 self._order.end(publication, reply)
             if reply.waits_for:
                 self._awaiting_commit.setdefault(reply.waits_for, []).append((publication, reply))
+                self.linger.committing(publication.tenant, reply.waits_for)
                 continue
             keep = True
             if reply.error is not None:
@@ -426,7 +435,9 @@ class PublishHandler:
             ledger.latencies_s.append(now_s - publication.received_s)
             identity, request = self.reply_cache.finish(publication.key, reply, keep)
             del self._unanswered[publication.key]
-            self._unsent.append((identity, request, reply))
+            beat = self.linger.beat(publication.tenant, now_s) if publication.wants_beat else None
+            # Not in the cache: the time until the beat would be wrong for a retry.
+            self._unsent.append((identity, request, _with_field(reply, b"beat", beat)))
 
     def send_replies(self) -> None:
         """Send the replies that are ready, after their notifications. A connection's share a message."""
@@ -434,6 +445,12 @@ class PublishHandler:
         if self._unsent:
             unsent, self._unsent = self._unsent, []
             self.frontend.send_all(unsent)
+
+
+def _with_field(reply: Reply, name: bytes, value: object) -> Reply:
+    if value is None or reply.error is not None:
+        return reply
+    return msgspec.structs.replace(reply, members=b'%b,"%b":%b' % (reply.members, name, orjson.dumps(value)))
 
 
 def _refusal(publication: Publication, error: PubSubError) -> Reply:

@@ -35,6 +35,7 @@ def greeting(resources: Resources, schema: Schema, is_compiling: bool, is_workin
         "unopened": True,
         "ordered": True,
         "ack": True,
+        "on_beat": True,
         "compiling": is_compiling or is_working,  # the only reason to wait that clients of 0.2.0 know
         "working": is_working and not is_compiling,
         # Outside `limits`, where released clients accept no new key.

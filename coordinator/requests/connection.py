@@ -34,14 +34,17 @@ class Hello(Request[Greeting], frozen=True):
 
 @Declaration(Op.PING, rules.ANYONE, Effect.REPEATABLE)
 class Ping(Request[Pong], frozen=True):
-    """Counts the losses that a listener reports, and sends the mark that it asks for."""
+    """Counts a listener's losses, sends the mark that it asks for, or hurries the batch of a sender."""
 
     mark: Annotated[bool, is_true] = False
     missed: Annotated[
         int, integer(0, MISSED_MAX, "`missed` must be a count of notifications", MISSED_MAX)
     ] = 0
+    hurry: Annotated[bool, is_true] = False
 
     def handle(self, call: Call) -> Pong:
+        if self.hurry and Role.PUBLISHER in call.who.roles:
+            call.parts.publishing.hurry(call.who.scope.tenant)
         delivery = call.parts.delivery
         if Role.SUBSCRIBER in call.who.roles:
             delivery.missed += self.missed

@@ -50,6 +50,8 @@ _sending: set[AsyncSession] = set()  # kept alive for the exit handler, even if 
 class AsyncSession(Session):
     """A session that yields to the event loop instead of blocking."""
 
+    gather_s = 0.0  # a burst ends when its task yields, and the event loop may not live to see a timer
+
     def __init__(self, endpoint: str, timeout_s: float, way: str = "auto", login: Login = NO_LOGIN) -> None:
         super().__init__(endpoint, timeout_s, way, login)
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -66,6 +68,7 @@ class AsyncSession(Session):
         The handshake must be complete, and the buffers must be bytes.
         """
         self.check_open()
+        self._hurry_events()
         request, instructions = self.connection.submit(
             Op.PUBLISH, fields, buffers, time.monotonic(), self.timeout_s
         )

@@ -1,7 +1,10 @@
 """Gathers the single events of `send` into batches.
 
-One batch is in flight at a time, and the events that arrive meanwhile form the next. That needs no timer, and
-keeps the order across retries and restarts, because the connection resends a batch until it is answered.
+One batch is in flight at a time, and the events that arrive meanwhile form the next. That keeps the order
+across retries and restarts, because the connection resends a batch until it is answered.
+
+A batch's first event waits a moment for the rest of its burst. A busy cluster names a *beat*, and it then
+waits for that, so that the batches of all processes share a commit (`coordinator.events.linger`).
 
 Ctrl-C may raise at any call. So events move from waiting to in flight to finished by assignments with no call
 between them, and `advance` continues from any of these states.
@@ -14,7 +17,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable
-from typing import Any, TypeAlias
+from typing import Any, NamedTuple, TypeAlias
 
 import msgspec
 
@@ -25,6 +28,7 @@ from pubsub_cluster.base.errors import (
     EventError,
     LimitError,
     PoisonBatchError,
+    ProtocolError,
     PubSubError,
     QuotaError,
 )
@@ -43,6 +47,7 @@ from pubsub_cluster.protocol.messages import Answer, Op
 WAITING_EVENTS_MAX = 4_096
 WAITING_BYTES_MAX = 1 << 20
 """`send` blocks while this many events or bytes wait behind the batch in flight."""
+BEAT_KEPT_S = 1.0  # after so long without a reply, the cluster may be quiet again
 OFFSET_BYTES = 8
 _BRACE = ord("{")  # starts each JSON document here, and no MessagePack map
 
@@ -77,13 +82,28 @@ def _event_of(document: bytes) -> Any:
         return document
 
 
+class _Beat(NamedTuple):
+    """One moment at which the cluster wants batches, and the time from each to the next."""
+
+    at_s: float
+    interval_s: float
+
+    def next_s(self, now_s: float) -> float:
+        return self.at_s + math.ceil((now_s - self.at_s) / self.interval_s) * self.interval_s
+
+    def steadied(self, known: _Beat | None) -> _Beat:
+        """A reply that is read late makes the beat seem later, never earlier. So follow that only slowly."""
+        late_s = 0.0 if known is None else (self.at_s - known.at_s) % self.interval_s
+        return _Beat(self.at_s - 0.95 * late_s, self.interval_s) if late_s < self.interval_s / 2 else self
+
+
 class SendBuffer:
     """The unconfirmed events of `send` in one process. Use it only while holding the session.
 
     Parameters
     ----------
     session : Session
-        Calls `advance` whenever it has read messages, and `report` where a callback may run.
+        Calls `advance` whenever it has read messages and at `due_s`, and `report` where a callback may run.
     batch_fields : callable
         Returns the header fields of a new batch.
     on_error : callable or None
@@ -96,6 +116,9 @@ class SendBuffer:
         self._session, self._batch_fields, self._on_error = session, batch_fields, on_error
         self._waiting: list[bytes] = []
         self._waiting_bytes = 0
+        self._leave_s: float | None = None  # when the waiting events may go; None once they are hurried
+        self._beat: _Beat | None = None
+        self._may_be_held = False  # the batch in flight, by the cluster
         self._request: Request | None = None
         self._in_flight: list[bytes] = []
         self._fields: dict[str, Any] = {}  # of that batch; if it is submitted again, its id prevents a repeat
@@ -120,15 +143,37 @@ class SendBuffer:
         """Whether `report` has something to do."""
         return bool(self._failures) and self._reporter is None
 
+    @property
+    def due_s(self) -> float:
+        """When `advance` must be called although no message has come."""
+        return (self._leave_s or 0.0) if self._waiting and self._request is None else math.inf
+
+    def rest_until_s(self) -> float | None:
+        """Return when the next batch is likely to be due, or None while one is in flight."""
+        if self._in_flight:
+            return None
+        return self.due_s if self._waiting else self._next_beat_s(time.monotonic()) or math.inf
+
     def add(self, document: bytes) -> bool:
         """Accept an event; return False if the caller must `wait_for_room`."""
-        self._give_up_s = time.monotonic() + self._session.timeout_s
+        now_s = time.monotonic()
+        self._give_up_s = now_s + self._session.timeout_s
+        if is_first := not self._waiting:
+            self._leave_s = self._next_beat_s(now_s) or now_s + self._session.gather_s
         self._waiting_bytes += len(document)
         self._waiting.append(document)
-        if self._request is None:
-            self.advance()
+        if self._request is None and (is_first or now_s >= self.due_s):
             self._session.keep_reading()
         return self._has_room() and not self._failures and self._error is None
+
+    def hurry(self) -> None:
+        """Let the events accepted so far wait for no others, here or in the cluster."""
+        self._leave_s = None
+        if self._request is None:
+            self.advance()
+        elif self._may_be_held:
+            self._may_be_held = False
+            self._session.post(Op.PING, {"hurry": True})
 
     def refuse(self, event: Any, error: PubSubError) -> None:
         """Note an event that has failed."""
@@ -144,12 +189,14 @@ class SendBuffer:
         await self._wait(lambda: self._finished_count >= count)
 
     def advance(self) -> None:
-        """Take the reply to the batch in flight if it has come, and send the next batch."""
+        """Take the reply to the batch in flight if it has come, and send the next batch if it is due."""
         if (request := self._request) is not None:
             if not request.finished:
                 return
             self._take_reply(request)
-        while self._request is None and (self._in_flight or self._waiting):
+        elif self._waiting:  # the cluster is not at fault for the time that they have gathered
+            self._give_up_s = time.monotonic() + self._session.timeout_s
+        while self._request is None and (self._in_flight or time.monotonic() >= self.due_s):
             self._submit()
 
     def report(self) -> None:
@@ -195,14 +242,18 @@ class SendBuffer:
         self._failures.clear()
         return count
 
+    def _next_beat_s(self, now_s: float) -> float | None:
+        if self._beat is not None and now_s >= self._beat.at_s + BEAT_KEPT_S:
+            self._beat = None
+        return None if self._beat is None else self._beat.next_s(now_s)
+
     def _has_room(self) -> bool:
         return len(self._waiting) < WAITING_EVENTS_MAX and self._waiting_bytes < WAITING_BYTES_MAX
 
     async def _wait(self, done: Callable[[], bool]) -> None:
         """Wait for `done`, and until the failures so far are reported. The requests' deadlines bound it."""
         allowed = (None, threading.get_ident())  # `on_error` itself may send and flush
-        if self._request is None:  # an earlier call may have been interrupted
-            self.advance()
+        self.hurry()
         await self._session.wait_until(lambda: done() and self._reporter in allowed)
         self.report()
 
@@ -219,7 +270,10 @@ class SendBuffer:
         size_bytes_max, events_max = limits["batch_size_bytes_max"], limits["events_per_batch_max"]
         if not self._in_flight:
             self._fields = self._batch_fields()
+            if self._leave_s is not None and "on_beat" in session.connection.hello:
+                self._fields["on_beat"] = self._beat is not None
             self._take(self._next_count(size_bytes_max, events_max))
+        self._may_be_held = self._fields.get("on_beat", False)
         can_shrink = len(self._in_flight) > 1
         try:
             payload = payload_of_documents(self._in_flight)
@@ -255,9 +309,13 @@ class SendBuffer:
             self._give_up_s = time.monotonic() + self._session.timeout_s
         if error is None:
             self._accept(request)
+        elif isinstance(error, ProtocolError) and "on_beat" in self._fields:
+            del self._fields["on_beat"]  # an older release may have taken the cluster's place
+            self._beat = self._request = None
         elif len(documents) > 1 and (_may_be_due_to_one_event(error) or _is_queue_full(error)):
             self._suspect_count, self._batch_events_max = len(documents), len(documents) // 2
             self._waiting_bytes += sum(map(len, documents))
+            self._leave_s = None
             self._waiting[:0], self._in_flight, self._request = documents, [], None
         else:
             self._fail(error)
@@ -265,6 +323,9 @@ class SendBuffer:
     def _accept(self, request: Request) -> None:
         assert request.reply is not None
         documents = self._in_flight
+        if "on_beat" in self._fields:
+            beat = request.reply.header.get("beat")
+            self._beat = beat and _Beat(request.finished_at_s + beat[0], beat[1]).steadied(self._beat)
         try:
             refused = matches_from_reply(request.reply, Answer.NONE, False, {}).refused
         except PubSubError as error:

@@ -81,6 +81,10 @@ class Outgoing(Protocol):
     def is_busy(self) -> bool: ...
     @property
     def has_failures(self) -> bool: ...
+    @property
+    def due_s(self) -> float: ...
+    def rest_until_s(self) -> float | None: ...
+    def hurry(self) -> None: ...
     def advance(self) -> None: ...
     def report(self) -> None: ...
     def raise_later(self, error: Exception) -> None: ...
@@ -107,9 +111,12 @@ class Session:
         Events that were refused or not delivered, and whose error the application has not seen.
     outgoing : Outgoing or None
         Set by the first `send` in this process.
+    gather_s : float
+        How long an event of `send` waits for the rest of its burst.
     """
 
     failed_event_count = 0
+    gather_s = 0.001
 
     def __init__(self, endpoint: str, timeout_s: float, way: str = "auto", login: Login = NO_LOGIN) -> None:
         if way not in DELIVERY_MODES:
@@ -204,6 +211,7 @@ class Session:
     async def wait_for_events(self) -> None:
         """Wait for the events of `publish_soon`, those that its callbacks add, and those of `send`."""
         self._follow_fork()
+        self._hurry_events()
         end_s = time.monotonic() + self.timeout_s  # callbacks may go on publishing for ever
         while requests := self.connection.publications:
             if time.monotonic() >= end_s:
@@ -223,6 +231,11 @@ class Session:
 
     def keep_reading(self) -> None:
         """Handle messages between the application's calls, for as long as `outgoing` is busy."""
+
+    def _hurry_events(self) -> None:
+        """End the gathering of `send`, so that the next request does not overtake a lone event."""
+        if self.outgoing is not None:
+            self.outgoing.hurry()
 
     def _is_over(self, request: Request) -> bool:
         return not self.connection.is_pending(request)
@@ -249,6 +262,7 @@ class Session:
             self._close_transport()
             self.connection.close(_closed(), time.monotonic())
             if self.outgoing is not None:
+                self.outgoing.hurry()
                 self.outgoing.advance()
                 self.outgoing.report()
             self._run_callbacks()
@@ -290,6 +304,7 @@ class Session:
             await self._wait_for_connection(op, start_s)
         if start_s - (self.connection.heard_at_s or start_s) > UNREAD_S_MAX and self.connection.is_publishing:
             self._read_replies()
+        self._hurry_events()
         return self._submit(op, fields, buffers, start_s, needs)
 
     async def _wait_for_connection(self, op: Op, start_s: float) -> None:
@@ -559,7 +574,8 @@ class Session:
     def _wake_at_s(self) -> float:
         """Return when the next timer is due."""
         wake_s = self.connection.wake_at_s()
-        return self._gaps.wake_at_s if wake_s is None else min(wake_s, self._gaps.wake_at_s)
+        send_s = math.inf if self.outgoing is None else self.outgoing.due_s
+        return min(math.inf if wake_s is None else wake_s, self._gaps.wake_at_s, send_s)
 
     def _run_callbacks(self) -> None:
         """Run callbacks. The state must be consistent, because they may re-enter the client."""

@@ -9,6 +9,7 @@ if the application makes no further call. It leaves notification and `on_answer`
 
 from __future__ import annotations
 
+import math
 import os
 import threading
 import time
@@ -59,6 +60,7 @@ class _Turns:
         self.sleepers: dict[_Signal, Callable[[], bool]] = {}
         self.has_reader = False
         self.reader_has_work = _Signal()
+        self.reader_wakes_s = math.inf  # without that signal
         self.waker = Waker()
         self.close = weakref.finalize(self, self.waker.close)
         self.close.atexit = False  # other exit handlers may still use the client
@@ -137,15 +139,18 @@ class SharedSession(Session):
         self.unlocked(time.sleep, pause_s)
 
     def keep_reading(self) -> None:
-        """Wake or start the thread that reads the replies to `send`."""
+        """Wake or start the thread that sends the events of `send` and reads the replies."""
         turns = self._turns
         if turns.has_reader:
-            turns.reader_has_work.set()
+            if self.outgoing is not None and self.outgoing.due_s < turns.reader_wakes_s:
+                turns.reader_has_work.set()
             return
         # If no thread can start, as during the interpreter's shutdown, later calls and the exit handler read.
         with suppress(RuntimeError):
             start_daemon("pubsub-cluster send", self._read, self.outgoing)
             turns.has_reader = True
+        if not turns.has_reader:
+            self._hurry_events()
 
     def _read(self, outgoing: Outgoing) -> None:
         with self:
@@ -159,17 +164,24 @@ class SharedSession(Session):
         """Take the reader's next step; return False once it has been idle for `READER_IDLE_S`."""
         if outgoing.has_failures:
             outgoing.report()
-        elif outgoing.is_busy:
-            timeout_s = min(self._wake_at_s() - time.monotonic(), HEARTBEAT_S)
-            self._wait(lambda: outgoing.has_failures or not outgoing.is_busy, timeout_s)
+        elif (until_s := outgoing.rest_until_s()) is None:
+            wake_s = self._wake_at_s()  # another thread may read a reply, and so make a batch due earlier
+            self._wait(
+                lambda: outgoing.has_failures or not outgoing.is_busy or outgoing.due_s < wake_s,
+                min(wake_s - time.monotonic(), HEARTBEAT_S),
+            )
             try:
                 if not self.closed:
                     self._turn()
             except PubSubError as error:  # something else answers at the endpoint
                 outgoing.raise_later(error)
         else:
+            # It sleeps right through to the next beat, because each wake-up costs as much as an event.
             has_work = self._turns.reader_has_work = _Signal()
-            return self.unlocked(has_work.wait, READER_IDLE_S) or has_work.wait(0.0)
+            self._turns.reader_wakes_s = until_s
+            is_woken = self.unlocked(has_work.wait, min(until_s - time.monotonic(), READER_IDLE_S))
+            outgoing.advance()
+            return is_woken or until_s < math.inf or has_work.wait(0.0)
         return True
 
     def _close_transport(self) -> None:

@@ -264,6 +264,7 @@ class PublishHeader(msgspec.Struct, forbid_unknown_fields=True):
     unopened: Any = None
     after: Any = None
     ordered: Any = True
+    on_beat: Any = None
 
 
 class PublishRequest(NamedTuple):

@@ -37,6 +37,7 @@ class Greeting(TypedDict):
     unopened: bool
     ordered: bool
     ack: bool
+    on_beat: bool
     compiling: bool
     working: bool
 
@@ -111,6 +112,7 @@ class Published(TypedDict):
     match_count: int
     refused: dict[str, Any]
     warning: NotRequired[str]
+    beat: NotRequired[list[float]]
 
 
 class Listening(TypedDict):

@@ -25,6 +25,7 @@ from pubsub_cluster.base.errors import (
     EventError,
     LimitError,
     PoisonBatchError,
+    ProtocolError,
     PubSubError,
     QuotaError,
     ReplyTimeoutError,
@@ -87,7 +88,7 @@ def test_events_are_copied_and_leave_without_a_further_call(recorder: Recorder, 
         client.send(event)
     recorder.is_open.set()
     wait_until(lambda: len(recorder.numbers) == 100, "all events have arrived")
-    assert recorder.batches == [[0], list(range(1, 100))]
+    assert recorder.numbers == list(range(100)) and len(recorder.batches) <= 2
 
 
 def test_the_event_loop_sends_without_a_further_call(recorder: Recorder, tmp_data_dir: Path) -> None:
@@ -99,7 +100,7 @@ def test_the_event_loop_sends_without_a_further_call(recorder: Recorder, tmp_dat
                 await asyncio.sleep(0.005)
 
     asyncio.run(main())
-    assert recorder.batches == [[0], list(range(1, 100))]
+    assert recorder.batches == [list(range(100))]
 
 
 @dataclass
@@ -257,20 +258,22 @@ def test_a_full_buffer_blocks_and_threads_keep_their_order(
     returned: list[int] = []
 
     def send_all(first: int) -> None:
-        for number in range(first, 900, 3):
+        for number in range(first or 3, 900, 3):
             client.send({"n": number})
             returned.append(number)
         client.flush()
         assert number in recorder.numbers
 
     recorder.is_open.clear()
+    client.send({"n": 0})
+    client.ping()  # now that event is in flight
     with ThreadPoolExecutor(3) as threads:
         running = [threads.submit(send_all, first) for first in range(3)]
-        wait_until(lambda: len(returned) >= 10, "the buffer is full")
+        wait_until(lambda: len(returned) >= 9, "the buffer is full")
         client.ping()
         returned_count = len(returned)
         recorder.is_open.set()
-    assert returned_count == 10 and [one.result() for one in running] == [None] * 3
+    assert returned_count == 9 and [one.result() for one in running] == [None] * 3
     for first in range(3):
         assert [number for number in recorder.numbers if number % 3 == first] == list(range(first, 900, 3))
 
@@ -324,3 +327,41 @@ def test_batches_stay_near_a_rate_quota(cluster: FakeCluster, tmp_data_dir: Path
         for number in range(200):
             client.send({"n": number})
     assert recorder.numbers == list(range(200)) and max(map(len, recorder.batches)) <= 20
+
+
+@pytest.mark.parametrize("was_newer", [False, True])
+def test_an_older_cluster_takes_the_events(cluster: FakeCluster, client: Client, was_newer: bool) -> None:
+    recorder, refused = Recorder(), []
+
+    def script(fake: FakeCluster, message: Message) -> Frames | None:
+        if "on_beat" not in message.header:
+            return recorder(fake, message)
+        refused.append(message)
+        return error_frames(message.request, ProtocolError("`publish` has no field `on_beat`"))
+
+    cluster.script = script
+    client.hello()
+    if was_newer:
+        client._session.connection.hello["on_beat"] = True
+    client.send({"n": 0})
+    wait_until(lambda: recorder.numbers == [0], "the event has arrived")
+    client.flush()
+    assert len(refused) == was_newer
+
+
+def test_events_leave_on_a_beat_without_a_further_call(cluster: FakeCluster, client: Client) -> None:
+    recorder, flags = Recorder(), []
+
+    def script(fake: FakeCluster, message: Message) -> Frames | None:
+        if (frames := recorder(fake, message)) is None:
+            return None
+        flags.append(message.header["on_beat"])
+        return reply_frames(message.request, msgspec.json.decode(frames[1]) | {"beat": [600.0, 0.005]})
+
+    cluster.script = script
+    client.hello()
+    client._session.connection.hello["on_beat"] = True
+    for number in range(3):
+        client.send({"n": number})
+        wait_until(lambda: not client._session.outgoing.is_busy, "the reply is read")
+    assert (recorder.numbers, flags) == ([0, 1, 2], [False, True, True])

@@ -135,6 +135,7 @@ def test_publish_fast_path_skips_long_fields(more: dict[str, object]) -> None:
         "unopened": None,
         "after": None,
         "ordered": True,
+        "on_beat": None,
         **whole.header,
     }
     check_request(whole)

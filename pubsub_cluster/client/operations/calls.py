@@ -469,8 +469,9 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
     async def send(self, event: Any) -> None:
         """Copy one event and publish it in the background, in order with the others of `send`.
 
-        A lone event leaves at once; those that arrive while a request is under way share the next. The call
-        waits only for the first connection, and while 4,096 events or 1 MiB are waiting.
+        Events gather for about a millisecond, or up to 40 ms while several processes keep the tenant's queues
+        busy; `flush` ends that. The call waits only for the first connection, and while 4,096 events or 1 MiB
+        are waiting.
 
         Parameters
         ----------

@@ -1,34 +1,155 @@
-"""Which small publications wait for others."""
+"""Which publications share a commit, and which never wait. All times are virtual."""
+
+import itertools
+import re
+import time
+from random import Random
+from statistics import median
 
 import pytest
 
-from pubsub_cluster.coordinator.events.linger import LINGER_S, Linger
+from pubsub_cluster.coordinator.events import linger
+from tests.simulation.actors import Actor, ActorSession
+from tests.simulation.cluster import SimulatedCluster
+
+PROMPT_S = 0.003  # from a call until its event is matched, if it waits for nobody
 
 
-def goes(linger, name, waiting_count, now_s, pause_s=0.001, tenant="shop"):
-    linger.committed(name, now_s - pause_s)
-    linger.added(name, tenant, waiting_count, now_s)
-    return linger.is_over(now_s)
+class Site:
+    """Processes that publish at random times, and how long their events take to reach a worker."""
+
+    def __init__(self, cluster):
+        self.cluster, self._random, self._actors = cluster, Random(1), []
+        self._numbers = itertools.count()
+        self.delays_s, self.groups = {}, []
+        place = cluster.parts.publishing._place
+
+        def record(group, *arguments):
+            self.groups.append(group)
+            for one in group:
+                for name, at_s in re.findall(rb'"by":"(\w+)","at":([\d.]+)', bytes(one.buffers[1])):
+                    self.delays_s.setdefault(name.decode(), []).append(time.monotonic() - float(at_s))
+            place(group, *arguments)
+
+        cluster.patch.setattr(cluster.parts.publishing, "_place", record)
+        for tenant in ("shop", "other", "plain"):
+            cluster.client(tenant=tenant).subscribe("n >= 0", owner="ann")
+            if tenant != "plain":
+                cluster.client(tenant=tenant).queue_put("q")
+
+    def start(self, name, call, count, rate, tenant="shop"):
+        for _ in range(count):
+            self._actors.append(Actor(self.cluster.clock, self._process(name, call, rate, tenant)))
+
+    async def _process(self, name, call, rate, tenant):
+        session, end_s = ActorSession(self.cluster, tenant), time.monotonic() + 1
+        await session.hello()
+        while time.monotonic() < end_s:
+            await session._pump(lambda: False, time.monotonic() + self._random.uniform(0, 2 / rate))
+            await call(session, f'{{"by":"{name}","at":{time.monotonic():f},"n":{next(self._numbers)}}}')
+        await session.finish_and_close()
+
+    def finish(self):
+        assert self.cluster.run_until(lambda: all(actor.is_done for actor in self._actors))
+
+
+async def send(session, event):
+    await session.calls.send(event)
+
+
+async def publish(session, event):
+    await session.calls.publish(event)
 
 
 @pytest.fixture
-def linger():
-    """Three publishers are eager, and the first of them waits."""
-    linger = Linger()
-    assert all(goes(linger, name, count, 1.0) for count, name in enumerate("abc", 1))
-    assert not goes(linger, "a", 1, 1.005)
-    return linger
+def site():
+    with SimulatedCluster(has_tuner=False) as cluster:
+        yield Site(cluster)
 
 
-def test_the_wait_ends_with_the_last_publisher(linger):
-    assert [goes(linger, "b", 2, 1.006), goes(linger, "c", 3, 1.006)] == [False, True]
+def test_busy_senders_share_commits_and_keep_their_order(site):
+    site.start("busy", send, 6, 60)
+    site.finish()
+    delays_s = site.delays_s["busy"]
+    assert len(site.groups) < len(delays_s) / 6 and max(delays_s) < 0.040 + PROMPT_S
+    items = site.cluster.client(tenant="shop").queue_receive("q", max=1_000)
+    assert sorted(item.event["n"] for item in items) == list(range(len(delays_s)))
+    told = [(item.publisher, item.event["n"]) for item in items]
+    assert sorted(told, key=lambda pair: pair[0]) == sorted(told)
 
 
-def test_the_wait_has_a_limit_and_those_who_have_left_are_forgotten(linger):
-    assert linger.wait_s(1.005) == pytest.approx(LINGER_S) and linger.is_over(1.005 + LINGER_S)
-    assert goes(linger, "a", 1, 1.1)
+@pytest.mark.parametrize(("count", "rate", "tenant"), [(4, 4, "shop"), (1, 100, "shop"), (4, 40, "plain")])
+def test_quiet_senders_a_single_one_and_those_without_queues_get_no_beat(site, count, rate, tenant):
+    site.start("free", send, count, rate, tenant)
+    site.finish()
+    assert median(site.delays_s["free"]) < PROMPT_S
 
 
-@pytest.mark.parametrize("other", [{"pause_s": 0.05}, {"tenant": "other"}])
-def test_a_paced_publisher_and_another_tenant_do_not_wait(linger, other):
-    assert goes(linger, "d", 2, 1.006, **other)
+@pytest.mark.parametrize(("call", "tenant"), [(publish, "shop"), (send, "other")])
+def test_a_blocking_call_and_another_tenant_ignore_the_beat(site, monkeypatch, call, tenant):
+    monkeypatch.setattr(linger, "LINGER_S", 0.03)  # so that nearly always something is held
+    site.start("busy", send, 4, 60)
+    site.start("free", call, 1, 20, tenant)
+    site.finish()
+    assert median(site.delays_s["free"]) < PROMPT_S < median(site.delays_s["busy"])
+
+
+@pytest.mark.parametrize("has_left", [False, True])
+def test_flush_ends_the_wait_in_the_client_and_in_the_cluster(site, monkeypatch, has_left):
+    monkeypatch.setattr(linger, "LINGER_S", 0.03)
+    waits_s = []
+
+    async def send_and_flush(session, event):
+        await send(session, event)
+        await session.wait_until(lambda: not session.outgoing.is_busy)  # it learns the beat
+        await send(session, event)
+        if has_left:
+            await session.wait_until(lambda: session.connection.pending_count)
+        start_s = time.monotonic()
+        await session.calls.flush()
+        waits_s.append(time.monotonic() - start_s)
+
+    site.start("busy", send, 4, 60)
+    site.start("flushing", send_and_flush, 1, 20)
+    site.finish()
+    assert max(waits_s) < 0.015
+
+
+@pytest.mark.parametrize(("tenant", "sizes"), [("shop", [1, 2]), ("plain", [1, 1, 1])])
+def test_publications_that_come_during_their_tenants_commit_go_together(site, monkeypatch, tenant, sizes):
+    monkeypatch.setattr(linger, "COMMIT_WAIT_S_MAX", 1.0)
+    site.cluster.disk.is_paused, pending = True, []
+    for name in ("shop", tenant, tenant):
+        pending.append(site.cluster.client(tenant=name).publish_soon({"n": 1}))
+        site.cluster.advance(0.05)
+    site.cluster.disk.is_paused = False
+    site.cluster.advance(0.05)
+    assert list(map(len, site.groups)) == sizes
+    for one in pending:
+        one.result()
+
+
+def test_a_stalled_commit_does_not_stop_matching(site):
+    client = site.cluster.client(tenant="shop")
+    site.cluster.disk.is_paused = True
+    pending = client.publish_soon({"n": 1})
+    site.cluster.advance(0.05)
+    site.cluster.client(tenant="shop", timeout_s=0.02).publish({"n": -1})
+    site.cluster.disk.is_paused = False
+    pending.result()
+
+
+def test_a_burst_is_one_publication_which_no_other_call_overtakes(site):
+    client = site.cluster.client(tenant="shop")
+    for number in range(20):
+        client.send({"n": number})
+    client.publish({"n": 20})
+    assert [one.form.event_count for group in site.groups for one in group] == [20, 1]
+
+
+def test_an_event_does_not_time_out_while_it_gathers(site):
+    client = site.cluster.client(tenant="shop", timeout_s=1)
+    client.send({"n": 0})
+    site.cluster.advance(2)
+    client.flush()
+    assert len(client.queue_receive("q")) == 1
