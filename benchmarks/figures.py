@@ -14,7 +14,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from benchmarks import paper_figures, readme_claims
-from benchmarks.peers import alternatives, churn, report, services, ticks
+from benchmarks.peers import alternatives, busy_site, churn, report, services, ticks
 from benchmarks.peers.systems import CLUSTER, ENGINE
 from benchmarks.peers.workloads import WORKLOADS
 from benchmarks.tables import NOT_MEASURED, Line, Table, markdown_table, provenance
@@ -183,6 +183,16 @@ BLOCKS: dict[str, Callable[[], str]] = {
             **{kind: f"{kind}, µs" for kind in alternatives.KINDS},
             alternatives.LOADING: "loading, s",
             alternatives.MEMORY: "memory, MiB",
+        },
+    ),
+    "busy-site": _peers_part(
+        busy_site.NAME,
+        {
+            busy_site.CPU: "µs per listing",
+            busy_site.RATIO: "relative to PostgreSQL",
+            busy_site.RATE: "listings a second reached",
+            busy_site.DELAY: "median delay, ms",
+            busy_site.SLOW_DELAY: "p99 delay, ms",
         },
     ),
     "ticks": _peers_part(

@@ -5,6 +5,7 @@ A run is a workload or one of these. docs/benchmarks.md describes the method.
 NATS      a cluster beside nats-server
 CHURN     an Engine's longest call under changes, and loading it from a file
 SEARCHES  saved searches in a cluster, PostgreSQL and OpenSearch
+SITE      500 single listings a second from eight processes, in a cluster and PostgreSQL
 TICKS     price alerts in a cluster, beside sorted thresholds
 """
 
@@ -16,7 +17,7 @@ import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from benchmarks.peers import alternatives, churn, services, ticks
+from benchmarks.peers import alternatives, busy_site, churn, services, ticks
 from benchmarks.peers.comparison import Comparison, Settings
 from benchmarks.peers.fetch import MissingData
 from benchmarks.peers.process import DriverError
@@ -40,6 +41,7 @@ SIZES = {
     services.NAME: services.RULES,
     churn.NAME: churn.RULES,
     alternatives.NAME: alternatives.RULES,
+    busy_site.NAME: busy_site.RULES,
     ticks.NAME: ticks.RULES,
 }
 LARGE_RUNS = ("W0:1000000", "NESTED:1000000")
@@ -66,6 +68,8 @@ def _checkout(text: str) -> Path:
 def _compare(name: str, size: int, options: Options) -> Measured:
     if name == alternatives.NAME:
         return alternatives.measure(size, options.rounds, options.server)
+    if name == busy_site.NAME:
+        return busy_site.measure(size, options.rounds, options.server)
     if name == ticks.NAME:
         return ticks.measure(size, options.rounds, options.mode)
     if name == services.NAME:
@@ -101,7 +105,11 @@ def _default_runs(options: Options) -> Sequence[str]:
     option("--system", nargs="+", choices=SYSTEMS + VARIANTS, metavar="SYSTEM", help="any of %(choices)s"),
     option("--survey", dest="system", action="store_const", const=VARIANTS, help="all variants of the peers"),
     option(
-        "--server", nargs="+", choices=alternatives.SERVERS, default=alternatives.SERVERS, help="of SEARCHES"
+        "--server",
+        nargs="+",
+        choices=alternatives.SERVERS,
+        default=alternatives.SERVERS,
+        help="of SEARCHES and SITE",
     ),
     option("--mode", nargs="+", choices=ticks.MODES, default=ticks.MODES, help="of TICKS"),
     option("--loads", type=positive, help="loads of engine and event-ruler (3 on SERVICE, otherwise 1)"),

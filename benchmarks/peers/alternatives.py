@@ -26,6 +26,7 @@ from pubsub_cluster.benchmarks.clock import Stopwatch, tree_of
 from pubsub_cluster.benchmarks.runner import Results, alternate, note
 
 NAME, RULES = "SEARCHES", 100_000
+POSTGRES = "PostgreSQL"
 LISTINGS, BATCH = 1_000, 100
 EDGE_KM = 0.001
 """Systems round places differently, so a listing this near a circle's edge may match or not."""
@@ -45,7 +46,7 @@ def _postgres(cleanup: contextlib.ExitStack) -> Site:
 
 SERVERS: dict[str, Callable[[contextlib.ExitStack], Site]] = {
     CLUSTER: ClusterSite,
-    "PostgreSQL": _postgres,
+    POSTGRES: _postgres,
     "OpenSearch": OpenSearchSite,
 }
 
@@ -56,7 +57,7 @@ def ratio_of(kind: str) -> str:
 
 
 TARGETS = {
-    ("PostgreSQL", RULES): {
+    (POSTGRES, RULES): {
         ratio_of("tell once singly"): "<= 1",
         ratio_of("tell once in batches"): "<= 0.2",
         ratio_of(LOADING): "<= 8",

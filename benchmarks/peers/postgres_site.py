@@ -111,6 +111,30 @@ def _connect(folder: Path) -> psycopg.Connection[Any] | None:
     return None
 
 
+class PostgresLink:
+    """Publishes and receives on one connection."""
+
+    def __init__(self, db: psycopg.Connection[Any]) -> None:
+        self._db = db
+
+    def publish(self, listings: list[Event]) -> None:
+        self._db.execute(TELL, [orjson.dumps(listings).decode()], prepare=True)
+
+    def flush(self) -> None:
+        """Each statement has waited for its commit."""
+
+    def receive(self) -> list[Pair]:
+        with self._db.transaction():  # its commit is the acknowledgement
+            rows = self._db.execute(RECEIVE, prepare=True).fetchall()
+            return [(body["id"], owner) for body, owners in rows for owner in owners]
+
+
+def _link(folder: Path) -> PostgresLink:
+    if (db := _connect(folder)) is None:
+        raise DriverError("PostgreSQL takes no further connection")
+    return PostgresLink(db)
+
+
 class PostgresSite:
     """One statement matches a batch, remembers the pairs and fills an outbox. Commits are synchronous."""
 
@@ -118,6 +142,7 @@ class PostgresSite:
 
     def __init__(self, cleanup: contextlib.ExitStack) -> None:
         tools, folder = programs(), servers.private_folder(cleanup)
+        self.folder, self.connect = folder, _link
         user = None if os.geteuid() else "nobody"  # it refuses to run as root
         if user:
             shutil.chown(folder, user)
@@ -162,14 +187,9 @@ class PostgresSite:
         """The tables are there already."""
 
     def tell(self, listings: list[Event]) -> list[Pair]:
-        self._db.execute(TELL, [orjson.dumps(listings).decode()], prepare=True)
-        pairs: list[Pair] = []
-        while True:
-            with self._db.transaction():  # its commit is the acknowledgement
-                rows = self._db.execute(RECEIVE, prepare=True).fetchall()
-                pairs += [(body["id"], owner) for body, owners in rows for owner in owners]
-            if not rows:
-                return pairs
+        link = PostgresLink(self._db)
+        link.publish(listings)
+        return [pair for pairs in iter(link.receive, []) for pair in pairs]
 
     def tidy(self) -> None:
         """Do now what autovacuum and the checkpointer would do after the clock has stopped."""

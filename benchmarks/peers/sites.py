@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
+from pathlib import Path
 from typing import Any, Protocol, runtime_checkable
 
 from benchmarks.marketplace import Event, Search
 from benchmarks.peers.driver import TIMEOUT_S
 from benchmarks.peers.servers import private_folder
-from pubsub_cluster import Cluster
+from pubsub_cluster import Client, Cluster
 from pubsub_cluster.benchmarks.clock import wait_until_idle
+from pubsub_cluster.client.queue_items import QueueItem
 
 QUEUE, RECEIVED_MAX = "alerts", 1_000
 SETTLE_S = 3.0
@@ -37,9 +39,25 @@ class Site(Protocol):
         """Find the searches of some listings, in one request."""
 
 
+class Link(Protocol):
+    """A connection of one of the site's processes."""
+
+    def publish(self, listings: list[Event]) -> None:
+        """Have the new pairs remembered and durably queued."""
+
+    def flush(self) -> None:
+        """Wait until that has happened."""
+
+    def receive(self) -> list[Pair]:
+        """Take queued pairs. They are acknowledged by the end of the next call."""
+
+
 @runtime_checkable
 class TellingSite(Site, Protocol):
-    """A site that can also tell each owner once of a listing."""
+    """A site that can also tell each owner once of a listing. Other processes `connect` to its `folder`."""
+
+    folder: Path
+    connect: Callable[[Path], Link]
 
     def begin_telling(self) -> None:
         """Prepare for `tell`; `match` is not called afterwards."""
@@ -51,13 +69,40 @@ class TellingSite(Site, Protocol):
         """Do the upkeep that `tell` has made necessary."""
 
 
+class ClusterLink:
+    """A client that waits for each commit."""
+
+    def __init__(self, folder: Path) -> None:
+        self._client = Client(folder, timeout_s=TIMEOUT_S)
+        self._items: list[QueueItem] = []
+
+    def publish(self, listings: list[Event]) -> None:
+        self._client.publish(listings, answer="none")
+
+    def flush(self) -> None:
+        self._client.flush()
+
+    def receive(self) -> list[Pair]:
+        self._items = self._client.queue_receive(QUEUE, max=RECEIVED_MAX, ack=self._items)
+        return [(item.event["id"], int(item.owner)) for item in self._items]
+
+
+class SendingLink(ClusterLink):
+    """A client that publishes in the background."""
+
+    def publish(self, listings: list[Event]) -> None:
+        for listing in listings:
+            self._client.send(listing)
+
+
 class ClusterSite:
     """A cluster with default settings and a data directory."""
 
     warm_up_s = 2.0
 
     def __init__(self, cleanup: contextlib.ExitStack) -> None:
-        cluster = cleanup.enter_context(Cluster(private_folder(cleanup) / "data", start_timeout_s=TIMEOUT_S))
+        self.folder, self.connect = private_folder(cleanup) / "data", ClusterLink
+        cluster = cleanup.enter_context(Cluster(self.folder, start_timeout_s=TIMEOUT_S))
         self.client = cleanup.enter_context(cluster.client(timeout_s=TIMEOUT_S))
         self.pid: int = self.client.status()["pid"]
 

@@ -6,12 +6,14 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks.peers import alternatives, report, services, sites, ticks
+from benchmarks import figures
+from benchmarks.peers import alternatives, busy_site, report, services, sites, ticks
 from benchmarks.peers.comparison import EXTRA, MISSING, Comparison, Settings
 from benchmarks.peers.opensearch_site import OpenSearchSite
 from benchmarks.peers.sides import NATS
 from benchmarks.peers.systems import ENGINE, LUCENE, configure
 from benchmarks.peers.workloads import WORKLOADS
+from pubsub_cluster.benchmarks import record
 from tests.benchmarks.small_news import MATCHES, use_small_news
 
 pytestmark = pytest.mark.integration
@@ -50,6 +52,16 @@ def test_all_servers_find_the_same_saved_searches(monkeypatch: pytest.MonkeyPatc
     values = {(one.workload, one.figure): one.value for one in found}
     assert values["SEARCHES in PostgreSQL", alternatives.ratio_of("tell once singly")] > 0
     assert values["SEARCHES in OpenSearch", "matches per listing"] > 0
+
+
+def test_the_busy_site_is_measured_and_shown(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    monkeypatch.setattr(busy_site, "LISTINGS", 200)
+    monkeypatch.setattr(sites, "SETTLE_S", 0.2)
+    monkeypatch.setattr(record, "RESULTS", tmp_path)
+    record.write(report.CSV, busy_site.measure(5_000, 1, alternatives.SERVERS).figures())
+    table = figures.BLOCKS["busy-site"]()
+    assert table.count("| SITE in ") == 3
+    assert "| relative to PostgreSQL | listings a second reached | median delay, ms |" in table
 
 
 def test_ticks_tell_the_expected_owners_in_every_mode(monkeypatch: pytest.MonkeyPatch) -> None:
