@@ -203,9 +203,10 @@ class Coordinator:
             durable.poll()
             turn.did("queues")
             self._has_background |= self._has_begun_work()
+        # The end of a linger cuts the poll short on every beat, which says nothing about the timers.
+        is_timer_due = now_s >= self._timers_due_s or not (ready or parts.publishing.linger.is_holding)
         parts.publishing.place_waiting(now_s)
         turn.did("publish")
-        is_timer_due = now_s >= self._timers_due_s or not ready
         if others or is_timer_due or self._has_background or router.may_have_started_work or parts.runner:
             self._work_in_background(ready, is_timer_due, now_s)
         elif has_queues and durable.work(now_s):
