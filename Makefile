@@ -121,7 +121,7 @@ kafka-faults: $(VENV)/.installed-dev
 	BRIDGE_KILLS=$(BRIDGE_KILLS) $(BIN)/python -m pytest -m integration -s -k kills tests/external/test_kafka_bridge.py
 
 bench-kafka: $(VENV)/.installed-dev
-	$(BIN)/python -m tests.external.kafka_broker $(BIN)/python -m pubsub_cluster.benchmarks.kafka_bridge
+	$(BIN)/python -m tests.external.kafka_broker $(BIN)/python -m benchmarks.kafka_bridge
 
 .PHONY: test-console chromium
 test-console:
@@ -223,35 +223,28 @@ FIGURES_service = benchmarks.service --seconds 20
 FIGURES_month = benchmarks.service --phases capacity --sites marketplace --sizes 1000000 --rounds 1 --pairs 120000000
 FIGURES_bystander = benchmarks.bystander
 FIGURES_maintenance = benchmarks.maintenance
-FIGURES_neighbours = benchmarks.neighbours
-FIGURES_cluster = pubsub_cluster.benchmarks.suite --only-cluster
-FIGURES_send = benchmarks.send
+FIGURES_cluster = benchmarks.suite --only-cluster
 FIGURES_shared-index = benchmarks.shared_index
-FIGURES_words = benchmarks.words --languages english french
-FIGURES_articles = benchmarks.articles
-FIGURES_searches = benchmarks.searches
-FIGURES_http = pubsub_cluster.benchmarks.http_gateway rate
-FIGURES_spark = pubsub_cluster.benchmarks.pipeline --work build/pipeline
+FIGURES_http = benchmarks.http_gateway rate
+FIGURES_spark = benchmarks.pipeline --work build/pipeline
 FIGURES_spark-costs = benchmarks.spark_costs --parts joins
 FIGURES_spark-streams = benchmarks.spark_streams
 FIGURES_small-spark = benchmarks.spark_costs --parts build command
-FIGURES_sigma = pubsub_cluster.benchmarks.sigma $(SHARED_DATA)/sigma/sigma-rules.zip $(SHARED_DATA)/windows-events --without naive sqlite growth
-FIGURES_changes = pubsub_cluster.benchmarks.backpressure --seconds 10
-FIGURES_rule-sets = benchmarks.rule_sets
+FIGURES_sigma = benchmarks.sigma $(SHARED_DATA)/sigma/sigma-rules.zip $(SHARED_DATA)/windows-events --without naive sqlite growth
+FIGURES_changes = benchmarks.backpressure --seconds 10
 FIGURES_loading = benchmarks.loading
-FIGURES_restart = pubsub_cluster.benchmarks.restart
-FIGURES_first-use = pubsub_cluster.benchmarks.first_use --rounds 5
-FIGURES_fan-out = pubsub_cluster.benchmarks.fan_out --processes 2
+FIGURES_restart = benchmarks.restart
+FIGURES_first-use = benchmarks.first_use --rounds 5
+FIGURES_fan-out = benchmarks.fan_out --processes 2
 FIGURES_webhooks = benchmarks.webhooks
-FIGURES_webhook-delay = benchmarks.webhook_delay
 FIGURES_queues = benchmarks.queues backlog digests queues --rounds 2
 FIGURES_owners = benchmarks.queues owners
 FIGURES_quota = benchmarks.queues quota
 FIGURES_keyed-queues = benchmarks.keyed_queues
 FIGURES_timed-alarms = benchmarks.timed_alarms
-FIGURES_systems = pubsub_cluster.benchmarks.systems
-FIGURES_delivery = pubsub_cluster.benchmarks.delivery
-FIGURES_live-drift = pubsub_cluster.benchmarks.live_drift --plot docs/images/live-drift.svg
+FIGURES_systems = benchmarks.systems
+FIGURES_delivery = benchmarks.delivery
+FIGURES_live-drift = benchmarks.live_drift --plot docs/images/live-drift.svg
 FIGURES_faults = tests/faults/run.py --faults 1000
 FIGURES_durable-faults = tests/faults/durable.py --kills 50,50
 FIGURES_queue-faults = tests/faults/queue_faults.py --faults 120

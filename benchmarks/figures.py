@@ -33,7 +33,7 @@ def _part(name: str) -> str:
 
 
 def _module(command: str) -> str:
-    return f"python -m pubsub_cluster.benchmarks.{command}"
+    return f"python -m benchmarks.{command}"
 
 
 def _costs_of(system: str) -> dict[str, str]:

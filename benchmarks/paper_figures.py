@@ -23,7 +23,7 @@ PAPERS: dict[str, Mapping[str, Claim]] = {
     "HTREE": HTREE,
     "LESUB": LESUB,
 }
-COMMAND = "python -m pubsub_cluster.benchmarks.papers --scale paper --keep"
+COMMAND = "python -m benchmarks.papers --scale paper --keep"
 VERDICTS = ("holds", "fails", "inconclusive", "not decided")
 
 

@@ -15,6 +15,8 @@ from typing import Any
 import orjson
 import psutil
 
+from benchmarks.workloads.conditions import expression
+from benchmarks.workloads.from_arrays import service
 from pubsub_cluster import Engine
 from pubsub_cluster.benchmarks.clock import Stopwatch, timed, wait_until_idle
 from pubsub_cluster.benchmarks.runner import (
@@ -26,8 +28,6 @@ from pubsub_cluster.benchmarks.runner import (
     option,
     positive,
 )
-from pubsub_cluster.benchmarks.workloads.conditions import expression
-from pubsub_cluster.benchmarks.workloads.from_arrays import service
 from pubsub_cluster.client import Client
 from pubsub_cluster.cluster import Cluster
 

@@ -23,14 +23,14 @@ import orjson
 
 from benchmarks.peers.comparison import SEED
 from benchmarks.peers.process import DriverError
+from benchmarks.workloads.conditions import expression
+from benchmarks.workloads.from_arrays import w0
+from benchmarks.workloads.oracle import Oracle
 from pubsub_cluster import Engine
 from pubsub_cluster.benchmarks.checksums import WrongAnswer
 from pubsub_cluster.benchmarks.child import child_process
 from pubsub_cluster.benchmarks.clock import Stopwatch, wait_until_idle
 from pubsub_cluster.benchmarks.runner import Results, note
-from pubsub_cluster.benchmarks.workloads.conditions import expression
-from pubsub_cluster.benchmarks.workloads.from_arrays import w0
-from pubsub_cluster.benchmarks.workloads.oracle import Oracle
 
 NAME, RULES = "CHURN", 1_000_000
 EVENTS = 2_000

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 
 from benchmarks.peers.process import Cost, DriverProcess
 from benchmarks.peers.systems import System
-from pubsub_cluster.benchmarks.workloads.conditions import Rule
+from benchmarks.workloads.conditions import Rule
 
 CHANGE_BUDGET_S = 1.0
 WARM_UP_TURNS_MIN = 8

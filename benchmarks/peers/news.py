@@ -10,9 +10,9 @@ from random import Random
 import orjson
 
 from benchmarks.peers import fetch
+from benchmarks.workloads.conditions import Draw, Event, Rule
+from benchmarks.workloads.oracle import Oracle
 from pubsub_cluster import search
-from pubsub_cluster.benchmarks.workloads.conditions import Draw, Event, Rule
-from pubsub_cluster.benchmarks.workloads.oracle import Oracle
 from pubsub_cluster.language.expression import And, Atom, Expression, Not, Or
 from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.strings.reading import Reading

@@ -7,7 +7,7 @@ from typing import Any
 
 import orjson
 
-from pubsub_cluster.benchmarks.workloads.conditions import Rule
+from benchmarks.workloads.conditions import Rule
 
 Operators = Mapping[str, Callable[[Any], Any]]
 

@@ -21,13 +21,13 @@ from benchmarks.peers.comparison import SEED, check
 from benchmarks.peers.process import DriverError
 from benchmarks.peers.sides import NATS, ClusterSide, Message, Side
 from benchmarks.peers.systems import CLUSTER
+from benchmarks.workloads.conditions import Draw, expression
+from benchmarks.workloads.from_arrays import service
+from benchmarks.workloads.oracle import Oracle
 from pubsub_cluster.base.extras import install_advice
 from pubsub_cluster.benchmarks.checksums import WrongAnswer
 from pubsub_cluster.benchmarks.clock import Stopwatch, wait_until_idle
 from pubsub_cluster.benchmarks.runner import Results, alternate, note
-from pubsub_cluster.benchmarks.workloads.conditions import Draw, expression
-from pubsub_cluster.benchmarks.workloads.from_arrays import service
-from pubsub_cluster.benchmarks.workloads.oracle import Oracle
 
 NAME, RULES = "NATS", 100_000
 REQUEST, LIVE, DURABLE = "request", "live", "durable"

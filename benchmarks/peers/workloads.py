@@ -14,10 +14,10 @@ from benchmarks.peers import news
 from benchmarks.peers.fetch import user_agents, webhook_payloads
 from benchmarks.peers.regex_driver import ATTRIBUTE
 from benchmarks.peers.searches import SearchOracle
-from pubsub_cluster.benchmarks.workloads.conditions import Draw, Event, Rule
-from pubsub_cluster.benchmarks.workloads.from_arrays import service, w0
-from pubsub_cluster.benchmarks.workloads.nested import nested, words_of
-from pubsub_cluster.benchmarks.workloads.oracle import Oracle, leaves
+from benchmarks.workloads.conditions import Draw, Event, Rule
+from benchmarks.workloads.from_arrays import service, w0
+from benchmarks.workloads.nested import nested, words_of
+from benchmarks.workloads.oracle import Oracle, leaves
 
 LEVELS = ["debug", "info", "warn", "error", "fatal"]
 REPOSITORY = "repository.full_name"

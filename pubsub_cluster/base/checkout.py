@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib
+import os
 import sys
 from collections.abc import Callable
 from pathlib import Path
@@ -18,6 +19,8 @@ def main_in_checkout(module: str) -> Callable[..., int]:
             command = f"python -m {module.removesuffix('.__main__')}"
             raise SystemExit(f"This program needs a checkout of pubsub-cluster: run `{command}` in one.")
         sys.path.insert(0, str(root))
-        return int(importlib.import_module(module).main(*arguments, **options))
+        # The program's child processes import from the checkout too.
+        os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, (str(root), os.environ.get("PYTHONPATH"))))
+        return int(importlib.import_module(module).main(*arguments, **options) or 0)
 
     return main

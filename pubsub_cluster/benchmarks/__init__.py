@@ -1,5 +1,6 @@
-"""Workloads, baselines and the benchmarks behind the documented figures.
+"""What the commands ``bench``, ``demo`` and ``reproduce`` need: workloads, baselines and timing.
 
-Each benchmark is declared with `runner` and timed with `clock`. `workload_report` implements
-``pubsub-cluster bench``, and `reproductions` has the papers' experiments.
+`workload_report` implements ``bench``, `flights` has the demo's data, and `reproductions` has the papers'
+experiments. All other benchmarks are in the repository's top-level ``benchmarks`` folder. Those that were
+released under a name in this package keep a stub here, which runs them in a checkout.
 """

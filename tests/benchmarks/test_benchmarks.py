@@ -11,14 +11,15 @@ import numpy as np
 import pytest
 from click.testing import CliRunner
 
+from benchmarks import builds, retained
+from benchmarks.suite import ITEMS, TARGETS, figures_of
 from pubsub_cluster.base.limits import Limits
-from pubsub_cluster.benchmarks import builds, checksums, retained, rivals
+from pubsub_cluster.benchmarks import checksums, rivals
 from pubsub_cluster.benchmarks.checksums import WrongAnswer
 from pubsub_cluster.benchmarks.cluster_level import atom
 from pubsub_cluster.benchmarks.engines import predicates
 from pubsub_cluster.benchmarks.engines.predicates import UnsupportedWorkload
 from pubsub_cluster.benchmarks.passes import time_passes
-from pubsub_cluster.benchmarks.suite import ITEMS, TARGETS, figures_of
 from pubsub_cluster.benchmarks.workload_report import Settings, run_workload
 from pubsub_cluster.benchmarks.workloads import WORKLOADS, draw
 from pubsub_cluster.benchmarks.workloads.drift import DRIFTS

@@ -10,9 +10,10 @@ from typing import Any, cast
 import numpy as np
 import pytest
 
-from pubsub_cluster.benchmarks import checksums, churn, restart
+from benchmarks import churn, restart
+from benchmarks.churn import BATCH, Publisher
+from pubsub_cluster.benchmarks import checksums
 from pubsub_cluster.benchmarks.checksums import WrongAnswer
-from pubsub_cluster.benchmarks.churn import BATCH, Publisher
 from pubsub_cluster.benchmarks.runner import Results
 
 BASE_SIZE = 10

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from pubsub_cluster.benchmarks.delivery import TARGETS, Account, Outcome, groups_of, interested, outcome
+from benchmarks.delivery import TARGETS, Account, Outcome, groups_of, interested, outcome
 from pubsub_cluster.benchmarks.runner import Results
 from pubsub_cluster.benchmarks.workloads.rules import matching
 from pubsub_cluster.benchmarks.workloads.stock import Stock

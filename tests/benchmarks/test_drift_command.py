@@ -2,7 +2,7 @@
 
 import csv
 
-from pubsub_cluster.benchmarks import drift
+from benchmarks import drift
 
 
 def test_the_released_flags_run_the_simulation(monkeypatch, capsys):

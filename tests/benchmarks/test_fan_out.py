@@ -1,6 +1,6 @@
 """The fan-out benchmark's figures, from known times."""
 
-from pubsub_cluster.benchmarks.fan_out import NO_LISTENER, Round, summarise
+from benchmarks.fan_out import NO_LISTENER, Round, summarise
 from pubsub_cluster.benchmarks.runner import Results
 
 

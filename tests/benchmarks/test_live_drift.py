@@ -8,9 +8,9 @@ from typing import Any
 import numpy as np
 import pytest
 
+from benchmarks.churn import BATCH
+from benchmarks.live_drift import Traffic
 from pubsub_cluster.benchmarks.checksums import WrongAnswer
-from pubsub_cluster.benchmarks.churn import BATCH
-from pubsub_cluster.benchmarks.live_drift import Traffic
 
 COUNT = 10
 

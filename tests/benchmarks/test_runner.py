@@ -219,7 +219,8 @@ def test_bad_options_exit_with_a_usage_message(capsys):
 
 
 @pytest.mark.parametrize("name", RELEASED)
-def test_released_entry_point_keeps_its_flags(name, capsys):
+def test_released_entry_point_keeps_its_flags(name, capsys, monkeypatch):
+    monkeypatch.setenv("PYTHONPATH", "")  # restores what the stub sets
     with pytest.raises(SystemExit, match="0"):
         importlib.import_module(f"pubsub_cluster.benchmarks.{name}").main(["--help"])
     words = {word.strip("[]{},") for word in capsys.readouterr().out.split()}

@@ -7,7 +7,6 @@ from random import Random
 
 import pytest
 
-from benchmarks import searches
 from pubsub_cluster import Engine, search
 from tests.external.downloads import jars
 from tests.support.full_searches import FIELDS, WORDS, random_article, random_query
@@ -70,7 +69,3 @@ def test_documented_differences():
     assert len(rows) > 10
     for at, (typed, _, finder) in enumerate(rows):
         assert [name for name, found in answers.items() if found[at][at : at + 1] == "1"] == [finder], typed
-
-
-def test_the_benchmark_gets_the_right_answers_from_both():
-    assert searches.main(["--quick"]) == 0

@@ -53,7 +53,6 @@ public final class Driver {
         Workload workload = switch (args[0]) {
             case "MARKETPLACE" -> new Searches();
             case "NEWS", "NEWS-BOOLEAN" -> new News();
-            case "BEGINNINGS", "NEARNESS" -> new Pairs(args[0].equals("BEGINNINGS"));
             default -> new Phrases();
         };
         Driver driver = new Driver(workload, Integer.parseInt(args[1]), Integer.parseInt(args[2]));

@@ -6,9 +6,9 @@ from random import Random
 
 import orjson
 
-from pubsub_cluster.benchmarks.workloads import from_arrays
-from pubsub_cluster.benchmarks.workloads.conditions import expression
-from pubsub_cluster.benchmarks.workloads.oracle import Oracle
+from benchmarks.workloads import from_arrays
+from benchmarks.workloads.conditions import expression
+from benchmarks.workloads.oracle import Oracle
 from pubsub_cluster.benchmarks.workloads.rules import matching
 from pubsub_cluster.benchmarks.workloads.service import service
 

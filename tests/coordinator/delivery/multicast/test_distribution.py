@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pubsub_cluster.benchmarks.delivery import account
+from benchmarks.delivery import account
 from pubsub_cluster.coordinator.delivery.multicast.distribution import (
     DeliveryCosts,
     Members,
