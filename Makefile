@@ -1,43 +1,19 @@
-# Every target does its own set-up: Python 3.11 or later, with its venv module, is all that must be there.
+# Every target does its own set-up: it needs only Python 3.11 to 3.14 with its venv module.
 #
-#   make demo    install and run the flights demonstration       make test     the quick tests
-#   make test-all             make test and make test-long in one run; SCALE=1 gives generated tests all their cases
-#   make test-unit test-cluster test-spark test-papers           make test-all in four parts
-#   make test-portable        tests of the library and the clients that need no Linux
-#   make lint types docs-check site typescript kernels wheel-check    what .ci/run adds to make test-all
-#   make site                 the manual with navigation and search, in build/site     make format   code and prose
-#   make faults MINUTES=2     kills, freezes, resets and a full volume under load, checking every answer; or FAULTS=1000
-#   make damage               flip bits in, and truncate, 10,000 stored files
-#   make test-integration     against real S3, Kafka and other components on loopback; downloads them (needs JDK, Maven)
-#   make test-console         only the web console, in Chromium; SCREENSHOTS=folder keeps pictures
-#   make test-typescript      only the TypeScript client, in Node and Chromium
-#   make typescript-types     regenerate the TypeScript client's types from the OpenAPI document
-#   make test-released        the public tests of the previous release, from git history, against today's code
-#   make compare-released     only its first step: the matches of that release and of today's code
-#   make test-latest          the tests with the newest dependencies that pyproject.toml allows
-#   make constraints          update constraints.txt, the versions that all other targets install
-#   make simulate SEEDS=1000  the coordinator in one process, under seeded faults
-#   make fuzz MINUTES=2       make simulate, then fuzz the protocol and the parsers (INPUTS=1000000 each), the event scanner, and the property tests
-#   make peers                speed beside other matchers and servers (needs JDK, Maven, Go, npm, nats-server, PostGIS); PEERS_FLAGS=--help
-#   make figures              record the manual's other tables on an idle machine, in hours; PARTS='cluster queues'
-#   make slow                 the tests that take minutes or gigabytes; not part of make test-all
-#   make matchers             only the tests of the papers' matchers and experiments, the slow ones too
-#   make matcher-kernels      the papers' matchers without the compiler, and with bounds checks (twelve minutes)
-#   make http-faults          kill gateway and coordinator under HTTP load; HTTP_KILLS=50
-#   make kafka-faults         kill Kafka bridge and coordinator; BRIDGE_KILLS=50     make bench-kafka   its rate
-#   make durable-faults       kill coordinator and durable receivers, look for what is lost
-#   make queue-faults         500 kills around four queues, with poison, quotas, resets and restores
-#   make site-soak            90 days of a site's mails, leavers and a lost host; SITE_FLAGS='--users 10000'
-#   make soak                 that, and 30 minutes beside a tenant with storms and large rules; SOAK_FLAGS=--help
+#   make demo       match real flights against alerts; DEMO_FLAGS=--no-spark skips Spark and its download
+#   make test       the quick tests of every part; PYTEST_FLAGS='-k name' selects some
+#   make test-all   the quick and the long tests
+#   make lint       check the style of code and prose, and the import rules
+#   make format     fix the style
+#   make site       build the manual, with search, in build/site
 #
-# Variables: PYTHON=python3.12 (interpreter for .venv), DEMO_FLAGS='--flights 40000', PYTEST_FLAGS='-k name'.
-# DEMO_FLAGS=--no-spark skips the demo's Spark step, and the download of Spark and Java.
+# PYTHON=python3.12 names the interpreter for .venv.
 
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DELETE_ON_ERROR:
 .NOTPARALLEL:
-.PHONY: peers demo test test-long test-all test-integration test-latest constraints matchers slow faults durable-faults queue-faults soak lint format types docs docs-check kernels kernels-interpreted kernels-checked matcher-kernels wheel-check clean help
+.PHONY: peers demo test test-long test-all test-integration test-latest constraints matchers slow faults queue-faults soak lint format types docs docs-check kernels kernels-interpreted kernels-checked matcher-kernels wheel-check clean help
 
 VENV := .venv
 BIN := $(VENV)/bin
@@ -72,6 +48,7 @@ endif
 
 help:
 	@sed -n 's/^#   //p' Makefile
+	@echo; echo 'The other targets are in docs/internals/testing.md.'
 
 demo: $(VENV)/.installed-demo $(if $(filter --no-spark,$(DEMO_FLAGS)),,$(VENV)/.installed-spark)
 	$(BIN)/pubsub-cluster demo flights $(DEMO_FLAGS)
@@ -192,11 +169,6 @@ fuzz: simulate
 http-faults: $(VENV)/.installed-dev
 	$(BIN)/python -m tests.faults.http_kills $(addprefix --kills=,$(HTTP_KILLS))
 
-durable-faults: $(VENV)/.installed-dev
-	$(BIN)/python tests/faults/durable.py --kills $(or $(KILLS),$(DURABLE_KILLS))
-
-DURABLE_KILLS := 50,50
-
 queue-faults: $(VENV)/.installed-dev
 	$(BIN)/python tests/faults/queue_faults.py
 
@@ -216,7 +188,7 @@ peers: $(VENV)/.installed-peers
 
 # By default, the parts that have a table in the manual; tests/docs/test_generated.py checks that.
 PARTS ?= service month cluster shared-index http spark spark-costs spark-streams sigma changes loading queues keyed-queues timed-alarms webhooks bystander maintenance \
-	faults durable-faults queue-faults overload systems delivery live-drift
+	faults queue-faults overload systems delivery live-drift
 FIGURES_FLAGS ?= --keep
 SHARED_DATA = $(or $(PUBSUB_CLUSTER_SHARED),../shared)/data
 FIGURES_service = benchmarks.service --seconds 20
@@ -246,7 +218,6 @@ FIGURES_systems = benchmarks.systems
 FIGURES_delivery = benchmarks.delivery
 FIGURES_live-drift = benchmarks.live_drift --plot docs/images/live-drift.svg
 FIGURES_faults = tests/faults/run.py --faults 1000
-FIGURES_durable-faults = tests/faults/durable.py --kills 50,50
 FIGURES_queue-faults = tests/faults/queue_faults.py --faults 120
 FIGURES_overload = tests/faults/overload.py
 # The fault runs are scripts, and their name for --keep is --record.

@@ -405,15 +405,6 @@ BLOCKS: dict[str, Callable[[], str]] = {
             "broken promises": "guarantees violated",
         },
     ),
-    "durable": Table(
-        "faults_durable",
-        "python tests/faults/durable.py --kills 50,50 --record",
-        {
-            **_as_named("coordinators killed", "receivers killed"),
-            "notifications written down": "notifications received",
-            **_as_named("notifications lost", "notifications repeated, with the same key"),
-        },
-    ),
     "queue-faults": Table(
         "faults_queues",
         "python tests/faults/queue_faults.py --faults 120 --record",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from receipts_model import Key
+from queue_actors import Key
 
 from pubsub_cluster.client.notifications import Notification
 

@@ -7,8 +7,8 @@ import random
 import threading
 import time
 
-from durable import PATIENCE_S
 from outcome import Outcome
+from queue_actors import PATIENCE_S
 
 from pubsub_cluster import Client, Cluster, search
 

@@ -11,8 +11,8 @@ import threading
 import time
 from collections import defaultdict, deque
 
-from durable import PATIENCE_S
 from outcome import Outcome
+from queue_actors import PATIENCE_S
 
 from pubsub_cluster import Client
 

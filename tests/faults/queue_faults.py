@@ -1,7 +1,8 @@
 """Kill every process around some queues; nothing may be lost or reordered: ``make queue-faults``.
 
 Publishers run throughout. Two consumer processes share one queue, a third takes digests over HTTP, and a
-webhook posts to a server in this process. Each appends to its queue's journal before it acknowledges.
+webhook posts to a server in this process. One owner also has a durable receiver in a process of its own.
+Each of them appends to its journal before it acknowledges.
 
 A few notifications are poison: they fail the whole receive or request that has them. The webhook's target
 also rejects some owners altogether, other tenants are at their quotas (`queue_neighbours`), connections are
@@ -35,8 +36,8 @@ from unittest import mock
 
 import msgspec
 import orjson
-from durable import PATIENCE_S, SILENCE_S, Killer, Publisher, wait_for_cluster, wait_for_progress
 from outcome import Outcome
+from queue_actors import PATIENCE_S, SILENCE_S, Killer, Publisher, wait_for_cluster, wait_for_progress
 from queue_neighbours import Neighbours, prepare
 
 from pubsub_cluster import Client, Cluster
@@ -52,23 +53,34 @@ from tests.support.proxy import Proxy, free_port
 OWNERS = {f"u{number}": range(10 * number, 10 * number + 25) for number in range(10)}
 QUEUES = ("shared", "digests", "webhook")
 CONSUMERS = ("shared", "shared", "digests")
-WEIGHTS = {"coordinator": 3, "consumer": 5, "worker": 1, "tuner": 1, "gateway": 1, "webhook sender": 2}
+RECEIVER, RECEIVER_OWNER = "receiver", "u0"
+PROCESSES = (*CONSUMERS, RECEIVER)
+WEIGHTS = {
+    "coordinator": 3,
+    "consumer": 5,
+    RECEIVER: 2,
+    "worker": 1,
+    "tuner": 1,
+    "gateway": 1,
+    "webhook sender": 2,
+}
 OTHER_WEIGHTS = {"connection resets": 3, "restores": 0.2}
 REJECTED_OWNERS = [f"rejected{number}" for number in range(20)]
 RESTORE_POINTS = ("restore.exchange", "restore.service", "accounts.write")
 POISON_EVERY = 200  # batches
 LEASE_S = 0.5
+FIELDS = ("owner", "publisher", "batch_id", "event_index")
 
 
 def is_poison(queue: str, batch_id: str, event_index: int) -> bool:
-    """Return whether a queue's consumer fails on an event. That of the digests takes all."""
-    return queue != "digests" and event_index == 0 and int(batch_id[1:]) % POISON_EVERY == 2
+    """Return whether a consumer fails on an event. The digests' consumer and the receiver take all."""
+    return queue in ("shared", "webhook") and event_index == 0 and int(batch_id[1:]) % POISON_EVERY == 2
 
 
 def write(journal, items) -> None:
     """Append notifications, each with one write."""
     for one in items:
-        fields = [one[name] for name in ("owner", "publisher", "batch_id", "event_index")]
+        fields = [one[name] for name in FIELDS]
         journal.write(orjson.dumps([*fields, one["event"]["value"]]) + b"\n")
 
 
@@ -80,6 +92,8 @@ def consume(base: Path, name: str, address: str, token: str) -> None:
         Client(base / "data", timeout_s=PATIENCE_S) as client,
     ):
         wait_for_cluster(client)
+        if name == RECEIVER:
+            listen(client, journal)
         while name == "shared":
             items = client.queue_receive(name, max=20, wait_s=0.3, lease_s=LEASE_S)
             if any(is_poison(name, item.batch_id, item.event_index) for item in items):
@@ -97,6 +111,16 @@ def consume(base: Path, name: str, address: str, token: str) -> None:
                 post(address, token, "ack", {"receipts": [one["receipt"] for one in items]})
                 continue
             time.sleep(0.05)
+
+
+def listen(client: Client, journal) -> None:
+    """Log what the durable receiver gets; end the process at a reported loss or a sequence out of order."""
+    last_sequence = 0
+    for one in client.listen(RECEIVER_OWNER, durable=RECEIVER, window=64, on_silence=lambda: None):
+        assert one.sequence > last_sequence and not one.dropped, one
+        last_sequence = one.sequence
+        write(journal, [{name: getattr(one, name) for name in (*FIELDS, "event")}])
+    raise SystemExit("the receiver's notifications have ended")
 
 
 def post(address: str, token: str, action: str, body: dict):
@@ -162,7 +186,7 @@ def webhook_server(target: Target):
             server.shutdown()
 
 
-def judge(journal: list[list], sent: dict, answered: set) -> tuple[int, int, list[str]]:
+def judge(journal: list[list], sent: dict, answered: set, owners=OWNERS) -> tuple[int, int, list[str]]:
     """Return the lost notifications, the repeated ones, and what is wrong with a journal."""
     first, violations = defaultdict(dict), []
     for owner, publisher, batch_id, index, value in journal:
@@ -178,8 +202,8 @@ def judge(journal: list[list], sent: dict, answered: set) -> tuple[int, int, lis
     lost = [
         (owner, key)
         for key in answered
-        for owner, values in OWNERS.items()
-        if sent[key] in values and (int(key[1][1:]), key[2]) not in first[owner, key[0]]
+        for owner in owners
+        if sent[key] in OWNERS[owner] and (int(key[1][1:]), key[2]) not in first[owner, key[0]]
     ]
     violations += [f"{owner} never got {key}" for owner, key in lost]
     return len(lost), len(journal) - sum(map(len, first.values())), violations
@@ -215,7 +239,9 @@ class Run:
         stack.callback(self.abandon_clients)
 
     def start_clients(self) -> None:
-        self.consumers = list(map(self.start_consumer, CONSUMERS))
+        # Notifications are stored for a receiver from its first connection on.
+        self.client.listen(RECEIVER_OWNER, durable=RECEIVER).close()
+        self.consumers = list(map(self.start_consumer, PROCESSES))
         self.neighbours = Neighbours(self.cluster, self.proxy.endpoint, self.credentials, self.outcome)
         self.publishers = [
             Publisher(self.base / "data", number, self.outcome.seed, self.outcome)
@@ -246,12 +272,12 @@ class Run:
         if kind == "coordinator":
             self.killer.kill()
             return
-        if kind == "consumer":
-            at = self.draw.randrange(len(CONSUMERS))
+        if kind in ("consumer", RECEIVER):
+            at = PROCESSES.index(RECEIVER) if kind == RECEIVER else self.draw.randrange(len(CONSUMERS))
             assert self.consumers[at].poll() is None, "a consumer ended by itself"
             self.consumers[at].kill()
             self.consumers[at].wait()
-            self.consumers[at] = self.start_consumer(CONSUMERS[at])
+            self.consumers[at] = self.start_consumer(PROCESSES[at])
         else:
             status = self.client.status()
             worker = status["workers"][0] if status["workers"][0]["ready"] else {}
@@ -305,7 +331,7 @@ class Run:
             (owner, *key) for key in keys for owner, values in OWNERS.items() if self.sent[key] in values
         }
         deadline_s = time.monotonic() + 3 * PATIENCE_S
-        while posted - self.target.seen or any(self.client.queue_get(name)["backlog"] for name in CONSUMERS):
+        while posted - self.target.seen or self.has_backlog():
             assert time.monotonic() < deadline_s, f"left over: {self.client.queue_list()}"
             time.sleep(0.2)
         for name in QUEUES:
@@ -323,13 +349,20 @@ class Run:
         self.abandon_clients()
         self.target.seen.clear()
 
+    def has_backlog(self) -> bool:
+        """Return whether a consumer or the receiver has yet to acknowledge a notification."""
+        assert all(process.poll() is None for process in self.consumers), "a consumer ended by itself"
+        backlogs = [self.client.queue_get(name)["backlog"] for name in CONSUMERS]
+        return any(backlogs) or self.client.status()["durable_receivers"]["waiting"] > 0
+
     def finish(self) -> None:
         """Check the journals, once everything is delivered."""
         self.drain()
-        for name in QUEUES:
+        for name in (*QUEUES, RECEIVER):
+            owners = [RECEIVER_OWNER] if name == RECEIVER else OWNERS
             journal = list(map(orjson.loads, (self.base / name).read_bytes().splitlines()))
             accepted = {key for key in self.answered if not is_poison(name, *key[1:])}
-            lost, repeated, violations = judge(journal, self.sent, accepted)
+            lost, repeated, violations = judge(journal, self.sent, accepted, owners)
             self.outcome.counts.update(received=len(journal), lost=lost, repeated=repeated)
             self.outcome.violations += [f"{name}: {violation}" for violation in violations]
 

@@ -8,8 +8,8 @@ import threading
 from collections.abc import Callable
 
 import queue_alarms
-from durable import PATIENCE_S
 from outcome import Outcome
+from queue_actors import PATIENCE_S
 
 from pubsub_cluster import Client, Cluster, QuotaError
 from pubsub_cluster.base.errors import BusyError, ReplyTimeoutError

@@ -22,9 +22,9 @@ from unittest import mock
 
 import psutil
 import queue_faults
-from durable import Publisher
 from loud_tenant import LoudTenant
 from outcome import Outcome
+from queue_actors import Publisher
 
 MIB = 1 << 20
 TIMEOUT_S = 10.0  # the clients' default

@@ -8,8 +8,11 @@ from queue_faults import judge, run
 
 @pytest.mark.cluster
 def test_queues_survive_poison_neighbours_kills_resets_and_a_restore():
-    outcome = run(seed=1, faults=2, kinds=("restores", "consumer", "connection resets", "coordinator"))
+    outcome = run(
+        seed=1, faults=2, kinds=("restores", "consumer", "receiver", "connection resets", "coordinator")
+    )
     assert not outcome.violations
+    assert outcome.kills["receiver"] == 1
     assert all(outcome.counts[name] for name in ("received", "dead letters", "events sent singly"))
     assert outcome.counts["alarms cleared"]
 

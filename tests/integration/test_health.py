@@ -177,7 +177,8 @@ def test_failing_writes_make_the_cluster_unhealthy_until_they_succeed_again(clus
     logged(log, "failed writes: ")
 
 
-def test_the_alert_rules_name_documented_metrics_that_a_cluster_serves(cluster):
+def test_the_alert_rules_name_documented_metrics_that_a_cluster_serves(cluster, client, tmp_path):
+    client.backup(tmp_path / "backup", full=True)  # without one, there is no age to serve
     (group,) = yaml.safe_load((DOCS / "alerts.yml").read_text())["groups"]
     named = {name for rule in group["rules"] for name in re.findall(r"pubsub_cluster_(\w+)", rule["expr"])}
     with tenant_client(cluster, "default") as http:
