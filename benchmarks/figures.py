@@ -122,6 +122,7 @@ BLOCKS: dict[str, Callable[[], str]] = {
             "rebuilt: delay max": "longest delay during a rebuild, ms",
             "rebuilt: bare sync max": "meanwhile, longest disk sync outside the cluster, ms",
         },
+        run_per_row=True,
     ),
     "sizing": Table(
         "service",

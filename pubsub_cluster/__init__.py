@@ -1,6 +1,7 @@
 """pubsub-cluster: content-based publish/subscribe matching on one host.
 
-The public names; each is imported when it is first used, so that a client needs no compiler.
+This module exports the public names. Each is imported at its first use, so that a program that only needs a
+client does not load Numba.
 """
 
 from __future__ import annotations

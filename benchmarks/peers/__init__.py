@@ -1,1 +1,1 @@
-"""JSON bytes in, subscription ids out: this project beside event-ruler and quamina."""
+"""Compares this project with other matchers and servers, on the same rules and events."""

@@ -1,4 +1,4 @@
-"""The work behind requests that is too long for their declarations in `coordinator.requests`.
+"""The longer request handlers. Short ones stand beside their declarations in `coordinator.requests`.
 
 Start with `publish`.
 """

@@ -55,7 +55,7 @@ from pubsub_cluster.system.fault_points import fault_point
 STORE_FILE = "catalogue.sqlite"
 QUEUED_GROUPS_MAX = 1_024
 DAMAGE_REMEDY = (
-    "The file is damaged. Put back a copy of the data directory, or restore a backup into a new one."
+    "The file is damaged. Start from a full backup, or restore a backup into a new data directory."
 )
 _COVERING = "WHERE first_version <= ? ORDER BY first_version DESC LIMIT 1"
 

@@ -103,7 +103,8 @@ class Subscription:
     never : bool
         True when it can never match, by its own constants or by the schema.
     retained : Retained
-        Events that were accepted before it was made and are still valid; always none after an update.
+        Matching events that were published before the subscription was made and are still valid. An update
+        returns none.
     warnings : tuple of Finding
         Likely mistakes. They are also issued as `SubscriptionWarning`, once per kind and call.
     revision : int

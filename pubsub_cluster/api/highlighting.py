@@ -89,7 +89,8 @@ def excerpt(
         Given the very list that `highlight` returned, each required part of the expression is shown before
         any repetition, and words before filters.
     attribute : str, optional
-        Show only this one; if it has no highlight, its beginning. By default, those with highlights.
+        Show only this attribute, or its beginning if it has no highlight. By default, all attributes with
+        highlights are shown.
     tag : str
         The name of the element around each highlight.
     context : int

@@ -32,7 +32,7 @@ _CANONICAL = orjson.OPT_SORT_KEYS | orjson.OPT_PASSTHROUGH_DATACLASS
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """What `Client.apply` has changed or, in a dry run, would change. It is false if that is nothing.
+    """What `Client.apply` has changed or, in a dry run, would change. A plan without changes is false.
 
     Attributes
     ----------

@@ -86,8 +86,9 @@ class Client:
     endpoint : str, optional
         A ZeroMQ endpoint to use instead.
     timeout_s : float
-        Timeout for each call, including retries. It is extended while a cluster compiles its kernels
-        and, if it is above 2 s, while a slow or very large batch of the tenant is in progress.
+        Timeout for each call, including retries. The timeout is extended while a cluster compiles its
+        kernels. A timeout above 2 s is also extended while a slow or very large batch of the tenant is in
+        progress.
     publisher : str, optional
         Publisher name for batches. Defaults to one unique to this client.
     notified_by : {"auto", "pubsub", "unicast"}
@@ -102,9 +103,9 @@ class Client:
     wait_for_quota : bool
         Resend a batch that exceeds a quota, within `timeout_s`, instead of raising `QuotaError` at once.
     on_send_error : callable, optional
-        Called with each event of `send` that fails and its error, instead of raising that. The event is a
-        dict, or bytes if it was JSON. It may run in the client's own thread, and may use the client. Its
-        exceptions are raised by the next `send`, `flush` or `close`.
+        Called with the event and the error whenever an event of `send` fails; the error is then not raised.
+        The event is a dict, or bytes if it was JSON. The callback may run in the client's own thread, and may
+        use the client. Its exceptions are raised by the next `send`, `flush` or `close`.
 
     Notes
     -----

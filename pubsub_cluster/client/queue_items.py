@@ -90,8 +90,9 @@ class Alarm(msgspec.Struct, frozen=True):
     id, owner : str
         Of the subscription.
     since : int or None
-        When it began, in microseconds since the epoch. None if 0.3.0 reported it, or the queue did before it
-        had `notify_cleared`; `key` is then None too, until its next matching event.
+        When the alarm began, in microseconds since the epoch. None if the alarm was reported by release
+        0.3.0, or before the queue had `notify_cleared`. In that case `key` is None too, until the key's next
+        matching event.
     """
 
     key: Any

@@ -72,9 +72,10 @@ _NOT_PICKLED = frozenset({"_locks", "_table", "_matcher", "_units", "_clock"})
 
 
 class Engine:
-    """Subscriptions and matching in this process. It indexes and compacts itself, and threads may share it.
+    """Holds subscriptions and matches events in this process, without a cluster.
 
-    It can be pickled and copied, and works in a forked child.
+    An engine maintains its index by itself. Threads may share an engine. It can be pickled and copied, and
+    works in a forked child.
 
     Parameters
     ----------
@@ -151,7 +152,7 @@ class Engine:
         *,
         replace: bool = False,
     ) -> list[Subscription | PubSubError]:
-        """Make many subscriptions; a refused item has its error in its place and does not stop the others.
+        """Make many subscriptions; return a result or an error for each. A refusal stops no other item.
 
         One `RefusedItemWarning` gives the number of refused items and the first reason.
 
@@ -412,8 +413,8 @@ class Engine:
     def costliest(self, top: int = 10) -> list[dict[str, Any]]:
         """Return ``id owner ns_per_event`` of the subscriptions whose tests took most time, costliest first.
 
-        It counts patterns, comparisons of two attributes and checks, on the events since the index was last
-        built. A small, new engine has no index yet and returns nothing; `rebuild` gives it one.
+        The time covers patterns, comparisons of two attributes and checks, on the events since the index was
+        last built. A small, new engine has no index yet and returns nothing; `rebuild` gives it one.
         """
         if type(top) is not int or top < 1:
             raise CallerError("`top` must be a positive integer", seen=top)
@@ -457,7 +458,10 @@ class Engine:
         return iter(ids)
 
     def subscriptions(self, *, expired: bool = False) -> Iterator[Listed]:
-        """Iterate over (id, handle, expression) as of this call, oldest first; all, or the `expired`."""
+        """Iterate over the subscriptions as (id, handle, expression), oldest first.
+
+        Changes after this call do not appear. With `expired`, only expired subscriptions are listed.
+        """
         table = self._table
         with self._locks.state:
             rows = self._rows(expired)
@@ -526,10 +530,10 @@ class Engine:
     ) -> Self:
         """Return a new engine from a file of `save`, or from a cluster's backup.
 
-        `limits` and `rows_max` default to the saved ones. No saved expression is too large for `limits`.
-        Without `cache`, or if the file's cache is damaged or from another release, the expressions are
-        compiled again. Of a backup, only the subscriptions of `tenant` are loaded; without it, those of the
-        default tenant, with a warning if there are others.
+        `limits` and `rows_max` default to the saved ones. A saved expression is loaded even if it is larger
+        than `limits` allow. Without `cache`, or if the file's cache is damaged or from another release, the
+        expressions are compiled again. Of a backup, only the subscriptions of `tenant` are loaded. If you
+        name no tenant, the default tenant's are loaded, with a warning if the backup has other tenants.
 
         Raises
         ------

@@ -34,8 +34,9 @@ class Preview:
     clauses : int
         As in `Subscription`.
     cost_ns : float
-        The tuner's modelled time for finding it in the index. This is not its matching time: patterns,
-        comparisons of two attributes and checks are left out, and can take a thousand times as long.
+        The tuner's estimate of the time to find the subscription in the index. This is not its matching time:
+        patterns, comparisons of two attributes and checks are left out, and can take a thousand times as
+        long.
     """
 
     event_count: int

@@ -1,8 +1,8 @@
 """Constants of the cost model: nanoseconds per matching step on a given machine.
 
 They extend K_r, C_h and K_h of RR-4089, section 3.1.1, by splitting its `checking` term according to the
-section formats of `shm.index.blob`. `workers.calibration.measure` measures them in a subprocess, since the
-tuner runs no kernels. The defaults were measured on a 2.3 GHz Xeon.
+section formats of `shm.index.blob`. `workers.calibration.measure` measures them in a subprocess, so that the
+tuner need not load the matching kernels. The defaults were measured on a 2.3 GHz Xeon.
 """
 
 from __future__ import annotations

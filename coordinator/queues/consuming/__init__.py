@@ -1,4 +1,4 @@
-"""Gives stored notifications to consumers and receivers, and finds or erases those of an owner.
+"""Gives stored notifications to consumers and receivers, and finds or erases an owner's notifications.
 
 Import from the submodules; the package exports nothing.
 """

@@ -1,4 +1,4 @@
-"""Turns matched publications into records, and follows these until their commit.
+"""Turns each matched batch into a record for the outbox, and tracks the record until it is committed.
 
 Import from the submodules; the package exports nothing.
 """

@@ -88,8 +88,8 @@ WARNING_GROWTH = 0.25
 URGENT_SHRINKS_MAX = 64  # in a row, before other jobs get their turn
 STEPS_PER_RESERVE = 16  # deleting a record or moving a page writes a few pages, which must fit in the reserve
 DAMAGE_REMEDY = (
-    f"The file is damaged. Put back a copy of the data directory, or move {OUTBOX_FILE}* away, which "
-    "discards all queues and durable receivers with their notifications."
+    f"The file is damaged. Start from a full backup, or move {OUTBOX_FILE}* away, which "
+    "discards all queues and durable receivers with their notifications and alert state."
 )
 _INCREMENTAL = 2
 log = logging.getLogger("pubsub_cluster.coordinator")
@@ -173,10 +173,10 @@ def check_outbox(data_dir: Path, durability: str) -> SqliteFile:
     if file.path.exists() and last < expected:
         file.report_loss(
             StoreError(
-                "the outbox of durable receivers ends before its last commit",
+                "the outbox of queues and durable receivers ends before its last commit",
                 seen=f"commit {last} ({file.path})",
                 limit=f"commit {expected}",
-                remedy=f"Put back {file.path}-wal. To continue without the missing receivers and "
+                remedy=f"Put back {file.path}-wal. To continue without the missing queues, receivers and "
                 f"notifications, remove {data_dir / MARKS_FILE}.",
             )
         )
@@ -610,7 +610,7 @@ class OutboxStore:
             self.free_pages = max(_free_pages(connection) - kept, 0)
         except (*SQLITE_ERRORS, OSError) as failure:
             if not self._file.is_failing():  # otherwise the cause is logged already
-                log.warning("cannot shrink the outbox of durable receivers: %s", failure)
+                log.warning("cannot shrink the outbox: %s", failure)
             self.free_pages = 0
 
     @fault_point("outbox.report")

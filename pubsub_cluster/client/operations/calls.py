@@ -138,14 +138,15 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
             False creates it paused: it matches nothing until `update` enables it.
         clear_when : str, dict, Expression or Condition, optional
             For keyed queues: a key that has matched stays matching until one of its events satisfies this
-            and does not match `expression`. It changes no match.
+            condition and does not match `expression`. The condition has no effect on which events match.
         retained : int
             Maximum retained events to return in `Subscription.retained`; 0 skips the search.
         replace : bool
             If the id exists, replace that subscription. It keeps its handle and owner, and omitted fields
             return to their defaults. Naming another owner is a `DuplicateIdError`.
         set : str, optional
-            Put it into this named set, so that an `apply` without it removes it.
+            Put the subscription into this named set. A later `apply` of the set removes the subscription
+            unless its rules include it.
 
         Raises
         ------
@@ -304,7 +305,8 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         """Remove all subscriptions of an owner, a page at a time; return their number.
 
         With `discard`, also delete the owner's waiting notifications in all queues that the caller may use,
-        and what those remember of the subscriptions. Dead letters stay; see `erase_owner`.
+        and the alert state that these queues keep for the subscriptions. Dead letters stay; see
+        `erase_owner`.
         """
         if owner is None:  # it would list every owner
             raise CallerError("`owner` must be a non-empty string", seen=owner)
@@ -324,9 +326,9 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
     async def erase_owner(self, owner: str) -> dict[str, Any]:
         """Remove an owner's subscriptions, notifications, dead letters, alert state, receivers and queues.
 
-        Their bytes leave the files within a week, or with `scrub`. After an error, repeat the call.
-        Returns the numbers of ``subscriptions`` and ``notifications``, and in ``queues_kept`` the names of
-        any queues that still list the owner.
+        The erased data leaves the files on disk within a week, or when you call `scrub`. After an error,
+        repeat the call. Returns the numbers of ``subscriptions`` and ``notifications``, and in
+        ``queues_kept`` the names of any queues that still list the owner.
         """
         removed, count, after = await self.unsubscribe_owner(owner), 0, None
         while True:
@@ -338,7 +340,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
     async def unsubscribe_expired(self, *, owner: str | None = None) -> int:
         """Remove all expired subscriptions, or one owner's, a page at a time; return their number.
 
-        One that is renewed meanwhile stays.
+        A subscription that is renewed during the call stays.
         """
         return await self._catalogue.remove_listed(owner, expired=True)
 
@@ -357,7 +359,8 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
     async def explain(self, id: str, event: Any, *, at: int | None = None) -> Explanation:
         """Return why a subscription matches an event or does not. The event is not published.
 
-        The client evaluates it, and judges the validity window by its own clock or at the time `at`.
+        The client evaluates the expression itself, and judges the validity window by its own clock or at the
+        time `at`.
 
         Raises
         ------
@@ -467,11 +470,11 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         return report_refused(matches, strict) if matches.refused else matches
 
     async def send(self, event: Any) -> None:
-        """Copy one event and publish it in the background, in order with the others of `send`.
+        """Copy one event and publish it in the background. Sent events keep their order.
 
         Events gather for about a millisecond, or up to 40 ms while several processes keep the tenant's queues
-        busy; `flush` ends that. The call waits only for the first connection, and while 4,096 events or 1 MiB
-        are waiting.
+        busy; `flush` sends them without that delay. The call waits only for the first connection, and while
+        4,096 events or 1 MiB are waiting.
 
         Parameters
         ----------
@@ -509,12 +512,13 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
     async def flush(self) -> None:
         """Wait until all earlier events of `send` and `publish_soon` are confirmed or have failed.
 
-        It gives up on them when the cluster has accepted nothing for `timeout_s`.
+        The remaining events fail once the cluster has accepted nothing for `timeout_s`.
 
         Raises
         ------
         PubSubError
-            Events of `send` have failed, as described there. `Pending.result` has those of `publish_soon`.
+            Events of `send` have failed, as described there. The errors of `publish_soon` are raised by
+            `Pending.result` instead.
         """
         self._session.check_open()
         await self._session.wait_for_events()

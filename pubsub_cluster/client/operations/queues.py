@@ -67,15 +67,18 @@ class QueueCalls:
         ----------
         name : str
         owners, owner_prefix : optional
-            Whose notifications it takes from now on. By default, those of all owners in the tenant.
+            The owners whose notifications the queue takes from now on. The default is all owners in the
+            tenant.
         include : iterable of {"metadata", "expr"}, optional
             What each notification carries of its subscriptions.
         attempts_max : int, optional
-            Deliveries before a notification becomes a dead letter: 10, or 13 with a webhook.
+            Deliveries before a notification becomes a dead letter. The default is 10, or 13 with a webhook.
         on_full : {"refuse", "drop_oldest"}, optional
-            Refuse publications, or drop notifications, which is the default with a webhook.
+            Whether a full queue refuses publications or drops its oldest notifications. By default it
+            refuses, unless it has a webhook.
         backlog_max : int, optional
-            Notifications at which it is full, including dead letters: 10,000,000.
+            The number of notifications, including dead letters, at which the queue is full. The default is
+            10,000,000.
         digest_s : float, optional
             Hold an owner's notifications this long from the first, then hand them out together.
         webhook : mapping, optional
@@ -85,7 +88,7 @@ class QueueCalls:
             The attributes that identify what an event is about. The queue then notifies only when a
             key starts to match, and its digests have each key once, with its latest event.
         key_ttl_s : float, optional
-            Forget a key that has not been seen for this long: 30 days.
+            Forget a key that has not been seen for this long. The default is 30 days.
         cooldown_s : float, optional
             At most one notification per subscription in this time, and per key if there is one.
         digest_at, time_zone : str, optional
@@ -100,8 +103,8 @@ class QueueCalls:
         order_by : str, optional
             With a key, a time or version attribute. An event older than its key's newest changes nothing.
         notify_once : bool, optional
-            With `key`, report a key once for each subscription, even if that is edited or the key stops
-            matching and matches again, until the key has had no event for `key_ttl_s`.
+            With `key`, report a key once for each subscription, even if the subscription is edited or the key
+            stops matching and matches again. The key is forgotten once it has had no event for `key_ttl_s`.
         order_ttl_s : float, optional
             Keep a key's newest value of `order_by` this long, by default `key_ttl_s`. After that, a restarted
             clock or counter is followed.
@@ -109,7 +112,7 @@ class QueueCalls:
             Measure `hold_s` and `cooldown_s` between the times in `order_by`. A matching event then reports
             an alarm, and no timer does.
         silence_s : float, optional
-            With `key`, take matches as signs of life, and report a key whose last one is this long ago.
+            With `key`, take matches as signs of life, and report a key that has not matched for this long.
         outage_s : float, optional
             With a longer `silence_s`: once no key at all has matched for this long, the feed counts as down,
             and the time since its last match is no silence.
@@ -171,7 +174,10 @@ class QueueCalls:
         raw: bool = False,
         ack: Receipts | None = None,
     ) -> QueueItems:
-        """Lease notifications. Their owners get no others until these are settled or their leases end.
+        """Return waiting notifications, and reserve them for this consumer for `lease_s`.
+
+        No consumer gets further notifications of the same owners until these are acknowledged or handed back,
+        or their leases end.
 
         Parameters
         ----------
@@ -179,7 +185,7 @@ class QueueCalls:
         max : int
             Up to 10,000. A larger digest is returned whole.
         wait_s : float
-            How long to wait for the first; may be infinite.
+            How long to wait for the first notification; may be infinite.
         lease_s : float
             After this long without `queue_ack`, a notification is delivered again.
         raw : bool
@@ -229,8 +235,8 @@ class QueueCalls:
     async def queue_ack(self, name: str, receipts: Receipts) -> dict[str, int]:
         """Remove notifications that have been handled, given as items or receipts.
 
-        Returns how many were ``settled`` within their lease, and how many were ``late``. Those are removed
-        too, but may have been delivered again.
+        Returns how many were ``settled`` within their lease, and how many were ``late``. Late notifications
+        are removed too, but may have been delivered again.
         """
         return await self._settle("ack", name, receipts)
 
@@ -264,8 +270,8 @@ class QueueCalls:
     ) -> QueueItems:
         """Return the oldest waiting notifications with a sequence above `after`; empty at the end.
 
-        These are all that are not yet acknowledged or dead, also leased ones and those held for a retry or a
-        digest. Listing them leases nothing and uses no attempt.
+        A notification waits until it is acknowledged or becomes a dead letter, even while it is leased, or
+        held for a retry or a digest. Listing them leases nothing and uses no attempt.
         """
         while True:
             fields = {
@@ -283,7 +289,8 @@ class QueueCalls:
     async def queue_active(self, name: str, owner: str | None = None) -> AsyncGenerator[Alarm, None]:
         """Yield the open alarms of a queue with `notify_cleared`, or one owner's, fetching a page at a time.
 
-        They come in no particular order. One that is open throughout is yielded exactly once.
+        They come in no particular order. An alarm that is open throughout the iteration is yielded exactly
+        once.
         """
         after = None
         while True:
@@ -329,7 +336,7 @@ class QueueCalls:
         return items_of(await self._session.ask(Op.QUEUE, fields), raw)
 
     async def queue_replay(self, name: str, sequences: Iterable[int] | None = None) -> int:
-        """Queue these dead letters again, or all of them, with new attempts; return how many."""
+        """Queue dead letters again, by default all, with new attempts; return how many."""
         return int((await self._queue_request("replay", name, sequences=_listed(sequences)))["count"])
 
     async def queue_purge(self, name: str, sequences: Iterable[int] | None = None) -> int:

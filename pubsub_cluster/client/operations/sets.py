@@ -62,13 +62,13 @@ class SetCalls(PreviewCalls, QueueCalls):
             As for `subscribe_many`, such as from `read_subscriptions`. A rule without an id gets one from its
             content. Omitted fields return to their defaults.
         owner : str, optional
-            For rules that name none.
+            The owner of the rules that do not name one.
         queues : mapping, optional
             The arguments of `queue_put` by name. They are stored first, and never deleted.
         dry_run : bool
             Check everything and change nothing. The plan then has each rule's effect on recent events.
         allow_empty : bool
-            Without it, removing all of a set's rules is refused.
+            Allow `rules` to be empty. By default, removing all of a set's rules is refused.
         adopt : bool
             Take over subscriptions that have one of the ids and belong to no set.
 

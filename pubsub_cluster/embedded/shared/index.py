@@ -148,7 +148,10 @@ class SharedIndex:
         return match_in_batches(batch, limits, match, strict)
 
     def close(self) -> None:
-        """Unmap the cluster's memory now, not with the last reference; later calls raise `CallerError`."""
+        """Unmap the cluster's memory without waiting for garbage collection.
+
+        Later calls raise `CallerError`.
+        """
         with self._locks.state:
             self._is_closed, self._is_watched = True, False
             self._follower.release()

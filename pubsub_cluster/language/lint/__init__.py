@@ -1,5 +1,5 @@
 """Warnings about subscriptions that are valid but probably do not mean what their author intended.
 
-Start with `linter`; `rules` has the checks, `unindexed` the one about speed, and `findings`
-their result type.
+Start with `linter`; `rules` has the checks of meaning, `unindexed` finds slow conditions, and `findings` has
+the result type.
 """
