@@ -67,7 +67,7 @@ def month() -> str:
         f"For a month of {aged['old: matches'] / DAYS / 1e6:.0f} million notifications a day, provide "
         f"**{math.ceil(ROUTING_FACTOR * (PEAK_FACTOR * memory + shared) / 1024)} GiB of memory and "
         f"{math.ceil(DISK_FACTOR * disk / 1024)} GiB of disk**, with default settings and room for "
-        "full backups and for [erasing users](docs/operations/erase.md#scrubbing-the-files). After that month, "
+        "full backups and for [erasing users](docs/operations/erase.md). After that month, "
         f"batches reached **{rounded(aged['rate of old batches'])} listings and "
         f"{rounded(aged['notifications of old batches'])} notifications a second** "
         f"for {aged['old batches: time']:.0f} s."

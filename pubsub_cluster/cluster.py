@@ -42,7 +42,8 @@ class Cluster:
         Kept after the cluster stops. By default, a temporary directory is created and then removed.
     shards, replicas : int
     workers : int, optional
-        Shards times replicas. It sets those of the two that are not given, as ``start --workers`` does.
+        Shards times replicas. Whichever of `shards` and `replicas` you leave out is derived from this number,
+        as ``start --workers`` does.
     schema : Schema
     start_timeout_s : float
         How long the start may show no progress. Compiling stored rules and converting files are progress.

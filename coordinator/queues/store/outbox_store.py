@@ -165,7 +165,9 @@ class JobResult(NamedTuple):
 
 def check_outbox(data_dir: Path, durability: str) -> SqliteFile:
     """Return the outbox's file, unchanged; raise `StoreError` if it has another format or lost commits."""
-    file = SqliteFile(data_dir / OUTBOX_FILE, durability, "outbox of durable receivers", DAMAGE_REMEDY)
+    file = SqliteFile(
+        data_dir / OUTBOX_FILE, durability, "outbox of queues and durable receivers", DAMAGE_REMEDY
+    )
     expected = read_marks(data_dir).outbox_commit  # first: a running cluster moves it on
     with file.peeking() as connection:
         file.check_format(connection, outbox_migration.READABLE_FORMATS)
@@ -205,7 +207,7 @@ class OutboxStore:
     first_sequence : int
         Of a new queue; see `renumbering`.
     health : StoreHealth
-        While writes fail, it has the error "the outbox of durable receivers could not be written".
+        While writes fail, its error is "the outbox of queues and durable receivers could not be written".
 
     Raises
     ------

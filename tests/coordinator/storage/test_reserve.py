@@ -56,7 +56,7 @@ def test_a_full_outbox_is_freed_from_the_reserve(
     with OutboxDriver(volume) as outbox:
         count = fill_outbox(outbox)
         status = outbox.status()
-        assert status["write_error"] == "the outbox of durable receivers could not be written"
+        assert status["write_error"] == "the outbox of queues and durable receivers could not be written"
         assert status["write_failures"] == 1 and status["waiting"] == count > 40
         monkeypatch.setattr(outbox_store, "_write", write_only_into_the_reserve)
         outbox.acknowledge("ann", count) if way == "acknowledge" else outbox.forget("ann")
