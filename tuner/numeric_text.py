@@ -26,8 +26,8 @@ from pubsub_cluster.language.expression import (
     predicates_of,
     references,
 )
+from pubsub_cluster.language.numeric_text import is_numeric_text
 from pubsub_cluster.language.predicate import NormalForm, PredicateKind, ValueKind
-from pubsub_cluster.language.reference.computed import is_numeric_text
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.catalogue.rows import check_carriers, first_clauses, is_removed
 from pubsub_cluster.shm.catalogue.tenants import RowTenants

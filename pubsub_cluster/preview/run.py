@@ -13,7 +13,6 @@ from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.events import FlatEvent
 from pubsub_cluster.language.expression import And, Expression, Or
-from pubsub_cluster.language.lint.exchanged import ExchangeCounter
 from pubsub_cluster.language.lint.findings import CLEAR_CODE, Finding
 from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.lint.profile import EventProfile, names_in
@@ -25,6 +24,7 @@ from pubsub_cluster.language.syntax.json_form import expression_from_any
 from pubsub_cluster.language.syntax.text_form import format_text
 from pubsub_cluster.language.values import is_wide
 from pubsub_cluster.preview.cost import CostEstimator
+from pubsub_cluster.preview.exchanged import ExchangeCounter
 from pubsub_cluster.preview.report import Preview
 from pubsub_cluster.protocol.batch.datetimes import iso_texts
 from pubsub_cluster.protocol.batch.decode import event_as_json, flat_events

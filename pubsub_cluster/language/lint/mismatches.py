@@ -27,7 +27,7 @@ from pubsub_cluster.language.expression import (
 from pubsub_cluster.language.geometry import coordinate_paths
 from pubsub_cluster.language.lint.findings import Finding, cited
 from pubsub_cluster.language.lint.rules import MISREAD_EPOCH_US
-from pubsub_cluster.language.reference.computed import is_numeric_text
+from pubsub_cluster.language.numeric_text import is_numeric_text
 from pubsub_cluster.language.schema import DomainKind, Schema
 from pubsub_cluster.language.strings.match import comparable, compile_operator
 from pubsub_cluster.language.syntax.text_writer import format_path

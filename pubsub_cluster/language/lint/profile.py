@@ -35,7 +35,7 @@ from pubsub_cluster.language.lint.mismatches import (
     numeric_text_finding,
     value_finding,
 )
-from pubsub_cluster.language.reference.computed import is_numeric_text
+from pubsub_cluster.language.numeric_text import is_numeric_text
 from pubsub_cluster.language.schema import Schema
 
 NAMES_MAX = 10_000

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import math
-import re
 from collections.abc import Iterator
 from typing import assert_never
 
@@ -22,11 +20,10 @@ from pubsub_cluster.language.expression import (
     Within,
 )
 from pubsub_cluster.language.geometry import coordinate_paths, is_within
-from pubsub_cluster.language.values import Value, is_wide
+from pubsub_cluster.language.numeric_text import as_number
+from pubsub_cluster.language.values import Value
 
 _VALUE_S = 1e-6
-_DECIMAL = re.compile(r"[+-]?(?:[0-9]++\.?[0-9]*+|\.[0-9]++)(?:[eE][+-]?[0-9]++)?")
-_INTEGER = re.compile(r"([+-]?)0*([0-9]{1,19})")
 
 
 def computed_holds(node: Is | Comparison | Spatial, root: Node, scope: str | None) -> bool:
@@ -75,12 +72,7 @@ def term_values(term: Term, root: Node, scope: str | None) -> list[Value]:
     if not isinstance(term, Reference):
         return [term]
     values = values_at(root, term.path, scope)
-    return [number for number in map(_cast, values) if number is not None] if term.as_number else values
-
-
-def is_numeric_text(value: Value) -> bool:
-    """Return whether a value is a string that ``NUMBER`` converts."""
-    return isinstance(value, str) and _cast(value) is not None
+    return [number for number in map(as_number, values) if number is not None] if term.as_number else values
 
 
 def _number(term: Term, root: Node, scope: str | None) -> float | None:
@@ -88,12 +80,3 @@ def _number(term: Term, root: Node, scope: str | None) -> float | None:
     values = term_values(term, root, scope)
     value = values[0] if len(values) == 1 else None
     return None if isinstance(value, bool | str) else value
-
-
-def _cast(value: Value) -> float | None:
-    if not isinstance(value, str):
-        return None if isinstance(value, bool) else value
-    text = value.strip(" \t\r\n")
-    if (digits := _INTEGER.fullmatch(text)) and not is_wide(whole := int(digits[1] + digits[2])):
-        return whole
-    return float(text) if _DECIMAL.fullmatch(text) and math.isfinite(float(text)) else None
