@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 
-from benchmarks.peers import alternatives, report, ticks
+from benchmarks.peers import alternatives, busy_site, report, ticks
 from benchmarks.peers.systems import ENGINE, LUCENE
 from benchmarks.peers.workloads import WORKLOADS
 from benchmarks.tables import NOT_MEASURED, Line, markdown_table
@@ -85,12 +85,21 @@ def alternatives_table() -> str:
     if not (prices and all(servers)):
         return NOT_MEASURED
     labels = {
-        "match in batches": "match batches, µs/listing",
-        "tell once in batches": "also notify once",
-        "tell once singly": "the same, unbatched",
-        alternatives.LOADING: "load, s",
+        "match in batches": "match in batches, µs/listing",
+        "tell once in batches": "match and notify once, in batches, µs/listing",
+        "tell once singly": "match and notify once, one at a time, µs/listing",
+        alternatives.LOADING: "load the rules, s",
     }
     rows = {label: [*(one.get(figure) for one in servers), None] for figure, label in labels.items()}
+    busy = [
+        _values(report.lines_of(recorded, f"{busy_site.NAME} in {way}", busy_site.RULES)).get(busy_site.CPU)
+        for way in (busy_site.BY_SEND, alternatives.POSTGRES)
+    ]
+    if all(busy):
+        label = (
+            f"{busy_site.OFFERED_PER_S} single listings/s by `send` ({busy_site.RULES:,} rules), µs/listing"
+        )
+        rows[label] = [*busy, None, None]
     rows["price tick, µs"] = [prices[ticks.CLUSTER], None, None, prices[ticks.PLAIN]]
     heads = (
         f"{CLAIMED_SEARCHES:,} rules",

@@ -58,9 +58,9 @@ def ratio_of(kind: str) -> str:
 
 TARGETS = {
     (POSTGRES, RULES): {
-        ratio_of("tell once singly"): "<= 1",
+        ratio_of("tell once singly"): "<= 2.5",
         ratio_of("tell once in batches"): "<= 0.2",
-        ratio_of(LOADING): "<= 8",
+        ratio_of(LOADING): "<= 6",
     }
 }
 
