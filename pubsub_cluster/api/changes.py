@@ -59,6 +59,7 @@ Validity: TypeAlias = int | date | str
 ITEMS_PER_REQUEST = 2_000
 
 
+_WRITTEN = str, dict
 _CARRIED = frozenset({str, dict, orjson.Fragment})
 """Expression types that need no conversion."""
 _EXPRESSION_KEYS = frozenset({"op", "and", "or", "not", "filter"})  # each JSON form has one, and no item
@@ -133,14 +134,16 @@ def expression_json(expression: Any) -> bytes:
     if isinstance(expression, orjson.Fragment):
         return trimmed(orjson.dumps(expression))
     # A `Condition` with a search has its JSON form.
-    written = expression if isinstance(expression, str | dict) else getattr(expression, "written", None)
-    if isinstance(written, str | dict):
+    written = expression if isinstance(expression, _WRITTEN) else getattr(expression, "written", None)
+    if written is None and type(built := getattr(expression, "_json", None)) is dict:
+        return msgspec.json.encode(built)  # as below: digests depend on how the encoder spells numbers
+    if isinstance(written, _WRITTEN):
         try:
             data = orjson.dumps(written)
         except orjson.JSONEncodeError:
             pass
         else:
-            if isinstance(expression, str) or b"null" not in data or not _NULL_VALUE.search(data):
+            if isinstance(expression, str) or data.find(b"null") < 0 or not _NULL_VALUE.search(data):
                 return trimmed(data)
     if any(filters_in(expression)):  # null is a value in a pattern, but NaN must not become one
         try:

@@ -17,7 +17,8 @@ from typing import Any
 import numpy as np
 import orjson
 
-from pubsub_cluster.api.changes import encode_item, parts_of
+from pubsub_cluster.api.changes import encode_item, parts_of, with_wire_values
+from pubsub_cluster.base.buffers import trimmed
 from pubsub_cluster.base.errors import DuplicateIdError, ExpressionError, PubSubError, error_from_dict
 from pubsub_cluster.base.limits import INT64_MAX, check_limit
 from pubsub_cluster.language.record import name_text, without_reported
@@ -25,6 +26,8 @@ from pubsub_cluster.protocol.messages import SUBSCRIBE_ITEM_FIELDS, as_json
 from pubsub_cluster.protocol.sets import APPLY_SIZE_BYTES_MAX, DIGEST_BITS, REPORTED_MAX
 
 ITEMS_PER_BUFFER = 1_000
+_USUAL_KEYS = frozenset({"id", "owner", "expr"})
+_NOT_BUILT = str, dict
 _SHIFT = 64 - DIGEST_BITS
 # Expression trees are dataclasses, and as plain JSON an AND would equal an OR.
 _CANONICAL = orjson.OPT_SORT_KEYS | orjson.OPT_PASSTHROUGH_DATACLASS
@@ -90,19 +93,18 @@ class Definition:
         self.name = name
         self.errors: list[dict[str, Any]] = []
         self._anonymous: set[str] = set()
-        self._unsorted: set[str] = set()  # rules with built conditions: the order of their fields counts
+        self._owner = owner
+        # Rules with built conditions are hashed as they are sent, so the order of their fields counts.
+        self._sent: dict[str, bytes] = {}
         # One tight pass for each step: with short rules, these take as long as reading the files.
         named = [
             rule if type(rule) is dict and type(rule.get("id")) is str else self._named(rule, owner)
-            for rule in rules
+            for rule in map(self._without_builder, rules)
         ]
         usable = [rule for rule in named if rule is not None]
         if owner is not None:
             usable = [rule if rule.get("owner") is not None else {**rule, "owner": owner} for rule in usable]
-        try:
-            hashed = [blake2s(orjson.dumps(rule, option=_CANONICAL)).digest() for rule in usable]
-        except orjson.JSONEncodeError:
-            hashed = [blake2s(self._encoded(rule)).digest() for rule in usable]
+        hashed = [blake2s(self._encoded(rule)).digest() for rule in usable]
         hashes = np.frombuffer(b"".join(hashed), "<u8")
         ids = [rule["id"] for rule in usable]
         self.rules = dict(zip(ids, usable, strict=True))
@@ -114,6 +116,23 @@ class Definition:
             for id, count in Counter(ids).items():
                 if count > 1 and id not in self._anonymous:
                     self._refuse(id, error)
+
+    def _without_builder(self, rule: Any) -> Any:
+        """Encode a usual rule with a built condition, which the garbage collector then need not scan."""
+        if type(rule) is not dict or isinstance(built := rule.get("expr"), _NOT_BUILT):
+            return rule
+        if not hasattr(built, "written") or not _USUAL_KEYS.issuperset(rule):
+            return rule
+        wire = with_wire_values(rule)
+        if wire is rule:
+            return rule
+        if self._owner is not None and wire.get("owner") is None:
+            wire = {**wire, "owner": self._owner}
+        id, owner = wire.get("id"), wire.get("owner", "")
+        if type(id) is not str or type(owner) is not str or not (id + owner).isprintable():
+            return rule  # `encode_item` converts or refuses such names
+        self._sent[id] = trimmed(orjson.dumps(wire))
+        return wire
 
     def _named(self, rule: Any, owner: str | None) -> dict[str, Any] | None:
         """Return a rule as a dictionary with an id, or refuse it."""
@@ -135,14 +154,18 @@ class Definition:
         return {**rule, "id": id}
 
     def _encoded(self, rule: dict[str, Any]) -> bytes:
+        if rule["id"] in self._sent:
+            if rule["id"] not in self._anonymous:
+                return self._sent[rule["id"]]
+            del self._sent[rule["id"]]  # of equal rules without an id, the last one counts
         try:
             return orjson.dumps(rule, option=_CANONICAL)
         except orjson.JSONEncodeError:
-            self._unsorted.add(rule["id"])
             try:
-                return encode_item(rule, SUBSCRIBE_ITEM_FIELDS, INT64_MAX)
+                sent = self._sent[rule["id"]] = encode_item(rule, SUBSCRIBE_ITEM_FIELDS, INT64_MAX)
             except PubSubError:  # `buffers` reports it, since this digest equals no stored one
                 return b""
+            return sent
 
     def _refuse(self, id: Any, error: PubSubError) -> None:
         self.errors.append({"id": id if isinstance(id, str) else None, "error": error.to_dict()})
@@ -152,7 +175,7 @@ class Definition:
         known = stored.get
         differing = [id for id, digest in self.digests.items() if known(id) != digest]
         # If `joining` made the stored digest, it has sorted the fields.
-        doubtful = [_sorted(self.rules[id]) for id in self._unsorted.intersection(differing) if id in stored]
+        doubtful = [_sorted(self.rules[id]) for id in differing if id in stored and id in self._sent]
         others = Definition(self.name, doubtful, None).digests
         self.digests |= (same := {id: digest for id, digest in others.items() if stored[id] == digest})
         differing = [id for id in differing if id not in same]
@@ -175,7 +198,9 @@ class Definition:
         put = []
         for id in (*plan.changed, *plan.added):
             try:
-                item = encode_item(self.rules[id], SUBSCRIBE_ITEM_FIELDS, size_bytes_max)
+                item = self._sent.get(id)
+                if item is None or len(item) > size_bytes_max:
+                    item = encode_item(self.rules[id], SUBSCRIBE_ITEM_FIELDS, size_bytes_max)
                 put.append(b"[%d,%b]" % (self.digests[id], item))
             except PubSubError as error:
                 self._refuse(id, error)

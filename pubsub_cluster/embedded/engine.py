@@ -22,6 +22,7 @@ from pubsub_cluster.api.changes import (
     subscription_from,
     subscriptions_from,
     whole_items,
+    with_wire_values,
 )
 from pubsub_cluster.api.explanation import Explanation, explain_event
 from pubsub_cluster.api.file_items import keep_disabled
@@ -249,7 +250,7 @@ class Engine:
         replace: bool = False,
     ) -> list[Subscription | PubSubError]:
         results: list[Subscription | PubSubError] = []
-        for chunk in chunks_of(items):  # the caller's iterator and callback run without the lock
+        for chunk in chunks_of(items, with_wire_values):  # iterator and callback run without the lock
             checked = change_items(chunk, fields)
             usable = [item for item in checked if not isinstance(item, PubSubError)]
             with self._locks.state:

@@ -120,11 +120,11 @@ def timestamp_of(at: Any) -> int:
     return timestamp
 
 
-def chunks_of(items: Iterable[T]) -> Iterator[list[T]]:
-    """Split the items of a bulk call into the parts that are applied at once."""
+def chunks_of(items: Iterable[T], convert: Callable[[T], T] | None = None) -> Iterator[list[T]]:
+    """Split the items of a bulk call into the parts that are applied at once, converting each."""
     if isinstance(items, str | bytes | Mapping):
         raise CallerError("expected many items, not one", seen=items, remedy="Put it in a list.")
-    rest = iter(items)
+    rest = iter(items) if convert is None else map(convert, items)
     while chunk := list(islice(rest, ITEMS_PER_REQUEST)):
         yield chunk
 

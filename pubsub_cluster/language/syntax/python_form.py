@@ -16,6 +16,7 @@ from collections.abc import Iterable
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
+from functools import cached_property, lru_cache
 from typing import Any, Literal, TypeAlias, Unpack
 from uuid import UUID
 
@@ -46,7 +47,6 @@ from pubsub_cluster.language.expression import (
     Within,
     at_path,
 )
-from pubsub_cluster.language.names import check_name
 from pubsub_cluster.language.syntax.comparisons import compare, number_exists
 from pubsub_cluster.language.syntax.geojson import read_area
 from pubsub_cluster.language.syntax.json_form import expression_from_any, expression_to_json
@@ -56,16 +56,18 @@ from pubsub_cluster.language.syntax.wellformed import (
     check_computed,
     check_path,
     check_tree,
-    checked_constant,
 )
 from pubsub_cluster.language.timestamps import iso_text
 from pubsub_cluster.language.values import python_scalar
 
 ConstantLike: TypeAlias = Constant | date | time | timedelta | Decimal | UUID | Enum
 _Pending: TypeAlias = "Expression | dict[str, Any] | tuple[type[And | Or], _Pending, _Pending]"
-"""A tree, the JSON form of a search, or a connective with two of these."""
+"""A tree, a JSON form that is known to be valid, or a connective with two of these."""
 _PLAIN = frozenset({str, int, float, bool})
-_PENDING_DEPTH_MAX = 32  # making a tree recurses this deep
+_NUMBERS = frozenset({int, float})
+_PENDING_DEPTH_MAX = 64  # pending nodes of a condition; making its tree recurses at most this deep
+_SAFE_NUMBER, _SAFE_SIZE, _SAFE_MEMBERS = 2**53, 256, 64  # constants below these need no further check
+_KEPT_MAX = 256  # attributes, points and options of searches that are cached
 _SAFE_SEARCH_SIZE = 4_096  # characters times fields: far below the limits, so that no text is refused
 
 
@@ -78,7 +80,7 @@ class Condition:
         Its JSON form if it contains a `search`, whose typed text the tree does not have.
     """
 
-    # Only the JSON form of a search is sent to a cluster, so its tree is made when someone asks for it.
+    # Only the JSON form is sent to a cluster. So the usual builders make that, and the tree on demand.
     __slots__ = ("_pending_depth", "_tree", "written")
 
     def __init__(self, expression: Expression, written: dict[str, Any] | None = None) -> None:
@@ -96,6 +98,11 @@ class Condition:
     def expression(self, tree: Expression) -> None:
         self._tree, self._pending_depth = tree, 0
 
+    @property
+    def _json(self) -> dict[str, Any] | None:
+        """The JSON form, if the builders have made it in place of the tree."""
+        return self._tree if type(self._tree) is dict else None
+
     def __and__(self, other: Condition) -> Condition:
         """Both hold; a chain of ``&`` makes one conjunction."""
         return self._joined(And, "and", other) if isinstance(other, Condition) else NotImplemented
@@ -105,7 +112,15 @@ class Condition:
         return self._joined(Or, "or", other) if isinstance(other, Condition) else NotImplemented
 
     def _joined(self, connective: type[And | Or], key: str, other: Condition) -> Condition:
-        written, depth = _written(key, self, other), max(self._pending_depth, other._pending_depth)
+        left: Any = self.written or self._tree
+        right: Any = other.written or other._tree
+        written, depth = None, self._pending_depth + other._pending_depth
+        if self.written or other.written:
+            left = left if type(left) is dict else expression_to_json(self.expression)
+            right = right if type(right) is dict else expression_to_json(other.expression)
+            written = {key: [*left.get(key, (left,)), *right.get(key, (right,))]}
+        elif type(left) is type(right) is dict and depth < _PENDING_DEPTH_MAX:
+            return _pending({key: [*left.get(key, (left,)), *right.get(key, (right,))]}, depth + 1, None)
         if 0 < depth < _PENDING_DEPTH_MAX:
             return _pending((connective, self._tree, other._tree), depth + 1, written)
         return Condition(_tree_of((connective, self._tree, other._tree)), written)
@@ -397,10 +412,11 @@ class NamedAttribute(Operand, AnyAttribute):
         return f"attr({self._path[0]!r})" + "".join(f"[{step!r}]" for step in self._path[1:])
 
     def _compare(self, operator: Operator, value: Any, **modifiers: Unpack[Modifiers]) -> Condition:
+        is_safe = -_SAFE_NUMBER < value < _SAFE_NUMBER if type(value) in _NUMBERS else _is_safe(value)
+        if is_safe and not modifiers and _is_safe(self._name):
+            return _pending({"attr": self._name, "op": operator._value_, "value": value}, 1, None)
         if type(value) in _PLAIN and self._name is not None:
-            if modifiers or type(value) is bool:
-                return _checked(Atom(self._name, operator, value, **modifiers))
-            return Condition(Atom(check_name(self._name), operator, checked_constant(value)))
+            return _checked(Atom(self._name, operator, value, **modifiers))
         if isinstance(value, Operand):
             return super()._compare(operator, value, **modifiers)
         if operator in (Operator.EQ, Operator.NE) and len(_spellings(value)) > 1:
@@ -409,6 +425,9 @@ class NamedAttribute(Operand, AnyAttribute):
         return self._test(operator, _bound(value, operator in (Operator.GE, Operator.LT)), **modifiers)
 
     def _listed(self, operator: Operator, values: Iterable[Any], case: bool, accents: bool) -> Condition:
+        is_short = type(values) is list and len(values) <= _SAFE_MEMBERS
+        if is_short and case is accents is False and _is_safe(self._name) and all(map(_is_safe, values)):
+            return _pending({"attr": self._name, "op": operator._value_, "value": list(values)}, 1, None)
         members = _constants(values)
         return self._apply(Atom(self._name, operator, members, ignore_case=case, ignore_accents=accents))
 
@@ -425,11 +444,25 @@ class NamedAttribute(Operand, AnyAttribute):
 class Point:
     """An event's position on the earth; made by `point`."""
 
+    _as_numbers = False, False  # pickles of 0.5.0 have none
+
     def __init__(self, *paths: Path, as_numbers: tuple[bool, bool] = (False, False)) -> None:
         self._paths, self._as_numbers = paths, as_numbers
 
+    @cached_property
+    def _safe_names(self) -> list[str | int] | None:
+        """The latitude and the longitude, if both are plain names."""
+        names = [step for path in self._paths for step in path]
+        is_plain = len(names) == len(self._paths) == 2 and not any(self._as_numbers)
+        return names if is_plain and all(map(_is_safe, names)) else None
+
     def within(self, *, meters: float, lat: float, lon: float) -> Condition:
         """The point is at most `meters` from (`lat`, `lon`)."""
+        names = self._safe_names
+        are_numbers = type(lat) in _NUMBERS and type(lon) in _NUMBERS and type(meters) in _NUMBERS
+        if names and are_numbers and -90 <= lat <= 90 and -180 <= lon <= 180 and 0 <= meters < _SAFE_NUMBER:
+            obj = {"point": names.copy(), "op": "within", "meters": meters, "lat": lat, "lon": lon}
+            return _pending(obj, 1, None)
         circle = Within(self._paths, _constant(lat), _constant(lon), _constant(meters), self._as_numbers)
         check_computed(circle)
         return Condition(circle)
@@ -452,6 +485,8 @@ def point(
 
     For a coordinate that may be text, give ``attr("lat").as_number()``.
     """
+    if type(latitude) is str and type(longitude) is str:
+        return _kept_point((latitude,), (longitude,))
     as_numbers = isinstance(latitude, NumericAttribute), isinstance(longitude, NumericAttribute)
     return Point(_path_of(latitude), _path_of(longitude), as_numbers=as_numbers)
 
@@ -461,6 +496,8 @@ def _path_of(name: str | NamedAttribute | NumericAttribute) -> Path:
 
 
 any_attribute = AnyAttribute()
+_kept_attribute = lru_cache(_KEPT_MAX)(NamedAttribute)
+_kept_point = lru_cache(_KEPT_MAX)(Point)
 
 
 def attr(name: str) -> NamedAttribute:
@@ -468,7 +505,7 @@ def attr(name: str) -> NamedAttribute:
 
     An invalid name raises `ExpressionError` when the first condition is built.
     """
-    return NamedAttribute(name)
+    return _kept_attribute(name) if type(name) is str else NamedAttribute(name)
 
 
 def search(
@@ -487,6 +524,27 @@ def search(
     With `exact_quotes`, quoted words are not stemmed. Those in capitals then need capitals, unless
     `match_case` is false.
     """
+    options = stemmed, ignore_accents, syntax, exact_quotes, match_case
+    if type(text) is str and type(fields) is list and len(text) * len(fields) <= _SAFE_SEARCH_SIZE:
+        try:
+            typed = _empty_search(*options, *fields).copy()
+        except TypeError:  # an option has no hash, and is refused below
+            pass
+        else:
+            typed["text"], typed["fields"] = encodable(text), fields.copy()
+            written = {"dialect": "search", "filter": typed}
+            return _pending(written, 1, written)
+    return _checked_search(text, fields, options)
+
+
+@lru_cache(_KEPT_MAX, typed=True)
+def _empty_search(*given: Any) -> Any:
+    """Return the filter of an empty text, given the five options of `search` and then its fields."""
+    return to_json(_checked_search("", given[5:], given[:5]))["filter"]
+
+
+def _checked_search(text: str, fields: Iterable[str] | None, options: tuple[Any, ...]) -> Condition:
+    stemmed, ignore_accents, syntax, exact_quotes, match_case = options
     given = {
         "text": encodable(text) if isinstance(text, str) else text,
         "fields": fields if fields is None or isinstance(fields, str) else list(fields),
@@ -564,12 +622,9 @@ def _tree_of(pending: _Pending) -> Expression:
     return connective(tuple(operands))
 
 
-def _written(key: str, one: Condition, other: Condition) -> dict[str, Any] | None:
-    if not one.written and not other.written:
-        return None
-    left = one.written or expression_to_json(one.expression)
-    right = other.written or expression_to_json(other.expression)
-    return {key: [*left.get(key, (left,)), *right.get(key, (right,))]}
+def _is_safe(text: Any) -> bool:
+    """Return whether something is surely valid both as a name and as a constant."""
+    return type(text) is str and text.isascii() and 0 < len(text) <= _SAFE_SIZE
 
 
 def _constants(values: Iterable[Any]) -> tuple[Constant, ...]:
