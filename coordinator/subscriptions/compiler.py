@@ -2,7 +2,7 @@
 
 A request waits for the result of an expensive expression. It never waits for those of a bulk load: the
 process works ahead of the poll loop, which compiles whatever is not ready when it gets there. So a busy,
-frozen or dead process only costs speed. Without it, loading searches on two cores takes 1.4 times as long.
+frozen or dead process only costs speed. It is used only for rules that get no `NumberedForm`.
 """
 
 from __future__ import annotations

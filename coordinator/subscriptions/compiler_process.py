@@ -19,7 +19,7 @@ import zmq
 from pubsub_cluster.base.budget import QuickBudget
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.limits import Limits
-from pubsub_cluster.language.compiler.vocabulary import Conjunction
+from pubsub_cluster.language.compiler.vocabulary import NumberedForm
 from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import Schema
@@ -76,8 +76,8 @@ def _bulk_compiler(schema: bytes, limits: Limits) -> Callable[[bytes], Linted | 
         budget.renew()
         try:
             form = quickly(reader.form_of, expression)
-            # The coordinator looks a conjunction up sooner than it would decode it.
-            return None if isinstance(form, Conjunction) else (form, not linter.check(form, expression))
+            # The coordinator numbers such a rule sooner than it would decode its form.
+            return None if isinstance(form, NumberedForm) else (form, not linter.check(form, expression))
         except Exception:  # the coordinator compiles it again, and reports the error with its item
             return None
 

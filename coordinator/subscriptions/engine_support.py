@@ -14,10 +14,10 @@ from pubsub_cluster.base.errors import ExpressionError, ProtocolError, StartErro
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.coordinator.config import ENGINE_SUBSCRIPTIONS_MAX, LAYOUT_ENGINE, ClusterConfig
 from pubsub_cluster.language.compiler.denormalise import expression_of
-from pubsub_cluster.language.compiler.vocabulary import ConjunctionCompiler
+from pubsub_cluster.language.compiler.from_conditions import ConditionCompiler
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.language.subscription import ExpressionReader
+from pubsub_cluster.language.subscription import ExpressionReader, Form, decoded
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.system.entry_points import engine_plugin
 
@@ -41,11 +41,16 @@ class SupportedReader(ExpressionReader):
     def __init__(self, schema: Schema, limits: Limits, engine: str) -> None:
         super().__init__(schema, limits)
         self._engine, self._matcher = engine, engine_plugin().make_matcher(engine)
-        self.known = ConjunctionCompiler(schema, limits)  # stays empty, so that every expression is checked
+        self._unchecked = ExpressionReader(schema, limits)
+        self.known = ConditionCompiler(schema, limits)  # stays empty, so that every expression is checked
 
-    def conjunction(self, expression: bytes) -> None:
-        """Return None, disabling the fast path so that every expression is checked."""
-        return None
+    def form_of(self, expression: bytes) -> Form:
+        """Do what `normalised` does for an encoded expression."""
+        return self.normalised(decoded(expression))
+
+    def stored_form_of(self, expression: bytes) -> Form:
+        """Compile without asking the matcher: `check_stored` does, and names the subscription."""
+        return self._unchecked.stored_form_of(expression)
 
     def normalised(self, given: Any) -> NormalForm:
         """Return the normal form of a supported expression.

@@ -146,7 +146,7 @@ class SetChange:
                 self._warning_counts[code] += 1
                 if self._warning_counts[code] <= REPORTED_MAX:
                     self._warnings.append({"id": item.id, "code": code, "message": message})
-            self._prepare(Entry(item.id, Rule(digest, body, compiled)), self._waiting)
+            self._prepare(Entry(item.id, Rule(digest, item, record, compiled)), self._waiting)
         except PubSubError as error:
             self._refuse(body.get("id"), error)
         self._decoded.popleft()
@@ -159,6 +159,7 @@ class SetChange:
         last = steps[-1] if steps else None
         run = last if isinstance(last, Run) and len(last.entries) < BATCH_RULES else Run()
         if not self._entries.prepare(entry, run):
+            run.prepared.measure()  # or `begin_staging` would measure all short runs in one step
             steps.append(entry)
         elif run is not last:
             steps.append(run)

@@ -8,12 +8,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, TypeAlias
+
+import msgspec
 
 from pubsub_cluster.base.errors import DuplicateIdError, PubSubError
 from pubsub_cluster.base.tenants import qualified, unqualified
 from pubsub_cluster.coordinator.access.scoped_changes import ScopedChanges
-from pubsub_cluster.language.record import DEFAULT_OWNER, DEFAULTS
+from pubsub_cluster.language.record import DEFAULTS, SubscriptionRecord
+from pubsub_cluster.protocol.change_items import ChangeItem
 from pubsub_cluster.protocol.sets import ApplyFields
 from pubsub_cluster.registry.prepared import Prepared
 from pubsub_cluster.registry.staging import Compiled, LiveSubscription
@@ -22,15 +25,16 @@ from pubsub_cluster.shm.files.change_groups import Change
 Member: TypeAlias = tuple[str, int] | None
 
 
-class Rule(NamedTuple):
-    """A rule as the request gives it, and its compiled expression."""
+class Rule(msgspec.Struct, gc=False):
+    """A rule as the request gives it, its validated fields, and its compiled expression."""
 
     digest: int
-    body: dict[str, Any]
+    item: ChangeItem
+    record: SubscriptionRecord
     compiled: Compiled
 
 
-class Entry(NamedTuple):
+class Entry(msgspec.Struct, gc=False):
     """What a request wants for one id: a rule, or with None its removal from the set."""
 
     name: str
@@ -75,7 +79,7 @@ class SetEntries:
             if rule is None:
                 change, form = staging.removal(stored), None
             elif live is None:
-                change, form = staging.new_subscription(*self._new(stored, rule))
+                change, form = self._first_change(stored, rule), rule.compiled.form
             elif self._keeps_owner(rule, live):
                 change, form = staging.changed_subscription(*self._update(stored, rule))
             else:
@@ -109,17 +113,23 @@ class SetEntries:
             return member is None or member[0] != self._fields.name
         return member == (self._fields.name, rule.digest)
 
-    def _owner(self, rule: Rule) -> Any:
-        return qualified(self._tenant, rule.body.get("owner", DEFAULT_OWNER))
+    def _owner(self, rule: Rule) -> str:
+        return qualified(self._tenant, rule.record.owner)
+
+    def _first_change(self, stored: str, rule: Rule) -> Change:
+        record = msgspec.structs.replace(rule.record, owner=self._owner(rule))
+        member = self._fields.name, rule.digest
+        return self._staging.first_change(stored, record, rule.compiled.expression, member)
 
     def _new(self, stored: str, rule: Rule) -> tuple[dict[str, Any], Compiled, Member]:
-        item = rule.body | {"id": stored, "owner": self._owner(rule)}
+        item = rule.item.body() | {"id": stored, "owner": self._owner(rule)}
         return item, rule.compiled, (self._fields.name, rule.digest)
 
     def _update(self, stored: str, rule: Rule) -> tuple[dict[str, Any], Compiled, Member]:
-        item = {field: rule.body.get(field, cleared) for field, cleared in DEFAULTS.items()}
+        body = rule.item.body()
+        item = {field: body.get(field, cleared) for field, cleared in DEFAULTS.items()}
         return (
-            item | {"id": stored, "expr": rule.body["expr"]},
+            item | {"id": stored, "expr": body["expr"]},
             rule.compiled,
             (self._fields.name, rule.digest),
         )
@@ -132,7 +142,7 @@ class SetEntries:
         DuplicateIdError
             The set may not replace this subscription.
         """
-        is_same_owner: bool = self._owner(rule) == live.owner
+        is_same_owner = self._owner(rule) == live.owner
         if live.member is not None:
             if live.member[0] != self._fields.name:
                 remedy = "Choose another id, or remove it from that set first."
@@ -140,7 +150,7 @@ class SetEntries:
         elif not self._fields.adopt:
             remedy = "Choose another id, or take the subscription over with `adopt` (--adopt)."
             raise DuplicateIdError("a subscription outside the set has this id", remedy=remedy)
-        elif not is_same_owner and "owner" not in rule.body:
+        elif not is_same_owner and rule.item.owner is msgspec.UNSET:
             raise DuplicateIdError(
                 "the subscription to adopt has an owner, and the rule names none",
                 seen=unqualified(live.owner),

@@ -63,17 +63,20 @@ def is_within(latitude: float, longitude: float, circle: Within) -> bool:
 def shared_box(node: Spatial) -> Box:
     """Return the bounding box, widened to a grid so that similar shapes have the same ranges."""
     latitudes, longitudes = bounding_box(node)
-    return Box(_on_grid(*latitudes), [_on_grid(*each) for each in longitudes])
+    return Box(on_grid(*latitudes), [on_grid(*each) for each in longitudes])
 
 
-def _on_grid(lo: float, hi: float) -> tuple[float, float]:
+def on_grid(lo: float, hi: float) -> tuple[float, float]:
+    """Return a side of a box as `shared_box` widens it."""
     step = math.ldexp(1.0, math.frexp(hi - lo)[1] - GRID_BITS)  # a power of two, so nothing is rounded
     return lo // step * step, -(-hi // step) * step
 
 
 def bounding_box(node: Spatial) -> Box:
     """Return a box that contains a circle or an area."""
-    return _around_circle(node) if isinstance(node, Within) else _around_area(node.area)
+    if isinstance(node, Within):
+        return Box(*around_circle(node.latitude, node.longitude, node.meters))
+    return _around_area(node.area)
 
 
 def _around_area(area: bytes) -> Box:
@@ -90,16 +93,19 @@ def _widened(lo: float, hi: float) -> tuple[float, float]:
     return lo - _MARGIN_DEGREES, hi + _MARGIN_DEGREES  # a grid needs a width
 
 
-def _around_circle(circle: Within) -> Box:
-    radius = math.degrees(circle.meters / EARTH_RADIUS_M) + _MARGIN_DEGREES
-    south, north = circle.latitude - radius, circle.latitude + radius
+def around_circle(
+    latitude: float, longitude: float, meters: float
+) -> tuple[tuple[float, float], list[tuple[float, float]]]:
+    """Return the fields of a circle's `bounding_box`."""
+    radius = math.degrees(meters / EARTH_RADIUS_M) + _MARGIN_DEGREES
+    south, north = latitude - radius, latitude + radius
     if south <= -90 or north >= 90:
-        return Box((max(south, -90), min(north, 90)), [(-180, 180)])
-    ratio = math.sin(math.radians(radius)) / math.cos(math.radians(circle.latitude))
+        return (max(south, -90), min(north, 90)), [(-180, 180)]
+    ratio = math.sin(math.radians(radius)) / math.cos(math.radians(latitude))
     width = math.degrees(math.asin(min(ratio, 1)))
-    west, east = circle.longitude - width, circle.longitude + width
+    west, east = longitude - width, longitude + width
     if west <= -180:
-        return Box((south, north), [(-180, east), (west + 360, 180)])
+        return (south, north), [(-180, east), (west + 360, 180)]
     if east >= 180:
-        return Box((south, north), [(-180, east - 360), (west, 180)])
-    return Box((south, north), [(west, east)])
+        return (south, north), [(-180, east - 360), (west, 180)]
+    return (south, north), [(west, east)]

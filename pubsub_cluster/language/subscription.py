@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from functools import cached_property
-from typing import Any, TypeAlias
+from typing import Any
 
 import msgspec
 
@@ -11,19 +12,22 @@ from pubsub_cluster.base.budget import Budget
 from pubsub_cluster.base.errors import CallerError, ExpressionError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits, for_stored_rules
 from pubsub_cluster.base.tenants import MARK, TENANT_ATTRIBUTE, tenant_key, tenant_of
-from pubsub_cluster.language.compiler.from_json import JsonCompiler
+from pubsub_cluster.language.compiler.arrangement import with_required
+from pubsub_cluster.language.compiler.from_conditions import ConditionCompiler
 from pubsub_cluster.language.compiler.from_pattern import PatternCompiler
-from pubsub_cluster.language.compiler.from_text import TextCompiler
+from pubsub_cluster.language.compiler.from_template import TemplateCompiler
 from pubsub_cluster.language.compiler.normalise import normalise
-from pubsub_cluster.language.compiler.vocabulary import Conjunction, ConjunctionCompiler
+from pubsub_cluster.language.compiler.vocabulary import Form as Form
+from pubsub_cluster.language.compiler.vocabulary import NumberedForm, unnumbered
+from pubsub_cluster.language.names import utf8_size_bytes
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
-from pubsub_cluster.language.syntax.text_form import parse_text
+from pubsub_cluster.language.syntax.json_form import expression_from_any
 
-Form: TypeAlias = NormalForm | Conjunction
 PAUSED = NormalForm((), ())
 """What the catalogue holds of a paused subscription: it never matches and costs no time."""
-_AND_OF_TWO = -4  # in `NormalForm.program`
+RUN_RULES = 8
+"""After so many rules in a row that needed a template, only every such rule is tried without one first."""
 
 
 class ExpressionReader:
@@ -31,24 +35,17 @@ class ExpressionReader:
 
     Attributes
     ----------
-    known : ConjunctionCompiler
+    known : ConditionCompiler
         For looking up texts of known predicates, which needs no budget.
     """
 
     def __init__(self, schema: Schema = EMPTY_SCHEMA, limits: Limits = DEFAULT_LIMITS) -> None:
         self._schema = schema
         self._limits = limits
-        self._compiler = JsonCompiler(schema, limits)
-        self._text = TextCompiler(schema, limits)
-        self._conjunctions = self.known = ConjunctionCompiler(schema, limits, self._text)
-        self._templates = self._compiler.templates
+        self._conditions = self.known = ConditionCompiler(schema, limits)
         self._patterns = PatternCompiler(schema, limits)
-
-    def conjunction(self, expression: bytes) -> Form | None:
-        """Compile a simple conjunction, or a further rule with a check; return None to use `normalised`."""
-        if self._templates.is_likely and (form := self._templates.normal_form(decoded(expression))):
-            return form
-        return self._conjunctions.read(expression) or self._patterns.read(expression)
+        self._templates = TemplateCompiler(schema, limits)
+        self._templated_count = 0  # of the latest rules; they come in runs of one kind
 
     def form_of(self, expression: bytes) -> Form:
         """Compile an expression: the text or JSON form, encoded as JSON.
@@ -58,7 +55,16 @@ class ExpressionReader:
         CallerError
             It is not well formed, or not allowed by schema or limits.
         """
-        return ExpressionReader.conjunction(self, expression) or self.normalised(decoded(expression))
+        in_run = self._templated_count >= RUN_RULES and self._templated_count % RUN_RULES
+        if in_run and (templated := self._templated(decoded(expression))):
+            return templated
+        if expression.find(b'"eventbridge"') >= 0 and (pattern := self._patterns.read(expression)):
+            return pattern
+        if form := self._conditions.read(expression):
+            self._templated_count = 0
+            return form
+        given = decoded(expression)
+        return (None if in_run else self._templated(given)) or self._general(given)
 
     def stored_form_of(self, expression: bytes) -> Form:
         """Do what `form_of` does for an expression that was accepted once: it is never too large."""
@@ -73,13 +79,19 @@ class ExpressionReader:
 
     def normalised(self, given: Any) -> NormalForm:
         """Return the normal form of an expression as it was given: text or JSON."""
-        if isinstance(given, str):
-            return (
-                self._text.normal_form(given)
-                or self._templates.normal_form(given)
-                or normalise(parse_text(given, self._schema, self._limits), self._schema, self._limits)
-            )
-        return self._compiler.normal_form(given)
+        # Only a text surely means the same after encoding: in an object, NaN would become null.
+        is_encodable = type(given) is str and utf8_size_bytes(given) >= 0
+        if is_encodable and (form := self._conditions.read(msgspec.json.encode(given))):
+            return unnumbered(form)
+        return self._templated(given) or self._general(given)
+
+    def _templated(self, given: Any) -> NormalForm | None:
+        form = self._templates.normal_form(given) if isinstance(given, str | dict) else None
+        self._templated_count = self._templated_count + 1 if form else 0
+        return form
+
+    def _general(self, given: Any) -> NormalForm:
+        return normalise(expression_from_any(given, self._limits, self._schema), self._schema, self._limits)
 
     def supported(self, form: NormalForm) -> NormalForm:
         """Return a form that was compiled elsewhere; a subclass may refuse it."""
@@ -96,7 +108,15 @@ def owned_form(form: Form, owner: str) -> Form:
     """Return a form with the implicit equality of its qualified owner's tenant."""
     if not owner.startswith(MARK):
         return form
-    return restricted(form.normal_form() if isinstance(form, Conjunction) else form, tenant_of(owner))
+    tenant = tenant_of(owner)
+    if not isinstance(form, NumberedForm):
+        return restricted(form, tenant)
+    if not (key := tenant_key(tenant)):
+        return form
+    vocabulary = form.vocabulary
+    equality = _tenant_equality(key, map(vocabulary.predicates.__getitem__, form.numbers))
+    numbers = [*form.numbers, vocabulary.add(equality)]
+    return NumberedForm(vocabulary, numbers, form.arrangement.with_one_more, form.carrier)
 
 
 def decoded(expression: bytes) -> Any:
@@ -118,11 +138,11 @@ def restricted(form: NormalForm, tenant: str) -> NormalForm:
     key = tenant_key(tenant)
     if not key or form.clauses == ():
         return form
-    if any(TENANT_ATTRIBUTE in (one.attribute, one.other, *one.also_in) for one in form.predicates):
-        raise ExpressionError("this attribute name is reserved", seen=TENANT_ATTRIBUTE)
-    literal = 2 * len(form.predicates)
-    equality = Predicate(PredicateKind.RANGE, TENANT_ATTRIBUTE, ValueKind.NUMBER, key, key)
-    predicates = (*form.predicates, equality)
-    if form.clauses is None:
-        return NormalForm(predicates, None, (*form.program, literal, _AND_OF_TWO))
-    return NormalForm(predicates, tuple([(*clause, literal) for clause in form.clauses]))
+    return with_required(form, _tenant_equality(key, form.predicates))
+
+
+def _tenant_equality(key: int, beside: Iterable[Predicate]) -> Predicate:
+    for one in beside:
+        if TENANT_ATTRIBUTE in (one.attribute, one.other) or TENANT_ATTRIBUTE in one.also_in:
+            raise ExpressionError("this attribute name is reserved", seen=TENANT_ATTRIBUTE)
+    return Predicate(PredicateKind.RANGE, TENANT_ATTRIBUTE, ValueKind.NUMBER, key, key)

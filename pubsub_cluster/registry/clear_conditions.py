@@ -12,6 +12,7 @@ from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.base.recent_cache import RecentCache
 from pubsub_cluster.base.tenants import MARK
+from pubsub_cluster.language.compiler.vocabulary import unnumbered
 from pubsub_cluster.language.lint.clearing import IMPLIES_RULE, READ_AS_WORDS, implies, is_read_as_words
 from pubsub_cluster.language.lint.findings import COST_CODE, Finding
 from pubsub_cluster.language.lint.linter import Linter
@@ -45,7 +46,7 @@ class ClearConditions:
         if condition is None:
             return ()
         found, form = self._alone(condition, form_of, owner)
-        if rule is not None and implies(form, _normal(rule)):
+        if rule is not None and implies(form, unnumbered(rule)):
             found += (Finding(IMPLIES_RULE.code, IN_CLEAR_WHEN + IMPLIES_RULE.message),)
         return found
 
@@ -64,12 +65,10 @@ class ClearConditions:
         linted += [READ_AS_WORDS] * is_read_as_words(condition)
         found = tuple([Finding(code, IN_CLEAR_WHEN + text) for code, text in linted if code != COST_CODE])
         # The last one stays whatever its size, so that its answer does not compile it again.
-        self._valid.add(None, key, known := (found, _normal(form)), min(len(condition), KEPT_SIZE_BYTES_MAX))
+        self._valid.add(
+            None, key, known := (found, unnumbered(form)), min(len(condition), KEPT_SIZE_BYTES_MAX)
+        )
         return known
-
-
-def _normal(form: Form) -> NormalForm:
-    return form if isinstance(form, NormalForm) else form.normal_form()
 
 
 def check_condition(

@@ -31,9 +31,9 @@ from pubsub_cluster.base.errors import (
 )
 from pubsub_cluster.base.limits import Limits, check_limit
 from pubsub_cluster.base.split_dict import SplitDict
-from pubsub_cluster.base.tenants import MARK, check_label, qualified, tenant_of
+from pubsub_cluster.base.tenants import check_label, qualified, tenant_of
 from pubsub_cluster.language.checks.storage import has_check
-from pubsub_cluster.language.compiler.vocabulary import Conjunction
+from pubsub_cluster.language.compiler.vocabulary import NumberedForm
 from pubsub_cluster.language.lint.findings import SET_CODE, Finding, findings_to_json
 from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.lint.rules import NEVER
@@ -52,15 +52,14 @@ from pubsub_cluster.language.subscription import (
     ExpressionReader,
     Form,
     compile_within_budget,
-    decoded,
     owned_form,
 )
 from pubsub_cluster.protocol.change_items import ChangeItem
 from pubsub_cluster.protocol.sets import DIGEST_BITS
+from pubsub_cluster.registry.capacity import changes_bound, rows_bound
 from pubsub_cluster.registry.clear_conditions import ClearConditions
 from pubsub_cluster.registry.prepared import NEW, UNSETTLED, Prepared
-from pubsub_cluster.shm.catalogue import NO_COUNTS, CatalogueCounts, NewRow, capacity_needed
-from pubsub_cluster.shm.catalogue.draft import forms_capacity
+from pubsub_cluster.shm.catalogue import NO_COUNTS, CatalogueCounts
 from pubsub_cluster.shm.files.change_groups import ADDED, EDITED, SUBSCRIBE, UNSUBSCRIBE, UPDATE, Change
 
 _UPDATE_KEYS = CHANGEABLE_KEYS | {"id", "if_revision", "join"}
@@ -68,7 +67,7 @@ _UNSUBSCRIBE_KEYS = frozenset({"id", "if_revision"})
 
 LARGE_CHANGES = 16_384  # a dictionary of more takes milliseconds to resize or to free
 QUICK_SIZE_BYTES_MAX = 4_096  # a few milliseconds of parsing
-# Many owners often have the same rule. The vocabulary does not cache rules with a check, so their forms are
+# Many owners often have the same rule. Most checks get no numbered form, so the whole forms are
 # cached here. Rules with `$seq` or `$str` are not, because a short one can expand to a huge form.
 KEPT_FORMS_MAX, KEPT_SIZE_BYTES_MAX = 512, 1_024
 
@@ -107,47 +106,8 @@ def _stored(error: Exception) -> Exception:
     return error.detached() if isinstance(error, PubSubError) else error
 
 
-def capacity_bound(change: Change, form: Form) -> CatalogueCounts:
-    """Return an upper bound on the catalogue space that a change needs."""
-    expression = change.expression or b""
-    if isinstance(form, Conjunction):
-        clauses = 1
-        literals = predicates = len(form.numbers)
-    elif (
-        form.clauses is None
-        or b"$" in expression
-        or any([one.also_in or one.stemmed for one in form.predicates])
-        or change.owner.startswith(MARK)
-        or has_check(form)
-    ):
-        return capacity_needed(new_row(change, form))
-    else:
-        clauses, literals, predicates = len(form.clauses), sum(map(len, form.clauses)), len(form.predicates)
-    counts = (
-        1,
-        int(change.valid_from is not None or change.valid_until is not None),
-        len(change.subscription_id.encode()),
-        clauses,
-        literals,
-        predicates,
-        2 * predicates + expression.count(b","),
-        2 * len(expression) + len(change.owner.encode()),
-        2 * predicates,
-        1,
-    )
-    return _new_counts(counts)
-
-
-def new_row(change: Change, form: Form) -> NewRow:
-    """Return the catalogue row of a change that adds one."""
-    return NewRow(
-        change.handle,
-        change.subscription_id,
-        change.owner,
-        form,
-        change.valid_from,
-        change.valid_until,
-    )
+def _clause_count(form: Form) -> int:
+    return len((form.arrangement if isinstance(form, NumberedForm) else form).clauses or ())
 
 
 def body_of(item: Any, keys: frozenset[str]) -> dict[str, Any]:
@@ -221,6 +181,7 @@ class _Plain(NamedTuple):
 
     ids: list[str]
     forms: list[Form | None]
+    owned: list[Form | None]  # with the equality of a named tenant
     expressions: list[bytes]
     records: list[SubscriptionRecord]
 
@@ -323,12 +284,10 @@ class Staging:
             "ok": True,
             "id": change.subscription_id,
             "handle": change.handle,
-            "clauses": 1,
-            "never": False,
+            "clauses": _clause_count(form),
         }
         found = self.linter.check(form, change.expression or b"", change.valid_from, change.valid_until)
-        if not isinstance(form, Conjunction):
-            answer["clauses"], answer["never"] = len(form.clauses or ()), NEVER in found
+        answer["never"] = NEVER in found
         if change.clear_when is not None:
             found = [
                 *found,
@@ -423,36 +382,39 @@ class Staging:
             for item in typed
         ]
         expressions = [bytes(item.expr) for item in typed]
-        forms: list[Form | None] = [*self.expressions.known.texts(expressions)]
-        records = [_DEFAULT_RECORD] * len(typed)
+        forms = self.expressions.known.known_texts(expressions)
+        owned, records = forms.copy(), [_DEFAULT_RECORD] * len(typed)
         for number, item in enumerate(typed):
-            is_default = (
-                item.owner is item.valid_from is item.valid_until is item.metadata is unset
+            has_only_names = (
+                item.valid_from is item.valid_until is item.metadata is unset
                 and item.enabled is item.if_revision is item.clear_when is item.join is unset
             )
-            if is_default and ids[number] and forms[number] is not None:
+            form, owner = forms[number], item.owner
+            if has_only_names and owner is unset and ids[number] and form is not None:
                 continue
-            form, forms[number] = forms[number], None
+            forms[number] = owned[number] = None
             if ids[number] and len(expressions[number]) <= QUICK_SIZE_BYTES_MAX:
+                is_short = type(owner) is str and owner.isascii() and 0 < len(owner) <= size_bytes_max
                 try:
-                    if not is_default:
+                    if has_only_names and is_short:
+                        records[number] = SubscriptionRecord(None, owner)
+                    elif not has_only_names or owner is not unset:
                         records[number] = self._plain_record(item)
                     self._budget.renew()
-                    forms[number] = form or self._quick_form(item.expr, expressions[number])
+                    form = form or self._quick_form(item.expr, expressions[number])
+                    forms[number], owned[number] = form, owned_form(form, records[number].owner)
                 except (NotQuick, PubSubError):
                     pass
             if time.monotonic() > until_s:
                 stop = number + 1
-                return _Plain(ids[:stop], forms[:stop], expressions[:stop], records[:stop])
-        return _Plain(ids, forms, expressions, records)
+                return _Plain(ids[:stop], forms[:stop], owned[:stop], expressions[:stop], records[:stop])
+        return _Plain(ids, forms, owned, expressions, records)
 
     def _plain_record(self, item: ChangeItem) -> SubscriptionRecord:
-        """Validate an item; raises `NotQuick` if its owner or its condition needs `subscribe`."""
+        """Validate an item; raises `NotQuick` if its condition needs `subscribe`."""
         record = record_of(item.body(), self.limits)
-        if not record.owner.isascii() or MARK in record.owner:
-            raise NotQuick
         if record.clear_when is not None:
-            self.conditions.check(record.clear_when, self._quick_condition)
+            self.conditions.check(record.clear_when, self._quick_condition, record.owner)
         return record
 
     def _quick_condition(self, condition: bytes) -> Form:
@@ -465,24 +427,9 @@ class Staging:
         """Reserve space for the usual items in bulk; None if they do not all fit."""
         if self._count_live() + self._staged_live + len(plain.forms) > self.limits.subscriptions_max:
             return None
-        forms = list(filter(None, plain.forms))
-        general = [one for one in forms if not isinstance(one, Conjunction)]
-        spelled = sum([len(one.numbers) for one in forms if isinstance(one, Conjunction)])
-        needed = forms_capacity(general)
-        text = b"".join(compress(plain.expressions, [type(one) is Conjunction for one in plain.forms]))
-        owners = {record.owner for record in plain.records}
-        reserved = CatalogueCounts(
-            len(forms),
-            len(forms),
-            sum(map(len, compress(plain.ids, plain.forms))),
-            len(forms) + needed.clauses,
-            spelled + needed.literals,
-            spelled + needed.predicates,
-            2 * spelled + text.count(b",") + needed.constants,
-            2 * len(text) + sum(map(len, owners)) + needed.heap,
-            2 * spelled + needed.attributes,
-            len(owners),
-        )
+        forms = list(filter(None, plain.owned))
+        ids, expressions = compress(plain.ids, plain.owned), compress(plain.expressions, plain.owned)
+        reserved = rows_bound(ids, {record.owner for record in plain.records}, len(forms), forms, expressions)
         try:
             self._reserve(reserved)
         except (LimitError, SegmentError):
@@ -508,6 +455,7 @@ class Staging:
         except Exception:
             return []  # one by one, an internal error fails only its item
         refusals = self._drop_refused(changes)
+        forms = list(filter(None, plain.owned[part]))
         del forms[len(changes) :], answers[len(changes) :]
         if not is_default:
             forms = [form if one.enabled else PAUSED for one, form in zip(changes, forms, strict=True)]
@@ -525,10 +473,13 @@ class Staging:
     def _answers_of(self, changes: list[Change], forms: list[Form], is_default: bool) -> list[Answer]:
         """Do what `answer_of` does for many forms; with `is_default`, no change has a window."""
         answers = [
-            {"ok": True, "id": one.subscription_id, "handle": one.handle, "clauses": 1, "never": False}
-            for one in changes
+            {"ok": True, "id": one.subscription_id, "handle": one.handle, "clauses": clauses, "never": False}
+            for one, clauses in zip(changes, map(_clause_count, forms), strict=True)
         ]
-        for number in self.linter.doubtful(forms) if is_default else range(len(forms)):
+        has_only_rules = is_default or all(
+            [one.valid_from is one.valid_until is None and one.clear_when is None for one in changes]
+        )
+        for number in self.linter.doubtful(forms) if has_only_rules else range(len(forms)):
             answers[number] = self.answer_of(changes[number], forms[number])
         return answers
 
@@ -582,6 +533,12 @@ class Staging:
             self.check_condition(record.clear_when, record.owner)
         return _change_of(self.next_version, SUBSCRIBE, handle, name, expression, record, member), form
 
+    def first_change(
+        self, name: str, record: SubscriptionRecord, expression: bytes, member: tuple[str, int]
+    ) -> Change:
+        """Return the change that adds a valid member under a free id, for `prepare`."""
+        return _change_of(self.next_version, SUBSCRIBE, self.next_handle, name, expression, record, member)
+
     def prepare(self, change: Change, form: Form | None, prepared: Prepared) -> None:
         """Add a valid change to `prepared`. Only another change of the same id can make it invalid."""
         name, revision = change.subscription_id, NEW
@@ -590,11 +547,11 @@ class Staging:
         elif change.operation != SUBSCRIBE:
             revision = self._revision_of(self._find_row(name))
         if form is None:
-            prepared.append(change, None, revision, NO_COUNTS)
+            prepared.append(change, None, revision)
             return
         stored = owned_form(form, change.owner)
         stored = stored if change.enabled else PAUSED
-        prepared.append(change, stored, revision, capacity_bound(change, stored))
+        prepared.append(change, stored, revision)
 
     def stage_prepared(self, prepared: Prepared) -> list[Change]:
         """Stage changes in bulk; return the first ones as they were staged, which may be none.
@@ -679,7 +636,7 @@ class Staging:
         stored = owned_form(form, change.owner)  # also of a paused one, so that resuming it cannot fail
         if not change.enabled:
             stored = PAUSED
-        reserved = capacity_bound(change, stored)
+        reserved = changes_bound([change], [stored])
         self._reserve(reserved)
         try:
             self._stage(change, stored)
@@ -753,7 +710,7 @@ class Staging:
         except (TypeError, ValueError, RecursionError):
             Budget(self.limits).run(self.expressions.normalised, given)  # raises a more specific error
             raise
-        if type(given) is str and (known := self.expressions.known.text(given, len(expression))):
+        if type(given) is str and (known := self.expressions.known.known_text(given, len(expression))):
             return _new_compiled((known, expression))
         if len(expression) <= QUICK_SIZE_BYTES_MAX:
             try:
@@ -781,10 +738,8 @@ class Staging:
             if ready[1]:
                 self.linter.note_clean(ready[0], expression)
             return reader.supported(ready[0])
-        form = reader.conjunction(expression) or reader.normalised(
-            given if type(given) is str else decoded(expression)
-        )
-        if isinstance(form, Conjunction):
+        form = reader.form_of(expression)
+        if isinstance(form, NumberedForm):
             return form
         self.general_count += 1
         if has_check(form) and len(expression) <= KEPT_SIZE_BYTES_MAX and b"$s" not in expression:

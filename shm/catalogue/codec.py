@@ -101,9 +101,7 @@ def encode_predicates(
         else:
             constants.append((int(kind), *number_key(constant), 0))
 
-    def end_key(end: CanonicalConstant | None) -> tuple[int, float]:
-        if end is None:
-            return _NO_END
+    def end_key(end: CanonicalConstant) -> tuple[int, float]:
         if isinstance(end, bytes):
             add_constant(ValueKind.TEXT, end)
             return constant_count + len(constants) - 1, 0.0
@@ -126,10 +124,18 @@ def encode_predicates(
             stemmed,
             also_in,
         ) = predicate
-        lo_key = end_key(lo)
-        hi_key = lo_key if hi is lo else end_key(hi)
-        flags = FLAG_LO_OPEN * lo_open | FLAG_HI_OPEN * hi_open | FLAG_IGNORE_CASE * folded
-        flags |= FLAG_HAS_LO * (lo is not None) | FLAG_HAS_HI * (hi is not None)
+        lo_key = hi_key = _NO_END
+        flags = FLAG_IGNORE_CASE if folded else 0
+        if lo is not None:
+            lo_key = end_key(lo)
+            flags |= FLAG_HAS_LO
+        if hi is not None:
+            hi_key = lo_key if hi is lo else end_key(hi)
+            flags |= FLAG_HAS_HI
+        if lo_open:
+            flags |= FLAG_LO_OPEN
+        if hi_open:
+            flags |= FLAG_HI_OPEN
         if also_in:
             flags |= FLAG_ALSO_IN
         if accents:
@@ -145,8 +151,10 @@ def encode_predicates(
                 int(value_kind or 0),
                 flags,
                 _OPERATOR_NUMBER[operator],
-                *lo_key,
-                *hi_key,
+                lo_key[0],
+                lo_key[1],
+                hi_key[0],
+                hi_key[1],
                 constant_count + len(constants),
                 len(members) + len(also_in),
             )
@@ -156,6 +164,9 @@ def encode_predicates(
                 constants.append((_NUMBER, member, 0.0, 0))
             elif type(member) is bytes:
                 constants.append((_TEXT, heap.add(member), 0.0, len(member)))
+            elif type(member) is float:
+                whole, part = number_key(member)
+                constants.append((_NUMBER, whole, part, 0))
             else:
                 add_constant(member_kind, member)
         for further in also_in:

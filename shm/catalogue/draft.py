@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from itertools import chain
+from collections.abc import Iterator, Sequence
+from itertools import chain, groupby
 from operator import attrgetter
 from typing import Any, NamedTuple, TypeAlias
 
 import numpy as np
 import numpy.typing as npt
+from msgspec.structs import replace
 
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
-from pubsub_cluster.language.compiler.vocabulary import UNNUMBERED, Conjunction, Vocabulary
+from pubsub_cluster.language.compiler.vocabulary import UNNUMBERED, Form, NumberedForm, Vocabulary
 from pubsub_cluster.language.predicate import NormalForm, Predicate
 from pubsub_cluster.language.values import encode_texts
 from pubsub_cluster.shm.catalogue.bulk import RowColumns, numbered_literals
@@ -28,7 +29,8 @@ from pubsub_cluster.shm.catalogue.store import CatalogueColumns, CatalogueCounts
 
 Slices: TypeAlias = list[tuple[npt.NDArray[Any], int, npt.NDArray[Any]]]
 _Table: TypeAlias = tuple[Sequence[str], int, Sequence[Record]]  # columns, first item, a record per item
-_vocabulary_of, _numbers_of = attrgetter("vocabulary"), attrgetter("numbers")
+_numbers_of, _carrier_of = attrgetter("numbers"), attrgetter("carrier")
+_is_plain = attrgetter("arrangement.is_plain")
 
 
 class NumberedRows(NamedTuple):
@@ -59,7 +61,7 @@ class NewRow(NamedTuple):
     subscription_id : str
     owner : str or None
         None disables notifications (row owner -1).
-    form : NormalForm or Conjunction
+    form : Form
     valid_from, valid_until : int or None
         Half-open validity window in microseconds since the epoch; None is unbounded.
     """
@@ -67,7 +69,7 @@ class NewRow(NamedTuple):
     handle: int
     subscription_id: str
     owner: str | None
-    form: NormalForm | Conjunction
+    form: Form
     valid_from: int | None = None
     valid_until: int | None = None
 
@@ -78,7 +80,7 @@ class NewRows(NamedTuple):
     handles: Sequence[int]
     subscription_ids: Sequence[str]
     owners: Sequence[str | None]
-    forms: Sequence[NormalForm | Conjunction]
+    forms: Sequence[Form]
     valid_from: Sequence[int | None]
     valid_until: Sequence[int | None]
 
@@ -93,7 +95,7 @@ class StoredPredicates(tuple[Predicate, ...]):
 def capacity_needed(new_row: NewRow) -> CatalogueCounts:
     """Return the most space that a row can need, assuming it shares nothing."""
     form = new_row.form
-    if isinstance(form, Conjunction):
+    if isinstance(form, NumberedForm):
         form = form.normal_form()
     needed = forms_capacity([form])
     return needed._replace(
@@ -137,6 +139,12 @@ def forms_capacity(forms: Sequence[NormalForm]) -> CatalogueCounts:
     return CatalogueCounts(
         0, 0, 0, clause_count, literal_count, predicate_count, value_count, heap, len(names), 0
     )
+
+
+def _runs(forms: Sequence[Form]) -> Iterator[tuple[Vocabulary | None, list[Any]]]:
+    """Yield the consecutive forms of each vocabulary; a `NormalForm` has none."""
+    for vocabulary, run in groupby(forms, lambda one: one.vocabulary if type(one) is NumberedForm else None):
+        yield vocabulary, list(run)
 
 
 class Draft:
@@ -252,17 +260,28 @@ class Draft:
             *shared_counts,
         )
 
-    def numbered(self, form: NormalForm | Conjunction) -> NormalForm | Conjunction:
-        """Intern a form's predicates; return an equal form that remembers their numbers."""
-        if isinstance(form, Conjunction):
-            self._number_spelled(form.vocabulary, form.numbers)
-            return form
+    def numbered(self, forms: Sequence[Form]) -> list[Form]:
+        """Intern the predicates of some forms; return equal forms that remember their numbers."""
+        found: list[Form] = []
+        for vocabulary, run in _runs(forms):
+            if vocabulary is None:
+                found += map(self._with_literals, run)
+                continue
+            self._number_spelled(vocabulary, list(chain.from_iterable(map(_numbers_of, run))))
+            carriers = iter(self._number_carriers(run))
+            found += [
+                replace(form, stored_carrier=(self._literals, next(carriers))) if form.carrier else form
+                for form in run
+            ]
+        return found
+
+    def _with_literals(self, form: NormalForm) -> NormalForm:
         stored = StoredPredicates(form.predicates)
         stored.literals, stored.numberer = self.number_predicates(form.predicates), self._literals
         return form._replace(predicates=stored)
 
     def write_shared(
-        self, owner: str | None, form: NormalForm | Conjunction, store: CatalogueStore
+        self, owner: str | None, form: Form, store: CatalogueStore
     ) -> tuple[int, list[int], list[int], CatalogueCounts]:
         """Write what one row adds to the predicates and names, value by value, beyond the counts.
 
@@ -305,37 +324,51 @@ class Draft:
             counts.owners + len(owners),
         )
 
-    def _number_forms(
-        self, forms: Sequence[NormalForm | Conjunction]
-    ) -> tuple[list[int], list[int], list[int], list[int]]:
+    def _number_forms(self, forms: Sequence[Form]) -> tuple[list[int], list[int], list[int], list[int]]:
         """Return clauses per row, literals per clause, literals, rows with a program; numbered for good."""
-        conjunctions = [form for form in forms if isinstance(form, Conjunction)]
-        if 1 < len(conjunctions) == len(forms) and len(set(map(_vocabulary_of, conjunctions))) == 1:
-            numbers = list(map(_numbers_of, conjunctions))
-            flat = self._number_spelled(conjunctions[0].vocabulary, list(chain.from_iterable(numbers)))
-            return [1] * len(forms), list(map(len, numbers)), flat, []
         clause_counts: list[int] = []
         literal_counts: list[int] = []
         literals: list[int] = []
         program_rows: list[int] = []
-        for form in forms:
-            if isinstance(form, Conjunction):
-                clause_counts.append(1)
-                literal_counts.append(len(form.numbers))
-                literals += self._number_spelled(form.vocabulary, form.numbers)
-                continue
-            predicates, clauses, codes = form
-            positive = self.number_predicates(predicates)
-            if clauses is None:
-                program_rows.append(len(clause_counts))
-                clause_counts.append(1)
-                literal_counts.append(len(codes))
-                literals.extend([code if code < 0 else positive[code >> 1] + (code & 1) for code in codes])
-                continue
-            clause_counts.append(len(clauses))
-            literal_counts += map(len, clauses)
-            literals += [positive[code >> 1] + (code & 1) for clause in clauses for code in clause]
+        for vocabulary, run in _runs(forms):
+            if vocabulary is None:
+                rows = [(self.number_predicates(form.predicates), form) for form in run]
+            else:
+                numbers = list(map(_numbers_of, run))
+                flat = self._number_spelled(vocabulary, list(chain.from_iterable(numbers)))
+                if all(map(_is_plain, run)):
+                    clause_counts += [1] * len(run)
+                    literal_counts += map(len, numbers)
+                    literals += flat
+                    continue
+                rows = self._by_row(run, flat)
+            for positive, arrangement in rows:
+                clauses = arrangement.clauses
+                if clauses is None:
+                    program_rows.append(len(clause_counts))
+                    clauses = (arrangement.program,)
+                clause_counts.append(len(clauses))
+                for clause in clauses:
+                    literal_counts.append(len(clause))
+                    literals += [code if code < 0 else positive[code >> 1] + (code & 1) for code in clause]
         return clause_counts, literal_counts, literals, program_rows
+
+    def _by_row(self, forms: list[NumberedForm], flat: list[int]) -> list[tuple[list[int], Any]]:
+        """Return each form's positive literals and arrangement, given the literals of all their numbers."""
+        carriers, rows, stop = iter(self._number_carriers(forms)), [], 0
+        for form in forms:
+            start, stop = stop, stop + len(form.numbers)
+            positive = flat[start:stop]
+            if form.carrier is not None:
+                positive.insert(form.arrangement.carrier_at, next(carriers))
+            rows.append((positive, form.arrangement))
+        return rows
+
+    def _number_carriers(self, forms: list[NumberedForm]) -> list[int]:
+        """Return the positive literals of the carriers that some forms have."""
+        carriers = list(filter(None, map(_carrier_of, forms)))
+        stored = [one[1] for form in forms if (one := form.stored_carrier) and one[0] is self._literals]
+        return stored if len(stored) == len(carriers) else self.number_predicates(carriers)
 
     def _number_spelled(self, vocabulary: Vocabulary, numbers: list[int]) -> list[int]:
         """Return the positive literal of each of a vocabulary's predicates, caching it there."""

@@ -113,5 +113,5 @@ def _may_repeat(predicate: Predicate) -> bool:
         and predicate.value_kind is not _TEXT
         and predicate.text_operator in _OF_RANGES
         and len(predicate.constants) <= CONSTANTS_MAX
-        and _TEXT not in [kind for kind, _ in predicate.constants]
+        and _TEXT not in dict(predicate.constants)
     )

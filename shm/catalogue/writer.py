@@ -20,8 +20,8 @@ import numpy.typing as npt
 
 from pubsub_cluster.base.errors import LimitError, SegmentError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN, Limits
-from pubsub_cluster.language.compiler.vocabulary import UNNUMBERED, Conjunction
-from pubsub_cluster.language.predicate import NormalForm, Predicate
+from pubsub_cluster.language.compiler.vocabulary import UNNUMBERED, Form, NumberedForm
+from pubsub_cluster.language.predicate import Predicate
 from pubsub_cluster.shm.catalogue.bulk import RowColumns
 from pubsub_cluster.shm.catalogue.draft import NO_ROWS, Draft, NewRow, NewRows, Slices
 from pubsub_cluster.shm.catalogue.interning import PredicateNumbers, kept_for_good
@@ -173,13 +173,13 @@ class CatalogueWriter:
         handle: int,
         subscription_id: str,
         owner: str | None,
-        form: NormalForm | Conjunction,
+        form: Form,
         valid_from: int | None = None,
         valid_until: int | None = None,
     ) -> int:
         """Append one subscription and return its row; see `append_many`."""
         owner_idx = -1 if owner is None else self._owners.get(owner)
-        if owner_idx is not None and isinstance(form, Conjunction):
+        if owner_idx is not None and isinstance(form, NumberedForm) and form.arrangement.is_plain:
             known = form.vocabulary.literals(self._literals)
             literals = [known[number] for number in form.numbers]
             if UNNUMBERED not in literals:  # nothing to intern, and so nothing to undo
@@ -189,7 +189,7 @@ class CatalogueWriter:
         try:
             owner_idx, literal_counts, literals, counts = draft.write_shared(owner, form, self._store)
             row = handle, subscription_id, owner_idx, valid_from, valid_until
-            is_program = not isinstance(form, Conjunction) and form.clauses is None
+            is_program = (form.arrangement if isinstance(form, NumberedForm) else form).clauses is None
             row_idx = self._write_row(counts, row, literal_counts, literals, is_program)
         except BaseException:
             draft.forget()
@@ -252,15 +252,15 @@ class CatalogueWriter:
         """Like `append_many`, with one sequence per field."""
         return self.write(lambda draft: draft.collect(rows, self.columns), rows.owners)
 
-    def store_predicates(self, forms: Sequence[NormalForm | Conjunction]) -> list[NormalForm | Conjunction]:
+    def store_predicates(self, forms: Sequence[Form]) -> list[Form]:
         """Store the predicates of future rows; return equal forms that are quick to append.
 
         Predicates that no row comes to use stay until the next compaction. Errors: `append_many`.
         """
-        numbered: list[NormalForm | Conjunction] = []
+        numbered: list[Form] = []
 
         def collect(draft: Draft) -> tuple[Slices, CatalogueCounts]:
-            numbered.extend(map(draft.numbered, forms))
+            numbered.extend(draft.numbered(forms))
             return draft.slices_of(NO_ROWS, self.columns)
 
         self.write(collect)

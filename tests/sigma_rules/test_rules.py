@@ -12,7 +12,7 @@ import pytest
 pytest.importorskip("sigma.rule", reason="pySigma is not installed")
 
 from pubsub_cluster.base.limits import Limits
-from pubsub_cluster.language.compiler.from_json import JsonCompiler
+from pubsub_cluster.language.subscription import ExpressionReader
 from pubsub_cluster.language.syntax.json_form import expression_to_json
 from pubsub_cluster.sigma_rules.documents import FILE_SIZE_BYTES_MAX
 from pubsub_cluster.sigma_rules.logsources import LogSource, default_logsources
@@ -188,5 +188,5 @@ def test_a_rule_whose_clauses_would_be_billions_is_loaded(tmp_path: Path) -> Non
     assert importer_matches(rule, {"c": 1, "a3": 1}) and not importer_matches(
         rule, {"c": "1", "a3": "X", "b3": "_Z"}
     )
-    form = JsonCompiler().normal_form(expression_to_json(rule.expression))
+    form = ExpressionReader().normalised(expression_to_json(rule.expression))
     assert form.clauses is None and len(form.predicates) < 250

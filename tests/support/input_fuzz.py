@@ -29,7 +29,7 @@ from pubsub_cluster.coordinator.events.batch_headers import BatchShapeCache
 from pubsub_cluster.coordinator.requests import check_request
 from pubsub_cluster.coordinator.subscriptions.compiler_process import Outcome
 from pubsub_cluster.coordinator.transport.frontend import _requests_of
-from pubsub_cluster.language.compiler.vocabulary import Conjunction
+from pubsub_cluster.language.compiler.vocabulary import NumberedForm
 from pubsub_cluster.language.lint.searches import search_findings
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.language.strings.needles import needles_of
@@ -83,7 +83,7 @@ def _vector_expressions() -> Iterator[Any]:
 
 def _read_expression(data: bytes) -> None:
     form = Budget().run(_reader.form_of, data)
-    outcome = Outcome(form.normal_form() if isinstance(form, Conjunction) else form)
+    outcome = Outcome(form.normal_form() if isinstance(form, NumberedForm) else form)
     assert msgspec.msgpack.decode(msgspec.msgpack.encode(outcome), type=Outcome) == outcome
 
 

@@ -49,6 +49,13 @@ _PLAIN_FAMILY: Final = {
     DomainKind.BOOLEAN: BOOLEAN,
 }
 _WHOLE_DOMAINS: Final = frozenset({DomainKind.INTEGER, DomainKind.TIMESTAMP, DomainKind.ENUMERATED})
+THRESHOLDS: Final = {
+    Operator.GT: (True, Predicate(RANGE, None, lo_open=True)[5:]),
+    Operator.GE: (True, Predicate(RANGE, None)[5:]),
+    Operator.LT: (False, Predicate(RANGE, None, hi_open=True)[5:]),
+    Operator.LE: (False, Predicate(RANGE, None)[5:]),
+}
+"""By operator: whether its constant is the lower end, and the fields of its predicate after the ends."""
 
 
 class Literal(NamedTuple):
@@ -205,14 +212,29 @@ def _ordered(name: str, atom: Atom, attribute: Attribute | None) -> Literal | No
     return _range(name, kind, attribute, value, None, is_open, False)
 
 
+def threshold(name: str, operator: Operator, number: float) -> Predicate:
+    """Return the meaning of one of `THRESHOLDS` for an undeclared attribute and a valid, finite number."""
+    is_lower_end, last_fields = THRESHOLDS[operator]
+    end = _plain_number(number) if type(number) is float else number
+    fields = (RANGE, name, NUMBER, end, None) if is_lower_end else (RANGE, name, NUMBER, None, end)
+    return tuple.__new__(Predicate, fields + last_fields)
+
+
 def _between(name: str, atom: Atom, attribute: Attribute | None) -> Literal | None:
     _check_order(atom, atom.lo, attribute)
     _check_order(atom, atom.hi, attribute)
-    kind, lo = _typed(atom.lo, attribute)
-    hi_kind, hi = _typed(atom.hi, attribute)
+    return between(name, attribute, atom.lo, atom.hi, atom.lo_open, atom.hi_open)
+
+
+def between(
+    name: str, attribute: Attribute | None, lo: Any, hi: Any, lo_open: bool = False, hi_open: bool = False
+) -> Literal | None:
+    """Return the meaning of BETWEEN for an attribute and constants that are known to have an order."""
+    kind, lo = _typed(lo, attribute)
+    hi_kind, hi = _typed(hi, attribute)
     if kind is not hi_kind:
         return None
-    return _range(name, kind, attribute, lo, hi, atom.lo_open, atom.hi_open)
+    return _range(name, kind, attribute, lo, hi, lo_open, hi_open)
 
 
 def _under(name: str, atom: Atom, attribute: Attribute | None) -> Literal:

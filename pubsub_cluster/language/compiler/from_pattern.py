@@ -6,7 +6,7 @@ The members of the outermost object are independent conditions, and they recur a
      ---------------------  -------------------------------------------      two members
 
 A new member goes through the front end and the compiler as a pattern of its own, so the meaning of patterns
-is defined only there. This module raises no error. It leaves to `from_json` the patterns with several
+is defined only there. This module raises no error. It declines the patterns with several
 clauses, with checks in several members, with dotted or repeated outer keys, and those near a limit.
 """
 

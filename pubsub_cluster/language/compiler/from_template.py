@@ -87,13 +87,7 @@ _PLAIN: Final = frozenset({str, int, float, bool})
 
 
 class TemplateCompiler:
-    """Compiles rules with a check or a search under one schema and its limits. Not thread-safe.
-
-    Attributes
-    ----------
-    is_likely : bool
-        The last rule had a template. Rules come in runs of one kind, so the next one probably has one too.
-    """
+    """Compiles rules with a check or a search under one schema and its limits. Not thread-safe."""
 
     def __init__(self, schema: Schema, limits: Limits) -> None:
         self._schema, self._limits = schema, limits
@@ -103,13 +97,10 @@ class TemplateCompiler:
         self._probe_limits = replace(limits, nodes_per_subscription_max=nodes_max)
         self._templates: dict[Skeleton, Template | int | None] = {}  # or how often the skeleton has come
         self._meanings: Meanings = {}
-        self.is_likely = False
 
     def normal_form(self, given: Any) -> NormalForm | None:
         """Return the normal form of an expression in text or JSON form; None: use the general compiler."""
-        form = self._of_text(given) if isinstance(given, str) else self._of_json(given)
-        self.is_likely = form is not None
-        return form
+        return self._of_text(given) if isinstance(given, str) else self._of_json(given)
 
     def _of_text(self, text: str) -> NormalForm | None:
         if len(text) > self._size_max or utf8_size_bytes(text) < 0:

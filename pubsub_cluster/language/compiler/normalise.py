@@ -56,7 +56,7 @@ Node: TypeAlias = "int | _Group"
 TRUE_NODE: Final = -1
 FALSE_NODE: Final = -2
 
-_test_of: Final = attrgetter("constants", "text_operator", "ignore_case", "ignore_accents", "stemmed")
+phrase_test_of: Final = attrgetter("constants", "text_operator", "ignore_case", "ignore_accents", "stemmed")
 
 SEARCH_LEVELS_MAX = 128
 """More than any search has, with all that its spellings add."""
@@ -221,7 +221,9 @@ class Predicates:
 
     def phrase_codes(self, phrases: list[Predicate], negated: bool) -> list[Node]:
         """Return a node for each run of predicates that differ only in their attributes."""
-        return [self.code(Literal(in_any_of(list(run))), negated) for _, run in groupby(phrases, _test_of)]
+        return [
+            self.code(Literal(in_any_of(list(run))), negated) for _, run in groupby(phrases, phrase_test_of)
+        ]
 
     def normal_form(self, root: Node) -> NormalForm:
         """Return the normal form of an expression whose walk gave `root`."""

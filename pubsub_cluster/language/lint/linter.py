@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import lru_cache
 from itertools import count, filterfalse, islice
-from typing import Any, cast
+from typing import Any, TypeAlias, cast
 
 import msgspec
 
@@ -21,10 +21,11 @@ from pubsub_cluster.language.checks.storage import (
 )
 from pubsub_cluster.language.compiler.canonical import canonical_literal
 from pubsub_cluster.language.compiler.normalise import never, normalise
-from pubsub_cluster.language.compiler.vocabulary import Conjunction, Vocabulary
+from pubsub_cluster.language.compiler.vocabulary import NumberedForm, Vocabulary
 from pubsub_cluster.language.dialects import SQL_DIALECTS, filters_in
 from pubsub_cluster.language.expression import (
     TEXT_OPERATORS,
+    WORD_OPERATORS,
     And,
     Atom,
     predicates_of,
@@ -51,6 +52,13 @@ CLEAN_MAX, CLEAN_FORMS_MAX = 16_384, 1_024
 CLEAN_SIZE_BYTES_MAX = 1_024
 OUTLINES_MAX = 256
 
+_Subject: TypeAlias = str | bytes | int | None
+"""What predicates must share to contradict each other: a range's attribute, or a phrase.
+
+Any other predicate has its own number. None stands for one that is suspect, or not checked yet.
+"""
+_RANGE, _NUMBER = PredicateKind.RANGE, ValueKind.NUMBER
+
 
 def _system_clock_us() -> int:
     return time.time_ns() // 1_000
@@ -72,10 +80,11 @@ class Linter:
         self.clock_us: Callable[[], int] = _system_clock_us  # a cluster's may be ahead of this
         self._vocabulary: Vocabulary | None = None
         # By predicate number in the vocabulary:
-        self._attributes: list[str | None] = []  # None for a suspect or unchecked predicate
+        self._subjects: list[_Subject] = []
         self._span: Callable[[int], rules.Span | None]
         self._findings: dict[int, Finding] = {}
         self._weak: set[int] = set()  # those that may give the index nothing
+        self._clean_names: set[str | None] = set()  # attributes whose ranges of numbers have no finding
         self._clean: set[Predicate] = set()
         self._clean_forms: dict[bytes, NormalForm] = {}  # by expression; identical rules share one object
         self._outline = lru_cache(OUTLINES_MAX)(_outline)
@@ -85,25 +94,13 @@ class Linter:
     ) -> Sequence[Finding]:
         """Return the findings for a subscription; `expression` is its text or JSON form, encoded as JSON."""
         found: Sequence[Finding] = ()
-        if isinstance(form, Conjunction):
-            if form.vocabulary is not self._vocabulary or len(self._attributes) < len(
-                form.vocabulary.predicates
-            ):
-                self._follow(form.vocabulary)
-            names = set(map(self._attributes.__getitem__, form.numbers))
-            if None in names:
-                names = self._checked_names(form)
-            if None in names:
-                found = _first(self._of_conjunction(form, expression))
-            elif len(names) < len(form.numbers):
-                finding = rules.contradiction(map(self._span, form.numbers))
-                found = [finding] if finding else ()
-            if form.numbers[0] in self._weak and self._weak.issuperset(form.numbers):
-                found = _with_cost(found, form.normal_form(), expression)
+        if isinstance(form, NumberedForm):
+            found = self._of_numbered(form, expression)
+            if form.arrangement.has_syntax:
+                found = _with_searches(found, expression)
         elif self._clean_forms.get(expression) is not form:
             found = _with_cost(_first(self._of_normal_form(form, expression)), form, expression)
-            if b'"search"' in expression and len(expression) <= TEXT_BYTES_MAX:
-                found = [*found, *search_findings(expression)][:FINDINGS_MAX]
+            found = _with_searches(found, expression)
             if not found:
                 self.note_clean(form, expression)
         if (valid_from is not None or valid_until is not None) and self.real_clock:
@@ -119,41 +116,88 @@ class Linter:
 
     def doubtful(self, forms: Sequence[Form]) -> list[int]:
         """Return the positions of the forms that need `check`; the others need it only for a window."""
-        vocabulary = next((form.vocabulary for form in forms if isinstance(form, Conjunction)), None)
+        vocabulary = next((form.vocabulary for form in forms if isinstance(form, NumberedForm)), None)
         if vocabulary is not None:
             self._follow(vocabulary)
-        attribute_of, weak = self._attributes.__getitem__, self._weak
-        return [
-            position
-            for position, form in enumerate(forms)
-            if type(form) is not Conjunction
-            or form.vocabulary is not vocabulary
-            or len(names := set(map(attribute_of, form.numbers))) < len(form.numbers)
-            or None in names
-            or (form.numbers[0] in weak and weak.issuperset(form.numbers))
-        ]
+        subject_of, weak, positions = self._subjects.__getitem__, self._weak, []
+        for position, form in enumerate(forms):
+            if type(form) is not NumberedForm or form.vocabulary is not vocabulary:
+                positions.append(position)
+                continue
+            numbers, arrangement = form.numbers, form.arrangement
+            subjects = set(map(subject_of, numbers))
+            if None in subjects:
+                subjects = self._checked_subjects(form)
+            if (
+                None in subjects
+                or len(subjects) < len(numbers)
+                or arrangement.has_syntax
+                or arrangement.always_at < 0
+                or numbers[arrangement.always_at] in weak
+            ):
+                positions.append(position)
+        return positions
 
     def _follow(self, vocabulary: Vocabulary) -> None:
         if vocabulary is not self._vocabulary:
-            self._vocabulary, self._attributes, self._findings = vocabulary, [], {}
-            self._weak = set()
+            self._vocabulary, self._subjects, self._findings = vocabulary, [], {}
+            self._weak, self._clean_names = set(), set()
             predicates, schema = vocabulary.predicates, self.schema
             self._span = lru_cache(SPANS_MAX)(lambda number: rules.span_of(predicates[number], schema))
-        self._attributes += [None] * (len(vocabulary.predicates) - len(self._attributes))
+        self._subjects += [None] * (len(vocabulary.predicates) - len(self._subjects))
 
-    def _checked_names(self, form: Conjunction) -> set[str | None]:
-        """Check the predicates that are new here; return all attributes, with None for a suspect one."""
-        attributes = self._attributes
+    def _checked_subjects(self, form: NumberedForm) -> set[_Subject]:
+        """Check the predicates that are new here, and return the subjects of all."""
+        subjects = self._subjects
         for number in form.numbers:
-            if attributes[number] is None and number not in self._findings:
+            if subjects[number] is None and number not in self._findings:
                 predicate = form.vocabulary.predicates[number]
+                is_numeric = predicate.kind is _RANGE and predicate.value_kind is _NUMBER
+                if is_numeric and predicate.attribute in self._clean_names:
+                    subjects[number] = predicate.attribute
+                    continue
                 if not unindexed.is_key(predicate):
                     self._weak.add(number)
                 if finding := rules.constant_finding(predicate, self.schema):
                     self._findings[number] = finding
-                elif not rules.has_doubtful_name(predicate):
-                    attributes[number] = predicate.attribute
-        return set(map(attributes.__getitem__, form.numbers))
+                elif rules.has_doubtful_name(predicate):
+                    continue
+                elif predicate.text_operator in WORD_OPERATORS:
+                    subjects[number] = cast(bytes, predicate.constants[0][1])
+                else:
+                    is_range = predicate.kind is _RANGE and not predicate.text_operator
+                    subjects[number] = predicate.attribute if is_range else number
+                    if is_numeric and self.schema.get(predicate.attribute or "") is None:
+                        self._clean_names.add(predicate.attribute)
+        return set(map(subjects.__getitem__, form.numbers))
+
+    def _of_numbered(self, form: NumberedForm, expression: bytes) -> Sequence[Finding]:
+        """Return what the normal form would get, which is made only if the numbers leave a doubt."""
+        self._follow(form.vocabulary)
+        numbers, arrangement = form.numbers, form.arrangement
+        subjects = self._checked_subjects(form)
+        has_repeats = len(subjects) < len(numbers)
+        found: Sequence[Finding] = ()
+        if None in subjects and arrangement.is_plain:
+            found = _first(self._of_conjunction(form, expression))
+        elif None in subjects or (has_repeats and arrangement.has_negation and bytes in map(type, subjects)):
+            found = _first(self._of_normal_form(form.normal_form(), expression))
+        elif has_repeats and form.carrier is None:
+            found = self._contradictions(form)
+        if arrangement.always_at >= 0 and numbers[arrangement.always_at] not in self._weak:
+            return found
+        for required in arrangement.required or [[]]:
+            if self._weak.issuperset(map(numbers.__getitem__, required)):
+                return _with_cost(found, form.normal_form(), expression)
+        return found
+
+    def _contradictions(self, form: NumberedForm) -> Sequence[Finding]:
+        finding = None
+        for required in form.arrangement.required:
+            finding = rules.contradiction(map(self._span, map(form.numbers.__getitem__, required)))
+            if finding is None:  # one satisfiable clause is enough
+                break
+        return [finding] if finding else ()
 
     def _is_suspect(self, predicate: Predicate) -> bool:
         return (
@@ -170,12 +214,12 @@ class Linter:
                 self._clean.add(predicate)
         return False
 
-    def _of_conjunction(self, form: Conjunction, expression: bytes) -> Iterator[Finding | None]:
+    def _of_conjunction(self, form: NumberedForm, expression: bytes) -> Iterator[Finding | None]:
         for number in form.numbers:
             predicate, finding = form.vocabulary.predicates[number], self._findings.get(number)
             if finding and not (finding.code in ADVICE_CODES and rules.has_doubtful_name(predicate)):
                 yield finding
-            elif self._attributes[number] is None:
+            elif self._subjects[number] is None:
                 yield from self._of_predicates([predicate], expression)
         yield rules.contradiction(map(self._span, form.numbers))
 
@@ -258,6 +302,13 @@ def _with_cost(found: Sequence[Finding], form: NormalForm, expression: bytes) ->
         return found
     cause = unindexed.unindexed_by(form)
     return found if cause is None else [*found, cause.finding()]
+
+
+def _with_searches(found: Sequence[Finding], expression: bytes) -> Sequence[Finding]:
+    """Add the warnings about what was typed into a search."""
+    if b'"search"' in expression and len(expression) <= TEXT_BYTES_MAX:
+        return [*found, *search_findings(expression)][:FINDINGS_MAX]
+    return found
 
 
 def _of_areas(form: NormalForm) -> Iterator[Finding]:

@@ -167,14 +167,15 @@ class SubscriptionPreparer:
         """Return an expression as it is stored, and compiled; `written` is `given` as JSON."""
         if written.startswith(b'{"and"') and b'"dialect"' not in written:
             # Predicates recur, so the compilers and this method look them up instead of building a tree.
-            form = self._expressions.conjunction(written) or self._expressions.normalised(given)
+            form = self._expressions.known.read(written) or self._expressions.normalised(given)
             parts = [
                 self._remembered(part) if len(part) <= PART_SIZE_BYTES_MAX else self._rewritten(part)
                 for part in map(msgspec.json.encode, given["and"])
             ]
             return b'{"and":[%b]}' % b",".join(parts), form
         body = given if any(filters_in(given)) else expression_to_json(self._tree(given))
-        return msgspec.json.encode(body), self._expressions.normalised(body)
+        stored = msgspec.json.encode(body)
+        return stored, self._expressions.known.read(stored) or self._expressions.normalised(body)
 
     def _rewritten(self, written: bytes) -> bytes:
         return msgspec.json.encode(expression_to_json(self._tree(msgspec.json.decode(written))))

@@ -50,7 +50,7 @@ class Process:
 
 def item(number):
     unusual = {3: "a =", 5: f"NOT a = {number}", 7: "a = 1", 9: {"dialect": "search", "filter": 5}}
-    rule = unusual.get(number % 20) or (search(f"w{number}", ["t", "u"]) & (attr("a") < number + 0.5)).written
+    rule = unusual.get(number % 20) or (search(f"w{number}", ["t", "u"]) & (attr("a") * 2 < number)).written
     return ChangeItem(msgspec.Raw(msgspec.json.encode(rule)), str(number % 230), f"o{number}")
 
 
@@ -58,7 +58,7 @@ def load(process, later_schema=None):
     """Return the replies and the catalogue, and how many expressions the loop has compiled."""
     registry, store, replies, compiled = new_registry(), StoppedStore(), [], []
     reader = registry.staging.expressions
-    reader.conjunction = lambda data, usual=reader.conjunction: compiled.append(data) or usual(data)
+    reader.form_of = lambda data, usual=reader.form_of: compiled.append(data) or usual(data)
     queue = change_queue.ChangeQueue(registry, store, lambda _, fields: replies.append(fields["results"]))
     queue.compile_with(compiler.Compiler(process))
     for first in range(0, REQUESTS * ITEMS, ITEMS):

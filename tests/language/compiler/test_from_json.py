@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import random
 from typing import Any
 
@@ -9,36 +10,30 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.limits import Limits
-from pubsub_cluster.language.compiler.from_json import LITERALS_KEPT_MAX, JsonCompiler
 from pubsub_cluster.language.compiler.normalise import normalise
+from pubsub_cluster.language.compiler.vocabulary import unnumbered
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Attribute, DomainKind, Schema
+from pubsub_cluster.language.subscription import ExpressionReader
 from pubsub_cluster.language.syntax.json_form import expression_from_json, expression_to_json
 from tests.support import strategies
+from tests.support.compiled_text import outcome
 from tests.support.vectors import load_vectors
 
 SMALL = Limits(nodes_per_subscription_max=12, nesting_depth_max=4, clauses_max=3, string_size_bytes_max=3)
 
 
-def same(compiler: JsonCompiler, obj: Any, schema: Schema, limits: Limits) -> None:
-    try:
-        expected: Any = normalise(expression_from_json(obj, limits), schema, limits)
-    except PubSubError as error:
-        with pytest.raises(type(error)) as caught:
-            compiler.normal_form(obj)
-        assert caught.value.to_dict() == error.to_dict()
-        return
-    found = compiler.normal_form(obj)
-    assert found == expected
-    kinds = [[type(part) for part in predicate] for predicate in found.predicates]
-    assert kinds == [[type(part) for part in predicate] for predicate in expected.predicates]
+def same(compiler: ExpressionReader, obj: Any, schema: Schema, limits: Limits) -> None:
+    expected = outcome(lambda: normalise(expression_from_json(obj, limits), schema, limits))
+    assert outcome(lambda: compiler.normalised(obj)) == expected
+    if form := compiler.known.read(json.dumps(obj).encode()):
+        assert outcome(lambda: form) == expected
 
 
 @given(st.data(), st.sampled_from([Limits(), SMALL]))
 def test_fast_path_agrees_with_the_general_path(data: st.DataObject, limits: Limits) -> None:
     schema = data.draw(st.one_of(st.just(EMPTY_SCHEMA), strategies.schemas()))
-    compiler = JsonCompiler(schema, limits)
+    compiler = ExpressionReader(schema, limits)
     for _ in range(3):
         obj = expression_to_json(data.draw(strategies.expressions(schema)))
         same(compiler, obj, schema, limits)
@@ -46,10 +41,10 @@ def test_fast_path_agrees_with_the_general_path(data: st.DataObject, limits: Lim
 
 
 def test_fast_path_agrees_with_the_general_path_on_the_vectors() -> None:
-    compiler = JsonCompiler()
+    compiler = ExpressionReader()
     for vector in load_vectors():
         for step in vector["steps"]:
-            if "expr" in step:
+            if not isinstance(step.get("expr", ""), str):
                 same(compiler, step["expr"], EMPTY_SCHEMA, Limits())
 
 
@@ -75,7 +70,7 @@ def test_fast_path_agrees_with_the_general_path_on_the_vectors() -> None:
     ],
 )
 def test_fast_path_errors_equal_those_of_the_general_path(obj: Any) -> None:
-    same(JsonCompiler(), obj, EMPTY_SCHEMA, Limits())
+    same(ExpressionReader(), obj, EMPTY_SCHEMA, Limits())
 
 
 @pytest.mark.long
@@ -84,7 +79,7 @@ def test_fast_path_errors_equal_those_of_the_general_path(obj: Any) -> None:
 )
 @pytest.mark.parametrize("schema", [EMPTY_SCHEMA, Schema([Attribute("a", DomainKind.STRING, unique=True)])])
 def test_filters_beside_other_conditions_agree_with_the_general_path(schema: Schema, limits: Limits) -> None:
-    rng, compiler = random.Random(1), JsonCompiler(schema, limits)
+    rng, compiler = random.Random(1), ExpressionReader(schema, limits)
 
     def leaf() -> Any:
         text = " ".join(
@@ -122,16 +117,11 @@ def test_filters_beside_other_conditions_agree_with_the_general_path(schema: Sch
 
 
 def test_equal_constants_of_different_types_are_distinguished() -> None:
-    compiler = JsonCompiler()
-    forms = [compiler.normal_form({"attr": "a", "op": "=", "value": value}) for value in (1, True, 1.0, "1")]
+    compiler = ExpressionReader()
+    forms = [
+        unnumbered(compiler.form_of(b'{"attr":"a","op":"=","value":%b}' % value))
+        for value in (b"1", b"true", b"1.0", b'"1"')
+    ]
     assert forms[0] == forms[2]
     assert len({form.predicates for form in forms}) == 3
     assert [form.predicates[0].value_kind for form in forms] == [2, 1, 2, 3]
-
-
-@pytest.mark.long
-def test_caches_are_bounded() -> None:
-    compiler = JsonCompiler()
-    for value in range(LITERALS_KEPT_MAX + 10):
-        compiler.normal_form({"attr": "a", "op": "=", "value": value})
-    assert len(compiler._literals) <= LITERALS_KEPT_MAX

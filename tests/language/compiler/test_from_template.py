@@ -14,7 +14,7 @@ from pubsub_cluster import Engine
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language import subscription
-from pubsub_cluster.language.compiler import from_json, from_template, template
+from pubsub_cluster.language.compiler import from_template, template
 from pubsub_cluster.language.compiler.from_template import SIGHTINGS, TemplateCompiler
 from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Attribute, DomainKind, Schema
@@ -140,8 +140,7 @@ def test_a_load_takes_the_general_path_only_for_its_first_rules(
     as_json: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     compiled: list[Any] = []
-    for module in (subscription, from_json):
-        monkeypatch.setattr(module, "normalise", lambda *given: compiled.append(given) or normalise(*given))
+    monkeypatch.setattr(subscription, "normalise", lambda *given: compiled.append(given) or normalise(*given))
     texts = [f"ANY lines (sku IN {tuple(range(n + 2))}) AND a * {n} > 0.{n}" for n in range(100)]
     engine = Engine()
     engine.subscribe_many(

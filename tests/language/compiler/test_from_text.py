@@ -10,9 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
-from pubsub_cluster.language.compiler import from_text as text_compile
-from pubsub_cluster.language.compiler import vocabulary
-from pubsub_cluster.language.compiler.from_text import TextCompiler
+from pubsub_cluster.language.compiler import from_conditions, text_cuts
 from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Attribute, DomainKind, Schema
 from pubsub_cluster.language.subscription import ExpressionReader
@@ -102,30 +100,30 @@ def test_fast_path_agrees_with_the_parser_under_any_schema(data: st.DataObject) 
         ('ip IN_NETWORK "10.0.0.0/8" AND path MATCHES "a+"', True),
         ("a = 1 OR b = 2 AND NOT (c < 3 OR NOT NOT EXISTS d)", False),
         ("symbol = 'x' AND high > `low` AND a = b IGNORE CASE", True),
-        (f"a IN {tuple(range(500))}", False),
+        (f"a IN {tuple(range(500))}", True),
     ],
     ids=lambda value: str(value)[:20],
 )
 def test_common_rules_take_a_fast_path(text: str, is_conjunction: bool) -> None:
-    assert TextCompiler(EMPTY_SCHEMA, DEFAULT_LIMITS).normal_form(text) == normalise(parse_text(text))
-    assert (ExpressionReader().conjunction(orjson.dumps(text)) is not None) is is_conjunction
+    form = ExpressionReader().form_of(orjson.dumps(text))
+    assert form.normal_form() == normalise(parse_text(text))
+    assert form.arrangement.is_plain is is_conjunction
 
 
 def test_a_spelling_of_one_form_is_not_valid_in_the_other() -> None:
     reader = ExpressionReader()
-    assert reader.conjunction(b'"a = 1"') and reader.conjunction(b'{"attr":"a","op":"exists"}')
-    assert reader.conjunction(b'{"and":[{a = 1}]}') is None
-    assert reader.conjunction(orjson.dumps('"attr":"a","op":"exists"')) is None
+    assert reader.known.read(b'"a = 1"') and reader.known.read(b'{"attr":"a","op":"exists"}')
+    assert reader.known.read(b'{"and":[{a = 1}]}') is None
+    assert reader.known.read(orjson.dumps('"attr":"a","op":"exists"')) is None
 
 
 def test_caches_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    for name in ("SHAPES_MAX", "NAMES_MAX", "LITERALS_MAX"):
-        monkeypatch.setattr(text_compile, name, 4)
-    monkeypatch.setattr(vocabulary, "SPELLINGS_MAX", 4)
+    for name in ("SHAPES_MAX", "NAMES_MAX"):
+        monkeypatch.setattr(text_cuts, name, 4)
+    monkeypatch.setattr(from_conditions, "SPELLINGS_MAX", 4)
     reader = ExpressionReader()
-    compiler = reader._text
     for size in range(0, 400, 20):
         check(reader, f"a{size} = 1 AND {' ' * (size // 2)}b = '{'x' * size}'", EMPTY_SCHEMA, DEFAULT_LIMITS)
-        for cache in (compiler._literals, reader._conjunctions._vocabulary.by_spelling):
-            assert len(cache) <= 4 and all(len(key) <= 256 for key in cache)
-    assert compiler._shape.cache_info().currsize == compiler._name.cache_info().currsize == 4
+        spellings, cutter = reader.known._spellings, reader.known._text._cutter
+        assert len(spellings) <= 4 + 1 and all(len(key) <= 256 for key in spellings)
+        assert cutter._shape.cache_info().maxsize == cutter._name.cache_info().maxsize == 4

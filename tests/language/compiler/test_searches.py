@@ -10,7 +10,7 @@ from pubsub_cluster import attr, point, search
 from pubsub_cluster.api.changes import expression_json
 from pubsub_cluster.base.errors import ExpressionError, LimitError
 from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE
-from pubsub_cluster.language.compiler import from_json
+from pubsub_cluster.language import subscription
 from pubsub_cluster.language.compiler.denormalise import expression_of
 from pubsub_cluster.language.compiler.normalise import never, normalise
 from pubsub_cluster.language.expression import And
@@ -47,7 +47,7 @@ def test_searches_of_one_shape_need_no_tree(monkeypatch):
     )
     for number, rule in enumerate(rules):
         if number == 3:
-            monkeypatch.delattr(from_json, "normalise")
+            monkeypatch.delattr(subscription, "normalise")
         assert reader.normalised(rule.written) == normalise(rule.expression)
 
 

@@ -6,16 +6,15 @@ import pytest
 
 from pubsub_cluster.algorithms.riabov.boxes import unsupported_reason
 from pubsub_cluster.base.errors import ExpressionError, LimitError, TextSyntaxError
-from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.compiler.denormalise import expression_of
-from pubsub_cluster.language.compiler.from_json import JsonCompiler
-from pubsub_cluster.language.compiler.from_text import TextCompiler
 from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.expression import Atom, Operator
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
+from pubsub_cluster.language.subscription import ExpressionReader
 from pubsub_cluster.language.syntax.json_form import expression_from_json, expression_to_json
 from pubsub_cluster.language.syntax.text_form import format_text, parse_text
 from tests.support import computed
+from tests.support.compiled_text import by_conditions
 
 
 @pytest.mark.parametrize(
@@ -42,7 +41,7 @@ from tests.support import computed
 )
 def test_equivalent_spellings_parse_alike(habit, plain):
     assert parse_text(habit) == parse_text(plain)
-    assert TextCompiler(EMPTY_SCHEMA, DEFAULT_LIMITS).normal_form(habit) in (
+    assert by_conditions(habit) in (
         None,
         normalise(parse_text(plain)),
     )
@@ -75,14 +74,14 @@ def test_new_keywords_are_still_names(name):
 
 @pytest.mark.long
 def test_forms_and_fast_paths_agree():
-    random, from_text, from_json = Random(0), TextCompiler(EMPTY_SCHEMA, DEFAULT_LIMITS), JsonCompiler()
+    random, from_json = Random(0), ExpressionReader()
     for _ in range(500):
         text = computed.expression(random)
         tree = parse_text(text)
         assert expression_from_json(expression_to_json(tree)) == tree
         assert normalise(parse_text(format_text(tree))) == normalise(tree), text
-        assert from_json.normal_form(expression_to_json(tree)) == normalise(tree)
-        assert from_text.normal_form(text) in (None, normalise(tree))
+        assert from_json.normalised(expression_to_json(tree)) == normalise(tree)
+        assert by_conditions(text) in (None, normalise(tree))
 
 
 @pytest.mark.parametrize(
@@ -120,7 +119,7 @@ def test_invalid_text_is_refused(text, message):
 )
 def test_invalid_json_is_refused(wrong):
     with pytest.raises(ExpressionError):
-        JsonCompiler().normal_form(wrong)
+        ExpressionReader().normalised(wrong)
 
 
 @pytest.mark.parametrize(

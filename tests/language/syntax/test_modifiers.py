@@ -6,13 +6,11 @@ import pytest
 
 from pubsub_cluster import Engine, attr
 from pubsub_cluster.base.errors import ExpressionError
-from pubsub_cluster.base.limits import DEFAULT_LIMITS
-from pubsub_cluster.language.compiler.from_text import TextCompiler
 from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.lint.linter import lint
-from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.language.syntax.json_form import expression_from_json, expression_to_json
 from pubsub_cluster.language.syntax.text_form import format_text, parse_text
+from tests.support.compiled_text import by_conditions
 
 
 @pytest.mark.parametrize("order", list(permutations(["IGNORE CASE", "ignore  accents", "Stemmed 'german'"])))
@@ -21,7 +19,7 @@ def test_modifiers_come_in_any_order(order):
     tree = attr("a").contains_words("x", ignore_case=True, ignore_accents=True, stemmed="german").expression
     assert parse_text(text) == parse_text(format_text(tree)) == tree
     assert expression_from_json(expression_to_json(tree)) == tree
-    assert TextCompiler(EMPTY_SCHEMA, DEFAULT_LIMITS).normal_form(text) == normalise(tree)
+    assert by_conditions(text) == normalise(tree)
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""The fast path over a conjunction's bytes agrees with the general path, or declines."""
+"""The fast path over a rule's bytes agrees with the general path, or declines."""
 
 from __future__ import annotations
 
@@ -12,10 +12,11 @@ from hypothesis import strategies as st
 
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.compiler import vocabulary
-from pubsub_cluster.language.compiler.vocabulary import UNNUMBERED, ConjunctionCompiler
+from pubsub_cluster.language.compiler.from_conditions import ConditionCompiler
+from pubsub_cluster.language.compiler.normalise import normalise
+from pubsub_cluster.language.compiler.vocabulary import UNNUMBERED, unnumbered
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
-from pubsub_cluster.language.subscription import ExpressionReader
-from pubsub_cluster.language.syntax.json_form import expression_to_json
+from pubsub_cluster.language.syntax.json_form import expression_from_any, expression_to_json
 from tests.support import strategies
 from tests.support.scale import scaled
 from tests.support.vectors import load_vectors
@@ -25,13 +26,13 @@ A, B = b'{"attr":"a","op":"=","value":1}', b'{"attr":"b","op":"<","value":"x"}'
 UNIQUE = Schema.from_json({"attributes": [{"name": "a", "domain": "integer", "unique": True}]})
 
 
-def check(conjunctions: ConjunctionCompiler, data: bytes, schema: Schema, limits: Limits) -> bool:
+def check(conjunctions: ConditionCompiler, data: bytes, schema: Schema, limits: Limits) -> bool:
     """Return whether the fast path read `data`; if so, it must agree with the compiler."""
     found = conjunctions.read(data)
     if found is None:
         return False
-    expected = ExpressionReader(schema, limits).normalised(msgspec.json.decode(data))
-    form = found.normal_form()
+    expected = normalise(expression_from_any(msgspec.json.decode(data), limits, schema), schema, limits)
+    form = unnumbered(found)
     assert form == expected
     kinds = [[type(part) for part in predicate] for predicate in form.predicates]
     assert kinds == [[type(part) for part in predicate] for predicate in expected.predicates]
@@ -42,7 +43,7 @@ def check(conjunctions: ConjunctionCompiler, data: bytes, schema: Schema, limits
 @given(st.data(), st.sampled_from([DEFAULT_LIMITS, SMALL]))
 def test_fast_path_agrees_with_the_general_path(data: st.DataObject, limits: Limits) -> None:
     schema = data.draw(st.one_of(st.just(EMPTY_SCHEMA), strategies.schemas()))
-    conjunctions = ConjunctionCompiler(schema, limits)
+    conjunctions = ConditionCompiler(schema, limits)
     trees = data.draw(st.lists(strategies.expressions(schema), min_size=1, max_size=2))
     parts = [expression_to_json(tree) for tree in trees]
     for obj in (parts[0], {"and": parts}):
@@ -52,7 +53,7 @@ def test_fast_path_agrees_with_the_general_path(data: st.DataObject, limits: Lim
 
 
 def test_fast_path_agrees_with_the_general_path_on_the_vectors() -> None:
-    conjunctions = ConjunctionCompiler()
+    conjunctions = ConditionCompiler()
     read = [
         check(conjunctions, orjson.dumps(step["expr"]), EMPTY_SCHEMA, DEFAULT_LIMITS)
         for vector in load_vectors()
@@ -67,7 +68,7 @@ def test_common_conjunctions_take_the_fast_path(blank: bytes) -> None:
     def spelt(*parts: bytes) -> bytes:
         return b'{"and":%b[%b]}' % (blank, (b"," + blank).join(parts))
 
-    conjunctions = ConjunctionCompiler()
+    conjunctions = ConditionCompiler()
     first, again, other = (conjunctions.read(spelt(*parts)) for parts in ((A, B), (A, B), (B,)))
     assert first is not None and again is not None and other is not None
     assert (first.numbers, again.numbers, other.numbers) == ([0, 1], [0, 1], [1])
@@ -93,6 +94,11 @@ def test_common_conjunctions_take_the_fast_path(blank: bytes) -> None:
         b'{"and":[%b],"and":[%b]}' % (A, B),
         b'{"and":[%b,{"attr":"b","op":"="}]}' % A,
         b'{"and":[{},{}]}',
+        b'{"not":%b,"not":%b}' % (A, B),
+        b'{"or":[1e999],"or":[%b]}' % A,
+        b'{"attr":"a","op":"=","value":9223372036854775808}',
+        b'{"attr":"a","op":"=","value":99999999999999999999999}',
+        b'{"not":' * 200 + A + b"}" * 200,
         b'{"or":[%b,%b]}' % (A, B),
         b'"a = 1',
         b'"a = 1 OR b = 1"',
@@ -100,32 +106,32 @@ def test_common_conjunctions_take_the_fast_path(blank: bytes) -> None:
         A[:-1],
     ],
 )
-def test_other_expressions_take_the_general_path(data: bytes) -> None:
-    conjunctions = ConjunctionCompiler()
+def test_odd_expressions_are_declined_or_agree(data: bytes) -> None:
+    conjunctions = ConditionCompiler()
     conjunctions.read(b'{"and":[%b,%b]}' % (A, B))
-    assert conjunctions.read(data) is None
+    check(conjunctions, data, EMPTY_SCHEMA, DEFAULT_LIMITS)
 
 
 def test_expressions_near_the_node_limit_take_the_general_path() -> None:
     data = b'{"and":[%b,%b]}' % (A, B)
     assert (
-        ConjunctionCompiler(EMPTY_SCHEMA, Limits(nodes_per_subscription_max=len(data))).read(data) is not None
+        ConditionCompiler(EMPTY_SCHEMA, Limits(nodes_per_subscription_max=len(data))).read(data) is not None
     )
     assert (
-        ConjunctionCompiler(EMPTY_SCHEMA, Limits(nodes_per_subscription_max=len(data) - 1)).read(data) is None
+        ConditionCompiler(EMPTY_SCHEMA, Limits(nodes_per_subscription_max=len(data) - 1)).read(data) is None
     )
-    assert ConjunctionCompiler(EMPTY_SCHEMA, Limits(nesting_depth_max=0)).read(data) is None
+    assert ConditionCompiler(EMPTY_SCHEMA, Limits(nesting_depth_max=0)).read(data) is None
 
 
-def test_ranges_of_a_unique_attribute_take_the_general_path() -> None:
+def test_ranges_of_a_unique_attribute_are_intersected() -> None:
     data = b'{"and":[{"attr":"a","op":">","value":1},{"attr":"a","op":"<","value":9}]}'
-    assert ConjunctionCompiler(UNIQUE).read(data) is None
-    assert ConjunctionCompiler().read(data) is not None
+    assert check(ConditionCompiler(UNIQUE), data, UNIQUE, DEFAULT_LIMITS)
+    assert ConditionCompiler().read(data) is not None
 
 
 def test_full_vocabulary_is_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(vocabulary, "SPELLINGS_MAX", 4)
-    conjunctions = ConjunctionCompiler()
+    monkeypatch.setattr(vocabulary, "PREDICATES_MAX", 3)
+    conjunctions = ConditionCompiler()
     found = [
         conjunctions.read(b'{"and":[%b,{"attr":"c","op":"=","value":%d}]}' % (A, number))
         for number in range(9)
@@ -136,7 +142,7 @@ def test_full_vocabulary_is_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_literal_numbers_are_kept_per_numbering() -> None:
-    found = ConjunctionCompiler().read(A)
+    found = ConditionCompiler().read(A)
     assert found is not None
     one, other = object(), object()
     found.vocabulary.literals(one)[0] = 6

@@ -1,4 +1,4 @@
-"""From the text form to the normal form without tokens: the fast path for loading many rules.
+"""Reads the atoms and connectives of the text form without tokens, for `text_parts`.
 
 One regular expression cuts a text into predicates and the connectives between them::
 
@@ -9,8 +9,6 @@ The connectives alone are the text's *shape*. The parser reads each shape and ea
 precedence, nesting limits and the rules for names are defined only there. This module raises no error: for a
 wrong text or a rare construct (intervals, ANY ATTRIBUTE) or a computed predicate it returns None, and
 the caller uses `pubsub_cluster.language.syntax.text_form.parse_text`.
-
-Without this module, loading text rules with an OR takes 3.4 times the CPU time.
 """
 
 from __future__ import annotations
@@ -26,9 +24,7 @@ from typing import Final, NamedTuple, cast
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.compiler.canonical import Literal, canonical_literal
-from pubsub_cluster.language.compiler.normalise import normalise_literals
 from pubsub_cluster.language.expression import And, Atom, Constant, Expression, Modifiers, Operator
-from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.language.syntax.text_lexer import BARE_NAME, NUMBER, WORD_END, number_of, unquoted
@@ -36,9 +32,8 @@ from pubsub_cluster.language.syntax.wellformed import WITH_LIST, WITH_TEXT, chec
 
 SHAPES_MAX = 512
 NAMES_MAX = 4_096
-LITERALS_MAX = 16_384
 KEY_SIZE_MAX = 256
-"""Characters of a shape, name or predicate that is cached."""
+"""Characters of a shape or name that is cached."""
 LONG_LIST_SIZE = 32
 """Characters of a list from which the JSON decoder reads it faster."""
 
@@ -81,11 +76,11 @@ class Shape(NamedTuple):
     """The connectives of a text; the value of each atom in `tree` is the index of a predicate."""
 
     tree: Expression
-    is_conjunction: bool
+    is_operand: bool  # an AND beside it would take all of it, within the limit on nesting
 
 
-class TextCompiler:
-    """Compiles text expressions under one schema and its limits.
+class TextCutter:
+    """Reads text expressions under one schema and its limits.
 
     Parameters
     ----------
@@ -98,8 +93,7 @@ class TextCompiler:
         self._limits = limits
         self._shape = lru_cache(SHAPES_MAX)(partial(_shape, limits))
         self._name = lru_cache(NAMES_MAX)(partial(_name, schema, limits))
-        self._literals: dict[str, Literal] = {}
-        # `vocabulary` often tries a text just before `normal_form` gets it.
+        # A text may be tried as a condition just before it is read as a whole.
         self.cut = lru_cache(1)(partial(_cut, limits, self._shape))
 
     def literal(self, spelling: str) -> Literal | None:
@@ -112,28 +106,6 @@ class TextCompiler:
             return canonical_literal(atom, self._schema)
         except PubSubError:
             return None
-
-    def normal_form(self, text: str) -> NormalForm | None:
-        """Return ``normalise(parse_text(text))``; None: use the parser."""
-        found = self.cut(text)
-        if found is None:
-            return None
-        shape, spellings = found
-        literals = []
-        for spelling in spellings:
-            literal = self._literals.get(spelling) or self._new_literal(spelling)
-            if literal is None:
-                return None
-            literals.append(literal)
-        return normalise_literals(shape.tree, literals, self._schema, self._limits)
-
-    def _new_literal(self, spelling: str) -> Literal | None:
-        literal = self.literal(spelling)
-        if literal is not None and len(spelling) <= KEY_SIZE_MAX:
-            if len(self._literals) >= LITERALS_MAX:
-                self._literals.clear()
-            self._literals[spelling] = literal
-        return literal
 
     def _atom(self, spelling: str) -> Atom | None:
         parts = _parts(spelling)
@@ -182,11 +154,14 @@ def _shape(limits: Limits, template: str) -> Shape | None:
         tree = parse_text(text, limits=limits)
     except PubSubError:
         return None
-    return Shape(tree, _is_conjunction(tree))
+    return Shape(tree, _is_operand(text, limits))
 
 
-def _is_conjunction(tree: Expression) -> bool:
-    return type(tree) is Atom or (type(tree) is And and all(map(_is_conjunction, tree.children)))
+def _is_operand(text: str, limits: Limits) -> bool:
+    try:
+        return type(parse_text(f"{text} AND x = 0", limits=limits)) is And
+    except PubSubError:
+        return False
 
 
 def _name(schema: Schema, limits: Limits, lexeme: str) -> str | None:

@@ -1,0 +1,120 @@
+"""Works out the clauses of a rule once for all rules that have the same connectives.
+
+An *outline* is a rule without its predicates, as a string. It lists the operands of an AND in prefix order::
+
+    kind = 'bike' AND NOT (price > 5 OR sold = TRUE)        a!&|aa))
+
+Outlines are strings because joining two and looking one up then take no Python code.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from functools import cache, cached_property
+from typing import Final
+
+from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.language.checks.storage import CONSTANTS, with_carriers
+from pubsub_cluster.language.compiler.canonical import Literal
+from pubsub_cluster.language.compiler.normalise import Node, Predicates, joined
+from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind
+from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
+
+ATOM: Final = "a"
+"""A predicate that the rule spells out."""
+DERIVED: Final = "d"
+"""Any other predicate: a term of a search, a phrase in several fields, or a side of a circle's box."""
+NOT, AND, OR, END = "!", "&", "|", ")"
+CIRCLE: Final = "o"
+"""No operand: the rule's check is one circle."""
+SYNTAX: Final = "?"
+"""No operand: a search of the rule has unusual syntax, so the linter must read its text."""
+
+_AND_OF_TWO: Final = -4  # in `NormalForm.program`
+
+
+class Arrangement:
+    """How the predicates of a form combine. A *position* is an index into these predicates.
+
+    Attributes
+    ----------
+    clauses, program
+        As in `NormalForm`.
+    is_plain : bool
+        One clause of atoms without a negation.
+    has_syntax : bool
+        See `SYNTAX`.
+    carrier_at : int
+        The position of the carrier of a circle's constants, or -1.
+    required : list of list of int
+        For each clause, the positions of the predicates that must hold.
+    always_at : int
+        A position that all clauses require, or -1.
+    has_negation : bool
+    """
+
+    def __init__(self, form: NormalForm, outline: str) -> None:
+        self._form, self._outline = form, outline
+        self.clauses, self.program = form.clauses, form.program
+        self.is_plain = not outline.strip(ATOM)
+        self.has_syntax = SYNTAX in outline
+        self.has_negation = NOT in outline
+        roles = [one.text_operator for one in form.predicates]
+        self.carrier_at = roles.index(CONSTANTS) if CIRCLE in outline else -1
+        self.required = [[code >> 1 for code in clause if not code & 1] for clause in form.clauses or ()]
+        first, *others = self.required or [[]]
+        self.always_at = min(set(first).intersection(*others), default=-1)
+
+    @cached_property
+    def with_one_more(self) -> Arrangement:
+        """The arrangement after `with_required`."""
+        return Arrangement(with_required(self._form, _stand_in(0)), self._outline + DERIVED)
+
+
+def arrangement_of(outline: str, limits: Limits) -> Arrangement | None:
+    """Return the arrangement of distinct predicates; None if there are none, or if some are folded away."""
+    count = outline.count(ATOM) + outline.count(DERIVED)
+    form = normalise_outline(outline, map(_stand_in, range(count)), EMPTY_SCHEMA, limits)
+    if not count or len(form.predicates) < count:
+        return None
+    return Arrangement(with_carriers(form, b"", (), ()) if CIRCLE in outline else form, outline)
+
+
+def normalise_outline(
+    outline: str, predicates: Iterable[Predicate], schema: Schema, limits: Limits
+) -> NormalForm:
+    """Do what `normalise` does, for an outline and its predicates from left to right; add no check."""
+    found = Predicates(schema, limits)
+    operands = _operands(iter(outline), iter(predicates), found, False)
+    return found.normal_form(joined(True, operands))
+
+
+def with_required(form: NormalForm, predicate: Predicate) -> NormalForm:
+    """Return a form that also requires a predicate which it does not have yet."""
+    literal, predicates = 2 * len(form.predicates), (*form.predicates, predicate)
+    if form.clauses is None:
+        return NormalForm(predicates, None, (*form.program, literal, _AND_OF_TWO))
+    return NormalForm(predicates, tuple([(*clause, literal) for clause in form.clauses]))
+
+
+def _operands(
+    signs: Iterator[str], predicates: Iterator[Predicate], found: Predicates, is_negated: bool
+) -> list[Node]:
+    """Read the operands of a connective, up to its end."""
+    nodes: list[Node] = []
+    negates_next = is_negated
+    for sign in signs:
+        if sign == END:
+            break
+        if sign in (ATOM, DERIVED):
+            nodes.append(found.code(Literal(next(predicates)), negates_next))
+        elif sign in (AND, OR):
+            operands = _operands(signs, predicates, found, negates_next)
+            nodes.append(joined((sign == AND) is not negates_next, operands))
+        negates_next = not negates_next if sign == NOT else is_negated
+    return nodes
+
+
+@cache
+def _stand_in(position: int) -> Predicate:
+    return Predicate(PredicateKind.EXISTS, str(position))

@@ -1,0 +1,138 @@
+"""Compiles a rule from its conditions, each of which is parsed, checked and numbered only once.
+
+A *condition* is an operand of the rule's outer AND, and its *spelling* is its exact source text::
+
+    kind = 'bike' AND (price < 90 OR sold = FALSE) AND POINT(lat, lon) WITHIN 5 km OF (48.1, 11.5)
+    -------------     ----------------------------     -------------------------------------------
+
+The text is split at `` AND ``, and the JSON form at ``},{``. A wrong split is harmless, because a spelling
+is remembered only after it has parsed as a whole condition. The outlines of the conditions then give the
+clauses (`arrangement`), so no tree is built.
+
+This module raises no error. It declines invalid rules, unsatisfiable atoms, tags, dialects other than
+searches, and all checks but one required circle.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import lru_cache, partial
+from typing import Any, Final, TypeVar
+
+import msgspec
+
+from pubsub_cluster.base.errors import PubSubError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
+from pubsub_cluster.language.compiler.arrangement import ATOM, arrangement_of, normalise_outline
+from pubsub_cluster.language.compiler.canonical import RANGE
+from pubsub_cluster.language.compiler.json_parts import JsonParts, conditions_of
+from pubsub_cluster.language.compiler.parts import Declined, Part, Spellings
+from pubsub_cluster.language.compiler.text_parts import TextParts
+from pubsub_cluster.language.compiler.vocabulary import Form, NumberedForm, Vocabulary
+from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
+
+SPELLINGS_MAX = 65_536
+ARRANGEMENTS_MAX, OUTLINE_SIZE_MAX = 512, 512
+KNOWN_SIZE_BYTES_MAX = 1_024  # bounds the time of look-ups, which no budget counts
+
+_Spelling = TypeVar("_Spelling", bytes, str)
+_DECLINED: Final = Declined, PubSubError, msgspec.MsgspecError, UnicodeError, RecursionError
+_decode_json: Final = msgspec.json.Decoder().decode
+
+
+class ConditionCompiler:
+    """Compiles rules for one schema and set of limits. Not thread-safe."""
+
+    def __init__(self, schema: Schema = EMPTY_SCHEMA, limits: Limits = DEFAULT_LIMITS) -> None:
+        self._schema, self._limits = schema, limits
+        self._has_unique = schema.has_unique
+        # Each node or list member takes at least a byte, so this also bounds the node count.
+        self._size_bytes_max = limits.nodes_per_subscription_max if limits.nesting_depth_max >= 1 else 0
+        self._known_size_bytes_max = min(self._size_bytes_max, KNOWN_SIZE_BYTES_MAX)
+        self._arrangement = lru_cache(ARRANGEMENTS_MAX)(partial(arrangement_of, limits=limits))
+        self._renew()
+
+    def _renew(self) -> None:
+        """Forget all conditions. Existing forms keep the old vocabulary alive."""
+        self._vocabulary = Vocabulary()
+        self._spellings = Spellings(self._vocabulary)
+        self._json = JsonParts(self._schema, self._limits, self._vocabulary, self._spellings)
+        self._text = TextParts(self._schema, self._limits, self._vocabulary, self._spellings)
+
+    def read(self, data: bytes) -> Form | None:
+        """Compile the JSON form, or the text form as a JSON string; return None for a declined rule."""
+        if len(data) > self._size_bytes_max:
+            return None
+        if self._vocabulary.room <= 0 or len(self._spellings) >= SPELLINGS_MAX:
+            self._renew()
+        try:
+            if data[:1] != b'"':
+                return self._joined(conditions_of(data), self._json.part)
+            text = _decode_json(data)
+            try:
+                return self._joined(text.split(" AND "), self._text.part)
+            except Declined:
+                return self._joined([text], self._text.whole)
+        except _DECLINED:
+            return None
+
+    def known_text(self, text: str, size_bytes: int) -> Form | None:
+        """Do what `read` does for an AND of known atoms, given its size as JSON; otherwise return None."""
+        if size_bytes > self._known_size_bytes_max:
+            return None
+        numbers: list[Any] = [*map(self._spellings.get, text.split(" AND "))]
+        try:
+            sum(numbers)  # the quickest test that all are numbers
+        except TypeError:
+            return None
+        if len({*numbers}) < len(numbers) or (self._has_unique and self._may_intersect(numbers)):
+            return None
+        arrangement = self._arrangement(ATOM * len(numbers))
+        return NumberedForm(self._vocabulary, numbers, arrangement) if arrangement else None
+
+    def known_texts(self, expressions: Sequence[bytes]) -> list[Form | None]:
+        """Do what `known_text` does for many expressions, as `read` takes them."""
+        try:
+            return [
+                self.known_text(_decode_json(data), len(data))
+                if data[:1] == b'"' and len(data) <= KNOWN_SIZE_BYTES_MAX
+                else None
+                for data in expressions
+            ]
+        except (msgspec.MsgspecError, UnicodeDecodeError):
+            return [None] * len(expressions)
+
+    def _joined(self, spellings: list[_Spelling], compile_new: Callable[[_Spelling], Part]) -> Form | None:
+        outline, circle, look_up = "", None, self._spellings.get
+        numbers: list[int] = []
+        for spelling in spellings:
+            known = look_up(spelling)
+            if isinstance(known, int):
+                outline += ATOM
+                numbers.append(known)
+                continue
+            part = known or compile_new(spelling)
+            outline += part.outline
+            numbers += part.numbers
+            if part.circle:
+                if circle:
+                    return None
+                circle = part.circle
+        if len(outline) > OUTLINE_SIZE_MAX:
+            return None
+        may_fold = len({*numbers}) < len(numbers) or (self._has_unique and self._may_intersect(numbers))
+        arrangement = None if may_fold else self._arrangement(outline)
+        if arrangement is None:
+            predicates = map(self._vocabulary.predicates.__getitem__, numbers)
+            return None if circle else normalise_outline(outline, predicates, self._schema, self._limits)
+        if circle is None:
+            return NumberedForm(self._vocabulary, numbers, arrangement)
+        shape, carrier = circle
+        numbers.append(shape)
+        return NumberedForm(self._vocabulary, numbers, arrangement, carrier)
+
+    def _may_intersect(self, numbers: list[int]) -> bool:
+        """Return whether an attribute has two ranges, which become one if it is unique."""
+        predicates = map(self._vocabulary.predicates.__getitem__, numbers)
+        names = [one.attribute for one in predicates if one.kind is RANGE]
+        return len(set(names)) < len(names)

@@ -1,0 +1,177 @@
+"""Cuts the JSON form into conditions, and compiles those that are new.
+
+The spelling of a condition is its object without the outer braces. msgspec validates the usual ones.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Annotated, Any, ClassVar, Final, Literal, cast
+
+import msgspec
+from msgspec.structs import astuple
+
+from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN, Limits
+from pubsub_cluster.language.compiler.arrangement import ATOM
+from pubsub_cluster.language.compiler.canonical import THRESHOLDS, canonical_literal, threshold
+from pubsub_cluster.language.compiler.circle_parts import CircleParts
+from pubsub_cluster.language.compiler.parts import (
+    Declined,
+    Part,
+    Spellings,
+    conjunction,
+    disjunction,
+    negation,
+)
+from pubsub_cluster.language.compiler.search_parts import SearchParts
+from pubsub_cluster.language.compiler.vocabulary import Vocabulary
+from pubsub_cluster.language.dialects.search_box import Search
+from pubsub_cluster.language.expression import COMPARISONS, Atom, Operator
+from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.language.syntax.json_form import expression_from_json
+from pubsub_cluster.language.syntax.wellformed import WITH_LIST
+
+DEPTH_MAX = 8
+"""Levels of new connectives in a condition."""
+LEVELS_NEEDED = 48
+"""The limit on nesting that covers these, and those of a remembered condition below them."""
+
+
+class _PlainAtom(msgspec.Struct, forbid_unknown_fields=True, gc=False):
+    """Stands in for an `Atom` without modifiers, which takes ten times as long to make."""
+
+    attribute: Annotated[str, msgspec.Meta(min_length=1)] = msgspec.field(name="attr")
+    operator: Operator = msgspec.field(name="op")
+    value: Annotated[int, msgspec.Meta(ge=INT64_MIN, le=INT64_MAX)] | float | str | tuple[str, ...]
+    other: ClassVar[None] = None
+    ignore_case: ClassVar[bool] = False
+    ignore_accents: ClassVar[bool] = False
+
+
+class _Circle(msgspec.Struct, forbid_unknown_fields=True, gc=False):
+    op: Literal["within"]
+    point: tuple[str, str]
+    meters: int | float
+    lat: int | float
+    lon: int | float
+
+
+class _Search(msgspec.Struct, forbid_unknown_fields=True, gc=False):
+    dialect: Literal["search"]
+    filter: Search | str
+
+
+# Compact JSON, and the spacing of `json.dumps`.
+_STYLES: Final = ((b'{"and":[{', b"},{"), (b'{"and": [{', b"}, {"))
+_NUMBERS: Final = int, float
+_SPACE: Final = b" \t\r\n"
+_connective: Final = re.compile(rb'[ \t\r\n]*"(and|or|not)"[ \t\r\n]*:').match
+# Computed predicates and filters are not worth parsing here. A tag may stand for any number of members.
+_is_no_atom: Final = re.compile(rb'"(?:where|left|area|dialect)":|"op": ?"is |\{\s*"(?!\$attr")').search
+_decode_atom: Final = msgspec.json.Decoder(_PlainAtom).decode
+_decode_circle: Final = msgspec.json.Decoder(_Circle).decode
+_decode_search: Final = msgspec.json.Decoder(_Search).decode
+_decode_list: Final = msgspec.json.Decoder(list[msgspec.Raw]).decode
+
+
+def conditions_of(data: bytes) -> list[bytes]:
+    """Return the spellings of the operands of a rule's outer AND; without one, that of the whole rule."""
+    for head, between in _STYLES:
+        if data.startswith(head) and data.endswith(b"}]}") and data.find(b"[{", len(head)) < 0:
+            return data[len(head) : -3].split(between)
+    whole = _without_braces(data)
+    found = _connective(whole)
+    return _operands(whole[found.end() :]) if found and found[1] == b"and" else [whole]
+
+
+class JsonParts:
+    """Compiles conditions in the JSON form; raises `Declined`, `CallerError` or an error of the decoder."""
+
+    def __init__(self, schema: Schema, limits: Limits, vocabulary: Vocabulary, spellings: Spellings) -> None:
+        self._schema, self._limits = schema, limits
+        self._vocabulary, self._spellings = vocabulary, spellings
+        self._depth_max = DEPTH_MAX if limits.nesting_depth_max >= LEVELS_NEEDED else 0
+        self._plain_size_bytes_max = min(limits.name_size_bytes_max, limits.string_size_bytes_max)
+        self._searches: dict[tuple[Any, ...], SearchParts] = {}  # by their options
+        self._circles: dict[tuple[str, str], CircleParts] = {}
+
+    def part(self, spelling: bytes, depth: int = 0) -> Part:
+        """Compile a new condition, which is `depth` levels below the outer AND."""
+        start = spelling[:6]
+        if start == b'"diale':
+            return self._search(_decode_search(b"{%b}" % spelling).filter)
+        if start != b'"attr"':
+            if found := _connective(spelling):
+                return self._compound(spelling, found[1], spelling[found.end() :], depth + 1)
+            if not depth and spelling.find(b'"meters"') >= 0:
+                return self._circle(_decode_circle(b"{%b}" % spelling))
+        atom = self._atom(spelling)
+        if (
+            type(atom) is _PlainAtom
+            and atom.operator in THRESHOLDS
+            and isinstance(atom.value, _NUMBERS)
+            and self._schema.resolve(atom.attribute) is None
+        ):  # most new atoms
+            number = self._vocabulary.add(threshold(atom.attribute, atom.operator, atom.value))
+            return self._spellings.keep(spelling, Part(ATOM, (number,)))
+        return self._spellings.keep_atom(spelling, canonical_literal(cast(Atom, atom), self._schema))
+
+    def _atom(self, spelling: bytes) -> Atom | _PlainAtom:
+        data = b"{%b}" % spelling
+        if len(spelling) <= self._plain_size_bytes_max:
+            try:
+                plain = _decode_atom(data)
+            except msgspec.ValidationError:
+                pass
+            else:
+                if plain.operator in (WITH_LIST if type(plain.value) is tuple else COMPARISONS):
+                    return plain
+        if _is_no_atom(spelling):
+            raise Declined
+        obj = msgspec.json.decode(data)
+        atom = expression_from_json(obj, self._limits) if "op" in obj else None
+        if type(atom) is not Atom:
+            raise Declined
+        return atom
+
+    def _compound(self, spelling: bytes, connective: bytes, body: bytes, depth: int) -> Part:
+        # A search has levels that its size does not show, and an OR may join its word with a neighbour.
+        has_search = spelling.find(b'"diale') >= 0
+        if depth > self._depth_max or (has_search and connective == b"or"):
+            raise Declined
+        operands = [_without_braces(body)] if connective == b"not" else _operands(body)
+        parts = [self._spellings.part(one) or self.part(one, depth) for one in operands]
+        if connective == b"not":
+            part = negation(parts[0])
+        else:
+            part = conjunction(parts) if connective == b"and" else disjunction(parts, self._vocabulary)
+        return part if has_search else self._spellings.keep(spelling, part)
+
+    def _search(self, given: Search | str) -> Part:
+        search = Search(given) if isinstance(given, str) else given
+        options = astuple(search)[1:]
+        parts = self._searches.get(options)
+        if parts is None:
+            parts = self._searches[options] = SearchParts(
+                search, self._schema, self._limits, self._vocabulary
+            )
+        return parts.part(search)
+
+    def _circle(self, circle: _Circle) -> Part:
+        parts = self._circles.get(circle.point)
+        if parts is None:
+            point = tuple([(name,) for name in circle.point])
+            parts = CircleParts(point, self._schema, self._limits, self._vocabulary)
+            self._circles[circle.point] = parts
+        return parts.part(circle.lat, circle.lon, circle.meters)
+
+
+def _operands(data: bytes) -> list[bytes]:
+    return [_without_braces(bytes(one)) for one in _decode_list(data)]
+
+
+def _without_braces(data: bytes) -> bytes:
+    data = data.strip(_SPACE)
+    if data[:1] != b"{" or data[-1:] != b"}":
+        raise Declined
+    return data[1:-1]

@@ -1,0 +1,113 @@
+"""The compiled conditions from which `from_conditions` puts a rule together, and their connectives."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from itertools import groupby
+from typing import Any
+
+import msgspec
+
+from pubsub_cluster.language.compiler.arrangement import AND, ATOM, DERIVED, END, NOT, OR
+from pubsub_cluster.language.compiler.canonical import Literal
+from pubsub_cluster.language.compiler.normalise import in_any_of, phrase_test_of
+from pubsub_cluster.language.compiler.vocabulary import Vocabulary
+from pubsub_cluster.language.expression import WORD_OPERATORS
+from pubsub_cluster.language.predicate import Predicate
+
+SPELLING_SIZE_MAX = 256
+"""Of a condition that is remembered."""
+MEMBERS_PER_ENTRY = 4
+"""So many members of a list take about the memory of a predicate."""
+
+
+class Declined(Exception):
+    """The rule needs a template or the general compiler. It may be valid."""
+
+
+class Part(msgspec.Struct, gc=False):
+    """A compiled condition.
+
+    Attributes
+    ----------
+    outline : str
+        See `arrangement`. It is `ATOM` only for an atom, because an OR joins the phrases of atoms only.
+    numbers : sequence of int
+        Of its predicates in a vocabulary, from left to right.
+    circle : tuple or None
+        The number of the carrier of a circle's shape, and the carrier of its constants.
+    """
+
+    outline: str
+    numbers: Sequence[int]
+    circle: tuple[int, Predicate] | None = None
+
+
+class Spellings(dict[bytes | str, int | Part]):
+    """Conditions by their source text: bytes for the JSON form. Most are atoms, which are just a number."""
+
+    def __init__(self, vocabulary: Vocabulary) -> None:
+        self._vocabulary = vocabulary
+
+    def part(self, spelling: bytes | str) -> Part | None:
+        """Return a condition if it is known."""
+        known = self.get(spelling)
+        return Part(ATOM, (known,)) if isinstance(known, int) else known
+
+    def keep(self, spelling: bytes | str, part: Part) -> Part:
+        """Remember a condition unless it is long, and return it."""
+        if len(spelling) <= SPELLING_SIZE_MAX:
+            self[spelling] = part.numbers[0] if part.outline == ATOM else part
+        return part
+
+    def keep_atom(self, spelling: bytes | str, literal: Literal | None) -> Part:
+        """Number and remember the meaning of an atom; raises `Declined` if it has none."""
+        if literal is None:
+            raise Declined
+        predicate, is_negated = literal
+        vocabulary = self._vocabulary
+        vocabulary.room -= len(spelling) // SPELLING_SIZE_MAX + len(predicate.constants) // MEMBERS_PER_ENTRY
+        return self.keep(spelling, Part(NOT + ATOM if is_negated else ATOM, (vocabulary.add(predicate),)))
+
+
+def negation(part: Part) -> Part:
+    """Return NOT of a part."""
+    return Part(NOT + _as_operand(part), part.numbers)
+
+
+def conjunction(parts: Iterable[Part]) -> Part:
+    """Return AND of some parts."""
+    outline = ""
+    numbers: list[int] = []
+    for part in parts:
+        outline += part.outline
+        numbers += part.numbers
+    return Part(AND + ATOM + END if outline == ATOM else outline, numbers)
+
+
+def disjunction(parts: Iterable[Part], vocabulary: Vocabulary) -> Part:
+    """Return OR of some parts. As in `normalise`, neighbours that look for one phrase become one."""
+    predicates = vocabulary.predicates
+
+    def phrase_test(part: Part) -> Any:
+        if part.outline == ATOM:
+            predicate = predicates[part.numbers[0]]
+            if predicate.text_operator in WORD_OPERATORS and predicate.attribute is not None:
+                return phrase_test_of(predicate)
+        return None
+
+    outline = ""
+    numbers: list[int] = []
+    for test, run in groupby(parts, phrase_test):
+        if test is None:
+            for part in run:
+                outline += _as_operand(part)
+                numbers += part.numbers
+        else:
+            outline += DERIVED
+            numbers.append(vocabulary.add(in_any_of([predicates[part.numbers[0]] for part in run])))
+    return Part(outline if outline == DERIVED else OR + outline + END, numbers)
+
+
+def _as_operand(part: Part) -> str:
+    return part.outline if part.outline in (ATOM, DERIVED) else AND + part.outline + END

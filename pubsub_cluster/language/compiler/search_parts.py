@@ -1,0 +1,115 @@
+"""Compiles searches term by term: a search seldom repeats as a whole, but its words do.
+
+The general compiler makes one predicate for each kind of term. The others are copies with their own phrase.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Any, Final
+
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
+from pubsub_cluster.language.compiler.arrangement import DERIVED, END, NOT, OR, SYNTAX
+from pubsub_cluster.language.compiler.canonical import with_phrase
+from pubsub_cluster.language.compiler.normalise import normalise
+from pubsub_cluster.language.compiler.parts import Declined, Part, conjunction, disjunction, negation
+from pubsub_cluster.language.compiler.vocabulary import Vocabulary
+from pubsub_cluster.language.dialects.search_box import Search, query_of, tree_of
+from pubsub_cluster.language.dialects.search_query import Query, Words
+from pubsub_cluster.language.predicate import Predicate
+from pubsub_cluster.language.schema import Schema
+
+# Searches within these bounds are far from the default limits, so their nodes and levels need no counting.
+FIELDS_MAX, TEXT_SIZE_MAX, TERMS_MAX = 8, 256, 64
+PATTERN_SIZE_BYTES_MAX = 8_192
+
+# Such a word stands for itself in both syntaxes, and gets no warning.
+_is_plain: Final = re.compile(r"(?!(?i:or|and|not)\Z|.*dj[0-9])[A-Za-z0-9][a-z0-9]*").fullmatch
+_is_exclusion: Final = re.compile("-[a-z]+").fullmatch
+# Nor do these: such words with a star or in quotes, and one OR between the first two or the last two terms.
+_WORD: Final = r"(?!(?i:or|and|not)\b)[A-Za-z][a-z]*"
+_TERM: Final = rf'(?:{_WORD}\*?|"[a-z]+(?: [a-z]+)*")'
+_SIGNED: Final = rf"(?:{_TERM}|-(?=[a-z]){_WORD})"
+_is_usual: Final = re.compile(
+    rf"(?:{_TERM} OR {_TERM}|{_SIGNED})(?: {_SIGNED})*|(?:{_SIGNED} )+{_TERM} OR {_TERM}"
+).fullmatch
+_tokens: Final = re.compile(r'"[^"]*"|-|[^ ]+').findall
+
+
+class SearchParts:
+    """Compiles the searches that have the options of `like`; raises `Declined` or `CallerError`."""
+
+    def __init__(self, like: Search, schema: Schema, limits: Limits, vocabulary: Vocabulary) -> None:
+        if (
+            len(like.fields or ()) > FIELDS_MAX
+            or limits.nodes_per_subscription_max < DEFAULT_LIMITS.nodes_per_subscription_max
+            or limits.nesting_depth_max < DEFAULT_LIMITS.nesting_depth_max
+            or limits.string_size_bytes_max < PATTERN_SIZE_BYTES_MAX
+        ):
+            raise Declined
+        self._like, self._schema, self._limits, self._vocabulary = like, schema, limits, vocabulary
+        self._numbers: dict[str, int] = {}  # of plain words
+        self._models: dict[tuple[Any, ...], Predicate] = {}  # by all of a term but its pattern
+        self._plain_model = self._model(Words(""))
+
+    def part(self, search: Search) -> Part:
+        """Compile a search."""
+        if len(search.text) > TEXT_SIZE_MAX:
+            raise Declined
+        outline, numbers = "", []
+        for word in search.text.split(" "):
+            number = self._numbers.get(word)
+            if number is None:
+                if word[:1] == "-" and _is_exclusion(word):
+                    outline += NOT
+                    word = word[1:]
+                if not _is_plain(word):
+                    return self._usual(search) or self._parsed(search)
+                number = self._numbers[word] = self._vocabulary.add(with_phrase(self._plain_model, word))
+            outline += DERIVED
+            numbers.append(number)
+        return Part(outline, numbers)
+
+    def _usual(self, search: Search) -> Part | None:
+        """Compile the most common uses of the syntax, which then need neither the parser nor the linter."""
+        if not _is_usual(search.text) or (search.syntax != "full" and "*" in search.text):
+            return None
+        outline, closing, numbers = "", "", []
+        for token in _tokens(search.text):
+            if token == "-":
+                outline += NOT
+            elif token == "OR":
+                outline, closing = outline.removesuffix(DERIVED) + OR + DERIVED, END
+            else:
+                term = Words(token.strip('"'), None, search.exact_quotes and token[0] == '"')
+                numbers.append(self._number(term))
+                outline, closing = outline + DERIVED + closing, ""
+        return Part(outline, numbers)
+
+    def _parsed(self, search: Search) -> Part:
+        part = self._of_query(query_of(search), {})
+        return Part(part.outline + SYNTAX, part.numbers)
+
+    def _of_query(self, query: Query, field_of: dict[str, str | None]) -> Part:
+        """Compile a query; `field_of` has the patterns so far."""
+        if isinstance(query, Words):
+            # The general compiler may join a pattern's fields.
+            if field_of.setdefault(query.pattern, query.field) != query.field or len(field_of) > TERMS_MAX:
+                raise Declined
+            return Part(DERIVED, (self._number(query),))
+        parts = [self._of_query(one, field_of) for one in query.operands]
+        if query.operator == "NOT":
+            return negation(parts[0])
+        return conjunction(parts) if query.operator == "AND" else disjunction(parts, self._vocabulary)
+
+    def _number(self, term: Words) -> int:
+        return self._vocabulary.add(with_phrase(self._model(term), term.pattern))
+
+    def _model(self, term: Words) -> Predicate:
+        """Return a predicate that differs from a term's only in its phrase."""
+        model = self._models.get(term[1:])
+        if model is None:
+            tree = tree_of(term._replace(pattern="x"), self._like, self._limits)
+            model = self._models[term[1:]] = normalise(tree, self._schema, self._limits).predicates[0]
+            self._vocabulary.room -= FIELDS_MAX
+        return model

@@ -1,0 +1,108 @@
+"""Compiles the new conditions of a rule in the text form."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from typing import Final, cast
+
+from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.language.compiler.canonical import TEXT, with_phrase
+from pubsub_cluster.language.compiler.circle_parts import CircleParts
+from pubsub_cluster.language.compiler.parts import (
+    SPELLING_SIZE_MAX,
+    Declined,
+    Part,
+    Spellings,
+    conjunction,
+    disjunction,
+    negation,
+)
+from pubsub_cluster.language.compiler.text_cuts import TextCutter
+from pubsub_cluster.language.compiler.vocabulary import Vocabulary
+from pubsub_cluster.language.expression import WORD_OPERATORS, And, Atom, Expression, Not, Or, Within
+from pubsub_cluster.language.geometry import METERS_PER_UNIT
+from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.language.syntax.text_form import parse_text
+
+_DECIMAL: Final = r"(-?[0-9]{1,12}(?:\.[0-9]+)?)"
+_circle: Final = re.compile(
+    rf"(POINT\([\w.]+, ?[\w.]+\)) WITHIN {_DECIMAL} ?(m|km|mi) OF \({_DECIMAL}, ?{_DECIMAL}\)"
+).fullmatch
+_first_phrase: Final = re.compile(r""" WORDS ('\w[\w ]*'|"\w[\w ]*")""").search
+
+
+class TextParts:
+    """Compiles conditions in the text form; raises `Declined` or `CallerError`."""
+
+    def __init__(self, schema: Schema, limits: Limits, vocabulary: Vocabulary, spellings: Spellings) -> None:
+        self._schema, self._limits = schema, limits
+        self._vocabulary, self._spellings = vocabulary, spellings
+        self._cutter = TextCutter(schema, limits)
+        self._circles: dict[str, CircleParts] = {}  # by the text of their point
+        self._models: dict[tuple[str, ...], Part] = {}  # conditions with one phrase, by the text around it
+        self._phrased_size_max = min(SPELLING_SIZE_MAX, limits.string_size_bytes_max // 4)  # as UTF-8
+
+    def part(self, spelling: str) -> Part:
+        """Compile a new condition. It is declined unless it means the same between two ANDs."""
+        if found := _circle(spelling):
+            return self._circle(*found.groups())
+        found = _first_phrase(spelling)
+        if found and len(spelling) <= self._phrased_size_max and "`" not in spelling:
+            return self._with_phrase(spelling, found[0], found[1][1:-1])
+        return self._operand(spelling)
+
+    def whole(self, text: str) -> Part:
+        """Compile any connectives over atoms."""
+        found = self._cutter.cut(text)
+        if found is None:
+            raise Declined
+        return self._of_tree(found[0].tree, found[1])
+
+    def _operand(self, spelling: str) -> Part:
+        if literal := self._cutter.literal(spelling):
+            return self._spellings.keep_atom(spelling, literal)
+        # Other texts were mostly split in a wrong place, and are cut once as a whole.
+        is_promising = spelling.startswith(("(", "NOT ")) and spelling.count("(") == spelling.count(")")
+        found = self._cutter.cut(spelling) if is_promising else None
+        if found is None or not found[0].is_operand:
+            raise Declined
+        return self._spellings.keep(spelling, self._of_tree(found[0].tree, found[1]))
+
+    def _of_tree(self, tree: Expression, atoms: Sequence[str]) -> Part:
+        if isinstance(tree, Atom):
+            atom = atoms[cast(int, tree.value)]
+            return self._spellings.part(atom) or self._spellings.keep_atom(atom, self._cutter.literal(atom))
+        if isinstance(tree, Not):
+            return negation(self._of_tree(tree.child, atoms))
+        parts = [self._of_tree(child, atoms) for child in cast("And | Or", tree).children]
+        return conjunction(parts) if isinstance(tree, And) else disjunction(parts, self._vocabulary)
+
+    def _with_phrase(self, spelling: str, written: str, phrase: str) -> Part:
+        """Copy the predicate of a condition that differs only in its phrase, as a site's searches do."""
+        around, predicates = tuple(spelling.split(written)), self._vocabulary.predicates
+        if model := self._models.get(around):
+            number = self._vocabulary.add(with_phrase(predicates[model.numbers[0]], phrase))
+            return self._spellings.keep(spelling, Part(model.outline, (number,)))
+        part = self._operand(spelling)
+        first = predicates[part.numbers[0]]
+        if (
+            len(part.numbers) == 1
+            and first.text_operator in WORD_OPERATORS
+            and first.constants == ((TEXT, phrase.encode()),)
+            and "words" not in "".join(around).lower()  # or a field has the phrase in another spelling
+        ):
+            self._models[around] = part
+        return part
+
+    def _circle(self, point: str, distance: str, unit: str, latitude: str, longitude: str) -> Part:
+        parts = self._circles.get(point)
+        if parts is None:
+            model = cast(Within, parse_text(f"{point} WITHIN 1 m OF (0, 0)", self._schema, self._limits))
+            parts = CircleParts(model.point, self._schema, self._limits, self._vocabulary)
+            self._circles[point] = parts
+        return parts.part(_number(latitude), _number(longitude), _number(distance) * METERS_PER_UNIT[unit])
+
+
+def _number(decimal: str) -> float:
+    return float(decimal) if "." in decimal else int(decimal)
