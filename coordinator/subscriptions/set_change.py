@@ -46,7 +46,7 @@ from pubsub_cluster.shm.files.details import Members
 BATCH_RULES = 256
 """Entries that are staged, or changes that are discarded, in one step."""
 
-REHEARSED_ITEMS_MIN, STORED_ITEMS = 16_384, 256
+REHEARSED_ITEMS_MIN, STORED_ITEMS = 16_384, 768
 """Rules and their constants: from how many a request is rehearsed, and how many are stored in one step."""
 
 _decode_part = msgspec.json.Decoder(ApplyPart).decode

@@ -26,8 +26,8 @@ from pubsub_cluster.language.syntax.json_form import expression_from_any
 
 PAUSED = NormalForm((), ())
 """What the catalogue holds of a paused subscription: it never matches and costs no time."""
-RUN_RULES = 8
-"""After so many rules in a row that needed a template, only every such rule is tried without one first."""
+RUN_RULES, RETRY_RULES = 8, 64
+"""After a run of so many rules with a template, templates come first, except once in so many rules."""
 
 
 class ExpressionReader:
@@ -55,7 +55,7 @@ class ExpressionReader:
         CallerError
             It is not well formed, or not allowed by schema or limits.
         """
-        in_run = self._templated_count >= RUN_RULES and self._templated_count % RUN_RULES
+        in_run = self._templated_count >= RUN_RULES and self._templated_count % RETRY_RULES
         if in_run and (templated := self._templated(decoded(expression))):
             return templated
         if expression.find(b'"eventbridge"') >= 0 and (pattern := self._patterns.read(expression)):

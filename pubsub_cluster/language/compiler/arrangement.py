@@ -41,7 +41,7 @@ class Arrangement:
     clauses, program
         As in `NormalForm`.
     is_plain : bool
-        One clause of atoms without a negation.
+        One clause of distinct atoms without a negation.
     has_syntax : bool
         See `SYNTAX`.
     carrier_at : int
@@ -56,7 +56,7 @@ class Arrangement:
     def __init__(self, form: NormalForm, outline: str) -> None:
         self._form, self._outline = form, outline
         self.clauses, self.program = form.clauses, form.program
-        self.is_plain = not outline.strip(ATOM)
+        self.is_plain = outline == ATOM * len(form.predicates)
         self.has_syntax = SYNTAX in outline
         self.has_negation = NOT in outline
         roles = [one.text_operator for one in form.predicates]
@@ -71,10 +71,14 @@ class Arrangement:
         return Arrangement(with_required(self._form, _stand_in(0)), self._outline + DERIVED)
 
 
-def arrangement_of(outline: str, limits: Limits) -> Arrangement | None:
-    """Return the arrangement of distinct predicates; None if there are none, or if some are folded away."""
-    count = outline.count(ATOM) + outline.count(DERIVED)
-    form = normalise_outline(outline, map(_stand_in, range(count)), EMPTY_SCHEMA, limits)
+def arrangement_of(limits: Limits, outline: str, positions: tuple[int, ...] = ()) -> Arrangement | None:
+    """Return an outline's arrangement; None if it has no predicate, or if some are folded away.
+
+    If predicates repeat, `positions` has that of each one in the outline, from left to right.
+    """
+    positions = positions or tuple(range(outline.count(ATOM) + outline.count(DERIVED)))
+    count = len(set(positions))
+    form = normalise_outline(outline, map(_stand_in, positions), EMPTY_SCHEMA, limits)
     if not count or len(form.predicates) < count:
         return None
     return Arrangement(with_carriers(form, b"", (), ()) if CIRCLE in outline else form, outline)

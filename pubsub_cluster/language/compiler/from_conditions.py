@@ -25,9 +25,9 @@ from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.compiler.arrangement import ATOM, arrangement_of, normalise_outline
 from pubsub_cluster.language.compiler.canonical import RANGE
-from pubsub_cluster.language.compiler.json_parts import JsonParts, conditions_of
+from pubsub_cluster.language.compiler.json_parts import JsonParts, json_conditions
 from pubsub_cluster.language.compiler.parts import Declined, Part, Spellings
-from pubsub_cluster.language.compiler.text_parts import TextParts
+from pubsub_cluster.language.compiler.text_parts import TextParts, text_conditions
 from pubsub_cluster.language.compiler.vocabulary import Form, NumberedForm, Vocabulary
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 
@@ -49,7 +49,7 @@ class ConditionCompiler:
         # Each node or list member takes at least a byte, so this also bounds the node count.
         self._size_bytes_max = limits.nodes_per_subscription_max if limits.nesting_depth_max >= 1 else 0
         self._known_size_bytes_max = min(self._size_bytes_max, KNOWN_SIZE_BYTES_MAX)
-        self._arrangement = lru_cache(ARRANGEMENTS_MAX)(partial(arrangement_of, limits=limits))
+        self._arrangement = lru_cache(ARRANGEMENTS_MAX)(partial(arrangement_of, limits))
         self._renew()
 
     def _renew(self) -> None:
@@ -67,10 +67,10 @@ class ConditionCompiler:
             self._renew()
         try:
             if data[:1] != b'"':
-                return self._joined(conditions_of(data), self._json.part)
+                return self._joined(json_conditions(data), self._json.part)
             text = _decode_json(data)
             try:
-                return self._joined(text.split(" AND "), self._text.part)
+                return self._joined(text_conditions(text), self._text.part)
             except Declined:
                 return self._joined([text], self._text.whole)
         except _DECLINED:
@@ -81,11 +81,13 @@ class ConditionCompiler:
         if size_bytes > self._known_size_bytes_max:
             return None
         numbers: list[Any] = [*map(self._spellings.get, text.split(" AND "))]
-        try:
-            sum(numbers)  # the quickest test that all are numbers
-        except TypeError:
+        if None in numbers:
             return None
-        if len({*numbers}) < len(numbers) or (self._has_unique and self._may_intersect(numbers)):
+        try:
+            has_repeats = len({*numbers}) < len(numbers)
+        except TypeError:  # a `Part` has no hash
+            return None
+        if has_repeats or (self._has_unique and self._may_intersect(numbers)):
             return None
         arrangement = self._arrangement(ATOM * len(numbers))
         return NumberedForm(self._vocabulary, numbers, arrangement) if arrangement else None
@@ -120,8 +122,14 @@ class ConditionCompiler:
                 circle = part.circle
         if len(outline) > OUTLINE_SIZE_MAX:
             return None
-        may_fold = len({*numbers}) < len(numbers) or (self._has_unique and self._may_intersect(numbers))
-        arrangement = None if may_fold else self._arrangement(outline)
+        if self._has_unique and self._may_intersect(numbers):
+            arrangement = None
+        elif len({*numbers}) == len(numbers):
+            arrangement = self._arrangement(outline)
+        else:
+            distinct = list(dict.fromkeys(numbers))
+            arrangement = self._arrangement(outline, tuple(map(distinct.index, numbers)))
+            numbers = distinct if arrangement else numbers
         if arrangement is None:
             predicates = map(self._vocabulary.predicates.__getitem__, numbers)
             return None if circle else normalise_outline(outline, predicates, self._schema, self._limits)

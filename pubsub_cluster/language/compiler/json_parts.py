@@ -74,7 +74,7 @@ _decode_search: Final = msgspec.json.Decoder(_Search).decode
 _decode_list: Final = msgspec.json.Decoder(list[msgspec.Raw]).decode
 
 
-def conditions_of(data: bytes) -> list[bytes]:
+def json_conditions(data: bytes) -> list[bytes]:
     """Return the spellings of the operands of a rule's outer AND; without one, that of the whole rule."""
     for head, between in _STYLES:
         if data.startswith(head) and data.endswith(b"}]}") and data.find(b"[{", len(head)) < 0:

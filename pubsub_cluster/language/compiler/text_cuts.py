@@ -23,8 +23,9 @@ from typing import Final, NamedTuple, cast
 
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.language.compiler.arrangement import AND, ATOM, END, NOT, OR
 from pubsub_cluster.language.compiler.canonical import Literal, canonical_literal
-from pubsub_cluster.language.expression import And, Atom, Constant, Expression, Modifiers, Operator
+from pubsub_cluster.language.expression import And, Atom, Constant, Expression, Modifiers, Not, Operator, Or
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.language.syntax.text_lexer import BARE_NAME, NUMBER, WORD_END, number_of, unquoted
@@ -76,6 +77,7 @@ class Shape(NamedTuple):
     """The connectives of a text; the value of each atom in `tree` is the index of a predicate."""
 
     tree: Expression
+    outline: str  # see `arrangement`
     is_operand: bool  # an AND beside it would take all of it, within the limit on nesting
 
 
@@ -154,7 +156,15 @@ def _shape(limits: Limits, template: str) -> Shape | None:
         tree = parse_text(text, limits=limits)
     except PubSubError:
         return None
-    return Shape(tree, _is_operand(text, limits))
+    return Shape(tree, _outline(tree), _is_operand(text, limits))
+
+
+def _outline(tree: Expression) -> str:
+    if isinstance(tree, Not):
+        return NOT + AND + _outline(tree.child) + END
+    if isinstance(tree, Or):
+        return OR + "".join([AND + _outline(child) + END for child in tree.children]) + END
+    return "".join(map(_outline, tree.children)) if isinstance(tree, And) else ATOM
 
 
 def _is_operand(text: str, limits: Limits) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from itertools import islice
 from typing import Final, cast
 
 from pubsub_cluster.base.limits import Limits
@@ -18,7 +19,7 @@ from pubsub_cluster.language.compiler.parts import (
     disjunction,
     negation,
 )
-from pubsub_cluster.language.compiler.text_cuts import TextCutter
+from pubsub_cluster.language.compiler.text_cuts import Shape, TextCutter
 from pubsub_cluster.language.compiler.vocabulary import Vocabulary
 from pubsub_cluster.language.expression import WORD_OPERATORS, And, Atom, Expression, Not, Or, Within
 from pubsub_cluster.language.geometry import METERS_PER_UNIT
@@ -30,6 +31,17 @@ _circle: Final = re.compile(
     rf"(POINT\([\w.]+, ?[\w.]+\)) WITHIN {_DECIMAL} ?(m|km|mi) OF \({_DECIMAL}, ?{_DECIMAL}\)"
 ).fullmatch
 _first_phrase: Final = re.compile(r""" WORDS ('\w[\w ]*'|"\w[\w ]*")""").search
+
+
+def text_conditions(text: str) -> list[str]:
+    """Return the likely spellings of a rule's conditions; raises `Declined` for an outer OR."""
+    if " OR " in text and "(" not in text:
+        raise Declined
+    pieces = text.split(" AND ")
+    if " BETWEEN " not in text:
+        return pieces
+    rest = iter(pieces)
+    return [" AND ".join([one, *islice(rest, 1)]) if " BETWEEN " in one else one for one in rest]
 
 
 class TextParts:
@@ -57,7 +69,7 @@ class TextParts:
         found = self._cutter.cut(text)
         if found is None:
             raise Declined
-        return self._of_tree(found[0].tree, found[1])
+        return self._of_shape(text, *found)
 
     def _operand(self, spelling: str) -> Part:
         if literal := self._cutter.literal(spelling):
@@ -67,12 +79,24 @@ class TextParts:
         found = self._cutter.cut(spelling) if is_promising else None
         if found is None or not found[0].is_operand:
             raise Declined
-        return self._spellings.keep(spelling, self._of_tree(found[0].tree, found[1]))
+        return self._spellings.keep(spelling, self._of_shape(spelling, *found))
+
+    def _of_shape(self, text: str, shape: Shape, atoms: Sequence[str]) -> Part:
+        lowered = text.lower()
+        if "words" in lowered or "exists" in lowered:  # such atoms may change the outline
+            return self._of_tree(shape.tree, atoms)
+        numbers = []
+        for atom in atoms:
+            known = self._spellings.get(atom)
+            numbers.append(known if isinstance(known, int) else self._atom(atom).numbers[0])
+        return Part(shape.outline, numbers)
+
+    def _atom(self, atom: str) -> Part:
+        return self._spellings.part(atom) or self._spellings.keep_atom(atom, self._cutter.literal(atom))
 
     def _of_tree(self, tree: Expression, atoms: Sequence[str]) -> Part:
         if isinstance(tree, Atom):
-            atom = atoms[cast(int, tree.value)]
-            return self._spellings.part(atom) or self._spellings.keep_atom(atom, self._cutter.literal(atom))
+            return self._atom(atoms[cast(int, tree.value)])
         if isinstance(tree, Not):
             return negation(self._of_tree(tree.child, atoms))
         parts = [self._of_tree(child, atoms) for child in cast("And | Or", tree).children]
