@@ -70,6 +70,12 @@ def small_engine() -> Engine:
     return engine
 
 
+def matched_engine() -> Engine:
+    engine = small_engine()
+    assert engine.match({"a": 1}) == ["x", "y"]
+    return engine
+
+
 def outcome(engine: Engine) -> list[Any]:
     """Return what an engine holds, and what it answers during further changes."""
     seen: list[Any] = [len(engine), engine.describe_many(engine, expressions=True)]
@@ -91,11 +97,14 @@ def test_a_change_applies_fully_or_not_at_all(
     CHANGES[kind](changed := small_engine())
     expected, seen = [outcome(small_engine()), outcome(changed)], set()
     for line in itertools.count(0, math.ceil(11 / SCALE) if kernels else 5):
-        engine = small_engine()
-        assert engine.match({"a": 1}) == ["x", "y"]
+        engine = matched_engine()
         if not is_interrupted(partial(CHANGES[kind], engine), line):
             break
         seen.add(expected.index(outcome(engine)))
+    # The steps may have passed over the few lines after the change has become final.
+    while not is_interrupted(partial(CHANGES[kind], engine := matched_engine()), line):
+        line -= 1
+    seen.add(expected.index(outcome(engine)))
     assert seen == {0, 1}
 
 
