@@ -46,7 +46,7 @@ def news() -> str:
         return NOT_MEASURED
     return (
         f"Against {size:,} searches, a real news article in a batch takes the library "
-        f"**{rounded(value[f'{ENGINE}, batch'])} µs** once its words are known. "
+        f"**{rounded(value[f'{ENGINE}, batch'])} µs** once the library has cached the words' stems. "
         f"Lucene Monitor takes {rounded(value[f'{LUCENE}, batch'])} µs."
     )
 
@@ -68,9 +68,9 @@ def month() -> str:
         f"**{math.ceil(ROUTING_FACTOR * (PEAK_FACTOR * memory + shared) / 1024)} GiB of memory and "
         f"{math.ceil(DISK_FACTOR * disk / 1024)} GiB of disk**, with default settings and room for "
         "full backups and for [erasing users](docs/operations/erase.md). After that month, "
-        f"batches reached **{rounded(aged['rate of old batches'])} listings and "
+        f"the most that the cluster took in batches was **{rounded(aged['rate of old batches'])} listings and "
         f"{rounded(aged['notifications of old batches'])} notifications a second** "
-        f"for {aged['old batches: time']:.0f} s."
+        f"in a run of {aged['old batches: time']:.0f} s."
     )
 
 
@@ -106,7 +106,7 @@ def alternatives_table() -> str:
         "cluster",
         "PostgreSQL",
         "OpenSearch percolator",
-        "sorted thresholds",
+        "sorted lists",
     )
     return markdown_table(heads, [(label, *_cells(values)) for label, values in rows.items()])
 

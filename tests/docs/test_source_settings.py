@@ -53,3 +53,17 @@ def test_the_settings_send_the_right_messages(source):
             client.publish(events or [{}], at=(MIDNIGHT_S + 60 * minute) * 10**6)
             told = [one.event["v"] * (-1 if one.state == "cleared" else 1) for one in drain(client, "q")]
             assert told == expected, minute
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("outage_steps", [4, 12, 13, 14, 15, 60])
+def test_no_outage_reports_a_healthy_device_of_a_fleet(outage_steps):
+    """Ten devices send every five minutes, in steps of 30 seconds."""
+    with SimulatedCluster(has_tuner=False, workers=1, injected_clock=True) as cluster:
+        client = cluster.client()
+        client.queue_put("q", **ROWS["fleets"])
+        client.subscribe("v > 8", owner=owner_of("fleets"))
+        for step in range(30 + outage_steps):
+            event = {} if 10 <= step < 10 + outage_steps else {"device": step % 10, "v": 9}
+            client.publish([event], at=(MIDNIGHT_S + 30 * step) * 10**6)
+        assert not drain(client, "q")
