@@ -68,7 +68,7 @@ def month() -> str:
         f"**{math.ceil(ROUTING_FACTOR * (PEAK_FACTOR * memory + shared) / 1024)} GiB of memory and "
         f"{math.ceil(DISK_FACTOR * disk / 1024)} GiB of disk**, with default settings and room for "
         "full backups and for [erasing users](docs/operations/erase.md). After that month, "
-        f"the most that the cluster took in batches was **{rounded(aged['rate of old batches'])} listings and "
+        f"the highest rate in batches was **{rounded(aged['rate of old batches'])} listings and "
         f"{rounded(aged['notifications of old batches'])} notifications a second** "
         f"in a run of {aged['old batches: time']:.0f} s."
     )
