@@ -60,6 +60,7 @@ REQUESTS = {
         for action in ("get", "list", "dead", "replay", "purge", "resume", "waiting", "skip", "discard")
     },
     "queue active": ("so", {"action": "active", "name": "none"}),
+    "queue resume_all": ("o", {"action": "resume_all"}),
     "queue watch": ("", {"action": "watch", "after": -1}),
     "queue suspend": ("", {"action": "suspend", "name": "none"}),
     "apply": ("s", {"name": "none", "size": 0, "checksum": 0}),
