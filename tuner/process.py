@@ -249,6 +249,7 @@ class TunerLoop:
         made: list[str] = []  # segments of a new epoch
         try:
             catalogue, counts = self._source(request, made)
+            catalogue = catalogue.remembering()
             self._live.thresholds, self._live.frozen = self._tune.thresholds, self._tune.frozen
             arrays = build_layout(
                 catalogue,

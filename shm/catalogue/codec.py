@@ -5,7 +5,7 @@ A round trip gives an equal predicate; integral numbers are decoded as int.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Hashable, Iterator, Sequence
 from typing import Any, TypeAlias
 
 from pubsub_cluster.base.arrays import I8, expand_slices
@@ -214,6 +214,33 @@ def decode_predicate(
         stemmed,
         tuple(also_in[::-1]),
     )
+
+
+def single_texts(columns: CatalogueColumns, predicates: I8) -> Iterator[tuple[int, bytes, Hashable]]:
+    """Yield the number of each predicate with just one text, that text, and a key of its other fields."""
+    flags, counts = columns.predicate_flags[predicates], columns.predicate_constant_count[predicates]
+    is_text = (columns.predicate_kind[predicates] == PredicateKind.TEXT) & (counts > 0)
+    predicates = predicates[is_text & (flags & (FLAG_HAS_LO | FLAG_HAS_HI) == 0)]
+    fields = (
+        getattr(columns, f"predicate_{name}")[predicates].tolist()
+        for name in ("attribute", "other", "operator", "flags", "constant_start", "constant_count")
+    )
+    kinds, wholes, sizes = columns.constant_kind.data, columns.constant_whole.data, columns.constant_size.data
+    heap = columns.heap.data
+
+    def text(at: int) -> bytes:
+        return heap[wholes[at] : wholes[at] + sizes[at]].tobytes()
+
+    for number, attribute, other, operator, flag, first, count in zip(
+        predicates.tolist(), *fields, strict=True
+    ):
+        is_stemmed = bool(flag & FLAG_STEMMED)
+        further, stop = first + 1 + is_stemmed, first + count
+        if kinds[first] == _TEXT and (
+            further == stop or (further < stop and kinds[further] == ATTRIBUTE_KIND)
+        ):
+            language, also_in = is_stemmed and text(first + 1), wholes[further:stop].tobytes()
+            yield number, text(first), (attribute, other, operator, flag, language, also_in)
 
 
 def attribute_name(columns: CatalogueColumns, attribute_idx: int) -> str:

@@ -6,6 +6,7 @@ unallocated, and reading them would allocate memory.
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Sequence
 from itertools import pairwise
 from typing import Any
@@ -14,8 +15,8 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import I4, I8, U1
-from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind
-from pubsub_cluster.shm.catalogue.codec import attribute_name, decode_predicate
+from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind
+from pubsub_cluster.shm.catalogue.codec import attribute_name, decode_predicate, single_texts
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue
 from pubsub_cluster.shm.catalogue.rows import id_ranges
 from pubsub_cluster.shm.catalogue.store import FAMILY, CatalogueColumns, CatalogueCounts, view_columns
@@ -24,6 +25,8 @@ from pubsub_cluster.shm.segments.family import FamilySegment
 
 GATHERED_SIZE_BYTES_MAX = 1 << 20  # gathering takes 16 bytes of indices per byte
 COPY_BY_SIZE_BYTES_MIN = 8_192  # from here on, copying whole ids of one size at a time may pay
+ALIKE_PREDICATES_MIN = 16  # fewer are decoded faster one by one
+_CONSTANTS = Predicate._fields.index("constants")
 
 
 class CatalogueReader:
@@ -46,6 +49,7 @@ class CatalogueReader:
         )  # their items are quicker to read
         self.capacity = capacity
         self._written: list[Predicate | None] = []
+        self._remembered: dict[int, Predicate] | None = None
 
     @classmethod
     def attach(cls, name: str) -> CatalogueReader:
@@ -97,6 +101,28 @@ class CatalogueReader:
             None if attribute < 0 else self.attribute_name(attribute),
             None if other < 0 else self.attribute_name(other),
         )
+
+    def predicates(self, numbers: I4) -> list[Predicate]:
+        """Return many predicates. Of those that differ only in a word, only one is decoded as a whole."""
+        wanted: list[int] = numbers.tolist()
+        if self._written or len(wanted) < ALIKE_PREDICATES_MIN:
+            return list(map(self.predicate, wanted))
+        known = {} if self._remembered is None else self._remembered
+        new = np.array([number for number in wanted if number not in known], np.int64)
+        fields_of: dict[Any, list[Any]] = {}
+        for number, text, rest in single_texts(self.columns, new):
+            if (fields := fields_of.get(rest)) is None:
+                fields = fields_of[rest] = list(self.predicate(number))
+            fields[_CONSTANTS] = ((ValueKind.TEXT, text),)
+            known[number] = Predicate._make(fields)
+        known.update({number: self.predicate(number) for number in new.tolist() if number not in known})
+        return [known[number] for number in wanted]
+
+    def remembering(self) -> CatalogueReader:
+        """Return a reader that keeps what `predicates` has decoded, for the steps of one build."""
+        reader = copy.copy(self)
+        reader._remembered = {}
+        return reader
 
     def normal_form(self, row: int) -> NormalForm:
         """Return a row's expression; predicates are renumbered in order of first use."""

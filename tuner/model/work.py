@@ -47,7 +47,7 @@ def prepare(
     computed = ComputedAttributes(counts.predicates)
 
     def estimate(bits: I4) -> BitEstimates:
-        return estimate_bits([catalogue.predicate(bit) for bit in bits.tolist()], events)
+        return estimate_bits(catalogue.predicates(bits), events)
 
     work = _numbered(catalogue, source, computed, events, estimate)
     deferred = choose_deferred(work)

@@ -85,25 +85,53 @@ class _Texts(NamedTuple):
 
 def estimate_bits(predicates: Sequence[Predicate], events: EventStatistics) -> BitEstimates:
     """Return the estimates of predicates of the kinds TEXT and COMPARE; `events` may be empty."""
-    compared = UNKNOWN_PROBABILITY, True, -1, KERNEL_TEST_NS, KERNEL_TEST_NS
-    found = [compared] * len(predicates)
     groups: dict[str | None, dict[tuple[Reading, bool], dict[int, Needles]]] = {}
+    compared = []
     for bit, predicate in enumerate(predicates):
         if predicate.kind is PredicateKind.TEXT:
             needles = needles_of(predicate, with_boundaries=True)
-            search, found[bit] = (reading_of(predicate), needles.is_folded), (0.0, False, -1, 0.0, 0.0)
+            search = reading_of(predicate), needles.is_folded
             for name in (predicate.attribute, *predicate.also_in):
                 groups.setdefault(name, {}).setdefault(search, {})[bit] = needles
+        else:
+            compared.append(bit)
+    found = np.zeros((len(predicates), len(BitEstimates._fields)))
+    found[compared] = UNKNOWN_PROBABILITY, True, -1, KERNEL_TEST_NS, KERNEL_TEST_NS
+    chance, is_tested, trigger, first_ns, last_ns = found.T
     for name, searches in groups.items():
         texts = _texts_of(events, name)
         for (reading, is_folded), members in searches.items():
             chances = _chances(list(members.values()), texts, reading, is_folded)
-            for bit, needles in members.items():
-                own = _estimate(predicates[bit].text_operator, needles, chances, texts, reading)
-                chance, _, _, first_ns, last_ns = found[bit]  # of the predicate's other attributes
-                found[bit] = min(chance + own[0], 1.0), own[1], own[2], first_ns + own[3], last_ns + own[4]
-    columns = np.array(found, np.float64).reshape(-1, len(compared)).T
-    return BitEstimates(columns[0], columns[1] != 0, columns[2].astype(np.int32), columns[3], columns[4])
+            own = _estimates(predicates, members, chances, texts, reading).T
+            bits = np.fromiter(members, np.int64)
+            # Chances and costs add up over a predicate's attributes.
+            chance[bits] = np.minimum(chance[bits] + own[0], 1.0)
+            is_tested[bits], trigger[bits] = own[1], own[2]
+            first_ns[bits] += own[3]
+            last_ns[bits] += own[4]
+    return BitEstimates(chance, is_tested != 0, trigger.astype(np.int32), first_ns, last_ns)
+
+
+def _estimates(
+    predicates: Sequence[Predicate],
+    members: dict[int, Needles],
+    chances: dict[bytes, float],
+    texts: _Texts,
+    reading: Reading,
+) -> F8:
+    """Return the `_estimate` of each member. Those that one needle decides differ only in its chance."""
+    found: list[float] = []
+    shared: tuple[float, ...] = ()
+    for bit, needles in members.items():
+        match needles.choices:
+            case ((needle,),) if needles.is_decided:
+                shared = (
+                    shared or _estimate(predicates[bit].text_operator, needles, chances, texts, reading)[1:]
+                )
+                found += min(chances[needle], 1.0), *shared
+            case _:
+                found += _estimate(predicates[bit].text_operator, needles, chances, texts, reading)
+    return np.array(found, np.float64).reshape(len(members), -1)
 
 
 def _texts_of(events: EventStatistics, name: str | None) -> _Texts:

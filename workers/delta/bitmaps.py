@@ -189,7 +189,7 @@ class BitmapPart:
         is_shared, shared_bit = layout_bits.shared_with(catalogue, rows, bit_catalogue)
         self._shared_bit, self._shared_row = shared_bit.astype(np.int32), tests.bit_predicate[is_shared] + 1
         self._bit_catalogue, self._bit_row = bit_catalogue[~is_shared], tests.bit_predicate[~is_shared] + 1
-        own = list(map(catalogue.predicate, self._bit_catalogue.tolist()))
+        own = catalogue.predicates(self._bit_catalogue)
         tenants = tenants_of_bits(catalogue, rows, self._bit_catalogue, predicates.attribute_id)
         plan = plan_bits(own, None, tenants)
         gate = Gate(plan_gate(catalogue, rows, self._bit_catalogue, plan.sources)) if plan.searches else None

@@ -60,7 +60,7 @@ def _derived(catalogue: CatalogueReader, layout: LayoutView) -> Prepared:
     tenants = tenants_of_bits(
         catalogue, layout.row_catalogue, layout.bit_catalogue, layout.attribute_catalogue
     )
-    bits = plan_bits(map(catalogue.predicate, layout.bit_catalogue.tolist()), layout.triggers, tenants)
+    bits = plan_bits(catalogue.predicates(layout.bit_catalogue), layout.triggers, tenants)
     return Prepared(
         bits,
         plan_gate(catalogue, layout.row_catalogue, layout.bit_catalogue, bits.sources),

@@ -326,3 +326,42 @@ def test_ids_that_are_gathered_in_parts_lose_their_prefix(
     writer = make(2)
     writer.append_many(row(number, exists("a"), subscription_id=f"t/s{number}") for number in range(2))
     assert CatalogueReader.of(writer).subscription_ids(np.arange(2, dtype=np.int32), 2)[1] == b"s0s1"
+
+
+WORD_PREDICATES = [
+    Predicate(
+        PredicateKind.TEXT,
+        attribute,
+        constants=tuple((ValueKind.TEXT, word) for word in words),
+        text_operator=operator,
+        ignore_case=ignore_case,
+        stemmed=stemmed,
+        also_in=also_in,
+    )
+    for attribute in (None, "a")
+    for words in ([b""], [b"bike"], ["größe".encode()], [b"bike", b"english"])
+    for operator in ("contains words", "matches words")
+    for ignore_case in (False, True)
+    for stemmed in (None, "english", "spanish")
+    for also_in in ((), ("b",), ("c",), ("b", "c"))
+]
+
+
+def reader_with(found: list[Predicate]) -> CatalogueReader:
+    writer = CatalogueWriter.in_memory()
+    writer.append_many([row(n, NormalForm((one,), ((0,),))) for n, one in enumerate(found)])
+    return CatalogueReader.of(writer)
+
+
+@settings(max_examples=scaled(10))
+@given(st.lists(predicates, unique=True, max_size=30))
+def test_many_predicates_read_back_at_once(others: list[Predicate]) -> None:
+    reader = reader_with(found := [*others, *WORD_PREDICATES])
+    assert reader.predicates(reader.columns.literal[: len(found)] >> 1) == found
+
+
+def test_a_build_decodes_each_predicate_once_and_keeps_none() -> None:
+    reader, numbers = reader_with(WORD_PREDICATES), np.arange(len(WORD_PREDICATES), dtype=np.int32)
+    for own, is_kept in ((reader.remembering(), True), (reader, False)):
+        pairs = zip(own.predicates(numbers), own.predicates(numbers), strict=True)
+        assert {first is second for first, second in pairs} == {is_kept}
