@@ -1,4 +1,4 @@
-"""The `describe` and `list` requests.
+"""The `describe`, `list` and `rows` requests.
 
 Expressions are returned as originally written. They are read from the change log and not held in memory.
 Pages are small enough to block the event loop for only a few milliseconds, and are ordered by handle, which
@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from typing import Any
 
+import msgspec
 import numpy as np
 import orjson
 
@@ -24,11 +25,13 @@ from pubsub_cluster.protocol.messages import (
     LISTED_MAX,
     LISTED_SIZE_BYTES_MAX,
 )
-from pubsub_cluster.protocol.replies import Listed
+from pubsub_cluster.protocol.replies import Listed, ListedRows
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.shm.catalogue.expiry import expired_among
-from pubsub_cluster.shm.files.change_groups import GROUP_CHANGES
+from pubsub_cluster.shm.files.change_groups import GROUP_CHANGES, Change, encode_changes, text_size_bytes
+from pubsub_cluster.shm.files.layout_folder import compiled_format
+from pubsub_cluster.shm.segments.owner import parse_name
 
 ROWS_PER_PAGE_MAX = 1 << 16
 """Rows scanned per page. A page may be short or empty if most are removed."""
@@ -131,16 +134,9 @@ def list_page(
         rows = expired_among(
             registry.catalogue.columns, registry.catalogue.counts().windows, rows, expired_by_us
         )
-    reader, row_versions = CatalogueReader.of(registry.catalogue), registry.row_versions
-    versions: list[int] = []
-    log_rows: set[int] = set()
-    for row in rows[: limit + 1].tolist():
-        made = row_versions.version_of(row)
-        log_rows.add(made // GROUP_CHANGES)
-        if len(versions) == limit or len(log_rows) > LOG_ROWS_PER_PAGE_MAX:
-            following = int(handle[row])
-            break
-        versions.append(made)
+    reader, versions = CatalogueReader.of(registry.catalogue), _page_versions(registry, rows, limit)
+    if len(versions) < len(rows):
+        following = int(handle[rows[len(versions)]])
     page = rows[: len(versions)].tolist()
     written = store.expressions(versions)
     items: list[dict[str, Any]] = []
@@ -155,6 +151,48 @@ def list_page(
         expr = orjson.Fragment(expression)
         items.append({"id": name, "handle": int(handle[row]), "expr": expr, "revision": made})
     return {"items": items, "next": following, "version": version}
+
+
+def rows_page(
+    registry: Registry, store: ChangeLog, first: int, scope: Scope, limit: int
+) -> tuple[ListedRows, bytes]:
+    """Like `list_page`, but return catalogue rows, and the group of the changes that made them."""
+    rows, following = rows_from(registry, first, scope)
+    versions = _page_versions(registry, rows, limit)
+    stored = {one.version: one for one in store.changes_at(versions)}
+    changes: list[Change] = []
+    size_bytes = 0
+    for version in versions:
+        if (change := stored.get(version)) is None:
+            reader = CatalogueReader.of(registry.catalogue)
+            raise _not_logged(unqualified(reader.subscription_id(rows[len(changes)])))
+        name, owner = unqualified(change.subscription_id), unqualified(change.owner)
+        size_bytes += text_size_bytes(change) + len(name) + len(owner)
+        if changes and size_bytes > LISTED_SIZE_BYTES_MAX:
+            break
+        changes.append(msgspec.structs.replace(change, subscription_id=name, owner=owner, member=None))
+    if len(changes) < len(rows):
+        following = int(registry.catalogue.columns.handle[rows[len(changes)]])
+    segment = parse_name(registry.catalogue.name)
+    page: ListedRows = {
+        "rows": rows[: len(changes)].tolist(),
+        "next": following,
+        "epoch": 0 if segment is None else segment.generation,
+        "format": compiled_format(),
+    }
+    return page, encode_changes(changes)
+
+
+def _page_versions(registry: Registry, rows: I8, limit: int) -> list[int]:
+    """Return the versions that made the first rows, as many as a page may read from the log."""
+    versions: list[int] = []
+    log_rows: set[int] = set()
+    for made in map(registry.row_versions.version_of, rows[:limit].tolist()):
+        log_rows.add(made // GROUP_CHANGES)
+        if len(log_rows) > LOG_ROWS_PER_PAGE_MAX:
+            break
+        versions.append(made)
+    return versions
 
 
 def rows_from(registry: Registry, first: int, scope: Scope) -> tuple[I8, int | None]:
@@ -188,12 +226,16 @@ def row_expression(registry: Registry, store: ChangeLog, row: int) -> bytes:
 def written_expression(expressions: dict[int, bytes], version: int, name: str) -> bytes:
     """Return one of `ChangeLog.expressions`; raise `StoreError` if it is missing."""
     if version not in expressions:
-        raise StoreError(
-            "the change log has no expression for this subscription",
-            seen=name,
-            remedy="The file was changed by another program: restore it from a backup.",
-        )
+        raise _not_logged(name)
     return expressions[version]
+
+
+def _not_logged(name: str) -> StoreError:
+    return StoreError(
+        "the change log has no expression for this subscription",
+        seen=name,
+        remedy="The file was changed by another program: restore it from a backup.",
+    )
 
 
 def _check_room(size_bytes: int, own_size_bytes: int, limit: int) -> None:

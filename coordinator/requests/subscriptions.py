@@ -8,7 +8,7 @@ from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.base.tenants import check_label
 from pubsub_cluster.coordinator.access import rules
 from pubsub_cluster.coordinator.handlers.changed_ids import changes_page
-from pubsub_cluster.coordinator.handlers.describe import describe, list_page
+from pubsub_cluster.coordinator.handlers.describe import describe, list_page, rows_page
 from pubsub_cluster.coordinator.handlers.search import search
 from pubsub_cluster.coordinator.handlers.sets import sets
 from pubsub_cluster.coordinator.requests.declaration import Call, Declaration, Effect, Request
@@ -146,3 +146,16 @@ class Changes(Request[replies.ChangedIds], frozen=True):
     def handle(self, call: Call) -> replies.ChangedIds:
         cursor = self.cursor if isinstance(self.cursor, str) else None
         return changes_page(call.parts.store, call.parts.registry.version, cursor, call.who.scope)
+
+
+@Declaration(Op.ROWS, rules.READER, Effect.REPEATABLE, needs_figures=False)
+class Rows(Request[replies.ListedRows], frozen=True):
+    """Returns a page of subscriptions as they are stored, for a reader of the shared catalogue."""
+
+    after: Annotated[int, _cursor] = 0
+    limit: Annotated[int, _page_size] = LISTED_MAX
+
+    def handle(self, call: Call) -> Reply:
+        parts = call.parts
+        page, changes = rows_page(parts.registry, parts.store, self.after, call.who.scope, self.limit)
+        return Reply(page, [changes])

@@ -238,13 +238,13 @@ class ChangeLog:
         StoreError
             When the file cannot be read.
         """
-        wanted = sorted(versions)
-        changes = (
-            change
-            for row, covered in self._rows_with(wanted)
-            for change in decode_changes(row.body, self.path, covered)
-        )
+        changes = self.changes_at(versions)
         return {change.version: change.expression for change in changes if change.expression is not None}
+
+    def changes_at(self, versions: Iterable[int]) -> Iterator[Change]:
+        """Yield the changes of those versions that the log has; raises `StoreError`."""
+        for row, covered in self._rows_with(sorted(versions)):
+            yield from decode_changes(row.body, self.path, covered)
 
     def changes_near(self, versions: Iterable[int], skip_damaged: bool = False) -> Iterator[Change]:
         """Yield the changes of some versions and all that share a row with them; raises `StoreError`."""

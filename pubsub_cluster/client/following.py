@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Iterator
 from typing import Any
 
 from pubsub_cluster.base.errors import ForbiddenError, ProtocolError
 from pubsub_cluster.client.blocking import run
 from pubsub_cluster.client.client import Client, catalogue_version
 from pubsub_cluster.client.transport.connection import incarnation_of
-from pubsub_cluster.protocol.messages import PROTOCOL_VERSION, Op, as_json
+from pubsub_cluster.protocol.messages import LISTED_MAX, PROTOCOL_VERSION, Message, Op, as_json
 
 _CURSOR_LENGTH_MAX = 256
 
@@ -34,6 +35,16 @@ def changed_ids(client: Client, cursor: str | None) -> tuple[list[str] | None, s
         cursor = page["cursor"]
     state = _catalogue_state(client)
     return [] if state == cursor else None, state
+
+
+def row_pages(client: Client) -> Iterator[Message | None]:
+    """Yield the replies to `rows` that cover the account's subscriptions; None if the cluster lacks it."""
+    after = 0
+    while after is not None:
+        yield (page := _reply(client, Op.ROWS, {"after": after, "limit": LISTED_MAX}))
+        if page is None:
+            return
+        after = page.header["next"]
 
 
 def keyed_queue_orders(client: Client) -> list[str | None]:
@@ -81,9 +92,14 @@ def _scope(client: Client) -> tuple[str | None, str | None]:
 
 def _ask(client: Client, op: Op, /, **fields: Any) -> dict[str, Any] | None:
     """Return a reply's header; None if the cluster lacks the op."""
+    reply = _reply(client, op, fields)
+    return None if reply is None else reply.header
+
+
+def _reply(client: Client, op: Op, fields: dict[str, Any]) -> Message | None:
     try:
         with client._session:
-            return run(client._session.ask(op, fields)).header
+            return run(client._session.ask(op, fields))
     except ProtocolError as error:
         if error.condition != "no such op":
             raise

@@ -114,7 +114,12 @@ def read_backup(path: Path) -> Rules:
 def saved_rules(facts: dict[str, Any], groups: Iterable[list[Change]]) -> Rules:
     """Return the rules of a `saving.Snapshot`, with their handles."""
     schema, limits, _ = saving.settings_of(facts)
-    rows = [
+    return Rules([row for group in groups for row in rows_of_changes(group)], schema, limits)
+
+
+def rows_of_changes(changes: Iterable[Change]) -> list[dict[str, Any]]:
+    """Return the rows for `Rules` that some changes subscribe."""
+    return [
         {
             "id": one.subscription_id,
             "owner": one.owner,
@@ -126,10 +131,8 @@ def saved_rules(facts: dict[str, Any], groups: Iterable[list[Change]]) -> Rules:
             "clear_when": one.clear_when and one.clear_when.decode(),
             "handle": one.handle,
         }
-        for group in groups
-        for one in group
+        for one in changes
     ]
-    return Rules(rows, schema, limits)
 
 
 def is_parquet_table(place: Location) -> bool:

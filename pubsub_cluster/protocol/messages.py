@@ -50,6 +50,7 @@ class Op(enum.StrEnum):
     ERASE = "erase"
     SAMPLE = "sample"
     CHANGES = "changes"
+    ROWS = "rows"
     ORDERS = "orders"
     SEARCH = "search"
     HISTORY = "history"

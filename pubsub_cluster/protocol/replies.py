@@ -86,6 +86,15 @@ class Listed(TypedDict):
     version: int
 
 
+class ListedRows(TypedDict):
+    """A page of rows of the shared catalogue. The changes that made them are in the buffer."""
+
+    rows: list[int]
+    next: int | None
+    epoch: int
+    format: list[int]
+
+
 class ChangedIds(TypedDict):
     """A page of changed ids, up to the version `reached`; None if they cannot be known."""
 

@@ -8,7 +8,7 @@ from typing import Any, Literal, NamedTuple, TypeAlias
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.base.arrays import I8
+from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.language.predicate import Predicate
 from pubsub_cluster.shm.catalogue.codec import decode_predicate
 from pubsub_cluster.shm.catalogue.copy import copy_live_rows
@@ -40,6 +40,13 @@ def pack_catalogue(columns: CatalogueColumns, counts: CatalogueCounts, version: 
     used = store.used(made)
     del used["removed_version"]
     return PackedCatalogue(made, used)
+
+
+def pack_rows(columns: CatalogueColumns, counts: CatalogueCounts, rows: I4) -> PackedCatalogue:
+    """Return some rows, even if they have been removed, and only what they need."""
+    removed = np.ones(counts.rows, np.int64)
+    removed[rows] = 0
+    return pack_catalogue(columns._replace(removed_version=removed), counts, 1)
 
 
 def packed_ids(packed: PackedCatalogue) -> list[str]:

@@ -5,8 +5,10 @@ from __future__ import annotations
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8
-from pubsub_cluster.base.tenants import MARK, prefix_of, tenant_key, tenant_of
+from pubsub_cluster.base.tenants import MARK, TENANT_ATTRIBUTE, prefix_of, tenant_key, tenant_of
+from pubsub_cluster.shm.catalogue.packed import PackedCatalogue, names_of, pack_catalogue
 from pubsub_cluster.shm.catalogue.reader import CatalogueReader
+from pubsub_cluster.shm.catalogue.rows import clause_ranges
 
 _UNREAD = -1
 MANY_OWNERS = 256
@@ -68,3 +70,29 @@ def tenants_of(catalogue: CatalogueReader, rows: I4 | I8) -> I8:
     keys = np.zeros(len(owners), np.int64)
     keys[is_marked] = [tenant_key(tenant_of(catalogue.owner_name(one))) for one in owners[is_marked].tolist()]
     return keys[at]
+
+
+def without_tenant(packed: PackedCatalogue) -> PackedCatalogue:
+    """Return the rows of one tenant as if it were the default one: without its prefix and its equality."""
+    reader, counts = CatalogueReader.over(packed), packed.counts
+    skipped = len(prefix_of(tenant_of(reader.subscription_id(0)))) if counts.rows else 0
+    if not skipped:
+        return packed
+    columns, rows = reader.columns, np.arange(counts.rows, dtype=np.int32)
+    names = names_of(columns, "attribute", slice(counts.attributes))
+    reserved = [number for number, name in enumerate(names) if name == TENANT_ATTRIBUTE]
+    is_dropped = np.isin(columns.literal, 2 * np.flatnonzero(np.isin(columns.predicate_attribute, reserved)))
+    first, _, is_program = clause_ranges(columns, rows)
+    # A program ends with the AND that joins the equality to the rest.
+    is_dropped[columns.literal_start[first[is_program] + 1] - 1] = True
+    dropped_before = np.flatnonzero(is_dropped).searchsorted(columns.literal_start)
+    id_start, id_text = reader.subscription_ids(rows, skipped)
+    stripped = columns._replace(
+        id_start=id_start.astype(np.uint32),
+        id_text=np.frombuffer(id_text, np.uint8),
+        literal_start=(columns.literal_start - dropped_before).astype(np.uint32),
+        literal=columns.literal[~is_dropped],
+        owner_name_start=columns.owner_name_start + skipped,
+        owner_name_size=columns.owner_name_size - skipped,
+    )
+    return pack_catalogue(stripped, counts, 0)

@@ -35,6 +35,7 @@ from pubsub_cluster.shm.files.details import Details
 from pubsub_cluster.shm.files.holds import remove_unless_held
 from pubsub_cluster.shm.files.outdated import has_outdated_phrases
 from pubsub_cluster.shm.files.packed_file import (
+    CONTENT_VERSIONS,
     PackedFile,
     PackedWriter,
     opened,
@@ -318,6 +319,11 @@ def _columns(file: PackedFile, prefix: str, names: Any) -> dict[str, Any]:
 def part_versions() -> list[int]:
     """Return the format of the parts that this release writes."""
     return [layout_version("catalogue"), layout_version("layout", without=_OPTIONAL)]
+
+
+def compiled_format() -> list[int]:
+    """Return what two releases must have in common for one to write the other's rows into a part."""
+    return [CONTENT_VERSIONS[PART_KIND], layout_version("catalogue")]
 
 
 def generation_name(generation: int) -> str:

@@ -44,6 +44,7 @@ VALID = [
     ("describe", {"ids": ["x"]}),
     ("list", {}),
     ("changes", {}),
+    ("rows", {}),
     ("orders", {}),
     ("search", {"text": "n"}),
     (

@@ -108,6 +108,7 @@ def samples(cluster, size, is_one_batch, folder):
     yield "apply", partial(client.apply, "s", rules[1:])
     yield "sets", partial(client.set_members, "s")
     yield "list", ask(Op.LIST, limit=STEP)
+    yield "rows", ask(Op.ROWS, limit=STEP)
     yield "changes", partial(changed_ids, client, cursor)
     yield "search", ask(Op.SEARCH, text="nowhere")
     for kind in ("subscription", "owner"):

@@ -46,7 +46,7 @@ class Operator(User):
         await self.calls.stats(self.random.choice(("subscription", "owner")))
         await self.calls.describe_many(["r4", "r5"], expressions=True)
         await self.calls.search("v")
-        for op in (Op.CHANGES, Op.ORDERS):
+        for op in (Op.CHANGES, Op.ROWS, Op.ORDERS):
             await self.calls._session.ask(op, {})
         await self.calls.dry_run([{"event_type": "reading", "batch": "", "room": "p0", "n": 0, "v": 9}])
 

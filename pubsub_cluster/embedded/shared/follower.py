@@ -5,46 +5,14 @@ from __future__ import annotations
 import time
 from pathlib import Path
 
-from pubsub_cluster.base.errors import CallerError, ClusterError, SegmentError
+from pubsub_cluster.base.errors import CallerError, SegmentError
 from pubsub_cluster.base.limits import INT64_MIN
 from pubsub_cluster.embedded.inputs import timestamp_of
+from pubsub_cluster.embedded.shared.life import Life, unavailable
 from pubsub_cluster.embedded.shared.view import View
-from pubsub_cluster.protocol.paths import FACTS_FILE
-from pubsub_cluster.shm.files.checked_json import decode_checked
-from pubsub_cluster.shm.index.state import LEASE_TRUSTED_NS, IndexState, attach_record, decode_state
-from pubsub_cluster.shm.segments.lease import LeaseProbe
-from pubsub_cluster.shm.segments.owner import Owner, parse_name
+from pubsub_cluster.shm.index.state import LEASE_TRUSTED_NS, IndexState
 
-READS_MAX = 8  # of a record whose copies were both being written
 ATTEMPTS_MAX = 8  # each failure means that the cluster has replaced a segment in the meantime
-
-
-class _Life:
-    """One run of a coordinator, from its start or restore to its end; raises `ClusterError`."""
-
-    def __init__(self, data_dir: Path) -> None:
-        self.name, self.owner = _identify(data_dir)
-        try:
-            # The lease comes first: while it is held, a name cannot belong to a later life's segment.
-            self.lease = LeaseProbe(self.owner)
-            if not self.lease.is_held():
-                raise _unavailable(data_dir, "the coordinator has ended")
-            self.record = attach_record(self.owner)
-        except (OSError, SegmentError) as error:
-            raise ClusterError(
-                f"cannot map the index of the cluster in {data_dir}",
-                seen=error.condition if isinstance(error, SegmentError) else str(error),
-                remedy="Check that the cluster is running, with the same version of pubsub-cluster, the same "
-                "user and the same /dev/shm as this process.",
-            ) from None
-
-    def read(self) -> tuple[bytes, IndexState] | None:
-        """Return the record's bytes and meaning, or None if this life is not serving."""
-        for _ in range(READS_MAX):
-            copies = self.record.tobytes()
-            if (state := decode_state(copies)) is not None:
-                return (copies, state) if self.lease.is_held() else None
-        return None
 
 
 class Follower:
@@ -53,7 +21,7 @@ class Follower:
     def __init__(self, data_dir: Path, tenant: str) -> None:
         self._data_dir = data_dir
         self._tenant = tenant
-        self._life: _Life | None = None
+        self._life: Life | None = None
         self._view: View | None = None
         self._seen = b""
         self._trusted_until_ns = 0
@@ -129,39 +97,12 @@ class Follower:
             self._seen, self._trusted_until_ns = seen, probed_ns + LEASE_TRUSTED_NS
             return self._view
 
-    def _read(self) -> tuple[_Life, bytes, IndexState]:
+    def _read(self) -> tuple[Life, bytes, IndexState]:
         if self._life is not None and (found := self._life.read()) is not None:
             return self._life, *found
         self.release()
-        life = _Life(self._data_dir)
+        life = Life(self._data_dir)
         if (found := life.read()) is None:
-            raise _unavailable(self._data_dir, "it is starting, stopping or short of shared memory")
+            raise unavailable(self._data_dir, "it is starting, stopping or short of shared memory")
         self._life = life
         return life, *found
-
-
-def _identify(data_dir: Path) -> tuple[str, Owner]:
-    """Return the name of the current life, and the owner of its segments."""
-    try:
-        facts = decode_checked((data_dir / FACTS_FILE).read_bytes())
-        name = parse_name(facts["counters_segment"])
-    except OSError as error:
-        if isinstance(error, FileNotFoundError) and data_dir.is_dir():
-            raise _unavailable(data_dir, "no coordinator is running") from None
-        raise ClusterError(
-            f"cannot read the data directory {data_dir}",
-            seen=error.strerror,
-            remedy="Give the cluster's data directory, and run as the cluster's user.",
-        ) from None
-    except (ValueError, KeyError):
-        name = None
-    if name is None:
-        raise _unavailable(data_dir, f"{FACTS_FILE} is incomplete")
-    return facts["life"], name.owner
-
-
-def _unavailable(data_dir: Path, reason: str) -> ClusterError:
-    return ClusterError(
-        f"the cluster in {data_dir} is not serving: {reason}",
-        remedy=f"Start it (pubsub-cluster start --data {data_dir}) or wait for it, then try again.",
-    )

@@ -176,7 +176,8 @@ def build(
             for one in written
             if one["kind"] != REFUSED_DIR
         ]
-        placed = place(fragments, parts or _part_count(spark, fragments, part_bytes))
+        size_bytes = sum(fragment.size_bytes for fragment in fragments)
+        placed = place(fragments, parts or part_count_for(spark, size_bytes, part_bytes))
         version = sum(fragment.rows for fragment in fragments)
         if refused:
             workspace.collect(refused)
@@ -192,7 +193,7 @@ def build(
         handles = [one.next_handle for one in fragments] if has_handles else [version + 1]
         facts: dict[str, Any] = {"version": version, "next_handle": max(handles, default=1)}
         facts["refused"] = refused_counts
-        facts |= _limits_fact(limits)
+        facts |= limits_fact(limits)
         if _layer is not None:
             facts[LAYER_FACT] = True
         facts["untuned"] = events is None and statistics is None and max_bytes is None
@@ -245,7 +246,7 @@ def build_on_driver(
         reported = [report for task in _tasks(place(fragments, 1), inputs) for report in task.run(work)]
         next_handle = max((one.next_handle for one in fragments), default=1) if has_handles else count + 1
         facts = {"version": count, "next_handle": next_handle, "refused": codes, **(facts or {})}
-        facts |= _limits_fact(rules.limits)
+        facts |= limits_fact(rules.limits)
         facts["untuned"] = True  # workers may fit the layout to their events
         origin = None if isinstance(target, Path) else str(target)
         begun = LayoutGeneration(folder, number, rules.schema, (), facts, origin=origin)
@@ -274,8 +275,8 @@ def _sorted_by_id(
         rows.unpersist()
 
 
-def _limits_fact(limits: Limits) -> dict[str, Any]:
-    """A keyed stream compiles each `clear_when` again."""
+def limits_fact(limits: Limits) -> dict[str, Any]:
+    """Return the manifest's entry for other limits: a keyed stream compiles each `clear_when` again."""
     return {} if limits == DEFAULT_LIMITS else {"limits": dataclasses.asdict(limits)}
 
 
@@ -399,9 +400,10 @@ def standard_rows(subscriptions: DataFrame) -> DataFrame:
     return rows.withColumn("handle", F.when(again, F.lit(None)).otherwise(F.col("handle")))
 
 
-def _part_count(spark: SparkSession, fragments: Sequence[WrittenFile], part_bytes: int | None) -> int:
+def part_count_for(spark: SparkSession, size_bytes: int, part_bytes: int | None = None) -> int:
+    """Return the number of parts for a catalogue of this size; `part_bytes` as for `build`."""
     bound = part_bytes or int(PART_SHARE_OF_MEMORY * executor_memory_bytes(spark))
-    needed = LAYOUT_GROWTH * sum(fragment.size_bytes for fragment in fragments)
+    needed = LAYOUT_GROWTH * size_bytes
     return max(1, -int(-needed // bound))
 
 

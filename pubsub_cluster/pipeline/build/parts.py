@@ -15,10 +15,10 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from pubsub_cluster.base.arrays import U8
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.pipeline.build.fragments import (
-    Fragment,
     WrittenFile,
     changes_of,
     handles_of,
@@ -30,6 +30,7 @@ from pubsub_cluster.protocol.batch.payload import payload_from_columns
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.catalogue.merge import append_packed
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue, pack_catalogue
+from pubsub_cluster.shm.files.change_groups import Change
 from pubsub_cluster.shm.files.layout_folder import ChangesInfo, PartInfo, write_changes, write_part
 from pubsub_cluster.shm.index.layout import is_worth_preparing
 from pubsub_cluster.tuner.builder import build_layout
@@ -83,13 +84,12 @@ def place(fragments: Sequence[WrittenFile], part_count: int) -> list[list[Placed
     return [parts[number] for number in sorted(parts)] or [[]]
 
 
-def merge(fragments: Iterable[tuple[Fragment, int]]) -> PackedCatalogue:
-    """Merge (fragment, offset) pairs into one catalogue, sorted by handle."""
-    found = list(fragments)
-    rows = sum(fragment.catalogue.counts.rows for fragment, _ in found)
+def merge(catalogues: Sequence[tuple[PackedCatalogue, U8 | None]]) -> PackedCatalogue:
+    """Merge catalogues, each with the handles that replace its own, into one that is sorted by handle."""
+    rows = sum(packed.counts.rows for packed, _ in catalogues)
     writer = CatalogueWriter.in_memory(max(rows, MERGED_ROWS_MAX))
-    for fragment, first in found:
-        append_packed(writer, fragment.catalogue, handles_of(fragment, first + 1))
+    for packed, handles in catalogues:
+        append_packed(writer, packed, handles)
     return pack_catalogue(CatalogueReader.of(writer).columns, writer.counts(), 0)
 
 
@@ -132,10 +132,26 @@ def make_part(
     LimitError, SegmentError
         The catalogue does not fit.
     """
-    begin_s, cpu_begin_s = time.perf_counter(), time.process_time()
     fragments = [(map_fragment(work / one.file), one.first) for one in placed]
-    packed = merge(fragments)
-    reader = CatalogueReader.over(packed)
+    packed = merge([(one.catalogue, handles_of(one, first + 1)) for one, first in fragments])
+    groups = (
+        group for one, first in fragments for group in changes_of(one, handles_of(one, first + 1), first + 1)
+    )
+    return index_part(packed, groups, path, version, sample, constants, max_bytes)
+
+
+def index_part(
+    packed: PackedCatalogue,
+    groups: Iterable[list[Change]],
+    path: Path,
+    version: int,
+    sample: EventStatistics | None = None,
+    constants: CostConstants | None = None,
+    max_bytes: int | None = None,
+) -> tuple[PartInfo, dict[str, Any]]:
+    """Like `make_part`, for a catalogue and the changes that make it."""
+    begin_s, cpu_begin_s = time.perf_counter(), time.process_time()
+    reader = CatalogueReader.over(packed).remembering()
     layout = build_layout(
         reader,
         packed.counts,
@@ -154,9 +170,6 @@ def make_part(
         "build_ms": round((time.perf_counter() - begin_s) * 1_000),
         "build_cpu_ms": round((time.process_time() - cpu_begin_s) * 1_000),
     }
-    groups = (
-        group for one, first in fragments for group in changes_of(one, handles_of(one, first + 1), first + 1)
-    )
     return write_part(path, packed, layout, directory_columns(groups, packed.columns["handle"])), summary
 
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import uuid
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from typing import Any, NamedTuple, TypeAlias
 
 import pyarrow as pa
@@ -20,6 +21,7 @@ from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.pipeline.build.fragments import REFUSED_SCHEMA
 from pubsub_cluster.pipeline.rule_files import RuleFiles, Rules
 from pubsub_cluster.pipeline.rules import sources
+from pubsub_cluster.pipeline.rules.compiled import CompiledRules
 from pubsub_cluster.pipeline.rules.sources import Followed, RuleTable
 from pubsub_cluster.pipeline.running_cluster import RunningCluster
 from pubsub_cluster.pipeline.spark.features import collect_arrow
@@ -45,13 +47,17 @@ class Form(NamedTuple):
 
 
 class Reading(NamedTuple):
-    """A source at a version. Its rows have `COLUMNS` and ids; unless `is_whole`, only the changed ones."""
+    """A source at a version. Its rows have `COLUMNS` and ids; unless `is_whole`, only the changed ones.
+
+    `compiled` tries to open the same rules as a cluster has compiled them.
+    """
 
     version: str
     form: Form
     rows: Iterable[Row] | DataFrame
     is_whole: bool = True
     notes: tuple[str, ...] = ()
+    compiled: Callable[[], CompiledRules] | None = None
 
 
 @contextlib.contextmanager
@@ -59,7 +65,7 @@ def reading(source: Followed, spark: SparkSession, known: str) -> Iterator[Readi
     """Yield a reading, or None if the source still has the version `known`."""
     with contextlib.ExitStack() as stack:
         if isinstance(source, RunningCluster):
-            yield _of_cluster(stack.enter_context(source.client()), known)
+            yield _of_cluster(source, stack.enter_context(source.client()), known)
             return
         if (version := sources.version_of(source, spark)) == known:
             yield None
@@ -73,13 +79,14 @@ def reading(source: Followed, spark: SparkSession, known: str) -> Iterator[Readi
         yield found
 
 
-def _of_cluster(client: Client, known: str) -> Reading | None:
+def _of_cluster(cluster: RunningCluster, client: Client, known: str) -> Reading | None:
     form = Form(True, client.schema_show(), sources.limits_of(client))
     digest, _, cursor = known.partition(" ")
     ids, cursor = changed_ids(client, cursor if digest == form.digest else None)
     version = f"{form.digest} {cursor}"
     if ids is None:
-        return Reading(version, form, _distinct(sources.listed_rows(client)))
+        rows = _distinct(sources.listed_rows(client))
+        return Reading(version, form, rows, compiled=partial(CompiledRules, cluster, client))
     return (
         None if version == known else Reading(version, form, sources.described_rows(client, iter(ids)), False)
     )

@@ -3,16 +3,19 @@
     layers/NAME/rows/     the rules as the source had them, and removals, in Parquet
     layers/NAME/layout/   a layout folder with one generation
 
-Executors compare and build, unless the rules are few or only the driver sees the checkpoint.
+Executors compare and build, unless the rules are few or only the driver sees the checkpoint. The first
+layer of a cluster on this host is copied from it (`pipeline.rules.compiled`).
 """
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import itertools
+import logging
 import os
 import uuid
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 import pyarrow as pa
@@ -24,17 +27,29 @@ from pubsub_cluster.pipeline.build.fragments import COLUMNS, REFUSED_SCHEMA, REM
 from pubsub_cluster.pipeline.build.job import LayerOptions, build, build_on_driver
 from pubsub_cluster.pipeline.build.subscription_rows import SPARK_TYPES
 from pubsub_cluster.pipeline.layers import LAYER_FACT
-from pubsub_cluster.pipeline.rule_files import Rules
+from pubsub_cluster.pipeline.rule_files import Rules, rows_of_changes
 from pubsub_cluster.pipeline.rules import changes
 from pubsub_cluster.pipeline.rules.changes import Form, Reading, Row
+from pubsub_cluster.pipeline.rules.compiled import CompiledRules, NotSharedError
+from pubsub_cluster.pipeline.rules.copying import copy_rules
 from pubsub_cluster.pipeline.spark.features import collect_arrow
-from pubsub_cluster.pipeline.storage.files import Location, local_copy, read_own, spark_path, writing_into
+from pubsub_cluster.pipeline.storage.files import (
+    Location,
+    local_copy,
+    read_own,
+    remove,
+    spark_path,
+    writing_into,
+)
 
 ROWS_DIR, LAYOUT_DIR = "rows", "layout"
 OPEN_ROWS_MAX = 500
 """Up to this size, the newest layer is rewritten with each change. Every further layer slows matching."""
+COPIED_ROWS_MIN = 2_000
+"""The rules of a smaller cluster are compiled in a second, which also gives their warnings."""
 _GROUP_ROWS = 20_000
 _TYPES = ", ".join(f"{name} {SPARK_TYPES[kind]}" for name, kind in COLUMNS.items())
+log = logging.getLogger("pubsub_cluster.pipeline")
 
 
 class Layer(NamedTuple):
@@ -66,6 +81,8 @@ class LayerStore:
 
     def updated(self, layers: Sequence[Layer], found: Reading, fixed_count: int) -> list[Layer]:
         """Return the layers after a reading. Changes leave the first `fixed_count` as they are."""
+        if found.compiled is not None and (copied := self._copied(found.compiled)) is not None:
+            return [copied]
         rows = found.rows
         if found.is_whole:
             if isinstance(rows, Iterable) or not (layers and self.is_shared()):
@@ -86,6 +103,21 @@ class LayerStore:
             self._newest_rows if self._is_for_driver(sum(one.size for one in layers)) else self._newest_frame
         )
         return self._compile(self._write(name, newest(layers, is_delta)), is_delta)
+
+    def _copied(self, compiled: Callable[[], CompiledRules]) -> Layer | None:
+        """Return a layer with all rules of a cluster; None if they are to be compiled."""
+        name = new_name()
+        try:
+            if (rules := compiled()).state.counts.rows < COPIED_ROWS_MIN:
+                return None
+            root = self.folder / name / LAYOUT_DIR
+            with _writing_rows(self.folder / name / ROWS_DIR) as add:
+                size = copy_rules(rules, self.form, root, self.spark, lambda some: add(rows_of_changes(some)))
+        except NotSharedError as reason:
+            log.info("the stream compiles the cluster's rules itself: %s", reason)
+            remove(self.folder / name)
+            return None
+        return Layer(name, size)
 
     def _is_for_driver(self, row_count: int) -> bool:
         return row_count <= changes.DRIVER_ROWS_MAX or not self.is_shared()
@@ -118,13 +150,10 @@ class LayerStore:
                 return Layer(name, self._frame(Layer(name, 0)).count())
             rows = list(collect_arrow(rows).to_pylist())
         rest = iter(rows)
-        with writing_into(target) as local, (local / "part-0.parquet").open("wb") as file:
-            with pq.ParquetWriter(file, REFUSED_SCHEMA) as writer:
-                while group := list(itertools.islice(rest, _GROUP_ROWS)):
-                    writer.write_batch(pa.RecordBatch.from_pylist(group, REFUSED_SCHEMA))
-                    size += len(group)
-            file.flush()
-            os.fsync(file.fileno())
+        with _writing_rows(target) as add:
+            while group := list(itertools.islice(rest, _GROUP_ROWS)):
+                add(group)
+                size += len(group)
         return Layer(name, size)
 
     def _compile(self, layer: Layer, is_delta: bool) -> Layer:
@@ -147,6 +176,25 @@ class LayerStore:
                 _layer=LayerOptions(is_delta, self.task_count_max),
             )
         return layer
+
+
+@contextlib.contextmanager
+def _writing_rows(target: Location) -> Iterator[Callable[[list[Row]], None]]:
+    """Yield a function that appends rows to a new table, which is durable when the block has completed."""
+    waiting: list[Row] = []
+
+    def add(rows: list[Row], count_min: int = _GROUP_ROWS) -> None:
+        waiting.extend(rows)
+        if len(waiting) >= count_min:  # a cluster's pages may be short, and each write is a row group
+            writer.write_batch(pa.RecordBatch.from_pylist(waiting, REFUSED_SCHEMA))
+            waiting.clear()
+
+    with writing_into(target) as local, (local / "part-0.parquet").open("wb") as file:
+        with pq.ParquetWriter(file, REFUSED_SCHEMA) as writer:
+            yield add
+            add([], count_min=1)
+        file.flush()
+        os.fsync(file.fileno())
 
 
 def _differences(known: DataFrame, present: DataFrame) -> DataFrame:

@@ -70,6 +70,7 @@ REQUESTS = {
     "stats": ("so", {"kind": "owner"}),
     "sample": ("so", {}),
     "changes": ("so", {}),
+    "rows": ("so", {}),
     "orders": ("p", {}),
     "search": ("so", {"text": ""}),
     "history": ("o", {}),
