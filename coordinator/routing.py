@@ -26,6 +26,7 @@ from pubsub_cluster.system.fault_points import fault_point
 
 SCAN_SIZE_BYTES = 32 << 10  # what a waiting request counts as
 _PUBLISH = DECLARATIONS[Op.PUBLISH]
+_RULE_CHANGES = frozenset({Op.SUBSCRIBE, Op.UPDATE, Op.UNSUBSCRIBE, Op.APPLY})
 _TO_PUBLISH = _PUBLISH.permission({})
 log = logging.getLogger("pubsub_cluster.coordinator")
 
@@ -114,6 +115,8 @@ class RequestRouter:
             return parts.publishing.submit(identity, message, now_s, who.scope)
         if is_command and not parts.commands.begin(who, identity, message, now_s):
             return None
+        if message.op in _RULE_CHANGES:  # events that came before must not wait until the rules have changed
+            parts.publishing.hurry(who.scope.tenant)
         self.may_have_started_work |= declared.starts_work
         if declared.needs_figures:
             parts.ledger.flush()

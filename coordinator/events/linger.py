@@ -77,6 +77,10 @@ class Linger:
         if self._committing.get(tenant) == record:
             del self._committing[tenant]
 
+    def release(self, tenant: str) -> None:
+        """Let a tenant's publications go before the end of its current commit."""
+        self._committing.pop(tenant, None)
+
     def held_publishers(self, waiting: Sequence[Publication], now_s: float) -> set[str]:
         """Return those whose publications stay. One that must go takes its tenant's others along."""
         due_s: dict[str, float] = {}

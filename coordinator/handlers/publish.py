@@ -201,7 +201,8 @@ class PublishHandler:
         return None
 
     def hurry(self, tenant: str) -> None:
-        """Let a tenant's publications go without the rest of their beat."""
+        """Let a tenant's publications go without waiting for the rest of their beat or for a commit."""
+        self.linger.release(tenant)
         for publication in self._may_be_held():
             if publication.tenant == tenant:
                 publication.held_until_s = -math.inf

@@ -50,7 +50,9 @@ _sending: set[AsyncSession] = set()  # kept alive for the exit handler, even if 
 class AsyncSession(Session):
     """A session that yields to the event loop instead of blocking."""
 
-    gather_s = 0.0  # a burst ends when its task yields, and the event loop may not live to see a timer
+    # A burst ends when its task yields, and the event loop may not live to see a timer.
+    gather_s = 0.0
+    follows_beat = False
 
     def __init__(self, endpoint: str, timeout_s: float, way: str = "auto", login: Login = NO_LOGIN) -> None:
         super().__init__(endpoint, timeout_s, way, login)

@@ -3,8 +3,9 @@
 One batch is in flight at a time, and the events that arrive meanwhile form the next. That keeps the order
 across retries and restarts, because the connection resends a batch until it is answered.
 
-A batch's first event waits a moment for the rest of its burst. A busy cluster names a *beat*, and it then
-waits for that, so that the batches of all processes share a commit (`coordinator.events.linger`).
+A lone event leaves within its call. After a burst, the next event waits a moment, because another burst is
+likely. A busy cluster names a *beat*, and events then wait for the beat, so that the batches of all processes
+share a commit (`coordinator.events.linger`).
 
 Ctrl-C may raise at any call. So events move from waiting to in flight to finished by assignments with no call
 between them, and `advance` continues from any of these states.
@@ -117,6 +118,7 @@ class SendBuffer:
         self._waiting: list[bytes] = []
         self._waiting_bytes = 0
         self._leave_s: float | None = None  # when the waiting events may go; None once they are hurried
+        self._is_burst = False  # the latest event came while earlier ones were unconfirmed
         self._beat: _Beat | None = None
         self._may_be_held = False  # the batch in flight, by the cluster
         self._request: Request | None = None
@@ -158,11 +160,16 @@ class SendBuffer:
         """Accept an event; return False if the caller must `wait_for_room`."""
         now_s = time.monotonic()
         self._give_up_s = now_s + self._session.timeout_s
-        if is_first := not self._waiting:
-            self._leave_s = self._next_beat_s(now_s) or now_s + self._session.gather_s
+        is_first, was_burst = not self._waiting, self._is_burst
+        self._is_burst = bool(self._waiting or self._in_flight)
+        if is_first:
+            gather_s = self._session.gather_s if was_burst else 0.0
+            self._leave_s = self._next_beat_s(now_s) or now_s + gather_s
         self._waiting_bytes += len(document)
         self._waiting.append(document)
         if self._request is None and (is_first or now_s >= self.due_s):
+            if is_first and not was_burst:
+                self.advance()
             self._session.keep_reading()
         return self._has_room() and not self._failures and self._error is None
 
@@ -270,7 +277,7 @@ class SendBuffer:
         size_bytes_max, events_max = limits["batch_size_bytes_max"], limits["events_per_batch_max"]
         if not self._in_flight:
             self._fields = self._batch_fields()
-            if self._leave_s is not None and "on_beat" in session.connection.hello:
+            if self._leave_s is not None and session.follows_beat and "on_beat" in session.connection.hello:
                 self._fields["on_beat"] = self._beat is not None
             self._take(self._next_count(size_bytes_max, events_max))
         self._may_be_held = self._fields.get("on_beat", False)

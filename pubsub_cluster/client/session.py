@@ -113,10 +113,13 @@ class Session:
         Set by the first `send` in this process.
     gather_s : float
         How long an event of `send` waits for the rest of its burst.
+    follows_beat : bool
+        Whether such events also wait for a busy cluster's beat.
     """
 
     failed_event_count = 0
     gather_s = 0.001
+    follows_beat = True
 
     def __init__(self, endpoint: str, timeout_s: float, way: str = "auto", login: Login = NO_LOGIN) -> None:
         if way not in DELIVERY_MODES:

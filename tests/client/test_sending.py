@@ -100,7 +100,7 @@ def test_the_event_loop_sends_without_a_further_call(recorder: Recorder, tmp_dat
                 await asyncio.sleep(0.005)
 
     asyncio.run(main())
-    assert recorder.batches == [list(range(100))]
+    assert recorder.batches == [[0], list(range(1, 100))]
 
 
 @dataclass
@@ -365,3 +365,36 @@ def test_events_leave_on_a_beat_without_a_further_call(cluster: FakeCluster, cli
         client.send({"n": number})
         wait_until(lambda: not client._session.outgoing.is_busy, "the reply is read")
     assert (recorder.numbers, flags) == ([0, 1, 2], [False, True, True])
+
+
+@pytest.mark.parametrize("beat", [None, [0.3, 600.0]])
+def test_a_lone_event_leaves_although_the_event_loop_stops(cluster, tmp_data_dir, beat) -> None:
+    recorder = Recorder()
+
+    def script(fake: FakeCluster, message: Message) -> Frames | None:
+        frames = recorder(fake, message)
+        return frames and reply_frames(message.request, msgspec.json.decode(frames[1]) | {"beat": beat})
+
+    async def main() -> None:
+        async with AsyncClient(tmp_data_dir) as client:
+            await client.hello()
+            client._session.connection.hello["on_beat"] = True
+            for number in range(3):
+                await client.send({"n": number})
+                wait_until(lambda n=number: n in recorder.numbers, "it has arrived")  # blocks the loop
+                await client.flush()
+
+    cluster.script = script
+    asyncio.run(main())
+    assert recorder.batches == [[0], [1], [2]]
+
+
+def test_only_a_client_that_sends_bursts_gathers(recorder: Recorder, client: Client, monkeypatch) -> None:
+    monkeypatch.setattr(client._session, "gather_s", 600.0)
+    for burst in [0, 1, 2], [3, 4, 5]:
+        recorder.is_open.clear()
+        for number in burst:
+            client.send({"n": number})
+        recorder.is_open.set()
+        client.flush()
+    assert recorder.batches == [[0], [1, 2], [3, 4, 5]]

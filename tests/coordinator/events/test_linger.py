@@ -139,8 +139,27 @@ def test_a_stalled_commit_does_not_stop_matching(site):
     pending.result()
 
 
-def test_a_burst_is_one_publication_which_no_other_call_overtakes(site):
+def test_a_change_of_rules_does_not_overtake_an_event_that_waits_for_a_commit(site, monkeypatch):
+    monkeypatch.setattr(linger, "COMMIT_WAIT_S_MAX", 1.0)
     client = site.cluster.client(tenant="shop")
+    client.subscribe("n = 1", id="brief")
+    site.cluster.parts.publishing.linger.committing("shop", 1 << 40)
+    pending = client.publish_soon({"n": 1}, ids=True)
+    client.unsubscribe("brief")
+    assert "brief" in pending.result().ids
+
+
+def client_after_a_burst(site, **options):
+    client = site.cluster.client(tenant="shop", **options)
+    for number in -1, -2:
+        client.send({"n": number})
+    client.flush()
+    site.groups.clear()
+    return client
+
+
+def test_a_further_burst_is_one_publication_which_no_other_call_overtakes(site):
+    client = client_after_a_burst(site)
     for number in range(20):
         client.send({"n": number})
     client.publish({"n": 20})
@@ -148,7 +167,7 @@ def test_a_burst_is_one_publication_which_no_other_call_overtakes(site):
 
 
 def test_an_event_does_not_time_out_while_it_gathers(site):
-    client = site.cluster.client(tenant="shop", timeout_s=1)
+    client = client_after_a_burst(site, timeout_s=1)
     client.send({"n": 0})
     site.cluster.advance(2)
     client.flush()
