@@ -143,7 +143,8 @@ def test_commands_work_from_start_to_stop(data_dir: Path) -> None:
         assert "subscriptions" in run("status", *data).stdout
         metrics = run("status", "--prometheus", *data).stdout
         exported = set(re.findall(r"# TYPE pubsub_cluster_(\w+)", metrics))
-        assert exported >= {metric.name for metric in (*METRICS, *WORKER_METRICS)}
+        absent = {metric.name for metric in (*METRICS, *WORKER_METRICS)} - exported
+        assert absent == {"backup_age_seconds"}  # there is no full backup
         assert exported >= {"shared_memory_bytes", "queue_depth", "publish_duration_seconds"}
         assert re.search(r'_memory_bytes\{process="coordinator"\} [\d.]+e\+0[6-9]\n', metrics)
         built = result_of("tune", "now", *data)

@@ -246,7 +246,9 @@ class Site:
             load.queue_put("numbers")
             publish(0)
             count, job = 1, pool.submit(self._client.backup, backup, full=True, timeout_s=WAIT_S_MAX)
-            while not job.done():
+            # A backup that waits for a processor must not face more writes than this small volume can hold.
+            least_free_bytes = 0.8 * shutil.disk_usage(data_dir).free
+            while not job.done() and shutil.disk_usage(data_dir).free > least_free_bytes:
                 publish(count)
                 count += 1
             job.result()

@@ -279,6 +279,8 @@ def test_only_listed_modules_read_the_wall_clock() -> None:
     others += (*["handlers/queues"] * 3, "queues/service", "queues/backlog/stored")
     others += ("storage/admin_log",) * 3 + ("maintenance/scrub",) * 2
     others += ("maintenance/full_backup/writing",)  # a start says how old its backup is
+    others += ("maintenance/full_backup/last_backup",)  # and so does the status
+    others += ("components", "queues/store/outbox_store")  # two starts from one backup get different numbers
     expected += [f"coordinator/{module}.py: time.time" for module in others]
     expected.append("coordinator/queues/consuming/consumers.py: time.time_ns")
     expected.append("client/operations/calls.py: time.time_ns")  # `explain` judges a validity window

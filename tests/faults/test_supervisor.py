@@ -29,7 +29,7 @@ def test_only_a_first_refusal_and_a_stop_are_final(
 ) -> None:
     supervisor = Supervisor(b"{}", -1)
     left = iter(statuses)
-    monkeypatch.setattr(supervisor, "_run_once", lambda: next(left))
+    monkeypatch.setattr(supervisor, "_run_once", lambda *_: next(left))
     monkeypatch.setattr(supervisor, "_wait", lambda seconds: None)
     monkeypatch.setattr(signal, "signal", lambda *_: None)
     assert supervisor.run() == statuses[-1]

@@ -7,6 +7,7 @@ import shutil
 import sqlite3
 
 import pytest
+from msgspec.structs import replace
 
 from pubsub_cluster.base.errors import PreconditionError, UnknownQueueError
 from pubsub_cluster.base.tenants import Scope
@@ -40,6 +41,13 @@ def fill(one, batch_id):
     one.ask(LOCAL_OWNER, "skip", sequences=[one.outbox.service.outbox.queues.named("default", "q").kept - 1])
 
 
+def suspend_queues(data_dir):
+    """Do what ``start --suspend-queues`` does."""
+    with contextlib.closing(outbox_store.OutboxStore(data_dir, "full")) as store:
+        store.add_queues([replace(one, is_catching_up=True) for _, one in store.queues() if one])
+        store.sync()
+
+
 def state(one):
     queue = one.outbox.service.outbox.queues.named("default", "q")
     return queue and (queue.definition, queue.waiting_count, queue.dead_count)
@@ -54,6 +62,9 @@ def test_a_kill_at_the_reply_keeps_the_change_and_a_resend_has_no_effect(tmp_pat
         fill(one, "first")
         if action == "resume":
             one.ask(LOCAL_OWNER, "suspend")
+    if action == "resume_all":
+        suspend_queues(live)
+    with started(live) as one:
         before, reply = state(one), one.handler.reply
         one.handler.reply = lambda *sent: (shutil.copytree(live, killed), reply(*sent))
         first = one.ask(LOCAL_OWNER, action, "lost", **fields)
