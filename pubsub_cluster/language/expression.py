@@ -231,8 +231,6 @@ class Within:
     meters: float
     as_numbers: tuple[bool, bool] = (False, False)
 
-    __setstate__ = _restore_place
-
 
 @dataclass(frozen=True, slots=True)
 class Inside:
@@ -242,8 +240,9 @@ class Inside:
     area: bytes
     as_numbers: tuple[bool, bool] = (False, False)
 
-    __setstate__ = _restore_place
 
+# Before Python 3.11.4, `dataclass` replaces this method if it is in the class's body.
+Within.__setstate__ = Inside.__setstate__ = _restore_place  # type: ignore[attr-defined]
 
 Spatial: TypeAlias = Within | Inside
 Computed: TypeAlias = Quantified | Is | Comparison | Spatial

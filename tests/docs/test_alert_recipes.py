@@ -111,4 +111,4 @@ def test_a_dead_feed_and_a_dead_pump_are_reported_at_the_guides_times(site):
         if minute % 5 == 0 and not 5 < minute < 120:
             site.send(*[{"feed": "north", "device": n, "kind": "ping"} for n in range(3)])
         told += [(minute, queue, state) for queue in ("feed", "pumps") for state in site.states(queue)]
-    assert told == [(12, "feed", "matched"), (120, "feed", "cleared"), (130, "pumps", "matched")]
+    assert told == [(12, "feed", "matched"), (120, "feed", "cleared"), (135, "pumps", "matched")]

@@ -29,7 +29,13 @@ from tests.support.strategies import cases
 
 pa = pytest.importorskip("pyarrow", reason="the extra `spark` is not installed")
 from pubsub_cluster.pipeline.build import fragments as of_fragments  # noqa: E402
-from pubsub_cluster.pipeline.build.fragments import COLUMNS, FragmentWriter, WrittenFile, map_fragment  # noqa: E402
+from pubsub_cluster.pipeline.build.fragments import (  # noqa: E402
+    COLUMNS,
+    FragmentWriter,
+    WrittenFile,
+    handles_of,
+    map_fragment,
+)
 from pubsub_cluster.pipeline.build.parts import (  # noqa: E402
     PlacedFragment,
     make_changes,
@@ -71,6 +77,11 @@ def loaded(rows: Sequence[Row], schema: Schema = EMPTY_SCHEMA) -> PackedCatalogu
     return pack_catalogue(CatalogueReader.of(writer).columns, writer.counts(), registry.version)
 
 
+def merge_placed(folder, placed):
+    fragments = [(map_fragment(folder / one.file), one.first) for one in placed]
+    return merge([(one.catalogue, handles_of(one, first + 1)) for one, first in fragments])
+
+
 def meaning(packed: PackedCatalogue) -> list[tuple[Any, ...]]:
     """Return a catalogue's rows independently of predicate numbering."""
     reader = CatalogueReader.over(packed)
@@ -109,7 +120,7 @@ def test_merged_fragments_equal_a_clusters_catalogue(found: Any, size: int, tmp_
     written = write_fragments(folder, rows, found.schema, size)
     placed = place(fragments_of(written), 1)[0]
     assert len(placed) == -(-len(rows) // size)
-    merged = merge((map_fragment(folder / one.file), one.first) for one in placed)
+    merged = merge_placed(folder, placed)
     assert meaning(merged) == meaning(loaded(rows, found.schema))
     assert merged.counts == loaded(rows, found.schema).counts
 
@@ -211,7 +222,7 @@ def test_explicit_handles_are_kept(tmp_path: Path) -> None:
     rows = [row_of("a", handle=30), row_of("b", handle=10), row_of("c", handle=20), row_of("d")]
     written = write_fragments(tmp_path, rows, size=2, has_handles=True)
     placed = place(fragments_of(written), 1)[0]
-    merged = merge((map_fragment(tmp_path / one.file), one.first) for one in placed)
+    merged = merge_placed(tmp_path, placed)
     assert [(one[0], one[1]) for one in meaning(merged)] == [(10, "b"), (20, "c"), (30, "a")]
     assert max(one.next_handle for one in written) == 31
     assert refused_in(tmp_path, written).keys() == {"d"}

@@ -26,10 +26,10 @@ from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.protocol.paths import client_endpoint
 from pubsub_cluster.shm.files.layout_folder import changes_of_part, map_changes, map_part
 from tests.pipeline.keyed_site import KEYED, WARM, Site
-from tests.pipeline.test_layers import Stream, rule
 from tests.support import computed, full_searches, random_filters, searches
 from tests.support.catalogue_forms import meaning
 from tests.support.clusters import next_generation
+from tests.support.followed_stream import Stream, rule
 from tests.support.mixed_catalogue import mixed_events, mixed_rules
 
 pytestmark = pytest.mark.filterwarnings("ignore::pubsub_cluster.base.user_warnings.PubSubWarning")

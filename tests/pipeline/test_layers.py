@@ -1,6 +1,5 @@
 """A stream's layers always equal its source, and only changed rules are compiled."""
 
-import json
 import random
 import threading
 
@@ -12,42 +11,9 @@ pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
 
 from pubsub_cluster import Cluster
 from pubsub_cluster.pipeline import RuleFiles, RunningCluster
-from pubsub_cluster.pipeline.matching.engine import engine_of
-from pubsub_cluster.pipeline.matching.result_rows import ResultRows
-from pubsub_cluster.pipeline.matching.rule_metadata import read_metadata
 from pubsub_cluster.pipeline.rules import changes, layer_store, merging
 from pubsub_cluster.pipeline.rules.following import FollowedSource
-from pubsub_cluster.pipeline.storage.layouts import select_layers
-from pubsub_cluster.protocol.batch.payload import payload_from_dicts
-
-VALUES = range(10)
-COLUMNS = pa.schema({"a": pa.int64(), "handle": pa.int64(), "id": pa.string(), "metadata": pa.string()})
-
-
-def rule(name, value):
-    return {"id": name, "expr": f"a = {value}", "metadata": {"a": value}}
-
-
-class Stream:
-    def __init__(self, spark, checkpoint, source, **options):
-        self.spark, self.checkpoint, self.batch_id = spark, checkpoint, -1
-        self.follower = FollowedSource(source, **options)
-
-    def next(self, step=1):
-        """Return the value that each rule matches in the next micro-batch."""
-        self.batch_id += step
-        _, rules, self.notes = self.follower.begin(self.spark, self.checkpoint, self.batch_id, 0)
-        self.folders, self.sizes = (
-            [one.folder for one in rules.layouts],
-            [one.subscriptions for one in rules.layouts],
-        )
-        engine = engine_of(*select_layers(self.spark, rules, [(0,)]))
-        found = engine.match(payload_from_dicts([{"a": one} for one in VALUES]), 0)
-        made = ResultRows(COLUMNS, ("handle", "id", "metadata"), metadata=read_metadata(rules, self.spark))
-        rows = made.of_matches(engine, found, {"a": pa.array(VALUES)}).to_pylist()
-        assert len({row["handle"] for row in rows}) == len({row["id"] for row in rows}) == len(rows)
-        assert all(json.loads(row["metadata"])["a"] in (row["a"], str(row["a"])) for row in rows)
-        return {row["id"]: row["a"] for row in rows}
+from tests.support.followed_stream import VALUES, Stream, rule
 
 
 def test_layers_follow_a_cluster_through_merges_and_restarts(spark, tmp_path, monkeypatch):

@@ -27,14 +27,14 @@ SITUATIONS = (
 # Each with the seed to try first. Any change of the coordinator may move it, which only costs time.
 NOTICED = {
     "hold-in-milliseconds": 7,
-    "delay-ignored": 9,
+    "delay-ignored": 27,
     "expired-keys-kept": 0,
     "no-final-checkpoint": 5,
     "failed-checkpoint-forgotten": 4,
-    "newest-kept-after-failure": 357,
+    "newest-kept-after-failure": 83,
     "kept-event-deleted": 8,
     "once-ended-by-edit": 4,
-    "digest-not-updated": 0,
+    "digest-not-updated": 1,
     "illegal-state": 0,
     "no-renumbering": 11,
     "receiver-backlog-not-moved": 11,

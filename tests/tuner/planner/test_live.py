@@ -238,7 +238,7 @@ def test_failed_build_leaves_consistent_state(monkeypatch: pytest.MonkeyPatch) -
         raise IndexError("half of it was done")
 
     monkeypatch.setattr(process, "build_layout", failing)
-    monkeypatch.setattr(loop, "_source", lambda *_: (None, NO_COUNTS))
+    monkeypatch.setattr(loop, "_source", lambda *_: (SimpleNamespace(remembering=lambda: None), NO_COUNTS))
     before = LiveTables()
     parts = {
         "live": before,
