@@ -98,11 +98,21 @@ def test_an_alert_at_rest_is_one_that_the_decision_leaves_alone():
     for seed, policies in enumerate(all_policies()):
         stored = NO_ALERTS
         for events, now in batches(seed):
-            for at, rests in enumerate(at_rest(stored, policies, now)):
+            numbers = [events[0][0] - 4 * (events[0][0] % 3 == 0), events[-1][0]]  # a clock may step back
+            for at, rests in enumerate(at_rest(stored, policies, now, {1: np.array(numbers) * SECOND_US})):
                 resting = stored.take(rests & (stored.key == 1))
-                event = events[0][0], 1, [] if at else resting.handles().tolist()
-                messages, after = decided(policies, resting, [event], now)
+                own = [(number, 1, [] if at else resting.handles().tolist()) for number in numbers]
+                messages, after = decided(policies, resting, own, now)
                 assert not messages and rows(after) == rows(resting), policies.of(1)
                 counts[at] += resting.size
             _, stored = decided(policies, stored, events, now)
     assert min(counts) > 20
+
+
+def test_alerts_rest_during_a_cooldown_in_event_time():
+    settings = read_settings({"key": "k", "order_by": "t", "event_time": True, "cooldown_s": 60})
+    policies, now = Policies({1: Policy.of(settings)}), Now(10**15, 10**15)
+    _, stored = decided(policies, NO_ALERTS, [(100, 1, [1, 2]), (101, 1, [1])], now)
+    for seconds, steady in ([100, 159], [1, 2]), ([99, 110], []), ([110, 160], []):
+        rests = at_rest(stored, policies, now, {1: np.array(seconds) * SECOND_US})
+        assert [stored.take(mask).handles().tolist() for mask in rests] == [steady, [2]]

@@ -149,7 +149,7 @@ class _Comparison:
     def compare(self, key: _Key) -> Steps[list[I4]]:
         """Return what is left of each of a key's lists."""
         if not key.lists:
-            self.is_left[key.alerts] = ~self._is_steady[key.alerts]
+            self.is_left[key.alerts] = ~(self._is_steady[key.alerts] | self._is_inert[key.alerts])
             return []
         common = key.lists[0][0]
         for rows, _ in key.lists[1:]:
@@ -320,7 +320,10 @@ def _crowded_keys(
 def _at_rest(judge: Judge, memory: Memory, stored: Runs) -> tuple[Mask, Mask]:
     """Return `at_rest` for each stored alert."""
     policies, shared = judge.policies, stored.shared
-    is_steady, is_inert = (one.repeat(stored.counts) for one in at_rest(shared, policies, judge.now))
+    times_us = {queue: own_us for order, own_us in judge.lateness.times for queue in order.queues}
+    is_steady, is_inert = (
+        one.repeat(stored.counts) for one in at_rest(shared, policies, judge.now, times_us)
+    )
     if (is_digest := policies.column("is_digest")[policies.slots(shared.queue)]).any():
         alerts = stored.take(at := (is_digest.repeat(stored.counts) & (is_steady | is_inert)).nonzero()[0])
         at = at[
