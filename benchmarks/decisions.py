@@ -16,7 +16,6 @@ import statistics
 import subprocess
 import sys
 import tempfile
-import time
 import warnings
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -29,6 +28,7 @@ import psutil
 from benchmarks import bystander
 from benchmarks.marketplace import listing, saved_search
 from pubsub_cluster import Client, Cluster
+from pubsub_cluster.benchmarks.clock import Usage, spent_s, usage_of, wait_until_idle
 
 Rounds = Iterator[Callable[[], object]]
 SEARCHES, DEVICES, SYMBOLS, BATCH = 100_000, 20_000, 200, 1_000
@@ -144,22 +144,19 @@ CASES: dict[str, tuple[Callable[[Client], Rounds], int]] = {
 WITH_BYSTANDER = ("storm", "wide-storm", "timers")
 
 
-def cpu_s() -> float:
-    """Return the CPU time of this process and its descendants, without a bystander's."""
-    total_ns = 0
+def usage() -> dict[int, Usage]:
+    """Read the CPU clocks of this process and its descendants, without a bystander's."""
+    pids = []
     for process in psutil.Process(), *psutil.Process().children(recursive=True):
-        with contextlib.suppress(OSError, psutil.Error):
+        with contextlib.suppress(psutil.Error):
             if "--multiprocessing-fork" not in process.cmdline():
-                total_ns += time.clock_gettime_ns(~process.pid << 3 | 2)  # as clock_getcpuclockid(3) gives it
-    return total_ns / 1e9
+                pids.append(process.pid)
+    return usage_of(pids)
 
 
 def settle() -> None:
     """Wait until the index and the snapshot are built."""
-    before_s = -1.0
-    while (now_s := cpu_s()) - before_s > 0.3:
-        before_s = now_s
-        time.sleep(2.5)
+    wait_until_idle(os.getpid(), window_s=2.5)
 
 
 def serve(case: str) -> None:
@@ -178,9 +175,9 @@ def serve(case: str) -> None:
                 if case in WITH_BYSTANDER:
                     reading = stack.enter_context(bystander.standing_by(cluster.data_dir))
                     reading()
-                before_s = cpu_s()
+                before = usage()
                 work()
-                figures = {"CPU s": cpu_s() - before_s}
+                figures = {"CPU s": spent_s(before, usage())}
                 if case in WITH_BYSTANDER:
                     figures["longest wait, s"] = max(reading().waits_s)
             with cluster.client() as other:
