@@ -1,7 +1,7 @@
 """Finds attributes that a tenant's rules compare with numbers, while its events have them as numeric text.
 
-Rules are searched only for attributes that are mostly such text. Rows never change, so a search passes each
-once, in bounded steps, and rests at the first rule that it finds for as long as that rule is in force.
+Rules are searched only for attributes that are mostly such text. Rows never change, so a search reads each
+row once, in bounded steps. It stops at the first such rule, and goes on once that rule is no longer in force.
 """
 
 from __future__ import annotations

@@ -118,7 +118,7 @@ class Definition:
                     self._refuse(id, error)
 
     def _without_builder(self, rule: Any) -> Any:
-        """Encode a usual rule with a built condition, which the garbage collector then need not scan."""
+        """Encode the `Condition` of a rule with only id, owner and expr, so that it is freed early."""
         if type(rule) is not dict or isinstance(built := rule.get("expr"), _NOT_BUILT):
             return rule
         if not hasattr(built, "written") or not _USUAL_KEYS.issuperset(rule):

@@ -27,7 +27,8 @@ from pubsub_cluster.language.syntax.json_form import expression_from_any
 PAUSED = NormalForm((), ())
 """What the catalogue holds of a paused subscription: it never matches and costs no time."""
 RUN_RULES, RETRY_RULES = 8, 64
-"""After a run of so many rules with a template, templates come first, except once in so many rules."""
+"""After `RUN_RULES` rules in a row have fitted a template, templates are tried first.
+One rule in `RETRY_RULES` then takes the usual order, in case the kind of rule has changed."""
 
 
 class ExpressionReader:

@@ -26,9 +26,9 @@ DERIVED: Final = "d"
 """Any other predicate: a term of a search, a phrase in several fields, or a side of a circle's box."""
 NOT, AND, OR, END = "!", "&", "|", ")"
 CIRCLE: Final = "o"
-"""No operand: the rule's check is one circle."""
+"""A marker, not an operand: the rule's check is one circle."""
 SYNTAX: Final = "?"
-"""No operand: a search of the rule has unusual syntax, so the linter must read its text."""
+"""A marker, not an operand: a search of the rule has unusual syntax, so the linter must read its text."""
 
 _AND_OF_TWO: Final = -4  # in `NormalForm.program`
 
@@ -74,7 +74,7 @@ class Arrangement:
 def arrangement_of(limits: Limits, outline: str, positions: tuple[int, ...] = ()) -> Arrangement | None:
     """Return an outline's arrangement; None if it has no predicate, or if some are folded away.
 
-    If predicates repeat, `positions` has that of each one in the outline, from left to right.
+    If predicates repeat, `positions` numbers them from left to right: (0, 1, 0) for ``a AND (b OR a)``.
     """
     positions = positions or tuple(range(outline.count(ATOM) + outline.count(DERIVED)))
     count = len(set(positions))

@@ -34,7 +34,7 @@ from pubsub_cluster.language.syntax.wellformed import WITH_LIST
 DEPTH_MAX = 8
 """Levels of new connectives in a condition."""
 LEVELS_NEEDED = 48
-"""The limit on nesting that covers these, and those of a remembered condition below them."""
+"""The least `nesting_depth_max` that allows `DEPTH_MAX` new levels above those of a cached condition."""
 
 
 class _PlainAtom(msgspec.Struct, forbid_unknown_fields=True, gc=False):

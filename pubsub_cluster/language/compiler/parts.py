@@ -16,7 +16,7 @@ from pubsub_cluster.language.expression import WORD_OPERATORS
 from pubsub_cluster.language.predicate import Predicate
 
 SPELLING_SIZE_MAX = 256
-"""Of a condition that is remembered."""
+"""The longest source text of a condition that is cached."""
 MEMBERS_PER_ENTRY = 4
 """So many members of a list take about the memory of a predicate."""
 
@@ -35,7 +35,8 @@ class Part(msgspec.Struct, gc=False):
     numbers : sequence of int
         Of its predicates in a vocabulary, from left to right.
     circle : tuple or None
-        The number of the carrier of a circle's shape, and the carrier of its constants.
+        A circle's exact test is stored as two pseudo-predicates, its *carriers*. This has the vocabulary's
+        number for the one that describes the test, and the other one, which holds centre and radius.
     """
 
     outline: str

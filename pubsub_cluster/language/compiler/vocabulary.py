@@ -21,7 +21,7 @@ class Vocabulary:
     predicates : list of Predicate
         Distinct.
     room : int
-        Further predicates until it should be replaced. Whoever keeps something larger for it deducts more.
+        How many more predicates fit before a new vocabulary is begun. A large one counts as several.
     """
 
     __slots__ = ("_literals", "_numberer", "_numbers", "predicates", "room")
@@ -66,7 +66,7 @@ class NumberedForm(msgspec.Struct, frozen=True, gc=False):
     ----------
     vocabulary : Vocabulary
     numbers : list of int
-        Of its predicates but `carrier`: distinct, in order of first use, and at least one.
+        The numbers of all predicates except `carrier`: distinct, in order of first use, and never empty.
     arrangement : Arrangement
     carrier : Predicate or None
         Has the constants of its circle. These hardly repeat, and would only fill the vocabulary.

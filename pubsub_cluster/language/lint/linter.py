@@ -21,6 +21,7 @@ from pubsub_cluster.language.checks.storage import (
 )
 from pubsub_cluster.language.compiler.canonical import canonical_literal
 from pubsub_cluster.language.compiler.normalise import never, normalise
+from pubsub_cluster.language.compiler.parts import SPELLING_SIZE_MAX
 from pubsub_cluster.language.compiler.vocabulary import NumberedForm, Vocabulary
 from pubsub_cluster.language.dialects import SQL_DIALECTS, filters_in
 from pubsub_cluster.language.expression import (
@@ -178,7 +179,7 @@ class Linter:
         subjects = self._checked_subjects(form)
         has_repeats = len(subjects) < len(numbers)
         found: Sequence[Finding] = ()
-        if None in subjects and arrangement.is_plain:
+        if None in subjects and self._is_simple_conjunction(form, expression):
             found = _first(self._of_conjunction(form, expression))
         elif None in subjects or (has_repeats and arrangement.has_negation and bytes in map(type, subjects)):
             found = _first(self._of_normal_form(form.normal_form(), expression))
@@ -190,6 +191,15 @@ class Linter:
             if self._weak.issuperset(map(numbers.__getitem__, required)):
                 return _with_cost(found, form.normal_form(), expression)
         return found
+
+    def _is_simple_conjunction(self, form: NumberedForm, expression: bytes) -> bool:
+        """Such a rule's warnings follow its atoms, and those of others are by kind, as in all releases."""
+        if not form.arrangement.is_plain or b" OR " in expression:
+            return False
+        if _is_text(expression) and max(map(len, decoded(expression).split(" AND "))) > SPELLING_SIZE_MAX:
+            return False
+        names = {form.vocabulary.predicates[number].attribute for number in form.numbers}
+        return not self.schema.has_unique or len(names) == len(form.numbers)
 
     def _contradictions(self, form: NumberedForm) -> Sequence[Finding]:
         finding = None

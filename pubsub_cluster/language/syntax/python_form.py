@@ -12,6 +12,7 @@ have before an event is there; asking raises `TypeError`. A condition is only a 
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Iterable
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
@@ -565,7 +566,9 @@ def _checked_search(text: str, fields: Iterable[str] | None, options: tuple[Any,
 def to_json(obj: Any) -> dict[str, Any]:
     """Return the JSON form of what `to_expression` takes; a `search` keeps its text."""
     tree = to_expression(obj)
-    return obj.written if isinstance(obj, Condition) and obj.written else expression_to_json(tree)
+    if isinstance(obj, Condition) and obj.written:
+        return copy.deepcopy(obj.written)  # its parts belong to other conditions too
+    return expression_to_json(tree)
 
 
 def to_expression(obj: Any, limits: Limits = DEFAULT_LIMITS) -> Expression:

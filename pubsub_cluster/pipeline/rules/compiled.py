@@ -54,7 +54,7 @@ class CompiledRules:
             raise NotSharedError("the data directory is that of another cluster")
 
     def groups(self, limits: Limits) -> Iterator[tuple[I4, list[Change]]]:
-        """Yield rows, and changes from version 1 on that subscribe them; raises `NotSharedError`."""
+        """Yield each page's catalogue rows with a change for each, numbered from 1; or `NotSharedError`."""
         seen, epoch = set[str](), self.state.segments.catalogue
         for page in row_pages(self._client):
             if page is None or page.header["format"] != compiled_format():

@@ -20,6 +20,7 @@ from pubsub_cluster.language.compiler.vocabulary import NumberedForm, unnumbered
 from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.subscription import ExpressionReader, decoded, owned_form
 from pubsub_cluster.language.syntax.json_form import expression_from_any
+from pubsub_cluster.language.syntax.python_form import to_json
 from pubsub_cluster.language.syntax.text_form import format_text
 from pubsub_cluster.registry.capacity import rows_bound
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter, NewRow
@@ -132,3 +133,21 @@ def test_searches_that_skip_the_parser_mean_the_same_and_miss_no_warning(syntax)
         data, expected = expression_json(rule), normalise(rule.expression)
         assert unnumbered(form := reader.form_of(data)) == expected, text
         assert list(linter.check(form, data)) == list(linter.check(expected, data)), text
+
+
+@pytest.mark.parametrize("last", ["k = ' OR '", f"z = '{'x' * 270}'"], ids=["or", "long"])
+def test_unusual_conjunctions_keep_their_released_warnings(last):
+    for first, codes in (
+        ("$.p", ["path_escape", "odd_name"]),
+        ("s = live AND q", ["path_escape", "bare_word"]),
+    ):
+        expression = msgspec.json.encode(rf"{first} = 'C:\temp' AND {last}")
+        assert [
+            one.code for one in Linter().check(ExpressionReader().form_of(expression), expression)
+        ] == codes
+
+
+def test_editing_exported_json_changes_no_condition():
+    cheap = attr("price") < 10
+    to_json(cheap & search("red", ["title"]))["and"][0]["value"] = 99
+    assert expression_json(cheap) == expression_json(attr("price") < 10)
