@@ -81,11 +81,15 @@ WORK_SHARE = 10
 catalogue grows by the snapshot threshold, as in a bulk load, because replay is far slower than loading."""
 
 HURRY_FACTOR = 2
-"""`WORK_SHARE` is also waived when the log has this many times the dead bytes that call for a snapshot."""
+"""`WORK_SHARE` is also waived when the log has this many times the dead bytes that call for a snapshot.
+With this many times the changes that call for one, it waits for no index."""
 
 CACHE_SHARE = 1 / 20
 """A snapshot is also due if the layout covers this share of the live rows more than the cached one.
 If the catalogue has grown by as many, as at the end of a bulk load, `WORK_SHARE` is waived."""
+
+INDEX_WAIT_S = 30.0
+"""After a load, the snapshot waits so long for the index, which would otherwise need a second one."""
 
 FAILURE_PAUSE_S = 60.0
 CHECK_AFTER_S, FULL_CHECK_AFTER_S = 10.0, 3_600.0
@@ -434,14 +438,20 @@ class MaintenanceService:
         if now_s < self._not_before_s:
             return False
         has_rested = now_s >= self._rests_until_s or has_grown
-        if has_rested and tail >= least and (now_s - self._seen[1] >= REST_S or tail >= enough):
-            return True
-        gain = max(least, CACHE_SHARE * registry.live_count)
+        gain, quiet_s = max(least, CACHE_SHARE * registry.live_count), now_s - self._seen[1]
+        if has_rested and tail >= least and (quiet_s >= REST_S or tail >= enough):
+            is_overdue = quiet_s >= INDEX_WAIT_S or tail >= HURRY_FACTOR * enough
+            return is_overdue or not self._expects_index(gain)
         if not has_rested and registry.live_count - self._cached_rows < gain:
             return False
         layout = self._layout_to_cache()
         # While the layout is far behind, as in a bulk load, a better one follows soon.
         return layout is not None and layout.version - self._cached_version >= gain > version - layout.version
+
+    def _expects_index(self, row_count: float) -> bool:
+        """Return whether so many rows await a build, which will call for a snapshot of its own."""
+        policy = self.tuner.policy
+        return self._caches and policy.rows - policy.base_rows >= max(row_count, CACHED_FROM_ROWS)
 
     def _start_after_checkpoint(self, job: Job) -> Steps[None]:
         """Start the first waiting job once the files have what consumers have acknowledged."""

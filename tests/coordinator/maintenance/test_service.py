@@ -78,7 +78,7 @@ def test_snapshots_are_spaced_unless_the_catalogue_has_grown(
         MaintenanceService, registry=registry, config=config, given_schema=EMPTY_SCHEMA, jobs={}
     )
 
-    service._layout_to_cache = lambda: None
+    service._layout_to_cache, service._expects_index = lambda: None, lambda _: False
 
     def is_due(now_s: float, version: int, live_count: int) -> bool:
         registry.version, registry.live_count = version, live_count
@@ -115,6 +115,21 @@ def test_the_index_of_a_finished_load_is_stored_without_the_usual_wait(monkeypat
     assert service._snapshot_is_due(3.0)
     service._cached_rows = 1_000
     assert not service._snapshot_is_due(4.0), "edits alone wait"
+
+
+def test_the_snapshot_of_a_load_waits_a_while_for_its_index(monkeypatch) -> None:
+    monkeypatch.setattr(time, "monotonic", lambda: 0.0)
+    registry = SimpleNamespace(version=150_000, live_count=150_000)
+    config = SimpleNamespace(snapshot_after=10_000, engine="layout", injected_clock=False)
+    tuner = SimpleNamespace(policy=SimpleNamespace(rows=150_000, base_rows=70_000))
+    service = with_only(
+        MaintenanceService, registry=registry, config=config, tuner=tuner, given_schema=EMPTY_SCHEMA, jobs={}
+    )
+    assert [service._snapshot_is_due(now_s) for now_s in (0.0, 29.0, 30.0)] == [False, False, True]
+    registry.version = 200_000
+    assert service._snapshot_is_due(31.0), "a start would have to replay too much"
+    registry.version = tuner.policy.base_rows = 150_000
+    assert service._snapshot_is_due(32.0)
 
 
 def no_more_processes(*_: Any, **__: Any) -> None:
