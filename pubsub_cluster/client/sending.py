@@ -167,7 +167,7 @@ class SendBuffer:
             self._leave_s = self._next_beat_s(now_s) or now_s + gather_s
         self._waiting_bytes += len(document)
         self._waiting.append(document)
-        if self._request is None and (is_first or now_s >= self.due_s):
+        if is_first or now_s >= self.due_s:
             if is_first and not was_burst:
                 self.advance()
             self._session.keep_reading()

@@ -142,7 +142,8 @@ class SharedSession(Session):
         """Wake or start the thread that sends the events of `send` and reads the replies."""
         turns = self._turns
         if turns.has_reader:
-            if self.outgoing is not None and self.outgoing.due_s < turns.reader_wakes_s:
+            until_s = self.outgoing and self.outgoing.rest_until_s()
+            if until_s is None or until_s < turns.reader_wakes_s:  # None: it has a reply to read
                 turns.reader_has_work.set()
             return
         # If no thread can start, as during the interpreter's shutdown, later calls and the exit handler read.
@@ -181,7 +182,7 @@ class SharedSession(Session):
             self._turns.reader_wakes_s = until_s
             is_woken = self.unlocked(has_work.wait, min(until_s - time.monotonic(), READER_IDLE_S))
             outgoing.advance()
-            return is_woken or until_s < math.inf or has_work.wait(0.0)
+            return is_woken or until_s < math.inf or outgoing.is_busy
         return True
 
     def _close_transport(self) -> None:

@@ -7,6 +7,7 @@ import gc
 import itertools
 import sys
 import threading
+import time
 import warnings
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
@@ -30,7 +31,7 @@ from pubsub_cluster.base.errors import (
     QuotaError,
     ReplyTimeoutError,
 )
-from pubsub_cluster.client import AsyncClient, Client, sending, session
+from pubsub_cluster.client import AsyncClient, Client, sending, session, shared_session
 from pubsub_cluster.client.shared_session import SharedSession
 from pubsub_cluster.protocol.messages import Message, Op, error_frames, reply_frames
 from tests.support.clusters import wait_until
@@ -89,6 +90,28 @@ def test_events_are_copied_and_leave_without_a_further_call(recorder: Recorder, 
     recorder.is_open.set()
     wait_until(lambda: len(recorder.numbers) == 100, "all events have arrived")
     assert recorder.numbers == list(range(100)) and len(recorder.batches) <= 2
+
+
+@pytest.mark.parametrize("idle_s", [0.002, 600.0])
+@pytest.mark.parametrize("beat", [None, [0.001, 0.003]])
+def test_events_leave_without_a_further_call_after_any_pause(cluster, client, monkeypatch, idle_s, beat):
+    """A pause lets the client's thread read the reply, rest or end before the next event."""
+    recorder, draw = Recorder(), Random(1)
+
+    def script(fake, message):
+        frames = recorder(fake, message)
+        given = {"beat": beat if draw.random() < 0.5 else None}
+        return frames and reply_frames(message.request, msgspec.json.decode(frames[1]) | given)
+
+    cluster.script = script
+    monkeypatch.setattr(shared_session, "READER_IDLE_S", idle_s)
+    client.hello()
+    client._session.connection.hello["on_beat"] = True
+    for number, pause_s in enumerate(Random(2).choices([0, 0.001, 0.01], k=60)):
+        client.send({"n": number})
+        time.sleep(pause_s)
+    wait_until(lambda: not client._session.outgoing.is_busy, "all events are confirmed")
+    assert recorder.numbers == list(range(60))
 
 
 def test_the_event_loop_sends_without_a_further_call(recorder: Recorder, tmp_data_dir: Path) -> None:
