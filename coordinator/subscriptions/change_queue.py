@@ -365,8 +365,8 @@ class ChangeQueue:
             if not self._advance_set(request, change, is_staging, until_s):
                 return
             if not is_staging and request.error is None:
-                self._exclusive = identity
-                change.begin_staging()
+                if change.begin_staging():
+                    self._exclusive = identity
                 return
         while is_staging and not request.outstanding:
             change.discard_next()

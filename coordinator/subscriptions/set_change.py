@@ -4,9 +4,9 @@ It runs in two passes, both in short steps. The first compiles, lints and valida
 The second stages the changes, and needs the registry to itself, because one refusal discards everything
 staged. Other clients' changes wait for the second pass, so as much as possible is done in the first.
 
-With many rules, most of that wait would go into storing their predicates. Such a request is first staged
-as a rehearsal and discarded. If nothing was refused, its predicates are stored beside other requests, and it
-is staged again. Without the rehearsal, a refused set would leave its predicates in the catalogue.
+With many rules, most of that wait would go into storing their predicates, so these are stored between the
+passes. But a refused set must not leave its predicates in the catalogue. If the first pass leaves a doubt, as
+a quota does, the set is therefore staged as a *rehearsal* and discarded before anything is stored.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections import Counter, deque
 from collections.abc import Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from functools import partial, reduce
 from operator import add, xor
 from typing import Any
@@ -46,10 +47,24 @@ from pubsub_cluster.shm.files.details import Members
 BATCH_RULES = 256
 """Entries that are staged, or changes that are discarded, in one step."""
 
-REHEARSED_ITEMS_MIN, STORED_ITEMS = 16_384, 768
-"""Rules and their constants: from how many a request is rehearsed, and how many are stored in one step."""
+LARGE_ITEMS_MIN, STORED_ITEMS = 16_384, 768
+"""Rules and their constants: from how many predicates are stored early, and how many in one step."""
 
 _decode_part = msgspec.json.Decoder(ApplyPart).decode
+
+
+@dataclass(slots=True)
+class _Effect:
+    """What some changes do to the size and the checksum of their set."""
+
+    size: int = 0
+    checksum: int = 0
+
+    def add(self, changes: Sequence[Change], replaced: Sequence[Member]) -> None:
+        joined = [one.member[1] for one in changes if one.member]
+        left = [member[1] for member in replaced if member]
+        self.size += len(joined) - len(left)
+        self.checksum = reduce(xor, joined + left, self.checksum)
 
 
 class SetChange:
@@ -83,12 +98,12 @@ class SetChange:
         self._waiting: deque[Run | Entry] = deque()  # to be staged
         self._capacity = NO_COUNTS  # that the prepared rules need
         self._rehearsed: deque[Run | Entry] | None = None  # to stage again after the rehearsal
-        self._unstored: deque[Run | Entry] = deque()  # rehearsed; their predicates are next
-        self._may_rehearse = not fields.dry_run
+        self._unstored: deque[Run | Entry] = deque()  # their predicates are stored next
+        self._may_store_early = not fields.dry_run
         self._log_rows: list[Row] = []
         self._logged = 0  # changes in these rows
         self._discarded_forms: list[Form | None] | None = None
-        self._size_change = self._checksum_change = 0
+        self._prepared_effect, self._staged_effect = _Effect(), _Effect()
         self._errors: list[dict[str, Any]] = []
         self._error_count = 0
         self._warnings: list[dict[str, Any]] = []
@@ -161,26 +176,44 @@ class SetChange:
         if not self._entries.prepare(entry, run):
             run.prepared.measure()  # or `begin_staging` would measure all short runs in one step
             steps.append(entry)
-        elif run is not last:
+            return
+        self._prepared_effect.add(run.prepared.changes[-1:], run.replaced[-1:])
+        if run is not last:
             steps.append(run)
 
-    def begin_staging(self) -> None:
-        """Order the entries, and decide whether the second pass is a rehearsal."""
+    def begin_staging(self) -> bool:
+        """Order the entries after the first pass; return False if their predicates are to be stored first."""
         self._waiting.extendleft(reversed(self._removals))  # first, to make room within limits and quotas
         self._removals.clear()
-        if self._may_rehearse:
-            needed = [one.prepared.capacity for one in self._waiting if isinstance(one, Run)]
-            self._capacity = CatalogueCounts._make(map(sum, zip(NO_COUNTS, *needed, strict=True)))
-        if self._may_rehearse and self._capacity.rows + self._capacity.constants >= REHEARSED_ITEMS_MIN:
+        if not self._may_store_early:
+            return True
+        self._may_store_early = False
+        needed = [one.prepared.capacity for one in self._waiting if isinstance(one, Run)]
+        self._capacity = CatalogueCounts._make(map(sum, zip(NO_COUNTS, *needed, strict=True)))
+        if self._capacity.rows + self._capacity.constants < LARGE_ITEMS_MIN:
+            return True
+        if len(needed) < len(self._waiting) or self._may_be_refused():
             self._rehearsed = self._waiting.copy()
-        self._may_rehearse = False
+            return True
+        self._unstored, self._waiting = self._waiting, deque()
+        return False
+
+    def _may_be_refused(self) -> bool:
+        """Return whether staging could fail although every entry is prepared, and nothing changes."""
+        registry, scoped = self._registry, self._scoped
+        return (
+            self._error_count > 0
+            or scoped.quotas.applies_to(self._tenant)
+            or registry.live_count + self._prepared_effect.size > registry.limits.subscriptions_max
+            or not self._is_expected(self._prepared_effect)
+        )
 
     def resume_after_rehearsal(self) -> bool:
         """Return to the first pass if a rehearsal has succeeded and is discarded; return whether it has."""
         if self._rehearsed is None or self._error_count:
             return False
         self._unstored, self._rehearsed = self._rehearsed, None
-        self._size_change = self._checksum_change = 0
+        self._staged_effect = _Effect()
         self._discarded_forms = None
         return True
 
@@ -249,10 +282,7 @@ class SetChange:
 
     def _add(self, changes: list[Change], replaced: list[Member]) -> None:
         self.changes += changes
-        joined = [one.member[1] for one in changes if one.member]
-        left = [member[1] for member in replaced if member]
-        self._size_change += len(joined) - len(left)
-        self._checksum_change = reduce(xor, joined + left, self._checksum_change)
+        self._staged_effect.add(changes, replaced)
 
     def _refuse(self, name: Any, error: PubSubError) -> None:
         self._error_count += 1
@@ -269,15 +299,19 @@ class SetChange:
         """
         if self._error_count:
             return False
-        fields = self._fields
-        before = self._registry.sets.get(qualified(self._tenant, fields.name), Members())
-        after = len(before.digests) + self._size_change, before.checksum ^ self._checksum_change
-        is_as_read = fields.if_tag in (None, set_tag(len(before.digests), before.checksum))
-        if after != (fields.size, fields.checksum) or not is_as_read:
+        if not self._is_expected(self._staged_effect):
             raise PreconditionError(
-                "the set was changed by another request", seen=fields.name, remedy="Apply it again."
+                "the set was changed by another request", seen=self._fields.name, remedy="Apply it again."
             )
         return bool(self.changes) and self._is_real
+
+    def _is_expected(self, effect: _Effect) -> bool:
+        """Return whether the set is as the client has read it, and becomes what the client expects."""
+        fields = self._fields
+        before = self._registry.sets.get(qualified(self._tenant, fields.name), Members())
+        after = len(before.digests) + effect.size, before.checksum ^ effect.checksum
+        is_as_read = fields.if_tag in (None, set_tag(len(before.digests), before.checksum))
+        return is_as_read and after == (fields.size, fields.checksum)
 
     @property
     def is_discarding(self) -> bool:

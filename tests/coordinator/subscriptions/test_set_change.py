@@ -7,6 +7,7 @@ import select
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import closing
+from dataclasses import replace
 from functools import partial, reduce
 from itertools import islice
 from operator import xor
@@ -165,9 +166,9 @@ class Loop:
             assert stored_form(restarted, stored) == stored_form(self.registry, stored)
 
 
-@pytest.fixture(params=[STEP, 10**6], ids=["rehearsed", "direct"])
+@pytest.fixture(params=[STEP, 10**6], ids=["large", "small"])
 def rehearsal(request: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(set_change, "REHEARSED_ITEMS_MIN", request.param)
+    monkeypatch.setattr(set_change, "LARGE_ITEMS_MIN", request.param)
 
 
 @pytest.fixture(params=[DEFAULT_SCOPE.tenant, "shop"])
@@ -213,16 +214,53 @@ def test_no_turn_does_more_than_a_step(loop: Loop, dry_run: bool, monkeypatch: p
             work.clear()
         assert not loop.answers["set"]["error"] and not loop.answers["set"]["errors"]
     stored = {"charge", "encode_changes", "follow", "follow_new_members", "append_rows"}
-    if set_change.REHEARSED_ITEMS_MIN == STEP:
+    if set_change.LARGE_ITEMS_MIN == STEP:
         stored |= {"refund", "store_predicates"}
     assert seen == ({"charge", "refund"} if dry_run else stored)
 
 
 @pytest.mark.parametrize("rehearsal", [STEP], indirect=True)
+def test_a_large_set_without_a_quota_is_staged_once(loop, monkeypatch):
+    loop.limits.clear()
+    staging, staged = loop.registry.staging, []
+    stage_all = staging._stage_all
+    monkeypatch.setattr(staging, "_stage_all", lambda *given: staged.extend(given[0]) or stage_all(*given))
+    for rules in first_rules(), dict(islice(first_rules().items(), STEP)) | {"new": (99, {"expr": "b = 1"})}:
+        assert loop.apply(rules)["applied_count"] == len(staged) > 0
+        staged.clear()
+    loop.assert_log_agrees()
+
+
+@pytest.mark.parametrize("rehearsal", [STEP], indirect=True)
+@pytest.mark.parametrize("fault", ["invalid rule", "taken id", "too many", "stale"])
+def test_a_refused_set_without_a_quota_leaves_no_predicate(loop, fault):
+    loop.limits.clear()
+    registry, rules = loop.registry, first_rules()
+    if fault == "invalid rule":
+        rules["r7"] = 8, {"expr": "a ="}
+    elif fault == "taken id":
+        loop.subscribe("r7")
+    elif fault == "too many":
+        registry.limits = registry.staging.limits = replace(DEFAULT_LIMITS, subscriptions_max=SIZE - 1)
+    change = loop.set_change(rules)
+    if fault == "stale":
+        loop.apply({"unknown": (1, {"expr": "z = 1"})})
+    loop.run()
+    counts = registry.catalogue.counts()
+    loop.queue.submit_set(b"set", ("set",), change)
+    loop.run()
+    assert loop.answers["set"]["error"] or loop.answers["set"]["errors"]
+    assert registry.catalogue.counts() == counts
+
+
+@pytest.mark.parametrize("rehearsal", [STEP], indirect=True)
+@pytest.mark.parametrize("has_quota", [False, True])
 @pytest.mark.parametrize("rule", ["a = {n}", "a IN ({n}, -1) OR b LIKE 'x{n}%'", "ANY b (c = {n})"])
 def test_other_changes_do_not_wait_while_the_predicates_of_new_rules_are_stored(
-    loop: Loop, rule: str
+    loop: Loop, rule: str, has_quota: bool
 ) -> None:
+    if not has_quota:
+        loop.limits.clear()
     rules = {name: (n + 1, {"expr": rule.format(n=n)}) for n, name in enumerate(NAMES)}
     catalogue = loop.registry.catalogue
     loop.submit(rules)
