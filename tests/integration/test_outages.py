@@ -1,6 +1,7 @@
 """`outage_s` tells a dead feed from dead devices, and uploads that overlap are no fault."""
 
 from datetime import timedelta
+from random import Random
 
 import pytest
 
@@ -8,6 +9,7 @@ from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.protocol.health import health
 from tests.simulation.cluster import SimulatedCluster
 from tests.support.queue_items import drain
+from tests.support.scale import scaled
 
 START_S = 1_750_000_000
 FLEET = {
@@ -53,6 +55,42 @@ def test_the_time_of_an_outage_is_no_silence(cluster, meanwhile):
         assert "the feed of 1 queue is down" in health(client.status()).problems[0]
     assert beat(client, range(120, 140), [3]) == [(130, 1), (135, 2)]
     assert health(client.status()).verdict == "healthy"
+
+
+def expected_reports(heard_by_minute, silence, outage):
+    """Return what `beat` must, for the pumps that are heard in each minute. Timers run before its batch."""
+    told, silent_from, last_heard = [], {}, 0
+    for minute, pumps in enumerate(heard_by_minute):
+        if minute - last_heard < outage:
+            due = sorted(pump for pump, since in silent_from.items() if minute - since >= silence)
+            told += [(minute, pump) for pump in due]
+            silent_from = {pump: since for pump, since in silent_from.items() if pump not in due}
+        elif pumps:
+            silent_from = {pump: since + minute - last_heard for pump, since in silent_from.items()}
+        if pumps:
+            silent_from, last_heard = silent_from | dict.fromkeys(pumps, minute), minute
+    return told
+
+
+@pytest.mark.parametrize("seed", range(scaled(16)))
+def test_only_matches_end_an_outage_while_pumps_die_and_timers_run_out(cluster, seed):
+    random, client, heard_by_minute = Random(seed), fleet(cluster), []
+    client.queue_put("q", **FLEET | {"outage_s": timedelta(minutes=7)})
+    dies_at = {pump: random.randrange(80) for pump in range(1, 20)} | {20: 999}
+    while len(heard_by_minute) < 100:
+        for _ in range(random.randint(1, 12)):
+            heard_by_minute.append([pump for pump, at in dies_at.items() if len(heard_by_minute) <= at])
+        heard_by_minute += [[]] * random.choice([3, 8, 12, 20])
+    told = []
+    for minute, pumps in enumerate(heard_by_minute):
+        if random.random() < 0.03:
+            cluster.stop()
+            cluster.start()
+            # The clock's first step after a start does not count.
+            beat(client, [max(minute - 1, 0)], [0], alive=False)
+        told += sorted(beat(client, [minute], pumps or [0], alive=bool(pumps)))
+    assert told == expected_reports(heard_by_minute, silence=15, outage=7)
+    assert told and 20 not in [pump for _, pump in told]
 
 
 def test_another_tenants_feed_goes_on_counting(cluster):

@@ -358,10 +358,13 @@ class Memory:
     def count(self, change: Change) -> None:
         """Add a change's figures."""
         for figure in change.figures:
-            self.add_figure(*figure)
+            self.add_figure(*figure, is_timer=bool(change.update.rows))  # only timers replace single rows
 
-    def add_figure(self, name: str, number: int, count: int) -> None:
-        """Add to one of `FIGURES` or `LEADS` of a queue, or to its ``offered`` matches."""
+    def add_figure(self, name: str, number: int, count: int, is_timer: bool = False) -> None:
+        """Add to one of `FIGURES` or `LEADS` of a queue, or to its ``offered`` matches.
+
+        A timer offers an old match again, which is no sign that the queue's feed is alive.
+        """
         if (queue := self._queues.get(number)) is None:
             return
         if name in LEADS:
@@ -371,7 +374,7 @@ class Memory:
             if queue.defined.settings.key is None:
                 return
             recent = self.recent[number]
-            if name == "offered":
+            if name == "offered" and not is_timer:
                 self.on_heard(number)
             if name == "offered" and (earlier := recent[name]) > 2 * RECENT_MATCHES:
                 recent[name], recent["without_key"] = (

@@ -13,6 +13,7 @@ import math
 from collections import OrderedDict, deque
 from collections.abc import Callable
 from itertools import islice, zip_longest
+from typing import NamedTuple
 
 import numpy as np
 from msgspec.structs import replace
@@ -36,6 +37,13 @@ SILENCE_SHARE, PAUSE_SHARE = 0.1, 0.01
 UNCOMMITTED_US_MAX = 600_000_000  # the age of a timer that is not yet in `Waits`
 STEP_RULES, RETRY_S = 256, 1.0
 LINE = Line("sweep", name="silence")
+
+
+class _Counted(NamedTuple):
+    """How long a key has been silent until some running time, without pauses and outages."""
+
+    silent_us: int
+    until_us: int
 
 
 def latest_running_us(stored: SilenceTimes, waits: Waits) -> int:
@@ -149,16 +157,15 @@ class Silence:
             silence_us = policy.hold_us
             heard, is_paused = decode_heard(due.note[at]), self._is_paused(handle)
             # Nothing says when a rule's validity or a queue's owners changed, so the wait then begins again.
-            is_off, silent_us = not (is_active[at] or is_paused), 0
+            is_off = not (is_active[at] or is_paused)
+            left_us, counted = silence_us, _Counted(0, now.running_us)
             if not (is_off or heard.was_off):
                 from_us = stored.since_us if heard.counted_us is None else heard.counted_us
-                of_queue = SUSPENSIONS + queue, OUTAGES + queue
-                unheard_us = self._unheard_us.get((queue, handle), 0)
-                silent_us = min(
-                    heard.silent_us + self._unpaused_us((handle, *of_queue), from_us, now.running_us),
-                    self._unpaused_us(of_queue, unheard_us, now.running_us),
-                )
-            left_us = silence_us - silent_us
+                earlier = _Counted(heard.silent_us, from_us)
+                left_us -= self._count(queue, handle, earlier, now.running_us).silent_us
+                # The time since the queue's last match may yet prove an outage, so it is counted again later.
+                certain_us = min(self._heard_us.get(queue, now.running_us), now.running_us)
+                counted = self._count(queue, handle, earlier, max(from_us, certain_us))
             if is_cooling(policy, stored, now):
                 left_us = max(left_us, stored.told_us + policy.cooldown_us - now.at_us)
             if is_paused:
@@ -168,9 +175,18 @@ class Silence:
             if left_us > 0 and not is_forgotten:
                 waits[at], due.since[at] = True, now.running_us - max(silence_us - left_us, 0)
                 due.note[at] = encode_note(
-                    replace(heard, silent_us=silent_us, counted_us=now.running_us, was_off=is_off)
+                    replace(heard, silent_us=counted.silent_us, counted_us=counted.until_us, was_off=is_off)
                 )
         return waits
+
+    def _count(self, queue: int, handle: int, earlier: _Counted, until_us: int) -> _Counted:
+        """Continue the count of a key's silence. It begins again at an event that its rule has missed."""
+        of_queue = SUSPENSIONS + queue, OUTAGES + queue
+        silent_us = earlier.silent_us + self._unpaused_us((handle, *of_queue), earlier.until_us, until_us)
+        unheard_us = self._unheard_us.get((queue, handle), 0)
+        if unheard_us > until_us:
+            return _Counted(0, unheard_us)
+        return _Counted(min(silent_us, self._unpaused_us(of_queue, unheard_us, until_us)), until_us)
 
     def _unpaused_us(self, numbers: tuple[int, ...], from_us: int, until_us: int) -> int:
         """Return how much of a period lies outside all pauses of some rules and queues."""
