@@ -202,6 +202,20 @@ def test_apply_warns_that_a_new_owner_forgets_the_watched_keys(fleet):
         fleet.told(a=3)
 
 
+@pytest.mark.parametrize("selection", ["owners", "owner_prefix"])
+def test_apply_warns_of_a_removed_rule_that_its_queue_no_longer_serves(fleet, selection):
+    def applied(owner):
+        queues = {"watching": {"key": "id", "silence_s": 900, selection: owner}}
+        return fleet.client.apply("s", [{"id": owner, "expr": "v > 1"}], owner=owner, queues=queues)
+
+    applied("ann")
+    fleet.client.publish({"id": 1, "v": 2})
+    warned = [one["id"] for one in applied("bob").warnings if "watching" in one["message"]]
+    assert warned == ["ann"]
+    assert fleet.client.queue_get("watching")[selection] in ("bob", ["bob"])
+    assert not applied("bob")
+
+
 def test_a_key_with_many_rules_is_watched_again_right_after_its_report(fleet):
     fleet.cluster.patch.setattr(table, "CROWDED_SIZE_BYTES", 1)
     fleet.told(a=1)

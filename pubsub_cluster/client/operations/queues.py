@@ -361,11 +361,7 @@ class QueueCalls:
 
     async def _queue_request(self, action: str, name: str | None, **fields: Any) -> dict[str, Any]:
         if isinstance(given := fields.get("settings"), dict):
-            fields["settings"] = given = with_seconds(given)
-            if isinstance(owners := given.get("owners"), list | tuple):
-                given["owners"] = list(map(name_text, owners))
-            elif type(owners) in (str, int):
-                given["owners"] = [name_text(owners)]
+            fields["settings"] = wire_settings(given)
         reply = await self._session.ask(Op.QUEUE, {"action": action, "name": name, **fields})
         return dict(reply.header["result"])
 
@@ -405,6 +401,16 @@ def _receipts_of(given: Receipts) -> list[Any]:
     """Return the receipts. Other values pass through, for the cluster to refuse."""
     several = [given] if isinstance(given, QueueItem | str) or not isinstance(given, Iterable) else given
     return [one.receipt if isinstance(one, QueueItem) else one for one in several]
+
+
+def wire_settings(given: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a queue's settings as a cluster takes them: times in seconds, and owners as a list of texts."""
+    settings = with_seconds(dict(given))
+    if isinstance(owners := settings.get("owners"), list | tuple | set | frozenset):
+        settings["owners"] = list(map(name_text, owners))
+    elif type(owners) in (str, int):
+        settings["owners"] = [name_text(owners)]
+    return settings
 
 
 def _listed(values: Any) -> Any:

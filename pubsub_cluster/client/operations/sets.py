@@ -21,13 +21,14 @@ from pubsub_cluster.base.errors import (
 from pubsub_cluster.base.tenants import check_label
 from pubsub_cluster.client.catalogue import CatalogueCalls
 from pubsub_cluster.client.operations.preview import PreviewCalls
-from pubsub_cluster.client.operations.queues import QueueCalls
-from pubsub_cluster.language.record import DEFAULT_OWNER, name_text
+from pubsub_cluster.client.operations.queues import QueueCalls, wire_settings
+from pubsub_cluster.language.record import DEFAULT_OWNER
 from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.protocol.queues import OWNERS_MAX
 from pubsub_cluster.protocol.sets import REPORTED_MAX
 
 ATTEMPTS_MAX = 5
+OPEN_ALARMS_CODE = "open_alarms"
 WAIT_S_PER_CHANGE = 0.002
 """Added to the client's timeout, since one request carries all changes."""
 EFFECTS_MAX = 5_000
@@ -112,15 +113,16 @@ class SetCalls(PreviewCalls, QueueCalls):
         adopt: bool,
     ) -> Plan:
         queue_changes = await self._queue_changes(queues or {})
+        warned: list[dict[str, Any]] = []
         if dry_run or queue_changes:
             plan = await self._apply_rules(definition, True, allow_empty or dry_run, adopt)
             if dry_run:
                 return await self._with_effects(replace(plan, queues=queue_changes), definition)
+            # A changed queue may no longer show what it had of the old rules.
+            warned = [one for one in plan.warnings if one["code"] == OPEN_ALARMS_CODE]
         narrowed = {}
         for change in queue_changes:  # before the rules, so that no match misses its queue
-            settings = dict((queues or {})[change["name"]])
-            if settings.get("owners"):  # they are compared with the stored ones
-                settings["owners"] = list(map(name_text, settings["owners"]))
+            settings = wire_settings((queues or {})[change["name"]])  # to compare them with the stored ones
             if change["change"] == "changed" and (
                 wider := _wider_selection(await self._queue_request("get", change["name"]), settings)
             ):  # the old rules match until they are replaced
@@ -131,7 +133,9 @@ class SetCalls(PreviewCalls, QueueCalls):
         plan = await self._apply_rules(definition, False, allow_empty, adopt)
         for queue, settings in narrowed.items():
             await self._queue_request("put", queue, settings=settings)
-        return replace(plan, queues=queue_changes)
+        known = {one["id"] for one in plan.warnings if one["code"] == OPEN_ALARMS_CODE}
+        earlier = [one for one in warned if one["id"] not in known]
+        return replace(plan, queues=queue_changes, warnings=earlier + plan.warnings)
 
     async def sets(self) -> dict[str, int]:
         """Return the number of subscriptions in each named set. A set exists while it has any."""
@@ -204,7 +208,7 @@ class SetCalls(PreviewCalls, QueueCalls):
         owners = {id: str(default if owner is None else owner) for id, owner in given.items()}
         found = await self._abandoned_alarms(queues, set(plan.removed), owners)
         found += await self._unwatched_keys(queues, plan.removed, owners)
-        return [{"id": id, "code": "open_alarms", "message": message} for id, message in found]
+        return [{"id": id, "code": OPEN_ALARMS_CODE, "message": message} for id, message in found]
 
     async def _abandoned_alarms(
         self, queues: list[dict[str, Any]], removed: set[str], owners: dict[str, str]
