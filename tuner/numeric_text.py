@@ -13,6 +13,7 @@ from typing import Any
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, expand_slices
+from pubsub_cluster.base.grouping import run_starts
 from pubsub_cluster.base.tenants import tenant_of
 from pubsub_cluster.language.checks.storage import check_of
 from pubsub_cluster.language.expression import (
@@ -37,7 +38,7 @@ RECENT_VALUES, RECENT_VALUES_MIN = 32, 16  # by which an attribute is judged
 KEPT_S = 2 * 3_600.0  # after its last sampled value; longer than the pause between hourly uploads
 ATTRIBUTES_MAX = 4_096  # events that use ids as keys have very many
 STEP_ROWS, STEPS_MAX = 16_384, 4  # of one request
-DECODED_ROWS_MAX = 16  # of one step, for each kind of candidate
+DECODED_ROWS_MAX = 48  # of one step
 
 
 @dataclass(slots=True)
@@ -112,9 +113,7 @@ class NumericText:
             while one.row is None and one.searched_rows < rules.counts.rows and steps_left:
                 steps_left -= 1
                 stop = min(one.searched_rows + STEP_ROWS, rules.counts.rows)
-                one.row = rules.needing_number(tenant, name, one.searched_rows, stop)
-                if one.row is None:
-                    one.searched_rows = stop
+                one.row, one.searched_rows = rules.needing_number(tenant, name, one.searched_rows, stop)
             if one.row is not None:
                 one.tenant = tenant_of(catalogue.subscription_id(one.row))
             elif one.searched_rows == rules.counts.rows:
@@ -147,27 +146,41 @@ class _Rules:
             rows = rows[(columns.window_row[at] != rows) | has_time]
         return rows
 
-    def needing_number(self, tenant: int, name: str, first: int, stop: int) -> int | None:
-        """Return one of a tenant's rows in [first, stop) that needs a number in an attribute."""
-        rows = self.in_force(np.arange(first, stop, dtype=np.int32))
-        for some in self._candidates(rows[self._tenants.of(rows) == tenant], self.attributes[name]):
-            for row in map(int, some[:: len(some) // DECODED_ROWS_MAX + 1]):
-                if _needs_number(self.catalogue.normal_form(row), name):
-                    return row
-        return None
+    def needing_number(self, tenant: int, name: str, first: int, stop: int) -> tuple[int | None, int]:
+        """Look in [first, stop) for a tenant's row that needs a number in an attribute.
 
-    def _candidates(self, rows: I4, attribute: int) -> Iterator[I4]:
-        """Yield rows that test an attribute with a number, with a list, and with each shape of check."""
+        Return that row if there is one, and the row at which the search must go on.
+        """
+        rows = self.in_force(np.arange(first, stop, dtype=np.int32))
+        examples = self._examples(rows[self._tenants.of(rows) == tenant], self.attributes[name]).tolist()
+        for row in examples[:DECODED_ROWS_MAX]:
+            if _needs_number(self.catalogue.normal_form(row), name):
+                return row, row
+        return None, examples[DECODED_ROWS_MAX] if len(examples) > DECODED_ROWS_MAX else stop
+
+    def _examples(self, rows: I4, attribute: int) -> I4:
+        """Return the first row for each way to test an attribute: the constants' types and the check."""
         columns = self.catalogue.columns
         start = columns.literal_start[first_clauses(columns, rows)].astype(np.int64)
         size = columns.literal_start[first_clauses(columns, rows + 1)] - start
         predicates = columns.literal[expand_slices(start, size)] >> 1  # negative for a connective
         is_own = (predicates >= 0) & (columns.predicate_attribute[np.maximum(predicates, 0)] == attribute)
         rows, predicates = rows.repeat(size)[is_own], predicates[is_own]
-        yield rows[columns.predicate_value_kind[predicates] == ValueKind.NUMBER]
-        yield rows[columns.predicate_kind[predicates] == PredicateKind.SET]
-        rows = rows[np.diff(rows, prepend=-1) > 0]
-        yield rows[np.unique(check_carriers(columns, rows)[0], return_index=True)[1]]
+        if not len(rows):
+            return np.zeros(0, np.int32)
+        kinds = columns.predicate_value_kind[predicates]
+        kinds[columns.predicate_kind[predicates] == PredicateKind.TEXT] = ValueKind.TEXT
+        is_list = columns.predicate_kind[predicates] == PredicateKind.SET
+        lists = predicates[is_list]
+        last = columns.predicate_constant_start[lists] + columns.predicate_constant_count[lists] - 1
+        kinds[is_list] = columns.constant_kind[last]  # a list is sorted by type, with texts last
+        starts = run_starts(rows)
+        has_number = np.logical_or.reduceat(kinds == ValueKind.NUMBER, starts)
+        has_text = np.logical_or.reduceat(kinds == ValueKind.TEXT, starts)
+        rows = rows[starts]
+        ways = 4 * check_carriers(columns, rows)[0].astype(np.int64) + 2 * has_number + has_text
+        examples: I4 = np.sort(rows[np.unique(ways, return_index=True)[1]])
+        return examples
 
 
 def _needs_number(form: NormalForm, name: str) -> bool:

@@ -40,6 +40,26 @@ def test_only_rules_that_need_a_number_count(cluster):
         assert not problems(cluster)
 
 
+@pytest.mark.parametrize("rule", ["p > 1", "p IN (1, 2)", "lon * p > 1"])
+@pytest.mark.parametrize(
+    "harmless",
+    [
+        "NUMBER(p) > {0}",
+        "NUMBER(p) > a{0}",
+        "p = {0} OR p = '{0}'",
+        "p = {0} OR p CONTAINS '{0}'",
+        "p IN ('{0}', 'x')",
+        "p IN ('x', {0})",
+    ],
+)
+def test_one_such_rule_is_found_among_many_others(cluster, rule, harmless):
+    client = cluster.client()
+    client.subscribe_many(rule if n == 51 else harmless.format(n) for n in range(100))
+    publish(cluster, client, "1.50")
+    [problem] = problems(cluster)
+    assert "NUMBER(p)" in problem
+
+
 def test_the_problem_follows_the_events(cluster):
     (client := cluster.client()).subscribe("p > 1")
     for values, count in (["2", "3", 4], 1), (["2", 3, 4], 0), (["N/A"], 0), (["2"], 1):
