@@ -3,14 +3,24 @@
 from __future__ import annotations
 
 import re
+from dataclasses import replace
 from typing import Any
 
 from pubsub_cluster.language.arithmetic import COMPARE
 from pubsub_cluster.language.checks.parts import threshold_of
 from pubsub_cluster.language.checks.storage import check_of
+from pubsub_cluster.language.compiler.canonical import canonical_literal
 from pubsub_cluster.language.dialects import filters_in
 from pubsub_cluster.language.dialects.search_box import read_search
-from pubsub_cluster.language.expression import And, Expression, Operator
+from pubsub_cluster.language.expression import (
+    COMPARISONS,
+    And,
+    Atom,
+    Expression,
+    Operator,
+    Quantified,
+    Within,
+)
 from pubsub_cluster.language.lint.findings import CLEAR_CODE, Finding
 from pubsub_cluster.language.lint.rules import span_of
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind
@@ -77,7 +87,27 @@ def _conjuncts(check: Expression) -> tuple[Expression, ...]:
 
 
 def _is_stricter(given: Expression, wanted: Expression) -> bool:
-    """Return whether both are thresholds on one term, of which the first implies the second."""
+    """Return whether both are tests of one kind, of which the first implies the second."""
+    if isinstance(given, Within) and isinstance(wanted, Within):
+        return given.meters <= wanted.meters and replace(given, meters=wanted.meters) == wanted
+    if isinstance(given, Quantified) and isinstance(wanted, Quantified):
+        is_alike = (given.path, given.every) == (wanted.path, wanted.every)
+        return is_alike and _check_follows(given.condition, wanted.condition)
+    if isinstance(given, Atom) and isinstance(wanted, Atom):
+        narrow, wide = _comparison_of(given), _comparison_of(wanted)
+        return narrow is not None and wide is not None and _is_narrower(narrow, wide)
+    return _is_stricter_threshold(given, wanted)
+
+
+def _comparison_of(atom: Atom) -> Predicate | None:
+    """Return the predicate of an atom that compares an attribute with a constant."""
+    literal = (
+        canonical_literal(atom, EMPTY_SCHEMA) if atom.operator in COMPARISONS and not atom.other else None
+    )
+    return None if literal is None or literal[1] else literal.predicate
+
+
+def _is_stricter_threshold(given: Expression, wanted: Expression) -> bool:
     inner, outer = threshold_of(given), threshold_of(wanted)
     if inner is None or outer is None or inner[0] != outer[0]:
         return False
