@@ -73,7 +73,8 @@ def _covers(began_us: I8, length_us: int, times_us: I8 | None) -> Mask | bool:
     """Return which periods are known to include the times of all events."""
     if times_us is None:
         return False
-    return (began_us <= times_us.min()) & (times_us.max() < began_us + length_us)
+    covers: Mask = (began_us <= times_us.min()) & (times_us.max() < began_us + length_us)
+    return covers
 
 
 @functools.lru_cache(1_024)

@@ -142,7 +142,7 @@ class SharedSession(Session):
         """Wake or start the thread that sends the events of `send` and reads the replies."""
         turns = self._turns
         if turns.has_reader:
-            until_s = self.outgoing and self.outgoing.rest_until_s()
+            until_s = math.inf if self.outgoing is None else self.outgoing.rest_until_s()
             if until_s is None or until_s < turns.reader_wakes_s:  # None: it has a reply to read
                 turns.reader_has_work.set()
             return
