@@ -29,10 +29,11 @@ from pubsub_cluster.alerts.transitions import (
     minds_misses,
     store,
 )
-from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.base.grouping import distinct
+from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 
 _ALARM_MIN = min(Alarm).value
+_ANY_TIME = INT64_MIN, INT64_MAX
 
 
 class AtRest(NamedTuple):
@@ -42,39 +43,42 @@ class AtRest(NamedTuple):
     if_unmatched: Mask
 
 
-def at_rest(alerts: Alerts, policies: Policies, now: Now, times_us: Mapping[int, I8] = {}) -> AtRest:
-    """Judge alerts whose notifications are in no digest; `times_us` is as in `Batch`.
+def at_rest(
+    alerts: Alerts, policies: Policies, now: Now, spans_us: Mapping[int, tuple[int, int]] = {}
+) -> AtRest:
+    """Judge alerts whose notifications are in no digest.
 
     While none of its times runs out, an alert behaves like one that was stored a moment ago. So the rule is
-    asked about one such alert of each kind.
+    asked about one such alert of each kind. For each queue with `event_time`, `spans_us` has the earliest and
+    the latest time of the events.
     """
     has_seen, has_told = alerts.seen != 0, alerts.told != 0
-    kinds = (alerts.queue.astype(np.int64) << 8 | alerts.alarm - _ALARM_MIN) << 2 | 2 * has_seen | has_told
-    present = distinct(kinds)
-    answers = [
-        _rests(policies.of(kind >> 10), (kind >> 2 & 0xFF) + _ALARM_MIN, bool(kind & 2), bool(kind & 1))
-        for kind in present.tolist()
-    ]
-    if_matched, if_unmatched = (
-        np.array(answers, np.bool_).reshape(-1, 2).T.take(present.searchsorted(kinds), 1)
-    )
-    is_fresh = ~has_seen | is_recent(alerts.seen, now)
-    for queue in {kind >> 10 for kind in present.tolist() if kind & 1}:
-        policy, is_other = policies.of(queue), ~has_told | (alerts.queue != queue)
-        if policy.has_event_time:  # a match ends the cooldown, or else the key's expiry does
-            if_matched &= is_other | _covers(alerts.told, policy.cooldown_us, times_us.get(queue))
-            is_fresh &= is_other | has_seen | is_running(alerts.since, policy.ttl_s * SECOND_US, now)
-        else:
-            is_fresh &= is_other | is_running(alerts.told, policy.cooldown_us, now)
+    if_matched, if_unmatched = _by_kind(alerts, policies, has_seen, has_told)
+    slots = policies.slots(alerts.queue)
+    cooldown_us = policies.column("cooldown_us")[slots]
+    keeps_cooldown = is_running(alerts.told, cooldown_us, now)
+    in_event_time = has_told & policies.column("has_event_time")[slots]
+    if in_event_time.any():  # such a cooldown ends at a match outside it, or else when its key expires
+        queues = distinct(alerts.queue)
+        spans = np.array([spans_us.get(queue, _ANY_TIME) for queue in queues.tolist()], np.int64)
+        earliest_us, latest_us = spans[queues.searchsorted(alerts.queue)].T
+        covers_events = (alerts.told <= earliest_us) & (latest_us < alerts.told + cooldown_us)
+        if_matched = if_matched & (covers_events | ~in_event_time)
+        key_lives = has_seen | is_running(alerts.since, policies.column("ttl_s")[slots] * SECOND_US, now)
+        keeps_cooldown = np.where(in_event_time, key_lives, keeps_cooldown)
+    is_fresh = (~has_seen | is_recent(alerts.seen, now)) & (~has_told | keeps_cooldown)
     return AtRest(if_matched & is_fresh, if_unmatched & is_fresh)
 
 
-def _covers(began_us: I8, length_us: int, times_us: I8 | None) -> Mask | bool:
-    """Return which periods are known to include the times of all events."""
-    if times_us is None:
-        return False
-    covers: Mask = (began_us <= times_us.min()) & (times_us.max() < began_us + length_us)
-    return covers
+def _by_kind(alerts: Alerts, policies: Policies, has_seen: Mask, has_told: Mask) -> AtRest:
+    """Return `_rests` for each alert. Its *kind* is the four arguments of that, as bits of one number."""
+    kinds = (alerts.queue.astype(np.int64) << 8 | alerts.alarm - _ALARM_MIN) << 2 | 2 * has_seen | has_told
+    present, answers = distinct(kinds), []
+    for kind in present.tolist():
+        queue, alarm = divmod(kind >> 2, 1 << 8)
+        answers.append(_rests(policies.of(queue), alarm + _ALARM_MIN, bool(kind & 2), bool(kind & 1)))
+    own = np.array(answers, np.bool_).reshape(-1, 2)[present.searchsorted(kinds)]
+    return AtRest(own[:, 0], own[:, 1])
 
 
 @functools.lru_cache(1_024)

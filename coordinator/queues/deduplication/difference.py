@@ -320,9 +320,12 @@ def _crowded_keys(
 def _at_rest(judge: Judge, memory: Memory, stored: Runs) -> tuple[Mask, Mask]:
     """Return `at_rest` for each stored alert."""
     policies, shared = judge.policies, stored.shared
-    times_us = {queue: own_us for order, own_us in judge.lateness.times for queue in order.queues}
+    spans_us: dict[int, tuple[int, int]] = {}
+    for order, times_us in judge.lateness.times:
+        if len(times_us):
+            spans_us |= dict.fromkeys(order.queues, (int(times_us.min()), int(times_us.max())))
     is_steady, is_inert = (
-        one.repeat(stored.counts) for one in at_rest(shared, policies, judge.now, times_us)
+        one.repeat(stored.counts) for one in at_rest(shared, policies, judge.now, spans_us)
     )
     if (is_digest := policies.column("is_digest")[policies.slots(shared.queue)]).any():
         alerts = stored.take(at := (is_digest.repeat(stored.counts) & (is_steady | is_inert)).nonzero()[0])
