@@ -87,6 +87,7 @@ class SetChange:
     def __init__(self, scoped: ScopedChanges, fields: ApplyFields, buffers: Sequence[Buffer]) -> None:
         self._scoped, self._fields = scoped, fields
         self._registry, self._tenant = scoped.registry, scoped.who.scope.tenant
+        self._first_version = self._registry.version
         self.size_bytes = sum(map(len, buffers))
         self.changes: list[Change] = []
         self.ahead: deque[Ahead] = deque()
@@ -192,17 +193,19 @@ class SetChange:
         self._capacity = CatalogueCounts._make(map(sum, zip(NO_COUNTS, *needed, strict=True)))
         if self._capacity.rows + self._capacity.constants < LARGE_ITEMS_MIN:
             return True
-        if len(needed) < len(self._waiting) or self._may_be_refused():
+        if self._may_be_refused():
             self._rehearsed = self._waiting.copy()
             return True
         self._unstored, self._waiting = self._waiting, deque()
         return False
 
     def _may_be_refused(self) -> bool:
-        """Return whether staging could fail although every entry is prepared, and nothing changes."""
+        """Return whether staging could fail, even if no other change comes from now on."""
         registry, scoped = self._registry, self._scoped
         return (
             self._error_count > 0
+            or not all(isinstance(one, Run) for one in self._waiting)  # some entry could not be prepared
+            or registry.staging.next_version != self._first_version + 1  # another change may have taken an id
             or scoped.quotas.applies_to(self._tenant)
             or registry.live_count + self._prepared_effect.size > registry.limits.subscriptions_max
             or not self._is_expected(self._prepared_effect)

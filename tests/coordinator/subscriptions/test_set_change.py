@@ -254,6 +254,17 @@ def test_a_refused_set_without_a_quota_leaves_no_predicate(loop, fault):
 
 
 @pytest.mark.parametrize("rehearsal", [STEP], indirect=True)
+def test_an_id_that_is_taken_during_the_first_pass_leaves_no_predicate(loop):
+    loop.limits.clear()
+    loop.submit(first_rules())
+    list(islice(loop.turns(), SIZE // 2))
+    loop.subscribe("r3")
+    loop.run()
+    assert [one["id"] for one in loop.answers["set"]["errors"]] == ["r3"]
+    assert len(loop.registry.catalogue.predicates) <= 2  # the other rule's, with that of its tenant
+
+
+@pytest.mark.parametrize("rehearsal", [STEP], indirect=True)
 @pytest.mark.parametrize("has_quota", [False, True])
 @pytest.mark.parametrize("rule", ["a = {n}", "a IN ({n}, -1) OR b LIKE 'x{n}%'", "ANY b (c = {n})"])
 def test_other_changes_do_not_wait_while_the_predicates_of_new_rules_are_stored(
