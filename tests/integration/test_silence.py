@@ -209,9 +209,9 @@ def test_apply_warns_of_a_removed_rule_that_its_queue_no_longer_serves(fleet, se
         return fleet.client.apply("s", [{"id": owner, "expr": "v > 1"}], owner=owner, queues=queues)
 
     applied("ann")
-    fleet.client.publish({"id": 1, "v": 2})
-    warned = [one["id"] for one in applied("bob").warnings if "watching" in one["message"]]
-    assert warned == ["ann"]
+    fleet.client.publish({"id": 1, "k": "a", "v": 2})
+    warned = [(one["id"], one["message"].split()[2]) for one in applied("bob").warnings]
+    assert sorted(warned) == [("ann", "q"), ("ann", "watching")]
     assert fleet.client.queue_get("watching")[selection] in ("bob", ["bob"])
     assert not applied("bob")
 

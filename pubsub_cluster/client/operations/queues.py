@@ -406,8 +406,10 @@ def _receipts_of(given: Receipts) -> list[Any]:
 def wire_settings(given: Mapping[str, Any]) -> dict[str, Any]:
     """Return a queue's settings as a cluster takes them: times in seconds, and owners as a list of texts."""
     settings = with_seconds(dict(given))
-    if isinstance(owners := settings.get("owners"), list | tuple | set | frozenset):
+    if isinstance(owners := settings.get("owners"), list | tuple):
         settings["owners"] = list(map(name_text, owners))
+    elif isinstance(owners, set | frozenset):  # their order differs between processes, and would be a change
+        settings["owners"] = sorted(map(name_text, owners), key=str)
     elif type(owners) in (str, int):
         settings["owners"] = [name_text(owners)]
     return settings

@@ -133,8 +133,8 @@ class SetCalls(PreviewCalls, QueueCalls):
         plan = await self._apply_rules(definition, False, allow_empty, adopt)
         for queue, settings in narrowed.items():
             await self._queue_request("put", queue, settings=settings)
-        known = {one["id"] for one in plan.warnings if one["code"] == OPEN_ALARMS_CODE}
-        earlier = [one for one in warned if one["id"] not in known]
+        known = {(one["id"], one["message"]) for one in plan.warnings}
+        earlier = [one for one in warned if (one["id"], one["message"]) not in known]
         return replace(plan, queues=queue_changes, warnings=earlier + plan.warnings)
 
     async def sets(self) -> dict[str, int]:
