@@ -450,6 +450,8 @@ class MaintenanceService:
 
     def _expects_index(self, row_count: float) -> bool:
         """Return whether so many rows await a build, which will call for a snapshot of its own."""
+        if not self.tuner.ready or self.tuner.failures:
+            return False
         policy = self.tuner.policy
         return self._caches and policy.rows - policy.base_rows >= max(row_count, CACHED_FROM_ROWS)
 

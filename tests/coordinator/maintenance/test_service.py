@@ -121,12 +121,14 @@ def test_the_snapshot_of_a_load_waits_a_while_for_its_index(monkeypatch) -> None
     monkeypatch.setattr(time, "monotonic", lambda: 0.0)
     registry = SimpleNamespace(version=150_000, live_count=150_000)
     config = SimpleNamespace(snapshot_after=10_000, engine="layout", injected_clock=False)
-    tuner = SimpleNamespace(policy=SimpleNamespace(rows=150_000, base_rows=70_000))
+    tuner = SimpleNamespace(policy=SimpleNamespace(rows=150_000, base_rows=70_000), ready=True, failures=0)
     service = with_only(
         MaintenanceService, registry=registry, config=config, tuner=tuner, given_schema=EMPTY_SCHEMA, jobs={}
     )
     assert [service._snapshot_is_due(now_s) for now_s in (0.0, 29.0, 30.0)] == [False, False, True]
-    registry.version = 200_000
+    tuner.failures = 1
+    assert service._snapshot_is_due(29.0), "no index is to be expected"
+    registry.version, tuner.failures = 200_000, 0
     assert service._snapshot_is_due(31.0), "a start would have to replay too much"
     registry.version = tuner.policy.base_rows = 150_000
     assert service._snapshot_is_due(32.0)
