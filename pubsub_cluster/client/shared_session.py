@@ -182,7 +182,7 @@ class SharedSession(Session):
             self._turns.reader_wakes_s = until_s
             is_woken = self.unlocked(has_work.wait, min(until_s - time.monotonic(), READER_IDLE_S))
             outgoing.advance()
-            return is_woken or until_s < math.inf or outgoing.is_busy
+            return is_woken or until_s < math.inf or outgoing.is_busy or outgoing.has_failures
         return True
 
     def _close_transport(self) -> None:

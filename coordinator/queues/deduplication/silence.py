@@ -158,14 +158,15 @@ class Silence:
             heard, is_paused = decode_heard(due.note[at]), self._is_paused(handle)
             # Nothing says when a rule's validity or a queue's owners changed, so the wait then begins again.
             is_off = not (is_active[at] or is_paused)
-            left_us, counted = silence_us, _Counted(0, now.running_us)
+            left_us, certain = silence_us, _Counted(0, now.running_us)
             if not (is_off or heard.was_off):
                 from_us = stored.since_us if heard.counted_us is None else heard.counted_us
                 earlier = _Counted(heard.silent_us, from_us)
-                left_us -= self._count(queue, handle, earlier, now.running_us).silent_us
+                so_far = self._count(queue, handle, earlier, now.running_us)
+                left_us -= so_far.silent_us
                 # The time since the queue's last match may yet prove an outage, so it is counted again later.
                 certain_us = min(self._heard_us.get(queue, now.running_us), now.running_us)
-                counted = self._count(queue, handle, earlier, max(from_us, certain_us))
+                certain = self._count(queue, handle, earlier, max(from_us, certain_us))
             if is_cooling(policy, stored, now):
                 left_us = max(left_us, stored.told_us + policy.cooldown_us - now.at_us)
             if is_paused:
@@ -175,7 +176,7 @@ class Silence:
             if left_us > 0 and not is_forgotten:
                 waits[at], due.since[at] = True, now.running_us - max(silence_us - left_us, 0)
                 due.note[at] = encode_note(
-                    replace(heard, silent_us=counted.silent_us, counted_us=counted.until_us, was_off=is_off)
+                    replace(heard, silent_us=certain.silent_us, counted_us=certain.until_us, was_off=is_off)
                 )
         return waits
 
