@@ -36,6 +36,12 @@ def register(publisher: Publisher) -> None:
         Finalize(None, _finish_all, exitpriority=0)  # its forked children skip `atexit`
 
 
+def is_daemonic() -> bool:
+    """Return whether this process is meant to be terminated, without an exit handler, as in a `Pool`."""
+    multiprocessing = sys.modules.get("multiprocessing")
+    return bool(multiprocessing and multiprocessing.current_process().daemon)
+
+
 def has_run() -> bool:
     """Return whether the exit handler has begun, so that nothing will wait for later events."""
     return _finished_pid != 0 and _finished_pid == os.getpid()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import gc
 import itertools
+import multiprocessing
 import sys
 import threading
 import time
@@ -410,6 +411,26 @@ def test_a_lone_event_leaves_although_the_event_loop_stops(cluster, tmp_data_dir
     cluster.script = script
     asyncio.run(main())
     assert recorder.batches == [[0], [1], [2]]
+
+
+def test_a_daemonic_process_keeps_no_event_for_company(cluster, client, monkeypatch) -> None:
+    """The workers of `multiprocessing.Pool` are daemonic, and are terminated after their last task."""
+    recorder = Recorder()
+
+    def script(fake: FakeCluster, message: Message) -> Frames | None:
+        frames = recorder(fake, message)
+        return frames and reply_frames(message.request, msgspec.json.decode(frames[1]) | {"beat": [600, 600]})
+
+    cluster.script = script
+    monkeypatch.setattr(multiprocessing.current_process(), "daemon", True)
+    monkeypatch.setattr(client._session, "gather_s", 600.0)
+    client.hello()
+    client._session.connection.hello["on_beat"] = True
+    for burst in [0, 1], [2]:
+        for number in burst:
+            client.send({"n": number})
+        wait_until(lambda: not client._session.outgoing.is_busy, "the events are confirmed", 10)
+    assert recorder.numbers == [0, 1, 2]
 
 
 def test_only_a_client_that_sends_bursts_gathers(recorder: Recorder, client: Client, monkeypatch) -> None:
