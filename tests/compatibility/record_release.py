@@ -20,6 +20,7 @@ import public_api
 import record_alerts
 import record_applications
 import record_queues
+import record_recovery
 
 from pubsub_cluster import Client, Cluster, Engine, Limits, PoisonBatchError
 from pubsub_cluster.cli.main import cli
@@ -185,6 +186,9 @@ def record(version: str) -> None:
             record_applications.record_applications()
             record_applications.record_timed_stream()
             stored += record_applications.STORED
+        if version not in record_recovery.EARLIER:
+            record_recovery.record_recovery()
+            stored += record_recovery.STORED
         with tarfile.open(RELEASES / f"{version}.tar.gz", "x:gz") as archive:
             for name in stored:
                 archive.add(name, filter=lambda entry: None if entry.name.endswith(TRANSIENT) else entry)

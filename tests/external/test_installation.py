@@ -12,11 +12,12 @@ pytestmark = pytest.mark.integration
 ROOT = Path(__file__).parents[2]
 LAST_RELEASE, LAST_VERSION = "92416f3b", "0.5.0"
 PROGRAM = """
-import importlib.metadata, sys, pubsub_cluster
+import importlib.metadata, os, sys, pubsub_cluster
 assert pubsub_cluster.__file__.startswith(sys.prefix)
 print(importlib.metadata.version("pubsub-cluster"))
-with pubsub_cluster.Cluster("data", start_timeout_s=300) as cluster, cluster.client(timeout_s=300) as client:
-    if not client.queue_list():
+cluster = pubsub_cluster.Cluster(sys.argv[1], start_timeout_s=300)
+with cluster, cluster.client(timeout_s=300) as client:
+    if is_new := not client.queue_list():
         client.queue_put("daily", key="id", digest_s=86_400)
         client.subscribe("price < 10", owner="ann")
         client.publish([{"id": id, "price": 5} for id in ("kept", "cheaper", "sold")])
@@ -47,6 +48,8 @@ with pubsub_cluster.Cluster("data", start_timeout_s=300) as cluster, cluster.cli
             depot.queue_put("held", key="door", order_by="at", hold_s=0.1)
             items = depot.queue_receive("held", wait_s=60)
             assert sorted(one.event["door"] for one in items) == [1, 3], items
+    if is_new:
+        client.backup(os.path.abspath("backup"), full=True)
 """
 
 
@@ -68,14 +71,11 @@ def test_an_upgrade_with_pip_continues_alarms_timers_and_a_waiting_digest(source
         [newer] = tmp_path.glob("*.whl")
     version = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
     run(*pip, "install", "--no-compile", f"{url}@{LAST_RELEASE}", folder=tmp_path)
-    assert run(python, "-c", PROGRAM, folder=tmp_path).stdout.split() == [LAST_VERSION]
+    assert run(python, "-c", PROGRAM, "data", folder=tmp_path).stdout.split() == [LAST_VERSION]
     run(*pip, "install", "--no-compile", "--upgrade", newer, folder=tmp_path)
-    assert run(python, "-c", PROGRAM, folder=tmp_path).stdout.split() == [
-        version,
-        "cheaper=4",
-        "kept=5",
-        "new=1",
-    ]
+    for data_dir in "data", "backup":
+        printed = run(python, "-c", PROGRAM, data_dir, folder=tmp_path).stdout.split()
+        assert printed == [version, "cheaper=4", "kept=5", "new=1"], data_dir
 
 
 def test_systemd_accepts_the_unit(tmp_path):
