@@ -104,6 +104,7 @@ def backup(
         )
         _note_omissions(found)
         note(f"To recover: pubsub-cluster start --data {shlex.quote(found['directory'])} --suspend-queues")
+        note("That start turns the backup into a live data directory, so keep a copy of it.")
     elif not as_json and "queues" in found:  # a cluster of an earlier release does not report them
         note(f"It also has {counted(found['queues'], 'queue')} and {counted(found['accounts'], 'account')}.")
         _note_omissions(found)

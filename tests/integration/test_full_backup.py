@@ -192,7 +192,8 @@ def test_an_earlier_release_writes_no_plain_backup_instead(cluster, backup):
 
 
 def test_the_commands(cluster, backup):
-    assert f"start --data {backup}" in run(cluster, "backup", backup, "--full").stderr
+    hints = run(cluster, "backup", backup, "--full").stderr
+    assert f"start --data {backup}" in hints and "keep a copy" in hints
     again = run(cluster, "backup", backup, "--full", "--json")
     assert json.loads(again.stdout)["directory"] == str(backup) and not again.stderr
     assert "give --full" in run(cluster, "backup", backup).stderr
