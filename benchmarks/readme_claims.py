@@ -32,9 +32,9 @@ def service() -> str:
     return (
         f"On {lines[0]['cores']} cores, a cluster serves "
         f"**{CLAIMED_SEARCHES:,} saved searches** with stemmed words, categories, prices and distances. "
-        f"Each second, {edits} of them are edited while {events} listings cause {notifications} durable "
-        f"notifications, and 99 % of those arrive within **{math.ceil(value['edited: delay p99'])} ms** "
-        "in the median run of a simulated marketplace."
+        f"In a simulated marketplace, each second brings {edits} edits of searches, {events} listings and "
+        f"{notifications} durable notifications. In the median run, 99 % of the notifications arrive within "
+        f"**{math.ceil(value['edited: delay p99'])} ms**."
     )
 
 
@@ -45,8 +45,8 @@ def news() -> str:
     if not (value := _values(lines)):
         return NOT_MEASURED
     return (
-        f"Against {size:,} searches, a real news article in a batch takes the library "
-        f"**{rounded(value[f'{ENGINE}, batch'])} µs** once the library has cached the words' stems. "
+        f"The library matches a real news article against {size:,} searches in "
+        f"**{rounded(value[f'{ENGINE}, batch'])} µs**, in batches and with the words' stems cached. "
         f"Lucene Monitor takes {rounded(value[f'{LUCENE}, batch'])} µs."
     )
 
