@@ -13,6 +13,8 @@ from pubsub_cluster import Cluster
 from pubsub_cluster.pipeline import RuleFiles, RunningCluster
 from pubsub_cluster.pipeline.rules import changes, layer_store, merging
 from pubsub_cluster.pipeline.rules.following import FollowedSource
+from pubsub_cluster.pipeline.rules.generations import Generations
+from pubsub_cluster.pipeline.storage import sharing
 from tests.support.followed_stream import VALUES, Stream, rule
 
 
@@ -89,3 +91,18 @@ def test_two_streams_do_not_share_outdated_rows(spark, tmp_path, monkeypatch):
     monkeypatch.setattr(changes, "DRIVER_ROWS_MAX", 1)
     with read(2), read(3) as later:
         assert later.rows.count() == 3
+
+
+def test_pruning_layers_does_not_disturb_a_merge_that_probes_the_executors(spark, tmp_path, monkeypatch):
+    stored, spark_range = Generations(tmp_path), spark.range
+    stored.root.mkdir(parents=True)
+    (stored.folder / "unused").mkdir(parents=True)
+
+    def prune_meanwhile(*arguments):
+        stored.prune(busy=())
+        return spark_range(*arguments)
+
+    monkeypatch.setattr(sharing, "is_local", lambda _: False)
+    monkeypatch.setattr(spark, "range", prune_meanwhile)
+    sharing.check_shared(stored.folder, spark)
+    assert not list(stored.folder.iterdir())

@@ -124,7 +124,8 @@ class Generations:
                         for one in load_json(self.root / name / MANIFEST_FILE)["facts"].get(LAYERS_FACT, ())
                     )
             for name in set(names_in(self.folder)) - used:
-                remove(self.folder / name)
+                if not name.startswith("."):  # a merge may be waiting for executors to see this marker
+                    remove(self.folder / name)
 
     def open(self, generation: LayoutGeneration) -> tuple[Layers, tuple[str, ...]]:
         """Return a generation's rules, and a note if invalid ones are left out; raises `StoreError`."""
