@@ -218,6 +218,29 @@ def test_a_digest_that_is_taken_during_a_storm_has_each_key_once(tmp_path, steps
         assert delivered == list(itertools.product(range(6), range(8)))
 
 
+@pytest.mark.parametrize("is_leased_first", [True, False])
+def test_a_lease_between_the_buckets_of_one_key_loses_no_subscription(tmp_path, monkeypatch, is_leased_first):
+    """An owner's subscriptions share a notification, but are decided in different buckets."""
+    prepared, prepare = [], Judge.prepare
+    monkeypatch.setattr(Judge, "prepare", lambda *given: prepared.append(None) or prepare(*given))
+    with site_with(tmp_path, ["digest"]) as site:
+        site.publish([event(0, 0, *range(30))])
+        site.wait()
+        items = site.driver.lease("digest", max=1_000) if is_leased_first else None
+        prepared.clear()
+        steps = steps_of(site, [event(1, 0, *range(30))])
+        site.driver.run(itertools.takewhile(lambda pause: pause is not None or len(prepared) < 2, steps))
+        if is_leased_first:
+            site.driver.settle("digest", "release", items)
+        else:
+            items = site.driver.lease("digest", max=1_000)
+        site.driver.run(steps)
+        if not is_leased_first:
+            site.driver.settle("digest", "release", items)
+        assert items and len(prepared) > 2
+        assert sorted(row for _, row in site.drain("digest")) == list(range(30))
+
+
 @pytest.mark.parametrize("key_count", [1, 1_000])
 @pytest.mark.parametrize("name", ["plain", "some", "keyed", "cooled", "digest"])
 def test_the_largest_step_does_not_grow_with_the_storm(tmp_path, monkeypatch, name, key_count):

@@ -95,6 +95,7 @@ class StormDeduplication:
         self._figures: Counter[tuple[str, int]] = Counter()
         self._added: Counter[int] = Counter()  # new alerts by queue
         self._leaves: dict[tuple[int, int], bool] = {}  # by queue and sequence, for the present keys
+        self._digests: dict[tuple[int, int], int] = {}  # likewise; see `_digests_of`
         self.updates: list[Update] = []
         self.withdrawn: Counter[int] = Counter()
 
@@ -115,7 +116,8 @@ class StormDeduplication:
         if not self._origins:
             return
         takers = self._intake.takers(self._matched, filters=True)
-        self._judge = judge = yield from self._memory.judge(self._matched, takers, self._added)
+        judge = yield from self._memory.judge(self._matched, takers, self._added)
+        self._judge = judge._replace(digests_of=self._digests_of)
         self._figures.update({one[:2]: one[2] for one in judge.lateness.figures})
         self.ranks = judge.lateness.ranks
         yield from self._leave_out_unchanged()
@@ -159,7 +161,8 @@ class StormDeduplication:
         )
         for bucket in buckets:
             if not bucket.part:
-                self._leaves, known = {}, KnownAlerts(self._memory.table, self._budget, self._left_out)
+                self._leaves, self._digests = {}, {}
+                known = KnownAlerts(self._memory.table, self._budget, self._left_out)
                 own = distinct[bucket.items][stored[bucket.items] > 0]
                 yield from known.read(own, int(stored[bucket.items].sum()), bucket.part_count)
             events = np.sort(by_key[bounds[bucket.items.start] : bounds[bucket.items.stop]])
@@ -208,6 +211,17 @@ class StormDeduplication:
             self._queue.frombytes(cleared.queue.tobytes())
             self._cleared_event.frombytes(cleared.event.astype(np.int32).tobytes())
             self._cleared_row.frombytes(cleared.row.tobytes())
+
+    def _digests_of(self, alerts: Alerts) -> I8:
+        """Return the `Digest` that each alert's notification had in the first bucket of its key that saw it.
+
+        A lease may begin or end between two buckets. If only one of them could then replace a notification,
+        it would leave together with the subscriptions of the other.
+        """
+        digests, at = self._memory.digests_of(alerts), alerts.sequence.nonzero()[0]
+        notifications = zip(alerts.queue[at].tolist(), alerts.sequence[at].tolist(), strict=True)
+        digests[at] = list(map(self._digests.setdefault, notifications, digests[at].tolist()))
+        return digests
 
     def _add_part(self, bucket: Bucket, decision: Decision, is_kept: Mask) -> None:
         after = decision.after
