@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable, Generator, Iterable, Iterator
 from typing import TypeAlias, TypeVar
 
@@ -30,16 +31,22 @@ def awaited(begin: Callable[[Callable[[Exception | None], None]], None]) -> Step
         raise error
 
 
+class _Abandoned(Exception):
+    """Ends guarded work. The guard's own error could be taken for one that the work expects, and ignored."""
+
+
 def guarded(steps: Steps[Result], error_of: Callable[[], Exception | None]) -> Steps[Result]:
-    """Run work, and raise in it the first error that `error_of` returns before a step."""
+    """Run work until `error_of` returns an error before a step. Then let it clean up, and raise the error."""
     try:
         while (error := error_of()) is None:
             yield next(steps)
-        yield steps.throw(error)
     except StopIteration as end:
         result: Result = end.value
         return result
-    return (yield from steps)
+    with contextlib.suppress(_Abandoned, StopIteration):
+        yield steps.throw(_Abandoned())
+        yield from steps
+    raise error
 
 
 def slices_of(

@@ -1,23 +1,33 @@
 """Work in steps can be ended from outside, and still cleans up."""
 
+import contextlib
+
 import pytest
 
+from pubsub_cluster.base.errors import BusyError, PubSubError
 from pubsub_cluster.coordinator.steps import guarded
 
 
-@pytest.mark.parametrize(
-    ("errors", "expected"), [([None] * 3, [1, 2, "done"]), ([None, KeyError()], [1, 3, 4, "ended"])]
-)
-def test_guarded_work_gets_the_first_error(errors, expected):
-    def work():
-        try:
+def work():
+    try:
+        with contextlib.suppress(PubSubError):  # for its own errors
             yield from (1, 2)
-        except KeyError:
-            yield from (3, 4)
-            return "ended"
-        return "done"
+    except Exception:
+        yield "cleaning up"
+        raise
+    return "done"
 
+
+def test_guarded_work_without_an_error_returns_its_result():
     def with_result():
-        yield (yield from guarded(work(), iter(errors).__next__))
+        yield (yield from guarded(work(), lambda: None))
 
-    assert list(with_result()) == expected
+    assert list(with_result()) == [1, 2, "done"]
+
+
+def test_guarded_work_cleans_up_and_cannot_swallow_the_error():
+    steps = guarded(work(), iter([None, error := BusyError("out of order")]).__next__)
+    assert [next(steps), next(steps)] == [1, "cleaning up"]
+    with pytest.raises(BusyError) as raised:
+        next(steps)
+    assert raised.value is error
