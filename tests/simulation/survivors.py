@@ -13,7 +13,8 @@ from tests.simulation.lost_host import backup_path
 from tests.simulation.violation import require
 
 TENANT = "survivors"
-LEASE_S, QUIET_S = 600.0, 0.02
+LEASE_S = 600.0
+QUIET_S = 0.2  # repeats that the client leaves out may come for a while before anything new
 OUTAGES_S = (1, 1, 600, -7_200)  # as the new host's clock has it
 QUEUES = ({}, {"key": "room"}, {"on_full": "drop_oldest", "backlog_max": 4})
 
