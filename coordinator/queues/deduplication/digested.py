@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
@@ -77,6 +78,7 @@ class Successors:
         with_reports: set[tuple[int, int]] = set()
         for queues, sequences in parts if successors else ():
             with_reports.update(zip(queues.tolist(), sequences.tolist(), strict=True))
+        replaced_counts = Counter((number, successor) for (number, _), successor in successors.items())
         for (number, sequence), successor in successors.items():
             if successor == sequence:
                 continue
@@ -86,8 +88,10 @@ class Successors:
                 if number not in self._held_s:
                     self._held_s[number] = np.zeros(self._shares[number].count, "<f8")
                 self._held_s[number][successor - queue.next] = self._now_s - share.since_s(sequence)
+            # An update goes if the owner gets its predecessor, which must not cost them a second one.
+            is_update = successor > 0 and replaced_counts[number, successor] == 1
             yield Withdrawal(
-                number, sequence, successor, successor > 0 and (number, successor) not in with_reports
+                number, sequence, successor, is_update and (number, successor) not in with_reports
             )
 
     def finish(self) -> None:

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from pubsub_cluster.alerts import packing
 from pubsub_cluster.base.errors import BusyError, LimitError, StoreError
 from pubsub_cluster.client.queue_items import items_of
+from pubsub_cluster.coordinator.queues.backlog import leases
 from pubsub_cluster.coordinator.queues.backlog.queues import Definition
 from pubsub_cluster.coordinator.queues.backlog.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.queues.backlog.stored import Checkpoint
@@ -239,6 +240,24 @@ def test_a_lease_between_the_buckets_of_one_key_loses_no_subscription(tmp_path, 
             site.driver.settle("digest", "release", items)
         assert items and len(prepared) > 2
         assert sorted(row for _, row in site.drain("digest")) == list(range(30))
+
+
+def test_an_update_of_two_notifications_stays_if_only_one_of_them_is_delivered(tmp_path, monkeypatch):
+    prepared, prepare = [], Judge.prepare
+    monkeypatch.setattr(Judge, "prepare", lambda *given: prepared.append(None) or prepare(*given))
+    with site_with(tmp_path, ["digest"]) as site:
+        site.publish([event(0, 0, 0)])
+        items = site.driver.lease("digest")
+        site.publish([event(1, 0, 0, 6)])  # of the same owner, who now has one notification for each
+        site.driver.settle("digest", "release", items)
+        prepared.clear()
+        steps = steps_of(site, [event(2, 0, 0, 6)])
+        site.driver.run(itertools.takewhile(lambda pause: pause is not None or not prepared, steps))
+        monkeypatch.setattr(leases, "RECEIVE_MAX", 1)
+        [first] = items = site.driver.lease("digest", max=1)
+        site.driver.run(steps)
+        site.driver.settle("digest", "ack", items)
+        assert list(first.ids) == ["s0"] and (2, 6) in site.drain("digest")
 
 
 @pytest.mark.parametrize("key_count", [1, 1_000])

@@ -23,7 +23,7 @@ class Withdrawal(msgspec.Struct, array_like=True, gc=False):
     successor : int
         The sequence of the one that has the same key's later event, or 0.
     is_update : bool
-        The successor has no report of its own.
+        The successor has no report of its own, and replaces no other notification.
     """
 
     queue: int
