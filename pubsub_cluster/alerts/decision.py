@@ -171,6 +171,8 @@ class _Changes:
         noted = last_match if has_begun or after.alarm in KEEPS_EVENT else NO_MATCH
         rule = outdated(history.rule) if alert.is_outdated else history.new_rule
         kept_sequence = sequence if sequence and keeps_notification(history.policy, alert) else 0
+        if kept_sequence and alert.digest == Digest.UNSETTLED and not before.seen_s:
+            was_waiting = True  # its lease may have failed; see `load`
         is_same = after == before and (source == NEW or rule == history.rule) and kept_sequence == sequence
         # One that still waits keeps its notification from being withdrawn for another subscription.
         if is_same and digested == noted == NO_MATCH and not was_waiting:

@@ -137,3 +137,17 @@ def test_a_retest_takes_turns_during_which_the_lease_does_not_run(tmp_path, is_d
         assert ["error" in one for one in site.driver._pushes] == [True] * is_deleted
         served.tick(now_s + DAY_S)
         assert is_deleted or not (leases.leased_count or served.busy)
+
+
+@pytest.mark.parametrize("rows", [(0, 6), (6,)])
+def test_a_notification_stays_while_it_holds_back_a_match_of_another_subscription(tmp_path, rows):
+    """Rows 0 and 6 have one owner. Row 0's match ends during a lease that fails, but its cooldown runs."""
+    with Site(tmp_path) as site:
+        site.driver.create_queue("q", key="k", digest_s=1e-3, cooldown_s=9)
+        site.publish([event(0, 0, 0, 6)])
+        items = site.driver.lease("q")
+        site.publish([event(1, 0, 6)])
+        site.driver.settle("q", "release", items)
+        site.publish([event(2, 0, *rows)])
+        site.publish([event(3, 0, 0, 6)])
+        assert {(0, 0), (3, 6)} <= set(site.drain("q"))
