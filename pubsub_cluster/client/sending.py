@@ -117,9 +117,8 @@ class SendBuffer:
         self, session: Session, batch_fields: Callable[[], dict[str, Any]], on_error: OnSendError | None
     ) -> None:
         self._session, self._batch_fields, self._on_error = session, batch_fields, on_error
-        may_wait = not at_exit.is_daemonic()
-        self._gather_s = session.gather_s if may_wait else 0.0
-        self._follows_beat = session.follows_beat and may_wait
+        self._may_wait = not at_exit.is_daemonic()
+        self._follows_beat = session.follows_beat and self._may_wait
         self._waiting: list[bytes] = []
         self._waiting_bytes = 0
         self._leave_s: float | None = None  # when the waiting events may go; None once they are hurried
@@ -166,9 +165,9 @@ class SendBuffer:
         now_s = time.monotonic()
         self._give_up_s = now_s + self._session.timeout_s
         is_first, was_burst = not self._waiting, self._is_burst
-        self._is_burst = bool(self._waiting or self._in_flight)
+        self._is_burst = self._may_wait and bool(self._waiting or self._in_flight)
         if is_first:
-            gather_s = self._gather_s if was_burst else 0.0
+            gather_s = self._session.gather_s if was_burst else 0.0
             self._leave_s = self._next_beat_s(now_s) or now_s + gather_s
         self._waiting_bytes += len(document)
         self._waiting.append(document)
