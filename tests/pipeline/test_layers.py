@@ -99,7 +99,7 @@ def test_pruning_layers_does_not_disturb_a_merge_that_probes_the_executors(spark
     (stored.folder / "unused").mkdir(parents=True)
 
     def prune_meanwhile(*arguments):
-        stored.prune(busy=())
+        stored.prune(busy={"being merged"})
         return spark_range(*arguments)
 
     monkeypatch.setattr(sharing, "is_local", lambda _: False)

@@ -124,7 +124,7 @@ class Generations:
                         for one in load_json(self.root / name / MANIFEST_FILE)["facts"].get(LAYERS_FACT, ())
                     )
             for name in set(names_in(self.folder)) - used:
-                if not name.startswith("."):  # a merge may be waiting for executors to see this marker
+                if not (busy and name.startswith(".")):  # a merge may wait for executors to see this marker
                     remove(self.folder / name)
 
     def open(self, generation: LayoutGeneration) -> tuple[Layers, tuple[str, ...]]:
