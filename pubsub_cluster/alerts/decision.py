@@ -95,7 +95,7 @@ class Decision(NamedTuple):
     noted : int64[c]
         The match from whose event the caller must make `Alerts.note`, or `NO_MATCH`.
     was_waiting : bool[c]
-        The alert has an earlier notification that can still leave a digest.
+        The alert has an earlier notification that can still leave a digest, or that it must keep there.
     is_told : bool[c]
         It has a report in this batch.
     """
@@ -172,7 +172,7 @@ class _Changes:
         rule = outdated(history.rule) if alert.is_outdated else history.new_rule
         kept_sequence = sequence if sequence and keeps_notification(history.policy, alert) else 0
         if kept_sequence and alert.digest == Digest.UNSETTLED and not before.seen_s:
-            was_waiting = True  # its lease may have failed; see `load`
+            was_waiting = True  # if its lease has failed, no other subscription may withdraw it
         is_same = after == before and (source == NEW or rule == history.rule) and kept_sequence == sequence
         # One that still waits keeps its notification from being withdrawn for another subscription.
         if is_same and digested == noted == NO_MATCH and not was_waiting:

@@ -88,7 +88,7 @@ class Successors:
                 if number not in self._held_s:
                     self._held_s[number] = np.zeros(self._shares[number].count, "<f8")
                 self._held_s[number][successor - queue.next] = self._now_s - share.since_s(sequence)
-            # An update goes if the owner gets its predecessor, which must not cost them a second one.
+            # An update is deleted if its predecessor is delivered. With two, the other one would be lost.
             is_update = successor > 0 and replaced_counts[number, successor] == 1
             yield Withdrawal(
                 number, sequence, successor, is_update and (number, successor) not in with_reports
