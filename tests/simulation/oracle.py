@@ -25,7 +25,7 @@ from pubsub_cluster.coordinator.queues.store.outbox_store import (
     OutboxStore,
     StoredRecord,
 )
-from pubsub_cluster.coordinator.queues.store.state.jobs import Update
+from pubsub_cluster.coordinator.queues.store.state.jobs import EndStorm, Update
 from pubsub_cluster.language.reference import naive
 from pubsub_cluster.protocol.multipart import parse_replies
 from pubsub_cluster.shm.files.change_groups import decode_changes
@@ -95,6 +95,7 @@ class Oracle(logging.Handler):
         self._chunks = defaultdict(dict)  # written ahead, by record
         self._publishes, self._receives, self._acks = {}, {}, {}  # by request
         self._leases, self._built, self._storms = set(), set(), set()
+        self.ended_storms = set()  # their nonces; the rows that they have replaced are deleted
         network, disk = cluster.network, cluster.disk
         network.on_request, network.on_reply = self._kept(self._on_request), self._kept(self._on_reply)
         disk.on_outbox_commit, disk.on_log_commit = self._kept(self._on_jobs), self._kept(self._on_changes)
@@ -251,6 +252,10 @@ class Oracle(logging.Handler):
                 self._count(batch, {}, changes_alerts=False)
         batch.arrival, batch.has_chunks = None, False
 
+    def has_storm_besides(self, ended):
+        """Return whether any storm but these has written alerts."""
+        return not self._storms <= ended
+
     def _on_jobs(self, jobs):
         self.commit_count += 1
         self.trace("commit", [type(job).__name__ for job in jobs])
@@ -269,6 +274,8 @@ class Oracle(logging.Handler):
                 self.seen.update(name for name in ("journal", "narrowed") if getattr(job, name))
             elif isinstance(job, Update):
                 self._storms.add(job.nonce)
+            elif isinstance(job, EndStorm) and job.is_done:
+                self.ended_storms.add(job.nonce)
             elif isinstance(job, StoredRecord):
                 self._on_record(job)
 
