@@ -11,7 +11,7 @@ import orjson
 
 from benchmarks.service.meter import MIB, Figures
 from benchmarks.service.phases import BATCH_EVENTS, CHECKED_EVENTS, WARM_UP_EVENTS, Run, main
-from benchmarks.service.traffic import LEASE_S, QUEUE, RECEIVE_MAX, TrafficPlan
+from benchmarks.service.traffic import QUEUE, TrafficPlan, receive_next
 from pubsub_cluster.benchmarks.checksums import WrongAnswer
 
 PUBLISHERS, SATURATING_EVENTS = 4, 200
@@ -142,9 +142,7 @@ class CapacityRun(Run):
     def _drain(self, wait_s: float, queue: str = QUEUE) -> int:
         received = 0
         items = None
-        while items := self._client.queue_receive(
-            queue, max=RECEIVE_MAX, wait_s=wait_s, lease_s=LEASE_S, ack=items
-        ):
+        while items := receive_next(self._client, queue, wait_s, items):
             received += len(items)
         return received
 

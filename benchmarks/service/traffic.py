@@ -3,22 +3,37 @@
 from __future__ import annotations
 
 import gc
+import inspect
 import itertools
 import time
 from collections import defaultdict
 from collections.abc import Iterator
 from pathlib import Path
 from random import Random
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from benchmarks.marketplace import Event
 from benchmarks.service.sites import SITES, Form
 from pubsub_cluster import Client
 
+if TYPE_CHECKING:  # another checkout may have it elsewhere
+    from pubsub_cluster.client.queue_items import QueueItems
+
 QUEUE = "alerts"
 BATCHES_PER_S = 10
 RECEIVE_MAX, RECEIVE_WAIT_S, LEASE_S = 1_000, 1, 600
 PHASE_S_MAX = 3_600
+RECEIVE_TAKES_ACK = "ack" in inspect.signature(Client.queue_receive).parameters
+"""False if the measured checkout is older than 0.6.0."""
+
+
+def receive_next(client: Client, queue: str, wait_s: float, previous: QueueItems | None) -> QueueItems:
+    """Acknowledge the previous notifications and receive the next, in one request if the client can."""
+    if RECEIVE_TAKES_ACK:
+        return client.queue_receive(queue, max=RECEIVE_MAX, wait_s=wait_s, lease_s=LEASE_S, ack=previous)
+    if previous:
+        client.queue_ack(queue, previous)
+    return client.queue_receive(queue, max=RECEIVE_MAX, wait_s=wait_s, lease_s=LEASE_S)
 
 
 class TrafficPlan(NamedTuple):
@@ -104,9 +119,7 @@ class Traffic(NamedTuple):
         with self.plan.client() as client:
             while time.monotonic() < self.start_s + PHASE_S_MAX:
                 wait_s = 0 if self.published.exists() else RECEIVE_WAIT_S
-                items = client.queue_receive(
-                    QUEUE, max=RECEIVE_MAX, wait_s=wait_s, lease_s=LEASE_S, ack=items
-                )
+                items = receive_next(client, QUEUE, wait_s, items)
                 now_s = time.monotonic()
                 for item in items:
                     users[item.event["id"]] += item.ids
