@@ -85,7 +85,7 @@ test-integration: $(VENV)/.installed-dev chromium $(NODE_MODULES)
 	$(BIN)/python -m pytest -m integration --timeout 900 tests/external $(PYTEST_FLAGS)
 
 .PHONY: test-released compare-released
-RELEASE ?= 92416f3b
+RELEASE ?= ecda9518
 compare-released: $(VENV)/.installed-dev
 	$(BIN)/python tests/compatibility/compare_answers.py $(RELEASE)
 
