@@ -10,7 +10,7 @@ import pytest
 
 pytestmark = pytest.mark.integration
 ROOT = Path(__file__).parents[2]
-LAST_RELEASE, LAST_VERSION = "92416f3b", "0.5.0"
+LAST_RELEASE, LAST_VERSION = "ecda9518", "0.6.0"
 PROGRAM = """
 import importlib.metadata, os, sys, pubsub_cluster
 assert pubsub_cluster.__file__.startswith(sys.prefix)
