@@ -50,10 +50,6 @@ _sending: set[AsyncSession] = set()  # kept alive for the exit handler, even if 
 class AsyncSession(Session):
     """A session that yields to the event loop instead of blocking."""
 
-    # A burst ends when its task yields, and the event loop may not live to see a timer.
-    gather_s = 0.0
-    follows_beat = False
-
     def __init__(self, endpoint: str, timeout_s: float, way: str = "auto", login: Login = NO_LOGIN) -> None:
         super().__init__(endpoint, timeout_s, way, login)
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -252,7 +248,7 @@ class AsyncClient(Calls):
 
     Parameters
     ----------
-    data_dir, endpoint, timeout_s, publisher, notified_by, credentials, token, tenant, wait_for_quota
+    data_dir, endpoint, timeout_s, publisher, notified_by, credentials, token, tenant, wait_for_quota, linger
         As for `Client`.
     on_send_error : callable, optional
         As for `Client`; the event loop calls it, and does not await its result.
@@ -286,11 +282,13 @@ class AsyncClient(Calls):
         tenant: str | None = None,
         wait_for_quota: bool = False,
         on_send_error: OnSendError | None = None,
+        linger: bool = False,
     ) -> None:
         endpoint = endpoint_of(data_dir, endpoint)
         login = login_for(endpoint, credentials, token, tenant)
         super().__init__(AsyncSession(endpoint, timeout_s, notified_by, login), publisher, on_send_error)
         self._session.connection.waits_for_quota = wait_for_quota
+        self._session.lingers = linger
 
     async def __aenter__(self) -> AsyncClient:
         """Return the client itself."""

@@ -106,6 +106,10 @@ class Client:
         Called with the event and the error whenever an event of `send` fails; the error is then not raised.
         The event is a dict, or bytes if it was JSON. The callback may run in the client's own thread, and may
         use the client. Its exceptions are raised by the next `send`, `flush` or `close`.
+    linger : bool
+        Let the events of `send` wait for others, to share requests and commits: about a millisecond after a
+        burst, or up to 40 ms while several such clients keep the tenant's queues busy. The program must call
+        `flush` before it ends without exit handlers, as by `os._exit`, `exec` or an unhandled signal.
 
     Notes
     -----
@@ -127,11 +131,13 @@ class Client:
         tenant: str | None = None,
         wait_for_quota: bool = False,
         on_send_error: OnSendError | None = None,
+        linger: bool = False,
     ) -> None:
         endpoint = endpoint_of(data_dir, endpoint)
         login = login_for(endpoint, credentials, token, tenant)
         self._session = SharedSession(endpoint, timeout_s, notified_by, login)
         self._session.connection.waits_for_quota = wait_for_quota
+        self._session.lingers = linger
         self._calls = Calls(self._session, publisher, on_send_error)
 
     @property

@@ -3,10 +3,10 @@
 One batch is in flight at a time, and the events that arrive meanwhile form the next. That keeps the order
 across retries and restarts, because the connection resends a batch until it is answered.
 
-A lone event leaves within its call. After a burst, the next event waits a moment, because another burst is
-likely. A busy cluster names a *beat*, and events then wait for the beat, so that the batches of all processes
-share a commit (`coordinator.events.linger`). A daemonic process waits for neither, because it may be
-terminated at any moment.
+By default an event waits for nothing else, because the process may end without an exit handler. A client that
+*lingers* has two more waits. After a burst, the next event waits a moment, because another burst is likely. A
+busy cluster names a *beat*, and events then wait for the beat, so that the batches of all processes share a
+commit (`coordinator.events.linger`).
 
 Ctrl-C may raise at any call. So events move from waiting to in flight to finished by assignments with no call
 between them, and `advance` continues from any of these states.
@@ -34,7 +34,6 @@ from pubsub_cluster.base.errors import (
     PubSubError,
     QuotaError,
 )
-from pubsub_cluster.client import at_exit
 from pubsub_cluster.client.session import Session
 from pubsub_cluster.client.transport.connection import Request
 from pubsub_cluster.protocol.batch.payload import (
@@ -117,8 +116,6 @@ class SendBuffer:
         self, session: Session, batch_fields: Callable[[], dict[str, Any]], on_error: OnSendError | None
     ) -> None:
         self._session, self._batch_fields, self._on_error = session, batch_fields, on_error
-        self._may_wait = not at_exit.is_daemonic()
-        self._follows_beat = session.follows_beat and self._may_wait
         self._waiting: list[bytes] = []
         self._waiting_bytes = 0
         self._leave_s: float | None = None  # when the waiting events may go; None once they are hurried
@@ -165,7 +162,7 @@ class SendBuffer:
         now_s = time.monotonic()
         self._give_up_s = now_s + self._session.timeout_s
         is_first, was_burst = not self._waiting, self._is_burst
-        self._is_burst = self._may_wait and bool(self._waiting or self._in_flight)
+        self._is_burst = self._session.lingers and bool(self._waiting or self._in_flight)
         if is_first:
             gather_s = self._session.gather_s if was_burst else 0.0
             self._leave_s = self._next_beat_s(now_s) or now_s + gather_s
@@ -281,7 +278,7 @@ class SendBuffer:
         size_bytes_max, events_max = limits["batch_size_bytes_max"], limits["events_per_batch_max"]
         if not self._in_flight:
             self._fields = self._batch_fields()
-            if self._leave_s is not None and self._follows_beat and "on_beat" in session.connection.hello:
+            if self._leave_s is not None and session.lingers and "on_beat" in session.connection.hello:
                 self._fields["on_beat"] = self._beat is not None
             self._take(self._next_count(size_bytes_max, events_max))
         self._may_be_held = self._fields.get("on_beat", False)

@@ -111,15 +111,15 @@ class Session:
         Events that were refused or not delivered, and whose error the application has not seen.
     outgoing : Outgoing or None
         Set by the first `send` in this process.
+    lingers : bool
+        Whether an event of `send` waits for the rest of its burst, and for a busy cluster's beat.
     gather_s : float
-        How long an event of `send` waits for the rest of its burst.
-    follows_beat : bool
-        Whether such events also wait for a busy cluster's beat.
+        How long it then waits for its burst.
     """
 
     failed_event_count = 0
+    lingers = False
     gather_s = 0.001
-    follows_beat = True
 
     def __init__(self, endpoint: str, timeout_s: float, way: str = "auto", login: Login = NO_LOGIN) -> None:
         if way not in DELIVERY_MODES:

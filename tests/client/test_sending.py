@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 import gc
 import itertools
-import multiprocessing
 import sys
 import threading
 import time
 import warnings
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from itertools import pairwise
@@ -83,6 +83,12 @@ def recorder(cluster: FakeCluster) -> Recorder:
     return made
 
 
+@pytest.fixture
+def lingering(tmp_data_dir: Path) -> Iterator[Client]:
+    with Client(tmp_data_dir, timeout_s=60.0, linger=True) as made:
+        yield made
+
+
 def test_events_are_copied_and_leave_without_a_further_call(recorder: Recorder, client: Client) -> None:
     recorder.is_open.clear()
     event = {"n": 0}
@@ -95,7 +101,7 @@ def test_events_are_copied_and_leave_without_a_further_call(recorder: Recorder, 
 
 @pytest.mark.parametrize("idle_s", [0.002, 600.0])
 @pytest.mark.parametrize("beat", [None, [0.001, 0.003]])
-def test_events_leave_without_a_further_call_after_any_pause(cluster, client, monkeypatch, idle_s, beat):
+def test_events_leave_without_a_further_call_after_any_pause(cluster, lingering, monkeypatch, idle_s, beat):
     """A pause lets the client's thread read the reply, rest or end before the next event."""
     recorder, draw = Recorder(), Random(1)
 
@@ -106,12 +112,12 @@ def test_events_leave_without_a_further_call_after_any_pause(cluster, client, mo
 
     cluster.script = script
     monkeypatch.setattr(shared_session, "READER_IDLE_S", idle_s)
-    client.hello()
-    client._session.connection.hello["on_beat"] = True
+    lingering.hello()
+    lingering._session.connection.hello["on_beat"] = True
     for number, pause_s in enumerate(Random(2).choices([0, 0.001, 0.01], k=60)):
-        client.send({"n": number})
+        lingering.send({"n": number})
         time.sleep(pause_s)
-    wait_until(lambda: not client._session.outgoing.is_busy, "all events are confirmed")
+    wait_until(lambda: not lingering._session.outgoing.is_busy, "all events are confirmed")
     assert recorder.numbers == list(range(60))
 
 
@@ -354,7 +360,7 @@ def test_batches_stay_near_a_rate_quota(cluster: FakeCluster, tmp_data_dir: Path
 
 
 @pytest.mark.parametrize("was_newer", [False, True])
-def test_an_older_cluster_takes_the_events(cluster: FakeCluster, client: Client, was_newer: bool) -> None:
+def test_an_older_cluster_takes_the_events(cluster: FakeCluster, lingering: Client, was_newer: bool) -> None:
     recorder, refused = Recorder(), []
 
     def script(fake: FakeCluster, message: Message) -> Frames | None:
@@ -364,16 +370,16 @@ def test_an_older_cluster_takes_the_events(cluster: FakeCluster, client: Client,
         return error_frames(message.request, ProtocolError("`publish` has no field `on_beat`"))
 
     cluster.script = script
-    client.hello()
+    lingering.hello()
     if was_newer:
-        client._session.connection.hello["on_beat"] = True
-    client.send({"n": 0})
+        lingering._session.connection.hello["on_beat"] = True
+    lingering.send({"n": 0})
     wait_until(lambda: recorder.numbers == [0], "the event has arrived")
-    client.flush()
+    lingering.flush()
     assert len(refused) == was_newer
 
 
-def test_events_leave_on_a_beat_without_a_further_call(cluster: FakeCluster, client: Client) -> None:
+def test_events_leave_on_a_beat_without_a_further_call(cluster: FakeCluster, lingering: Client) -> None:
     recorder, flags = Recorder(), []
 
     def script(fake: FakeCluster, message: Message) -> Frames | None:
@@ -383,11 +389,11 @@ def test_events_leave_on_a_beat_without_a_further_call(cluster: FakeCluster, cli
         return reply_frames(message.request, msgspec.json.decode(frames[1]) | {"beat": [600.0, 0.005]})
 
     cluster.script = script
-    client.hello()
-    client._session.connection.hello["on_beat"] = True
+    lingering.hello()
+    lingering._session.connection.hello["on_beat"] = True
     for number in range(3):
-        client.send({"n": number})
-        wait_until(lambda: not client._session.outgoing.is_busy, "the reply is read")
+        lingering.send({"n": number})
+        wait_until(lambda: not lingering._session.outgoing.is_busy, "the reply is read")
     assert (recorder.numbers, flags) == ([0, 1, 2], [False, True, True])
 
 
@@ -413,8 +419,8 @@ def test_a_lone_event_leaves_although_the_event_loop_stops(cluster, tmp_data_dir
     assert recorder.batches == [[0], [1], [2]]
 
 
-def test_a_daemonic_process_keeps_no_event_for_company(cluster, client, monkeypatch) -> None:
-    """The workers of `multiprocessing.Pool` are daemonic, and are terminated after their last task."""
+def test_by_default_no_event_waits_for_company(cluster, client, monkeypatch) -> None:
+    """The process may end at any moment without an exit handler, as by `os._exit`."""
     recorder = Recorder()
 
     def script(fake: FakeCluster, message: Message) -> Frames | None:
@@ -422,7 +428,6 @@ def test_a_daemonic_process_keeps_no_event_for_company(cluster, client, monkeypa
         return frames and reply_frames(message.request, msgspec.json.decode(frames[1]) | {"beat": [600, 600]})
 
     cluster.script = script
-    monkeypatch.setattr(multiprocessing.current_process(), "daemon", True)
     monkeypatch.setattr(client._session, "gather_s", 600.0)
     client.hello()
     client._session.connection.hello["on_beat"] = True
@@ -433,12 +438,27 @@ def test_a_daemonic_process_keeps_no_event_for_company(cluster, client, monkeypa
     assert recorder.numbers == [0, 1, 2]
 
 
-def test_only_a_client_that_sends_bursts_gathers(recorder: Recorder, client: Client, monkeypatch) -> None:
-    monkeypatch.setattr(client._session, "gather_s", 600.0)
+@pytest.mark.parametrize("linger", [False, True])
+def test_after_a_burst_only_a_lingering_task_keeps_its_event(recorder, tmp_data_dir, linger) -> None:
+    async def main() -> None:
+        async with AsyncClient(tmp_data_dir, timeout_s=60.0, linger=linger) as client, asyncio.timeout(60.0):
+            for number in range(2):
+                await client.send({"n": number})
+            await client.flush()
+            await client.send({"n": 2})
+            assert client._session.connection.is_publishing is not linger
+            while 2 not in recorder.numbers:
+                await asyncio.sleep(0.005)
+
+    asyncio.run(main())
+
+
+def test_only_a_client_that_sends_bursts_gathers(recorder: Recorder, lingering: Client, monkeypatch) -> None:
+    monkeypatch.setattr(lingering._session, "gather_s", 600.0)
     for burst in [0, 1, 2], [3, 4, 5]:
         recorder.is_open.clear()
         for number in burst:
-            client.send({"n": number})
+            lingering.send({"n": number})
         recorder.is_open.set()
-        client.flush()
+        lingering.flush()
     assert recorder.batches == [[0], [1, 2], [3, 4, 5]]

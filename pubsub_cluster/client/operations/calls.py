@@ -472,9 +472,8 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
     async def send(self, event: Any) -> None:
         """Copy one event and publish it in the background. Sent events keep their order.
 
-        Bursts of events gather for about a millisecond, or up to 40 ms while several processes keep the
-        tenant's queues busy; `flush` sends them without that delay. The call waits only for the first
-        connection, and while 4,096 events or 1 MiB are waiting.
+        The event leaves at once, unless an earlier request of `send` is unanswered or the client has
+        `linger`. The call waits only for the first connection, and while 4,096 events or 1 MiB are waiting.
 
         Parameters
         ----------

@@ -43,6 +43,7 @@ class Site:
 
     async def _process(self, name, call, rate, tenant):
         session, end_s = ActorSession(self.cluster, tenant), time.monotonic() + 1
+        session.lingers = True
         await session.hello()
         while time.monotonic() < end_s:
             await session._pump(lambda: False, time.monotonic() + self._random.uniform(0, 2 / rate))
@@ -150,7 +151,7 @@ def test_a_change_of_rules_does_not_overtake_an_event_that_waits_for_a_commit(si
 
 
 def client_after_a_burst(site, **options):
-    client = site.cluster.client(tenant="shop", **options)
+    client = site.cluster.client(tenant="shop", linger=True, **options)
     for number in -1, -2:
         client.send({"n": number})
     client.flush()
