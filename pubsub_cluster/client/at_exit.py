@@ -26,20 +26,25 @@ _finished_pid = 0
 
 def register(publisher: Publisher) -> None:
     """Have `publisher` finished at exit, without keeping it alive."""
-    global _hooked_pid
     _publishers.add(publisher)
-    multiprocessing = sys.modules.get("multiprocessing")
-    if _hooked_pid != os.getpid() and multiprocessing and multiprocessing.parent_process():
+    if "multiprocessing.util" in sys.modules:
+        from multiprocessing import parent_process
+        from multiprocessing.util import register_after_fork
+
+        if parent_process():
+            _hook_child()
+        else:  # a child of `forkserver` imports its modules before it knows its parent
+            register_after_fork(publisher, lambda _: _hook_child())
+
+
+def _hook_child() -> None:
+    """Add the exit handler to a child of `multiprocessing`, which skips `atexit` if it was forked."""
+    global _hooked_pid
+    if _hooked_pid != os.getpid():
         from multiprocessing.util import Finalize
 
         _hooked_pid = os.getpid()
-        Finalize(None, _finish_all, exitpriority=0)  # its forked children skip `atexit`
-
-
-def is_daemonic() -> bool:
-    """Return whether this process is meant to be terminated, without an exit handler, as in a `Pool`."""
-    multiprocessing = sys.modules.get("multiprocessing")
-    return bool(multiprocessing and multiprocessing.current_process().daemon)
+        Finalize(None, _finish_all, exitpriority=0)
 
 
 def has_run() -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import os
 import subprocess
 import sys
 import warnings
@@ -130,3 +131,34 @@ def test_the_interpreter_waits_at_exit(cluster: FakeCluster, tmp_data_dir: Path,
     ended = subprocess.run(command, capture_output=True, text=True, timeout=120, check=True)
     assert script.accepted_count == 12, ended.stderr
     assert "not confirmed" not in ended.stderr and "Traceback" not in ended.stderr
+
+
+TASKS = """
+import os
+from pubsub_cluster import Client
+
+client = Client(os.environ["DATA"], timeout_s=60)
+
+def work(call):
+    for number in range(3):
+        getattr(client, call)(dict(x=number))
+"""
+FORK_SERVER = """
+import multiprocessing, tasks
+
+for call in "send", "publish_soon":
+    child = multiprocessing.get_context("forkserver").Process(target=tasks.work, args=[call])
+    child.start()
+    child.join()
+"""
+
+
+@pytest.mark.long
+def test_a_child_of_a_fork_server_waits_at_exit(cluster: FakeCluster, tmp_data_dir: Path, tmp_path) -> None:
+    """It makes the client while it imports the task's module, before it knows that it is a child."""
+    cluster.script = script = BusyAtFirst()
+    (tmp_path / "tasks.py").write_text(TASKS)
+    command = [sys.executable, "-c", f"import sys; sys.path.append({str(tmp_path)!r}){FORK_SERVER}"]
+    variables = os.environ | {"DATA": str(tmp_data_dir)}
+    ended = subprocess.run(command, env=variables, capture_output=True, text=True, timeout=120, check=True)
+    assert script.accepted_count == 6, ended.stderr
