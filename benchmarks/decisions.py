@@ -3,12 +3,14 @@
 Each checkout runs the case in a process of its own, and they take turns. Times are CPU seconds of that
 process and all its descendants. A ratio is this checkout's figure divided by the other's.
 ``. gaps/prices`` compares two cases instead: ticks of which half lack a price, and complete ones.
+Ticks use `send` with ``linger=True``.
 """
 
 from __future__ import annotations
 
 import argparse
 import contextlib
+import inspect
 import itertools
 import json
 import os
@@ -32,6 +34,8 @@ from pubsub_cluster.benchmarks.clock import Usage, spent_s, usage_of, wait_until
 
 Rounds = Iterator[Callable[[], object]]
 SEARCHES, DEVICES, SYMBOLS, BATCH = 100_000, 20_000, 200, 1_000
+LINGER: dict[str, Any] = {"linger": True} if "linger" in inspect.signature(Client).parameters else {}
+"""Older checkouts lack the argument: 0.6.0 always lingers, and 0.5.0 never."""
 
 
 def deliver(client: Client, batches: list[list[dict[str, Any]]]) -> None:
@@ -162,7 +166,7 @@ def settle() -> None:
 def serve(case: str) -> None:
     """Run a round for each line of standard input, and print its figures."""
     warnings.simplefilter("ignore")
-    with Cluster(pin=False) as cluster, cluster.client(timeout_s=600, tenant="site") as client:
+    with Cluster(pin=False) as cluster, cluster.client(timeout_s=600, tenant="site", **LINGER) as client:
         rounds = CASES[case][0](client)
         for number, _ in enumerate(sys.stdin):
             work = next(rounds)

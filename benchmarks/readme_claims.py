@@ -91,14 +91,14 @@ def alternatives_table() -> str:
         alternatives.LOADING: "load the rules, s",
     }
     rows = {label: [*(one.get(figure) for one in servers), None] for figure, label in labels.items()}
-    for call, way in ("send", busy_site.BY_SEND), ("publish", busy_site.BY_PUBLISH):
+    for call, way in ("`send` with `linger=True`", busy_site.BY_SEND), ("`publish`", busy_site.BY_PUBLISH):
         ours, theirs = (
             _values(report.lines_of(recorded, f"{busy_site.NAME} in {one}", busy_site.RULES))
             for one in (way, alternatives.POSTGRES)
         )
         if ours and theirs:
             rate = f"{ours[busy_site.RATE]:.0f} of {busy_site.OFFERED_PER_S} listings/s"
-            label = f"busy site by `{call}` ({busy_site.RULES:,} rules, {rate} reached), µs/listing"
+            label = f"busy site by {call} ({busy_site.RULES:,} rules, {rate} reached), µs/listing"
             rows[label] = [ours[busy_site.CPU], theirs[busy_site.CPU], None, None]
     rows["price tick, µs"] = [prices[ticks.CLUSTER], None, None, prices[ticks.PLAIN]]
     heads = (

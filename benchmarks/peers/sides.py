@@ -50,13 +50,13 @@ class Side(Protocol):
 
 
 class ClusterSide:
-    """The `Side` of a cluster with one worker and default settings."""
+    """The `Side` of a cluster with one worker and default settings, whose client lingers."""
 
     name = CLUSTER
 
     def __init__(self, cleanup: contextlib.ExitStack) -> None:
         cluster = cleanup.enter_context(Cluster(shards=1, replicas=1, start_timeout_s=TIMEOUT_S))
-        self._client = cleanup.enter_context(cluster.client(timeout_s=TIMEOUT_S))
+        self._client = cleanup.enter_context(cluster.client(timeout_s=TIMEOUT_S, linger=True))
         self._pid: int = self._client.status()["pid"]
 
     def pids(self) -> list[int]:

@@ -72,8 +72,10 @@ class TellingSite(Site, Protocol):
 class ClusterLink:
     """A client that waits for each commit."""
 
+    lingers = False
+
     def __init__(self, folder: Path) -> None:
-        self._client = Client(folder, timeout_s=TIMEOUT_S)
+        self._client = Client(folder, timeout_s=TIMEOUT_S, linger=self.lingers)
         self._items: list[QueueItem] = []
 
     def publish(self, listings: list[Event]) -> None:
@@ -88,7 +90,9 @@ class ClusterLink:
 
 
 class SendingLink(ClusterLink):
-    """A client that publishes in the background."""
+    """A client that publishes in the background, and lets its events wait for a shared commit."""
+
+    lingers = True
 
     def publish(self, listings: list[Event]) -> None:
         for listing in listings:
@@ -96,14 +100,14 @@ class SendingLink(ClusterLink):
 
 
 class ClusterSite:
-    """A cluster with default settings and a data directory."""
+    """A cluster with default settings and a data directory. Its client lingers if it uses `send`."""
 
     warm_up_s = 2.0
 
     def __init__(self, cleanup: contextlib.ExitStack) -> None:
         self.folder, self.connect = private_folder(cleanup) / "data", ClusterLink
         cluster = cleanup.enter_context(Cluster(self.folder, start_timeout_s=TIMEOUT_S))
-        self.client = cleanup.enter_context(cluster.client(timeout_s=TIMEOUT_S))
+        self.client = cleanup.enter_context(cluster.client(timeout_s=TIMEOUT_S, linger=True))
         self.pid: int = self.client.status()["pid"]
 
     def subscribe(self, rules: Iterable[dict[str, Any]]) -> None:
