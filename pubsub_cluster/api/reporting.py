@@ -50,10 +50,10 @@ class RefusedItems:
         self._total += len(results)
 
     def report(self) -> None:
-        """Warn if any item was refused."""
+        """Warn if any item was refused. It never raises: only the results say which items have counted."""
         if self._count:
             summary = f"{self._count:,} of {self._total:,} items were refused"
-            warn(f"{summary} (see the results). {self._first}", RefusedItemWarning)
+            warn(f"{summary} (see the results). {self._first}", RefusedItemWarning, may_raise=False)
 
 
 def report_refused_items(results: list[T], is_removal: bool = False) -> list[T]:

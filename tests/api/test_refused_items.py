@@ -44,6 +44,16 @@ def test_a_bulk_call_warns_once_and_a_single_call_only_raises(own):
             call()
 
 
+def test_with_warnings_as_errors_a_bulk_call_returns_its_results(own):
+    with warnings.catch_warnings(record=True, action="error") as shown:
+        made = own.subscribe_many([{"id": "a", "expr": "p > 1"}, "p >"])
+        changed = own.update_many([{"id": name, "enabled": False} for name in "ab"])
+        removed = own.unsubscribe_many(["a", None])
+    for results in made, changed, removed:
+        assert [isinstance(one, PubSubError) for one in results] == [False, True]
+    assert len(shown) == 3
+
+
 def test_a_stream_warns_at_its_end(client):
     [text] = warned(lambda: list(client.subscribe_stream(["p > 1", "p >"])))
     assert text.startswith("1 of 2 items")
