@@ -1,6 +1,7 @@
 """A start from a backup needs a whole copy, and gives out no number of the lost host."""
 
 import os
+import shutil
 import sqlite3
 import time
 from contextlib import closing
@@ -19,6 +20,8 @@ from tests.support.gateways import listening
 from tests.support.queue_items import drain
 from tests.support.recovery import put_copy_in_place, recover
 
+CACHES = ("snapshots", "index.packed", "requests.jsonl")
+
 
 @pytest.fixture
 def backup(tmp_data_dir):
@@ -26,8 +29,8 @@ def backup(tmp_data_dir):
 
 
 @pytest.fixture
-def cluster():
-    with SimulatedCluster(has_tuner=False, workers=1) as cluster:
+def cluster(request):
+    with SimulatedCluster(has_tuner=False, workers=1, **getattr(request, "param", {})) as cluster:
         yield cluster
 
 
@@ -171,11 +174,39 @@ def test_a_wrong_clock_keeps_sequences_apart(now):
     assert len(found) == 5 and highest + 10**11 < min(found) <= max(found) < 2**48
 
 
+def remove(path):
+    shutil.rmtree(path) if path.is_dir() else path.unlink()
+
+
+def cut(path):
+    for file in path.iterdir() if path.is_dir() else [path]:
+        os.truncate(file, file.stat().st_size // 2)
+
+
+@pytest.mark.parametrize("cluster", [{"snapshot_after": 1}], indirect=True)
+@pytest.mark.parametrize(("change", "harm"), [(os.listdir, remove), (as_of_0_5_0, remove), (os.listdir, cut)])
+def test_a_copy_without_its_caches_starts_and_logs_them(cluster, client, backup, caplog, change, harm):
+    client.account_add("site", roles=["publisher"])
+    client.publish(events(3))
+    cluster.advance(60)
+    (cluster.data_dir / "index.packed").write_bytes(b"a stand-in: only large catalogues have one")
+    client.backup(backup, full=True)
+    change(backup)
+    put_copy_in_place(cluster, backup)
+    for name in CACHES:
+        harm(cluster.data_dir / name)
+    cluster.start()
+    [logged] = [text for text in caplog.messages if "backup's caches" in text]
+    assert all(name in logged for name in CACHES)
+    client.publish(events(3, 4))
+    assert numbers_of(drain(client, "mail")) == [0, 1, 2, 3]
+
+
 @pytest.mark.parametrize("change", [os.listdir, as_of_0_5_0, without_marker])
-def test_a_copy_that_lacks_any_file_is_refused_at_every_start(cluster, client, backup, change):
+def test_a_copy_that_lacks_any_other_file_is_refused_at_every_start(cluster, client, backup, change):
     client.account_add("site", roles=["publisher"])
     client.backup(backup, full=True)
-    names = read_marker(backup).files
+    names = [name for name in read_marker(backup).files if not name.startswith(CACHES)]
     change(backup)
     assert {"outbox.sqlite", "accounts.json", "server.key", "marks"} < set(names)
     for name in names:

@@ -24,16 +24,21 @@ from pubsub_cluster.coordinator.maintenance.full_backup.marker import (
     read_spare_marker,
     remove_markers,
 )
+from pubsub_cluster.coordinator.storage.admin_log import ADMIN_LOG_FILE
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE, check_change_log
 from pubsub_cluster.coordinator.storage.reserve import RESERVE_FILE
 from pubsub_cluster.coordinator.storage.sqlite_checks import SQLITE_ERRORS
 from pubsub_cluster.protocol.health import recovery_notice
 from pubsub_cluster.protocol.paths import sync_directory
+from pubsub_cluster.registry.index_cache import CACHE_FILE
+from pubsub_cluster.registry.snapshots import SNAPSHOT_DIR
 from pubsub_cluster.system.log_setup import event
 
 RECOVERING_FILE = "recovering"
 SKIPPED_HANDLES = 100_000_000
 """Handles cannot follow the clock as sequences do, because alerts store only their low 32 bits."""
+CACHES = (SNAPSHOT_DIR, CACHE_FILE, ADMIN_LOG_FILE)
+"""A start does without these, also if they are damaged, so a copy may leave them out."""
 log = logging.getLogger("pubsub_cluster.coordinator")
 
 
@@ -82,8 +87,14 @@ def _has_damaged_marker(data_dir: Path) -> bool:
 
 
 def _check_complete(data_dir: Path, marker: Marker | None) -> None:
-    faults = [f"{MARKER_FILE} is damaged"] if marker is None else list(_faults(data_dir, marker))
+    found = {MARKER_FILE: "is damaged"} if marker is None else dict(_faults(data_dir, marker))
+    faults: list[str] = []
+    harmless: list[str] = []
+    for name, fault in found.items():
+        (harmless if name.partition("/")[0] in CACHES else faults).append(f"{name} {fault}")
     if not faults:
+        if harmless:
+            log.warning("Starting without some of the backup's caches: %s.", "; ".join(harmless))
         return
     if not (data_dir / STORE_FILE).exists():
         check_change_log(data_dir, "full")  # its error has a further step that is needed to start anyway
@@ -95,13 +106,13 @@ def _check_complete(data_dir: Path, marker: Marker | None) -> None:
     )
 
 
-def _faults(data_dir: Path, marker: Marker) -> Iterator[str]:
+def _faults(data_dir: Path, marker: Marker) -> Iterator[tuple[str, str]]:
     for name in marker.files:
         if not (path := data_dir / name).exists():
-            yield f"{name} is missing"
+            yield name, "is missing"
         # `account revoke` may have shortened the accounts, which have their own checksum.
         elif name != ACCOUNTS_FILE and (size_bytes := path.stat().st_size) < marker.sizes.get(name, 0):
-            yield f"{name} has {size_bytes:,} of {marker.sizes[name]:,} bytes"
+            yield name, f"has {size_bytes:,} of {marker.sizes[name]:,} bytes"
 
 
 @contextlib.contextmanager
