@@ -153,9 +153,10 @@ def expression_json(expression: Any) -> bytes:
                 raise ExpressionError("the filter cannot be encoded as JSON", seen=str(error)) from None
     # Imported here: most clients send text and JSON, and the import costs more than the rest of this module.
     from pubsub_cluster.language.syntax.python_form import to_json
+    from pubsub_cluster.language.values import base_value
 
     # Not orjson: it stops at 254 levels, and a connective takes two.
-    return msgspec.json.encode(to_json(expression))
+    return msgspec.json.encode(to_json(expression), enc_hook=base_value)
 
 
 def condition_json(condition: Any) -> bytes:

@@ -20,7 +20,7 @@ from pubsub_cluster.language.event_tree import DocumentValues, tree_of_document
 from pubsub_cluster.language.names import check_name, utf8_size_bytes
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Attribute, DomainKind, Schema
 from pubsub_cluster.language.timestamps import iso_text
-from pubsub_cluster.language.values import Value, is_wide
+from pubsub_cluster.language.values import Value, base_value, is_wide
 
 FlatEvent: TypeAlias = dict[str, tuple[Value, ...]]
 
@@ -107,6 +107,8 @@ class EventReader:
         elif isinstance(value, date) and value == value:  # pandas.NaT is a datetime
             value = iso_text(value)
         elif type(value) is not int:
+            if type(value) not in (float, bool) and (plain := base_value(value)) is not value:
+                return self.scalar(name, plain)
             self.check_scalar(name, value)
         return self._declared_value(name, value)
 

@@ -15,7 +15,8 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Sequence
-from typing import TypeAlias
+from enum import Enum
+from typing import Any, TypeAlias
 
 import numpy as np
 import numpy.typing as npt
@@ -52,6 +53,20 @@ def python_scalar(value: np.generic) -> object:
         plain = value.astype(f"{value.dtype.kind}8[us]").item() if "ns" in value.dtype.name else 0
         return value if type(plain) is int else plain
     return value.item()
+
+
+def base_value(value: Any) -> Any:
+    """Return an instance of a subclass of `str`, `int` or `float` as that type, and all else unchanged.
+
+    ``str(value)`` would not do: a subclass may override it, and Django's ``SafeString`` returns itself.
+    """
+    if isinstance(value, Enum):  # a member stands for its value, whatever it inherits from
+        return base_value(value.value) if isinstance(value, str | int | float) else value
+    if isinstance(value, str):
+        return str.__str__(value)
+    if isinstance(value, float):
+        return float.__float__(value)
+    return int.__int__(value) if isinstance(value, int) and type(value) is not bool else value
 
 
 def is_wide(value: object) -> bool:

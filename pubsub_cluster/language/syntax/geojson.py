@@ -15,6 +15,7 @@ import numpy as np
 from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.base.limits import INT64_MAX, check_limit
 from pubsub_cluster.language.areas import Polygon, Position, Skipped, drawn_polygons, packed, skipped_in
+from pubsub_cluster.language.values import base_value
 
 NESTING_MAX = 4  # a collection of features, each with a collection of geometries
 LONGITUDE_MAX = 1_080  # a web map repeats the world; larger numbers are more likely metres
@@ -166,6 +167,7 @@ def _position(given: Any) -> Position:
 def _degrees(given: Any, name: str, bound: int) -> float:
     if type(given) is float and -bound <= given <= bound:
         return given
+    given = base_value(given)
     is_number = given.is_finite() if isinstance(given, Decimal) else isinstance(given, Real)
     if not is_number or isinstance(given, bool) or not -bound <= given <= bound:
         raise ExpressionError(

@@ -87,6 +87,7 @@ from pubsub_cluster.language.syntax.wellformed import (
     common_type,
     list_node_count,
 )
+from pubsub_cluster.language.values import base_value
 
 __all__ = ["expression_from_any", "expression_from_json", "expression_to_json"]
 
@@ -225,7 +226,7 @@ class _Reader:
         elif operator in _PRESENCES:
             node = Is(self.path(*_members(obj, "attr")), Presence(operator))
         elif operator == "within":
-            node = Within(*self.point_and(obj, "lat", "lon", "meters"))
+            node = Within(*map(base_value, self.point_and(obj, "lat", "lon", "meters")))
         elif operator == "inside":
             point, area, as_numbers = self.point_and(obj, "area")
             node = Inside(point, read_area(area, self.limits.nodes_per_subscription_max), as_numbers)
@@ -358,7 +359,9 @@ class _Reader:
     def constant(self, value: Any) -> Constant:
         """Read one constant, tagged or plain."""
         if type(value) is not dict:
-            return checked_constant(value, self.limits)
+            return checked_constant(
+                value if type(value) in _PLAIN_OPERATORS else base_value(value), self.limits
+            )
         body = _untagged(value)
         if "$int" in value and type(body) is str and _INT_TEXT.fullmatch(body):
             return checked_constant(int(body), self.limits)

@@ -59,7 +59,7 @@ from pubsub_cluster.language.syntax.wellformed import (
     check_tree,
 )
 from pubsub_cluster.language.timestamps import iso_text
-from pubsub_cluster.language.values import python_scalar
+from pubsub_cluster.language.values import base_value, python_scalar
 
 ConstantLike: TypeAlias = Constant | date | time | timedelta | Decimal | UUID | Enum
 _Pending: TypeAlias = "Expression | dict[str, Any] | tuple[type[And | Or], _Pending, _Pending]"
@@ -323,7 +323,7 @@ class NamedAttribute(Operand, AnyAttribute):
         steps: list[Any] = list(self._path)
         if isinstance(step, str) and isinstance(steps[-1], str):
             step = f"{steps.pop()}.{step}"
-        steps.append(step)
+        steps.append(base_value(step))
         return NamedAttribute(*steps)
 
     def equals(
@@ -674,4 +674,4 @@ def _constant(value: Any) -> Any:
         value = timedelta(value.days, value.seconds, value.microseconds)
     if isinstance(value, UUID | time | timedelta):
         return msgspec.to_builtins(value)
-    return float(value) if isinstance(value, Decimal) and not value.is_nan() else value
+    return float(value) if isinstance(value, Decimal) and not value.is_nan() else base_value(value)

@@ -32,7 +32,7 @@ from pubsub_cluster.base.errors import CallerError, EventError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.documents import decode_json, packable, repair_text, split_json_array
 from pubsub_cluster.language.events import flatten_event
-from pubsub_cluster.language.values import encode_texts
+from pubsub_cluster.language.values import base_value, encode_texts
 from pubsub_cluster.protocol.batch.datetimes import time_kind, timestamps_of
 from pubsub_cluster.protocol.batch.from_arrow import columns_of_arrow, is_arrow, values_of_arrow
 from pubsub_cluster.protocol.batch.from_pandas import (
@@ -244,7 +244,7 @@ def payload_from_columns(columns: Any) -> Payload:
         columns = of_pandas
     elif is_polars(columns):
         columns = columns_of_polars(columns)
-    prepared = {name: _Column.of(name, values) for name, values in columns.items()}
+    prepared = {base_value(name): _Column.of(name, values) for name, values in columns.items()}
     counts = {name: column.size for name, column in prepared.items()}
     if len(set(counts.values())) > 1:
         raise CallerError(

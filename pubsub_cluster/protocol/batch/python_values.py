@@ -14,15 +14,14 @@ from typing import Any
 
 import numpy as np
 
-from pubsub_cluster.language.values import python_scalar
+from pubsub_cluster.language.values import base_value, python_scalar
 from pubsub_cluster.protocol.batch.from_pandas import is_missing, is_pandas
 
 
 def plain_value(value: Any) -> Any:
     """Convert a value of a type that msgspec does not know, or raise `TypeError`."""
-    for plain in (str, float, int):
-        if isinstance(value, plain):
-            return plain(value)
+    if isinstance(value, (str, float, int)):
+        return base_value(value)
     is_scalar = isinstance(value, np.generic) and value.dtype.kind in "biufMm"
     if is_scalar and not isinstance(scalar := python_scalar(value), np.generic):
         return scalar
@@ -54,7 +53,11 @@ def fields_of(record: Any) -> dict[str, Any] | None:
         return dumped if isinstance(dumped, dict) else None
     if dataclasses.is_dataclass(kind):
         return {field.name: getattr(record, field.name) for field in dataclasses.fields(record)}
-    if is_pandas(record) and kind.__name__ == "Series" and all(type(name) is str for name in record.index):
+    if (
+        is_pandas(record)
+        and kind.__name__ == "Series"
+        and all(isinstance(name, str) for name in record.index)
+    ):
         return dict(record.dropna().items())
     if not hasattr(kind, "_asdict"):
         return None
