@@ -21,12 +21,11 @@ from pubsub_cluster.coordinator.runner import Line
 from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.coordinator.subscriptions.engine_support import needs_layout_engine
 from pubsub_cluster.coordinator.transport.reply_cache import Reply, defect
-from pubsub_cluster.protocol.messages import Message, Op, PublishRequest
+from pubsub_cluster.protocol.messages import RULE_CHANGES, Message, Op, PublishRequest
 from pubsub_cluster.system.fault_points import fault_point
 
 SCAN_SIZE_BYTES = 32 << 10  # what a waiting request counts as
 _PUBLISH = DECLARATIONS[Op.PUBLISH]
-_RULE_CHANGES = frozenset({Op.SUBSCRIBE, Op.UPDATE, Op.UNSUBSCRIBE, Op.APPLY})
 _TO_PUBLISH = _PUBLISH.permission({})
 log = logging.getLogger("pubsub_cluster.coordinator")
 
@@ -107,6 +106,8 @@ class RequestRouter:
             _TO_PUBLISH if isinstance(message, PublishRequest) else declared.permission(message.header)
         )
         who = parts.access.check(identity, message, permission)
+        if message.op != Op.HELLO:
+            parts.frontend.connections.check(identity, message.request)
         if who.scope.tenant != DEFAULT_TENANT:
             needs_layout_engine(parts.config, "has only the default tenant")
         if self.refuses_work and declared.effect is Effect.WORK:
@@ -115,7 +116,7 @@ class RequestRouter:
             return parts.publishing.submit(identity, message, now_s, who.scope)
         if is_command and not parts.commands.begin(who, identity, message, now_s):
             return None
-        if message.op in _RULE_CHANGES:  # events that came before must not wait until the rules have changed
+        if message.op in RULE_CHANGES:  # events that came before must not wait until the rules have changed
             parts.publishing.hurry(who.scope.tenant)
         self.may_have_started_work |= declared.starts_work
         if declared.needs_figures:

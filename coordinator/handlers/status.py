@@ -23,7 +23,9 @@ from pubsub_cluster.shm.segments.owner import SHM_DIRECTORY, list_segments, pars
 from pubsub_cluster.system.process import pid_namespace
 
 
-def greeting(resources: Resources, schema: Schema, is_compiling: bool, is_working: bool) -> Greeting:
+def greeting(
+    resources: Resources, schema: Schema, is_compiling: bool, is_working: bool, losses: int
+) -> Greeting:
     """Return the reply to `hello`."""
     limits = asdict(resources.config.limits)
     return {
@@ -38,6 +40,7 @@ def greeting(resources: Resources, schema: Schema, is_compiling: bool, is_workin
         "on_beat": True,
         "compiling": is_compiling or is_working,  # the only reason to wait that clients of 0.2.0 know
         "working": is_working and not is_compiling,
+        "losses": losses,
         # Outside `limits`, where released clients accept no new key.
         "values_per_event_max": limits.pop("values_per_event_max"),
         "limits": limits,

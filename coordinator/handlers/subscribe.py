@@ -19,6 +19,7 @@ from pubsub_cluster.coordinator.storage.change_log import ChangeLog
 from pubsub_cluster.coordinator.storage.request_origins import RecoveredRequests
 from pubsub_cluster.coordinator.subscriptions.change_queue import ChangeQueue
 from pubsub_cluster.coordinator.subscriptions.set_change import SetChange
+from pubsub_cluster.coordinator.transport.connections import sender_of
 from pubsub_cluster.coordinator.transport.frontend import Frontend
 from pubsub_cluster.coordinator.transport.refusal_log import RefusalLog
 from pubsub_cluster.coordinator.transport.reply_cache import Key, Reply, ReplyCache, Waiting, change_reply
@@ -80,10 +81,11 @@ class ChangeHandler:
         self._received_s[key] = time.monotonic()
         try:
             scoped = ScopedChanges(who, self.registry, self.quotas, self.audit)
+            sender = sender_of(identity, message.request)
             if isinstance(changes, ApplyFields):
-                self.queue.submit_set(identity, key, SetChange(scoped, changes, message.buffers))
+                self.queue.submit_set(sender, key, SetChange(scoped, changes, message.buffers))
             else:
-                self.queue.submit(identity, key, op, changes, retained, scoped.stage_many)
+                self.queue.submit(sender, key, op, changes, retained, scoped.stage_many)
         except Exception:
             self._received_s.pop(key, None)
             self.reply_cache.finish(key, Reply({}), keep=False)  # not in progress any more

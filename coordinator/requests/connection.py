@@ -27,9 +27,17 @@ class Hello(Request[Greeting], frozen=True):
     def handle(self, call: Call) -> Greeting:
         parts = call.parts
         parts.frontend.allow_multipart(call.identity, self.replies)
+        connections = parts.frontend.connections
+        connections.greeted(call.identity, self.client)
         is_compiling = parts.compilation.status() is not None
         is_working = parts.publishing.has_long_work(call.who.scope.tenant)
-        return greeting(parts.resources, parts.registry.schema, is_compiling, is_working)
+        return greeting(
+            parts.resources,
+            parts.registry.schema,
+            is_compiling,
+            is_working,
+            connections.losses(call.identity),
+        )
 
 
 @Declaration(Op.PING, rules.ANYONE, Effect.REPEATABLE)

@@ -1,7 +1,7 @@
 """The client-facing ROUTER sockets, local and TCP, which never block and never drop silently.
 
-ROUTER_MANDATORY reports an unreachable or slow peer as an error. A reply that cannot be sent is counted. When
-the client retries, it is served from the reply cache, or recomputed if it was too large to cache.
+ROUTER_MANDATORY reports an unreachable or slow peer as an error. A reply that cannot be sent is counted, and
+`hello` tells the client. Its retry is served from the reply cache, or else recomputed.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ import zmq
 from pubsub_cluster.base.errors import ProtocolError, PubSubError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.coordinator.transport.connection_gate import ConnectionGate
+from pubsub_cluster.coordinator.transport.connections import Connections
 from pubsub_cluster.coordinator.transport.peers import (
     KEY,
     LOCAL,
@@ -103,6 +104,7 @@ class Frontend:
         self.dropped_replies = 0
         self._multipart_peers: set[bytes] = set()
         self.unread = SendBacklog()
+        self.connections = Connections()
 
     def listen(
         self, endpoint: str, server_key: bytes | None, admit_key: Callable[[bytes, str], bool]
@@ -210,6 +212,7 @@ class Frontend:
         size_bytes = sum(map(len, frames))  # all frames are byte buffers
         unread = self.unread
         if not unread.has_room(identity, size_bytes):
+            self.connections.note_loss(identity)
             return False
         send, last, tracker = socket.send, frames[-1], None
         try:
@@ -222,6 +225,7 @@ class Frontend:
             else:
                 send(last, LAST, copy=len(last) < COPIED_SIZE_BYTES_MAX)
         except zmq.Again:
+            self.connections.note_loss(identity)
             return False
         except zmq.ZMQError as error:
             if error.errno == errno.EHOSTUNREACH:

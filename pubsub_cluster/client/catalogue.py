@@ -149,6 +149,7 @@ class CatalogueCalls:
     def __init__(self, session: Session) -> None:
         self._session = session
         self._id_count = 0
+        self._awaited_change_count = 0
 
     async def limit(self, name: str) -> int:
         """Return one of the cluster's limits."""
@@ -246,8 +247,18 @@ class CatalogueCalls:
             results += results_of(await self._session.ask(Op.DESCRIBE, {"ids": part, **more}), len(part))
         return results
 
+    async def await_given_up(self) -> None:
+        """Wait for changes that were given up but may still be in progress, before reading what to change.
+
+        The cluster keeps a client's changes in order, and answers one that has no effect after the others.
+        """
+        if (count := self._session.connection.given_up_change_count) != self._awaited_change_count:
+            await self.remove([self.new_id("unused")])
+            self._awaited_change_count = count
+
     async def remove_listed(self, owner: str | None, expired: bool = False) -> int:
         """Unsubscribe all that `pages` yields; return their number."""
+        await self.await_given_up()
         removed_count, is_complete = 0, False
         while not is_complete:
             is_complete = True

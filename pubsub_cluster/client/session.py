@@ -135,8 +135,8 @@ class Session:
     def _connect(self) -> None:
         self._pid = os.getpid()
         self.client_id = os.urandom(8).hex()
-        self.connection = Connection(self.client_id, self.endpoint, SILENCE_S)
         self._transport = Transport(self.endpoint, self._login)
+        self.connection = Connection(self.client_id, self.endpoint, SILENCE_S, self._transport.tcp)
         self._listeners: dict[ListenKey, BaseListener] = {}
         self._listener_table = ListenerTable()
         self._gaps = GapResolver(self._ask_about_gaps)
@@ -551,6 +551,7 @@ class Session:
         if transport.records is not None and transport.records.readable:
             self._take_records()
         if now_s >= connection.due_s:
+            connection.unsent_count = transport.unsent_count
             self._do(connection.tick(now_s))
         if self._listeners or self._unreported_count or self._gaps.wake_at_s < math.inf:
             self._follow_gaps(now_s)
@@ -710,6 +711,7 @@ async def ask_in_order(
         for send in senders:
             try:
                 waiting.append(await send())
+                waiting[-1].follows = waiting[-2] if len(waiting) > 1 else None
             except CallerError:  # the earlier ones count, so the caller must see their results
                 while waiting:
                     yield await session.finish(waiting.popleft())

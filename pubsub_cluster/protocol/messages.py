@@ -19,6 +19,7 @@ from pubsub_cluster.base.tenants import MARK
 from pubsub_cluster.language.record import CHANGEABLE_KEYS, OPTIONAL_KEYS
 
 MAGIC = b"PSC1"
+CONNECTION_MARK = ";connection="  # in `hello`, between a client's id and the number of its connection
 PROTOCOL_VERSION = 1
 # Magic, header, and five buffers (valid, list offsets, values, text offsets, text) for each of 4,096 columns.
 FRAME_COUNT_MAX = 2 + 5 * 4096
@@ -92,6 +93,7 @@ UNMATCHED = ""
 """The reserved owner name for events that matched no subscription."""
 ALL_OWNERS = f"{MARK}*"
 """Stands for all owners of a tenant inside a client or the cluster. No owner can have this name."""
+RULE_CHANGES = frozenset({Op.SUBSCRIBE, Op.UPDATE, Op.UNSUBSCRIBE, Op.APPLY})
 TUNE_ACTIONS = ("show", "now", "set", "freeze", "thaw", "import_statistics", "clear_statistics")
 
 

@@ -40,6 +40,7 @@ class Greeting(TypedDict):
     on_beat: bool
     compiling: bool
     working: bool
+    losses: int
 
 
 class Pong(TypedDict, total=False):

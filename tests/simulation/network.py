@@ -6,6 +6,7 @@ from collections import deque
 from pathlib import Path
 
 from pubsub_cluster.coordinator.transport import frontend
+from pubsub_cluster.coordinator.transport.connections import Connections
 from pubsub_cluster.coordinator.transport.peers import identity_of, split_identity, take_local_credential
 from pubsub_cluster.coordinator.transport.send_backlog import SendBacklog
 
@@ -63,11 +64,14 @@ class Link:
             clock.at(self.requested_s, self._frontend.inbox.append, (self.route, list(map(bytes, frames))))
 
     def reply(self, frames):
+        """Return False if the message is lost."""
         network, clock = self._network, self._network.clock
-        if not clock.chance(network.loss_rate):
-            delay_s = network.late_s if clock.chance(network.late_rate) else network.latency_s
-            self.replied_s = max(self.replied_s, clock.now_s + clock.about(delay_s))
-            clock.at(self.replied_s, self._arrive, frames)
+        if clock.chance(network.loss_rate):
+            return False
+        delay_s = network.late_s if clock.chance(network.late_rate) else network.latency_s
+        self.replied_s = max(self.replied_s, clock.now_s + clock.about(delay_s))
+        clock.at(self.replied_s, self._arrive, frames)
+        return True
 
     def _arrive(self, frames):
         self.inbox.append(frames)
@@ -90,6 +94,7 @@ class MemoryFrontend(frontend.Frontend):
         self.dropped_replies = 0
         self._multipart_peers = set()
         self.unread = SendBacklog()
+        self.connections = Connections()
         Path(endpoints[0].removeprefix("ipc://")).touch()  # clients give up early without the file
         network.frontend = self
 
@@ -113,7 +118,8 @@ class MemoryFrontend(frontend.Frontend):
             raise ConnectionError("the peer is gone")
         frames = list(map(bytes, frames))
         self._network.on_reply(identity, frames)
-        link.reply(frames)
+        if not link.reply(frames):
+            self.connections.note_loss(identity)
         return True
 
     def close(self):
@@ -123,7 +129,7 @@ class MemoryFrontend(frontend.Frontend):
 class MemoryTransport:
     """Stands in for the blocking client's sockets. The simulation runs while the client waits."""
 
-    records = None
+    records = tcp = None
     unsent_count = 0
 
     def __init__(self, network, run_until, endpoint, login):

@@ -166,6 +166,7 @@ class SetCalls(PreviewCalls, QueueCalls):
     async def _apply_rules(
         self, definition: Definition, dry_run: bool, allow_empty: bool, adopt: bool
     ) -> Plan:
+        await self._catalogue.await_given_up()
         for _ in range(ATTEMPTS_MAX - 1):
             try:
                 return await self._attempt(definition, dry_run, allow_empty, adopt)

@@ -3,12 +3,16 @@
 Retries follow ZeroMQ's Lazy Pirate pattern. To avoid resending large batches needlessly, an unanswered
 request first triggers a small ``hello`` probe:
 
-- The same coordinator incarnation replies: it is still working. The request is resent only after a second
-  silent period, at most `RESENDS_MAX` times.
-- No reply: the probe is repeated. Over TCP, where a connection can die unnoticed, it is sent on a new one.
+- The same coordinator incarnation replies: it is still working. The request is resent only if a message may
+  have been dropped at either end, after a second silent period, and at most `RESENDS_MAX` times.
+- No reply: the probe is repeated. A TCP connection can die unnoticed, so it is replaced once it has made no
+  progress (`tcp_link`) for two silent periods. A probe may wait behind a large message for much longer.
+
+A request that is given up triggers a probe too, because a caller's timeout may be shorter than that period.
 
 When a connection ends, the client makes another and sends ``hello``. After the reply it resends the pending
-requests with their original ids, until each one's deadline, and registers its listeners again.
+requests with their original ids, until each one's deadline, and registers its listeners again. That
+``hello`` has the connection's number, so the cluster refuses whatever still arrives on the older ones.
 
 A ``busy`` error is backpressure: the request is resent after the delay that the cluster asks for, unless its
 deadline comes first.
@@ -39,13 +43,16 @@ from pubsub_cluster.base.errors import (
 from pubsub_cluster.base.limits import WORKER_START_S_MAX
 from pubsub_cluster.client.notifications import ListenKey, listen_key
 from pubsub_cluster.client.transport.send_order import Place, SendOrder, is_out_of_order
+from pubsub_cluster.client.transport.tcp_link import TcpLink
 from pubsub_cluster.protocol.messages import (
     BULK,
+    CONNECTION_MARK,
     ERROR,
     INVITE,
     NOTIFY,
     PROTOCOL_VERSION,
     REPLY,
+    RULE_CHANGES,
     Buffer,
     Message,
     Op,
@@ -91,6 +98,10 @@ class Request(msgspec.Struct, eq=False):
         by `timeout_s` when it is reached.
     place : Place or None
         Of a publication whose order matters.
+    follows : Request or None
+        The previous request of the same call. This one's timeout counts from the answer to that.
+    losses : tuple
+        What the connection knew of dropped messages when this was last sent.
     """
 
     request_id: str
@@ -118,6 +129,8 @@ class Request(msgspec.Struct, eq=False):
     can_shrink: bool = False
     refusal: PubSubError | None = None
     place: Place | None = None
+    follows: Request | None = None
+    losses: tuple[object, ...] = ()
 
 
 class Instructions(msgspec.Struct):
@@ -145,12 +158,26 @@ class Connection:
     endpoint : str
     silence_s : float
         Initial wait before an unanswered request triggers a probe; doubles up to `SILENCE_S_MAX`.
+    tcp : TcpLink or None
+
+    Attributes
+    ----------
+    unsent_count : int
+        Messages that the socket has dropped; set it before `tick`.
     """
 
-    def __init__(self, client_id: str, endpoint: str, silence_s: float = SILENCE_S) -> None:
+    def __init__(
+        self, client_id: str, endpoint: str, silence_s: float = SILENCE_S, tcp: TcpLink | None = None
+    ) -> None:
         self._client_id = client_id
         self._endpoint = endpoint
         self._silence_s = silence_s
+        self._tcp = tcp
+        self._progressed_s = -math.inf
+        self._patience_s = 2 * silence_s  # without progress, a connection is dead after so long
+        self._has_given_up = False  # on a request, since the latest probe
+        self._losses: tuple[object, ...] = ()
+        self.unsent_count = 0
         self._request_count = 0
         self._pending: dict[str, Request] = {}
         self._order = SendOrder()
@@ -159,7 +186,7 @@ class Connection:
         self._relistens: dict[str, ListenKey] = {}  # by request id
         self._after_hello: set[ListenKey] = set()
         self._probe_id: str | None = None
-        self._probed_at_s = self._probe_due_s = 0.0
+        self._first_probed_s = self._probed_at_s = self._probe_due_s = 0.0
         self._is_lost = False
         self._reconnect_pause_s = 0.0
         self._greeting_new_socket = False
@@ -176,6 +203,7 @@ class Connection:
         self.waits_for_full_queue = True
         self.reconnect_count = 0
         self.stray_count = 0
+        self.given_up_change_count = 0
 
     @property
     def pending_count(self) -> int:
@@ -202,6 +230,15 @@ class Connection:
         """True from the end of a connection until the cluster has answered on a new one."""
         return self._greeting_new_socket
 
+    @property
+    def alive_at_s(self) -> float:
+        """When a message of the cluster last arrived, or one in either direction made progress."""
+        return max(self.heard_at_s or -math.inf, self._progressed_s if self._is_greeted else -math.inf)
+
+    @property
+    def _is_greeted(self) -> bool:
+        return self.hello is not None and not self._greeting_new_socket
+
     def submit(
         self,
         op: Op,
@@ -217,6 +254,8 @@ class Connection:
         request = Request(request_id, op, frames, now_s + timeout_s, now_s + self._silence_s, self._silence_s)
         request.submitted_s, request.timeout_s = now_s, timeout_s
         request.may_renew = now_s < self._compiles_until_s
+        if needs is not None:
+            request.follows = self._pending.get(needs.request_id)
         self._pending[request_id] = request
         batch_id = fields.get("batch_id")
         if isinstance(batch_id, str) and fields.get("ordered", True) and not fields.get("dry_run"):
@@ -229,6 +268,7 @@ class Connection:
         return request, Instructions(send=[self._frames(request)])
 
     def _frames(self, request: Request) -> list[Buffer]:
+        request.losses = self._losses
         if (place := request.place) is not None:
             request.frames[1] = place.current_header() if self.knows_order else place.header
         return request.frames
@@ -239,9 +279,19 @@ class Connection:
 
     def forget(self, request: Request) -> None:
         """Stop waiting for a request; a later answer to it is a stray."""
-        if request.place is not None and self.is_pending(request):
-            self._order.remove(request.place, has_failed=True)
-        self._pending.pop(request.request_id, None)
+        if self.is_pending(request):
+            if request.place is not None:
+                self._order.remove(request.place, has_failed=True)
+            del self._pending[request.request_id]
+            self._give_up(request)
+
+    def _give_up(self, request: Request) -> None:
+        """Find out whether the connection lives. Until then, the request must not outlive the program."""
+        self.given_up_change_count += request.op in RULE_CHANGES
+        if self._tcp is not None:
+            self._tcp.discard_at_close(True)
+            self._has_given_up = True
+            self._due(0.0)
 
     def set_listening(self, fields: Mapping[str, Any], on: bool) -> None:
         """Add or remove a listener that is registered again after reconnects and restarts."""
@@ -291,12 +341,15 @@ class Connection:
 
     def _receive_one(self, message: Message, now_s: float) -> Instructions:
         op = message.op
-        if op != REPLY and op != ERROR:
+        is_answer = op in (REPLY, ERROR)
+        if is_answer and message.request == self._probe_id:
+            return self._on_probe_answer(message, now_s)
+        if message.request not in self._relistens:  # those are answered before any large message
+            self._patience_s = 2 * self._silence_s
+        if not is_answer:
             return _pushed(message)
         request = self._pending.get(message.request)
         if request is None:
-            if message.request == self._probe_id:
-                return self._on_probe_answer(message, now_s)
             self.stray_count += 1
             return NOTHING
         if op == REPLY:
@@ -314,6 +367,7 @@ class Connection:
         if now_s < self.due_s:
             return NOTHING
         instructions = Instructions()
+        self._excuse_followers(now_s)
         silent = self._renew(now_s)
         self._expire(now_s)
         if self._probe_id is not None and now_s >= self._probe_due_s:
@@ -331,14 +385,14 @@ class Connection:
                 request.silent_checks += 1
                 request.silence_s = min(2 * request.silence_s, SILENCE_S_MAX)
                 request.check_at_s = now_s + request.silence_s
-        if silent and self._probe_id is None:
+        if (silent or self._has_given_up) and self._probe_id is None:
             instructions.send.append(self._new_probe(now_s))
         self.due_s = self._earliest_s()
         return instructions
 
     def wake_at_s(self) -> float | None:
         """Return when to call `tick` next, or None while nothing is pending."""
-        return self.due_s if self._pending or self._probe_id is not None else None
+        return self.due_s if self._pending or self._probe_id is not None or self._has_given_up else None
 
     def close(self, error: PubSubError, now_s: float) -> None:
         """Fail all pending requests."""
@@ -372,24 +426,45 @@ class Connection:
         return f"{self._client_id}-{self._request_count}"
 
     def _new_probe(self, now_s: float) -> list[Buffer]:
-        self._probe_id = self._next_id()
+        self._probe_id, self._has_given_up = self._next_id(), False
+        self._first_probed_s = now_s
+        self._note_progress()
+        return self._probe_frames(now_s)
+
+    def _probe_frames(self, now_s: float) -> list[Buffer]:
+        assert self._probe_id is not None
         self._probed_at_s, self._probe_due_s = now_s, now_s + self._silence_s
         self._due(self._probe_due_s)
-        return hello_frames(self._client_id, self._probe_id)
+        number = f"{CONNECTION_MARK}{self.reconnect_count}" if self.reconnect_count else ""
+        return hello_frames(self._client_id + number, self._probe_id)
+
+    def _note_progress(self) -> None:
+        if self._tcp is not None:
+            self._progressed_s = self._tcp.progressed_at_s()
+
+    def _dead_at_s(self) -> float:
+        """Return when the connection counts as dead, if the probe stays unanswered and nothing moves."""
+        if self._endpoint.startswith("ipc://"):  # its end is always reported
+            return math.inf
+        self._note_progress()
+        quiet_s = max(self._first_probed_s - self._silence_s, self.alive_at_s, self._progressed_s)
+        return quiet_s + (self._patience_s if self._is_greeted else 2 * self._silence_s)
 
     def _probe_again(self, instructions: Instructions, now_s: float) -> None:
         # A slow cluster keeps its connection: a new one would discard the notifications in transit.
-        is_silent = self.heard_at_s is None or self.heard_at_s <= self._probed_at_s
-        if self._is_lost or (is_silent and not self._endpoint.startswith("ipc://")):
+        if self._is_lost or now_s >= (dead_at_s := self._dead_at_s()):
+            if self._is_greeted:
+                # A proxy's buffer hides a message's progress, so the next attempt to send it gets more time.
+                self._patience_s = min(2 * self._patience_s, SILENCE_S_MAX)
             self.reconnect_count += 1
             self._is_lost, self._greeting_new_socket = False, True
             instructions.reconnect = True
             instructions.send.append(self._new_probe(now_s))
             return
-        # The same id, so that a late answer to the earlier probe counts.
-        assert self._probe_id is not None
-        self._probed_at_s, self._probe_due_s = now_s, now_s + self._silence_s
-        instructions.send.append(hello_frames(self._client_id, self._probe_id))
+        if dead_at_s == math.inf or (self.heard_at_s or -math.inf) > self._probed_at_s:
+            # The reply may have been dropped. The same id, so that a late answer to the earlier probe counts.
+            instructions.send.append(self._probe_frames(now_s))
+        self._probe_due_s = min(dead_at_s, now_s + self._silence_s)
 
     def _on_error(self, request: Request, error: PubSubError, now_s: float) -> None:
         can_wait = self.waits_for_quota and isinstance(error, QuotaError) and "retry_after_s" in error.fields
@@ -409,7 +484,7 @@ class Connection:
         self, request: Request, now_s: float, reply: Message | None = None, error: PubSubError | None = None
     ) -> None:
         request.reply, request.error, request.finished_at_s = reply, error, now_s
-        request.finished = True
+        request.finished, request.follows = True, None
         if request.place is not None:  # first, or Ctrl-C could leave a place that no deadline ends
             self._order.remove(request.place, has_failed=error is not None)
         del self._pending[request.request_id]
@@ -436,6 +511,12 @@ class Connection:
 
     def _on_probe_answer(self, message: Message, now_s: float) -> Instructions:
         self._probe_id = None
+        if self._has_given_up:
+            self._due(now_s)
+        elif self._tcp is not None:  # all that was given up has arrived
+            self._tcp.discard_at_close(False)
+        if self._is_greeted:
+            self._patience_s = 2 * self._silence_s
         if message.op == ERROR:
             self.refused(_error_of(message), now_s)
             return NOTHING
@@ -455,12 +536,17 @@ class Connection:
         else:
             self._unregistered.extend(self._after_hello)
         self._after_hello.clear()
+        # Older clusters do not count their losses. After a slow probe, a slow link is the likelier cause.
+        losses = message.header.get("losses")
+        suspects_loss = losses is None and now_s < self._first_probed_s + self._silence_s
+        self._losses = losses, self.unsent_count
         resent, is_delayed = [], is_compiling or is_working
         for request in self._pending.values():
             request.may_renew |= is_delayed and now_s < request.submitted_s + WORKER_START_S_MAX
             request.crossed_restart |= new_life and request.is_sent
             waits_on_purpose = request.resend_at_s is not None and not new_place
             may_resend = request.resend_count < RESENDS_MAX or request.deadline_s == math.inf
+            may_resend &= suspects_loss or request.losses != self._losses
             if not waits_on_purpose and (new_place or (request.silent_checks >= 2 and may_resend)):
                 request.resend_count += not new_place
                 request.resend_at_s, request.is_sent = None, True
@@ -494,6 +580,15 @@ class Connection:
         request.check_at_s = now_s + request.silence_s
         self._due(request.check_at_s)
 
+    def _excuse_followers(self, now_s: float) -> None:
+        """Do not count the time that a request has waited behind the previous one of its call."""
+        for request in self._pending.values():  # in the order sent, so an extension is passed on
+            if now_s >= request.deadline_s and (previous := request.follows) is not None:
+                if self.is_pending(previous):
+                    request.deadline_s = max(request.deadline_s, previous.deadline_s)
+                elif previous.reply is not None and previous.finished_at_s is not None:
+                    request.deadline_s = max(request.deadline_s, previous.finished_at_s + request.timeout_s)
+
     def _renew(self, now_s: float) -> bool:
         """Give overdue requests more time if they may have it; return whether there were any."""
         overdue = [one for one in self._pending.values() if now_s >= one.deadline_s and _may_renew(one)]
@@ -508,11 +603,14 @@ class Connection:
     def _expire(self, now_s: float) -> None:
         for request in [r for r in self._pending.values() if now_s >= r.deadline_s]:
             self._finish(request, now_s, error=self.no_reply(f"no answer to `{request.op}` came in time"))
+            self._give_up(request)
 
-    def no_reply(self, condition: str, remedy: str = NO_REPLY_REMEDY) -> ReplyTimeoutError:
-        """Return the error for a request that timed out."""
-        if self.hello is None and self._endpoint.startswith("tcp://"):  # a wrong server key is not reported
-            remedy += " If it has accounts, check that your credentials are from this cluster."
+    def no_reply(self, condition: str) -> ReplyTimeoutError:
+        """Return the error for a request that timed out; over TCP, it names the step that failed."""
+        remedy, fields = NO_REPLY_REMEDY, {}
+        if self._tcp is not None:
+            step, cause, remedy = self._tcp.failure()
+            condition, fields = f"{condition}: {cause}" if cause else condition, {"step": step.name.lower()}
         return ReplyTimeoutError(
             condition,
             seen=self._endpoint,
@@ -520,6 +618,7 @@ class Connection:
             endpoint=self._endpoint,
             reconnect_count=self.reconnect_count,
             cluster_answered_before=self.hello is not None,
+            **fields,
         )
 
 

@@ -62,7 +62,7 @@ class HeartbeatMonitor:
         if error is not None:
             raise error
         is_back = now_s - self._looked_s > 2 * HEARTBEAT_S  # the caller was not polling
-        is_heard = (self._connection.heard_at_s or 0.0) >= self._asked_s
+        is_heard = self._connection.alive_at_s >= self._asked_s
         if is_back or is_heard:
             self._asked_s = math.inf
         if is_heard and self._reported:

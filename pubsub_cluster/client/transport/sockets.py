@@ -3,8 +3,8 @@
 A DEALER makes only one connection. If ZeroMQ reconnected by itself, the client would not know that its
 listeners are gone, or which messages were lost in between. `is_lost` says when to `reopen`.
 
-Only `wait` blocks, with a timeout. A message is dropped if the send queue is full; `connection` resends
-unanswered requests.
+Only `wait` blocks, with a timeout. A message is dropped and counted if the send queue is full; `connection`
+then resends unanswered requests.
 
 Asking a socket for its state takes system calls, so a socket is not asked while its descriptor is known to
 announce the next message.
@@ -26,6 +26,7 @@ from zmq.utils.monitor import recv_monitor_message
 from pubsub_cluster.base.errors import AuthenticationError, CallerError
 from pubsub_cluster.client.transport.credentials import NO_LOGIN, Login
 from pubsub_cluster.client.transport.multicast_reader import MulticastReader
+from pubsub_cluster.client.transport.tcp_link import STEP_EVENTS, TcpLink
 from pubsub_cluster.protocol.messages import REPLY_FRAME_SIZE_BYTES_MAX, Buffer
 from pubsub_cluster.protocol.tcp import configure_tcp
 from pubsub_cluster.system.greenlets import threads_are_greenlets, yield_until_ready
@@ -40,6 +41,8 @@ HANDSHAKE_REFUSED = zmq.EVENT_HANDSHAKE_FAILED_AUTH | zmq.EVENT_HANDSHAKE_FAILED
 CONNECTION_ENDED = zmq.EVENT_DISCONNECTED | zmq.EVENT_CONNECT_RETRIED
 # Twelve days. With reconnection turned off (-1), ZeroMQ would discard the unread messages at a disconnect.
 RECONNECT_INTERVAL_MS = (1 << 30) - 1
+UNACKNOWLEDGED_MS_MAX = 4_000
+"""Then the kernel ends a connection and discards its bytes, even if the program is busy or has exited."""
 DESCRIPTORS_MAX = 4  # three sockets and that of `wake_on`
 COPIED_SIZE_BYTES_MAX = 1 << 19
 """Smaller frames are copied: zero-copy sends have to notify another thread on completion."""
@@ -63,6 +66,8 @@ class Transport:
     ----------
     descriptor : int
         Edge-triggered: readable when the state of a socket may have changed.
+    tcp : TcpLink or None
+        None on the local socket.
 
     Raises
     ------
@@ -77,6 +82,7 @@ class Transport:
         self._poller = new_poller()
         self.descriptor = self._poller.fileno()
         self.unsent_count = 0
+        self.tcp = TcpLink() if str(endpoint).startswith("tcp://") else None
         self.records: MulticastReader | None = None
         # For a client that is never closed. Left to the garbage collector, the context could be finalised
         # before its sockets and wait for them for ever; these attributes keep them all alive until then.
@@ -105,6 +111,8 @@ class Transport:
 
     def reopen(self) -> None:
         """Reconnect, discarding all queued messages."""
+        if self.tcp is not None:
+            self.tcp.begin_again()
         self._close_dealer()
         self._open()
 
@@ -208,19 +216,27 @@ class Transport:
 
     def refusal(self) -> AuthenticationError | None:
         """Return the error if the cluster has refused this socket's handshake."""
-        if not self._events() & HANDSHAKE_REFUSED or not self._endpoint.startswith("tcp://"):
+        if not self._events() & HANDSHAKE_REFUSED or self.tcp is None:
             return None
         return AuthenticationError(
             "the cluster does not accept this key" if self._login.options else "the cluster requires a key",
             seen=self._endpoint,
             remedy="Give the output of `pubsub-cluster account add --json` (--credentials FILE).",
+            step="account",
         )
 
     def _events(self) -> int:
         self._loss_checked_s = time.monotonic()
         while _has_message(self._monitor):
-            self._events_seen |= int(recv_monitor_message(self._monitor)["event"])
+            message = recv_monitor_message(self._monitor)
+            if (event := int(message["event"])) & STEP_EVENTS:
+                assert self.tcp is not None
+                self.tcp.on_event(event, int(message["value"]))
+                continue
+            self._events_seen |= event
             self._is_drained = False
+            if self.tcp is not None:
+                self.tcp.on_end()
         return self._events_seen
 
     def _watch(self, socket: zmq.Socket[bytes]) -> None:
@@ -249,12 +265,15 @@ class Transport:
         socket.setsockopt(zmq.RCVHWM, QUEUED_MESSAGES_MAX)
         socket.setsockopt(zmq.MAXMSGSIZE, REPLY_FRAME_SIZE_BYTES_MAX)
         socket.setsockopt(zmq.RECONNECT_IVL, RECONNECT_INTERVAL_MS)
+        socket.setsockopt(zmq.TCP_MAXRT, UNACKNOWLEDGED_MS_MAX)
         for option, key in self._login.options.items():
             socket.setsockopt(option, key)
         if self._login.options:  # unguessable, so that no other client can take it over after a disconnect
             socket.setsockopt(zmq.ROUTING_ID, os.urandom(16).hex().encode())
         address = f"inproc://monitor-{os.urandom(8).hex()}"
-        socket.monitor(address, HANDSHAKE_REFUSED | CONNECTION_ENDED)
+        socket.monitor(
+            address, HANDSHAKE_REFUSED | CONNECTION_ENDED | (0 if self.tcp is None else STEP_EVENTS)
+        )
         monitor.connect(address)
         self._watch(socket)
         self._watch(monitor)
@@ -272,6 +291,8 @@ class Transport:
 
 def _destroy(attributes: dict[str, Any], pid: int) -> None:
     attributes["_poller"].close()
+    if attributes["tcp"] is not None:
+        attributes["tcp"].close()
     if pid == os.getpid():
         attributes["_context"].destroy(linger=0)
 
