@@ -56,6 +56,10 @@ class ActorSession(Session):
     async def pause(self, pause_s):
         await pause(pause_s)
 
+    @property
+    def link(self):
+        return self._transport.link
+
     async def ask_again(self, request):
         """Send a finished request once more under its id, as if its reply had been lost."""
         connection = self.connection

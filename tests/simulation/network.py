@@ -21,6 +21,8 @@ class Network:
     on_request, on_reply : callable
         Get the identity and each parsed request just before it is handled, or the frames of each message as
         the coordinator sends it.
+    on_late_request : callable
+        Gets a request instead, if its client has since greeted the coordinator on a newer connection.
     """
 
     def __init__(self, clock):
@@ -28,6 +30,7 @@ class Network:
         self.latency_s, self.late_s = 100e-6, 1.0
         self.loss_rate = self.late_rate = 0.0
         self.on_request = self.on_reply = lambda identity, message: None
+        self.on_late_request = lambda request: None
         self.frontend = None
         self.links = {}
         self._routes = itertools.count(1)
@@ -56,12 +59,25 @@ class Link:
         self.inbox = deque()
         self.on_change = lambda: None
         self.requested_s = self.replied_s = 0.0
+        self.earlier = None  # the same client's previous connection
+        self.is_replaced = self._is_held = False
 
     def request(self, frames):
         if not self.is_lost:
             clock = self._network.clock
             self.requested_s = max(self.requested_s, clock.now_s + clock.about(self._network.latency_s))
-            clock.at(self.requested_s, self._frontend.inbox.append, (self.route, list(map(bytes, frames))))
+            clock.at(self.requested_s, self._frontend.inbox.append, (self, list(map(bytes, frames))))
+
+    def hold(self, end_s, delay_s):
+        """Like a proxy that ends the client's side in `end_s`, and passes on its requests in `delay_s`."""
+        clock = self._network.clock
+        self._is_held, self.requested_s = True, max(self.requested_s, clock.now_s + delay_s)
+        clock.after(end_s, self.close)
+
+    def note_greeting(self):
+        link = self
+        while (link := link.earlier) is not None:
+            link.is_replaced = True
 
     def reply(self, frames):
         """Return False if the message is lost."""
@@ -74,12 +90,15 @@ class Link:
         return True
 
     def _arrive(self, frames):
+        if self._is_held and self.is_lost:
+            return
         self.inbox.append(frames)
         self.on_change()
 
     def close(self):
         self.is_lost = True
-        self._network.links.pop(self.route, None)
+        if not self._is_held:
+            self._network.links.pop(self.route, None)
         self.on_change()
 
 
@@ -104,10 +123,15 @@ class MemoryFrontend(frontend.Frontend):
     def receive(self, socket):
         until_s = time.monotonic() + frontend.TURN_S
         for _ in range(frontend.MESSAGES_PER_TURN):
-            route, frames = self.inbox.popleft()
-            identity = identity_of(take_local_credential(frames), route)
+            link, frames = self.inbox.popleft()
+            identity = identity_of(take_local_credential(frames), link.route)
             for request in frontend._requests_of(frames):
-                self._network.on_request(identity, request)
+                if getattr(request, "op", None) == "hello":
+                    link.note_greeting()
+                if link.is_replaced:
+                    self._network.on_late_request(request)
+                else:
+                    self._network.on_request(identity, request)
                 yield identity, request
             if time.monotonic() >= until_s or not self.inbox:
                 return
@@ -117,6 +141,8 @@ class MemoryFrontend(frontend.Frontend):
         if link is None:
             raise ConnectionError("the peer is gone")
         frames = list(map(bytes, frames))
+        if link.is_replaced and b"its client has replaced" in frames[1]:
+            return True  # it says nothing about the same request on the newer connection
         self._network.on_reply(identity, frames)
         if not link.reply(frames):
             self.connections.note_loss(identity)
@@ -140,7 +166,8 @@ class MemoryTransport:
 
     def reopen(self):
         self.link.close()
-        self.link = self._network.connect()
+        earlier, self.link = self.link, self._network.connect()
+        self.link.earlier = earlier
 
     def send(self, frames):
         self.link.request([*self._login, *frames])

@@ -66,6 +66,9 @@ PLANTS = {
     "receiver-backlog-not-moved": Plant(
         f"{QUEUES}.store.renumbering", "renumber", "if row.owner}", "if False}"
     ),
+    "old-connection-served": Plant(
+        "coordinator.transport.connections", "Connections.check", "newest.identity != identity", "False"
+    ),
     # These are at or beside statements that were drawn at random. The seeds do not notice all of them.
     "edited-alert-kept": Plant(
         "alerts.decision", "_Changes.add", "history.rule, BLANK,", "history.rule, history.alert.stored,"

@@ -20,6 +20,7 @@ from tests.simulation.actors import Actor, ActorSession, pause
 from tests.simulation.churn import Churn
 from tests.simulation.cluster import SimulatedCluster
 from tests.simulation.history import History
+from tests.simulation.late_requests import Editor, hold_connections
 from tests.simulation.lost_host import lose_host
 from tests.simulation.operators import Operator
 from tests.simulation.oracle import Oracle
@@ -85,6 +86,7 @@ def run_seed(seed, trace=None):
             world = World(
                 cluster, chance, tiny, trace, has_event_time=seed % 2 == 1, has_silence=seed % 4 == 1
             )
+            world.has_late_requests = seed % 4 == 2
             logger = logging.getLogger("pubsub_cluster")
             patch.setattr(logger, "handlers", [world.oracle])
             patch.setattr(logger, "propagate", False)
@@ -98,6 +100,8 @@ def _stable_hash(value):
 
 
 class World:
+    has_late_requests = False
+
     def __init__(self, cluster, chance, tiny, trace, has_event_time, has_silence):
         self.has_event_time, self.has_silence = has_event_time, has_silence
         self.cluster, self.clock, self.random = cluster, cluster.clock, chance
@@ -148,6 +152,8 @@ class World:
         self.has_faults = True
         users = self.begin(one.run() for one in [*self.publishers, *stewards, operator])
         users += self.begin(program for one in churn for program in one.programs())
+        if self.has_late_requests:
+            users += self.begin([hold_connections(self, list(self._sessions)), Editor(self).run()])
         consumers = self.begin(one.run() for one in self.consumers)
         self.wait_for(self.begin([self._disturb(), recovery.watch_verdict(self)])[:1])
         self.has_faults = False
