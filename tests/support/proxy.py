@@ -28,6 +28,8 @@ class Proxy:
         self._dead: set[socket.socket] = set()
         self._flowing = threading.Event()
         self._flowing.set()
+        self._held: set[socket.socket] = set()
+        self._released = threading.Event()
         self._is_down = False
         self._thread = threading.Thread(target=self._accept, daemon=True)
         self._thread.start()
@@ -63,6 +65,16 @@ class Proxy:
         finally:
             self._flowing.set()
 
+    @contextlib.contextmanager
+    def holding(self) -> Iterator[None]:
+        """Hold back the data of the present connections, and pass it on afterwards, closed or not."""
+        self._released.clear()
+        self._held = set(self._open)
+        try:
+            yield
+        finally:
+            self._released.set()
+
     def close(self) -> None:
         self._server.shutdown(socket.SHUT_RDWR)
         self._thread.join()
@@ -95,6 +107,8 @@ class Proxy:
             target.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             while data := source.recv(1 << 16):
                 self._flowing.wait()
+                if source in self._held:
+                    self._released.wait()
                 if source not in self._dead:
                     target.sendall(data)
         with contextlib.suppress(OSError):

@@ -4,7 +4,7 @@ Retries follow ZeroMQ's Lazy Pirate pattern. To avoid resending large batches ne
 request first triggers a small ``hello`` probe:
 
 - The same coordinator incarnation replies: it is still working. The request is resent only if a message may
-  have been dropped at either end, after a second silent period, and at most `RESENDS_MAX` times.
+  have been dropped at either end, after three silent periods, and at most `RESENDS_MAX` times.
 - No reply: the probe is repeated. A TCP connection can die unnoticed, so it is replaced once it has made no
   progress (`tcp_link`) for two silent periods. A probe may wait behind a large message for much longer.
 
@@ -61,7 +61,7 @@ from pubsub_cluster.protocol.messages import (
 from pubsub_cluster.protocol.multipart import parse_replies
 
 SILENCE_S = 2.0
-SILENCE_S_MAX = 30.0
+PATIENCE_S_MAX = 30.0
 RESENDS_MAX = 3
 ANSWER_MARGIN = 2  # the last retry has so many times as long as its refusal took
 RECONNECT_PAUSE_S_MIN, RECONNECT_PAUSE_S_MAX = 0.05, 0.5
@@ -83,6 +83,8 @@ class Request(msgspec.Struct, eq=False):
         Kept for resending.
     deadline_s : float
         On the caller's clock.
+    awaited_s : float
+        Since when its answer could have come.
     crossed_restart : bool
         It was resent after a coordinator restart, so an earlier send may have been applied.
     on_finish : callable or None
@@ -108,14 +110,12 @@ class Request(msgspec.Struct, eq=False):
     op: Op
     frames: list[Buffer]
     deadline_s: float
-    check_at_s: float
-    silence_s: float
+    awaited_s: float
     submitted_s: float = 0.0
     resent_s: float | None = None
     timeout_s: float = 0.0
     may_renew: bool = False
     is_renewed: bool = False
-    silent_checks: int = 0
     resend_count: int = 0
     resend_at_s: float | None = None
     is_sent: bool = False
@@ -157,7 +157,7 @@ class Connection:
         Globally unique prefix for request ids.
     endpoint : str
     silence_s : float
-        Initial wait before an unanswered request triggers a probe; doubles up to `SILENCE_S_MAX`.
+        The interval of probes while a request is unanswered.
     tcp : TcpLink or None
 
     Attributes
@@ -251,7 +251,7 @@ class Connection:
         """Register a request and return it with the instruction to send it; `Place` describes `needs`."""
         request_id = self._next_id()
         frames = request_frames(op, request_id, fields, buffers)
-        request = Request(request_id, op, frames, now_s + timeout_s, now_s + self._silence_s, self._silence_s)
+        request = Request(request_id, op, frames, now_s + timeout_s, now_s)
         request.submitted_s, request.timeout_s = now_s, timeout_s
         request.may_renew = now_s < self._compiles_until_s
         if needs is not None:
@@ -261,7 +261,7 @@ class Connection:
         if isinstance(batch_id, str) and fields.get("ordered", True) and not fields.get("dry_run"):
             request.place = Place(request_id, batch_id, bytes(frames[1]), needs)
             self._order.append(request.place)
-        self.due_s = min(self.due_s, request.deadline_s, request.check_at_s)
+        self.due_s = min(self.due_s, request.deadline_s, now_s + self._silence_s)
         if self._greeting_new_socket:
             return request, self.probe(now_s)
         request.is_sent = True
@@ -380,11 +380,8 @@ class Connection:
                     request.resend_at_s = None
                     self._await_answer(request, now_s)
                     instructions.send.append(self._frames(request))
-            elif now_s >= request.check_at_s:
-                silent = True
-                request.silent_checks += 1
-                request.silence_s = min(2 * request.silence_s, SILENCE_S_MAX)
-                request.check_at_s = now_s + request.silence_s
+            else:
+                silent |= now_s >= self._check_at_s(request)
         if (silent or self._has_given_up) and self._probe_id is None:
             instructions.send.append(self._new_probe(now_s))
         self.due_s = self._earliest_s()
@@ -414,12 +411,16 @@ class Connection:
         times = [request.deadline_s for request in self._pending.values()]
         for request in self._pending.values():
             if request.resend_at_s is None:
-                times.append(request.check_at_s)
+                if self._probe_id is None:
+                    times.append(self._check_at_s(request))
             elif not self._greeting_new_socket:  # otherwise it is sent after the handshake
                 times.append(request.resend_at_s)
         if self._probe_id is not None:
             times.append(self._probe_due_s)
         return min(times, default=math.inf)
+
+    def _check_at_s(self, request: Request) -> float:
+        return max(request.awaited_s, self._probed_at_s) + self._silence_s
 
     def _next_id(self) -> str:
         self._request_count += 1
@@ -455,7 +456,7 @@ class Connection:
         if self._is_lost or now_s >= (dead_at_s := self._dead_at_s()):
             if self._is_greeted:
                 # A proxy's buffer hides a message's progress, so the next attempt to send it gets more time.
-                self._patience_s = min(2 * self._patience_s, SILENCE_S_MAX)
+                self._patience_s = min(2 * self._patience_s, PATIENCE_S_MAX)
             self.reconnect_count += 1
             self._is_lost, self._greeting_new_socket = False, True
             instructions.reconnect = True
@@ -536,18 +537,20 @@ class Connection:
         else:
             self._unregistered.extend(self._after_hello)
         self._after_hello.clear()
-        # Older clusters do not count their losses. After a slow probe, a slow link is the likelier cause.
-        losses = message.header.get("losses")
-        suspects_loss = losses is None and now_s < self._first_probed_s + self._silence_s
+        losses = message.header.get("losses")  # older clusters do not count them
         self._losses = losses, self.unsent_count
+        was_slow = now_s >= self._first_probed_s + self._silence_s
         resent, is_delayed = [], is_compiling or is_working
         for request in self._pending.values():
             request.may_renew |= is_delayed and now_s < request.submitted_s + WORKER_START_S_MAX
             request.crossed_restart |= new_life and request.is_sent
             waits_on_purpose = request.resend_at_s is not None and not new_place
             may_resend = request.resend_count < RESENDS_MAX or request.deadline_s == math.inf
-            may_resend &= suspects_loss or request.losses != self._losses
-            if not waits_on_purpose and (new_place or (request.silent_checks >= 2 and may_resend)):
+            may_resend &= losses is None or request.losses != self._losses
+            if was_slow:  # the request may have been in transit until now
+                request.awaited_s = now_s
+            is_overdue = now_s >= request.awaited_s + 3 * self._silence_s * 2 ** min(request.resend_count, 2)
+            if not waits_on_purpose and (new_place or (is_overdue and may_resend)):
                 request.resend_count += not new_place
                 request.resend_at_s, request.is_sent = None, True
                 self._await_answer(request, now_s)
@@ -576,9 +579,8 @@ class Connection:
         return Instructions(send=self._next_listens(now_s))
 
     def _await_answer(self, request: Request, now_s: float) -> None:
-        request.silent_checks, request.resent_s = 0, now_s
-        request.check_at_s = now_s + request.silence_s
-        self._due(request.check_at_s)
+        request.awaited_s = request.resent_s = now_s
+        self._due(now_s + self._silence_s)
 
     def _excuse_followers(self, now_s: float) -> None:
         """Do not count the time that a request has waited behind the previous one of its call."""
