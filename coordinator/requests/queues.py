@@ -111,7 +111,7 @@ class Receive(Request[replies.Leased], frozen=True):
         queue, consumers = handler.find(self.name, _scope(self.tenant, call)), handler.durable.consumers
         if self.options.ack and consumers.of(queue).take_found_empty():  # these owners may have more
             handler.feed.touch(queue)
-        consumers.receive(queue, call.identity, call.message.request, self.options, call.now_s)
+        consumers.receive(queue, call.identity, call.message.request, self.options, call.now_s, call.who)
 
 
 @Declaration(Op.SETTLE, rules.SUBSCRIBER, Effect.COMMAND, needs_figures=False, starts_work=False)

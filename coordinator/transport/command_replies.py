@@ -4,7 +4,8 @@ A client resends a request whose reply it has not seen. Rotating a secret twice,
 secret that is in use. Handlers need not know about this: the router registers each command, and their replies
 pass through `CommandReplies`, whether they are sent at once or after a write.
 
-Publications and changes of subscriptions use `reply_cache` instead, which also knows their content.
+Publications and changes of subscriptions use `reply_cache` instead, which also knows their content. The reply
+to a ``receive`` is not kept, because its lease may end: `Consumers` makes it again.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from pubsub_cluster.base.buffers import trimmed
 from pubsub_cluster.base.errors import ProtocolError
 from pubsub_cluster.base.recent_cache import RecentCache
 from pubsub_cluster.coordinator.transport.reply_cache import REPLIES_MAX, REPLIES_SIZE_BYTES_MAX
-from pubsub_cluster.protocol.messages import Buffer, Message
+from pubsub_cluster.protocol.messages import Buffer, Message, Op
 
 KEPT_S = 600.0
 """Longer than a client resends. After this time, a script may use the same request ids again."""
@@ -110,6 +111,6 @@ class CommandReplies:
         return command, header.ok
 
     def _keep(self, command: _Command, frames: Sequence[Buffer]) -> None:
-        if (size_bytes := sum(map(len, frames))) <= REPLIES_SIZE_BYTES_MAX // 4:
+        if command.op != Op.RECEIVE and (size_bytes := sum(map(len, frames))) <= REPLIES_SIZE_BYTES_MAX // 4:
             command.frames = list(map(trimmed, frames))
             self._answered[command.op].add(command.key[0], command.key, command, size_bytes)
