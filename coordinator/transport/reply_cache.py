@@ -1,7 +1,8 @@
 """Caches recent replies so that retried requests are idempotent.
 
-The key is the request id for a change and (publisher, batch id) for a batch. Each tenant's part is bounded
-by count and size, and evicts the oldest replies first.
+The key is the request id for a change and (publisher, batch id) for a batch. Each tenant has a part for
+either kind, which is bounded by count and size, and evicts the oldest replies first. A busy tenant evicts a
+batch's reply within a second, so `batch_marks` remembers for much longer that the batch has notified.
 """
 
 from __future__ import annotations
@@ -18,6 +19,8 @@ from pubsub_cluster.base.buffers import trimmed
 from pubsub_cluster.base.errors import ClusterError, ProtocolError, PubSubError
 from pubsub_cluster.base.recent_cache import RecentCache
 from pubsub_cluster.base.tenants import tenant_of
+from pubsub_cluster.coordinator.transport.batch_marks import BatchMarks, Mark, mark_of
+from pubsub_cluster.coordinator.transport.peers import split_identity
 from pubsub_cluster.protocol.messages import MAGIC, Buffer, error_frames, reply_frames, unpacked
 
 Key: TypeAlias = tuple[str, ...]
@@ -136,6 +139,8 @@ class ReplyCache:
     def __init__(self) -> None:
         self._replies: RecentCache[tuple[Reply, object]] = RecentCache(REPLIES_MAX, REPLIES_SIZE_BYTES_MAX)
         self._waiting: dict[Key, tuple[bytes, str, object]] = {}  # connection, request and fingerprint
+        self._marks = BatchMarks()
+        self._unmarked: dict[Key, tuple[str, Mark]] = {}  # of the batches in progress, with their tenants
 
     def begin(
         self, key: Key, identity: bytes, request: str, fingerprint: object = None
@@ -163,11 +168,17 @@ class ReplyCache:
         if stored is not None and stored[0] is not _TOO_LARGE:
             return stored[0]
         self._waiting[key] = identity, request, fingerprint
-        return None if waiting is None else Waiting.IN_PROGRESS
+        if waiting is not None:
+            return Waiting.IN_PROGRESS
+        # With the credential, no account can mark another's future batches, and so silence them.
+        if key[0] == "batch" and (mark := mark_of((split_identity(identity)[0], key[1]), key[2], request)):
+            self._unmarked[key] = tenant_of(key[1]), mark
+        return None
 
     def was_answered(self, key: Key) -> bool:
-        """Return whether a request was carried out before, even if its reply was too large to keep."""
-        return self._replies.get(key) is not None
+        """Return whether a request that has begun was carried out before, although its reply is not kept."""
+        place = self._unmarked.get(key)
+        return (place is not None and self._marks.has(*place)) or self._replies.get(key) is not None
 
     def has_succeeded(self, key: Key) -> bool:
         """Return whether a request is known to have had a good reply."""
@@ -177,11 +188,13 @@ class ReplyCache:
     def finish(self, key: Key, reply: Reply, keep: bool = True) -> tuple[bytes, str]:
         """Store the reply (unless it says "try again"); return the connection and request that wait."""
         identity, request, fingerprint = self._waiting.pop(key)
+        if (place := self._unmarked.pop(key, None)) is not None and keep and reply.error is None:
+            self._marks.add(*place)
         if keep and self._replies.get(key) is None:
             if reply.encoded is not None:
                 reply = reply.packed()
             if (size_bytes := reply.size_bytes) > REPLY_KEPT_SIZE_BYTES_MAX:
                 reply, size_bytes = _TOO_LARGE, _TOO_LARGE.size_bytes
-            tenant = tenant_of(key[2] if key[0] == "change" else key[1])
-            self._replies.add(tenant, key, (reply, fingerprint), size_bytes)
+            party = (key[0], tenant_of(key[2])) if key[0] == "change" else tenant_of(key[1])
+            self._replies.add(party, key, (reply, fingerprint), size_bytes)
         return identity, request

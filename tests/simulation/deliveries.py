@@ -84,6 +84,14 @@ class Deliveries:
             one.leased, one.leased_until_s, one.delayed_until_s = now, asked.turn_s + lease_s, 0.0
             self._leased[item.receipt] = item, now, one.absences[-1]
 
+    def sent_again(self, items, lease_s):
+        """Check the reply to a resent receive, which renews its lease."""
+        for item in items:
+            one, (_, leased, _) = self._queue.stored[item.sequence], self._leased[item.receipt]
+            is_settled = self._history.has_lasted(one.acknowledged, self._history.now)
+            require(one.leased == leased and not is_settled, "no ended lease is sent", self._queue, one)
+            one.leased_until_s = max(one.leased_until_s, self._history.turn_s + lease_s)
+
     def _check_turns(self, items):
         queue, now = self._queue, self._history.now
         sequences, last = {item.sequence for item in items}, {item.owner: item.sequence for item in items}

@@ -73,14 +73,9 @@ class Batch:
 class Oracle(logging.Handler):
     """The coordinator would catch a hook's exception, so it is kept in `failures`."""
 
-    def __init__(self, cluster, history, chance, evicts_replies, trace):
+    def __init__(self, cluster, history, chance, trace):
         super().__init__()
-        self._cluster, self._clock, self._evicts_replies, self.trace = (
-            cluster,
-            cluster.clock,
-            evicts_replies,
-            trace,
-        )
+        self._cluster, self._clock, self.trace = cluster, cluster.clock, trace
         self._history, self.catalogue, self.quotas = history, Catalogue(), Quotas(chance, self, history)
         self.followers = {}  # by tenant: what gets the id and the rows of each of its committed batches
         self.queues, self.batches = {}, {}  # by name, and by id
@@ -217,10 +212,14 @@ class Oracle(logging.Handler):
                 self._on_published(batch, header, error)
             elif "results" in header and "version" in header:
                 self.confirmed_version = max(self.confirmed_version, header["version"])
-            elif header.get("receipts") and header["receipts"][0] not in self._leases:
-                self._leases.add(header["receipts"][0])
+            elif header.get("receipts"):
                 queue, asked, lease_s = self._receives[self.life, reply.request]
-                if queue is not None:
+                lease = header["receipts"][0].rpartition("-")[0]
+                if queue is not None and lease in self._leases:
+                    self.seen["lease sent again"] += 1
+                    queue.deliveries.sent_again(items_of(reply), lease_s)
+                elif queue is not None:
+                    self._leases.add(lease)
                     queue.note_unstored(self.batches.values())
                     queue.leased(items_of(reply), asked, lease_s, self.are_tests_reliable)
 
@@ -328,7 +327,7 @@ class Oracle(logging.Handler):
                 "a resent batch is a duplicate",
                 batch,
             )
-            require(self._evicts_replies or not is_same_life, "a resent batch is stored once", batch)
+            require(not is_same_life, "a resent batch is stored once", batch)
             queues = [one for one in queues if (has_effect if one.model else one in stored)]
         elif keyed and earlier is not None:
             require(earlier.counted is not None, "a publisher's order is kept", batch, earlier)
