@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import deque
 from collections.abc import AsyncGenerator, Iterable, Iterator, Mapping, Sequence
 from contextlib import aclosing
@@ -205,13 +206,14 @@ class CatalogueCalls:
     ) -> AsyncGenerator[list[dict[str, Any] | PubSubError], None]:
         # Items are read lazily; `more` holds extra header fields for each request.
         size_bytes_max = await self.limit("batch_size_bytes_max")
+        earlier_id_count = self._id_count
         parts = _Parts(items, fields, size_bytes_max, await self._items_max())
         async with aclosing(self._send_parts(op, "items", parts, more)) as found:
             async for entries, request in found:
                 part = results_of(await self._session.wait(request), len(entries))
                 for entry, result in zip(entries, part, strict=True):
                     if isinstance(result, PubSubError):
-                        result = await self._settled(result, entry.item, request)
+                        result = await self._settled(result, entry.item, request, earlier_id_count)
                     entry.result = result
                 yield parts.take_results()
         yield parts.take_results()
@@ -326,14 +328,15 @@ class CatalogueCalls:
                 yield sent.popleft(), request
 
     async def _settled(
-        self, result: PubSubError, item: Mapping[str, Any], request: Request
+        self, result: PubSubError, item: Mapping[str, Any], request: Request, earlier_id_count: int
     ) -> dict[str, Any] | PubSubError:
-        """Resolve a duplicate-id error that a resend after a coordinator restart may have caused."""
-        if not (request.crossed_restart and isinstance(result, DuplicateIdError)):
+        """Resolve a duplicate-id error that a resend may have caused, if the cluster had forgotten it."""
+        if not isinstance(result, DuplicateIdError):
             return result
-        if str(item["id"]).startswith(f"s-{self._session.client_id}-"):
-            # Only this client generates such ids, so the first send succeeded. An update returns the handle.
+        own = re.fullmatch(f"s-{self._session.client_id}-([0-9]+)", str(item["id"]))
+        if own and int(own[1]) > earlier_id_count:
+            # This call has generated the id, so the first send succeeded. An update returns the handle.
             echo = {"id": item["id"], "expr": item["expr"]}
             settled = [part async for part in self._change(Op.UPDATE, [echo], UPDATE_ITEM_FIELDS)]
             return settled[0][0]
-        return with_restart_remedy(result)
+        return with_restart_remedy(result) if request.crossed_restart else result
