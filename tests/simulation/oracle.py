@@ -73,9 +73,14 @@ class Batch:
 class Oracle(logging.Handler):
     """The coordinator would catch a hook's exception, so it is kept in `failures`."""
 
-    def __init__(self, cluster, history, chance, trace):
+    def __init__(self, cluster, history, chance, evicts_replies, trace):
         super().__init__()
-        self._cluster, self._clock, self.trace = cluster, cluster.clock, trace
+        self._cluster, self._clock, self._evicts_replies, self.trace = (
+            cluster,
+            cluster.clock,
+            evicts_replies,
+            trace,
+        )
         self._history, self.catalogue, self.quotas = history, Catalogue(), Quotas(chance, self, history)
         self.followers = {}  # by tenant: what gets the id and the rows of each of its committed batches
         self.queues, self.batches = {}, {}  # by name, and by id
@@ -327,7 +332,9 @@ class Oracle(logging.Handler):
                 "a resent batch is a duplicate",
                 batch,
             )
-            require(not is_same_life, "a resent batch is stored once", batch)
+            # Only its reply recognises a batch that its program publishes again under an id of its own.
+            is_forgotten = self._evicts_replies and sum(one is batch for one in self._publishes.values()) > 1
+            require(is_forgotten or not is_same_life, "a resent batch is stored once", batch)
             queues = [one for one in queues if (has_effect if one.model else one in stored)]
         elif keyed and earlier is not None:
             require(earlier.counted is not None, "a publisher's order is kept", batch, earlier)

@@ -107,7 +107,7 @@ class World:
         self.cluster, self.clock, self.random = cluster, cluster.clock, chance
         self.trace = (lambda *parts: trace(f"{self.clock.now_s:.6f}", *parts)) if trace else lambda *_: None
         self.history = History(cluster.clock, cluster.disk)
-        self.oracle = Oracle(cluster, self.history, chance, self.trace)
+        self.oracle = Oracle(cluster, self.history, chance, "REPLIES_MAX" in tiny, self.trace)
         self.faults = [name for name in FAULTS if chance.random() < 0.3]
         self.has_faults = self.has_failed_backup = self._wants_restart = False
         self._sessions, self._actors = [], []
