@@ -1,3 +1,4 @@
+import { BatchIds } from "./batch-ids.js";
 import { Queues } from "./queues.js";
 import { Sender } from "./sender.js";
 import { Sets } from "./sets.js";
@@ -13,6 +14,7 @@ export class Client {
   readonly queues: Queues;
   readonly #transport: Transport;
   readonly #sender: Sender;
+  readonly #batchIds = new BatchIds();
 
   constructor(options: ClientOptions) {
     this.#transport = new Transport(options);
@@ -28,7 +30,7 @@ export class Client {
    * It succeeds if any event is valid, so check `refused`.
    */
   async publish(events: object | string, options: Query<"publish"> & ChangeOptions = {}) {
-    const { signal, idempotencyKey, ...query } = options;
+    const { signal, idempotencyKey = this.#batchIds.next(), ...query } = options;
     const call = { body: events, query, signal, idempotencyKey };
     return (await this.#transport.change<Reply<"publish">>("POST", "/v1/events", call)).body;
   }

@@ -1,5 +1,6 @@
 /** Gathers single events into batches. One batch is in flight at a time, which keeps their order. */
 
+import { BatchIds } from "./batch-ids.js";
 import { PubSubError } from "./errors.js";
 import { json, type ClientOptions, type Transport } from "./transport.js";
 import type { Reply } from "./types.js";
@@ -39,6 +40,7 @@ function warnAtExit(): void {
 
 export class Sender {
   readonly #transport: Transport;
+  readonly #batchIds = new BatchIds();
   readonly #onError: ClientOptions["onSendError"];
   readonly #waiting: string[] = [];
   #waitingCharacters = 0;
@@ -108,7 +110,8 @@ export class Sender {
   /** Publishes a batch, halving it until a refusal belongs to one event. It never throws. */
   async #publish(batch: string[]): Promise<void> {
     try {
-      const call = { body: `[${batch.join(",")}]`, query: { answer: "none" } };
+      const idempotencyKey = this.#batchIds.next();
+      const call = { body: `[${batch.join(",")}]`, query: { answer: "none" }, idempotencyKey };
       const { body } = await this.#transport.change<Reply<"publish">>("POST", "/v1/events", call);
       for (const refusal of body.refused) {
         this.#fail(batch[refusal.index] ?? "null", new PubSubError({ ...refusal }));
