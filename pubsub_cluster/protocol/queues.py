@@ -145,7 +145,7 @@ class Receive(msgspec.Struct, frozen=True):
     max: Annotated[int, Meta(ge=1, le=RECEIVE_MAX)] = RECEIVE_DEFAULT
     wait_s: Annotated[float, Meta(ge=0, le=WAIT_S_MAX)] = 0.0
     lease_s: Annotated[float, Meta(gt=0, le=DELAY_S_MAX)] = LEASE_S_DEFAULT
-    ack: Annotated[list[str], Meta(max_length=RECEIPTS_MAX)] = []
+    ack: Annotated[list[str], Meta(max_length=RECEIPTS_MAX)] | None = []
 
 
 class Settle(msgspec.Struct, frozen=True):

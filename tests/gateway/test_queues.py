@@ -67,7 +67,7 @@ def test_a_receive_acknowledges_first(http: httpx.Client) -> None:
     second = receipts(http, ack=first)
     last = post(http, "receive", ack=first + second, wait_s=0.01)
     assert last == {"items": [], "acknowledged": {"settled": 1, "late": 1}}
-    assert post(http, "receive") == {"items": []}
+    assert post(http, "receive") == post(http, "receive", ack=None) == {"items": []}
 
 
 def test_notifications_are_leased_and_settled(http: httpx.Client) -> None:

@@ -1889,7 +1889,7 @@ export interface components {
          */
         ReceiveRequest: {
             /** @default [] */
-            ack?: string[];
+            ack?: string[] | null;
             /** @default 30 */
             lease_s?: number;
             /** @default 100 */

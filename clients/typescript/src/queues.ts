@@ -9,9 +9,13 @@ type ReceiveOptions = Omit<Schemas["ReceiveRequest"], "ack"> & CallOptions & { r
 type Received<Event> = LeasedItem<Event>[] & { acknowledged?: Reply<"ack"> };
 type DeadLetterOptions = Schemas["DeadLetterSelection"] & ChangeOptions;
 
+const HANDED_BACK_MAX = 100_000; // receipts; several times what one receive returns
+
 /** Queues store the notifications of many owners until they are acknowledged. */
 export class Queues {
   readonly #transport: Transport;
+  /** The latest receipts that were nacked or released. A redelivery has another receipt. */
+  readonly #handedBack = new Set<string>();
   #canReceiveWithAck = true;
 
   constructor(transport: Transport) {
@@ -52,13 +56,18 @@ export class Queues {
   /**
    * Leases notifications. Their owners get no others until these are settled or their leases end.
    * The items in `ack` are acknowledged first, and the result has their counts in `acknowledged`.
+   * Those that this client has passed to `nack` or `release` are left out.
    */
   async receive<Event = Fields>(
     name: string,
-    { ack = [], ...options }: ReceiveOptions & { ack?: Leases } = {},
+    { ack, ...options }: ReceiveOptions & { ack?: Leases | null } = {},
   ): Promise<Received<Event>> {
-    const receipts = ack.map((item) => item.receipt);
-    if (!receipts.length) return this.#receive(name, options);
+    if (!ack?.length) return this.#receive(name, options);
+    const receipts = ack.map((item) => item.receipt).filter((receipt) => !this.#handedBack.has(receipt));
+    if (!receipts.length) {
+      const acknowledged = { settled: 0, late: 0 };
+      return Object.assign(await this.#receive<Event>(name, options), { acknowledged });
+    }
     if (this.#canReceiveWithAck) {
       try {
         return await this.#receive(name, { ...options, ack: receipts });
@@ -80,12 +89,12 @@ export class Queues {
 
   /** Reports failed deliveries. Each is repeated after `delay_s`, or becomes a dead letter. */
   nack(name: string, items: Leases, options: Settling<Schemas["NackRequest"]> = {}) {
-    return this.#settle(name, "/nack", items, options);
+    return this.#handBack(name, "/nack", items, options);
   }
 
   /** Hands back notifications that were not tried, without using up an attempt. */
   release(name: string, items: Leases, options: Settling<Schemas["ReleaseRequest"]> = {}) {
-    return this.#settle(name, "/release", items, options);
+    return this.#handBack(name, "/release", items, options);
   }
 
   /** Lets leases end `lease_s` from now. */
@@ -154,6 +163,16 @@ export class Queues {
     const { items, acknowledged } = (await this.#transport.send<Body>("POST", path(name, "/receive"), call))
       .body;
     return acknowledged ? Object.assign(items, { acknowledged }) : items;
+  }
+
+  async #handBack(name: string, action: string, items: Leases, options: CallOptions) {
+    // First: if the request fails, they must still not be acknowledged.
+    for (const { receipt } of items) this.#handedBack.add(receipt);
+    for (const oldest of this.#handedBack) {
+      if (this.#handedBack.size <= HANDED_BACK_MAX) break;
+      this.#handedBack.delete(oldest);
+    }
+    return this.#settle(name, action, items, options);
   }
 
   async #settle(name: string, action: string, items: Leases, { signal, ...fields }: CallOptions) {

@@ -180,6 +180,34 @@ test("a receive acknowledges separately if the gateway is too old", async () => 
   ]);
 });
 
+test("a receive does not acknowledge what was handed back, even if that failed", async () => {
+  const refusal = { status: 422, code: "c", detail: "no" };
+  const { client, requests } = scripted([
+    Response.json(refusal, { status: 422, headers: { "content-type": "application/problem+json" } }),
+    Response.json({ settled: 1, late: 0 }),
+    ...[1, 2, 3].map(() => Response.json({ items: [] })),
+  ]);
+  const items = ["a", "b", "c"].map((receipt) => ({ receipt }));
+  await assert.rejects(client.queues.nack("q", items.slice(0, 1)));
+  await client.queues.release("q", items.slice(1, 2));
+  await client.queues.receive("q", { ack: items });
+  const next = await client.queues.receive("q", { ack: items.slice(0, 2) });
+  assert.deepEqual(next.acknowledged, { settled: 0, late: 0 });
+  await client.queues.receive("q", { ack: null });
+  assert.deepEqual(await Promise.all(requests.slice(2).map((one) => one.json())), [{ ack: ["c"] }, {}, {}]);
+});
+
+test("batches have counted keys, which the cluster remembers longest", async () => {
+  const { client, requests } = scripted([1, 2, 3].map(() => Response.json({ refused: [] })));
+  await client.publish({});
+  await client.publish({});
+  await client.send({});
+  await client.flush();
+  const keys = requests.map((one) => one.headers.get("idempotency-key") ?? "");
+  for (const key of keys) assert.match(key, /^b-[0-9a-f]{16}-[12]$/);
+  assert.equal(new Set(keys).size, 3);
+});
+
 test("consume acknowledges the last owner with its next receive, or when it stops", async () => {
   const leased = (receipt: string) => Response.json({ items: [{ owner: "o", receipt }] });
   const { client, requests } = scripted([leased("a"), leased("b"), Response.json({ settled: 1, late: 0 })]);

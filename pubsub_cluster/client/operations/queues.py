@@ -6,9 +6,10 @@ import builtins
 import contextlib
 import math
 import time
+from collections import OrderedDict
 from collections.abc import AsyncGenerator, Iterable, Mapping, Sequence
 from datetime import timedelta
-from functools import partial
+from functools import cached_property, partial
 from typing import Any, Literal, TypeAlias
 
 import msgspec
@@ -23,6 +24,7 @@ from pubsub_cluster.protocol.queues import LEASE_S_DEFAULT, RECEIPTS_MAX, RECEIV
 
 POLL_S_MAX = 0.75 * SILENCE_S  # a longer wait would look like a lost request
 ALARMS_PER_PAGE = 2_000
+HANDED_BACK_MAX = 100_000  # receipts; several times what one receive returns
 Receipts: TypeAlias = QueueItem | str | Iterable[QueueItem | str]
 
 
@@ -30,6 +32,7 @@ class QueueCalls:
     """Calls about queues; part of `Calls`. An unknown name raises `UnknownQueueError`."""
 
     _session: Session
+    _handed_back_max = HANDED_BACK_MAX
 
     async def queue_put(
         self,
@@ -193,12 +196,15 @@ class QueueCalls:
         ack : items or receipts, optional
             Acknowledge these first, which saves the request of `queue_ack`. The result has the counts in
             `QueueItems.acknowledged`. If the call raises, they may or may not be acknowledged.
+            Those that this client has passed to `queue_nack` or `queue_release` are left out.
         """
         if not isinstance(wait_s, int | float) or not wait_s >= 0:
             raise CallerError("`wait_s` must be a number of seconds, 0 or more", seen=wait_s)
         session, end_s = self._session, time.monotonic() + wait_s
         indexed, advanced_s = None, end_s
         receipts, counts = [] if ack is None else _receipts_of(ack), None
+        if handed_back := self._handed_back:
+            receipts = [one for one in receipts if not (isinstance(one, str) and one in handed_back)]
         if receipts and (len(receipts) > RECEIPTS_MAX or "ack" not in await session.hello()):
             receipts, counts = [], await self._settle("ack", name, receipts)  # older clusters refuse it
         while True:
@@ -385,12 +391,21 @@ class QueueCalls:
 
     async def _settle(self, action: str, name: str, given: Receipts, **fields: Any) -> dict[str, int]:
         receipts = _receipts_of(given)
+        if action in ("nack", "release"):  # first: if the request fails, they must still not be acknowledged
+            self._handed_back.update((one, None) for one in receipts if isinstance(one, str))
+            while len(self._handed_back) > self._handed_back_max:
+                self._handed_back.popitem(last=False)
         counts = {"settled": 0, "late": 0}
         for first in range(0, len(receipts) or 1, RECEIPTS_MAX):
             part = {"action": action, "name": name, "receipts": receipts[first : first + RECEIPTS_MAX]}
             header = (await self._session.ask(Op.SETTLE, part | fields)).header
             counts = {key: count + header[key] for key, count in counts.items()}
         return counts
+
+    @cached_property
+    def _handed_back(self) -> OrderedDict[str, None]:
+        """The latest receipts that were nacked or released. A redelivery has another receipt."""
+        return OrderedDict()
 
     def _hand_back(self, name: str, request: Request) -> None:
         if request.reply is not None and (receipts := request.reply.header["receipts"]):

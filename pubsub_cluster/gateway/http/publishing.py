@@ -23,6 +23,7 @@ class PublishingClient(ConditionalClient):
     """
 
     used_s = 0.0
+    _handed_back_max = 0  # HTTP consumers choose their receipts themselves, and each token has a client
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)

@@ -103,3 +103,34 @@ def test_a_bound_account_acknowledges_only_in_its_own_queue(cluster, client):
             bob.queue_receive(name, ack=anns)
     assert bob.queue_receive("own", ack=bob.queue_receive("own")).acknowledged == IN_TIME
     assert client.queue_ack("q", anns) == IN_TIME
+
+
+@pytest.mark.parametrize("settings", [{}, {"digest_s": 1}])
+@pytest.mark.parametrize("call", ["queue_nack", "queue_release"])
+def test_what_was_handed_back_is_left_out_until_it_comes_again(cluster, client, call, settings):
+    client.queue_put("q", **settings)
+    cluster.advance(2)
+    items = client.queue_receive("q")
+    getattr(client, call)("q", iter([items[1].receipt]), delay_s=60)
+    assert client.queue_receive("q", ack=items).acknowledged == IN_TIME
+    cluster.advance(61)
+    again = client.queue_receive("q", ack=items[1])
+    assert numbers(again) == [2]
+    assert client.queue_receive("q", ack=again).acknowledged == IN_TIME
+
+
+def test_an_item_whose_nack_failed_is_left_out_but_can_be_acknowledged_on_purpose(client):
+    items = client.queue_receive("q")
+    with pytest.raises(CallerError):
+        client.queue_nack("q", items[1], delay_s=-1)
+    client.queue_receive("q", ack=items)
+    assert numbers(client.queue_waiting("q")) == [2]
+    assert client.queue_ack("q", items[1]) == IN_TIME
+
+
+def test_only_the_latest_receipts_are_remembered(client, monkeypatch):
+    monkeypatch.setattr(queues.QueueCalls, "_handed_back_max", 1)
+    items = client.queue_receive("q")
+    client.queue_nack("q", items, delay_s=60)
+    client.queue_receive("q", ack=items)
+    assert numbers(client.queue_waiting("q")) == [2]
