@@ -28,11 +28,11 @@ SITUATIONS = (
 # Each with the seed to try first. Any change of the coordinator may move it, which only costs time.
 NOTICED = {
     "hold-in-milliseconds": 7,
-    "delay-ignored": 27,
+    "delay-ignored": 29,
     "expired-keys-kept": 0,
-    "no-final-checkpoint": 5,
+    "no-final-checkpoint": 0,
     "failed-checkpoint-forgotten": 4,
-    "newest-kept-after-failure": 83,
+    "newest-kept-after-failure": 619,
     "kept-event-deleted": 8,
     "once-ended-by-edit": 4,
     "digest-not-updated": 1,
