@@ -6,6 +6,13 @@ import { parseRules, stringifyRules } from "./numbers.js";
 const BACKOFF_MS_MIN = 100;
 const BACKOFF_MS_MAX = 5_000;
 const TIMER_MS_MAX = 2 ** 31 - 1; // a longer timer would fire at once
+/** A connection is suspect after this long without a response, plus its body's time on a very slow link. */
+const PATIENCE_MS = 4_000;
+const SLOW_LINK_BYTES_PER_MS = 32;
+const EVENTS_PATH = "/v1/events";
+/** Beyond this many batches that were given up, the oldest are not withdrawn. */
+const GIVEN_UP_MAX = 1_024;
+const WITHDRAWALS_AT_ONCE = 16;
 
 export interface ClientOptions {
   /** The gateway's address, such as `http://127.0.0.1:8080`. It may end in a proxy's path prefix. */
@@ -52,6 +59,13 @@ export interface Result<T> {
   headers: Headers;
 }
 
+interface Exchange extends Call {
+  /** Two copies of the request may be under way at once. */
+  mayOverlap?: boolean;
+  /** Called for each attempt that ends without a response. */
+  onUnanswered?: () => void;
+}
+
 interface Page<Item> {
   items: Item[];
   next: number | string | null;
@@ -60,6 +74,9 @@ interface Page<Item> {
 export class Transport {
   readonly url: string;
   readonly #options: ClientOptions;
+  /** The keys of batches that have failed, but may still be on their way. */
+  readonly #givenUp: string[] = [];
+  #withdrawal: Promise<void> | undefined;
 
   constructor(options: ClientOptions) {
     if (!/^https?:\/\/[^?#@]+$/i.test(options.url)) {
@@ -70,8 +87,10 @@ export class Transport {
   }
 
   /** Sends a request that is safe to repeat, and decodes the response. */
-  async send<T>(method: string, path: string, call: Call): Promise<Result<T>> {
-    const { response, read } = await this.#exchange(method, path, call, (opened) => opened.text());
+  async send<T>(method: string, path: string, call: Exchange): Promise<Result<T>> {
+    // Not a receive, for example: each copy would lease items of its own.
+    const exchange = { ...call, mayOverlap: method === "GET" || call.idempotencyKey !== undefined };
+    const { response, read } = await this.#exchange(method, path, exchange, (opened) => opened.text());
     const { status, headers } = response;
     if (status === 204 || status === 304) return { body: undefined as T, status, headers };
     if (!headers.get("content-type")?.startsWith("application/json")) throw errorOf(response, read);
@@ -79,8 +98,26 @@ export class Transport {
   }
 
   /** Like `send`, with an `Idempotency-Key` that makes any request safe to repeat. */
-  change<T>(method: string, path: string, call: Call): Promise<Result<T>> {
-    return this.send(method, path, { ...call, idempotencyKey: call.idempotencyKey ?? randomKey() });
+  async change<T>(method: string, path: string, call: Call): Promise<Result<T>> {
+    // Encoded before any wait, since the caller may go on to change the object.
+    const body = typeof call.body === "object" ? json(call.body, call.hasRules) : call.body;
+    while (this.#givenUp.length) {
+      call.signal?.throwIfAborted();
+      this.#withdrawal ??= this.#withdraw().finally(() => (this.#withdrawal = undefined));
+      await unlessAborted(this.#withdrawal, call.signal);
+    }
+    const idempotencyKey = call.idempotencyKey ?? randomKey();
+    let unansweredCount = 0;
+    const onUnanswered = () => unansweredCount++;
+    try {
+      return await this.send(method, path, { ...call, body, idempotencyKey, onUnanswered });
+    } catch (error) {
+      // A caller with a key of its own may want to send the batch again.
+      if (unansweredCount && path === EVENTS_PATH && call.idempotencyKey === undefined) {
+        if (this.#givenUp.push(idempotencyKey) > GIVEN_UP_MAX) this.#givenUp.shift();
+      }
+      throw error;
+    }
   }
 
   /** Yields the items of all pages of a listing. */
@@ -118,12 +155,32 @@ export class Transport {
     await sleep(delayMs, signal);
   }
 
-  async #exchange<T>(method: string, path: string, call: Call, read: (response: Response) => Promise<T>) {
+  /**
+   * Keeps some batches that were given up from being published later.
+   *
+   * The kernel goes on sending an aborted request, and `fetch` cannot stop it. So an empty batch uses up its
+   * key, and the gateway refuses whichever of the two comes second.
+   */
+  async #withdraw(): Promise<void> {
+    const withdrawals = this.#givenUp.slice(0, WITHDRAWALS_AT_ONCE).map(async (idempotencyKey) => {
+      try {
+        await this.send("POST", EVENTS_PATH, { body: "[]", idempotencyKey });
+      } catch (error) {
+        if (!(error instanceof PubSubError) || error.isTemporary) throw error;
+      }
+      const index = this.#givenUp.indexOf(idempotencyKey);
+      if (index >= 0) this.#givenUp.splice(index, 1);
+    });
+    await Promise.all(withdrawals);
+  }
+
+  async #exchange<T>(method: string, path: string, call: Exchange, read: (response: Response) => Promise<T>) {
     const url = this.url + path + queryString(call.query ?? {});
     const body = typeof call.body === "object" ? json(call.body, call.hasRules) : (call.body ?? null);
     const endMs = performance.now() + (call.retryForMs ?? this.#options.retryForMs ?? 30_000);
     const timeoutMs = (this.#options.timeoutMs ?? 120_000) + (call.waitMs ?? 0);
     const send = this.#options.fetch ?? fetch;
+    const patienceMs = PATIENCE_MS + (call.waitMs ?? 0) + (body?.length ?? 0) / SLOW_LINK_BYTES_PER_MS;
     for (let failureCount = 0; ; failureCount++) {
       const headers = await this.#headers(call);
       call.signal?.throwIfAborted();
@@ -135,10 +192,14 @@ export class Transport {
       call.signal?.addEventListener("abort", abort);
       let error: PubSubError;
       try {
-        const response = await send(url, { method, headers, body, signal: attempt.signal });
+        const request = (signal: AbortSignal) => send(url, { method, headers, body, signal });
+        const response = await (call.mayOverlap
+          ? firstResponse(request, attempt.signal, patienceMs, endMs)
+          : request(attempt.signal));
         if (response.ok || response.status === 304) return { response, read: await read(response) };
         error = errorOf(response, await response.text());
       } catch (cause) {
+        call.onUnanswered?.();
         call.signal?.throwIfAborted();
         error = cause instanceof PubSubError ? cause : noReply(this.url, cause);
       } finally {
@@ -164,6 +225,67 @@ export class Transport {
     }
     return headers;
   }
+}
+
+/**
+ * Makes a request, and a copy on another connection after `patienceMs`, which doubles, until `endMs`.
+ *
+ * `fetch` does not show whether a silent connection is slow or dead, so the original goes on meanwhile.
+ */
+async function firstResponse(
+  request: (signal: AbortSignal) => Promise<Response>,
+  signal: AbortSignal,
+  patienceMs: number,
+  endMs: number,
+): Promise<Response> {
+  const original = new AbortController();
+  let copy: AbortController | undefined;
+  let timer: ReturnType<typeof setTimeout> | undefined;
+  signal.addEventListener("abort", () => {
+    original.abort(signal.reason);
+    copy?.abort(signal.reason);
+  });
+  const copied = new Promise<Response>((resolve) => {
+    const copyAfter = (delayMs: number) => {
+      if (performance.now() + delayMs > endMs) return;
+      timer = setTimeout(sendCopy, Math.min(delayMs, TIMER_MS_MAX), delayMs);
+    };
+    const sendCopy = (delayMs: number) => {
+      copy?.abort();
+      copy = new AbortController();
+      request(copy.signal).then(
+        (response) => {
+          // Otherwise the original is still running, or may yet fare better.
+          if (response.status < 500 && !response.headers.has("retry-after")) resolve(response);
+        },
+        () => undefined,
+      );
+      copyAfter(2 * delayMs);
+    };
+    copyAfter(patienceMs);
+  });
+  let first: { response: Response; isCopy: boolean } | undefined;
+  try {
+    first = await Promise.race([
+      request(original.signal).then((response) => ({ response, isCopy: false })),
+      copied.then((response) => ({ response, isCopy: true })),
+    ]);
+    return first.response;
+  } finally {
+    clearTimeout(timer);
+    (first?.isCopy ? original : copy)?.abort();
+  }
+}
+
+/** Waits for work that other calls share, and that therefore goes on after an abort. */
+function unlessAborted(work: Promise<void>, signal?: AbortSignal): Promise<void> {
+  return new Promise((resolve, reject) => {
+    const abort = () => {
+      reject(signal?.reason as Error);
+    };
+    signal?.addEventListener("abort", abort);
+    void work.then(resolve, reject).finally(() => signal?.removeEventListener("abort", abort));
+  });
 }
 
 /** Encodes an id or name as one segment of a path. */

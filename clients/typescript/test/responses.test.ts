@@ -222,3 +222,37 @@ test("consume acknowledges the last owner with its next receive, or when it stop
   assert.deepEqual(await requests[1]?.json(), { ack: ["a"], lease_s: 30, wait_s: 20 });
   assert.deepEqual(await requests[2]?.json(), { receipts: ["b"] });
 });
+
+test("a batch that was given up is withdrawn before the next change, unless the caller has its key", async () => {
+  const responses: Response[] = [];
+  const { client, requests } = scripted(responses, { timeoutMs: 1, retryForMs: 0 });
+  assert.equal(await failure(client.publish({ n: 1 }, { idempotencyKey: "mine" })), "0 no_reply");
+  assert.equal(await failure(client.publish({ n: 2 })), "0 no_reply");
+  assert.equal(await failure(client.publish({ n: 3 })), "0 no_reply");
+  responses.push(Response.json({}), Response.json({}), Response.json({}));
+  await Promise.all([client.publish({ n: 4 }), client.publish({ n: 5 })]);
+  const bodies = await Promise.all(requests.map((one) => one.text()));
+  assert.deepEqual(bodies, ['{"n":1}', '{"n":2}', "[]", "[]", '{"n":4}', '{"n":5}']);
+  assert.equal(new Set(requests.slice(1, 4).map((one) => one.headers.get("idempotency-key"))).size, 1);
+});
+
+test("a slow request outlives its copy, and a receive gets none", async () => {
+  const signals: (AbortSignal | null | undefined)[] = [];
+  let finish: (response: Response) => void;
+  const { client } = scripted([], {
+    fetch(_, init) {
+      if (signals.push(init?.signal) === 1) return new Promise((resolve) => (finish = resolve));
+      setImmediate(finish, Response.json({ event_count: 1 }));
+      return Promise.resolve(new Response("", { status: 409, headers: { "retry-after": "1" } }));
+    },
+  });
+  const silent = scripted([], { timeoutMs: 4_500, retryForMs: 4_400 });
+  const receiving = failure(silent.client.queues.receive("q"));
+  assert.equal((await client.publish({})).event_count, 1);
+  assert.deepEqual(
+    signals.map((signal) => signal?.aborted),
+    [false, true],
+  );
+  assert.equal(await receiving, "0 no_reply");
+  assert.equal(silent.requests.length, 1);
+});
