@@ -100,6 +100,10 @@ kafka-faults: $(VENV)/.installed-dev
 bench-kafka: $(VENV)/.installed-dev
 	$(BIN)/python -m tests.external.kafka_broker $(BIN)/python -m benchmarks.kafka_bridge
 
+.PHONY: test-network
+test-network: $(VENV)/.installed-dev $(NODE_MODULES)
+	$(BIN)/python -m pytest -m integration --timeout 900 tests/external/network $(PYTEST_FLAGS)
+
 .PHONY: test-console chromium
 test-console:
 	$(MAKE) test-integration PYTEST_FLAGS="-k console $(PYTEST_FLAGS)"
