@@ -4,6 +4,7 @@ import socket
 import sys
 
 import pytest
+import zmq
 
 from pubsub_cluster import Client
 from tests.external.network import name_server
@@ -71,3 +72,10 @@ def test_an_error_names_the_key_of_a_revoked_account(site):
     error = site.program(site.host(), timeout_s=5).failure(Client.queue_list)
     assert (error.kind, error.code) == ("AuthenticationError", "unauthenticated")
     assert "key" in error.text and "--data" not in error.text
+
+
+def test_an_error_names_the_handshake_if_the_credentials_are_from_another_cluster(site):
+    credentials = site.credentials | {"server_key": zmq.curve_keypair()[0].decode()}
+    error = site.program(site.host(), credentials=credentials, timeout_s=5).failure(Client.queue_list)
+    assert (error.kind, error.code) == ("ReplyTimeoutError", "no_reply")
+    assert "handshake" in error.text and "--data" not in error.text
