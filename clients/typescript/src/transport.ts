@@ -49,6 +49,8 @@ export interface Call extends ChangeOptions {
   /** The body or the response has rules, whose numbers must stay as they were written. */
   hasRules?: boolean;
   retryForMs?: number;
+  /** The key of a change whose caller gave none; by default a random one. */
+  defaultKey?: string;
   /** How long the gateway may wait on purpose, besides `timeoutMs`. */
   waitMs?: number;
 }
@@ -106,7 +108,7 @@ export class Transport {
       this.#withdrawal ??= this.#withdraw().finally(() => (this.#withdrawal = undefined));
       await unlessAborted(this.#withdrawal, call.signal);
     }
-    const idempotencyKey = call.idempotencyKey ?? randomKey();
+    const idempotencyKey = call.idempotencyKey ?? call.defaultKey ?? randomKey();
     let unansweredCount = 0;
     const onUnanswered = () => unansweredCount++;
     try {
