@@ -30,8 +30,8 @@ export class Client {
    * It succeeds if any event is valid, so check `refused`.
    */
   async publish(events: object | string, options: Query<"publish"> & ChangeOptions = {}) {
-    const { signal, idempotencyKey = this.#batchIds.next(), ...query } = options;
-    const call = { body: events, query, signal, idempotencyKey };
+    const { signal, idempotencyKey, ...query } = options;
+    const call = { body: events, query, signal, idempotencyKey, defaultKey: this.#batchIds.next() };
     return (await this.#transport.change<Reply<"publish">>("POST", "/v1/events", call)).body;
   }
 

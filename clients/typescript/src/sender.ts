@@ -110,8 +110,8 @@ export class Sender {
   /** Publishes a batch, halving it until a refusal belongs to one event. It never throws. */
   async #publish(batch: string[]): Promise<void> {
     try {
-      const idempotencyKey = this.#batchIds.next();
-      const call = { body: `[${batch.join(",")}]`, query: { answer: "none" }, idempotencyKey };
+      const defaultKey = this.#batchIds.next();
+      const call = { body: `[${batch.join(",")}]`, query: { answer: "none" }, defaultKey };
       const { body } = await this.#transport.change<Reply<"publish">>("POST", "/v1/events", call);
       for (const refusal of body.refused) {
         this.#fail(batch[refusal.index] ?? "null", new PubSubError({ ...refusal }));
