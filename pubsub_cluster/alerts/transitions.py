@@ -38,7 +38,7 @@ class Alarm(IntEnum):
     HELD = 2  # pending until `hold_s` is over
     COOLING = 3  # pending until the cooldown is over
     LISTENING = 4  # pending until its key has been silent for `silence_s`
-    UPDATED = -1  # it has matched again while its digest was `Digest.UNSETTLED`, and keeps that event
+    UPDATED = -1  # it has matched again while its notification was `HANDED_OUT`, and keeps that event
     LASTING = -2  # with `event_time`: pending until a match shows that `hold_s` is over
     RESTING = -3  # with `event_time`: normal, and perhaps still in a cooldown
 
@@ -52,9 +52,15 @@ KEEPS_EVENT = (*TIMED, Alarm.UPDATED)
 class Digest(IntEnum):
     """Where an alert's notification is, in a queue whose later events replace what waits."""
 
-    NONE = 0
-    WAITING = 1  # it can still be replaced or withdrawn
-    UNSETTLED = 2  # it is leased, or a dead letter. An edit of the rule may yet leave it out
+    NONE = 0  # it has none, or that is settled
+    WAITING = 1  # the owner has not heard of it
+    LEASED = 2  # it may or may not arrive, and an edit of the rule may yet leave it out
+    DEAD = 3  # the same, after a replay
+
+
+IN_DIGEST = (Digest.WAITING, Digest.LEASED)
+"""Such a notification is withdrawn once no alert keeps it. Until then its key does not expire."""
+HANDED_OUT = (Digest.LEASED, Digest.DEAD)
 
 
 class Happening(IntEnum):
@@ -216,11 +222,11 @@ def step(
 
 def _on_match(policy: Policy, alert: Alert, time_us: int) -> tuple[Alert, Action]:
     is_cooling = alert.told_us != 0
+    if alert.is_reported and policy.repeats and not is_cooling:
+        return _report(policy, alert, time_us)
+    if alert.digest == Digest.WAITING and (alert.is_reported or is_cooling):
+        return replace(alert, alarm=Alarm.NONE, is_reported=True, has_new_notification=True), Action.REPLACE
     if alert.is_reported:
-        if policy.repeats and not is_cooling:
-            return _report(policy, alert, time_us)
-        if alert.digest == Digest.WAITING:
-            return replace(alert, alarm=Alarm.NONE, has_new_notification=True), Action.REPLACE
         return _suppress(policy, alert)
     if alert.alarm in PENDING:
         return _report(policy, alert, time_us) if alert.is_due else _hold(policy, alert)
@@ -293,7 +299,7 @@ def _hold(policy: Policy, alert: Alert) -> tuple[Alert, Action]:
 
 
 def _suppress(policy: Policy, alert: Alert) -> tuple[Alert, Action]:
-    if alert.digest == Digest.UNSETTLED:  # see `after_left_out`
+    if alert.digest in HANDED_OUT:  # see `after_left_out`
         return replace(alert, alarm=Alarm.UPDATED), Action.NOTHING
     if alert.is_reported and policy.notifies_cleared:  # the report may be older than that setting
         return replace(alert, alarm=Alarm.OPEN), Action.NOTHING
@@ -335,10 +341,8 @@ def load(policy: Policy, stored: Stored, digest: int, now: Now) -> Alert:
     """Return a stored alert as it is now. Its key may have expired, and the settings may have changed."""
     if policy.notifies_once:
         stored = replace(stored, seen_s=_last_seen_s(policy, stored))
-    if digest == Digest.WAITING and not stored.seen_s:  # its match ended during a lease that has failed
-        digest = Digest.UNSETTLED
     told_us = stored.told_us if is_cooling(policy, stored, now) else 0
-    matches = is_matching(policy, stored, now) or digest == Digest.WAITING  # no key expires in a digest
+    matches = is_matching(policy, stored, now) or (digest in IN_DIGEST and stored.seen_s > 0)
     if matches and stored.alarm in PENDING:
         return Alert(stored, stored.alarm, stored.since_us, told_us, is_due=is_due(policy, stored, now))
     stays_open = stored.alarm == Alarm.OPEN and matches and policy.notifies_cleared
@@ -366,10 +370,10 @@ def store(policy: Policy, alert: Alert, now: Now) -> Stored:
 
 
 def keeps_notification(policy: Policy, alert: Alert) -> bool:
-    """Return whether an alert must still know which notification it had in a digest when it was loaded."""
+    """Return whether an alert still depends on the notification that it had when it was loaded."""
     if alert.is_reported:
         return not alert.has_new_notification
-    if alert.digest != Digest.UNSETTLED or policy.holds:  # with `hold_s`, a timer reports the next match
+    if alert.digest == Digest.NONE or policy.holds:  # with `hold_s`, a timer reports the next match
         return False
     # The notification may never arrive, and then its cooldown must not have cost the owner a match.
     has_held_back = alert.alarm == Alarm.UPDATED and not alert.stored.seen_s

@@ -49,7 +49,7 @@ def told(cluster, client):
     return prices
 
 
-@pytest.mark.parametrize("slow", ["workers", "disk"])  # the lease precedes the decision, or only the commit
+@pytest.mark.parametrize("slow", ["workers", "disk"])  # the receive precedes the decision, or only the commit
 @pytest.mark.parametrize(
     ("updates", "limit", "expected"),
     [([40], 50, [40]), ([40, 30], 50, [30]), ([40, 30], 95, [90]), ([60], 50, []), ([40, 200], 50, [])],
@@ -66,11 +66,13 @@ def test_an_update_arrives_only_if_the_lease_leaves_the_key_out(
     getattr(cluster, slow).is_paused = True
     cluster.advance(0.1)
     cluster.clock.after(0.5, setattr, getattr(cluster, slow), "is_paused", False)
+    if slow == "disk" and expected == [90]:  # the lease waits for the commit
+        expected = updates[-1:]
     assert told(cluster, client) == expected
 
 
-@pytest.mark.parametrize("cause", ["edit", "consumer gone"])
-def test_an_update_during_an_unsent_lease_arrives_instead(cluster, client, cause):
+@pytest.mark.parametrize(("cause", "expected"), [("edit", [40]), ("consumer gone", [90])])
+def test_an_update_during_an_unsent_lease_is_kept_as_during_any_lease(cluster, client, cause, expected):
     delay_retests(cluster, 10.0)
     with pytest.raises(ReplyTimeoutError):
         (consumer := cluster.client(timeout_s=1)).queue_receive("q")
@@ -81,7 +83,7 @@ def test_an_update_during_an_unsent_lease_arrives_instead(cluster, client, cause
     else:
         consumer.close()
     cluster.advance(11)
-    assert told(cluster, client) == [40]
+    assert told(cluster, client) == expected
 
 
 @pytest.mark.parametrize("order", list(permutations(["update", "edit", "nack"])), ids=" ".join)
@@ -122,7 +124,7 @@ def test_the_latest_update_of_a_leased_or_dead_notification_counts_after_an_edit
     for price in updates:
         client.publish({"id": 1, "price": price})
     figures = client.queue_get("q")
-    assert figures["backlog"] + figures["dead_letters"] == 1
+    assert figures["backlog"] + figures["dead_letters"] == (updates[-1] < 100)
     assert bool(figures["pending_bytes"]) == (updates[-1] < 100)
     if fate != "skip":
         (client.queue_ack if fate == "ack" else client.queue_nack)("q", items)
@@ -139,14 +141,14 @@ def test_the_latest_update_of_a_leased_or_dead_notification_counts_after_an_edit
 
 
 @pytest.mark.parametrize(("end", "expected"), [("ack", []), ("nack", [40]), ("stop", [40])])
-def test_an_update_that_is_stored_as_its_digest_is_leased_is_kept(cluster, client, end, expected):
+def test_a_lease_waits_for_an_update_that_is_being_stored(cluster, client, end, expected):
     cluster.disk.is_paused = True
     client.publish_soon({"id": 1, "price": 40})
     cluster.advance(0.1)
     cluster.clock.after(0.5, setattr, cluster.disk, "is_paused", False)
     items = client.queue_receive("q")
     cluster.advance(2)
-    assert [one.event["price"] for one in items] == [90]
+    assert [one.event["price"] for one in items] == [40]
     if end == "stop":
         cluster.stop()
         cluster.start()
@@ -155,6 +157,120 @@ def test_an_update_that_is_stored_as_its_digest_is_leased_is_kept(cluster, clien
     client.update("cheap", "price < 50")
     cluster.advance(60)
     assert told(cluster, client) == expected
+
+
+def test_a_digest_that_is_received_as_its_match_ends_is_left_out_or_keeps_its_cooldown(cluster, client):
+    client.queue_put("q", key="id", digest_s=1, cooldown_s=3_600)
+    client.publish([{"id": 2, "price": 80}, {"id": 1, "price": 200}])
+    cluster.advance(2)
+    cluster.disk.is_paused = True
+    client.publish_soon({"id": 2, "price": 200})
+    cluster.advance(0.1)
+    cluster.clock.after(0.2, setattr, cluster.disk, "is_paused", False)
+    prices = told(cluster, client)
+    client.publish({"id": 2, "price": 70})
+    assert prices + told(cluster, client) == [70]
+
+
+@pytest.mark.parametrize("restart", [None, "stop", "crash"])
+@pytest.mark.parametrize("settings", [{}, {"cooldown_s": 3_600}, {"notify_once": True}], ids=str)
+@pytest.mark.parametrize("while_leased", [["edit", 40], [200, 40], [200], [40]], ids=str)
+@pytest.mark.parametrize(("last_price", "expected"), [(200, []), (30, [30])])
+def test_an_event_between_two_attempts_updates_the_retry(
+    cluster, restart, settings, while_leased, last_price, expected
+):
+    client = cluster.client()
+    client.queue_put("q", key="id", digest_s=1, **settings)
+    client.subscribe("price < 100", id="cheap", owner="ann")
+    client.publish({"id": 1, "price": 90})
+    cluster.advance(2)
+    items = client.queue_receive("q")
+    for step in while_leased:
+        client.update("cheap", "price < 150") if step == "edit" else client.publish({"id": 1, "price": step})
+    if restart:
+        getattr(cluster, restart)()
+        cluster.start()
+    else:
+        client.queue_nack("q", items)
+    client.publish({"id": 1, "price": last_price})
+    assert told(cluster, client) == expected
+
+
+def test_a_second_report_during_a_delivery_waits_for_the_next_digest(cluster, client):
+    items = client.queue_receive("q")
+    client.publish([{"id": 1, "price": 200}, {"id": 1, "price": 40}])
+    assert client.queue_ack("q", items) == {"settled": 1, "late": 0}
+    assert not client.queue_receive("q")
+    assert told(cluster, client) == [40]
+
+
+def test_a_key_that_expires_during_a_lease_keeps_its_notification(cluster):
+    client = cluster.client()
+    client.queue_put("q", key="id", digest_s=1, key_ttl_s=5)
+    client.subscribe("price < 100", id="cheap", owner="ann", clear_when="price > 300")
+    client.publish({"id": 1, "price": 90})
+    cluster.advance(2)
+    items = client.queue_receive("q", lease_s=3_000)
+    cluster.advance(2_000)
+    client.publish({"id": 1, "price": 200})
+    client.queue_nack("q", items)
+    assert told(cluster, client) == [90]
+
+
+def test_a_notification_stays_for_a_cooldown_that_began_with_it(cluster):
+    client = cluster.client()
+    client.queue_put("q", key="id", digest_s=1, cooldown_s=3_600)
+    client.subscribe("a = 1", id="a", owner="ann", clear_when="a = 0")
+    client.subscribe("b = 1", id="b", owner="ann")
+    client.publish({"id": 1, "a": 1, "b": 1, "price": 90})
+    cluster.advance(2)
+    items = client.queue_receive("q")
+    client.publish([{"id": 1, "a": 0, "b": 1, "price": 80}, {"id": 1, "a": 1, "b": 1, "price": 70}])
+    client.queue_nack("q", items)
+    client.publish({"id": 1, "b": 1, "price": 60})  # it neither matches nor ends a
+    assert told(cluster, client) == [90, 60]
+
+
+def test_an_update_of_a_split_digest_arrives_for_each_of_its_subscriptions(cluster):
+    client = cluster.client()
+    client.queue_put("q", key="id", digest_s=1, attempts_max=2)
+    client.subscribe("a = 1", id="a", owner="ann")
+    client.subscribe("b = 1", id="b", owner="ann")
+    client.subscribe("c = 1", id="c", owner="ann", clear_when="c = 0")
+
+    def receive():
+        cluster.advance(2)
+        return client.queue_receive("q")
+
+    client.publish({"id": 1, "a": 1})
+    items = receive()
+    client.publish({"id": 1, "a": 1, "b": 1, "c": 1})  # a second notification, for b and c
+    client.queue_nack("q", items)
+    client.queue_nack("q", receive())  # from now on they are retried one at a time
+    cluster.advance(2)
+    cluster.disk.is_paused = True
+    client.publish_soon({"id": 1, "a": 1, "b": 1})  # an update for a and b; c keeps its notification
+    cluster.advance(0.1)
+    cluster.clock.after(0.2, setattr, cluster.disk, "is_paused", False)
+    items = client.queue_receive("q")
+    cluster.advance(1)
+    client.queue_ack("q", items)
+    client.publish({"id": 1, "a": 1, "b": 1, "c": 0})  # c ends; b has matched all along
+    for _ in range(4):
+        items += (more := receive())
+        client.queue_ack("q", more)
+    assert {"a", "b"} <= {id for item in items for id in item.ids}
+
+
+def test_a_receive_waits_only_for_its_own_tenant(cluster, client):
+    other = cluster.client(tenant="acme")
+    other.queue_put("q", key="id", digest_s=1)
+    other.subscribe("price < 100")
+    cluster.disk.is_paused = True
+    other.publish_soon({"id": 1, "price": 40})
+    cluster.advance(0.1)
+    assert [one.event["price"] for one in client.queue_receive("q")] == [90]
+    cluster.disk.is_paused = False
 
 
 def test_a_kept_update_is_not_listed_as_a_key_once_the_queue_notifies_of_clearing(client):

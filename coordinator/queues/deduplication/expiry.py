@@ -14,7 +14,7 @@ from functools import partial
 import numpy as np
 
 from pubsub_cluster.alerts.columns import Alerts, Mask
-from pubsub_cluster.alerts.transitions import matters
+from pubsub_cluster.alerts.transitions import IN_DIGEST, matters
 from pubsub_cluster.base.arrays import U4
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.coordinator.queues.deduplication.kept_updates import without_updates
@@ -104,8 +104,7 @@ class Expiry:
     def _is_needed(self, is_removed: RemovedTest, alerts: Alerts) -> Mask:
         policies, now = self._memory.policies, self._memory.now()
         is_needed = policies.select(matters, alerts, now)
-        is_digest = policies.column("is_digest")[policies.slots(alerts.queue)]
-        held = np.flatnonzero(~is_needed & (alerts.seen > 0) & (alerts.sequence > 0) & is_digest)
-        is_needed[held] = self._memory.is_waiting(alerts.queue[held], alerts.sequence[held])
+        linked = np.flatnonzero(~is_needed & (alerts.sequence > 0))
+        is_needed[linked] = np.isin(self._memory.digests_of(alerts.take(linked)), IN_DIGEST)
         # A digest does not need these alerts: it looks for removed subscriptions when it is leased.
         return is_needed & ~is_removed(alerts.handles())

@@ -10,7 +10,7 @@ import contextlib
 import numpy as np
 
 from pubsub_cluster.alerts.columns import Alerts
-from pubsub_cluster.alerts.transitions import Alarm
+from pubsub_cluster.alerts.transitions import Alarm, Digest
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.base.grouping import distinct, is_among
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
@@ -70,7 +70,7 @@ def without_updates(memory: Memory, alerts: Alerts) -> Alerts:
     """Drop the kept event from each row whose notifications are all settled; for `AlertTable.trim`."""
     if not len(at := (alerts.alarm == Alarm.UPDATED).nonzero()[0]):
         return alerts
-    own, is_kept = (alerts.queue[at], alerts.sequence[at]), np.ones(alerts.size, np.bool_)
-    is_kept[at] = memory.is_waiting(*own) | memory.is_unsettled(*own)
+    is_kept = np.ones(alerts.size, np.bool_)
+    is_kept[at] = memory.digests_of(alerts.take(at)) != Digest.NONE
     is_kept = is_among(alerts.key, distinct(alerts.key[is_kept]))
     return alerts._replace(alarm=np.where(is_kept, alerts.alarm, np.int8(Alarm.NONE)))

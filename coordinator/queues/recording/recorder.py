@@ -77,6 +77,8 @@ class Recorder:
     ----------
     refused : Counter of str
         Publications refused by full queues, by tenant.
+    withdrawing : set of str
+        The tenants whose storm is being committed, and may then withdraw many notifications.
     """
 
     store: OutboxStore
@@ -103,6 +105,7 @@ class Recorder:
         self._outstanding_bytes = 0
         self._failure: StoreError | None = None  # while later records have yet to fail with it
         self.refused: Counter[str] = Counter()
+        self.withdrawing: set[str] = set()
 
     @property
     def is_writing(self) -> bool:
@@ -255,7 +258,7 @@ class Recorder:
         self.store.check_room()
         header = self.outbox.stage(header, now_s)
         if change is not None:
-            self.memory.stage(header.number, change)
+            self.memory.stage(header.number, tenant_of(header.publisher), change)
         self.store.put(StoredRecord(header, chunks, change and change.update))
         size_bytes = sum(header.chunk_sizes)
         if header.shares and size_bytes <= JOINT_SIZE_BYTES_MAX:
@@ -351,7 +354,7 @@ class Recorder:
             self._check_room(counts, writer.size_bytes, dedup.withdrawn)
             del self._refused_storms[tenant]
             if dedup.updates:
-                self.consumers.paused_tenants.add(tenant)
+                self.withdrawing.add(tenant)
                 yield from writer.add_alerts(dedup.updates, self.memory.table.written_ahead)
             yield from self._commit_storm(
                 StoredRecord(header, [writer.first], dedup.last_update(writer.nonce)), now_s
@@ -366,7 +369,7 @@ class Recorder:
         self.store.check_room()
         number = self.outbox.stage(record.header, now_s).number
         if record.alerts is not None:
-            self.memory.stage(number, Change(record.alerts))
+            self.memory.stage(number, tenant_of(record.header.publisher), Change(record.alerts))
         self.store.put(record)
         self._outstanding[number] = 0
         yield from awaited(partial(self._when_shown.__setitem__, number))
@@ -378,7 +381,7 @@ class Recorder:
                 self.runner.start(line, writer.discard_later())
 
     def _end_storm(self, tenant: str) -> None:
-        self.consumers.resume(tenant)
+        self.withdrawing.discard(tenant)
         del self._storms[tenant]
 
     # ---- commits -------------------------------------------------------------------------------

@@ -140,7 +140,7 @@ def test_a_retest_takes_turns_during_which_the_lease_does_not_run(tmp_path, is_d
 
 
 @pytest.mark.parametrize("rows", [(0, 6), (6,)])
-def test_a_notification_stays_while_it_holds_back_a_match_of_another_subscription(tmp_path, rows):
+def test_a_cooldown_holds_back_no_match_after_its_notification_has_failed(tmp_path, rows):
     """Rows 0 and 6 have one owner. Row 0's match ends during a lease that fails, but its cooldown runs."""
     with Site(tmp_path) as site:
         site.driver.create_queue("q", key="k", digest_s=1e-3, cooldown_s=9)
@@ -150,4 +150,4 @@ def test_a_notification_stays_while_it_holds_back_a_match_of_another_subscriptio
         site.driver.settle("q", "release", items)
         site.publish([event(2, 0, *rows)])
         site.publish([event(3, 0, 0, 6)])
-        assert {(0, 0), (3, 6)} <= set(site.drain("q"))
+        assert set(site.drain("q")) == {(3, 0), (3, 6)}

@@ -26,7 +26,7 @@ from pubsub_cluster.base.grouping import lengths_of, with_end
 from pubsub_cluster.base.tenants import tenant_of
 from pubsub_cluster.coordinator.queues.backlog.stored import StoredShare
 from pubsub_cluster.coordinator.queues.deduplication.difference import difference_of_storm
-from pubsub_cluster.coordinator.queues.deduplication.digested import Digested, digest_changes
+from pubsub_cluster.coordinator.queues.deduplication.digested import Departures, Digested, digest_changes
 from pubsub_cluster.coordinator.queues.deduplication.memory import Memory, added_counts
 from pubsub_cluster.coordinator.queues.recording.storm.buckets import (
     Bucket,
@@ -94,10 +94,10 @@ class StormDeduplication:
         self._parts: deque[_Part] = deque()
         self._figures: Counter[tuple[str, int]] = Counter()
         self._added: Counter[int] = Counter()  # new alerts by queue
-        self._leaves: dict[tuple[int, int], bool] = {}  # by queue and sequence, for the present keys
-        self._digests: dict[tuple[int, int], int] = {}  # likewise; see `_digests_of`
+        self._departures = Departures()
+        self._digests: dict[tuple[int, int], int] = {}  # by queue and sequence, for the present keys
         self.updates: list[Update] = []
-        self.withdrawn: Counter[int] = Counter()
+        self.withdrawn = self._departures.counts
 
     def __len__(self) -> int:
         return len(self._match)
@@ -161,7 +161,8 @@ class StormDeduplication:
         )
         for bucket in buckets:
             if not bucket.part:
-                self._leaves, self._digests = {}, {}
+                self._departures.take()  # so far, only their number is needed
+                self._digests = {}
                 known = KnownAlerts(self._memory.table, self._budget, self._left_out)
                 own = distinct[bucket.items][stored[bucket.items] > 0]
                 yield from known.read(own, int(stored[bucket.items].sum()), bucket.part_count)
@@ -215,8 +216,8 @@ class StormDeduplication:
     def _digests_of(self, alerts: Alerts) -> I8:
         """Return the `Digest` that each alert's notification had in the first bucket of its key that saw it.
 
-        A lease may begin or end between two buckets. If only one of them could then replace a notification,
-        it would leave together with the subscriptions of the other.
+        A lease may end between two buckets. If only the second then replaced its notification, the owner
+        would get the key twice.
         """
         digests, at = self._memory.digests_of(alerts), alerts.sequence.nonzero()[0]
         notifications = zip(alerts.queue[at].tolist(), alerts.sequence[at].tolist(), strict=True)
@@ -230,8 +231,8 @@ class StormDeduplication:
             self._add_update(after.take(is_kept))
             return
         size_bytes = (ALERT_SIZE_BYTES + 1) * after.size + sum(column.nbytes for column in digested)
-        self._budget.take(size_bytes + WITHDRAWAL_SIZE_BYTES * len(digested.earlier))
-        self._count_withdrawn(after, digested)
+        self._budget.take(size_bytes + WITHDRAWAL_SIZE_BYTES * int(np.count_nonzero(digested.earlier)))
+        self._departures.add(after, digested)
         self._parts.append(_Part(bucket, after, is_kept, digested))
 
     def _add_update(self, alerts: Alerts) -> None:
@@ -239,14 +240,6 @@ class StormDeduplication:
             update = Update(array("Q", grouping.distinct(alerts.key).tobytes()), pack(alerts))
             self._budget.take(update.size_bytes + KEY_SIZE_BYTES * len(update.packs.keys))
             self.updates.append(update)
-
-    def _count_withdrawn(self, after: Alerts, digested: Digested) -> None:
-        """A notification leaves unless one of its alerts stays, which may be in another bucket of its key."""
-        columns = after.queue[digested.was_waiting], digested.earlier, after.sequence[digested.was_waiting]
-        for number, sequence, kept in zip(*(column.tolist() for column in columns), strict=True):
-            before = self._leaves.get((number, sequence))
-            leaves = self._leaves[number, sequence] = before is not False and kept != sequence
-            self.withdrawn[number] += leaves - bool(before)
 
     def complete(self, shares: Sequence[StoredShare], offsets: I4) -> Steps[None]:
         """Make the rest of the `updates`, given the place of each report in its queue's share."""
