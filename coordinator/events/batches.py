@@ -203,7 +203,7 @@ class BatchService:
 
     def take_warning(self, tenant: str) -> str | None:
         """Return what the queues have to tell the publisher whose batch they have just taken."""
-        return self._durable.memory.warnings.pop(tenant, None)
+        return self._durable.alert_state.warnings.pop(tenant, None)
 
     def flush(self) -> None:
         """Send the multicast records that `notify` has collected."""

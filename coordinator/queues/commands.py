@@ -49,7 +49,7 @@ def search(durable: DurableService, queue: Queue, action: SearchAction, options:
 def open_alarms(durable: DurableService, queue: Queue, options: Waiting) -> Steps[dict[str, Any]]:
     """Return a page of a queue's open alarms."""
     assert durable.rules is not None
-    listing = AlarmListing(queue, options, durable.memory, durable.rules)
+    listing = AlarmListing(queue, options, durable.alert_state, durable.rules)
     return listing.run(durable.runner, durable.recorder.earlier_have_ended)
 
 
@@ -102,9 +102,9 @@ def erase(
         has_left = yield from leave(queue)
         if not has_left:
             result["queues_kept"].append(queue.name)
-    if durable.memory.table.size > AT_ONCE_ALERTS_MAX:
+    if durable.alert_state.table.size > AT_ONCE_ALERTS_MAX:
         durable.expiry.request()
-    elif durable.memory.table.size:
+    elif durable.alert_state.table.size:
         yield from durable.expiry.delete_all()
     if not (have_replied := durable.runner.have_ended("receive", tenant))():
         yield have_replied  # they may have read the owner's notifications already

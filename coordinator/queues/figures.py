@@ -10,7 +10,7 @@ import msgspec
 
 from pubsub_cluster.coordinator.queues.backlog.digest_room import is_filling
 from pubsub_cluster.coordinator.queues.backlog.queues import Queue
-from pubsub_cluster.coordinator.queues.deduplication.memory import FIGURES
+from pubsub_cluster.coordinator.queues.deduplication.alert_state import FIGURES
 from pubsub_cluster.coordinator.queues.service import DurableService
 from pubsub_cluster.protocol.queues import described_key
 
@@ -44,9 +44,9 @@ def describe(
         "dropped": queue.dropped,
         **consumed.totals(),
         "refused": consumed.refused,
-        **{name: durable.memory.figures.get(queue.number, _NONE)[name] for name in FIGURES},
-        "remembered": durable.memory.table.counts[queue.number],
-        "pending_bytes": durable.memory.table.pending_bytes[queue.number],
+        **{name: durable.alert_state.figures.get(queue.number, _NONE)[name] for name in FIGURES},
+        "remembered": durable.alert_state.table.counts[queue.number],
+        "pending_bytes": durable.alert_state.table.pending_bytes[queue.number],
         "queued_per_s": round(consumed.queued.per_s(now_s), 2),
         "acknowledged_per_s": round(consumed.acknowledged.per_s(now_s), 2),
         "last_error": consumed.last_error,
@@ -63,7 +63,7 @@ def queue_status(durable: DurableService, tenant: str | None, now_s: float) -> d
         now_s - durable.outbox.digest_clock.due_s(one.defined.settings, now_s - age_s)
         for one, age_s in zip(waiting, ages, strict=True)
     ]
-    filtered = [one for name, one in durable.memory.totals.items() if tenant in (None, name)]
+    filtered = [one for name, one in durable.alert_state.totals.items() if tenant in (None, name)]
     largest = heapq.nlargest(SHOWN_MAX, queues, lambda one: (bool(one.defined.suspension), one.waiting_count))
     consumed = [durable.consumers.of(one) for one in queues]
     # Deleted queues count too: a total that falls would look like a restart to Prometheus.
@@ -82,17 +82,17 @@ def queue_status(durable: DurableService, tenant: str | None, now_s: float) -> d
         "dropped": sum(one.dropped for one in queues),
         "refused": durable.recorder.refused.total() if tenant is None else durable.recorder.refused[tenant],
         **{name: sum(one[name] for one in filtered) for name in FIGURES},
-        "remembered": sum(durable.memory.table.counts[one.number] for one in queues),
-        "pending_bytes": sum(durable.memory.table.pending_bytes[one.number] for one in queues),
+        "remembered": sum(durable.alert_state.table.counts[one.number] for one in queues),
+        "pending_bytes": sum(durable.alert_state.table.pending_bytes[one.number] for one in queues),
         "oldest_age_s": max(ages, default=None),
         "overdue_s": round(max([0.0, *late]), 3),
         "digests_filling": sum(is_filling(durable.outbox, one) for one in waiting),
-        "remembered_filling": int(durable.memory.is_filling),
+        "remembered_filling": int(durable.alert_state.is_filling),
         "disk_filling": int(durable.is_disk_filling()),
-        "keys_missing": sum(map(durable.memory.lacks_keys, queues)),
-        "order_missing": sum(durable.memory.order_health(one).lacks_order for one in queues),
+        "keys_missing": sum(map(durable.alert_state.lacks_keys, queues)),
+        "order_missing": sum(durable.alert_state.order_health(one).lacks_order for one in queues),
         "in_outage": sum(durable.silence.is_in_outage(one.number) for one in queues),
-        "mostly_late": sum(durable.memory.order_health(one).is_mostly_late for one in queues),
+        "mostly_late": sum(durable.alert_state.order_health(one).is_mostly_late for one in queues),
         "queues": [describe(durable, one, now_s) for one in largest],
     }
 

@@ -101,18 +101,18 @@ class Alerts(NamedTuple):
         is_blank: Mask = (self.seen == 0) & (self.told == 0)
         return is_blank
 
-    def is_pending(self) -> Mask:
+    def has_timer(self) -> Mask:
         """Return which alerts wait for a timer."""
         return self.alarm >= Alarm.HELD.value
 
-    def is_unreported(self) -> Mask:
+    def is_pending(self) -> Mask:
         """Return which alerts wait for a timer, or for a later match."""
-        found: Mask = self.is_pending() | (self.alarm == Alarm.LASTING.value)
+        found: Mask = self.has_timer() | (self.alarm == Alarm.LASTING.value)
         return found
 
     def has_event(self) -> Mask:
         """Return which alerts have a whole event as their note."""
-        found: Mask = self.is_pending() | (self.alarm == Alarm.UPDATED.value)
+        found: Mask = self.has_timer() | (self.alarm == Alarm.UPDATED.value)
         return found
 
     def handles(self) -> U4:

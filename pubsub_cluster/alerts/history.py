@@ -54,8 +54,8 @@ class Batch(NamedTuple):
         None of them may be late.
     known : Alerts
         The stored alerts of these keys, and those under the `own_keys` of the matches without a key.
-    digests : int64[known]
-        The `Digest` of each.
+    notification_states : int64[known]
+        The `NotificationState` of each.
     has_conditions : bool
         Whether any rule may have a `clear_when`.
     late : mapping of int to bool[events]
@@ -67,7 +67,7 @@ class Batch(NamedTuple):
     keys: U8
     matches: Matches
     known: Alerts
-    digests: I8
+    notification_states: I8
     policies: Policies
     now: Now
     has_conditions: bool = False
@@ -182,9 +182,9 @@ def _alerts_of(batch: Batch) -> list[History]:
 
     histories: list[History] = []
     loaded: dict[tuple[Policy, Stored, int], Alert] = {}
-    columns = known.key.tolist(), known.queue.tolist(), known.rule.tolist(), batch.digests.tolist()
+    columns = [one.tolist() for one in (known.key, known.queue, known.rule, batch.notification_states)]
     exact = set(zip(*columns[:3], strict=True))
-    for source, (key, queue, rule, digest, stored) in enumerate(zip(*columns, known.states(), strict=True)):
+    for source, (key, queue, rule, state, stored) in enumerate(zip(*columns, known.states(), strict=True)):
         name = key, queue, handle_of(rule)
         own: Sequence[int] = matches.get(name, ())
         if own and rules[own[0]] != rule and (key, queue, rules[own[0]]) in exact:
@@ -192,8 +192,8 @@ def _alerts_of(batch: Batch) -> list[History]:
         elif own:
             del matches[name]
         policy = policy_of(queue, own)
-        if (alert := loaded.get((policy, stored, digest))) is None:
-            alert = loaded[policy, stored, digest] = load(policy, stored, digest, batch.now)
+        if (alert := loaded.get((policy, stored, state))) is None:
+            alert = loaded[policy, stored, state] = load(policy, stored, state, batch.now)
         histories.append(
             History(key, queue, policy, rule, rules[own[0]] if own else rule, alert, source, own)
         )

@@ -49,7 +49,7 @@ PENDING = (*TIMED, Alarm.LASTING)
 KEEPS_EVENT = (*TIMED, Alarm.UPDATED)
 
 
-class Digest(IntEnum):
+class NotificationState(IntEnum):
     """Where an alert's notification is, in a queue whose later events replace what waits."""
 
     NONE = 0  # it has none, or that is settled
@@ -58,9 +58,9 @@ class Digest(IntEnum):
     DEAD = 3  # the same, after a replay
 
 
-IN_DIGEST = (Digest.WAITING, Digest.LEASED)
+IN_DIGEST = (NotificationState.WAITING, NotificationState.LEASED)
 """Such a notification is withdrawn once no alert keeps it. Until then its key does not expire."""
-HANDED_OUT = (Digest.LEASED, Digest.DEAD)
+HANDED_OUT = (NotificationState.LEASED, NotificationState.DEAD)
 
 
 class Happening(IntEnum):
@@ -180,7 +180,7 @@ class Alert(Struct, frozen=True, gc=False):
     told_us: int = 0  # 0 unless it is in a cooldown
     is_reported: bool = False
     is_due: bool = False  # it is pending, and need not wait any longer
-    digest: int = Digest.NONE
+    notification: int = NotificationState.NONE
     has_new_notification: bool = False
     is_outdated: bool = False  # its next match counts as one after an edit
 
@@ -224,7 +224,7 @@ def _on_match(policy: Policy, alert: Alert, time_us: int) -> tuple[Alert, Action
     is_cooling = alert.told_us != 0
     if alert.is_reported and policy.repeats and not is_cooling:
         return _report(policy, alert, time_us)
-    if alert.digest == Digest.WAITING and (alert.is_reported or is_cooling):
+    if alert.notification == NotificationState.WAITING and (alert.is_reported or is_cooling):
         return replace(alert, alarm=Alarm.NONE, is_reported=True, has_new_notification=True), Action.REPLACE
     if alert.is_reported:
         return _suppress(policy, alert)
@@ -239,8 +239,8 @@ def _on_match(policy: Policy, alert: Alert, time_us: int) -> tuple[Alert, Action
 
 
 def _on_end(policy: Policy, alert: Alert) -> tuple[Alert, Action]:
-    if alert.digest == Digest.WAITING:  # the owner has heard nothing, so the cooldown ends too
-        return Alert(alert.stored), Action.WITHDRAW
+    if alert.notification == NotificationState.WAITING:
+        return Alert(alert.stored), Action.WITHDRAW  # the owner has heard nothing, so the cooldown ends too
     if alert.is_reported and policy.notifies_once:
         return replace(alert, alarm=Alarm.NONE), Action.NOTHING
     normal = replace(alert, alarm=Alarm.NONE, is_reported=False, is_due=False)
@@ -259,7 +259,7 @@ def _on_edit(policy: Policy, alert: Alert, now: Now) -> tuple[Alert, Action]:
         return alert, Action.NOTHING
     if policy.listens:
         return Alert(), _on_end(policy, alert)[1]
-    action = Action.WITHDRAW if alert.digest == Digest.WAITING else Action.NOTHING
+    action = Action.WITHDRAW if alert.notification == NotificationState.WAITING else Action.NOTHING
     if alert.is_reported and policy.holds:  # if it were held again, it might never be cleared
         since_us = UNKNOWN_TIME if policy.has_event_time else now.at_us
         return Alert(alarm=Alarm.HELD, since_us=since_us, is_due=True), action
@@ -284,7 +284,7 @@ def _report(policy: Policy, alert: Alert, time_us: int) -> tuple[Alert, Action]:
         since_us=alert.since_us,
         told_us=time_us if policy.cooldown_us else 0,
         is_reported=True,
-        digest=Digest.WAITING if policy.is_digest else Digest.NONE,
+        notification=NotificationState.WAITING if policy.is_digest else NotificationState.NONE,
         has_new_notification=True,
     )
     return reported, Action.REPORT
@@ -299,7 +299,7 @@ def _hold(policy: Policy, alert: Alert) -> tuple[Alert, Action]:
 
 
 def _suppress(policy: Policy, alert: Alert) -> tuple[Alert, Action]:
-    if alert.digest in HANDED_OUT:  # see `after_left_out`
+    if alert.notification in HANDED_OUT:  # see `after_left_out`
         return replace(alert, alarm=Alarm.UPDATED), Action.NOTHING
     if alert.is_reported and policy.notifies_cleared:  # the report may be older than that setting
         return replace(alert, alarm=Alarm.OPEN), Action.NOTHING
@@ -331,25 +331,25 @@ def minds_misses(policy: Policy, alert: Alert) -> bool:
     """Return whether a miss can change an alert. If not, its `clear_when` need not be tested."""
     if alert.is_reported and not policy.notifies_once:
         return True
-    return alert.alarm != Alarm.NONE or alert.digest == Digest.WAITING
+    return alert.alarm != Alarm.NONE or alert.notification == NotificationState.WAITING
 
 
 # ---- from one batch to the next ----------------------------------------------------------------
 
 
-def load(policy: Policy, stored: Stored, digest: int, now: Now) -> Alert:
+def load(policy: Policy, stored: Stored, notification: int, now: Now) -> Alert:
     """Return a stored alert as it is now. Its key may have expired, and the settings may have changed."""
     if policy.notifies_once:
         stored = replace(stored, seen_s=_last_seen_s(policy, stored))
     told_us = stored.told_us if is_cooling(policy, stored, now) else 0
-    matches = is_matching(policy, stored, now) or (digest in IN_DIGEST and stored.seen_s > 0)
+    matches = is_matching(policy, stored, now) or (notification in IN_DIGEST and stored.seen_s > 0)
     if matches and stored.alarm in PENDING:
         return Alert(stored, stored.alarm, stored.since_us, told_us, is_due=is_due(policy, stored, now))
     stays_open = stored.alarm == Alarm.OPEN and matches and policy.notifies_cleared
-    stays_updated = stored.alarm == Alarm.UPDATED and digest != Digest.NONE
+    stays_updated = stored.alarm == Alarm.UPDATED and notification != NotificationState.NONE
     alarm = stored.alarm if stays_open or stays_updated else Alarm.NONE
     since_us = stored.since_us if stays_open else UNKNOWN_TIME
-    return Alert(stored, alarm, since_us, told_us, is_reported=matches, digest=digest)
+    return Alert(stored, alarm, since_us, told_us, is_reported=matches, notification=notification)
 
 
 def store(policy: Policy, alert: Alert, now: Now) -> Stored:
@@ -373,8 +373,8 @@ def keeps_notification(policy: Policy, alert: Alert) -> bool:
     """Return whether an alert still depends on the notification that it had when it was loaded."""
     if alert.is_reported:
         return not alert.has_new_notification
-    if alert.digest == Digest.NONE or policy.holds:  # with `hold_s`, a timer reports the next match
-        return False
+    if alert.notification == NotificationState.NONE or policy.holds:
+        return False  # with `hold_s`, a timer reports the next match
     # The notification may never arrive, and then its cooldown must not have cost the owner a match.
     has_held_back = alert.alarm == Alarm.UPDATED and not alert.stored.seen_s
     return alert.told_us != 0 or has_held_back

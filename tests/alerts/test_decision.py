@@ -8,9 +8,9 @@ import numpy as np
 import pytest
 
 from pubsub_cluster.alerts import copying
+from pubsub_cluster.alerts.at_rest import at_rest
 from pubsub_cluster.alerts.columns import NO_ALERTS, joined
 from pubsub_cluster.alerts.decision import decide
-from pubsub_cluster.alerts.difference import at_rest
 from pubsub_cluster.alerts.history import Batch, Matches, histories_of
 from pubsub_cluster.alerts.policies import Policies
 from pubsub_cluster.alerts.transitions import SECOND_US, Now, Policy

@@ -50,7 +50,7 @@ def test_each_happening_has_its_action(settings, story):
         happening, _, expected = word.partition(":")
         now = Now(*[second * SECOND_US] * 3)
         alert, action = step(
-            policy, load(policy, stored, alert.digest, now), Happening[happening], now, now.at_us
+            policy, load(policy, stored, alert.notification, now), Happening[happening], now, now.at_us
         )
         stored = store(policy, alert, now)
         assert action.name == (expected or "NOTHING"), second

@@ -34,7 +34,7 @@ from pubsub_cluster.coordinator.access.accounts import Accounts
 from pubsub_cluster.coordinator.maintenance.damage import find_damage
 from pubsub_cluster.coordinator.queues.backlog.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.queues.backlog.stored import RecordHeader
-from pubsub_cluster.coordinator.queues.deduplication.memory import Change
+from pubsub_cluster.coordinator.queues.deduplication.alert_state import Change
 from pubsub_cluster.coordinator.queues.store.state.jobs import Update
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog, Origin
 from pubsub_cluster.coordinator.storage.poison_file import read_poison_file, write_poison_file
@@ -196,7 +196,10 @@ def open_stores(data_dir: Path) -> Opened:
             )
             queues = {owner: outbox.receive(owner) for owner, _ in data["receivers"]}
             alerts = frozenset(
-                zip(*outbox.result_of(outbox.service.memory.table.find(KEYS, 1 << 20)).whole(), strict=True)
+                zip(
+                    *outbox.result_of(outbox.service.alert_state.table.find(KEYS, 1 << 20)).whole(),
+                    strict=True,
+                )
             )
             return Opened(data, queues, outbox.status()["dropped"], bool(warnings), alerts)
 

@@ -67,7 +67,7 @@ def test_the_cache_has_a_limit_and_new_keys_need_no_read(cluster, client):
     cluster.disk.on_read = (reads := []).append
     for first in range(0, 100, 10):
         client.publish(listings(first, first + 10))
-    assert not reads and len(cluster.parts.durable.memory.table._cache) < 10
+    assert not reads and len(cluster.parts.durable.alert_state.table._cache) < 10
     client.publish(listings(100))
     assert reads and len(drain(client)) == 100
 
@@ -96,14 +96,14 @@ def test_alerts_are_freed_on_a_full_disk_and_refused_batches_leave_none(cluster,
     for _ in range(5):
         with pytest.raises(StoreError):
             client.publish(listings(300, 400))
-    assert cluster.parts.durable.memory.table.size == 300 * RULES or cause == "leaver"
+    assert cluster.parts.durable.alert_state.table.size == 300 * RULES or cause == "leaver"
     if "deletion" in cause:
         client.queue_delete("q")
     if "crash" in cause:
         cluster.crash()
         cluster.start()
     cluster.advance({"expiry": 4_500, "leaver": 700}.get(cause, 5))
-    assert not cluster.parts.durable.memory.table.totals().row_count
+    assert not cluster.parts.durable.alert_state.table.totals().row_count
 
 
 @pytest.mark.long
@@ -174,7 +174,7 @@ def test_discards_do_not_have_a_large_state_read_again_and_again(cluster, client
     assert not reads
     client.queue_delete("q")
     cluster.advance(2)
-    assert not cluster.parts.durable.memory.table.size
+    assert not cluster.parts.durable.alert_state.table.size
 
 
 @pytest.mark.long

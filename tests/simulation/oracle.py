@@ -17,7 +17,7 @@ from pubsub_cluster.base.tenants import tenant_of
 from pubsub_cluster.client.queue_items import items_of
 from pubsub_cluster.coordinator.queues.backlog.chunks import decode_chunk
 from pubsub_cluster.coordinator.queues.backlog.stored import Checkpoint, MergeRecords
-from pubsub_cluster.coordinator.queues.deduplication.memory import Memory
+from pubsub_cluster.coordinator.queues.deduplication.alert_state import AlertState
 from pubsub_cluster.coordinator.queues.deduplication.origins import origins_of
 from pubsub_cluster.coordinator.queues.store.outbox_store import (
     AddChunks,
@@ -116,7 +116,7 @@ class Oracle(logging.Handler):
 
     def _watch_decisions(self, patch):
         """Each decision, also a timer's or a storm's, passes `figures_of` before it is stored."""
-        figures_of = Memory.figures_of
+        figures_of = AlertState.figures_of
 
         def check(after):
             for stored, sequence, note in zip(after.states(), after.sequence, after.note, strict=True):
@@ -128,7 +128,7 @@ class Oracle(logging.Handler):
             self._kept(check)(decision.after)
             return figures_of(decision, *rest)
 
-        patch.setattr(Memory, "figures_of", checked)
+        patch.setattr(AlertState, "figures_of", checked)
 
     def _watch_rules(self):
         atom_test = naive._atom_test

@@ -52,7 +52,7 @@ PLANTS = {
         f"{QUEUES}.backlog.outbox", "Outbox.checkpoint_again", "self._failed = checkpoint", "pass"
     ),
     "newest-kept-after-failure": Plant(
-        f"{QUEUES}.deduplication.memory", "Memory.failed", "self.newest.failed()", "pass"
+        f"{QUEUES}.deduplication.alert_state", "AlertState.failed", "self.newest.failed()", "pass"
     ),
     "kept-event-deleted": Plant(
         "alerts.transitions", "after_left_out", "stored.alarm == Alarm.UPDATED", "False"

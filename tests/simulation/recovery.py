@@ -177,7 +177,7 @@ def _check_space(world, client):
             left = {name: connection.execute(f"SELECT count(*) FROM {name}").fetchone()[0] for name in tables}
             if not any(left.values()):
                 break
-        table = cluster.parts.durable.memory.table
+        table = cluster.parts.durable.alert_state.table
         require(reading.check(connection, table.totals()) == (0, None), "the alert state is intact")
         stored = reading.restore(connection, table.totals())
         require(reading.count_alerts(connection) == stored.counts, "alerts are counted", stored.counts)

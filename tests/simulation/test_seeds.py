@@ -5,7 +5,7 @@ from collections import Counter
 
 import pytest
 
-from pubsub_cluster.coordinator.queues.deduplication.memory import Memory
+from pubsub_cluster.coordinator.queues.deduplication.alert_state import AlertState
 from pubsub_cluster.coordinator.queues.deduplication.timers import Timers
 from pubsub_cluster.coordinator.queues.store import outbox_format
 from pubsub_cluster.coordinator.requests import DECLARATIONS
@@ -83,7 +83,7 @@ def test_a_seed_repeats_every_event_at_the_same_time():
 
 @pytest.mark.long
 def test_alerts_that_outlive_a_failed_write_are_noticed(monkeypatch):
-    monkeypatch.setattr(Memory, "failed", lambda *_: None)
+    monkeypatch.setattr(AlertState, "failed", lambda *_: None)
     with pytest.raises(Violation):
         for seed in range(SEEDS):
             run_seed(seed)

@@ -73,7 +73,7 @@ class Site(Catalogue):
         if self.driver is not None:
             self.driver.service.close()
         self.driver = OutboxDriver(self.folder, self.quotas, rules=self, identities=self, clock=self)
-        self.memory = self.driver.service.memory
+        self.alert_state = self.driver.service.alert_state
 
     def __enter__(self):
         return self

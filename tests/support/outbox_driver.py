@@ -37,7 +37,7 @@ TICK_S = 0.2  # of the service's clock, so that all its periodic work is due in 
 def stage(outbox: Outbox, batch_id: str, counts: dict[str, int], size_bytes: int = 1, record_bytes: int = 1):
     """Stage `counts[owner]` notifications of `size_bytes` each; return the header, or None if none is new."""
     shares = [
-        StoredShare(queue.number, count, count * size_bytes, None, digest=count)
+        StoredShare(queue.number, count, count * size_bytes, None, content_hash=count)
         for owner, count in counts.items()
         for queue in outbox.queues.taking(owner)
         if queue.is_open

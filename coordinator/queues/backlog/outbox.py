@@ -290,7 +290,9 @@ class Outbox:
         known = self._known.get((header.publisher, header.batch_id, header.fingerprint))
         if not known:
             return header
-        return header._replace(shares=[one for one in header.shares if (one.queue, one.digest) not in known])
+        return header._replace(
+            shares=[one for one in header.shares if (one.queue, one.content_hash) not in known]
+        )
 
     def reserve_number(self) -> int:
         """Return the number for a record. Until that is staged, no other may be for its queues."""

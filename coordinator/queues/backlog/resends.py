@@ -10,7 +10,7 @@ from pubsub_cluster.coordinator.queues.backlog.stored import RecordHeader, Sourc
 
 KNOWN_SHARES_MAX = 200_000
 Known: TypeAlias = dict[tuple[str, str, int | None], set[tuple[int, int]]]
-"""The queue and digest of each share, by publisher, batch id and fingerprint."""
+"""The queue and content hash of each share, by publisher, batch id and fingerprint."""
 
 
 class LatestPublications:
@@ -23,7 +23,9 @@ class LatestPublications:
     def add(self, header: RecordHeader) -> None:
         """Take the next header."""
         own = header.sources or header.publications()
-        count = own.digest_count if isinstance(own, Sources) else sum([len(one.digests) for one in own])
+        count = (
+            own.digest_count if isinstance(own, Sources) else sum([len(one.content_hashes) for one in own])
+        )
         self._kept.append((own, count))
         self._share_count += count
         while self._share_count > KNOWN_SHARES_MAX:
@@ -34,6 +36,6 @@ class LatestPublications:
         known: Known = {}
         for own, _ in self._kept:
             for member in own.publications() if isinstance(own, Sources) else own:
-                if member.digests:
-                    known.setdefault(member[:3], set()).update(member.digests)
+                if member.content_hashes:
+                    known.setdefault(member[:3], set()).update(member.content_hashes)
         return known

@@ -68,7 +68,7 @@ class OutboxRecord:
         return self.queued_s if self.chunk_delays_s is None else self.queued_s + self.chunk_delays_s[chunk]
 
     def stored_shares(self) -> list[StoredShare]:
-        """Return the open shares for a new header, without their digests."""
+        """Return the open shares for a new header, without their content hashes."""
         return [
             StoredShare(
                 number,

@@ -50,7 +50,7 @@ class StoredShare(msgspec.Struct, array_like=True, gc=False, omit_defaults=True)
     ----------
     count : int
         Its sequences, including any that `offsets` leaves out.
-    digest : int
+    content_hash : int
         Of its events and handles, to recognise a retried publication.
     first : int
         Assigned by `Outbox.stage`.
@@ -60,19 +60,19 @@ class StoredShare(msgspec.Struct, array_like=True, gc=False, omit_defaults=True)
     count: int
     size_bytes: int
     places: bytes | None
-    digest: int = 0
+    content_hash: int = 0
     first: int = 0
     held_s: bytes | None = None
     offsets: bytes | None = None
 
 
 class StoredMember(NamedTuple):
-    """One of several publications in a record, with the queue and digest of each share that it would have."""
+    """One of several publications in a record, with the queue and content hash of each of its shares."""
 
     publisher: str
     batch_id: str
     fingerprint: int | None
-    digests: list[tuple[int, int]]
+    content_hashes: list[tuple[int, int]]
 
 
 class Sources(NamedTuple):
@@ -99,7 +99,7 @@ class Sources(NamedTuple):
         return cls(
             array("d", [one.stored_at for one in headers for _ in one.chunk_ends]).tobytes(),
             zlib.compress(msgspec.msgpack.encode(members), 1),
-            sum([len(one.digests) for one in members]),
+            sum([len(one.content_hashes) for one in members]),
         )
 
     def publications(self) -> list[StoredMember]:
@@ -142,7 +142,9 @@ class RecordHeader(NamedTuple):
         """Return the members, or the one publication as such."""
         if self.sources is not None:
             return self.sources.publications()
-        return self.members or [StoredMember(*self[1:4], [(one.queue, one.digest) for one in self.shares])]
+        return self.members or [
+            StoredMember(*self[1:4], [(one.queue, one.content_hash) for one in self.shares])
+        ]
 
 
 class Progress(NamedTuple):

@@ -19,14 +19,14 @@ from typing import NamedTuple
 
 import numpy as np
 
+from pubsub_cluster.alerts.at_rest import at_rest
 from pubsub_cluster.alerts.columns import NO_ALERTS, NO_KEY, Alerts, Mask, counts_by_queue
-from pubsub_cluster.alerts.difference import at_rest
 from pubsub_cluster.alerts.packing import Packs, Runs, without
 from pubsub_cluster.base.arrays import I4, I8, U8
 from pubsub_cluster.base.grouping import distinct, is_among, lengths_of, run_starts
 from pubsub_cluster.coordinator.notifications.notifications import Merged
+from pubsub_cluster.coordinator.queues.deduplication.alert_state import AlertState
 from pubsub_cluster.coordinator.queues.deduplication.judging import Judge
-from pubsub_cluster.coordinator.queues.deduplication.memory import Memory
 from pubsub_cluster.coordinator.queues.routing.endings import NEVER, NO_ROW
 from pubsub_cluster.coordinator.queues.routing.intake import Matched
 from pubsub_cluster.coordinator.steps import Steps
@@ -93,7 +93,7 @@ class _Key(NamedTuple):
 
 
 def find_difference(
-    judge: Judge, memory: Memory, matches: Merged, keys: U8, packs: Packs
+    judge: Judge, alert_state: AlertState, matches: Merged, keys: U8, packs: Packs
 ) -> Steps[Difference]:
     """Compare a publication with all packs of some keys, in which those of one key are adjacent.
 
@@ -102,9 +102,9 @@ def find_difference(
     if not packs.keys:
         return Difference(matches)
     stored, is_late = Runs.of(packs), _late_for_all(judge)
-    comparison = _Comparison(judge, memory, matches, stored)
+    comparison = _Comparison(judge, alert_state, matches, stored)
     left = {} if is_late is None else dict.fromkeys(is_late.nonzero()[0].tolist(), matches.rows[:0])
-    crowded = _crowded_keys(judge, memory, matches, keys, stored, is_late)
+    crowded = _crowded_keys(judge, alert_state, matches, keys, stored, is_late)
     if judge.endings.conditions.exist:
         crowded = yield from _without_ignored_events(judge, stored, crowded, comparison)
     for key in crowded:
@@ -127,9 +127,9 @@ class _Comparison:
         The matches that are left out, by queue.
     """
 
-    def __init__(self, judge: Judge, memory: Memory, matches: Merged, stored: Runs) -> None:
+    def __init__(self, judge: Judge, alert_state: AlertState, matches: Merged, stored: Runs) -> None:
         self._takers, self._identities = judge.takers, judge.identities
-        self._stored, (self._is_steady, self._is_inert) = stored, _at_rest(judge, memory, stored)
+        self._stored, (self._is_steady, self._is_inert) = stored, _at_rest(judge, alert_state, stored)
         self._queue_count = judge.takers.common_count
         self._queues = None if self._queue_count == 1 else stored.shared.queue.repeat(stored.counts)
         # A set of rows, which is empty between its uses. No match has the last, which stands for all others.
@@ -263,17 +263,17 @@ def _without_ignored_events(
     return crowded
 
 
-def difference_of_storm(judge: Judge, memory: Memory, matched: Matched) -> Steps[Difference]:
+def difference_of_storm(judge: Judge, alert_state: AlertState, matched: Matched) -> Steps[Difference]:
     """Compare the keys of those of a storm's events that have many matches, unless they are too many."""
     counts, packs, keys = lengths_of(matched.matches.offsets), Packs(), NO_ALERTS.key
-    if not memory.is_empty and len(at := (counts >= STORM_MATCHES_MIN).nonzero()[0]):
-        keys = yield from memory.keys_with_alerts(matched, judge.policies)
+    if not alert_state.is_empty and len(at := (counts >= STORM_MATCHES_MIN).nonzero()[0]):
+        keys = yield from alert_state.keys_with_alerts(matched, judge.policies)
         wanted = distinct(keys.reshape(-1, len(counts))[:, at].ravel())
         wanted = wanted[wanted != NO_KEY]
         if np.count_nonzero(is_among(keys, wanted)) <= STORM_EVENTS_MAX:
-            found = yield from memory.table.find(wanted, STORM_EVENTS_MAX)
+            found = yield from alert_state.table.find(wanted, STORM_EVENTS_MAX)
             packs = packs if found is None else found.crowded
-    return (yield from find_difference(judge, memory, matched.matches, keys, packs))
+    return (yield from find_difference(judge, alert_state, matched.matches, keys, packs))
 
 
 def _late_for_all(judge: Judge) -> Mask | None:
@@ -286,7 +286,7 @@ def _late_for_all(judge: Judge) -> Mask | None:
 
 
 def _crowded_keys(
-    judge: Judge, memory: Memory, matches: Merged, keys: U8, stored: Runs, is_ignored: Mask | None
+    judge: Judge, alert_state: AlertState, matches: Merged, keys: U8, stored: Runs, is_ignored: Mask | None
 ) -> list[_Key]:
     """Return the stored keys, except those whose events count for only some queues."""
     offsets, rows = matches
@@ -310,14 +310,14 @@ def _crowded_keys(
     for first, stop in pairwise([*run_starts(np.array(owners, np.uint64)).tolist(), len(owners)]):
         if (key := owners[first]) not in excluded:
             own_bounds = [one - bounds[first] for one in bounds[first : stop + 1]]
-            known = memory.known_rows.of(
+            known = alert_state.known_rows.of(
                 judge.takers.catalogue, key, stored.packs.values[first:stop], own_bounds
             )
             crowded.append(_Key(slice(bounds[first], bounds[stop]), known, lists[key]))
     return crowded
 
 
-def _at_rest(judge: Judge, memory: Memory, stored: Runs) -> tuple[Mask, Mask]:
+def _at_rest(judge: Judge, alert_state: AlertState, stored: Runs) -> tuple[Mask, Mask]:
     """Return `at_rest` for each stored alert."""
     policies, shared = judge.policies, stored.shared
     spans_us: dict[int, tuple[int, int]] = {}
@@ -331,7 +331,7 @@ def _at_rest(judge: Judge, memory: Memory, stored: Runs) -> tuple[Mask, Mask]:
         alerts = stored.take(at := (is_digest.repeat(stored.counts) & (is_steady | is_inert)).nonzero()[0])
         at = at[
             (alerts.sequence > 0) & (alerts.seen == 0)
-            | ~memory.precede_backlog(alerts.queue, alerts.sequence)
+            | ~alert_state.precede_backlog(alerts.queue, alerts.sequence)
         ]
         is_steady[at] = is_inert[at] = False
     return is_steady, is_inert

@@ -17,8 +17,8 @@ from pubsub_cluster.alerts.columns import Alerts, Mask
 from pubsub_cluster.alerts.transitions import IN_DIGEST, matters
 from pubsub_cluster.base.arrays import U4
 from pubsub_cluster.base.errors import StoreError
+from pubsub_cluster.coordinator.queues.deduplication.alert_state import AlertState
 from pubsub_cluster.coordinator.queues.deduplication.kept_updates import without_updates
-from pubsub_cluster.coordinator.queues.deduplication.memory import Memory
 from pubsub_cluster.coordinator.queues.store.state.jobs import Read
 from pubsub_cluster.coordinator.runner import Line, Runner
 from pubsub_cluster.coordinator.steps import Condition, Steps
@@ -43,15 +43,16 @@ class Expiry:
 
     def __init__(
         self,
-        memory: Memory,
+        alert_state: AlertState,
         runner: Runner,
         removed: Callable[[], Steps[RemovedTest]],
         is_disk_full: Condition,
     ) -> None:
-        self._memory, self._runner, self._removed, self._is_disk_full = memory, runner, removed, is_disk_full
+        self._alert_state, self._runner = alert_state, runner
+        self._removed, self._is_disk_full = removed, is_disk_full
         self._began: tuple[float, int] | None = None  # on the monotonic clock, and on that of the lifetimes
         self._added_count = -math.inf  # at that time. The first pass is owed: the last one's age is unknown
-        self._is_requested, self._orphaned_count = memory.has_orphans(), 0.0
+        self._is_requested, self._orphaned_count = alert_state.has_orphans(), 0.0
         if self._is_requested:
             self._orphaned_count = math.inf
 
@@ -62,10 +63,10 @@ class Expiry:
 
     def tick(self, now_s: float) -> None:
         """Begin a pass, if one is due."""
-        memory, table = self._memory, self._memory.table
+        alert_state, table = self._alert_state, self._alert_state.table
         if not table.size or LINE in self._runner:
             return
-        now_us = memory.now().at_us
+        now_us = alert_state.now().at_us
         began_s, began_us = self._began = self._began or (now_s, now_us)
         if self._is_due(max(now_s - began_s, (now_us - began_us) / 1e6)):
             self._began, self._added_count = (now_s, now_us), table.added_count
@@ -73,14 +74,14 @@ class Expiry:
             self._runner.start(LINE, self._pass())
 
     def _is_due(self, elapsed_s: float) -> bool:
-        table = self._memory.table
+        table = self._alert_state.table
         added_count = table.added_count - self._added_count
         if self._is_disk_full():
             return self._is_requested or added_count == math.inf or elapsed_s >= FULL_INTERVAL_S
         earned = ALERTS_PER_S * elapsed_s + ALERTS_PER_ADDED * self._orphaned_count
         if elapsed_s < INTERVAL_S:
-            return (self._is_requested or self._memory.is_filling) and earned >= table.size
-        return self._memory.is_filling or earned + ALERTS_PER_ADDED * added_count >= table.size
+            return (self._is_requested or self._alert_state.is_filling) and earned >= table.size
+        return self._alert_state.is_filling or earned + ALERTS_PER_ADDED * added_count >= table.size
 
     def _pass(self) -> Steps[None]:
         yield from self.delete_all(StoreError)  # the store reports it
@@ -88,7 +89,7 @@ class Expiry:
 
     def delete_all(self, *retried: type[Exception]) -> Steps[None]:
         """Make a pass, which may run beside another; raises `StoreError` unless that is to be retried."""
-        table, is_removed = self._memory.table, (yield from self._removed())
+        table, is_removed = self._alert_state.table, (yield from self._removed())
         last = table.totals().last_number
         after: int | None = 0
         while after is not None and after < last:
@@ -96,15 +97,15 @@ class Expiry:
             with contextlib.suppress(*retried):
                 page = yield from table.read(Read(None, PAGE_SIZE_BYTES, after, rows))
                 yield from table.trim(
-                    page, partial(self._is_needed, is_removed), partial(without_updates, self._memory)
+                    page, partial(self._is_needed, is_removed), partial(without_updates, self._alert_state)
                 )
                 after, pause_s = page.following, PAGE_PAUSE_S
             yield pause_s
 
     def _is_needed(self, is_removed: RemovedTest, alerts: Alerts) -> Mask:
-        policies, now = self._memory.policies, self._memory.now()
+        policies, now = self._alert_state.policies, self._alert_state.now()
         is_needed = policies.select(matters, alerts, now)
         linked = np.flatnonzero(~is_needed & (alerts.sequence > 0))
-        is_needed[linked] = np.isin(self._memory.digests_of(alerts.take(linked)), IN_DIGEST)
+        is_needed[linked] = np.isin(self._alert_state.notification_states(alerts.take(linked)), IN_DIGEST)
         # A digest does not need these alerts: it looks for removed subscriptions when it is leased.
         return is_needed & ~is_removed(alerts.handles())

@@ -22,7 +22,7 @@ from pubsub_cluster.base.errors import LimitError, PubSubError
 from pubsub_cluster.coordinator.queues.deduplication.lateness import Lateness
 from pubsub_cluster.coordinator.queues.deduplication.notes import NoteSource, add_notes
 from pubsub_cluster.coordinator.queues.deduplication.pending_room import PendingRoom
-from pubsub_cluster.coordinator.queues.deduplication.policies import QueuePolicies
+from pubsub_cluster.coordinator.queues.deduplication.queue_policies import QueuePolicies
 from pubsub_cluster.coordinator.queues.routing.endings import NO_ROW, Endings
 from pubsub_cluster.coordinator.queues.routing.intake import Reports
 from pubsub_cluster.coordinator.queues.routing.takers import Takers
@@ -45,7 +45,7 @@ class Judge(NamedTuple):
     now: Now
     lateness: Lateness
     room: PendingRoom
-    digests_of: Callable[[Alerts], I8]
+    notification_states: Callable[[Alerts], I8]
     within_limit: Callable[[Decision], Mask]
     identities: Callable[[I4], U8]  # returns `Alerts.rule` for catalogue rows
     on_unheard: Callable[[int, int], None]  # see `Silence.note_unheard`
@@ -58,9 +58,9 @@ class Judge(NamedTuple):
             late |= dict.fromkeys(order.queues, is_late[events])
         for order, own_us in self.lateness.times:
             times_us |= dict.fromkeys(order.queues, own_us[events])
-        digests, has_conditions = self.digests_of(known), self.endings.conditions.exist
+        states, has_conditions = self.notification_states(known), self.endings.conditions.exist
         return Copies(
-            Batch(keys, matches, known, digests, self.policies, self.now, has_conditions, late, times_us)
+            Batch(keys, matches, known, states, self.policies, self.now, has_conditions, late, times_us)
         )
 
     def decide(self, copies: Copies, events: I8) -> Steps[tuple[Decision, Reports | None]]:
@@ -133,7 +133,7 @@ class Judge(NamedTuple):
 
     def _keep_events(self, decision: Decision, event_of_match: I8) -> None:
         """Add the notes. An alarm that there is no room to keep is reported at once, or it never would be."""
-        if (is_pending := decision.after.is_unreported()).any():
+        if (is_pending := decision.after.is_pending()).any():
             self._report_early(decision, is_pending & ~self.within_limit(decision))
         add_notes(decision, event_of_match, self.notes, self.policies)
         if (is_excess := self.room.take(decision)).any():

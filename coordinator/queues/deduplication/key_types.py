@@ -10,7 +10,7 @@ import logging
 from pubsub_cluster.alerts.attributes import key_values
 from pubsub_cluster.base.arrays import U8
 from pubsub_cluster.base.tenants import tenant_of
-from pubsub_cluster.coordinator.queues.deduplication.policies import KeySource
+from pubsub_cluster.coordinator.queues.deduplication.queue_policies import KeySource
 from pubsub_cluster.coordinator.queues.routing.intake import Matched
 
 log = logging.getLogger("pubsub_cluster.coordinator")

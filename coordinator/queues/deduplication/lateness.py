@@ -34,7 +34,7 @@ from pubsub_cluster.base.limits import INT64_MIN
 from pubsub_cluster.base.tenants import tenant_of
 from pubsub_cluster.coordinator.queues.deduplication.newest import NewestRanks
 from pubsub_cluster.coordinator.queues.deduplication.order_health import LATE_LEAD, UNORDERED_LEAD
-from pubsub_cluster.coordinator.queues.deduplication.policies import Order, QueuePolicies
+from pubsub_cluster.coordinator.queues.deduplication.queue_policies import Order, QueuePolicies
 from pubsub_cluster.coordinator.queues.routing.intake import Matched
 from pubsub_cluster.coordinator.queues.store.state.newest_rows import entries_of
 from pubsub_cluster.coordinator.steps import Steps

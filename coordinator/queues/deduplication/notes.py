@@ -12,7 +12,7 @@ from pubsub_cluster.alerts.attributes import key_json
 from pubsub_cluster.alerts.decision import NO_MATCH, Decision
 from pubsub_cluster.alerts.transitions import Alarm
 from pubsub_cluster.base.arrays import I8
-from pubsub_cluster.coordinator.queues.deduplication.policies import QueuePolicies
+from pubsub_cluster.coordinator.queues.deduplication.queue_policies import QueuePolicies
 
 
 class Note(msgspec.Struct, array_like=True, gc=False):

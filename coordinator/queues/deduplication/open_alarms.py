@@ -19,7 +19,7 @@ from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.base.grouping import distinct
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.coordinator.queues.backlog.queues import Queue
-from pubsub_cluster.coordinator.queues.deduplication.memory import Memory
+from pubsub_cluster.coordinator.queues.deduplication.alert_state import AlertState
 from pubsub_cluster.coordinator.queues.deduplication.notes import decode_note
 from pubsub_cluster.coordinator.queues.deduplication.retest import Rules
 from pubsub_cluster.coordinator.queues.store.state.jobs import Page, Read
@@ -35,14 +35,14 @@ _CURSOR, _LAST_HANDLE = struct.Struct(">qI"), 2**32 - 1
 class AlarmListing:
     """One page. Raises `CallerError` unless the queue has `notify_cleared`."""
 
-    def __init__(self, queue: Queue, options: Waiting, memory: Memory, rules: Rules) -> None:
+    def __init__(self, queue: Queue, options: Waiting, alert_state: AlertState, rules: Rules) -> None:
         if not queue.defined.settings.notify_cleared:
             raise CallerError(
                 "only a queue with `notify_cleared` has open alarms",
                 seen=queue.name,
                 remedy="Put the queue with a `key` and `notify_cleared`.",
             )
-        self._queue, self._options, self._memory, self._rules = queue, options, memory, rules
+        self._queue, self._options, self._alert_state, self._rules = queue, options, alert_state, rules
         self._after: tuple[int, ...] = (
             _CURSOR.unpack(bytes.fromhex(options.cursor)) if options.cursor else (INT64_MIN, 0)
         )
@@ -83,7 +83,7 @@ class AlarmListing:
         return {"alarms": alarms, "next": _CURSOR.pack(*self._after).hex() if self._after < last else None}
 
     def _read_some(self) -> Steps[None]:
-        queue, table, (key, handle) = self._queue, self._memory.table, self._after
+        queue, table, (key, handle) = self._queue, self._alert_state.table, self._after
         start = queue.number if queue.defined.has_indexed_alarms else None, key + (handle == _LAST_HANDLE)
         keys = (yield from table.read(Read((), 0, row_count_max=STEP_ROWS, open_from=start))).open_keys
         yield from table.visit(
@@ -92,11 +92,11 @@ class AlarmListing:
         self._after = keys[-1] if len(keys) == STEP_ROWS else INT64_MAX, _LAST_HANDLE
 
     def _take(self, page: Page) -> Steps[None]:
-        alerts, policies, queue = unpack(page.packs), self._memory.policies, self._queue
-        is_open = policies.select(is_matching, alerts, self._memory.now())
+        alerts, policies, queue = unpack(page.packs), self._alert_state.policies, self._queue
+        is_open = policies.select(is_matching, alerts, self._alert_state.now())
         keys, (key, handle) = alerts.key.view(np.int64), self._after
         is_open &= (keys > key) | (alerts.handles() > handle)
-        alerts = alerts.take(is_open & (alerts.queue == queue.number) & ~alerts.is_unreported())
+        alerts = alerts.take(is_open & (alerts.queue == queue.number) & ~alerts.is_pending())
         places = zip(alerts.key.view(np.int64).tolist(), alerts.handles().tolist(), strict=True)
         named = self._rules.names(queue.tenant, alerts.handles())
         alerts.note[alerts.alarm != Alarm.OPEN] = b""  # a digest may have left an event there

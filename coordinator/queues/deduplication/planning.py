@@ -22,9 +22,9 @@ from pubsub_cluster.base.arrays import I4, I8, U4, U8
 from pubsub_cluster.base.grouping import distinct, is_among, lengths_of
 from pubsub_cluster.base.tenants import tenant_of
 from pubsub_cluster.coordinator.notifications.notifications import Merged
+from pubsub_cluster.coordinator.queues.deduplication.alert_state import AlertState, DeduplicationPlan
 from pubsub_cluster.coordinator.queues.deduplication.difference import Difference, find_difference
 from pubsub_cluster.coordinator.queues.deduplication.judging import Judge
-from pubsub_cluster.coordinator.queues.deduplication.memory import DeduplicationPlan, Memory
 from pubsub_cluster.coordinator.queues.routing.intake import Matched, Reports, is_storm
 from pubsub_cluster.coordinator.queues.routing.takers import Takers
 from pubsub_cluster.coordinator.steps import Steps
@@ -78,7 +78,7 @@ class _Known(NamedTuple):
 
 
 def plan_publication(
-    memory: Memory,
+    alert_state: AlertState,
     matched: Matched,
     origins: list[int],
     takers: Takers,
@@ -90,17 +90,17 @@ def plan_publication(
     It first calls `report_due` with the keys whose timers have run out: its events may end their alarms.
     """
     event_count = len(matched.matches.offsets) - 1
-    if memory.is_empty:
+    if alert_state.is_empty:
         if is_storm(takers, matched.matches.rows):
             return Unfit.STORM
-        has_order = tenant_of(matched.publisher) in memory.policies.orders
+        has_order = tenant_of(matched.publisher) in alert_state.policies.orders
         if not (has_order or takers.counts(matched.matches.rows).any()):  # so no key needs to be read
             none = NO_ALERTS.queue
             return DeduplicationPlan(None, NO_DECISION, NO_ALERTS, NO_ALERTS.key, [], origins, none, none)
     if event_count > AT_ONCE_ALERTS_MAX:
         return Unfit.STORM
-    judge = yield from memory.judge(matched, takers, {})
-    given = yield from _gather(memory, judge, matched, report_due)
+    judge = yield from alert_state.judge(matched, takers, {})
+    given = yield from _gather(alert_state, judge, matched, report_due)
     if isinstance(given, Unfit):
         return given
     events = np.arange(len(given.keys)) % max(event_count, 1)
@@ -118,23 +118,23 @@ def plan_publication(
 
 
 def _gather(
-    memory: Memory, judge: Judge, matched: Matched, report_due: Callable[[U8, Now], Steps[None]]
+    alert_state: AlertState, judge: Judge, matched: Matched, report_due: Callable[[U8, Now], Steps[None]]
 ) -> Steps[_Input | Unfit]:
     """Look up the keys, and route the matches that can change something."""
-    keys = yield from memory.keys_with_alerts(matched, judge.policies)
-    known = yield from _look_up(memory, judge, matched.matches, keys)
+    keys = yield from alert_state.keys_with_alerts(matched, judge.policies)
+    known = yield from _look_up(alert_state, judge, matched.matches, keys)
     if isinstance(known, _Known) and len(due := _due_keys(known.joined(), judge)):
         yield from report_due(due, judge.now)
-        known = yield from _look_up(memory, judge, matched.matches, keys)
+        known = yield from _look_up(alert_state, judge, matched.matches, keys)
     if isinstance(known, Unfit) or is_storm(judge.takers, known.difference.matches.rows):
         return Unfit.STORM
     routed = _route(judge, known.difference.matches)
-    keys = yield from _with_matched_keys(memory, judge, matched, keys, routed.matches.queue)
-    if matched.members and memory.may_replace_each_other(judge.tenant, keys):
+    keys = yield from _with_matched_keys(alert_state, judge, matched, keys, routed.matches.queue)
+    if matched.members and alert_state.may_replace_each_other(judge.tenant, keys):
         return Unfit.GROUP
     without_key = routed.matches.take(keys[routed.matches.event] == NO_KEY)
     if len(without_key.event):
-        cooldowns = yield from memory.table.find(
+        cooldowns = yield from alert_state.table.find(
             distinct(own_keys(without_key.rule, without_key.queue)), AT_ONCE_ALERTS_MAX
         )
         if cooldowns is None:
@@ -192,15 +192,16 @@ def unchanged_of(known: Alerts, changed_keys: U8, replaced: I8) -> Alerts:
     return known.take(is_unchanged)
 
 
-def _look_up(memory: Memory, judge: Judge, matches: Merged, keys: U8) -> Steps[_Known | Unfit]:
-    found = yield from memory.table.find(distinct(keys[keys != NO_KEY]), AT_ONCE_ALERTS_MAX)
+def _look_up(alert_state: AlertState, judge: Judge, matches: Merged, keys: U8) -> Steps[_Known | Unfit]:
+    found = yield from alert_state.table.find(distinct(keys[keys != NO_KEY]), AT_ONCE_ALERTS_MAX)
     if found is None:
         return Unfit.STORM
-    return _Known(found.alerts, (yield from find_difference(judge, memory, matches, keys, found.crowded)))
+    difference = yield from find_difference(judge, alert_state, matches, keys, found.crowded)
+    return _Known(found.alerts, difference)
 
 
 def _due_keys(alerts: Alerts, judge: Judge) -> U8:
-    if not (alerts.size and alerts.is_pending().any()):
+    if not (alerts.size and alerts.has_timer().any()):
         return NO_ALERTS.key
     return distinct(alerts.key[judge.policies.select(is_due, alerts, judge.now)])
 
@@ -219,14 +220,16 @@ def _route(judge: Judge, matches: Merged) -> _Routed:
     return _Routed(Matches(key_idx, judge.identities(rows), queue), event, rows)
 
 
-def _with_matched_keys(memory: Memory, judge: Judge, matched: Matched, keys: U8, queues: U4) -> Steps[U8]:
-    """Add the keys that `Memory.keys_with_alerts` has left out, if some queues have matches and need them."""
+def _with_matched_keys(
+    alert_state: AlertState, judge: Judge, matched: Matched, keys: U8, queues: U4
+) -> Steps[U8]:
+    """Add the keys that `keys_with_alerts` has left out, for the queues that have matches."""
     policies = judge.policies
     if len(sources := policies.sources[judge.tenant]) > 1 and len(queues):
         by_source = keys.reshape(len(sources), -1)
         for at in set(policies.source[policies.slots(queues)].tolist()):
             if not by_source[at].any():
-                by_source[at] = yield from memory.keys_by(sources[at], matched)
+                by_source[at] = yield from alert_state.keys_by(sources[at], matched)
     return keys
 
 

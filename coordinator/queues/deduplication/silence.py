@@ -23,7 +23,7 @@ from pubsub_cluster.alerts.transitions import Alarm, Now, is_cooling, seconds_of
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.base.tenants import tenant_of
 from pubsub_cluster.coordinator.queues.backlog.queues import Definition, Queues
-from pubsub_cluster.coordinator.queues.deduplication.memory import Memory
+from pubsub_cluster.coordinator.queues.deduplication.alert_state import AlertState
 from pubsub_cluster.coordinator.queues.deduplication.notes import decode_heard, encode_note
 from pubsub_cluster.coordinator.queues.store.silence_times import OUTAGES, SUSPENSIONS, Pauses, SilenceTimes
 from pubsub_cluster.coordinator.queues.store.state.jobs import Waits
@@ -60,12 +60,13 @@ class Silence:
         self,
         pauses: Pauses,
         waits: Waits,
-        memory: Memory,
+        alert_state: AlertState,
         runner: Runner,
         run: Callable[[SilenceTimes], Steps[None]],
     ) -> None:
-        self._pauses, self._waits, self._memory, self._runner, self._run = pauses, waits, memory, runner, run
-        self._started_us = self._stored_us = memory.running.running_us
+        self._pauses, self._waits, self._alert_state = pauses, waits, alert_state
+        self._runner, self._run = runner, run
+        self._started_us = self._stored_us = alert_state.running.running_us
         self._ended = deque(sorted((end, handle) for handle, own in pauses.items() for end in own[1::2]))
         self._unstored: set[int] = set()
         self._heard_us: dict[int, int] = {}  # the latest match of each queue with `outage_s`
@@ -74,22 +75,22 @@ class Silence:
     def note_pause(self, change: Change) -> None:
         """Take a change that pauses a subscription, or that resumes or removes a paused one."""
         handle, tenant = change.handle % 2**32, tenant_of(change.subscription_id)
-        if handle in self._pauses or tenant in self._memory.policies.listening_tenants:
+        if handle in self._pauses or tenant in self._alert_state.policies.listening_tenants:
             if change.enabled != self._is_paused(handle):
                 self._add_lost(handle)
-            self._add(handle, self._memory.now().running_us)
+            self._add(handle, self._alert_state.now().running_us)
 
     def follow_queue(self, queue: int, defined: Definition | None) -> None:
         """Begin or end the pauses of a queue that has changed; `defined` is None if it is deleted."""
         is_suspended = defined is not None and defined.is_catching_up and bool(defined.settings.silence_s)
         if is_suspended != self._is_paused(SUSPENSIONS + queue):
-            self._add(SUSPENSIONS + queue, self._memory.now().running_us)
+            self._add(SUSPENSIONS + queue, self._alert_state.now().running_us)
         if defined is None or defined.settings.outage_s is None:
             self._heard_us.pop(queue, None)
             if self._is_paused(OUTAGES + queue):
-                self._add(OUTAGES + queue, self._memory.now().running_us)
+                self._add(OUTAGES + queue, self._alert_state.now().running_us)
         elif queue not in self._heard_us:  # the latest timer began with the latest match
-            began = self._waits.get((queue, Alarm.LISTENING), (self._memory.running.running_us,))
+            began = self._waits.get((queue, Alarm.LISTENING), (self._alert_state.running.running_us,))
             self._heard_us[queue] = max([*began, *self._pauses.get(OUTAGES + queue, ())])
 
     def follow_queues(self, queues: Queues) -> None:
@@ -102,21 +103,21 @@ class Silence:
     def note_heard(self, queue: int) -> None:
         """Take note that a queue has had a match, which ends any outage."""
         if queue in self._heard_us:
-            now_us = self._memory.now().running_us
+            now_us = self._alert_state.now().running_us
             if self._follow_outage(queue):
                 self._add(OUTAGES + queue, now_us)
             self._heard_us[queue] = now_us
 
     def is_in_outage(self, queue: int) -> bool:
         """Return whether a queue has keys, none of which has matched for `outage_s`."""
-        return self._follow_outage(queue) and self._memory.table.counts[queue] > 0
+        return self._follow_outage(queue) and self._alert_state.table.counts[queue] > 0
 
     def _follow_outage(self, queue: int) -> bool:
         """Begin a queue's outage if it is time; return whether there is one."""
         if (heard_us := self._heard_us.get(queue)) is None:
             return False
-        outage_s = self._memory.policies.definitions[queue].settings.outage_s or math.inf
-        if self._memory.running.running_us - heard_us >= outage_s * 1e6 and not self._is_paused(
+        outage_s = self._alert_state.policies.definitions[queue].settings.outage_s or math.inf
+        if self._alert_state.running.running_us - heard_us >= outage_s * 1e6 and not self._is_paused(
             OUTAGES + queue
         ):
             self._add(OUTAGES + queue, heard_us)
@@ -125,7 +126,7 @@ class Silence:
     def note_unheard(self, queue: int, handle: int) -> None:
         """Take note that a watched key has had an event which its rule could not match."""
         if not self._is_paused(handle):
-            self._unheard_us[queue, handle] = self._memory.running.running_us
+            self._unheard_us[queue, handle] = self._alert_state.running.running_us
             self._unheard_us.move_to_end((queue, handle))
 
     def _is_paused(self, handle: int) -> bool:
@@ -143,7 +144,7 @@ class Silence:
 
     def postpone(self, due: Alerts, is_active: Mask, now: Now) -> Mask:
         """Give new timers to those of some `Alarm.LISTENING` alerts that must wait longer; return which."""
-        policies, handles = self._memory.policies, due.handles()
+        policies, handles = self._alert_state.policies, due.handles()
         for handle in set(handles[is_active].tolist()):
             if self._is_paused(handle) and self._pauses[handle][-1] <= self._started_us:
                 self._add_lost(handle)
@@ -205,7 +206,7 @@ class Silence:
 
     def tick(self) -> None:
         """Begin to store the times, if that is due."""
-        is_due = self._memory.running.running_us - self._stored_us >= STORED_EVERY_US
+        is_due = self._alert_state.running.running_us - self._stored_us >= STORED_EVERY_US
         if (self._unstored or (is_due and self._is_needed())) and LINE not in self._runner:
             self._runner.start(LINE, self._store())
 
@@ -214,12 +215,12 @@ class Silence:
         return self._take_unstored(None) if self._unstored or self._is_needed() else None
 
     def _is_needed(self) -> bool:
-        return bool(self._ended) or self._memory.policies.any_listens
+        return bool(self._ended) or self._alert_state.policies.any_listens
 
     def _take_unstored(self, count_max: int | None) -> SilenceTimes:
         pauses = {one: self._pauses.get(one, ()) for one in islice(self._unstored, count_max)}
         self._unstored.difference_update(pauses)
-        return SilenceTimes(self._memory.now().running_us, pauses)
+        return SilenceTimes(self._alert_state.now().running_us, pauses)
 
     def store_outages(self) -> Steps[None]:
         """Store new outages before the timers that they have postponed; raises `StoreError`.
@@ -228,7 +229,7 @@ class Silence:
         """
         if self._heard_us and (numbers := [one for one in self._unstored if one >= OUTAGES]):
             pauses = {one: self._pauses.get(one, ()) for one in numbers}
-            yield from self._run(SilenceTimes(self._memory.running.running_us, pauses))
+            yield from self._run(SilenceTimes(self._alert_state.running.running_us, pauses))
 
     def _store(self) -> Steps[None]:
         self._forget_some()
@@ -243,7 +244,7 @@ class Silence:
     def _forget_some(self) -> None:
         """Forget pauses that ended before any present timer began."""
         firsts = [first for (_, alarm), (first, _) in self._waits.items() if alarm == Alarm.LISTENING]
-        needed_from_us = min([*firsts, self._memory.running.running_us - UNCOMMITTED_US_MAX])
+        needed_from_us = min([*firsts, self._alert_state.running.running_us - UNCOMMITTED_US_MAX])
         for own, at_us in list(islice(self._unheard_us.items(), STEP_RULES)):
             if at_us < needed_from_us:
                 del self._unheard_us[own]

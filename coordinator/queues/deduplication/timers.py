@@ -24,7 +24,7 @@ from pubsub_cluster.base.grouping import distinct
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.base.tenants import tenant_of, unqualified
 from pubsub_cluster.coordinator.queues.backlog.queues import Queue, Queues
-from pubsub_cluster.coordinator.queues.deduplication.memory import DeduplicationPlan, Memory
+from pubsub_cluster.coordinator.queues.deduplication.alert_state import AlertState, DeduplicationPlan
 from pubsub_cluster.coordinator.queues.deduplication.notes import Note, NoteSource, add_notes, decode_heard
 from pubsub_cluster.coordinator.queues.deduplication.planning import unchanged_of
 from pubsub_cluster.coordinator.queues.deduplication.retest import Rules, StoredMatch
@@ -46,7 +46,7 @@ class Timers:
 
     waits: Waits
     queues: Queues
-    memory: Memory
+    alert_state: AlertState
     silence: Silence
     intake: QueueIntake
     rules: Rules | None
@@ -62,7 +62,7 @@ class Timers:
         """Begin to report for the tenants that have something due."""
         if self.waits and now_s >= self._check_s:
             self._check_s = now_s + CHECK_S * (1 + len(self.waits) // CHECKED_QUEUES)
-            for tenant, queues in self._due(self.memory.now()).items():
+            for tenant, queues in self._due(self.alert_state.now()).items():
                 if (line := Line("sweep", name=("timers", tenant))) not in self.runner:
                     self.runner.start(line, self._report_in_turns(tenant, queues))
 
@@ -86,10 +86,10 @@ class Timers:
 
     def _report_in_turns(self, tenant: str, queues: dict[Queue, None]) -> Steps[None]:
         """Each page waits in the tenant's line by itself, so that publications and other queues go on."""
-        line, now, has_failed, more = Line("delivery", tenant), self.memory.now(), False, list[Queue]()
+        line, now, has_failed, more = Line("delivery", tenant), self.alert_state.now(), False, list[Queue]()
 
         def turn(queue: Queue, done: Callable[[Exception | None], None]) -> Steps[None]:
-            if (yield from self._report_page(queue, self.memory.now(now.at_us))):
+            if (yield from self._report_page(queue, self.alert_state.now(now.at_us))):
                 more.append(queue)
             done(None)
 
@@ -104,7 +104,7 @@ class Timers:
                     yield from awaited(partial(begin, queue))
                 except PubSubError:  # a full queue or the store has reported it, and the alarms stay pending
                     has_failed = True
-            queues = self._due(now := self.memory.now()).get(tenant, {}) if more else {}
+            queues = self._due(now := self.alert_state.now()).get(tenant, {}) if more else {}
         if has_failed:
             yield RETRY_S
 
@@ -113,7 +113,7 @@ class Timers:
     def follow_injected(self, matched: Matched) -> Steps[None]:
         """Report what a publication's own time makes due, so that a test need not wait for it."""
         if self.is_injected and self.waits:
-            now = self.memory.now(matched.matched_at)
+            now = self.alert_state.now(matched.matched_at)
             for queue in self._due(now).get(tenant_of(matched.publisher), ()):
                 with contextlib.suppress(BusyError):  # a full queue holds back only its own keys
                     while (yield from self._report_page(queue, now)):
@@ -123,8 +123,8 @@ class Timers:
         """Do `report_keys` for all keys of a storm."""
         tenant = tenant_of(matched.publisher)
         yield self.earlier_have_ended()
-        if tenant in self._due(now := self.memory.now(matched.matched_at)):
-            for source in self.memory.policies.sources.get(tenant, ()):
+        if tenant in self._due(now := self.alert_state.now(matched.matched_at)):
+            for source in self.alert_state.policies.sources.get(tenant, ()):
                 if source.key is not None:
                     keys = source.salted((yield from matched.keys_of(source.key)))
                     yield from self.report_keys(tenant, distinct(keys), now)
@@ -140,13 +140,13 @@ class Timers:
         yield self.earlier_have_ended()
         while has_more:
             has_more = False
-            yield from self.memory.table.visit(keys, report, PAGE_SIZE_BYTES)
+            yield from self.alert_state.table.visit(keys, report, PAGE_SIZE_BYTES)
 
     def _report_page(self, queue: Queue, now: Now) -> Steps[bool]:
         """Report some due alarms of a queue; return whether it may have more."""
         yield self.earlier_have_ended()
         job = Read(None, PAGE_SIZE_BYTES, row_count_max=PAGE_ROWS, due=_ranges(queue, now))
-        page = yield from self.memory.table.read(job)
+        page = yield from self.alert_state.table.read(job)
         for own in _kinds(queue):  # only this line adds timers, so the page knows of all
             self.waits.pop(own, None)
         self.waits.widen(page.waits)
@@ -156,8 +156,8 @@ class Timers:
 
     def _report(self, tenant: str, page: Page, queue: Queue | None, now: Now) -> Steps[bool]:
         """Report a page's due alarms, of one queue or all; return whether some had to be left."""
-        alerts, policies = unpack(page.packs), self.memory.policies
-        is_orphaned = alerts.is_pending() & ~policies.column("has_key")[policies.slots(alerts.queue)]
+        alerts, policies = unpack(page.packs), self.alert_state.policies
+        is_orphaned = alerts.has_timer() & ~policies.column("has_key")[policies.slots(alerts.queue)]
         is_due = policies.select(transitions.is_due, alerts, now) | is_orphaned
         due = (is_due if queue is None else is_due & (alerts.queue == queue.number)).nonzero()[0]
         if not (count := len(due)) and queue is None:
@@ -210,7 +210,7 @@ class Timers:
             pending.since[at] = [own_notes[one].at_us for one in at.tolist()]
             yield from self.silence.store_outages()
         yield from self._follow_edits(matched, pending, own_notes, rows)
-        is_told, policies = rows != NO_ROW, self.memory.policies
+        is_told, policies = rows != NO_ROW, self.alert_state.policies
         decision = report_due(pending, is_told, policies, now)
         source = NoteSource(matched.events_json, matched.version, matched.matched_at)
         add_notes(decision, event[is_told], source, policies)
@@ -224,7 +224,7 @@ class Timers:
         assert matched.endings is not None
         handles, at = np.unique(pending.handles(), return_inverse=True)
         rows: I4 = (yield from matched.endings.conditions.of(handles))[0][at]
-        is_current, definitions = np.ones(pending.size, np.bool_), self.memory.policies.definitions
+        is_current, definitions = np.ones(pending.size, np.bool_), self.alert_state.policies.definitions
         for index, (number, note) in enumerate(zip(pending.queue.tolist(), notes, strict=True)):
             if number not in definitions or definitions[number].key_changes != note.key_changes:
                 is_current[index], rows[index] = False, NO_ROW
@@ -241,7 +241,7 @@ class Timers:
         catalogue, live = matched.catalogue, (rows != NO_ROW).nonzero()[0]
         # A key that has not spoken since the edit has had no chance to match it.
         is_tested = ((pending.alarm != Alarm.LISTENING) | is_outdated(pending.rule))[live]
-        identities = self.memory.identities(catalogue, rows[live])
+        identities = self.alert_state.identities(catalogue, rows[live])
         edited, pending.rule[live] = live[is_tested & (identities != pending.rule[live])], identities
         matches = []
         for index, row in zip(edited.tolist(), rows[edited].tolist(), strict=True):

@@ -26,7 +26,7 @@ from pubsub_cluster.coordinator.queues.backlog.stored import (
 )
 from pubsub_cluster.coordinator.queues.consuming.consumers import Consumers
 from pubsub_cluster.coordinator.queues.consuming.sender import DurableSender
-from pubsub_cluster.coordinator.queues.deduplication.memory import Change, DeduplicationPlan, Memory
+from pubsub_cluster.coordinator.queues.deduplication.alert_state import AlertState, Change, DeduplicationPlan
 from pubsub_cluster.coordinator.queues.deduplication.planning import Unfit, plan_publication
 from pubsub_cluster.coordinator.queues.deduplication.timers import Timers
 from pubsub_cluster.coordinator.queues.recording.storm.budget import Budget
@@ -84,7 +84,7 @@ class Recorder:
     store: OutboxStore
     outbox: Outbox
     intake: QueueIntake
-    memory: Memory
+    alert_state: AlertState
     cache: ChunkCache
     timers: Timers
     consumers: Consumers
@@ -170,8 +170,8 @@ class Recorder:
             if plan is None:
                 return 0
             has_figures = plan.decision is not NO_DECISION or plan.figures or plan.lateness.figures
-            if not (has_figures or self.memory.needs_record(plan)):
-                self.memory.origins.pass_over(plan.origins + plan.passed)
+            if not (has_figures or self.alert_state.needs_record(plan)):
+                self.alert_state.origins.pass_over(plan.origins + plan.passed)
                 return 0
         if matched.members and not routed.members:
             routed = routed._replace(members=[StoredMember(*one[:3], []) for one in matched.members])
@@ -182,28 +182,28 @@ class Recorder:
 
     def _build_small(self, matched: Matched) -> Steps[tuple[Routed, DeduplicationPlan | None] | Unfit]:
         """Decide and build a publication as a whole, which changes nothing."""
-        memory, intake = self.memory, self.intake
+        alert_state, intake = self.alert_state, self.intake
         yield from self.timers.follow_injected(matched)
         if is_storm(intake.takers(matched, filters=False), matched.matches.rows, PLACES_PER_MATCH):
             return Unfit.STORM
-        origins = memory.unseen_origins(matched)
+        origins = alert_state.unseen_origins(matched)
         if origins is not None and len(origins) < len(matched.members):
             return Unfit.GROUP
         report_due = partial(self.timers.report_keys, tenant_of(matched.publisher))
         for _ in range(DECISIONS_MAX):  # a failed write takes back the state that a plan has built on
-            failure_count, plan = memory.table.failure_count, None
+            failure_count, plan = alert_state.table.failure_count, None
             if origins:
                 takers = intake.takers(matched, filters=True)
-                planned = yield from plan_publication(memory, matched, origins, takers, report_due)
+                planned = yield from plan_publication(alert_state, matched, origins, takers, report_due)
                 if isinstance(planned, Unfit):
                     return planned
-                if memory.table.failure_count != failure_count:
+                if alert_state.table.failure_count != failure_count:
                     continue
                 plan = planned
             routed = (yield from intake.route(matched, plan and plan.reports)) or Routed([], [])
             if sum([one.text_bytes for one in routed.chunks]) > AT_ONCE_SIZE_BYTES_MAX:
                 return Unfit.STORM
-            if plan is None or memory.table.failure_count == failure_count:
+            if plan is None or alert_state.table.failure_count == failure_count:
                 return routed, plan
         return Unfit.STORM
 
@@ -236,11 +236,11 @@ class Recorder:
             members=routed.members,
         )
         header, now_s = self.outbox.without_known(header), time.monotonic()
-        change = plan and self.memory.change_of(plan, header.shares, routed.report_offsets, now_s)
-        if not (header.shares or (plan and self.memory.needs_record(plan))):
+        change = plan and self.alert_state.change_of(plan, header.shares, routed.report_offsets, now_s)
+        if not (header.shares or (plan and self.alert_state.needs_record(plan))):
             if plan is not None and change is not None:
-                self.memory.count(change)
-                self.memory.origins.pass_over(plan.origins + plan.passed)
+                self.alert_state.count(change)
+                self.alert_state.origins.pass_over(plan.origins + plan.passed)
             return 0
         if self.outbox.queues.named_count:
             withdrawals = change.update.withdrawals if change else ()
@@ -258,7 +258,7 @@ class Recorder:
         self.store.check_room()
         header = self.outbox.stage(header, now_s)
         if change is not None:
-            self.memory.stage(header.number, tenant_of(header.publisher), change)
+            self.alert_state.stage(header.number, tenant_of(header.publisher), change)
         self.store.put(StoredRecord(header, chunks, change and change.update))
         size_bytes = sum(header.chunk_sizes)
         if header.shares and size_bytes <= JOINT_SIZE_BYTES_MAX:
@@ -330,7 +330,7 @@ class Recorder:
         yield from self._discard(writer)
 
     def _write_storm(self, matched: Matched, budget: Budget, writer: StormWriter) -> Steps[None]:
-        outbox, dedup = self.outbox, StormDeduplication(matched, self.intake, self.memory, budget)
+        outbox, dedup = self.outbox, StormDeduplication(matched, self.intake, self.alert_state, budget)
         record = StormRecord(matched, self.intake, dedup, budget)
         yield from record.plan()
         tenant, content = tenant_of(matched.publisher), (matched[:3], record.counts, outbox.queues.revision)
@@ -355,7 +355,7 @@ class Recorder:
             del self._refused_storms[tenant]
             if dedup.updates:
                 self.withdrawing.add(tenant)
-                yield from writer.add_alerts(dedup.updates, self.memory.table.written_ahead)
+                yield from writer.add_alerts(dedup.updates, self.alert_state.table.written_ahead)
             yield from self._commit_storm(
                 StoredRecord(header, [writer.first], dedup.last_update(writer.nonce)), now_s
             )
@@ -369,7 +369,7 @@ class Recorder:
         self.store.check_room()
         number = self.outbox.stage(record.header, now_s).number
         if record.alerts is not None:
-            self.memory.stage(number, tenant_of(record.header.publisher), Change(record.alerts))
+            self.alert_state.stage(number, tenant_of(record.header.publisher), Change(record.alerts))
         self.store.put(record)
         self._outstanding[number] = 0
         yield from awaited(partial(self._when_shown.__setitem__, number))
@@ -393,9 +393,9 @@ class Recorder:
             now_s = time.monotonic()
             if number in self._when_shown:
                 grown = self.outbox.show(number)
-                self.memory.committed(number)
+                self.alert_state.committed(number)
             else:
-                grown = self.outbox.committed(number, lambda: self.memory.committed(number))
+                grown = self.outbox.committed(number, lambda: self.alert_state.committed(number))
             for queue, count in grown:
                 if queue.definition is None:
                     self.sender.wake(queue)
@@ -410,7 +410,7 @@ class Recorder:
                     self.on_backlog(queue)
         else:
             self._failure = error if self._outstanding else None
-            self.memory.failed()
+            self.alert_state.failed()
             self.outbox.failed(number)
             self.cache.forget(number)
             if not self._outstanding:

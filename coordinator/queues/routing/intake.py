@@ -287,8 +287,8 @@ class QueueIntake:
         hashes = mixed(
             event.astype(np.uint64) + np.add.reduceat(mixed(catalogue.columns.handle.take(rows)), first)
         )
-        size_bytes, digest = int(totals.sum()), int(hashes.sum())
-        shares = [StoredShare(number, len(event), size_bytes, None, digest) for number in of_all]
+        size_bytes, content_hash = int(totals.sum()), int(hashes.sum())
+        shares = [StoredShare(number, len(event), size_bytes, None, content_hash) for number in of_all]
         row_offsets = np.arange(len(first)) if is_one_queue else None
         if route is not None or reports is not None:
             sizes = np.repeat(event_bytes, counts) + row_bytes
@@ -336,7 +336,7 @@ class QueueIntake:
         starts = run_starts(route[order])
         places = order.astype(np.uint32).tobytes()
         by_queue: dict[Queue, list[tuple[bytes, int, int]]] = {}
-        for number, (start, stop), size_bytes, digest in zip(
+        for number, (start, stop), size_bytes, content_hash in zip(
             route[order[starts]].tolist(),
             pairwise([*(4 * starts).tolist(), len(places)]),
             np.add.reduceat(sizes[order], starts).tolist(),
@@ -344,16 +344,19 @@ class QueueIntake:
             strict=True,
         ):
             for queue in self._routes[number]:
-                by_queue.setdefault(queue, []).append((places[start:stop], size_bytes, digest))
+                by_queue.setdefault(queue, []).append((places[start:stop], size_bytes, content_hash))
         shares = []
         for queue, parts in by_queue.items():
-            own, size_bytes, digest = parts[0]
+            own, size_bytes, content_hash = parts[0]
             if len(parts) > 1:
                 own = np.sort(np.frombuffer(b"".join([part[0] for part in parts]), np.uint32)).tobytes()
-                size_bytes, digest = sum(part[1] for part in parts), sum(part[2] for part in parts) % 2**64
+                size_bytes = sum(part[1] for part in parts)
+                content_hash = sum(part[2] for part in parts) % 2**64
             if queue.is_open:
                 shares.append(
-                    StoredShare(queue.number, len(own) // 4, min(size_bytes, size_bytes_max), own, digest)
+                    StoredShare(
+                        queue.number, len(own) // 4, min(size_bytes, size_bytes_max), own, content_hash
+                    )
                 )
         return shares
 
@@ -486,7 +489,7 @@ def _shares_by_queue(
     order = np.argsort(row_queue, kind="stable")
     starts = run_starts(row_queue[order])
     places, shares = order.astype(np.uint32), []
-    for number, (start, stop), size_bytes, digest in zip(
+    for number, (start, stop), size_bytes, content_hash in zip(
         row_queue[order[starts]].tolist(),
         pairwise([*starts.tolist(), len(order)]),
         np.minimum(np.add.reduceat(sizes[order], starts), size_bytes_max).tolist(),
@@ -495,7 +498,7 @@ def _shares_by_queue(
     ):
         own = places[start:stop].tobytes() if len(starts) > 1 else None
         for queue in [number] if number else of_all:
-            shares.append(StoredShare(queue, stop - start, size_bytes, own, digest))
+            shares.append(StoredShare(queue, stop - start, size_bytes, own, content_hash))
     offsets = np.empty(len(order), np.int64)
     offsets[order] = np.arange(len(order)) - starts.repeat(lengths_of(with_end(starts, len(order))))
     return shares, offsets
@@ -510,8 +513,8 @@ def _stored_members(
     queue = np.array([one.queue for one in shares]).repeat([one.count for one in shares])
     starts = run_starts(queue, member[places])
     columns = member[places[starts]], queue[starts], np.add.reduceat(hashes[places], starts)
-    for at, number, digest in zip(*[column.tolist() for column in columns], strict=True):
-        stored[at].digests.append((number, digest))
+    for at, number, content_hash in zip(*[column.tolist() for column in columns], strict=True):
+        stored[at].content_hashes.append((number, content_hash))
     return stored
 
 

@@ -140,7 +140,7 @@ def narrow_header(connection: sqlite3.Connection, narrowed: Narrowed) -> None:
         return
     still_open = {one.queue: one for one in narrowed.shares}
     shares = [
-        replace(still_open[one.queue], digest=one.digest)
+        replace(still_open[one.queue], content_hash=one.content_hash)
         if one.queue in still_open
         else replace(one, places=b"", held_s=None, offsets=b"")
         for one in header.shares

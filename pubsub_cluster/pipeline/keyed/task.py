@@ -10,10 +10,10 @@ from functools import cached_property
 import numpy as np
 import pyarrow as pa
 
+from pubsub_cluster.alerts.at_rest import at_rest
 from pubsub_cluster.alerts.columns import NO_KEY, Alerts, Mask
 from pubsub_cluster.alerts.copying import Copies
 from pubsub_cluster.alerts.decision import decide
-from pubsub_cluster.alerts.difference import at_rest
 from pubsub_cluster.alerts.history import Batch, Matches, histories_of
 from pubsub_cluster.alerts.ordering import NO_RANK, NO_SCALE, times_us
 from pubsub_cluster.alerts.policies import Policies
@@ -165,7 +165,7 @@ class Decider:
             keys=keys,
             matches=Matches(event, identities, np.full(len(event), _QUEUE, np.uint32)),
             known=self._alerts(known, rule[~rests]),
-            digests=np.zeros(len(known), np.int64),
+            notification_states=np.zeros(len(known), np.int64),
             policies=self._policies,
             now=self._now,
             has_conditions=bool((rules.status >= 0).any()),

@@ -102,8 +102,8 @@ def test_queues_agree_with_the_model(tmp_path, monkeypatch, seed):
                         ]
                     assert found == expected, (step, name)
         site.now_s += 40 * 86_400
-        site.driver.until(lambda: not site.memory.table.size)
-        assert not site.memory.table.counts
+        site.driver.until(lambda: not site.alert_state.table.size)
+        assert not site.alert_state.table.counts
 
 
 def test_a_checkpoint_waits_for_the_next_record_but_not_for_long(tmp_path, monkeypatch):
@@ -143,7 +143,7 @@ def test_an_event_that_depends_on_an_uncommitted_one_waits_for_its_commit(tmp_pa
         site.driver.create_queue("q", key="k")
         assert site.stage([event(0, "x", 1)]) < site.stage([event(1, "x", 1)])
         site.wait()
-        assert not site.stage([event(2, "x", 1)]) and site.memory.totals["default"]["suppressed"] == 2
+        assert not site.stage([event(2, "x", 1)]) and site.alert_state.totals["default"]["suppressed"] == 2
         assert site.stage([event(3, "x")]) < site.stage([event(4, "x")])
 
 
@@ -242,7 +242,7 @@ def test_at_the_limit_a_queue_repeats_and_leaves_room_for_others(tmp_path):
             site.publish([event(n, n, 0) for n in range(12)])
             site.publish([event(0, "x", 1)])
         assert len(site.drain("large")) == 12 + 4 and site.drain("small") == [(0, 1)]
-        assert site.memory.totals["default"]["not_remembered"] == 8
+        assert site.alert_state.totals["default"]["not_remembered"] == 8
 
 
 def test_an_outbox_of_format_3_keeps_its_notifications(tmp_path):
@@ -287,9 +287,9 @@ def test_two_trims_of_one_row_do_not_undo_each_other(tmp_path):
         site.driver.create_queue("q", key="k")
         site.publish([event(0, "x", 0, 1, 2)])
         site.drain("q")
-        page = site.driver.result_of(site.memory.table.read(Read(None, 1_000)))
-        site.driver.result_of(site.memory.table.trim(page, lambda alerts: alerts.handles() != 1))
-        site.driver.result_of(site.memory.table.trim(page, lambda alerts: alerts.handles() != 2))
+        page = site.driver.result_of(site.alert_state.table.read(Read(None, 1_000)))
+        site.driver.result_of(site.alert_state.table.trim(page, lambda alerts: alerts.handles() != 1))
+        site.driver.result_of(site.alert_state.table.trim(page, lambda alerts: alerts.handles() != 2))
         site.publish([event(1, "x", 0, 1, 2)])
         assert site.drain("q") == [(1, 0), (1, 1)]
 
@@ -301,4 +301,4 @@ def test_an_error_after_a_commit_does_not_silence_the_retry(tmp_path, monkeypatc
             fail_after_commit(patch)
             site.publish([event(0, "x", 0)])
         site.publish([event(0, "x", 0)])
-        assert site.drain("q") == [(0, 0)] and site.memory.table.size == 1
+        assert site.drain("q") == [(0, 0)] and site.alert_state.table.size == 1

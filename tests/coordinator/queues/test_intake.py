@@ -113,7 +113,8 @@ def test_a_retry_with_other_matches_has_another_digest():
     subsets = [list(rows) for count in range(3) for rows in itertools.combinations(range(7), count)]
     batches = [events for events in itertools.product(subsets, repeat=2) if any(events)]
     digests = {
-        finished(router.route(catalogue.matched("default", events))).shares[0].digest for events in batches
+        finished(router.route(catalogue.matched("default", events))).shares[0].content_hash
+        for events in batches
     }
     assert len(digests) == len(batches)
 

@@ -82,7 +82,9 @@ def test_a_damaged_row_repeats_only_its_own_key_and_only_once(folder, damage):
 def test_damaged_counts_are_counted_again(folder, damage):
     execute(folder, f"UPDATE alert_counts SET {damage}")
     with Site(folder) as site:
-        assert site.memory.table.counts == {1: len(KEYS)} and site.driver.store.health.damaged_records == 1
+        assert (
+            site.alert_state.table.counts == {1: len(KEYS)} and site.driver.store.health.damaged_records == 1
+        )
     assert not find_damage(folder).outbox
 
 
@@ -93,7 +95,7 @@ def test_a_malformed_table_is_replaced(folder, name, caplog):
     with Site(folder) as site:
         assert report_count(site, MATCHING) == len(KEYS) and "reported once more" in caplog.text
         site.restart()
-        assert report_count(site, MATCHING) == 0 and site.memory.table.size == len(KEYS)
+        assert report_count(site, MATCHING) == 0 and site.alert_state.table.size == len(KEYS)
     assert not find_damage(folder).outbox
 
 

@@ -25,9 +25,9 @@ from pubsub_cluster.base.arrays import I4, I8, U8
 from pubsub_cluster.base.grouping import lengths_of, with_end
 from pubsub_cluster.base.tenants import tenant_of
 from pubsub_cluster.coordinator.queues.backlog.stored import StoredShare
+from pubsub_cluster.coordinator.queues.deduplication.alert_state import AlertState, added_counts
 from pubsub_cluster.coordinator.queues.deduplication.difference import difference_of_storm
 from pubsub_cluster.coordinator.queues.deduplication.digested import Departures, Digested, digest_changes
-from pubsub_cluster.coordinator.queues.deduplication.memory import Memory, added_counts
 from pubsub_cluster.coordinator.queues.recording.storm.buckets import (
     Bucket,
     Buckets,
@@ -84,9 +84,11 @@ class StormDeduplication:
         See `Update`.
     """
 
-    def __init__(self, matched: Matched, intake: QueueIntake, memory: Memory, budget: Budget) -> None:
-        self._matched, self._intake, self._memory, self._budget = matched, intake, memory, budget
-        self._origins, self.ranks = memory.unseen_origins(matched) or [], b""
+    def __init__(
+        self, matched: Matched, intake: QueueIntake, alert_state: AlertState, budget: Budget
+    ) -> None:
+        self._matched, self._intake, self._alert_state, self._budget = matched, intake, alert_state, budget
+        self._origins, self.ranks = alert_state.unseen_origins(matched) or [], b""
         # A clearing has no match, but the complement of its index among the cleared events and rows.
         self._match, self._queue = array("i"), array("I")
         self._cleared_event, self._cleared_row = array("i"), array("i")
@@ -95,7 +97,7 @@ class StormDeduplication:
         self._figures: Counter[tuple[str, int]] = Counter()
         self._added: Counter[int] = Counter()  # new alerts by queue
         self._departures = Departures()
-        self._digests: dict[tuple[int, int], int] = {}  # by queue and sequence, for the present keys
+        self._states: dict[tuple[int, int], int] = {}  # by queue and sequence, for the present keys
         self.updates: list[Update] = []
         self.withdrawn = self._departures.counts
 
@@ -116,8 +118,8 @@ class StormDeduplication:
         if not self._origins:
             return
         takers = self._intake.takers(self._matched, filters=True)
-        judge = yield from self._memory.judge(self._matched, takers, self._added)
-        self._judge = judge._replace(digests_of=self._digests_of)
+        judge = yield from self._alert_state.judge(self._matched, takers, self._added)
+        self._judge = judge._replace(notification_states=self._notification_states)
         self._figures.update({one[:2]: one[2] for one in judge.lateness.figures})
         self.ranks = judge.lateness.ranks
         yield from self._leave_out_unchanged()
@@ -125,13 +127,13 @@ class StormDeduplication:
         # Suppressed matches take no memory, but their number must have a limit too.
         self._budget.check(INDEX_SIZE_BYTES * int(routed_counts.sum()))
         for source_idx, source in enumerate(judge.policies.sources[tenant_of(self._matched.publisher)]):
-            keys = yield from self._memory.keys_by(source, self._matched)
+            keys = yield from self._alert_state.keys_by(source, self._matched)
             yield None
             yield from self._decide_by(source_idx, keys, routed_counts)
         self._figures.update({one[:2]: one[2] for one in judge.room.figures})
 
     def _leave_out_unchanged(self) -> Steps[None]:
-        difference = yield from difference_of_storm(self._judge, self._memory, self._matched)
+        difference = yield from difference_of_storm(self._judge, self._alert_state, self._matched)
         self._figures.update({one[:2]: one[2] for one in difference.figures})
         if difference.stored is not None:
             yield None
@@ -150,7 +152,7 @@ class StormDeduplication:
         weights, bounds = np.add.reduceat(of_events[by_key], starts), with_end(starts, len(keys))
         stored = np.zeros(len(distinct), np.int64)
         for some in ranges(len(distinct)):
-            stored[some] = yield from self._memory.table.count_bounds(distinct[some])
+            stored[some] = yield from self._alert_state.table.count_bounds(distinct[some])
             yield None
         weights += stored + KEY_MATCHES * (weights > counts)
         buckets = Buckets(weights)
@@ -162,8 +164,8 @@ class StormDeduplication:
         for bucket in buckets:
             if not bucket.part:
                 self._departures.take()  # so far, only their number is needed
-                self._digests = {}
-                known = KnownAlerts(self._memory.table, self._budget, self._left_out)
+                self._states = {}
+                known = KnownAlerts(self._alert_state.table, self._budget, self._left_out)
                 own = distinct[bucket.items][stored[bucket.items] > 0]
                 yield from known.read(own, int(stored[bucket.items].sum()), bucket.part_count)
             events = np.sort(by_key[bounds[bucket.items.start] : bounds[bucket.items.stop]])
@@ -179,7 +181,7 @@ class StormDeduplication:
     def _decide_bucket(
         self, bucket: Bucket, known: KnownAlerts, source_idx: int, events: I8, keys: U8, chosen: I8
     ) -> Steps[None]:
-        matched, memory, policies = self._matched, self._memory, self._judge.policies
+        matched, alert_state, policies = self._matched, self._alert_state, self._judge.policies
         rows = matched.matches.rows[chosen]
         self._budget.check(MATCH_SIZE_BYTES * int(self._judge.takers.counts(rows).sum()))
         at, queue = self._judge.takers.of(rows)
@@ -191,13 +193,14 @@ class StormDeduplication:
             )
         at, queue = at[is_own], queue[is_own]
         event = events.searchsorted(matched.matches.events_of(chosen))[at]
-        matches = Matches(event, memory.identities(matched.catalogue, rows[at]), queue)
+        matches = Matches(event, alert_state.identities(matched.catalogue, rows[at]), queue)
         alerts = yield from known.of(bucket.part, keys, matches)
         copies = self._judge.prepare(alerts, keys, events, matches)
         decision, cleared = yield from self._judge.decide(copies, events)
         known.take(decision)
-        is_kept = memory.within_limit(decision, self._added)
-        for name, number, count in memory.figures_of(decision, queue, queue[keys[event] == NO_KEY], is_kept):
+        is_kept = alert_state.within_limit(decision, self._added)
+        without_key = queue[keys[event] == NO_KEY]
+        for name, number, count in alert_state.figures_of(decision, queue, without_key, is_kept):
             self._figures[name, number] += count
         if decision.after.size:
             self._add_part(bucket, decision, is_kept)
@@ -213,16 +216,16 @@ class StormDeduplication:
             self._cleared_event.frombytes(cleared.event.astype(np.int32).tobytes())
             self._cleared_row.frombytes(cleared.row.tobytes())
 
-    def _digests_of(self, alerts: Alerts) -> I8:
-        """Return the `Digest` that each alert's notification had in the first bucket of its key that saw it.
+    def _notification_states(self, alerts: Alerts) -> I8:
+        """Return the state that each alert's notification had when the storm first saw it.
 
         A lease may end between two buckets. If only the second then replaced its notification, the owner
         would get the key twice.
         """
-        digests, at = self._memory.digests_of(alerts), alerts.sequence.nonzero()[0]
+        states, at = self._alert_state.notification_states(alerts), alerts.sequence.nonzero()[0]
         notifications = zip(alerts.queue[at].tolist(), alerts.sequence[at].tolist(), strict=True)
-        digests[at] = list(map(self._digests.setdefault, notifications, digests[at].tolist()))
-        return digests
+        states[at] = list(map(self._states.setdefault, notifications, states[at].tolist()))
+        return states
 
     def _add_part(self, bucket: Bucket, decision: Decision, is_kept: Mask) -> None:
         after = decision.after
@@ -243,7 +246,7 @@ class StormDeduplication:
 
     def complete(self, shares: Sequence[StoredShare], offsets: I4) -> Steps[None]:
         """Make the rest of the `updates`, given the place of each report in its queue's share."""
-        successors, parts = self._memory.successors(shares, time.monotonic()), self._parts
+        successors, parts = self._alert_state.successors(shares, time.monotonic()), self._parts
         while parts:
             part = parts.popleft()
             successors.add(part.after, part.digested, offsets)
@@ -264,15 +267,15 @@ class StormDeduplication:
 
     def apply(self, nonce: int | None) -> Steps[None]:
         """Change the digests once the record with this nonce is committed, or if none is needed."""
-        memory, has_withdrawn = self._memory, False
+        alert_state, has_withdrawn = self._alert_state, False
         for (name, number), count in self._figures.items():
-            memory.add_figure(name, number, count)
+            alert_state.add_figure(name, number, count)
         if nonce is None:
-            memory.origins.pass_over(self._origins)
+            alert_state.origins.pass_over(self._origins)
             return
         while self.updates:
             has_withdrawn |= bool(withdrawals := self.updates.pop().withdrawals)
-            memory.withdraw(withdrawals)
+            alert_state.withdraw(withdrawals)
             yield None
         if has_withdrawn:
-            memory.withdrawn_nonces.append(nonce)
+            alert_state.withdrawn_nonces.append(nonce)

@@ -173,7 +173,7 @@ class StormRecord:
                 self._places[share.queue] += (places + np.uint32(first)).tobytes()
             share.count += part.count
             share.size_bytes += part.size_bytes
-            share.digest = (share.digest + part.digest) % 2**64
+            share.content_hash = (share.content_hash + part.content_hash) % 2**64
         self.left_out += [StoredShare(part.queue, part.count, 0, None) for part in routed.left_out]
         self._row_count += row_count
 

@@ -18,8 +18,8 @@ from pubsub_cluster.alerts.policies import Policies
 from pubsub_cluster.alerts.transitions import (
     SECOND_US,
     Alarm,
-    Digest,
     Happening,
+    NotificationState,
     Now,
     Policy,
     Stored,
@@ -87,7 +87,7 @@ def _rests(policy: Policy, alarm: int, has_seen: bool, has_told: bool) -> tuple[
         return False, False  # these depend on each event's content or time
     now = Now(SECOND_US, SECOND_US)
     stored = Stored(int(has_seen), has_told * now.at_us, alarm, now.at_us if alarm else 0)
-    alert = load(policy, stored, Digest.NONE, now)
+    alert = load(policy, stored, NotificationState.NONE, now)
     matched = outcome_of(policy, alert, [Happening.MATCH], now, [now.at_us])
     if_matched = matched.after == stored and not (matched.notified or matched.cleared)
     return if_matched, store(policy, alert, now) == stored and not minds_misses(policy, alert)

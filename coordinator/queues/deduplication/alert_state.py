@@ -35,7 +35,7 @@ from pubsub_cluster.coordinator.queues.deduplication.notes import NoteSource
 from pubsub_cluster.coordinator.queues.deduplication.order_health import LEADS, OrderHealth
 from pubsub_cluster.coordinator.queues.deduplication.origins import Origins, origins_of
 from pubsub_cluster.coordinator.queues.deduplication.pending_room import PendingRoom
-from pubsub_cluster.coordinator.queues.deduplication.policies import KeySource, QueuePolicies
+from pubsub_cluster.coordinator.queues.deduplication.queue_policies import KeySource, QueuePolicies
 from pubsub_cluster.coordinator.queues.deduplication.running_clock import RunningClock
 from pubsub_cluster.coordinator.queues.deduplication.table import AlertTable
 from pubsub_cluster.coordinator.queues.routing.intake import Matched, Reports
@@ -93,7 +93,7 @@ class Change(NamedTuple):
     room: PendingRoom | None = None
 
 
-class Memory:
+class AlertState:
     """The alerts of all queues.
 
     Whatever decides about a tenant's alerts needs that tenant's delivery line, from `judge` to `stage`; so
@@ -212,7 +212,7 @@ class Memory:
             now=now,
             lateness=lateness,
             room=PendingRoom(tenant, self.quotas_of(tenant).get("pending_bytes"), self.pending_bytes),
-            digests_of=self.digests_of,
+            notification_states=self.notification_states,
             within_limit=partial(self._fitting, added=added),
             identities=partial(self.identities, matched.catalogue),
             on_unheard=self.on_unheard,
@@ -409,7 +409,7 @@ class Memory:
         fits = self._fitting(decision, added)
         if np.count_nonzero(fits) == len(fits):
             return fits
-        return fits | decision.after.is_unreported()  # `Judge` has admitted these
+        return fits | decision.after.is_pending()  # `Judge` has admitted these
 
     def _fitting(self, decision: Decision, added: Mapping[int, int]) -> Mask:
         table, queues = self.table, decision.after.queue
@@ -448,8 +448,8 @@ class Memory:
                 found |= (queues == number) & (sequences < queue.head)
         return found
 
-    def digests_of(self, alerts: Alerts) -> I8:
-        """Return the `Digest` of each alert."""
+    def notification_states(self, alerts: Alerts) -> I8:
+        """Return the `NotificationState` of each alert."""
         states, policies = np.zeros(alerts.size, np.int64), self.policies
         if np.count_nonzero(alerts.sequence):
             is_digest = policies.column("is_digest")[policies.slots(alerts.queue)]
@@ -468,6 +468,6 @@ class Memory:
 
 
 def added_counts(decision: Decision, is_kept: Mask) -> list[tuple[int, int]]:
-    """Return the number of new alerts by queue, given the result of `Memory.within_limit`."""
+    """Return the number of new alerts by queue, given the result of `AlertState.within_limit`."""
     after = decision.after
     return counts_by_queue(after.queue[is_kept & decision.before.is_blank() & ~after.is_blank()])
