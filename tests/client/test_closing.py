@@ -153,6 +153,32 @@ for call in "send", "publish_soon":
 """
 
 
+LATE_THREAD = """
+import multiprocessing, sys, threading, time
+from multiprocessing.util import is_exiting
+from pubsub_cluster import Client
+
+def work():
+    while not is_exiting():
+        time.sleep(0.01)
+    time.sleep(0.1)
+    client = Client(sys.argv[1], timeout_s=60)
+    for number in range(3):
+        client.send(dict(x=number))
+
+child = multiprocessing.get_context("fork").Process(target=lambda: threading.Thread(target=work).start())
+child.start()
+child.join()
+"""
+
+
+@pytest.mark.long
+def test_a_thread_that_outlives_a_childs_target_loses_no_event(cluster, tmp_data_dir):
+    cluster.script = script = BusyAtFirst()
+    subprocess.run([sys.executable, "-c", LATE_THREAD, str(tmp_data_dir)], timeout=120, check=True)
+    assert script.accepted_count == 3
+
+
 @pytest.mark.long
 def test_a_child_of_a_fork_server_waits_at_exit(cluster: FakeCluster, tmp_data_dir: Path, tmp_path) -> None:
     """It makes the client while it imports the task's module, before it knows that it is a child."""

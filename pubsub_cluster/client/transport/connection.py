@@ -56,6 +56,7 @@ from pubsub_cluster.protocol.messages import (
     Buffer,
     Message,
     Op,
+    parse_message,
     request_frames,
 )
 from pubsub_cluster.protocol.multipart import parse_replies
@@ -65,6 +66,7 @@ PATIENCE_S_MAX = 30.0
 RESENDS_MAX = 3
 ANSWER_MARGIN = 2  # the last retry has so many times as long as its refusal took
 RECONNECT_PAUSE_S_MIN, RECONNECT_PAUSE_S_MAX = 0.05, 0.5
+GIVEN_UP_RECEIVES_MAX = 256  # what older ones still get comes again when its lease ends
 RELISTENS_IN_FLIGHT_MAX = 256  # well below the sockets' queue limits
 _LIMITS_OF_ONE_QUEUE = ("backlog_max", "durable_all_bytes_max", "shares_max")
 NO_REPLY_REMEDY = (
@@ -180,6 +182,7 @@ class Connection:
         self.unsent_count = 0
         self._request_count = 0
         self._pending: dict[str, Request] = {}
+        self._given_up_receives: deque[Request] = deque(maxlen=GIVEN_UP_RECEIVES_MAX)
         self._order = SendOrder()
         self._listening: dict[ListenKey, Mapping[str, Any]] = {}
         self._unregistered: deque[ListenKey] = deque()  # waiting for their turn to be registered again
@@ -288,6 +291,8 @@ class Connection:
     def _give_up(self, request: Request) -> None:
         """Find out whether the connection lives. Until then, the request must not outlive the program."""
         self.given_up_change_count += request.op in RULE_CHANGES
+        if request.op == Op.RECEIVE:
+            self._given_up_receives.append(request)
         if self._tcp is not None:
             self._tcp.discard_at_close(True)
             self._has_given_up = True
@@ -350,8 +355,7 @@ class Connection:
             return _pushed(message)
         request = self._pending.get(message.request)
         if request is None:
-            self.stray_count += 1
-            return NOTHING
+            return self._on_stray(message, now_s)
         if op == REPLY:
             self._finish(request, now_s, message)
         else:
@@ -361,6 +365,16 @@ class Connection:
         if request.finished and request.request_id in self._relistens:
             return _joined([self._on_relisten(request, now_s), _begun(message)])
         return _begun(message)
+
+    def _on_stray(self, message: Message, now_s: float) -> Instructions:
+        """Hand back what a receive gets after it was given up, or that would count as a failed attempt."""
+        self.stray_count += 1
+        for request in self._given_up_receives:
+            if request.request_id == message.request and (receipts := message.header.get("receipts")):
+                name = parse_message(request.frames).header["name"]
+                fields = {"action": "release", "name": name, "receipts": receipts}
+                return self.submit(Op.SETTLE, fields, (), now_s, request.timeout_s)[1]
+        return NOTHING
 
     def tick(self, now_s: float) -> Instructions:
         """Expire, probe, reconnect and resend as due."""
@@ -552,6 +566,8 @@ class Connection:
             is_overdue = now_s >= request.awaited_s + 3 * self._silence_s * 2 ** min(request.resend_count, 2)
             if not waits_on_purpose and (new_place or (is_overdue and may_resend)):
                 request.resend_count += not new_place
+                if new_place and request.op == Op.RECEIVE:  # the cluster is back, and may wait on purpose
+                    request.deadline_s = max(request.deadline_s, now_s + self._silence_s)
                 request.resend_at_s, request.is_sent = None, True
                 self._await_answer(request, now_s)
                 resent.append(self._frames(request))

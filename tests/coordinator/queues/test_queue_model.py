@@ -11,6 +11,7 @@ import contextlib
 import itertools
 import random
 import shutil
+import time
 from collections import Counter
 from typing import NamedTuple
 
@@ -68,8 +69,10 @@ class Service(OutboxDriver):
     def _send(self, identity, frames):
         return self.commands.offer(identity, frames)
 
-    def pass_time(self, seconds):
+    def pass_time(self, seconds, monkeypatch):
+        """Also for the clock itself, from which a lease that waits for the disk takes its deadline."""
         self._now_s += seconds
+        monkeypatch.setattr(time, "monotonic", lambda earlier=time.monotonic: earlier() + seconds)
         self.until(lambda: True)
 
     def ask(self, scope, op=Op.QUEUE, name="q", **fields):
@@ -216,7 +219,7 @@ def test_acceptable_notifications_are_delivered_whatever_others_do(seed, tmp_pat
             elif step < 19:
                 tenant.consume(service)
             elif step < 23:
-                service.pass_time(draw.choice([60, LEASE_S]))
+                service.pass_time(draw.choice([60, LEASE_S]), monkeypatch)
             elif step < 25:
                 tenant.skip(service)
             elif step < 28:
@@ -233,7 +236,7 @@ def test_acceptable_notifications_are_delivered_whatever_others_do(seed, tmp_pat
                 one.check_totals(service)
         for tenant in tenants:
             for _ in range(1_000):
-                service.pass_time(LEASE_S)
+                service.pass_time(LEASE_S, monkeypatch)
                 if not tenant.consume(service) and not tenant.waiting(service):
                     break
             assert set(tenant.open) == tenant.dead(service)

@@ -2,6 +2,7 @@
 
 import pytest
 
+from pubsub_cluster import ReplyTimeoutError
 from pubsub_cluster.client.queue_items import items_of
 from pubsub_cluster.coordinator.queues.consuming import consumers
 from pubsub_cluster.coordinator.transport import command_replies
@@ -55,6 +56,27 @@ def test_a_call_that_outlasts_its_lease_gets_the_next_attempt(cluster, client):
     cluster.clock.at(cluster.clock.now_s + 0.5, setattr, cluster.network, "loss_rate", 0.0)
     items = patient.queue_receive("q", lease_s=1)
     assert seen(items) == [(1, 2)] and patient.queue_ack("q", items)["settled"] == 1
+
+
+def test_a_reply_that_comes_after_the_timeout_uses_up_no_attempt(cluster, client):
+    client.publish({"n": 1})
+    hasty = cluster.client(timeout_s=0.2)
+    hasty.ping()
+    cluster.network.late_rate, cluster.network.late_s = 1.0, 5.0
+    with pytest.raises(ReplyTimeoutError):
+        hasty.queue_receive("q")
+    cluster.network.late_rate = 0.0
+    cluster.advance(15)
+    assert seen(hasty.queue_receive("q", wait_s=1)) == [(1, 1)]
+
+
+def test_a_long_poll_outlasts_an_outage_that_ends_just_before_its_timeout(cluster, client):
+    consumer = cluster.client(timeout_s=10)
+    consumer.ping()
+    frontend, cluster.network.frontend = cluster.network.frontend, None
+    consumer._session._transport.link.close()
+    cluster.clock.after(9.3, setattr, cluster.network, "frontend", frontend)
+    assert not consumer.queue_receive("q", wait_s=11)
 
 
 def test_a_living_lease_is_renewed(cluster, client):
