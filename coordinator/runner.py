@@ -104,6 +104,7 @@ class Runner:
             tuple[Kind, str], dict[Line, None]
         ] = {}  # at both levels, the next to be served first
         self._size_bytes: Counter[tuple[Kind, str]] = Counter()
+        self.step_counts: Counter[Line] = Counter()  # since each was last empty; a sign of progress
         self._throttle, self._did = Throttle(SHARE, SHARE, is_in_use), did
         self.begin_turn(time.monotonic())
 
@@ -181,6 +182,7 @@ class Runner:
 
     def _step(self, line: Line) -> None:
         task, spent_s, begin_s = self._lines[line][0], self._spent_s, time.monotonic()
+        self.step_counts[line] += 1
         try:
             pause = next(task.steps)
         except StopIteration:
@@ -202,7 +204,7 @@ class Runner:
         if size_bytes := self._size_bytes.pop(key) - tasks.popleft().size_bytes:
             self._size_bytes[key] = size_bytes
         if not tasks:
-            del self._lines[line], self._order[key][line]
+            del self._lines[line], self._order[key][line], self.step_counts[line]
             if not size_bytes:
                 del self._order[key]
 

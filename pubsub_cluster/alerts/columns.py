@@ -89,7 +89,7 @@ class Alerts(NamedTuple):
         return hash_of(self.queue, self.seen, self.told, self.alarm, self.since)
 
     def distinct_states(self) -> tuple[list[tuple[int, Stored]], I8]:
-        """Return some pairs of a queue and a state, and for each alert the index of its own pair."""
+        """Return the alerts' pairs of queue and state, mostly once each, and each alert's index among them."""
         examples, indices = self, np.arange(self.size)
         if self.size >= COMPARED_MIN:
             _, firsts, indices = np.unique(self.state_hashes(), return_index=True, return_inverse=True)
@@ -128,7 +128,7 @@ NO_ALERTS = Alerts.zeros(0)
 
 
 def alert_identities(key: U8, rule: U8, queue: U4) -> U8:
-    """Return one number for each triple."""
+    """Return a hash of each key, rule and queue."""
     return key ^ mixed(mixed(rule) + queue)
 
 

@@ -7,6 +7,7 @@ import pytest
 from pubsub_cluster.base.errors import ReplyTimeoutError
 from pubsub_cluster.coordinator.queues.deduplication import planning
 from pubsub_cluster.coordinator.queues.deduplication.retest import Retest
+from pubsub_cluster.coordinator.queues.recording.recorder import Recorder
 from tests.simulation.cluster import SimulatedCluster
 
 pytestmark = pytest.mark.long
@@ -260,6 +261,19 @@ def test_an_update_of_a_split_digest_arrives_for_each_of_its_subscriptions(clust
         items += (more := receive())
         client.queue_ack("q", more)
     assert {"a", "b"} <= {id for item in items for id in item.ids}
+
+
+def test_a_receive_outlasts_a_storm_that_is_longer_than_its_timeout(cluster, client):
+    keep = Recorder.keep
+
+    def slow(*arguments):
+        yield from [0.5] * 20
+        return (yield from keep(*arguments))
+
+    cluster.patch.setattr(Recorder, "keep", slow)
+    client.publish_soon({"id": 1, "price": 40})
+    cluster.advance(0.1)
+    assert [one.event["price"] for one in cluster.client(timeout_s=2).queue_receive("q")] == [40]
 
 
 def test_a_receive_waits_only_for_its_own_tenant(cluster, client):

@@ -191,14 +191,14 @@ class AlertState:
         return Now(at_us, latest_us, self.running.read(now_us, at_us))
 
     def unseen_origins(self, matched: Matched) -> list[int] | None:
-        """Return the origins that have not counted yet; None if no queue deduplicates."""
+        """Return the origins of the publications that are not resends; None if no queue deduplicates."""
         tenant = tenant_of(matched.publisher)
         if not self._queues.filtering_count(tenant) or tenant not in self.policies.sources:
             return None
         return [one for one in origins_of(matched) if not self.origins.is_resent(one)]
 
     def judge(self, matched: Matched, takers: Takers, added: Mapping[int, int]) -> Steps[Judge]:
-        """Return what decides about a publication, at the present time; for `added`, see `within_limit`."""
+        """Return the `Judge` of a publication, at the present time; for `added`, see `within_limit`."""
         policies, now = self.policies, self.now(matched.matched_at)
         lateness = yield from find_lateness(matched, policies, self.newest, now.at_us)
         tenant = tenant_of(matched.publisher)
@@ -224,7 +224,10 @@ class AlertState:
         return sum(map(self.table.pending_bytes.get, numbers, repeat(0))) + self._staged_pending_bytes[tenant]
 
     def may_replace_each_other(self, tenant: str, keys: U8) -> bool:
-        """Within one decision a replacement leaves no trace, so a digest's figures would depend on timing."""
+        """Return whether a group of publications repeats a key, in a tenant that has a keyed digest.
+
+        Such a group is not decided at once: its replacements would be missing from the figure ``withdrawn``.
+        """
         if np.count_nonzero(distinct(keys)) == np.count_nonzero(keys):
             return False
         return any(queue.is_keyed_digest for queue in self._queues.of_tenant(tenant))
@@ -284,14 +287,14 @@ class AlertState:
         )
 
     def successors(self, shares: Sequence[StoredShare], now_s: float) -> Successors:
-        """Return what links the digested alerts to these shares."""
+        """Return the `Successors` for shares that are about to be staged."""
         return Successors(self._queues, self._leases_of, shares, now_s)
 
     @staticmethod
     def figures_of(
         decision: Decision, offered: U4, without_key: U4, is_kept: Mask
     ) -> list[tuple[str, int, int]]:
-        """Return the names of figures, each with a queue and a count."""
+        """Return what a decision adds to the figures, as tuples of name, queue and count."""
         found = [
             ("offered", offered),
             ("suppressed", offered[~decision.is_notified]),
@@ -329,7 +332,7 @@ class AlertState:
                     sums[number] = total
 
     def committed(self, record: int) -> None:
-        """Withdraw what a durable change takes out of digests."""
+        """Finish a change whose record is committed: count it, and carry out its withdrawals."""
         if record not in self._staged:
             return
         change, _ = self._staged.pop(record)
@@ -388,7 +391,7 @@ class AlertState:
         self.totals[queue.tenant][name] += count
 
     def order_health(self, queue: Queue) -> OrderHealth:
-        """Return how a queue's `order_by` has worked since it was last changed."""
+        """Return the statistics of a queue's `order_by`, which begin again when that setting changes."""
         if (settings := queue.defined.settings).order_by is None:
             return OrderHealth()
         order, known = (queue.defined.order_token, settings.event_time), self._order_health.get(queue.number)
@@ -429,7 +432,7 @@ class AlertState:
     # ---- digests -------------------------------------------------------------------------------
 
     def forget(self, queue: Queue, keys: U8, sequences: Sequence[int], handles: Sequence[int]) -> Steps[None]:
-        """Apply `StaleAlerts` to the stored ones; raises `StoreError`.
+        """Reset the alerts of subscriptions that a lease has left out (`StaleAlerts`); raises `StoreError`.
 
         It must run in the tenant's delivery line.
         """

@@ -57,7 +57,7 @@ class Expiry:
             self._orphaned_count = math.inf
 
     def request(self, orphaned_count: int = 0) -> None:
-        """Have the next pass begin early if it is cheap, given the alerts of a queue that is gone."""
+        """Ask for an early pass. The more alerts a removed queue has left behind, the sooner it begins."""
         self._is_requested = True
         self._orphaned_count += orphaned_count
 

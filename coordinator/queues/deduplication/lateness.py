@@ -146,7 +146,7 @@ def _form_names(order: Order, forms: Sequence[int]) -> I8:
 
 
 def _forms_in(order: Order, scale: U8, rank: I8) -> list[int]:
-    """Return those of the events' scales in which there are times, or have been."""
+    """Return the scales of these events that hold times and not versions, in this batch or an earlier one."""
     scales = distinct(scale)
     if order.forms.issuperset(known := scales.tolist()):
         return list(known)

@@ -184,7 +184,7 @@ def _have_effects(matched: Matched, plan: DeduplicationPlan, keys: U8, events: I
 
 
 def unchanged_of(known: Alerts, changed_keys: U8, replaced: I8) -> Alerts:
-    """Return the alerts of some keys, except those at some indices."""
+    """Return the alerts that these keys keep unchanged, which are all but the `replaced` ones."""
     if not (known.size and len(changed_keys)):
         return NO_ALERTS
     is_unchanged = is_among(known.key, changed_keys)

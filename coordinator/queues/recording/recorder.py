@@ -215,7 +215,7 @@ class Recorder:
         routed: Routed,
         plan: DeduplicationPlan | None = None,
     ) -> int:
-        """Do what `keep` does once the notifications are built."""
+        """Stage and write built notifications; return and raise as `keep` does."""
         nonce, built = _new_nonce(), routed.chunks or [_NO_ROWS]
         for chunk in routed.chunks:
             chunk.nonce = nonce
