@@ -89,7 +89,7 @@ class Alerts(NamedTuple):
         return hash_of(self.queue, self.seen, self.told, self.alarm, self.since)
 
     def distinct_states(self) -> tuple[list[tuple[int, Stored]], I8]:
-        """Return the alerts' pairs of queue and state, mostly once each, and each alert's index among them."""
+        """Return the alerts' pairs of queue and state, mostly once each, and each alert's index there."""
         examples, indices = self, np.arange(self.size)
         if self.size >= COMPARED_MIN:
             _, firsts, indices = np.unique(self.state_hashes(), return_index=True, return_inverse=True)

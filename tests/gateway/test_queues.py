@@ -286,6 +286,17 @@ def test_a_key_is_shown_as_text_that_can_be_put_back(served: Cluster, parts: lis
         assert first.headers["etag"] == second.headers["etag"]
 
 
+def test_a_listing_that_is_sold_between_two_attempts_leaves_the_retry(http: httpx.Client) -> None:
+    prepare(http, "ann", key="id", digest_s=0.01)
+    http.post("/v1/events", json=[{"id": 1, "n": 1}, {"id": 2, "n": 2}])
+    leased = receipts(http, wait_s=10)
+    http.put("/v1/subscriptions/ann", json={"owner": "ann", "expr": "n >= 1"}).raise_for_status()
+    http.post("/v1/events", json={"id": 1, "n": 3})  # reported anew during the attempt
+    post(http, "nack", receipts=leased)
+    http.post("/v1/events", json={"id": 1, "n": -1})
+    assert [item["event"]["id"] for item in post(http, "receive", wait_s=10)["items"]] == [2]
+
+
 def test_every_body_takes_integer_names(http: httpx.Client) -> None:
     assert http.put(QUEUE, json={"owners": [BIG]}).json()["owners"] == [str(BIG)]
     assert http.put(QUEUE, json={"owners": [True]}).status_code == 422

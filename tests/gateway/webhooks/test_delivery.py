@@ -158,6 +158,21 @@ def test_a_listed_status_makes_a_dead_letter_at_once(client, server, status, bat
         client.queue_put("q", webhook=webhook | {"dead_letter_statuses": [200]})
 
 
+def test_a_listing_that_is_sold_between_two_attempts_leaves_the_retry(client, server):
+    server.respond = lambda request: server.released.wait(60) and 500
+    client.queue_put("q", key="n", digest_s=0.05, webhook={"url": server.url, "body": "event"})
+    publish(client, "aa")
+    server.take(1)
+    client.publish([{"to": "nobody", "n": 0}, {"to": "a", "n": 0}])  # reported anew during the attempt
+    server.released.set()
+    wait_for(client, leased=0)
+    client.publish({"to": "nobody", "n": 0})
+    server.respond = lambda request: 200
+    client.queue_resume("q")
+    assert server.take(1)[0].json == [{"to": "a", "n": 1}]
+    wait_for(client, backlog=0)
+
+
 def test_a_digest_is_split_only_if_it_could_not_arrive_whole(client, server):
     accepted = []
 
