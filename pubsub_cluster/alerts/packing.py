@@ -76,7 +76,10 @@ def _pack(alerts: Alerts, are_alarms: bool) -> Packs:
         )
         alike += alerts.alarm, alerts.since
     if len(starts := run_starts(*shared, *alike)) > 1 or size >= SORTED_ALERTS_MIN:
-        order = np.lexsort([*shared, *alike][::-1])
+        # New alerts come in long runs, so it sorts those and not each alert.
+        ranks = np.lexsort([one[starts] for one in (*shared, *alike)][::-1])
+        counts = lengths_of(with_end(starts, size))[ranks]
+        order = (starts[ranks] - counts.cumsum() + counts).repeat(counts) + np.arange(size)
         alerts = alerts.take(order := _by_rule(alerts, order, [*shared, *alike]))
         shared, alike = [one[order] for one in shared], [one[order] for one in alike]
         starts = run_starts(*shared)

@@ -6,8 +6,9 @@ import random
 
 import numpy as np
 import pytest
+from msgspec.structs import replace
 
-from pubsub_cluster.alerts import copying
+from pubsub_cluster.alerts import copying, newcomers
 from pubsub_cluster.alerts.at_rest import at_rest
 from pubsub_cluster.alerts.columns import NO_ALERTS, joined
 from pubsub_cluster.alerts.decision import decide
@@ -91,6 +92,39 @@ def test_copying_changes_no_result():
                 messages, copied = decided(policies, stored, events, now)
             expected, stored = decided(policies, stored, events, now)
             assert (sorted(messages), rows(copied)) == (sorted(expected), rows(stored)), policies.of(1)
+
+
+def test_deciding_new_keys_once_changes_no_part_of_a_decision(monkeypatch):
+    every, copied_count = [one.of(1) for one in all_policies()], 0
+    monkeypatch.setattr(newcomers, "NEWCOMERS_MIN", 2)
+
+    def by_alert(decision):
+        columns = *decision.after, *decision.before, decision.source, decision.digested, decision.noted
+        return decision.is_notified.tolist(), decision.cleared, rows(columns)
+
+    for seed, policy in enumerate(every * 2):
+        draw, stored, now_us = random.Random(seed), NO_ALERTS, 10**15
+        is_digest = seed >= len(every) and not policy.notifies_cleared
+        policies = Policies({1: replace(policy, is_digest=is_digest), 2: draw.choice(every)})
+        for _ in range(scaled(12, at_least=3)):
+            now_us += draw.choice([0, 3, 7]) * SECOND_US
+            keys = np.array([draw.randrange(25) for _ in range(draw.choice([1, 8]))], np.uint64)
+            found = [one for one in itertools.product(range(len(keys)), RULES, (1, 2)) if draw.random() < 0.7]
+            event, rule, queue = np.array(found, int).reshape(-1, 3).T
+            matches = Matches(event, (rule << 32 | 1).view(np.uint64), queue.astype(np.uint32))
+            known = stored.take(is_known := np.isin(stored.key, keys))
+            times_us = dict.fromkeys((1, 2), now_us + SECOND_US * np.arange(len(keys)))
+            now, states = Now(now_us, now_us, now_us), np.zeros(known.size, int)
+            batch = Batch(keys, matches, known, states, policies, now, times_us=times_us)
+            plain = decide(batch, histories_of(batch)[0])
+            monkeypatch.setattr(copying, "COPIED_MIN", draw.choice([1, 1_000]))
+            copies = copying.Copies(batch)
+            decision = copies.expand(decide(copies.models, histories_of(copies.models)[0]))
+            assert by_alert(decision) == by_alert(plain), (policies.of(1), policies.of(2))
+            copied_count += len(event) - len(newcomers.Newcomers(batch).models.matches.event)
+            unchanged = known.take(np.delete(np.arange(known.size), plain.replaced))
+            stored = joined([stored.take(~is_known), unchanged, plain.after.take(~plain.after.is_blank())])
+    assert copied_count > 1_000
 
 
 def test_an_alert_at_rest_is_one_that_the_decision_leaves_alone():

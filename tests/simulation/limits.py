@@ -90,6 +90,7 @@ def shrink(patch, random):
     if random.random() < TINY_SHARE:
         chosen["alerts.packing", "PACK_ALERTS_MAX"] = 4
         chosen["alerts.copying", "COPIED_MIN"] = chosen["alerts.columns", "COMPARED_MIN"] = 2
+        chosen["alerts.newcomers", "NEWCOMERS_MIN"] = 2
     for (module, name), value in (PACE | chosen).items():
         for holder in _holders(module, name):
             patch.setattr(holder, name, value)

@@ -11,7 +11,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from pubsub_cluster.alerts import packing
+from pubsub_cluster.alerts import newcomers, packing
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.coordinator.queues.backlog.digest_times import next_local_time
 from pubsub_cluster.coordinator.queues.backlog.quotas import OutboxQuotas
@@ -243,6 +243,34 @@ def test_at_the_limit_a_queue_repeats_and_leaves_room_for_others(tmp_path):
             site.publish([event(0, "x", 1)])
         assert len(site.drain("large")) == 12 + 4 and site.drain("small") == [(0, 1)]
         assert site.alert_state.totals["default"]["not_remembered"] == 8
+
+
+@pytest.mark.parametrize(
+    "settings",
+    [{}, {"hold_s": 60}, {"cooldown_s": 60}, {"notify_cleared": True}, {"digest_s": 1e-3}, {"silence_s": 60}],
+    ids=str,
+)
+@pytest.mark.parametrize("seed", range(3))
+def test_at_the_limit_new_keys_that_are_decided_once_take_the_same_room(tmp_path, settings, seed):
+    """Which of them are remembered may differ, so each batch has keys of its own."""
+
+    def outcome(newcomers_min):
+        draw, found = random.Random(seed), []
+        (folder := tmp_path / str(newcomers_min)).mkdir()
+        with pytest.MonkeyPatch.context() as patch, Site(folder, OutboxQuotas(remembered_max=30)) as site:
+            patch.setattr(newcomers, "NEWCOMERS_MIN", newcomers_min)
+            for name in "qr":
+                site.driver.create_queue(name, key="k", **settings)
+            for first in range(0, 40, 10):
+                keys = [first + draw.randrange(8) for _ in range(6)]
+                site.publish([event(first + n, k, *draw.sample(range(6), 3)) for n, k in enumerate(keys)])
+                told = [site.drain(name) for name in "qr"]
+                is_early = "hold_s" in settings or "silence_s" in settings  # only those without room
+                found += [list(map(len, told)) if is_early else told, dict(site.alert_state.table.counts)]
+            return found, site.alert_state.totals["default"]
+
+    found, figures = outcome(2)
+    assert (found, figures) == outcome(1_000) and figures["not_remembered"]
 
 
 def test_an_outbox_of_format_3_keeps_its_notifications(tmp_path):
