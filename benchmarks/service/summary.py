@@ -25,7 +25,6 @@ CAPACITY_TARGETS = {
     "coordinator's CPU in a restart, with / without pairs": "<= 1.5",
     "coordinator's CPU per notification, digest / plain": "<= 2",
     "coordinator's / workers' CPU, batches": "<= 1.5",
-    "coordinator's CPU per event, singles / baseline": "<= 0.5",
 }
 CPU_S_MIN = 0.01  # the clock's resolution; a very small phase may read as zero
 

@@ -4,21 +4,26 @@ While several processes of a tenant with queues `send` often, their replies name
 keeps its events until the next beat, so its `flush` can end the wait. The batches of one beat arrive within a
 few milliseconds, and only for those are they held here.
 
-Other publications wait for nobody to come. But those that arrive during a commit of their tenant could not be
-stored before its end, so they go together then.
+Other publications that arrive during a commit of their tenant could not be stored before its end. If they
+went right then, blocking publishers would take turns in two groups. So they also wait a moment for the
+publishers that this commit has answered, if those have lately come back at once. A publisher that is far away
+or has only one event is therefore never awaited. Only the number of publishers counts, not their names, so a
+caller that uses several clients in turn does not wait for itself.
 """
 
 from __future__ import annotations
 
 import math
-from collections import deque
-from collections.abc import Sequence
+from collections import OrderedDict, deque
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 
 from pubsub_cluster.coordinator.events.publish_queue import Publication
 
 BEAT_S, LINGER_S = 0.035, 0.005  # together, the longest delay of an event
-COMMIT_WAIT_S_MAX = 0.005  # a publication may not need the disk at all
+RETURN_S = 0.006  # for so long after a commit, its publishers are awaited
+PROMPT_FOR_S = 0.25  # after a publisher has come back within that time
+COMMIT_WAIT_S_MAX = 0.009  # for the commit and its publishers together; the poll may add a millisecond
 BUSY_COUNT, BUSY_S = 16, 0.4  # two senders on every beat stay above this rate
 HELD_MAX = 64  # more form large groups without any wait
 
@@ -39,13 +44,29 @@ class _Senders:
         return now_s - (now_s - self.first_beat_s) % BEAT_S
 
 
+@dataclass(slots=True)
+class _Returns:
+    """When a commit last answered a publisher, and when that last came back within `RETURN_S`."""
+
+    answered_s: float = -math.inf
+    prompt_s: float = -math.inf
+
+
 class Linger:
     """Decides which waiting publications are held back. Tenants do not affect each other."""
 
     def __init__(self) -> None:
         self._senders: dict[str, _Senders] = {}  # by tenant, the latest last
         self._committing: dict[str, int] = {}  # each tenant's newest uncommitted record
+        self._returns: OrderedDict[str, _Returns] = OrderedDict()  # by publisher, the latest answered last
+        self._awaited: dict[str, tuple[float, int]] = {}  # by tenant: until when, and how many publishers
         self._due_s = math.inf
+
+    def arrived(self, publication: Publication) -> None:
+        """Take note of a small publication that follows no beat."""
+        returns = self._returns.get(publication.key[1])
+        if returns is not None and publication.received_s < returns.answered_s + RETURN_S:
+            returns.prompt_s = publication.received_s
 
     def sent(self, publication: Publication, is_on_beat: bool) -> None:
         """Take note of a small batch of `send` in a tenant with queues."""
@@ -72,25 +93,49 @@ class Linger:
         """Take note of a record that a reply waits for."""
         self._committing[tenant] = record
 
-    def committed(self, tenant: str, record: int) -> None:
-        """Take note of the end of its commit."""
+    def committed(
+        self, record: int, answered: Sequence[Publication], waiting: Iterable[Publication], now_s: float
+    ) -> None:
+        """Take note of the end of its commit, which answers some publications of one tenant."""
+        tenant = answered[0].tenant
         if self._committing.get(tenant) == record:
             del self._committing[tenant]
+        expected = {one.key[1] for one in waiting if one.tenant == tenant}
+        for publisher in [one.key[1] for one in answered]:
+            returns = self._returns[publisher] = self._returns.pop(publisher, None) or _Returns()
+            returns.answered_s = now_s
+            if now_s < returns.prompt_s + PROMPT_FOR_S:
+                expected.add(publisher)
+        while next(iter(self._returns.values())).answered_s < now_s - PROMPT_FOR_S:
+            self._returns.popitem(last=False)
+        if len(expected) > 1:
+            self._awaited[tenant] = now_s + RETURN_S, len(expected)
 
     def release(self, tenant: str) -> None:
-        """Let a tenant's publications go before the end of its current commit."""
+        """Let a tenant's publications go without waiting for its commit or its publishers."""
         self._committing.pop(tenant, None)
+        self._awaited.pop(tenant, None)
 
     def held_publishers(self, waiting: Sequence[Publication], now_s: float) -> set[str]:
         """Return those whose publications stay. One that must go takes its tenant's others along."""
         due_s: dict[str, float] = {}
+        for tenant, (end_s, count) in list(self._awaited.items()):
+            if now_s >= end_s or len({one.key[1] for one in waiting if one.tenant == tenant}) >= count:
+                del self._awaited[tenant]
         for one in waiting:
             until_s = one.held_until_s
-            if until_s == -math.inf and one.tenant in self._committing and not one.alone:
-                until_s = one.received_s + COMMIT_WAIT_S_MAX
+            if until_s == -math.inf and not one.alone:
+                until_s = min(self._gathers_until_s(one.tenant), one.received_s + COMMIT_WAIT_S_MAX)
             due_s[one.tenant] = min(until_s, due_s.get(one.tenant, math.inf))
+        for tenant in [tenant for tenant in self._awaited if due_s.get(tenant, math.inf) <= now_s]:
+            del self._awaited[tenant]  # the others have left, so the rest must not wait for them
         self._due_s = min([at_s for at_s in due_s.values() if at_s > now_s], default=math.inf)
         return {one.key[1] for one in waiting if due_s[one.tenant] > now_s}
+
+    def _gathers_until_s(self, tenant: str) -> float:
+        if tenant in self._committing:
+            return math.inf
+        return self._awaited[tenant][0] if tenant in self._awaited else -math.inf
 
     def wait_s(self, now_s: float) -> float:
         """Return the seconds until `held_publishers` must be asked again."""

@@ -181,6 +181,8 @@ class PublishHandler:
                 self.publish_queue.add(publication)
                 if request.header.on_beat is not None and self.has_queues(tenant):
                     self.linger.sent(publication, request.header.on_beat)
+                else:
+                    self.linger.arrived(publication)
             else:
                 # Its publisher's small batches count before it, so they must not see newer rules.
                 while publication in self._order and self.publish_queue.has(key[1]):
@@ -408,7 +410,7 @@ class PublishHandler:
         failure = None if error is None else Reply({}, error=error)
         waiting = self._awaiting_commit.pop(record, [])  # a batch that failed later has its reply already
         if waiting:
-            self.linger.committed(waiting[0][0].tenant, record)
+            self.linger.committed(record, [one for one, _ in waiting], self._may_be_held(), time.monotonic())
         self._answer(
             [(one, failure or msgspec.structs.replace(reply, waits_for=0)) for one, reply in waiting]
         )

@@ -130,6 +130,64 @@ def test_publications_that_come_during_their_tenants_commit_go_together(site, mo
         one.result()
 
 
+async def loop(sessions, waits_s, count=40, pause_s=0.0):
+    """Publish through each session in turn, as soon as the last call has returned."""
+    for session in itertools.islice(itertools.cycle(sessions), count):
+        await session.hello()
+        start_s = time.monotonic()
+        await publish(session, f'{{"by":"loop","at":{start_s:f},"n":1}}')
+        waits_s.append(time.monotonic() - start_s)
+        await session.pause(pause_s)
+
+
+def run_loops(site, *callers, tenant="shop"):
+    """Return each caller's waits. A caller is its number of clients, and further arguments of `loop`."""
+    waits_s = [[] for _ in callers]
+    for (client_count, *rest), own in zip(callers, waits_s, strict=True):
+        sessions = [ActorSession(site.cluster, tenant) for _ in range(client_count)]
+        site._actors.append(Actor(site.cluster.clock, loop(sessions, own, *rest)))
+        site.cluster.advance(0.000_7)
+    site.finish()
+    return waits_s
+
+
+def without_awaiting(site, *callers, **options):
+    site.cluster.advance(1)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(linger, "RETURN_S", 0.0)
+        return run_loops(site, *callers, **options)
+
+
+@pytest.mark.parametrize("count", [2, 4, 8])
+def test_blocking_publishers_share_a_commit_instead_of_taking_turns(site, count):
+    site.cluster.disk.write_s = 0.002
+    run_loops(site, *[[1]] * count)
+    assert median(map(len, site.groups)) == count
+
+
+@pytest.mark.parametrize("write_s", [0.000_3, 0.002, 0.03], ids=["fast", "usual", "slow disk"])
+@pytest.mark.parametrize(
+    ("callers", "tenant"),
+    [
+        ([[1]], "shop"),
+        ([[2]], "shop"),
+        ([[3]], "shop"),
+        ([[2], [3]], "shop"),
+        ([[1], [1, 4, 0.04], [1, 4, 0.04]], "shop"),
+        ([[1], [1, 1], [1, 1], [1, 5]], "shop"),
+        ([[1]] * 4, "shop"),
+        ([[1]] * 4, "plain"),
+    ],
+    ids=["alone", "two clients", "three", "two callers", "far away", "gone", "four", "no queues"],
+)
+def test_awaiting_slows_no_caller_down(site, write_s, callers, tenant):
+    site.cluster.disk.write_s = write_s
+    waits_s = run_loops(site, *callers, tenant=tenant)[0]
+    assert max(site.delays_s["loop"]) < 0.010 + PROMPT_S
+    # The only loss is one wait for a publisher that has stopped.
+    assert sum(waits_s) < 1.15 * sum(without_awaiting(site, *callers, tenant=tenant)[0]) + linger.RETURN_S
+
+
 def test_a_stalled_commit_does_not_stop_matching(site):
     client = site.cluster.client(tenant="shop")
     site.cluster.disk.is_paused = True
