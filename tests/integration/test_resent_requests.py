@@ -58,16 +58,17 @@ def test_every_change_outlasts_a_kill_and_is_not_applied_twice(monkeypatch):
         change(Op.SUBSCRIBE, items=[{"expr": "n > 0", "owner": "ann"}])
         change(Op.UPDATE, items=[{"id": "edited", "expr": "n < -1"}])
         change(Op.UNSUBSCRIBE, ids=["removed"])
-        submit = client._session.connection.submit
-        with monkeypatch.context() as patch:  # its buffers are easiest to get from the client
+        # Its buffers are easiest to get from a client. One that reconnected would refuse them elsewhere.
+        with cluster.client() as applier, monkeypatch.context() as patch:
+            submit = applier._session.connection.submit
 
             def recording(op, *arguments):
                 request, instructions = submit(op, *arguments)
                 sent.extend([(op, request.frames)] * (op is Op.APPLY))
                 return request, instructions
 
-            patch.setattr(client._session.connection, "submit", recording)
-            client.apply("shop", [{"id": "in-set", "expr": "n < -5"}])
+            patch.setattr(applier._session.connection, "submit", recording)
+            applier.apply("shop", [{"id": "in-set", "expr": "n < -5"}])
         number = change(Op.LISTEN, owner="ann", durable="phone")["number"]
         events = payload_from_dicts([{"event_type": "t", "n": n} for n in (1, 2)])
         origin = {"publisher": "p", "batch_id": "b"}
