@@ -224,7 +224,8 @@ def _on_match(policy: Policy, alert: Alert, time_us: int) -> tuple[Alert, Action
     is_cooling = alert.told_us != 0
     if alert.is_reported and policy.repeats and not is_cooling:
         return _report(policy, alert, time_us)
-    if alert.notification == NotificationState.WAITING and (alert.is_reported or is_cooling):
+    may_replace = alert.is_reported or (is_cooling and not policy.holds)
+    if alert.notification == NotificationState.WAITING and may_replace:
         return replace(alert, alarm=Alarm.NONE, is_reported=True, has_new_notification=True), Action.REPLACE
     if alert.is_reported:
         return _suppress(policy, alert)
@@ -324,6 +325,8 @@ def after_left_out(stored: Stored) -> Stored:
     """
     if stored.alarm == Alarm.UPDATED:
         return Stored(seen_s=stored.seen_s or 1, alarm=Alarm.HELD)
+    if stored.alarm in PENDING:  # it has matched again, and need not wait for that notification's cooldown
+        return replace(stored, told_us=0, alarm=Alarm.HELD if stored.alarm == Alarm.COOLING else stored.alarm)
     return BLANK
 
 
@@ -344,7 +347,8 @@ def load(policy: Policy, stored: Stored, notification: int, now: Now) -> Alert:
     told_us = stored.told_us if is_cooling(policy, stored, now) else 0
     matches = is_matching(policy, stored, now) or (notification in IN_DIGEST and stored.seen_s > 0)
     if matches and stored.alarm in PENDING:
-        return Alert(stored, stored.alarm, stored.since_us, told_us, is_due=is_due(policy, stored, now))
+        due = is_due(policy, stored, now)
+        return Alert(stored, stored.alarm, stored.since_us, told_us, is_due=due, notification=notification)
     stays_open = stored.alarm == Alarm.OPEN and matches and policy.notifies_cleared
     stays_updated = stored.alarm == Alarm.UPDATED and notification != NotificationState.NONE
     alarm = stored.alarm if stays_open or stays_updated else Alarm.NONE
@@ -361,7 +365,7 @@ def store(policy: Policy, alert: Alert, now: Now) -> Stored:
             slack_s = min(policy.ttl_s // TTL_SLACK_RATIO, TTL_SLACK_S_MAX)
             seen_s = min(seconds_of(now.at_us) + slack_s, SECONDS_MAX)
         return Stored(seen_s, alert.told_us, alert.alarm, alert.since_us if alert.alarm else 0)
-    if alert.alarm == Alarm.UPDATED and keeps_notification(policy, alert):
+    if alert.alarm == Alarm.UPDATED and keeps_notification(alert):
         return Stored(0, before.told_us, Alarm.UPDATED, UNKNOWN_TIME)
     if alert.told_us and policy.has_event_time:  # only the cluster's time can expire such a cooldown
         has_rested = before.alarm == Alarm.RESTING and before.told_us == alert.told_us
@@ -369,12 +373,12 @@ def store(policy: Policy, alert: Alert, now: Now) -> Stored:
     return Stored(0, alert.told_us)
 
 
-def keeps_notification(policy: Policy, alert: Alert) -> bool:
+def keeps_notification(alert: Alert) -> bool:
     """Return whether an alert still depends on the notification that it had when it was loaded."""
     if alert.is_reported:
         return not alert.has_new_notification
-    if alert.notification == NotificationState.NONE or policy.holds:
-        return False  # with `hold_s`, a timer reports the next match
+    if alert.notification == NotificationState.NONE:
+        return False
     # The notification may never arrive, and then its cooldown must not have cost the owner a match.
     has_held_back = alert.alarm == Alarm.UPDATED and not alert.stored.seen_s
     return alert.told_us != 0 or has_held_back
@@ -391,7 +395,8 @@ def is_legal(stored: Stored, has_notification: bool, has_note: bool) -> bool:
         case Alarm.OPEN:
             return stored.seen_s > 0
         case Alarm.HELD | Alarm.COOLING | Alarm.LISTENING | Alarm.LASTING:
-            return stored.seen_s > 0 and stored.since_us != UNKNOWN_TIME and not has_notification
+            has_begun = stored.seen_s > 0 and stored.since_us != UNKNOWN_TIME
+            return has_begun and (stored.told_us != 0 or not has_notification)
         case Alarm.UPDATED:
             return has_notification and stored.since_us == UNKNOWN_TIME and not is_blank
         case Alarm.RESTING:

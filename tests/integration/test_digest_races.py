@@ -197,6 +197,37 @@ def test_an_event_between_two_attempts_updates_the_retry(
     assert told(cluster, client) == expected
 
 
+@pytest.mark.parametrize("hold_s", [0, 0.5])
+@pytest.mark.parametrize(
+    ("fate", "afterwards", "soon", "after_the_cooldown"),
+    [
+        ("ack", None, [], [40]),
+        ("nack", None, [90], [40]),
+        ("nack", "sold", [], []),
+        ("nack", "edit", [40], []),
+    ],
+)
+def test_a_pending_alarm_keeps_the_notification_whose_cooldown_holds_it(
+    cluster, hold_s, fate, afterwards, soon, after_the_cooldown
+):
+    client = cluster.client()
+    client.queue_put("q", key="id", digest_s=1, cooldown_s=100, hold_s=hold_s)
+    client.subscribe("price < 100", id="cheap", owner="ann")
+    client.publish({"id": 1, "price": 90})
+    cluster.advance(3)
+    items = client.queue_receive("q")
+    for price in 200, 40:
+        client.publish({"id": 1, "price": price})
+    (client.queue_ack if fate == "ack" else client.queue_nack)("q", items)
+    if afterwards == "sold":
+        client.publish({"id": 1, "price": 200})
+    elif afterwards == "edit":
+        client.update("cheap", "price < 50")
+    assert told(cluster, client) == soon
+    cluster.advance(100)
+    assert told(cluster, client) == after_the_cooldown
+
+
 def test_a_second_report_during_a_delivery_waits_for_the_next_digest(cluster, client):
     items = client.queue_receive("q")
     client.publish([{"id": 1, "price": 200}, {"id": 1, "price": 40}])

@@ -221,11 +221,12 @@ class AlertTable:
     ) -> Steps[None]:
         """Delete some alerts of a page's rows; raises `StoreError`. The callables get row numbers as keys.
 
-        `revised` may give others another `Alerts.alarm`, as long as each row stays one pack.
+        `revised` may give others another `Alerts.alarm` or `Alerts.told`, as long as each row stays one pack.
         """
         before = unpack(Packs(page.numbers, page.packs.values))
         is_kept, alerts = is_needed(before), revised(before)
-        if not len(numbers := distinct(alerts.key[~is_kept | (alerts.alarm != before.alarm)])):
+        is_changed = ~is_kept | (alerts.alarm != before.alarm) | (alerts.told != before.told)
+        if not len(numbers := distinct(alerts.key[is_changed])):
             return
         values: dict[int, bytes | None] = dict.fromkeys(numbers.tolist())
         values.update(zip(*pack(alerts.take(is_kept & is_among(alerts.key, numbers))), strict=True))
