@@ -73,7 +73,7 @@ class Deliveries:
             require(not is_settled, "acknowledged ones stay away", queue, one)
             if not one.is_disturbed:
                 if one.leased is None and item.attempt == 1:
-                    self._check_first(one, asked)
+                    self._check_first(one)
                 elif one.leased is not None and one.leased.life == now.life:
                     require(now.at_s >= one.leased_until_s, "a lease lasts its time", queue, one, now)
                     is_due = now.at_s >= one.delayed_until_s or self._are_delays_ending
@@ -82,6 +82,7 @@ class Deliveries:
                 absence.until_s = min(absence.until_s, now.at_s)
             one.absences.append(Absence(asked.arrived_s, math.inf))
             one.leased, one.leased_until_s, one.delayed_until_s = now, asked.turn_s + lease_s, 0.0
+            one.attempt = max(one.attempt, item.attempt)
             self._leased[item.receipt] = item, now, one.absences[-1]
 
     def sent_again(self, items, lease_s):
@@ -102,10 +103,8 @@ class Deliveries:
                 if is_back and not (one.may_be_dropped or (queue.is_digest and queue.model)):
                     require(one.sequence > last[one.owner], "a retry keeps its owner's order", queue, one)
 
-    def _check_first(self, one, asked):
-        queue, batch = self._queue, one.withdrawn_by
-        require(batch is None or batch.answered_s > asked.arrived_s, "digests are current", queue, one, batch)
-        require(one.sequence > self._last_leased[one.owner], "an owner's order is kept", queue, one)
+    def _check_first(self, one):
+        require(one.sequence > self._last_leased[one.owner], "an owner's order is kept", self._queue, one)
         self._last_leased[one.owner] = one.sequence
 
     def _check_digest(self, owner):
@@ -135,7 +134,6 @@ class Deliveries:
             one = self._queue.stored[item.sequence]
             if action == "ack":
                 one.received.update(item.handles)
-                absence.received.update(item.handles)
             if one.leased == leased and one.is_held(now, now):
                 one.leased_until_s = turn_s + lease_s if action == "extend" else 0.0
                 if action == "release" or (action == "nack" and item.attempt < self.lowest_attempts_max):

@@ -31,6 +31,8 @@ class Disk:
         The end of the latest write that has failed or was slow.
     on_outbox_commit, on_log_commit : callable
         Get the jobs, or the rows, of each committed transaction.
+    connection : sqlite3.Connection
+        Of the transaction or read that an observer is being told about.
     on_read : callable
         Gets each read of the alert state. These fail and are slow as often as transactions.
     """
@@ -42,6 +44,7 @@ class Disk:
         self.is_paused = self.is_full = False
         self.failure_count, self.troubled_until_s = 0, 0.0
         self.on_outbox_commit = self.on_log_commit = self.on_read = lambda written: None
+        self.connection = None
         self._idle_since_s = {}  # by running thread
         self._taken = {}  # by thread: work that is not yet written
         self._written = {}  # by thread: the amount of work that is not yet reported, and its reports
@@ -68,6 +71,7 @@ class Disk:
                 self.troubled_until_s = max(self.troubled_until_s, self._clock.now_s)
                 raise sqlite3.OperationalError("disk I/O error")
             result = write(connection, written, *more)
+            self.connection = connection
             getattr(self, observer)(written)
             return result
 

@@ -1,7 +1,8 @@
 """What a queue must store of a batch: the manual's table of transitions, for one alert at a time.
 
-Two things depend on moments that a client cannot see: whether a cooldown has just ended, and whether a digest
-has just been leased. So an alert has a set of possible states, and what is stored must fit one of them.
+Two things depend on moments that a client cannot see: whether a cooldown has just ended, and whether a
+notification was leased at a decision. So an alert has a set of possible states, and what is stored must fit
+one of them.
 """
 
 import itertools
@@ -58,6 +59,7 @@ class Alert(NamedTuple):
     expression: bytes | None = None
     state: str = "normal"
     told: Span | None = None
+    waits: bool = False  # it keeps a notification that waits in a digest
 
 
 class Outcome(NamedTuple):
@@ -96,6 +98,10 @@ class KeyedModel:
         """Return whether an event that does not match ends an alert."""
         return event["v"] < rule.clears_below if rule.is_enabled else not self._notifies
 
+    def may_be_blank(self, alert, now):
+        """Return whether an alert may have nothing to remember, so that its next match is reported."""
+        return alert.state == "normal" and False in self._may_be_cooling(alert.told, now)
+
     def _may_be_cooling(self, told, now):
         if (
             told is None
@@ -107,11 +113,12 @@ class KeyedModel:
         return [True] if is_steady and now.high_s < told.low_s + self._cooldown_s else [False, True]
 
     def _run(self, alert, rule, events, now, is_cooling):
-        (expression, state, told), messages, actions = alert, [], []
+        (expression, state, told, waits), messages, actions = alert, [], []
         for event in events:
             if rule.matches(event):
                 if expression != rule.expression and not self.notifies_once:
                     expression, state, told, is_cooling = rule.expression, "normal", None, False
+                    waits = False
                 column = MATCH_IN_COOLDOWN if is_cooling else MATCH
             elif self.ends(rule, event):
                 column = END
@@ -119,16 +126,17 @@ class KeyedModel:
                 if state == "reported" and event["v"] <= rule.above and event["v"] < rule.clears_below:
                     expression = b"recovered during a pause"
                 continue
-            for action in ACTIONS[state][column]:
+            row = "waiting" if waits and (state == "reported" or is_cooling) else state
+            for action in ACTIONS[row][column]:
                 actions.append(action)
                 if action == "report" or (action == "repeat" and self._repeats):
-                    state, is_cooling = "waiting" if self.replaces else "reported", self._cooldown_s > 0
+                    state, waits, is_cooling = "reported", self.replaces, self._cooldown_s > 0
                     told = now if is_cooling else None
                     messages = [*([] if self.replaces else messages), (event["n"], False)]
                 elif action == "replace":
-                    messages = [(event["n"], False)]
+                    state, messages = "reported", [(event["n"], False)]
                 elif action == "withdraw":
-                    state, told, is_cooling, messages = "normal", None, False, []
+                    state, told, waits, is_cooling, messages = "normal", None, False, False, []
                 elif action == "clear" and not self.notifies_once:
                     state = "normal"
                     messages += [(event["n"], True)] * self._notifies

@@ -11,7 +11,6 @@ class Absence:
 
     from_s: float
     until_s: float
-    received: set = field(default_factory=set)  # the handles that were acknowledged from this lease
 
     def overlaps(self, from_s, until_s):
         return self.from_s <= until_s and from_s <= self.until_s
@@ -30,11 +29,9 @@ class Notification:
     waits_since_s: float  # at most: in a digest, it takes over the time of the one before it
     batch: object = field(repr=False)  # None if a timer has stored it
     received: set = field(default_factory=set)  # handles
-    outdated: set = field(default_factory=set)  # handles that a later event may have taken out of a digest
-    ended: set = field(default_factory=set)  # handles whose match may have ended while it was away
+    let_go: set = field(default_factory=set)  # handles whose alerts no longer keep it in a digest
     is_deleted: bool = False  # perhaps, on request
     may_be_dropped: bool = False
-    replaced: list = field(default_factory=list, repr=False)  # what it updates in a digest, also indirectly
     kept: dict = field(default_factory=dict)  # by handle: a later match that it lacks, and its version
     absences: list = field(default_factory=list)
     is_disturbed: bool = False  # by a skip or a discard
@@ -42,26 +39,11 @@ class Notification:
     leased_until_s: float = 0.0  # at least
     delayed_until_s: float = 0.0
     acknowledged: Moment | None = None
-    withdrawn_by: object = field(default=None, repr=False)  # a batch
+    attempt: int = 0  # the highest
 
     def was_away(self, from_s, until_s):
         """Return whether it may have been out of an update's reach at some time between these."""
         return self.is_disturbed or any(one.overlaps(from_s, until_s) for one in self.absences)
-
-    def rivals(self):
-        """Return the notifications that it should have replaced, but that may have left as it was stored."""
-        return [one for one in self.replaced if one.was_away(self.arrived_s, self.batch.answered_s)]
-
-    def has_lost_to_rival(self, handle):
-        """Return whether the owner got the earlier one from a lease of that moment, or it was deleted."""
-        return any(
-            rival.is_deleted
-            or any(
-                handle in one.received and one.overlaps(self.arrived_s, self.batch.answered_s)
-                for one in rival.absences
-            )
-            for rival in self.rivals()
-        )
 
     def is_held(self, since, now):
         """Return whether a consumer has certainly had it all the time between two moments."""

@@ -9,6 +9,7 @@ import math
 import re
 from collections import Counter, defaultdict
 from dataclasses import dataclass, field
+from types import SimpleNamespace
 from typing import NamedTuple
 
 from pubsub_cluster.alerts.transitions import is_legal
@@ -16,20 +17,23 @@ from pubsub_cluster.base.errors import QuotaError
 from pubsub_cluster.base.tenants import tenant_of
 from pubsub_cluster.client.queue_items import items_of
 from pubsub_cluster.coordinator.queues.backlog.chunks import decode_chunk
+from pubsub_cluster.coordinator.queues.backlog.leases import Leases
 from pubsub_cluster.coordinator.queues.backlog.stored import Checkpoint, MergeRecords
 from pubsub_cluster.coordinator.queues.deduplication.alert_state import AlertState
 from pubsub_cluster.coordinator.queues.deduplication.origins import origins_of
+from pubsub_cluster.coordinator.queues.recording.recorder import Recorder
 from pubsub_cluster.coordinator.queues.store.outbox_store import (
     AddChunks,
     AddQueue,
     OutboxStore,
     StoredRecord,
 )
-from pubsub_cluster.coordinator.queues.store.state.jobs import EndStorm, Update
+from pubsub_cluster.coordinator.queues.store.state.jobs import EndStorm, Trim, Update
 from pubsub_cluster.language.reference import naive
 from pubsub_cluster.protocol.multipart import parse_replies
 from pubsub_cluster.shm.files.change_groups import decode_changes
 from pubsub_cluster.workers.tasks import payload_of
+from tests.simulation.accounting import Accounting
 from tests.simulation.history import Moment
 from tests.simulation.model import Catalogue
 from tests.simulation.notification import Notification
@@ -95,6 +99,9 @@ class Oracle(logging.Handler):
         self._chunks = defaultdict(dict)  # written ahead, by record
         self._publishes, self._receives, self._acks = {}, {}, {}  # by request
         self._leases, self._built, self._storms = set(), set(), set()
+        self._accounting = Accounting(cluster, self.queues)
+        self.decisions = SimpleNamespace(on_change=lambda: None)  # `pause` can wait for the next
+        self._storm_tenants = {}  # by nonce
         self.ended_storms = set()  # their nonces; the rows that they have replaced are deleted
         network, disk = cluster.network, cluster.disk
         network.on_request, network.on_reply = self._kept(self._on_request), self._kept(self._on_reply)
@@ -104,6 +111,8 @@ class Oracle(logging.Handler):
         cluster.patch.setattr(OutboxStore, "_delete", history.one_checkpoint()(OutboxStore._delete))
         self._watch_rules()
         self._watch_decisions(cluster.patch)
+        self._watch_leases(cluster.patch)
+        self._watch_storms(cluster.patch)
 
     def _kept(self, hook):
         def kept(*arguments):
@@ -126,9 +135,31 @@ class Oracle(logging.Handler):
 
         def checked(_, decision, *rest):
             self._kept(check)(decision.after)
+            self.decisions.on_change()
             return figures_of(decision, *rest)
 
         patch.setattr(AlertState, "figures_of", checked)
+
+    def _watch_leases(self, patch):
+        begin = Leases._begin
+
+        def watched(leases, lease):
+            queue = self.queues.get(self._names.get(leases.queue.number))
+            if queue is not None and queue.replaces:
+                self._kept(queue.lease_begun)(lease.owners)
+            begin(leases, lease)
+
+        patch.setattr(Leases, "_begin", watched)
+
+    def _watch_storms(self, patch):
+        """A storm's updates do not name its tenant."""
+        write_storm = Recorder._write_storm
+
+        def watched(recorder, matched, budget, writer):
+            self._storm_tenants[writer.nonce] = tenant_of(matched.publisher)
+            return write_storm(recorder, matched, budget, writer)
+
+        patch.setattr(Recorder, "_write_storm", watched)
 
     def _watch_rules(self):
         atom_test = naive._atom_test
@@ -256,9 +287,9 @@ class Oracle(logging.Handler):
                 self._count(batch, {}, changes_alerts=False)
         batch.arrival, batch.has_chunks = None, False
 
-    def has_storm_besides(self, ended):
-        """Return whether any storm but these has written alerts."""
-        return not self._storms <= ended
+    def has_storm_besides(self, tenant, ended):
+        """Return whether any storm of a tenant but these has written alerts."""
+        return tenant in map(self._storm_tenants.get, self._storms - ended)
 
     def _on_jobs(self, jobs):
         self.commit_count += 1
@@ -282,6 +313,7 @@ class Oracle(logging.Handler):
                 self.ended_storms.add(job.nonce)
             elif isinstance(job, StoredRecord):
                 self._on_record(job)
+        self._accounting.check(has_changed_alerts=any(isinstance(job, (StoredRecord, Trim)) for job in jobs))
 
     def _on_record(self, record):
         update, members = record.alerts, record.header.publications()

@@ -69,6 +69,21 @@ PLANTS = {
     "old-connection-served": Plant(
         "coordinator.transport.connections", "Connections.check", "newest.identity != identity", "False"
     ),
+    "lease-out-of-turn": Plant(f"{QUEUES}.consuming.consumers", "Consumers._serve", "not has_turn", "False"),
+    "unchanged-alert-overlooked": Plant("alerts.decision", "_Changes.add", " and not earlier", ""),
+    "withdrawn-by-one-bucket": Plant(
+        f"{QUEUES}.recording.storm.deduplication",
+        "StormDeduplication.complete",
+        "if not parts or",
+        "if True or",
+    ),
+    "cooldown-lets-go": Plant("alerts.transitions", "keeps_notification", "alert.told_us != 0 or ", ""),
+    "leased-not-withdrawn": Plant(
+        f"{QUEUES}.backlog.leases",
+        "Leases.withdraw",
+        "self.deliverable(sequence) is not None",
+        "self.state_of(sequence) == NotificationState.WAITING",
+    ),
     # These are at or beside statements that were drawn at random. The seeds do not notice all of them.
     "edited-alert-kept": Plant(
         "alerts.decision", "_Changes.add", "history.rule, BLANK,", "history.rule, history.alert.stored,"

@@ -1,12 +1,13 @@
 """Follows each notification of a queue from its commit to its consumer."""
 
+import contextlib
 import math
 from collections import defaultdict
 from itertools import takewhile
 
 from tests.simulation.deliveries import Deliveries
 from tests.simulation.model import Alert, KeyedModel, by_key
-from tests.simulation.notification import Notification
+from tests.simulation.notification import Absence, Notification
 from tests.simulation.violation import require
 
 
@@ -22,8 +23,8 @@ class QueueLedger:
         self.stored = {}  # by sequence
         self._history, self.deliveries = history, Deliveries(self, history)
         self.erasing = set()  # owners
-        self.receiving_count = 0
-        self._received_s = 0.0  # when the latest receive ended
+        self._unaccounted = {}  # notifications that may still be owed, by sequence
+        self._receiving = []  # for each open receive, the version of the rules as it began
         self._latest = {}  # notifications, by key and handle
         self._once_kept = set()  # the numbers of events, each with a handle
         self._tested_versions = set()  # of the rules, while a receive was open
@@ -68,29 +69,28 @@ class QueueLedger:
                     seen,
                     outcomes,
                 )
-        return lambda: self._take(batch, attempt.version, fitting, notifications)
+        return lambda: self._take(batch, attempt, fitting, notifications)
 
     def _possible(self, key, attempt):
-        """In a digest, `model.alerts` keeps an alert as waiting. Its notification decides the rest."""
-        alerts = self.model.alerts[key]
-        if not self.replaces or (latest := self._latest.get(key)) is None:
+        """Return the states that a batch may have found. In a digest, they depend on the notification."""
+        alerts, handle = self.model.alerts[key], key[1]
+        if not self.replaces or (latest := self._latest.get(key)) is None or handle in latest.let_go:
             return alerts
-        reported = {one._replace(state="reported") if one.state == "waiting" else one for one in alerts}
-        history = self._history
-        if history.has_lasted(latest.acknowledged, attempt.moment) or latest.is_held(
-            attempt.moment, history.now
-        ):
-            alerts = reported
-        elif latest.was_away(attempt.arrived_s, math.inf) or latest.rivals() or self._may_be_leasing(attempt):
-            alerts = alerts | reported
-        if self.model.notifies_once and key[1] in latest.received and alerts == reported:
+        found = {one._replace(waits=True) for one in alerts if self._may_wait(latest, attempt)}
+        if not found or latest.was_away(attempt.arrived_s, math.inf):
+            found |= alerts
+        elif latest.received or latest.is_deleted:  # a crash has brought it back, perhaps without its alert
+            found |= {one for one in alerts if one.state == "normal"}
+        if self.model.notifies_once and handle in latest.received and found == alerts:
             return alerts
         # A digest that leaves it out settles it, and forgets the alert.
-        return alerts | reported | {Alert()} if self._was_edited(latest, key[1]) else alerts
+        return found | alerts | {Alert()} if self._was_edited(latest, handle) else found
 
-    def _may_be_leasing(self, attempt):
-        """With `notify_once`, a notification counts as leased already while the reply is being made."""
-        return self.model.notifies_once and (self.receiving_count or self._received_s >= attempt.arrived_s)
+    def _may_wait(self, notification, attempt):
+        """No lease begins between a decision and its commit, so one that runs now is older than both."""
+        history, now = self._history, self._history.now
+        is_settled = history.has_lasted(notification.acknowledged, attempt.moment)
+        return not (is_settled or notification.is_held(now, now))
 
     def _was_edited(self, notification, handle):
         return (
@@ -99,31 +99,18 @@ class QueueLedger:
 
     def _is_stale(self, notification, handle):
         """Return whether a receive may have tested it against an expression that it does not match."""
+        self._note_tests()
         versions = [one for one in self._tested_versions if one >= notification.version]
         forms = [self._catalogue.at[one].get(handle) for one in versions]
         return any(rule and notification.event["v"] <= rule.above for rule in forms)
 
-    def _take(self, batch, version, fitting, notifications):
+    def _take(self, batch, attempt, fitting, notifications):
         new = {(one.event["room"], handle): one for one in notifications for handle in one.handles}
         for key, outcomes in fitting.items():
-            after = {one.alert for one in outcomes}
-            if self.replaces:
-                after = {one._replace(state="waiting") if one.state == "reported" else one for one in after}
-            self.model.alerts[key] = after
-            if self.replaces and (earlier := self._latest.get(key)) is not None:
-                takes_out = [one.actions[:1] in (("replace",), ("withdraw",)) for one in outcomes]
-                is_told_anew = self._was_edited(earlier, key[1]) and any(one.actions for one in outcomes)
-                if any(takes_out) or is_told_anew:
-                    earlier.outdated.add(key[1])
-                if any("clear" in one.actions for one in outcomes) and not self.model.notifies_once:
-                    earlier.ended.add(key[1])
-                self._keep(earlier, key, batch, version, outcomes)
-                may_have_left = self.receiving_count or earlier.absences or earlier.is_disturbed
-                if all(takes_out) and len(earlier.handles) == 1 and not may_have_left:
-                    earlier.withdrawn_by = batch
-                if key in new and any("report" not in one.actions for one in outcomes):
-                    new[key].replaced += [earlier, *earlier.replaced]
-                if key in new and (any(takes_out) or is_told_anew):
+            self.model.alerts[key] = {one.alert for one in outcomes}
+            if self.replaces and (earlier := self._latest.get(key)) and key[1] not in earlier.let_go:
+                self._keep(earlier, key, batch, attempt.version, outcomes)
+                if key in new and self._may_wait(earlier, attempt):
                     new[key].waits_since_s = min(new[key].waits_since_s, earlier.waits_since_s)
         self._store(notifications)
 
@@ -155,7 +142,7 @@ class QueueLedger:
                 since_s = min(since_s, earlier.arrived_s)
                 forms = filter(None, self._catalogue.since(row.version, handle))
                 span = self._history.span_since(since_s)
-                self.model.alerts[key] = {Alert(one.expression, "waiting", span) for one in forms}
+                self.model.alerts[key] = {Alert(one.expression, "reported", span) for one in forms}
             times = self._history.span_since(since_s), since_s, since_s
             notifications.append(
                 Notification(sequence, row.owner, row.handles, row.event, False, row.version, *times, None)
@@ -172,7 +159,7 @@ class QueueLedger:
             (one, handle)
             for (_, handle), one in self._latest.items()
             if handle in one.kept
-            and not (handle in one.received or one.is_deleted or one.has_lost_to_rival(handle))
+            and not (handle in one.received or one.is_deleted)
             and all(
                 rule and rule.matches(one.kept[handle][0])
                 for rule in self._catalogue.since(one.kept[handle][1], handle)
@@ -180,10 +167,13 @@ class QueueLedger:
         ]
 
     def _store(self, notifications):
-        self._latest |= {(one.event["room"], handle): one for one in notifications for handle in one.handles}
         for one in notifications:
             require(one.sequence not in self.stored, "sequences are unique", self, one)
-            self.stored[one.sequence] = one
+            self.stored[one.sequence] = self._unaccounted[one.sequence] = one
+            for handle in one.handles if self.replaces else ():
+                if earlier := self._latest.get(key := (one.event["room"], handle)):
+                    earlier.let_go.add(handle)
+                self._latest[key] = one
         for owner in self.erasing:
             self.discard(owner, math.inf)
         self.deliveries.note_size()
@@ -247,25 +237,70 @@ class QueueLedger:
                 is_match = any(rule and one.event["v"] > rule.above for rule in forms)
                 require(is_match, "digests follow edits", self, one)
 
-    def tested_since(self, version):
-        """Note that a receive has been open from this version of the rules on."""
-        self._received_s = self._history.now.at_s
-        self._tested_versions.update(one for one in self._catalogue.at if one >= version)
+    def lease_begun(self, sequences):
+        """In a keyed digest, decisions see a lease before its reply is made, and even if none is."""
+        for sequence in sequences:
+            one = self.stored[sequence]
+            require(not self._is_withdrawn(one), "no lease has what no alert keeps", self, one)
+            one.absences.append(Absence(self._history.now.at_s, math.inf))
+
+    def _may_have_left(self, one):
+        """Return whether it may have been a dead letter, or settled until a crash undid that."""
+        return one.received or one.is_disturbed or one.attempt >= self.deliveries.lowest_attempts_max
+
+    def _is_withdrawn(self, one):
+        if self._may_have_left(one) or not one.let_go.issuperset(one.handles):
+            return False
+        return not any(self._is_left_out(one, handle) for handle in one.handles)
+
+    @contextlib.contextmanager
+    def receiving(self, version):
+        """Wrap a receive, which may test notifications against the rules from this version on."""
+        self._receiving.append(version)
+        try:
+            yield
+        finally:
+            self._note_tests()
+            self._receiving.remove(version)
+
+    def _note_tests(self):
+        if self._receiving:
+            self._tested_versions.update(one for one in self._catalogue.at if one >= min(self._receiving))
+
+    def check_alerts(self, is_stored):
+        """Find the alerts that have let go of their notifications. `is_stored` takes a room and a handle.
+
+        One that is still stored would hold back its next match, so its notification must arrive.
+        """
+        for key, one in self._latest.items():
+            if (handle := key[1]) in one.let_go or one.sequence not in self._unaccounted or is_stored(*key):
+                continue
+            span = self._history.span_since(one.arrived_s)
+            if any(self.model.may_be_blank(alert, span) for alert in self.model.alerts[key]):
+                one.let_go.add(handle)
+                self.model.alerts[key] = {Alert()}
+            else:
+                has_cause = self._may_have_left(one) or self._is_left_out(one, handle)
+                require(has_cause, "an alert lasts while its notification waits", self, one, handle)
+
+    def check_settled(self, is_settled):
+        """Check that the coordinator has settled nothing that is still owed."""
+        for sequence in list(filter(is_settled, self._unaccounted)):
+            one = self._unaccounted.pop(sequence)
+            is_lost = self._is_owed(one) and not one.may_be_dropped
+            require(not is_lost, "a report is delivered, dropped for a cause, or unsettled", self, one)
 
     def missing(self):
         """Return the notifications that a consumer has still to get."""
-        return [
-            one for one in self.stored.values() if any(self._is_owed(one, handle) for handle in one.handles)
-        ]
+        return list(filter(self._is_owed, self.stored.values()))
 
-    def _is_owed(self, one, handle):
-        if handle in one.received or handle in one.outdated or one.is_deleted:
-            return False
+    def _is_owed(self, one):
+        owed = set(one.handles) - one.received - one.let_go
+        return not (one.is_deleted or all(self._is_left_out(one, handle) for handle in owed))
+
+    def _is_left_out(self, one, handle):
+        """Return whether a receive may have taken a removed or edited rule out of a keyed digest."""
         if not (self.is_digest and self.model):
-            return True
-        if one.outdated and handle in one.ended:  # only a current match keeps it from being replaced
             return False
-        forms = self._catalogue.since(one.version, handle)
-        if None in forms or (self.replaces and self._is_stale(one, handle)):
-            return False
-        return not one.has_lost_to_rival(handle)
+        is_removed = None in self._catalogue.since(one.version, handle)
+        return is_removed or (self.replaces and self._is_stale(one, handle))

@@ -12,6 +12,7 @@ from tests.simulation.actors import pause
 from tests.simulation.deliveries import DAY_S, next_digest_at
 from tests.simulation.lost_host import backup_path
 from tests.simulation.narrowing import narrow_during_lease
+from tests.simulation.splitting import Splitter
 from tests.simulation.survivors import Survivors
 from tests.simulation.users import LEASE_S
 from tests.simulation.violation import require
@@ -45,6 +46,8 @@ def recover(world, users, consumers):
         world, world.begin(one.publish(1) for one in world.publishers), "new batches are accepted"
     )
     _narrow_a_rule(world)
+    if world.has_split_digest:
+        _finish(world, world.begin([Splitter(world).run()]), "requests are answered")
     world.cluster.advance(LEASE_S + 0.5, idle_turns=3)
     if "failed writes" in world.faults and world.random.random() < OUTAGE_SHARE:
         _begin_outage(world)

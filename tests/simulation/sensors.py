@@ -95,7 +95,7 @@ class Sensors(User):
         size_bytes = (await self.calls.queue_get(self._queues[0].name))["pending_bytes"]
         limit = self._pending_bytes_max or AMPLE_BYTES
         # Until a storm has ended, the disk has both its events and those that they replace.
-        is_kept = size_bytes <= limit or self.oracle.has_storm_besides(ended_storms)
+        is_kept = size_bytes <= limit or self.oracle.has_storm_besides(TENANT, ended_storms)
         require(size_bytes >= 0 and is_kept, "the quota pending_bytes is kept", size_bytes, limit)
 
     async def _publish(self, calls):

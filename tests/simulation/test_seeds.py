@@ -23,7 +23,7 @@ SITUATIONS = (
     "timer", "quota subscriptions", "quota event_rate", "quota durable_backlog", "expired key",
     "kept event", "reported early", "event time", "silence",
     "start from a full backup", "host outlived", "second start from a backup", "readers that a backup lacks",
-    "late request", "edit given up",
+    "late request", "edit given up", "split digest",
 )  # fmt: skip
 # Each with the seed to try first. Any change of the coordinator may move it, which only costs time.
 NOTICED = {

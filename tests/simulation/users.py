@@ -24,6 +24,7 @@ from tests.simulation.violation import require
 PASSING_ERRORS = (BusyError, ClusterError, PoisonBatchError, StoreError)
 RETRY_S = 0.15
 LEASE_S = 1.0
+BATCH_SIZES = (1, 1, 2, 3, 5, 10)
 EXPIRY_LOOKS = 20  # a pass may still be running
 DELAYS_S = (0, 0.2, 0.45)  # the longest outlasts the next burst
 
@@ -60,17 +61,21 @@ class Publisher(User):
                 late = self.random.choice(self._batches)
                 await self.session.finish(await self._send(late, None))
 
-    def _new_batch(self):
-        random, name = self.random, f"{self._name}-{len(self._batches)}"
+    def _some_readings(self):
+        random = self.random
+        return [(random.randrange(3), random.randrange(10)) for _ in range(random.choice(BATCH_SIZES))]
+
+    def _new_batch(self, readings):
+        name = f"{self._name}-{len(self._batches)}"
         events = [
             {
                 "event_type": "reading",
                 "batch": name,
                 "n": next(self._numbers),
-                "room": f"{self._name}{random.randrange(3)}",
-                "v": random.randrange(10),
+                "room": f"{self._name}{room}",
+                "v": value,
             }
-            for _ in range(random.choice((1, 1, 2, 3, 5, 10)))
+            for room, value in readings
         ]
         batch = self.oracle.batches[name] = Batch(
             name, self.tenant, events, self._batches[-1] if self._batches else None
@@ -83,8 +88,9 @@ class Publisher(User):
         fields = {"batch": header, "batch_id": batch.id, "publisher": self._name}
         return await self.session.send(Op.PUBLISH, fields, buffers, needs)
 
-    async def publish(self, count):
-        waiting = [self._new_batch() for _ in range(count)]
+    async def publish(self, count, readings=None):
+        """Publish so many batches. `readings` are pairs of a room's number and a value; random by default."""
+        waiting = [self._new_batch(readings or self._some_readings()) for _ in range(count)]
         while waiting:
             requests = []
             for batch in waiting:
@@ -142,11 +148,10 @@ class Consumer(User):
                     self.world.ask_for_restart()  # before a checkpoint has the acknowledgement
 
     async def receive(self, ack=(), **options):
-        version = self.oracle.confirmed_version
-        self.queue.receiving_count += 1
-        items = await retried(self.calls.queue_receive, self.queue.name, lease_s=LEASE_S, ack=ack, **options)
-        self.queue.receiving_count -= 1
-        self.queue.tested_since(version)
+        with self.queue.receiving(self.oracle.confirmed_version):
+            items = await retried(
+                self.calls.queue_receive, self.queue.name, lease_s=LEASE_S, ack=ack, **options
+            )
         self._count(ack)
         return items
 

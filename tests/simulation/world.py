@@ -87,6 +87,7 @@ def run_seed(seed, trace=None):
                 cluster, chance, tiny, trace, has_event_time=seed % 2 == 1, has_silence=seed % 4 == 1
             )
             world.has_late_requests = seed % 4 == 2
+            world.has_split_digest = seed % 8 == 3
             logger = logging.getLogger("pubsub_cluster")
             patch.setattr(logger, "handlers", [world.oracle])
             patch.setattr(logger, "propagate", False)
@@ -100,7 +101,7 @@ def _stable_hash(value):
 
 
 class World:
-    has_late_requests = False
+    has_late_requests = has_split_digest = False
 
     def __init__(self, cluster, chance, tiny, trace, has_event_time, has_silence):
         self.has_event_time, self.has_silence = has_event_time, has_silence
