@@ -52,6 +52,12 @@ class Splitter(Consumer):
         await self._publish(ALL)
         await self.calls.queue_nack(NAME, items, delay_s=0)
         await self.calls.queue_nack(NAME, await self.receive(wait_s=1), delay_s=0)
+        self._held = await self.receive(wait_s=1)
+        is_split = [one.attempt for one in self._held] == [SETTINGS["attempts_max"] + 1]
+        self.oracle.seen["split digest"] += is_split
+        if self.random.random() < 0.7:
+            await self.calls.queue_release(NAME, self._held, delay_s=0)
+            self._held = []
 
     async def _race(self, value):
         """Begin or end a lease between a decision and its commit, or between two buckets of a storm."""
@@ -69,8 +75,6 @@ class Splitter(Consumer):
         items, self._held = self._held, []
         if not items:
             self._held = await self.receive(wait_s=DIGEST_S)
-            attempts = [one.attempt for one in self._held]
-            self.oracle.seen["split digest"] += attempts == [SETTINGS["attempts_max"] + 1]
         elif self.random.random() < 0.4:
             await self._acknowledge(items)
         else:
