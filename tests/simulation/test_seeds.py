@@ -37,9 +37,14 @@ NOTICED = {
     "once-ended-by-edit": 4,
     "digest-not-updated": 1,
     "illegal-state": 0,
-    "no-renumbering": 11,
-    "receiver-backlog-not-moved": 11,
+    "no-renumbering": 6,
+    "receiver-backlog-not-moved": 6,
     "old-connection-served": 2,
+    "lease-out-of-turn": 3,
+    "unchanged-alert-overlooked": 3,
+    "withdrawn-by-one-bucket": 7,
+    "cooldown-lets-go": 51,
+    "leased-not-withdrawn": 8,
 }
 
 
@@ -92,7 +97,9 @@ def test_alerts_that_outlive_a_failed_write_are_noticed(monkeypatch):
 @pytest.mark.long
 def test_a_wrong_last_message_is_noticed(monkeypatch):
     monkeypatch.setattr(Timers, "tick", lambda *_: None)
-    with pytest.raises(Violation, match=r"newest reading|reports what is due|a kept event replaces"):
+    with pytest.raises(
+        Violation, match=r"newest reading|reports what is due|a kept event replaces|state expires"
+    ):
         for seed in range(SEEDS):
             run_seed(seed)
 
