@@ -8,7 +8,8 @@ Other publications that arrive during a commit of their tenant could not be stor
 went right then, blocking publishers would take turns in two groups. So they also wait a moment for the
 publishers that this commit has answered, if those have lately come back at once. A publisher that is far away
 or has only one event is therefore never awaited. Only the number of publishers counts, not their names, so a
-caller that uses several clients in turn does not wait for itself.
+caller that uses several clients in turn does not wait for itself. Each wait lowers the rate of a publisher
+in a *loop*, so that waits only for other loops, and not for one that sometimes comes back by chance.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ from pubsub_cluster.coordinator.events.publish_queue import Publication
 BEAT_S, LINGER_S = 0.035, 0.005  # together, the longest delay of an event
 RETURN_S = 0.006  # for so long after a commit, its publishers are awaited
 PROMPT_FOR_S = 0.25  # after a publisher has come back within that time
+LOOP_RETURNS = 8  # so many such returns in a row are no chance
 COMMIT_WAIT_S_MAX = 0.009  # for the commit and its publishers together; the poll may add a millisecond
 BUSY_COUNT, BUSY_S = 16, 0.4  # two senders on every beat stay above this rate
 HELD_MAX = 64  # more form large groups without any wait
@@ -50,6 +52,7 @@ class _Returns:
 
     answered_s: float = -math.inf
     prompt_s: float = -math.inf
+    in_a_row: int = 0
 
 
 class Linger:
@@ -64,9 +67,12 @@ class Linger:
 
     def arrived(self, publication: Publication) -> None:
         """Take note of a small publication that follows no beat."""
-        returns = self._returns.get(publication.key[1])
-        if returns is not None and publication.received_s < returns.answered_s + RETURN_S:
-            returns.prompt_s = publication.received_s
+        if (returns := self._returns.get(publication.key[1])) is None:
+            return
+        if publication.received_s < returns.answered_s + RETURN_S:
+            returns.prompt_s, returns.in_a_row = publication.received_s, returns.in_a_row + 1
+        else:
+            returns.in_a_row = 0
 
     def sent(self, publication: Publication, is_on_beat: bool) -> None:
         """Take note of a small batch of `send` in a tenant with queues."""
@@ -100,16 +106,20 @@ class Linger:
         tenant = answered[0].tenant
         if self._committing.get(tenant) == record:
             del self._committing[tenant]
-        expected = {one.key[1] for one in waiting if one.tenant == tenant}
+        present, prompt = {one.key[1] for one in waiting if one.tenant == tenant}, set()
         for publisher in [one.key[1] for one in answered]:
             returns = self._returns[publisher] = self._returns.pop(publisher, None) or _Returns()
             returns.answered_s = now_s
             if now_s < returns.prompt_s + PROMPT_FOR_S:
-                expected.add(publisher)
+                prompt.add(publisher)
         while next(iter(self._returns.values())).answered_s < now_s - PROMPT_FOR_S:
             self._returns.popitem(last=False)
+        expected = present | (set(filter(self._is_in_loop, present | prompt)) or prompt)
         if len(expected) > 1:
             self._awaited[tenant] = now_s + RETURN_S, len(expected)
+
+    def _is_in_loop(self, publisher: str) -> bool:
+        return publisher in self._returns and self._returns[publisher].in_a_row >= LOOP_RETURNS
 
     def release(self, tenant: str) -> None:
         """Let a tenant's publications go without waiting for its commit or its publishers."""

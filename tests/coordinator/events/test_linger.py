@@ -165,6 +165,15 @@ def test_blocking_publishers_share_a_commit_instead_of_taking_turns(site, count)
     assert median(map(len, site.groups)) == count
 
 
+def test_a_loop_does_not_wait_for_a_publisher_that_sometimes_comes_back_by_chance(site):
+    site.cluster.disk.write_s = 0.002
+    site.start("paced", publish, 1, 100)
+    awaiting_s = run_loops(site, [1, 200])[0]
+    site.cluster.patch.setattr(linger, "RETURN_S", 0.0)
+    site.start("paced", publish, 1, 100)
+    assert sum(awaiting_s) < 1.05 * sum(run_loops(site, [1, 200])[0])
+
+
 @pytest.mark.parametrize("write_s", [0.000_3, 0.002, 0.03], ids=["fast", "usual", "slow disk"])
 @pytest.mark.parametrize(
     ("callers", "tenant"),
