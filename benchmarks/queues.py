@@ -206,6 +206,42 @@ def quota(count: int) -> Iterator[Results]:
     yield results
 
 
+def consume(count: int) -> Iterator[Results]:
+    """Drain one queue by `queue_consume` with a handler that does nothing, and by a loop with ``ack=``.
+
+    Both use their defaults, and nearly each notification of a receive has another owner. The time is wall time.
+    """
+    items, make = _keyed(count // 10)
+    batches, results = make(count), Results("consume", count)
+    with running() as bench:
+        client = bench.client
+        bench.load(items, batches[:5])
+        client.queue_put("all")
+
+        def loop() -> int:
+            received, total = None, 0
+            while received := client.queue_receive("all", ack=received):
+                total += len(received)
+            return total
+
+        def consumer() -> int:
+            return client.queue_consume("all", lambda owner, items: None, wait_s=0)["handled"]
+
+        def rate(drain: Callable[[], int]) -> float:
+            bench.publish(batches)
+            watch = Stopwatch()
+            if missing := count - drain():
+                raise SystemExit(f"{missing:,} notifications are missing")
+            return count / watch.wall_s()
+
+        contenders = {"ack= loop": lambda: rate(loop), "queue_consume": lambda: rate(consumer)}
+        rates = alternate(contenders, OWNER_ROUNDS, warm_up=1)
+    for name, per_s in rates.items():
+        results.add(name, "per s", *per_s)
+    results.add_ratio("queue_consume / loop", rates["queue_consume"], rates["ack= loop"])
+    yield results
+
+
 def _fill_and_drain(
     results: Results, bench: Bench, batches: list[bytes], names: list[str], count: int, base_mib: float
 ) -> None:
@@ -235,7 +271,7 @@ def _with_growth(sizes: Iterator[Results]) -> Iterator[Results]:
 
 @benchmark(
     "queues",
-    option("parts", nargs="*", help="owners, backlog, digests, queues or quota; all by default"),
+    option("parts", nargs="*", help="owners, backlog, digests, queues, quota or consume; all by default"),
     option("--scale", type=float, default=1.0, help="multiplies every size"),
     option("--rounds", type=positive, default=3, help="of the parts about size"),
 )
@@ -247,6 +283,7 @@ def main(options: Options) -> Iterator[Results]:
         "digests": _with_growth(backlog(int(1e6 * options.scale), 0.001, options.rounds)),
         "queues": _with_growth(queues(int(1e4 * options.scale), options.rounds)),
         "quota": quota(int(1e4 * options.scale)),
+        "consume": consume(int(2e5 * options.scale)),
     }
     if unknown := set(options.parts) - parts.keys():
         raise UsageError(f"there is no part {', '.join(sorted(unknown))}; choose from {', '.join(parts)}")

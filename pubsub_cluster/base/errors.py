@@ -197,6 +197,12 @@ class WindowError(CallerError):
     code = "bad_window"
 
 
+class UndeliverableError(CallerError):
+    """Raised by a handler of `queue_consume`: no retry can help, so its items become dead letters at once."""
+
+    code = "undeliverable"
+
+
 class ClusterError(PubSubError):
     """The cluster could not serve a valid request."""
 

@@ -50,6 +50,8 @@ _sending: set[AsyncSession] = set()  # kept alive for the exit handler, even if 
 class AsyncSession(Session):
     """A session that yields to the event loop instead of blocking."""
 
+    has_event_loop = True
+
     def __init__(self, endpoint: str, timeout_s: float, way: str = "auto", login: Login = NO_LOGIN) -> None:
         super().__init__(endpoint, timeout_s, way, login)
         self._loop: asyncio.AbstractEventLoop | None = None

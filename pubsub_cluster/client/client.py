@@ -242,6 +242,7 @@ class Client:
     queue_get = _blocking(Calls.queue_get)
     queue_list = _blocking(Calls.queue_list)
     queue_delete = _blocking(Calls.queue_delete)
+    queue_consume = _blocking(Calls.queue_consume)
     queue_receive = _blocking(Calls.queue_receive)
     queue_ack = _blocking(Calls.queue_ack)
     queue_nack = _blocking(Calls.queue_nack)

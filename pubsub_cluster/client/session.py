@@ -119,6 +119,7 @@ class Session:
 
     failed_event_count = 0
     lingers = False
+    has_event_loop = False
     gather_s = 0.001
 
     def __init__(self, endpoint: str, timeout_s: float, way: str = "auto", login: Login = NO_LOGIN) -> None:
@@ -153,6 +154,10 @@ class Session:
         self.failed_event_count = 0
         self.outgoing: Outgoing | None = None
         at_exit.register(self)
+
+    def second(self) -> Session:
+        """Return a blocking session of the same account, for another thread."""
+        return Session(self.endpoint, self.timeout_s, "unicast", self._login)
 
     def __del__(self) -> None:
         if hasattr(self, "outgoing") and not self.closed:

@@ -172,15 +172,15 @@ class QueueCalls:
         name: str,
         *,
         max: int = RECEIVE_DEFAULT,
-        wait_s: float = 0.0,
-        lease_s: float = LEASE_S_DEFAULT,
+        wait_s: float | timedelta = 0.0,
+        lease_s: float | timedelta = LEASE_S_DEFAULT,
         raw: bool = False,
         ack: Receipts | None = None,
     ) -> QueueItems:
         """Return waiting notifications, and reserve them for this consumer for `lease_s`.
 
         No consumer gets further notifications of the same owners until these are acknowledged or handed back,
-        or their leases end.
+        or their leases end. Here and below, each time is in seconds, or a `timedelta`.
 
         Parameters
         ----------
@@ -198,13 +198,10 @@ class QueueCalls:
             `QueueItems.acknowledged`. If the call raises, they may or may not be acknowledged.
             Those that this client has passed to `queue_nack` or `queue_release` are left out.
         """
-        if not isinstance(wait_s, int | float) or not wait_s >= 0:
-            raise CallerError("`wait_s` must be a number of seconds, 0 or more", seen=wait_s)
+        wait_s, lease_s = checked_wait_s(wait_s), seconds_of(lease_s)
         session, end_s = self._session, time.monotonic() + wait_s
         indexed, advanced_s = None, end_s
-        receipts, counts = [] if ack is None else _receipts_of(ack), None
-        if handed_back := self._handed_back:
-            receipts = [one for one in receipts if not (isinstance(one, str) and one in handed_back)]
+        receipts, counts = [] if ack is None else self._not_handed_back(ack), None
         if receipts and (len(receipts) > RECEIPTS_MAX or "ack" not in await session.hello()):
             receipts, counts = [], await self._settle("ack", name, receipts)  # older clusters refuse it
         while True:
@@ -247,7 +244,7 @@ class QueueCalls:
         return await self._settle("ack", name, receipts)
 
     async def queue_nack(
-        self, name: str, receipts: Receipts, *, delay_s: float = 0.0, error: str | None = None
+        self, name: str, receipts: Receipts, *, delay_s: float | timedelta = 0.0, error: str | None = None
     ) -> dict[str, int]:
         """Report failed deliveries. Each is repeated after `delay_s`, or becomes a dead letter with `error`.
 
@@ -255,12 +252,14 @@ class QueueCalls:
         """
         return await self._settle("nack", name, receipts, delay_s=delay_s, error=error)
 
-    async def queue_release(self, name: str, receipts: Receipts, *, delay_s: float = 0.0) -> dict[str, int]:
+    async def queue_release(
+        self, name: str, receipts: Receipts, *, delay_s: float | timedelta = 0.0
+    ) -> dict[str, int]:
         """Hand back notifications that were not tried: like `queue_nack`, without using up an attempt."""
         return await self._settle("release", name, receipts, delay_s=delay_s)
 
     async def queue_extend(
-        self, name: str, receipts: Receipts, *, lease_s: float = LEASE_S_DEFAULT
+        self, name: str, receipts: Receipts, *, lease_s: float | timedelta = LEASE_S_DEFAULT
     ) -> dict[str, int]:
         """Let leases end `lease_s` from now. Returns counts as `queue_nack` does."""
         return await self._settle("extend", name, receipts, lease_s=lease_s)
@@ -390,7 +389,7 @@ class QueueCalls:
             fields |= {"after": result["next"], "through": result["through"]}
 
     async def _settle(self, action: str, name: str, given: Receipts, **fields: Any) -> dict[str, int]:
-        receipts = _receipts_of(given)
+        receipts, fields = _receipts_of(given), with_seconds(fields)
         if action in ("nack", "release"):  # first: if the request fails, they must still not be acknowledged
             self._handed_back.update((one, None) for one in receipts if isinstance(one, str))
             while len(self._handed_back) > self._handed_back_max:
@@ -402,6 +401,12 @@ class QueueCalls:
             counts = {key: count + header[key] for key, count in counts.items()}
         return counts
 
+    def _not_handed_back(self, given: Receipts) -> list[Any]:
+        receipts = _receipts_of(given)
+        if handed_back := self._handed_back:
+            return [one for one in receipts if not (isinstance(one, str) and one in handed_back)]
+        return receipts
+
     @cached_property
     def _handed_back(self) -> OrderedDict[str, None]:
         """The latest receipts that were nacked or released. A redelivery has another receipt."""
@@ -410,6 +415,18 @@ class QueueCalls:
     def _hand_back(self, name: str, request: Request) -> None:
         if request.reply is not None and (receipts := request.reply.header["receipts"]):
             self._session.post(Op.SETTLE, {"action": "release", "name": name, "receipts": receipts})
+
+
+def seconds_of(duration: float | timedelta) -> float:
+    """Return a `timedelta` in seconds. Other values pass through, for the cluster to refuse."""
+    return duration.total_seconds() if isinstance(duration, timedelta) else duration
+
+
+def checked_wait_s(given: float | timedelta) -> float:
+    """Return a `wait_s` in seconds; raises `CallerError`."""
+    if not isinstance(wait_s := seconds_of(given), int | float) or not wait_s >= 0:
+        raise CallerError("`wait_s` must be a number of seconds, 0 or more", seen=wait_s)
+    return wait_s
 
 
 def _receipts_of(given: Receipts) -> list[Any]:

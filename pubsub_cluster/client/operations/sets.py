@@ -21,7 +21,8 @@ from pubsub_cluster.base.errors import (
 from pubsub_cluster.base.tenants import check_label
 from pubsub_cluster.client.catalogue import CatalogueCalls
 from pubsub_cluster.client.operations.preview import PreviewCalls
-from pubsub_cluster.client.operations.queues import QueueCalls, wire_settings
+from pubsub_cluster.client.operations.consuming import ConsumeCalls
+from pubsub_cluster.client.operations.queues import wire_settings
 from pubsub_cluster.language.record import DEFAULT_OWNER
 from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.protocol.queues import OWNERS_MAX
@@ -35,7 +36,7 @@ EFFECTS_MAX = 5_000
 """Rules that a dry run tries on recent events; more would not fit into its time limit."""
 
 
-class SetCalls(PreviewCalls, QueueCalls):
+class SetCalls(PreviewCalls, ConsumeCalls):
     """Part of `Calls`."""
 
     _catalogue: CatalogueCalls

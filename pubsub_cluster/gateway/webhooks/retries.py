@@ -2,24 +2,19 @@
 
 from __future__ import annotations
 
-import random
 from datetime import UTC
 from email.utils import parsedate_to_datetime
 
-DELAYS_S = (5, 30, 120, 300, 900, 1_800, 3_600, 7_200, 14_400, 18_000, 18_000, 21_600)
-"""After each failed attempt; the last one repeats. They add up to just under a day."""
-JITTER = 0.2
+from pubsub_cluster.client.retry_delays import DELAYS_S as DELAYS_S
+from pubsub_cluster.client.retry_delays import retry_delay_s as retry_delay_s
+from pubsub_cluster.client.retry_delays import with_jitter
+
 RETRY_AFTER_S_MAX = 3_600.0
 FAILURES_BEFORE_PAUSE = 8
 PROBES_GROWTH, PROBES_MAX = 4, 1_024
 PAUSE_S_MIN, PAUSE_S_MAX = 1.0, 30.0
 UNAVAILABLE = (None, 429, 502, 503, 504)
 """The statuses of a target that is down; None is no response. Any other rejects only what was sent."""
-
-
-def retry_delay_s(attempt: int) -> float:
-    """Return how long to wait after this attempt, counted from 1, has failed."""
-    return _with_jitter(DELAYS_S[min(attempt, len(DELAYS_S)) - 1])
 
 
 def retry_after_s(header: str, now_s: float) -> float:
@@ -85,12 +80,8 @@ class Breaker:
             self.failures_left -= not is_retry
             if self.failures_left <= 0 or (self.is_probing and not may_widen):
                 self.is_probing = True
-                self.paused_until_s = max(self.paused_until_s, now_s + _with_jitter(self._pause_s))
+                self.paused_until_s = max(self.paused_until_s, now_s + with_jitter(self._pause_s))
                 self._pause_s = min(2 * self._pause_s, PAUSE_S_MAX)
                 widened = min(PROBES_GROWTH * self._failures_max, PROBES_MAX)
                 self.failures_left = self._failures_max = widened if may_widen else 1
         self.paused_until_s = max(self.paused_until_s, now_s + asked_s)
-
-
-def _with_jitter(delay_s: float) -> float:
-    return delay_s * random.uniform(1 - JITTER, 1)

@@ -1,0 +1,311 @@
+"""`queue_consume`: the loop that receives from a queue, calls a handler and settles.
+
+The loop works on one receive for at most `HOLD_S`, and hands back the rest. So a slow handler neither gets
+stale items nor keeps them from other consumers. While a handler runs, the loop can do nothing, so a thread
+with a connection of its own looks after the leases (`_Keeper`). Settling a receipt twice is harmless, and the
+two need no lock.
+"""
+
+from __future__ import annotations
+
+import inspect
+import logging
+import math
+import threading
+import time
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
+from datetime import timedelta
+from functools import partial
+from itertools import chain
+from typing import Protocol, TypeAlias, TypeVar
+
+from pubsub_cluster.base.errors import CallerError, PubSubError, UndeliverableError
+from pubsub_cluster.client.blocking import run
+from pubsub_cluster.client.operations.queues import QueueCalls, checked_wait_s, seconds_of
+from pubsub_cluster.client.queue_items import QueueItem
+from pubsub_cluster.client.retry_delays import retry_delay_s
+from pubsub_cluster.protocol.queues import ERROR_LENGTH_MAX, LEASE_S_DEFAULT, RECEIVE_DEFAULT
+from pubsub_cluster.system.greenlets import start_daemon
+
+HOLD_S = 0.2
+STOP_S = 0.5  # how long a stop may go unnoticed while nothing is due
+PAUSE_S = 1.0  # after the cluster has failed
+T = TypeVar("T")
+Handler: TypeAlias = Callable[[str, list[QueueItem]], object]
+log = logging.getLogger("pubsub_cluster.client")
+
+
+class Stop(Protocol):
+    """An `Event` of `threading`, `asyncio` or `multiprocessing`."""
+
+    def is_set(self) -> bool: ...
+
+
+class ConsumeCalls(QueueCalls):
+    """The consumer's loop; part of `Calls`."""
+
+    async def queue_consume(
+        self,
+        name: str,
+        handler: Handler,
+        *,
+        wait_s: float | timedelta = math.inf,
+        stop: Stop | None = None,
+        max: int = RECEIVE_DEFAULT,
+        lease_s: float | timedelta = LEASE_S_DEFAULT,
+    ) -> dict[str, int]:
+        """Call ``handler(owner, items)`` for each owner's notifications or digest, and settle them.
+
+        Items are acknowledged when the handler returns. If it raises, the error is logged, and that owner's
+        items come again after a growing delay. `UndeliverableError` makes dead letters of them at once. The
+        call waits through a restart of the cluster or a cut network. It returns how many notifications were
+        ``handled``, and how many ``failed``.
+
+        Parameters
+        ----------
+        name : str
+        handler : callable
+            Called for one owner at a time, in the caller's thread. `AsyncClient` also takes a coroutine
+            function.
+        wait_s : float
+            Return once nothing has been due for this long: 0 for a cron job or a test. The default is never.
+        stop : threading.Event or asyncio.Event, optional
+            Once it is set, let the running handler finish, release the items that were not tried, and return.
+        max : int
+            As for `queue_receive`. Except in a digest, a handler gets at most this many items.
+        lease_s : float
+            How long the items of a killed consumer wait. Leases are extended while a handler runs.
+
+        Raises
+        ------
+        CallerError
+            Waiting cannot help: the queue does not exist, for example, or the account may not use it.
+        ClusterError
+            With a `wait_s`, no cluster answered at the start.
+        """
+        _check_handler(handler)
+        if stop is not None and not hasattr(stop, "is_set"):
+            raise CallerError("`stop` is not an event", seen=stop, remedy="Pass a `threading.Event`.")
+        consumer = _Consumer(self, name, handler, stop or threading.Event(), max, seconds_of(lease_s))
+        return await consumer.run(checked_wait_s(wait_s))
+
+
+@dataclass(slots=True)
+class _Held:
+    """What the consumer holds of one receive.
+
+    Attributes
+    ----------
+    groups : list of list of QueueItem
+        By owner.
+    end_s : float
+        No handler begins after this time, except the first.
+    begun : int
+        How many of the groups have gone to the handler. The loop counts a group before it reads the clock,
+        and the keeper reads the clock first, so the keeper never releases a group that is then handled.
+    running, handled : list of QueueItem
+        Those without an outcome, and those that are still to be acknowledged.
+    """
+
+    groups: list[list[QueueItem]] = field(default_factory=list)
+    end_s: float = math.inf
+    begun: int = 0
+    running: list[QueueItem] = field(default_factory=list)
+    handled: list[QueueItem] = field(default_factory=list)
+
+    def untried(self) -> list[QueueItem]:
+        return list(chain.from_iterable(self.groups[self.begun :]))
+
+
+class _Stopped(Exception):  # noqa: N818
+    """The consumer was stopped while the cluster did not answer."""
+
+
+class _Consumer:
+    """One call of `queue_consume`."""
+
+    def __init__(
+        self, calls: QueueCalls, name: str, handler: Handler, stop: Stop, count_max: int, lease_s: float
+    ) -> None:
+        self.calls, self.name, self.lease_s = calls, name, lease_s
+        self._handler, self._stop, self._count_max = handler, stop, count_max
+        self.held = _Held()
+        self._counts = {"handled": 0, "failed": 0}
+        self._attempts_max = 0  # as last read
+        self._ack_s = 0.0  # the fastest so far
+
+    @property
+    def hold_s(self) -> float:
+        return min(HOLD_S, self.lease_s / 4)
+
+    async def run(self, wait_s: float) -> dict[str, int]:
+        if wait_s < math.inf:  # a cron job with a wrong address must not hang
+            await self.calls._session.hello()
+        keeper = _Keeper(self)
+        try:
+            idle_until_s = time.monotonic() + wait_s
+            while not self._stop.is_set():
+                if await self._receive(min(max(idle_until_s - time.monotonic(), 0.0), STOP_S)):
+                    keeper.start()
+                    await self._handle_held()
+                    idle_until_s = time.monotonic() + wait_s
+                elif time.monotonic() >= idle_until_s:
+                    break
+        except _Stopped:
+            pass
+        finally:
+            keeper.has_ended.set()
+            await self._settle_held()
+        return self._counts
+
+    async def _receive(self, wait_s: float) -> bool:
+        options = {"max": self._count_max, "lease_s": self.lease_s, "ack": self.held.handled}
+        items = await self._patiently(partial(self.calls.queue_receive, self.name, wait_s=wait_s, **options))
+        self.held = _Held(list(items.by_owner().values()), time.monotonic() + self.hold_s)
+        return bool(items)
+
+    async def _handle_held(self) -> None:
+        held, session, handler = self.held, self.calls._session, self._handler
+        acknowledged_s = time.monotonic()
+        for number, items in enumerate(held.groups):
+            held.begun = number + 1
+            if self._stop.is_set() or (number and time.monotonic() >= held.end_s):
+                held.begun = number
+                await self._patiently(partial(self.calls.queue_release, self.name, held.untried()))
+                held.groups = []
+                return
+            held.running = items
+            try:
+                result = session.unlocked(handler, items[0].owner, items.copy())
+                if result is not None and session.has_event_loop and inspect.isawaitable(result):
+                    result = await result
+            except Exception as error:
+                await self._fail(items, error)
+            else:
+                if result is not None:
+                    _check_has_run(result)
+                held.handled += items
+                self._counts["handled"] += len(items)
+            held.running = []
+            # A crash repeats what is not acknowledged. Only handlers that are faster than a request share one.
+            if held.handled and (now_s := time.monotonic()) - acknowledged_s >= self._ack_s:
+                await self._patiently(partial(self.acknowledge, self.calls, held))
+                held.handled, acknowledged_s = [], time.monotonic()
+                self._ack_s = min(self._ack_s or math.inf, acknowledged_s - now_s)
+
+    async def acknowledge(self, calls: QueueCalls, held: _Held) -> None:
+        """Acknowledge what is handled, except items that the handler itself has nacked or released."""
+        if receipts := self.calls._not_handed_back(held.handled):
+            await calls.queue_ack(self.name, receipts)
+
+    async def _fail(self, items: list[QueueItem], error: Exception) -> None:
+        attempt, is_hopeless = max(item.attempt for item in items), isinstance(error, UndeliverableError)
+        owner = items[0].owner
+        log.error("queue %r: attempt %d for %r has failed", self.name, attempt, owner, exc_info=error)
+        self._counts["failed"] += len(items)
+        if attempt >= self._attempts_max:
+            queue = await self._patiently(partial(self.calls.queue_get, self.name))
+            self._attempts_max = queue["attempts_max"]
+        # Left to itself, the queue would take a digest apart after its last attempt, into a mail for each item.
+        last = 0 if is_hopeless else self._attempts_max
+        nack = partial(self.calls._settle, "nack", self.name, error=_text_of(error))
+        if dead := [item for item in items if item.attempt >= last]:
+            await self._patiently(partial(nack, dead, is_final=True))
+        if retried := [item for item in items if item.attempt < last]:
+            delay_s = retry_delay_s(max(item.attempt for item in retried))
+            await self._patiently(partial(nack, retried, delay_s=delay_s))
+
+    async def _patiently(self, call: Callable[[], Awaitable[T]]) -> T:
+        """Repeat a call for as long as waiting may help; raises `_Stopped`."""
+        has_failed = False
+        while True:
+            try:
+                return await call()
+            except PubSubError as error:
+                if error.caller_fault and "retry_after_s" not in error.fields:
+                    raise
+                if not has_failed:
+                    log.warning("queue %r: the consumer waits for the cluster: %s", self.name, error)
+                has_failed = True
+            if self._stop.is_set():
+                raise _Stopped
+            await self.calls._session.pause(PAUSE_S)
+
+    async def _settle_held(self) -> None:
+        """Try once to leave nothing leased. An interrupted handler has not failed, so it costs no attempt."""
+        held = self.held
+        try:
+            await self.acknowledge(self.calls, held)
+            if left := held.running + held.untried():
+                await self.calls.queue_release(self.name, left)
+        except PubSubError as error:
+            log.warning("queue %r: some notifications may come again: %s", self.name, error)
+
+
+class _Keeper(QueueCalls):
+    """Settles and extends for a consumer whose handler takes long. It connects when it is first needed."""
+
+    def __init__(self, consumer: _Consumer) -> None:
+        self._consumer, self._has_started = consumer, False
+        self.has_ended = threading.Event()
+
+    def start(self) -> None:
+        if not self._has_started:
+            self._has_started = True
+            start_daemon("pubsub-cluster leases", self._keep)
+
+    def _keep(self) -> None:
+        consumer, seen, due_s = self._consumer, None, 0.0
+        try:
+            while not self.has_ended.wait(consumer.hold_s):
+                held, now_s = consumer.held, time.monotonic()
+                if now_s > held.end_s and held.running and (held is not seen or now_s >= due_s):
+                    run(self._look_after(held, is_first_time=held is not seen))
+                    seen, due_s = held, now_s + consumer.lease_s / 4
+        finally:
+            if hasattr(self, "_session"):
+                self._session.close()
+
+    async def _look_after(self, held: _Held, is_first_time: bool) -> None:
+        consumer = self._consumer
+        if not hasattr(self, "_session"):
+            self._session = consumer.calls._session.second()
+        try:
+            await self.queue_extend(consumer.name, held.running, lease_s=consumer.lease_s)
+            if is_first_time:
+                await consumer.acknowledge(self, held)
+                await self.queue_release(consumer.name, held.untried())
+        except PubSubError as error:
+            log.warning("queue %r: a lease may end while its handler runs: %s", consumer.name, error)
+
+
+def _check_handler(handler: Handler) -> None:
+    """Refuse what would use up every notification's attempts."""
+    try:
+        inspect.signature(handler).bind("owner", [])
+    except TypeError:
+        raise CallerError(
+            "the handler cannot be called with an owner and a list of items",
+            seen=handler,
+            remedy="Define it as `def handler(owner, items)`.",
+        ) from None
+    except ValueError:  # a built-in without a signature
+        pass
+
+
+def _check_has_run(result: object) -> None:
+    """Refuse a handler that has only returned its work: an acknowledgement would lose the items."""
+    if inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
+        if inspect.iscoroutine(result):
+            result.close()
+        raise CallerError(
+            "the handler has returned its work instead of doing it",
+            seen=type(result).__name__,
+            remedy="Use `AsyncClient` for an `async def`, await what it calls, and do not `yield`.",
+        )
+
+
+def _text_of(error: Exception) -> str:
+    text = str(error) if isinstance(error, UndeliverableError) else f"{type(error).__name__}: {error}"
+    return text[:ERROR_LENGTH_MAX].encode(errors="backslashreplace").decode()
