@@ -209,7 +209,7 @@ def quota(count: int) -> Iterator[Results]:
 def consume(count: int) -> Iterator[Results]:
     """Drain one queue by `queue_consume` with a handler that does nothing, and by a loop with ``ack=``.
 
-    Both use their defaults, and nearly each notification of a receive has another owner. The time is wall time.
+    Both use their defaults, and an owner mostly has one notification in a receive. The time is wall time.
     """
     items, make = _keyed(count // 10)
     batches, results = make(count), Results("consume", count)

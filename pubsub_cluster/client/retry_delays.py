@@ -7,7 +7,7 @@ import random
 DELAYS_S = (5, 30, 120, 300, 900, 1_800, 3_600, 7_200, 14_400, 18_000, 18_000, 21_600)
 """After each failed attempt; the last one repeats.
 
-They add up to just under a day. The first nine, for a queue's default attempts, exceed six hours at any jitter.
+They add up to just under a day. The first nine, those of a default queue, exceed six hours at any jitter.
 """
 JITTER = 0.2
 

@@ -23,6 +23,7 @@ import pytest
 
 from pubsub_cluster import Client
 from pubsub_cluster.client import session, shared_session
+from pubsub_cluster.client.operations import consuming
 from pubsub_cluster.coordinator import garbage, server, watchdog
 from pubsub_cluster.coordinator.components import Transports
 from pubsub_cluster.coordinator.config import ClusterConfig, shards_and_replicas
@@ -116,6 +117,7 @@ class SimulatedCluster:
         children.install(patch)
         patch.setattr(session, "Transport", partial(MemoryTransport, self.network, self.run_until))
         patch.setattr(shared_session.SharedSession, "keep_reading", lambda _: None)
+        patch.setattr(consuming._Keeper, "start", lambda _: None)
         patch.setattr(jobs, "_spawned", lambda task, kind: InlineJob(self.clock, task, self._job_done))
         patch.setattr(catalogue_compaction, "_release_later", lambda move: None)
         patch.setattr(garbage.Collector, "__init__", lambda *_: None)

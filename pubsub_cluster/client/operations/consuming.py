@@ -118,7 +118,7 @@ class _Held:
         return list(chain.from_iterable(self.groups[self.begun :]))
 
 
-class _Stopped(Exception):  # noqa: N818
+class _Stopped(Exception):
     """The consumer was stopped while the cluster did not answer."""
 
 
@@ -188,7 +188,7 @@ class _Consumer:
                 held.handled += items
                 self._counts["handled"] += len(items)
             held.running = []
-            # A crash repeats what is not acknowledged. Only handlers that are faster than a request share one.
+            # A crash repeats what is not acknowledged. So only calls faster than a request share one.
             if held.handled and (now_s := time.monotonic()) - acknowledged_s >= self._ack_s:
                 await self._patiently(partial(self.acknowledge, self.calls, held))
                 held.handled, acknowledged_s = [], time.monotonic()
@@ -207,7 +207,7 @@ class _Consumer:
         if attempt >= self._attempts_max:
             queue = await self._patiently(partial(self.calls.queue_get, self.name))
             self._attempts_max = queue["attempts_max"]
-        # Left to itself, the queue would take a digest apart after its last attempt, into a mail for each item.
+        # Left to itself, the queue would take a digest apart after its last attempt, into many mails.
         last = 0 if is_hopeless else self._attempts_max
         nack = partial(self.calls._settle, "nack", self.name, error=_text_of(error))
         if dead := [item for item in items if item.attempt >= last]:

@@ -20,8 +20,8 @@ from pubsub_cluster.base.errors import (
 )
 from pubsub_cluster.base.tenants import check_label
 from pubsub_cluster.client.catalogue import CatalogueCalls
-from pubsub_cluster.client.operations.preview import PreviewCalls
 from pubsub_cluster.client.operations.consuming import ConsumeCalls
+from pubsub_cluster.client.operations.preview import PreviewCalls
 from pubsub_cluster.client.operations.queues import wire_settings
 from pubsub_cluster.language.record import DEFAULT_OWNER
 from pubsub_cluster.protocol.messages import Op
