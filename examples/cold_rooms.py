@@ -3,6 +3,7 @@
 import random
 from collections.abc import Callable, Iterator
 from datetime import UTC, datetime
+from functools import partial
 from typing import Any
 
 from pubsub_cluster import Client, Cluster, attr
@@ -40,14 +41,16 @@ def set_limit(client: Client, celsius: float) -> None:
 
 
 def send_messages(client: Client, send: Callable[[str], None]) -> None:
-    """Send what waits. A message that is not acknowledged comes again."""
-    for queue, texts in TEXTS.items():
-        items = None
-        while items := client.queue_receive(queue, ack=items):
-            for item in items:
-                at = datetime.fromtimestamp(item.event["time"], UTC)
-                text = "Room {room} is retired" if item.event.get("retired") else texts[str(item.state)]
-                send(text.format(room=item.event["room"], at=f"{at:%H:%M}"))
+    """Send what waits. If `send` raises, that message comes again later, before the following ones."""
+
+    def tell(texts: dict[str, str], owner: str, items: list[Any]) -> None:
+        [item] = items
+        at = datetime.fromtimestamp(item.event["time"], UTC)
+        text = "Room {room} is retired" if item.event.get("retired") else texts[item.state]
+        send(text.format(room=item.event["room"], at=f"{at:%H:%M}"))
+
+    for queue, texts in TEXTS.items():  # one at a time, so that a failure repeats no earlier message
+        client.queue_consume(queue, partial(tell, texts), wait_s=0, max=1)
 
 
 def upload(hour: int) -> Iterator[dict[str, float]]:

@@ -18,6 +18,7 @@ CREATE TABLE leavers (user PRIMARY KEY, relayed DEFAULT 0);
 CREATE INDEX changed_listings ON listings (id) WHERE relayed < version;
 CREATE INDEX changed_searches ON searches (user) WHERE relayed < version;
 """
+NOTHING = attr("listed") < 0  # the rule of a paused search: `enabled=False` alone would keep its waiting mail
 Database = sqlite3.Connection
 Fields = dict[str, Any]
 
@@ -78,7 +79,7 @@ def leave(db: Database, user: str) -> None:
 def create_queues(client: Client, **daily: Any) -> None:
     """`daily` says when a digest is due. A listing is remembered for 30 days after its last edit."""
     once: Fields = {"key": "id", "notify_once": True, "order_by": "version"}
-    client.queue_put("instant", owner_prefix="instant/", **once)
+    client.queue_put("instant", owner_prefix="instant/", **once, digest_s=1)  # only a digest drops sold ones
     client.queue_put("daily", owner_prefix="daily/", **once, **daily)
 
 
@@ -121,7 +122,7 @@ def subscribe(client: Client, user: str, name: str, form: Fields, rates: list[tu
     """Each rate keeps the listings of its time, so a change of rate neither loses nor repeats a mail."""
     ends, is_on = [since for since, _ in rates[1:]] + [math.inf], not form.get("paused")
     for n, (since, rate) in enumerate(rates):
-        rule = rule_of(form) & attr("listed").between(since, ends[n], hi_open=True)
+        rule = rule_of(form) & attr("listed").between(since, ends[n], hi_open=True) if is_on else NOTHING
         client.subscribe(rule, id=f"{user}/{name}/{n}", owner=f"{rate}/{user}", enabled=is_on, replace=True)
 
 
@@ -136,11 +137,12 @@ def rewind(db: Database, backup_began: float) -> None:
 def send_mails(
     client: Client, rate: str, send: Callable[[str, str, list[Any]], None], wait_s: float = 0
 ) -> None:
-    """Send what is due. A mail that is not acknowledged comes again."""
-    while received := client.queue_receive(rate, wait_s=wait_s):
-        for owner, items in received.by_owner().items():
-            send(rate, owner.removeprefix(f"{rate}/"), [item.event for item in items])
-            client.queue_ack(rate, items)
+    """Send what is due. If `send` raises, that user's mail comes again later."""
+
+    def send_digest(owner: str, items: list[Any]) -> None:
+        send(rate, owner.removeprefix(f"{rate}/"), [item.event for item in items])
+
+    client.queue_consume(rate, send_digest, wait_s=wait_s)
 
 
 def main() -> None:
@@ -176,7 +178,7 @@ def main() -> None:
         save_search(db, 86_400, "ann", "bike", form | {"price_max": "950", "instant": True})
         offer(90_000, "edited", 840, text="New photos.")
         offer(90_000, "new", 920)
-        send_mails(client, "instant", send)
+        send_mails(client, "instant", send, wait_s=2)
         send_mails(client, "daily", send, wait_s=2)
 
 

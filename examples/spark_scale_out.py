@@ -11,6 +11,7 @@ The stream is a folder of files here. With Kafka and a cluster on another host, 
 import json
 import tempfile
 from pathlib import Path
+from typing import Any
 
 from pyspark.sql import SparkSession
 
@@ -31,10 +32,12 @@ def add_listings(folder: Path, first: int) -> None:
 
 def deliver(client: Client) -> None:
     """Drain the queue, as a mailer or a webhook would."""
-    items = None
-    while items := client.queue_receive("mail", wait_s=1, ack=items):
+
+    def tell(owner: str, items: list[Any]) -> None:
         for item in items:
-            print(f"{item.owner} hears of {item.event['title']}")
+            print(f"{owner} hears of {item.event['title']}")
+
+    client.queue_consume("mail", tell, wait_s=1)
 
 
 def main(spark: SparkSession, work: Path) -> None:

@@ -141,10 +141,12 @@ class ToldPairs:
 
     def check_mails(self, client, rate):
         sent = []
+        time.sleep(1.1)  # virtual in a simulated cluster
         site.send_mails(
             client, rate, lambda _, user, own: sent.extend((user, one["id"], one["price"]) for one in own)
         )
-        due = f"SELECT user, id, price FROM waiting JOIN ({self.FITS}) USING (user, id) WHERE rate = ?"
+        fitting = f"{self.FITS} AND NOT paused"
+        due = f"SELECT user, id, price FROM waiting JOIN ({fitting}) USING (user, id) WHERE rate = ?"
         assert sorted(sent) == sorted(self._db.execute(due, (rate,)))
         self._db.executemany("INSERT INTO told VALUES (?, ?)", [one[:2] for one in sent])
         self._db.execute("DELETE FROM waiting WHERE rate = ?", (rate,))
@@ -236,6 +238,7 @@ def test_the_site_loses_no_search_listing_or_erasure_in_a_move_to_a_backup(db, t
     with SimulatedCluster(has_tuner=False) as cluster, cluster.client() as client:
         site.create_queues(client, digest_s=1)
         save(1, "ann", "mailed")
+        cluster.advance(2)
         assert len(drain(client, "instant")) == 1
         save(2, "eva", "waiting")
         began = time.time()
@@ -245,5 +248,62 @@ def test_the_site_loses_no_search_listing_or_erasure_in_a_move_to_a_backup(db, t
     with SimulatedCluster(tmp_data_dir / "full", has_tuner=False) as cluster, cluster.client() as client:
         site.rewind(db, began)
         site.relay(db, client)
+        cluster.advance(2)
         told = sorted((one.owner, one.event["id"]) for one in drain(client, "instant"))
     assert told == [("instant/ann", "later"), ("instant/ann", "waiting"), ("instant/bob", "later")]
+
+
+@pytest.fixture
+def shop():
+    """The example's queues, and a function that returns the mails after a day."""
+
+    def mails(rate, send=lambda user: None):
+        sent = []
+        cluster.advance(86_400)
+        site.send_mails(client, rate, lambda _, user, own: send(user) or sent.append((user, len(own))))
+        return sorted(sent)
+
+    with SimulatedCluster(has_tuner=False) as cluster, cluster.client() as client:
+        site.create_queues(client, digest_at="08:00")
+        yield client, mails
+
+
+def bike(id, version=1, status="live"):
+    return {"id": id, "version": version, "status": status, "title": f"bike b{id}", "listed": 1}
+
+
+def test_one_bad_address_holds_up_no_other_mail(shop):
+    def send(user):
+        if user == "1":
+            raise OSError("550 no such mailbox")
+
+    client, mails = shop
+    for user in "0123":
+        site.subscribe(client, user, "s", {"q": "bike"}, [(0, "daily")])
+    client.publish(bike(1))
+    assert mails("daily", send) == [("0", 1), ("2", 1), ("3", 1)]
+    assert mails("daily") == [("1", 1)]
+
+
+@pytest.mark.parametrize("rate", site.RATES)
+def test_a_waiting_mail_has_no_sold_listing_and_no_removed_or_paused_search(shop, rate):
+    client, mails = shop
+    for n, user in enumerate(["sold", "removed", "paused", "resumed", "plain"]):
+        site.subscribe(client, user, "s", {"q": f"b{n}"}, [(0, rate)])
+        client.publish(bike(n))
+    client.publish(bike(0, version=2, status="sold"))
+    client.unsubscribe("removed/s/0")
+    for user, n, paused in ("paused", 2, True), ("resumed", 3, True), ("resumed", 3, False):
+        site.subscribe(client, user, "s", {"q": f"b{n}", "paused": paused}, [(0, rate)])
+    assert mails(rate) == [("plain", 1), ("resumed", 1)]
+
+
+def test_a_repeat_after_an_edit_has_the_same_search_and_key(shop):
+    client, _ = shop
+    site.subscribe(client, "ann", "s", {"q": "bike"}, [(0, "instant")])
+    client.publish(bike(1))
+    [first] = client.queue_receive("instant", wait_s=2, lease_s=1)
+    time.sleep(2)
+    client.publish(bike(1, version=2))
+    [second] = client.queue_receive("instant", wait_s=2)
+    assert (second.ids, second.event["id"]) == (first.ids, 1) and second.batch_id != first.batch_id
