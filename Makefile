@@ -1,6 +1,7 @@
 # Every target does its own set-up: it needs only Python 3.11 to 3.14 with its venv module.
 #
 #   make demo       match real flights against alerts; DEMO_FLAGS=--no-spark skips Spark and its download
+#   make job-board  run the Django example
 #   make test       the quick tests of every part; PYTEST_FLAGS='-k name' selects some
 #   make test-all   the quick and the long tests
 #   make lint       check the style of code and prose, and the import rules
@@ -25,7 +26,7 @@ UPGRADE ?= --upgrade
 DEMO_FLAGS ?=
 PYTEST_FLAGS ?=
 PYTEST = $(BIN)/python -m pytest --costs=build/$@-costs.csv
-MARKDOWN = README.md CONTRIBUTING.md CHANGELOG.md docs tests/vectors/FORMAT.md
+MARKDOWN = README.md CONTRIBUTING.md CHANGELOG.md docs examples/job_board/README.md tests/vectors/FORMAT.md
 KERNEL_TESTS = tests/workers/kernels tests/workers/matching/test_tables.py tests/tuner/test_builder.py tests/workers/delta/test_keyed.py tests/algorithms/test_riabov_trees.py
 MATCHER_TESTS = tests/algorithms
 EXPERIMENT_TESTS = tests/benchmarks/reproductions
@@ -52,6 +53,10 @@ help:
 
 demo: $(VENV)/.installed-demo $(if $(filter --no-spark,$(DEMO_FLAGS)),,$(VENV)/.installed-spark)
 	$(BIN)/pubsub-cluster demo flights $(DEMO_FLAGS)
+
+.PHONY: job-board
+job-board: $(VENV)/.installed-dev
+	$(BIN)/python examples/job_board/manage.py demo
 
 test: $(VENV)/.installed-dev
 	$(PYTEST) -n 2 -m "not long and not slow and not integration" $(PYTEST_FLAGS)

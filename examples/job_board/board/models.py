@@ -1,0 +1,38 @@
+"""The site's tables."""
+
+from django.db import models
+from django.utils import timezone
+
+
+class Job(models.Model):
+    title = models.CharField(max_length=200)
+    text = models.TextField(max_length=10_000, blank=True)
+    salary = models.PositiveIntegerField(null=True, blank=True)
+    is_open = models.BooleanField(default=True)
+    listed = models.DateTimeField(default=timezone.now)
+
+
+class Search(models.Model):
+    email = models.EmailField()
+    words = models.CharField(max_length=200, blank=True)
+    salary_min = models.PositiveIntegerField("lowest salary", null=True, blank=True)
+    rate = models.CharField(choices={one: one for one in ("instant", "daily", "weekly")}, default="instant")
+    is_paused = models.BooleanField(default=False)
+    saved = models.DateTimeField(default=timezone.now)
+
+
+class Change(models.Model):
+    """A job or search that was saved or deleted, and that the cluster has yet to hear of."""
+
+    model = models.CharField()
+    row = models.BigIntegerField()
+
+
+class Mailed(models.Model):
+    """An address has heard of a job, through whichever search."""
+
+    email = models.EmailField()
+    job = models.ForeignKey(Job, models.CASCADE)
+
+    class Meta:
+        constraints = (models.UniqueConstraint(fields=["email", "job"], name="mailed_once"),)

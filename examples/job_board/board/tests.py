@@ -1,0 +1,85 @@
+"""What users get in their inbox. `client`, `db` and `mailoutbox` are fixtures of pytest-django."""
+
+from datetime import timedelta
+from smtplib import SMTPRecipientsRefused
+from unittest.mock import patch
+
+import pytest
+
+from board import alerts
+from board.models import Job, Search
+
+DAY = timedelta(days=1)
+
+
+@pytest.fixture
+def mails_after(db, pubsub_client, pubsub_clock, mailoutbox):
+    """Return a function that relays, lets time pass, and returns the new mails."""
+
+    def mails_after(time):
+        alerts.relay(pubsub_client)
+        pubsub_clock.advance(time)
+        mailoutbox.clear()
+        for rate in "instant", "daily", "weekly":
+            pubsub_client.queue_consume(rate, alerts.mail, wait_s=0)
+        return sorted((mail.to[0], mail.body.splitlines()) for mail in mailoutbox)
+
+    alerts.create_queues(pubsub_client)
+    return mails_after
+
+
+def save_search(words="python", rate="daily", email="ann@example.com"):
+    return Search.objects.create(email=email, words=words, rate=rate)
+
+
+def test_the_forms_lead_to_a_mail_with_the_new_jobs_that_fit(client, mails_after):
+    client.post("/", {"job": "", "title": "Old Python job", "salary": 90})
+    search = {"email": "ann@example.com", "words": "python -senior", "salary_min": 50, "rate": "weekly"}
+    client.post("/", {"search": "", **search})
+    for title, salary in ("Python developer", 60), ("Senior Python developer", 90), ("Python intern", 20):
+        client.post("/", {"job": "", "title": title, "salary": salary})
+    assert mails_after(7 * DAY) == [("ann@example.com", ["Python developer"])]
+    assert mails_after(7 * DAY) == []
+
+
+def test_an_invalid_search_is_shown_again_and_not_saved(client, db):
+    assert "valid email" in client.post("/", {"search": "", "email": "ann", "rate": "daily"}).text
+    assert not Search.objects.exists()
+
+
+@pytest.mark.parametrize("rate", ["instant", "daily"])
+def test_a_closed_or_deleted_job_is_not_mailed(client, pubsub_client, mails_after, rate):
+    save_search(rate=rate)
+    closed, deleted, in_bulk, _ = (Job.objects.create(title=f"Python {n}") for n in range(4))
+    alerts.relay(pubsub_client)
+    client.post(f"/jobs/{closed.pk}/close")
+    deleted.delete()
+    Job.objects.filter(pk=in_bulk.pk).update(is_open=False)
+    assert mails_after(DAY) == [("ann@example.com", ["Python 3"])]
+
+
+@pytest.mark.parametrize("button", ["pause", "delete"])
+def test_a_search_that_is_switched_off_in_the_evening_is_silent(client, pubsub_client, mails_after, button):
+    search = save_search()
+    Job.objects.create(title="Python developer")
+    alerts.relay(pubsub_client)
+    client.post(f"/searches/{search.pk}", {button: ""})
+    assert mails_after(DAY) == []
+
+
+def test_a_job_is_mailed_once_although_a_second_search_finds_it_later(mails_after):
+    save_search("python"), save_search("remote")
+    job = Job.objects.create(title="Python developer")
+    assert len(mails_after(DAY)) == 1
+    job.text = "Now remote."
+    job.save()
+    assert mails_after(DAY) == []
+
+
+@pytest.mark.parametrize(("code", "retried"), [(450, [("ann@example.com", ["Python"])]), (550, [])])
+def test_a_full_mailbox_is_tried_again_and_an_unknown_one_is_not(mails_after, code, retried):
+    save_search(rate="instant")
+    Job.objects.create(title="Python")
+    with patch.object(alerts, "send_mail", side_effect=SMTPRecipientsRefused({"ann": (code, b"No")})):
+        assert mails_after(timedelta(seconds=1)) == []
+    assert mails_after(timedelta(minutes=1)) == retried
