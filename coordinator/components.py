@@ -139,7 +139,7 @@ class Components:
         self._last_backup = LastBackup(resources.data_dir)
         self._is_recovering = begin_recovery(resources.data_dir, self._last_backup)
         tried = try_upgrade(resources)  # now: the next steps convert the files
-        self.access = AccessControl(Accounts(resources.data_dir))
+        self.access = AccessControl(Accounts(resources.data_dir), self.config.injected_clock)
         self.admin_log = AdminLog(resources.data_dir)
         had_log = (resources.data_dir / STORE_FILE).exists()  # a new one may get a layout folder's changes
         self.store = open_store(self.config, resources.data_dir)
@@ -250,7 +250,7 @@ class Components:
         if self._is_recovering:
             outbox.renumber(self._last_backup.taken_at or time.time())
         if (summary := finish_restore(data_dir, self.store.lineage, outbox, policy.check)) is not None:
-            self.access = AccessControl(Accounts(data_dir))
+            self.access = AccessControl(Accounts(data_dir), self.config.injected_clock)
             report_restore(self._jobs, summary, self.admin_log)
         self._earlier_mark = outbox.catalogue  # the next commit replaces it
         if self.config.suspend_queues:

@@ -11,12 +11,13 @@ import time
 from collections.abc import Mapping
 from typing import Any
 
-from pubsub_cluster.base.errors import AuthenticationError, PubSubError
+from pubsub_cluster.base.errors import AuthenticationError, ForbiddenError, PubSubError
 from pubsub_cluster.base.tenants import Scope, check_label
 from pubsub_cluster.coordinator.access.accounts import Accounts, is_expired
 from pubsub_cluster.coordinator.access.audit import AuditLog
 from pubsub_cluster.coordinator.access.rules import LOCAL_OWNER, Permission, Principal, authorise
 from pubsub_cluster.coordinator.transport.peers import KEY, LOCAL, OPEN_TCP, TOKEN, split_identity
+from pubsub_cluster.protocol.access import TEST_TENANT_PREFIX
 from pubsub_cluster.protocol.messages import Message, PublishRequest
 
 PUBLISHERS_MAX = 4_096
@@ -25,7 +26,8 @@ PUBLISHERS_MAX = 4_096
 class AccessControl:
     """Maps credentials (`coordinator.transport.peers`) to principals and applies the rules."""
 
-    def __init__(self, accounts: Accounts) -> None:
+    def __init__(self, accounts: Accounts, has_test_tenants: bool = False) -> None:
+        self._has_test_tenants = has_test_tenants
         self.accounts = accounts
         self.audit = AuditLog()
         self._index_accounts()
@@ -36,7 +38,9 @@ class AccessControl:
         if kind == LOCAL:
             return LOCAL_OWNER._replace(scope=Scope(check_label(value, "tenant"))) if value else LOCAL_OWNER
         if kind == OPEN_TCP:
-            return Principal() if self.accounts.server_key is None else None
+            if self.accounts.server_key is not None:
+                return None
+            return Principal(scope=self._test_scope(value)) if value else Principal()
         name = self._names[kind].get(value)
         if name is None or is_expired(account := self.accounts.by_name[name], time.time()):
             return None
@@ -76,7 +80,10 @@ class AccessControl:
 
     def denied(self, identity: bytes, request: str, error: PubSubError) -> None:
         """Log a request that was refused for lack of rights."""
-        who = self.principal(split_identity(identity)[0])
+        try:
+            who = self.principal(split_identity(identity)[0])
+        except PubSubError:  # it may not name its tenant
+            who = None
         self.audit.denied("an unknown client" if who is None else who.label, request, error.condition)
 
     def change(self, header: Mapping[str, Any]) -> dict[str, Any]:
@@ -90,6 +97,16 @@ class AccessControl:
         tcp = "off" if listen is None else "open" if self.accounts.server_key is None else "curve"
         counts = {"accounts": len(self._names[KEY]), "denied": self.audit.denied_count}
         return {"tcp": tcp, "listen": listen, **counts}
+
+    def _test_scope(self, tenant: str) -> Scope:
+        if not (self._has_test_tenants and tenant.startswith(TEST_TENANT_PREFIX)):
+            raise ForbiddenError(
+                "over TCP, only the tests of a cluster with an injected clock can name a tenant",
+                seen=tenant,
+                limit=f"names that begin with {TEST_TENANT_PREFIX}",
+                remedy="Give an account's credentials, or start the cluster with `injected_clock = true`.",
+            )
+        return Scope(check_label(tenant, "tenant"))
 
     def _index_accounts(self) -> None:
         self._publishers: dict[bytes, tuple[Principal, float]] = {}  # who may publish, and until when

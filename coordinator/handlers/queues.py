@@ -55,9 +55,11 @@ from pubsub_cluster.protocol.queues import (
     QueueAction,
     QueueSettings,
     SearchAction,
+    Skip,
     Waiting,
     Webhook,
     new_webhook_secret,
+    read_fields,
     read_settings,
 )
 from pubsub_cluster.protocol.replies import QueueReply
@@ -133,14 +135,11 @@ class QueueHandler:
                     identity, message, queue, self._list_alarms(identity, message, queue, page, scope)
                 )
             case "resume_all":
-                line, refuse = (
-                    Line("queue", scope.tenant, object()),
-                    partial(self._respond, identity, message, {}),
+                self._start_for_all(
+                    identity, message, scope, self._resume_all(identity, message, who, digest)
                 )
-                self.durable.runner.check_room(line)
-                self.durable.runner.start(
-                    line, self._resume_all(identity, message, who, digest), TASK_SIZE_BYTES, refuse
-                )
+            case "clock":
+                self._start_for_all(identity, message, scope, self._skip_time(identity, message, scope))
             case "watch":
                 self.feed.watch(identity, message.request, page.after, now_s)
             case _:
@@ -208,6 +207,29 @@ class QueueHandler:
         runner.check_room(line)
         steps = guarded(steps, partial(self.durable.outbox.queues.error_if_deleted, queue))
         runner.start(line, steps, TASK_SIZE_BYTES, partial(self._respond, identity, message, {}))
+
+    def _start_for_all(self, identity: bytes, message: Message, scope: Scope, steps: Steps[None]) -> None:
+        """Run a request about all queues in steps; raises `BusyError`."""
+        runner, line = self.durable.runner, Line("queue", scope.tenant, object())
+        runner.check_room(line)
+        runner.start(line, steps, TASK_SIZE_BYTES, partial(self._respond, identity, message, {}))
+
+    def _skip_time(self, identity: bytes, message: Message, scope: Scope) -> Steps[None]:
+        """Shorten a tenant's retry delays, and tell the injected time and that until its next timer."""
+        durable, skip_s = self.durable, read_fields(message.header, Skip, "options of `clock`").skip_s
+        if not durable.timers.is_injected:
+            raise CallerError(
+                "this cluster uses its own clock",
+                remedy="For tests, start another one with `injected_clock = true` in its --config file.",
+            )
+        queues = [one for one in durable.outbox.queues.of_tenant(scope.tenant) if _is_visible(one, scope)]
+        if skip_s:
+            for queue in queues:
+                durable.consumers.of(queue).leases.lanes.shorten_delays(skip_s)
+                durable.reschedule(queue, ends_delays=False)
+            yield lambda: not any(line_of(queue) in durable.runner for queue in queues)
+        result = {"now": durable.alert_state.now().at_us, "timer_in": durable.timers.next_in_us(scope.tenant)}
+        self._respond(identity, message, result, None)
 
     def _search(
         self,

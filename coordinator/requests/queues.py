@@ -71,6 +71,7 @@ def _selection(header: dict[str, Any]) -> Waiting:
             ("get", "list", "dead", "waiting", "active", "replay", "purge", "resume"), rules.READER
         ),
         **dict.fromkeys(("skip", "discard"), rules.READER._replace(is_logged=True)),
+        "clock": rules.OPERATOR,
         "resume_all": rules.OPERATOR._replace(is_logged=True),
         **dict.fromkeys(("watch", "suspend"), rules.LOCAL_ONLY._replace(is_logged=False)),
     },

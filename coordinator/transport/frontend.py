@@ -25,6 +25,7 @@ from pubsub_cluster.coordinator.transport.peers import (
     identity_of,
     split_identity,
     take_local_credential,
+    take_open_credential,
 )
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
 from pubsub_cluster.coordinator.transport.send_backlog import SendBacklog
@@ -143,8 +144,10 @@ class Frontend:
             route, frames, last = receive(socket)
             if socket is self.socket:
                 credential = LOCAL if frames and frames[0] == MAGIC else take_local_credential(frames)
+            elif self._keys is None:
+                credential = take_open_credential(frames)
             else:
-                credential = OPEN_TCP if self._keys is None else KEY + str(last["User-Id"]).encode()
+                credential = KEY + str(last["User-Id"]).encode()
             identity = identity_of(credential, route)
             for request in _requests_of(frames):
                 yield identity, request

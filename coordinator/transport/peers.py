@@ -8,7 +8,7 @@ from __future__ import annotations
 from pubsub_cluster.protocol.access import TENANT_FRAME, TOKEN_FRAME, token_hash
 from pubsub_cluster.protocol.messages import Buffer
 
-# A credential is one of these bytes, followed by a tenant, a token's hash, nothing, or a public key.
+# A credential is one of these bytes, followed by a tenant, a token's hash, a test's tenant, or a public key.
 LOCAL, TOKEN, OPEN_TCP, KEY = b"L", b"T", b"O", b"K"
 _FRAME_SIZE_BYTES_MAX = 200  # more than any valid token or tenant
 
@@ -32,3 +32,12 @@ def take_local_credential(frames: list[Buffer]) -> bytes:
     del frames[0]
     value = first.partition(b" ")[2]
     return TOKEN + token_hash(value).encode() if first.startswith(TOKEN_FRAME) else LOCAL + value
+
+
+def take_open_credential(frames: list[Buffer]) -> bytes:
+    """Return the credential of a message on an open TCP port, and remove a tenant's frame."""
+    first = bytes(frames[0][:_FRAME_SIZE_BYTES_MAX]) if frames else b""
+    if not first.startswith(TENANT_FRAME):
+        return OPEN_TCP
+    del frames[0]
+    return OPEN_TCP + first.removeprefix(TENANT_FRAME)

@@ -12,6 +12,7 @@ import math
 import os
 import time
 from collections.abc import Callable, Mapping, Sequence
+from datetime import datetime
 from functools import partial
 from types import TracebackType
 from typing import Any, overload
@@ -319,7 +320,7 @@ class AsyncClient(Calls):
         answer: AnswerName = "handles",
         ids: bool = False,
         batch_id: str | None = None,
-        at: int | None = None,
+        at: datetime | int | None = None,
         valid_until: Validity | None = None,
         on_answer: Callable[[AsyncPending], None] | None = None,
     ) -> AsyncPending:

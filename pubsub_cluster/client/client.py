@@ -9,6 +9,7 @@ import functools
 import inspect
 import os
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Iterator, Sized
+from datetime import datetime
 from functools import partial
 from types import TracebackType
 from typing import Any, Concatenate, ParamSpec, TypeVar, overload
@@ -267,7 +268,7 @@ class Client:
         answer: AnswerName = "handles",
         ids: bool = False,
         batch_id: str | None = None,
-        at: int | None = None,
+        at: datetime | int | None = None,
         valid_until: Validity | None = None,
         on_answer: Callable[[Pending], None] | None = None,
     ) -> Pending:

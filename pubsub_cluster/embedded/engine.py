@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from datetime import datetime
 from pathlib import Path
 from typing import Any, Self
 
@@ -284,13 +285,13 @@ class Engine:
 
     # -- events ------------------------------------------------------------------------------------
 
-    def match(self, event: Event, *, at: int | None = None) -> list[str]:
+    def match(self, event: Event, *, at: datetime | int | None = None) -> list[str]:
         """Return the ids of the subscriptions that match one event, oldest first.
 
         Parameters
         ----------
         event : dict, pydantic model, dataclass, named tuple, or one JSON object as bytes or text
-        at : int, optional
+        at : datetime or int, optional
             Time of acceptance; only with an injected clock.
 
         Raises
@@ -315,7 +316,7 @@ class Engine:
             return ids
 
     def publish(
-        self, batch: Any, *, at: int | None = None, ids: bool = False, strict: bool = False
+        self, batch: Any, *, at: datetime | int | None = None, ids: bool = False, strict: bool = False
     ) -> Matches:
         """Match a batch; an event that is refused has its error in `Matches.refused`.
 
@@ -323,7 +324,7 @@ class Engine:
         ----------
         batch : events, columns, a frame or JSON
             As for `Client.publish`.
-        at : int, optional
+        at : datetime or int, optional
             Time of acceptance; it advances an injected clock, and otherwise applies to this call alone.
         ids : bool
             Return text ids too.
@@ -332,7 +333,7 @@ class Engine:
         """
         return match_in_batches(batch, self._table.limits, lambda one: self._publish(one, at, ids), strict)
 
-    def _publish(self, payload: Payload, at: int | None, ids: bool) -> Matches:
+    def _publish(self, payload: Payload, at: datetime | int | None, ids: bool) -> Matches:
         table = self._table
         payload = trimmed_to(payload, table.limits.batch_size_bytes_max)
         check_payload(payload.header, payload.buffers, table.limits)

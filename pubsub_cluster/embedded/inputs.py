@@ -23,6 +23,7 @@ from pubsub_cluster.api.splitting import is_splittable, joined_matches, split_ba
 from pubsub_cluster.base.errors import CallerError, EventError, PubSubError
 from pubsub_cluster.base.limits import INT64_MAX, Limits
 from pubsub_cluster.language.dialects import in_dialect
+from pubsub_cluster.language.timestamps import at_us
 from pubsub_cluster.protocol.batch import Payload
 from pubsub_cluster.protocol.batch.payload import document_from_dict
 from pubsub_cluster.protocol.batch.python_values import fields_of
@@ -115,7 +116,7 @@ def written_condition(condition: Any, dialect: str | None) -> msgspec.Raw | None
 
 def timestamp_of(at: Any) -> int:
     """Return the `at` argument as a Python integer; raises `ProtocolError`."""
-    timestamp: int = int(at) if isinstance(at, np.integer) else at
+    timestamp: int = int(at) if isinstance(at, np.integer) else at_us(at)
     check_timestamp("at", timestamp)
     return timestamp
 

@@ -11,7 +11,7 @@ import re
 from datetime import UTC, date, datetime, timedelta, tzinfo
 from typing import Any, Final
 
-from pubsub_cluster.base.errors import WindowError
+from pubsub_cluster.base.errors import CallerError, WindowError
 
 _RFC_3339: Final = re.compile(
     r"([0-9]{4})-([0-9]{2})-([0-9]{2})[Tt ]([0-9]{2}):([0-9]{2}):([0-9]{2})(?:\.([0-9]+))?"
@@ -79,6 +79,17 @@ def wall_clock_us(wall_us: int, zone: tzinfo) -> int:
 def datetime_us(moment: datetime) -> int:
     """Return an aware `datetime` as microseconds since the epoch."""
     return (moment - EPOCH) // _MICROSECOND
+
+
+def at_us(at: Any) -> Any:
+    """Convert an `at` that is a `datetime`; other values are checked by the receiver."""
+    if not isinstance(at, datetime):
+        return at
+    if at.tzinfo is None or at.utcoffset() is None:
+        raise CallerError(
+            "`at` has no time zone", seen=str(at), remedy="Use datetime.now(UTC) or .astimezone()."
+        )
+    return datetime_us(at)
 
 
 def iso_text(value: date) -> str:

@@ -13,6 +13,8 @@ TOKEN_FRAME = b"TOKEN "
 """Followed by a token: the request has the rights of that account."""
 TENANT_FRAME = b"TENANT "
 """Followed by a tenant's name: the owner acts in that tenant."""
+TEST_TENANT_PREFIX = "pytest-"
+"""With an injected clock, an open TCP port takes the frame of a tenant whose name begins so."""
 OPEN_TCP_WARNING = "the TCP port is open: anyone who reaches it has full access"
 OPEN_TCP_REMEDY = "Require keys with `pubsub-cluster account add`."
 QUOTAS = {

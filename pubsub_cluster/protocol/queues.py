@@ -33,7 +33,7 @@ SearchAction: TypeAlias = Literal["waiting", "skip", "discard"]
 SEARCHES: tuple[SearchAction, ...] = ("waiting", "skip", "discard")
 ACTIONS = (
     "put", "check", "get", "list", "delete", "dead", "replay", "purge", "rotate", "resume", "suspend",
-    "watch", "active", "resume_all", *SEARCHES,
+    "watch", "active", "resume_all", "clock", *SEARCHES,
 )  # fmt: skip
 READING_ACTIONS = ("get", "list", "check", "dead", "waiting", "watch", "active")
 Key: TypeAlias = str | tuple[str, ...]
@@ -137,6 +137,7 @@ class QueueAction(msgspec.Struct, frozen=True):
     error: object = None
     version: object = msgspec.UNSET
     if_tag: object = msgspec.UNSET
+    skip_s: object = 0
 
 
 class Receive(msgspec.Struct, frozen=True):
@@ -157,6 +158,12 @@ class Settle(msgspec.Struct, frozen=True):
     lease_s: Annotated[float, Meta(gt=0, le=DELAY_S_MAX)] = LEASE_S_DEFAULT
     error: str | None = None
     is_final: bool = False
+
+
+class Skip(msgspec.Struct, frozen=True):
+    """The option of the action ``clock``: by how much it shortens the retry delays."""
+
+    skip_s: Annotated[float, Meta(ge=0)] = 0.0
 
 
 class DeadLetters(msgspec.Struct, frozen=True):

@@ -304,6 +304,11 @@ class Lanes:
         """Return a time before which no held lane is due."""
         return self._held[0][0] if self._held else math.inf
 
+    def shorten_delays(self, by_s: float) -> None:
+        """Take time off every retry delay, for a test; `reschedule` must follow."""
+        for lane in self._lanes.values():
+            lane.due_s = max(0.0, lane.due_s - by_s)
+
     def reschedule(self, ends_delays: bool) -> Steps[None]:
         """Apply the present time of digests to the held lanes, and perhaps end their retry delays."""
         held, self._held = self._held, []

@@ -71,6 +71,16 @@ class Timers:
         present = self._reporting.get(tenant)
         return lambda: present is None or self._reporting.get(tenant) is not present
 
+    def next_in_us(self, tenant: str) -> int | None:
+        """Return a time before which none of a tenant's running timers ends; None if it has none."""
+        now = self.alert_state.now()
+        lefts_us = [
+            first - _due_from_us(queue, alarm, now)
+            for (number, alarm), (first, _) in self.waits.items()
+            if (queue := self.queues.get(number)) is not None and queue.tenant == tenant
+        ]
+        return min((one for one in lefts_us if one > 0), default=None)
+
     def _due(self, now: Now) -> dict[str, dict[Queue, None]]:
         found: dict[str, dict[Queue, None]] = {}
         for (number, alarm), (first, last) in list(self.waits.items()):

@@ -12,6 +12,7 @@ import time
 from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterable, Callable, Iterable, Mapping, Sequence
 from contextlib import aclosing
+from datetime import datetime
 from functools import partial
 from itertools import islice
 from numbers import Integral
@@ -58,7 +59,7 @@ from pubsub_cluster.client.transport.send_order import Place
 from pubsub_cluster.language.dialects import in_dialect
 from pubsub_cluster.language.record import name_text, state_of
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
-from pubsub_cluster.language.timestamps import validity_us
+from pubsub_cluster.language.timestamps import at_us, validity_us
 from pubsub_cluster.protocol.batch.inputs import payload_of
 from pubsub_cluster.protocol.messages import RETAINED_DEFAULT, Message, Op
 from pubsub_cluster.protocol.paths import client_endpoint, default_data_dir
@@ -428,7 +429,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         answer: AnswerName = "handles",
         ids: bool = False,
         batch_id: str | None = None,
-        at: int | None = None,
+        at: datetime | int | None = None,
         valid_until: Validity | None = None,
         strict: bool = False,
     ) -> Matches:
@@ -447,7 +448,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
             Also return subscription ids. Requires ``answer="handles"``.
         batch_id : str, optional
             Idempotency key: until the coordinator restarts, repeating it returns the cached reply.
-        at : int, optional
+        at : datetime or int, optional
             Acceptance time; only for a cluster with an injected clock.
         valid_until : datetime, date, str or int, optional
             Retain the events for later subscriptions until this time; see `subscribe`.
@@ -613,7 +614,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         answer: AnswerName,
         ids: bool,
         batch_id: str | None,
-        at: int | None,
+        at: datetime | int | None,
         valid_until: Validity | None,
     ) -> Matches:
         parts: list[Matches] = []
@@ -634,7 +635,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         answer: AnswerName,
         ids: bool,
         batch_id: str | None,
-        at: int | None,
+        at: datetime | int | None,
         valid_until: Validity | None = None,
     ) -> Publication:
         session = self._session
@@ -647,7 +648,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         if self._unopened is not None and self._limits_hello.get("unopened"):  # older clusters refuse it
             fields["unopened"], self._unopened = self._unopened, None
         if at is not None:
-            fields["at"] = _timestamp("at", at)
+            fields["at"] = _timestamp("at", at_us(at))
         if valid_until is not None:
             fields["valid_until"] = _timestamp("valid_until", validity_us("valid_until", valid_until))
         return publication_of(batch, answer_of(answer), ids, fields, *self._limits)
@@ -688,7 +689,7 @@ async def soon(
     answer: AnswerName,
     ids: bool,
     batch_id: str | None,
-    at: int | None,
+    at: datetime | int | None,
     valid_until: Validity | None,
 ) -> _Pending:
     """Implement `publish_soon` for both clients."""

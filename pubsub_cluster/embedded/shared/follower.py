@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from datetime import datetime
 from pathlib import Path
 
 from pubsub_cluster.base.errors import CallerError, SegmentError
@@ -45,7 +46,7 @@ class Follower:
         del life, view  # so that the old maps go before new ones are made
         return self._follow()
 
-    def time_us(self, view: View, at: int | None) -> int:
+    def time_us(self, view: View, at: datetime | int | None) -> int:
         """Return the time of a call: never before an earlier call's, nor before the cluster's.
 
         A compaction drops the expressions that have expired by the cluster's time.

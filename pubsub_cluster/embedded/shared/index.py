@@ -7,6 +7,7 @@ import functools
 import os
 import time
 import weakref
+from datetime import datetime
 from pathlib import Path
 from time import monotonic_ns
 from typing import Any, Self
@@ -80,13 +81,13 @@ class SharedIndex:
             self._units = UnitCheck(self._view(monotonic_ns()).schema)
             _load_kernels()
 
-    def match(self, event: Event, *, at: int | None = None) -> list[str]:
+    def match(self, event: Event, *, at: datetime | int | None = None) -> list[str]:
         """Return the ids of the subscriptions that match one event, oldest first.
 
         Parameters
         ----------
         event : dict, pydantic model, dataclass, named tuple, or one JSON object as bytes or text
-        at : int, optional
+        at : datetime or int, optional
             Time of acceptance; only if the cluster has an injected clock.
 
         Raises
@@ -113,7 +114,7 @@ class SharedIndex:
             return ids
 
     def match_many(
-        self, batch: Any, *, at: int | None = None, ids: bool = False, strict: bool = False
+        self, batch: Any, *, at: datetime | int | None = None, ids: bool = False, strict: bool = False
     ) -> Matches:
         """Match a batch, as `Engine.publish` does; a refused event has its error in `Matches.refused`.
 
@@ -121,7 +122,7 @@ class SharedIndex:
         ----------
         batch : events, columns, a frame or JSON
             As for `Client.publish`.
-        at : int, optional
+        at : datetime or int, optional
             Time of acceptance; only if the cluster has an injected clock.
         ids : bool
             Return text ids too.
@@ -168,7 +169,7 @@ class SharedIndex:
     def __setstate__(self, arguments: dict[str, Any]) -> None:
         SharedIndex.__init__(self, **arguments)
 
-    def _match_payload(self, payload: Payload, at: int | None, ids: bool) -> Matches:
+    def _match_payload(self, payload: Payload, at: datetime | int | None, ids: bool) -> Matches:
         with self._locks.state:
             try:
                 started_ns, reporter = monotonic_ns(), self._reporter
