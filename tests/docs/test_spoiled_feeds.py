@@ -95,11 +95,12 @@ def mails(history):
             market.save_search(db, 0, "ann", rate, {"price_max": "50", "instant": rate == "instant"})
         for seconds, listings in history:
             site.wait(seconds)
-            publish = partial(site.client.publish, at=site.now * 10**6)
             for one in listings:
+                publish = partial(site.client.publish, at=site.now * 10**6)
                 market.save_listing(db, site.now, one["id"], one | {"status": "live"})
                 market.relay(db, SimpleNamespace(publish=publish, subscribe=site.client.subscribe))
-            market.send_mails(site.client, "instant", send)
+                site.wait(1)
+                market.send_mails(site.client, "instant", send)
         site.wait(DAY)
         market.send_mails(site.client, "daily", send)
     return sorted(told)
