@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from pubsub_cluster.base.errors import CallerError, PubSubError, StartError
+from pubsub_cluster.base.flags import flag
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.schema.declarations import nearest
@@ -181,6 +182,9 @@ class ClusterConfig:
     suspend_queues: bool = False
 
     def __post_init__(self) -> None:
+        for name, declared in self.__dataclass_fields__.items():
+            if declared.type == "bool":
+                object.__setattr__(self, name, flag(name, getattr(self, name)))
         if self.shards < 1 or self.replicas < 1 or self.shards * self.replicas > WORKERS_MAX:
             raise StartError(
                 "shards and replicas must be at least 1 and their product within the limit",

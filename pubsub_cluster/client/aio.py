@@ -20,6 +20,7 @@ from typing import Any, overload
 from pubsub_cluster.api.changes import Validity
 from pubsub_cluster.api.encoding import Batch
 from pubsub_cluster.base.errors import CallerError, PubSubError
+from pubsub_cluster.base.flags import flag
 from pubsub_cluster.client.durable import AsyncDurableListener
 from pubsub_cluster.client.listener import AsyncListener
 from pubsub_cluster.client.notifications import Notification, check_owner
@@ -290,8 +291,8 @@ class AsyncClient(Calls):
         endpoint = endpoint_of(data_dir, endpoint)
         login = login_for(endpoint, credentials, token, tenant)
         super().__init__(AsyncSession(endpoint, timeout_s, notified_by, login), publisher, on_send_error)
-        self._session.connection.waits_for_quota = wait_for_quota
-        self._session.lingers = linger
+        self._session.connection.waits_for_quota = flag("wait_for_quota", wait_for_quota)
+        self._session.lingers = flag("linger", linger)
 
     async def __aenter__(self) -> AsyncClient:
         """Return the client itself."""
@@ -387,7 +388,9 @@ class AsyncClient(Calls):
         check_owner(owner)
         kind: Callable[..., AsyncListener] = AsyncListener
         if durable is not None:
-            kind = partial(AsyncDurableListener, durable, window, by_hand, self._session.acknowledge)
+            kind = partial(
+                AsyncDurableListener, durable, window, flag("by_hand", by_hand), self._session.acknowledge
+            )
         listener = await self._session.listen(kind, owner, timeout_s, on_silence, on_return, durable=durable)
         return _calling(listener, on_notification)
 

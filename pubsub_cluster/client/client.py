@@ -17,6 +17,7 @@ from typing import Any, Concatenate, ParamSpec, TypeVar, overload
 from pubsub_cluster.api.changes import Validity
 from pubsub_cluster.api.encoding import Batch
 from pubsub_cluster.api.file_items import FileItems
+from pubsub_cluster.base.flags import flag
 from pubsub_cluster.client.blocking import each, run
 from pubsub_cluster.client.durable import DurableListener
 from pubsub_cluster.client.listener import Listener
@@ -100,7 +101,8 @@ class Client:
     token : str, optional
         An account's token. On the local socket it limits the client to that account's rights.
     tenant : str, optional
-        The tenant in which the cluster's owner acts, on the local socket.
+        The tenant in which the cluster's owner acts, on the local socket. Over TCP, only the
+        fixtures of `pubsub_cluster.testing` can name one.
     wait_for_quota : bool
         Resend a batch that exceeds a quota, within `timeout_s`, instead of raising `QuotaError` at once.
     on_send_error : callable, optional
@@ -137,8 +139,8 @@ class Client:
         endpoint = endpoint_of(data_dir, endpoint)
         login = login_for(endpoint, credentials, token, tenant)
         self._session = SharedSession(endpoint, timeout_s, notified_by, login)
-        self._session.connection.waits_for_quota = wait_for_quota
-        self._session.lingers = linger
+        self._session.connection.waits_for_quota = flag("wait_for_quota", wait_for_quota)
+        self._session.lingers = flag("linger", linger)
         self._calls = Calls(self._session, publisher, on_send_error)
 
     @property
@@ -373,7 +375,9 @@ class Client:
         check_owner(owner)
         kind: Callable[..., Listener] = Listener
         if durable is not None:
-            kind = partial(DurableListener, durable, window, by_hand, self._session.acknowledge)
+            kind = partial(
+                DurableListener, durable, window, flag("by_hand", by_hand), self._session.acknowledge
+            )
         return self._listen(kind, owner, timeout_s, (on_silence, on_return, on_notification), durable)
 
     def listen_all(

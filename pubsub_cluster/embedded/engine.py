@@ -33,6 +33,7 @@ from pubsub_cluster.api.splitting import split_batch
 from pubsub_cluster.api.timestamp_units import UnitCheck
 from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.base.errors import CallerError, DuplicateIdError, PubSubError
+from pubsub_cluster.base.flags import flag
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.base.tenants import DEFAULT_TENANT
 from pubsub_cluster.embedded import saving
@@ -101,6 +102,7 @@ class Engine:
     ) -> None:
         self._locks = Locks()
         self._table = SubscriptionTable(schema, limits, max(int(rows_max), 1), self._locks)
+        injected_clock, sampling = flag("injected_clock", injected_clock), flag("sampling", sampling)
         self._clock = Clock(injected_clock)
         self._matcher = Matcher(self._table, self._clock, sampling)
         self._table.registry.linter.real_clock = not injected_clock
@@ -145,7 +147,7 @@ class Engine:
             item["enabled"] = enabled
         if clear_when is not None:
             item["clear_when"] = written_condition(clear_when, dialect)
-        return self._change(Registry.subscribe_now, standard_item(item), replace)
+        return self._change(Registry.subscribe_now, standard_item(item), flag("replace", replace))
 
     def subscribe_many(
         self,
@@ -168,7 +170,7 @@ class Engine:
         replace : bool
             As for `Client.subscribe`.
         """
-        if replace:
+        if replace := flag("replace", replace):
             keep_disabled(items)
         return self._change_many(
             Op.SUBSCRIBE, SUBSCRIBE_ITEM_FIELDS, whole_items(items), on_progress, replace
@@ -515,7 +517,9 @@ class Engine:
         with self._locks.saving:
             with self._locks.state:
                 snapshot = saving.snapshot_of(self._table, time.time_ns() // 1_000)
-                compiled = saving.cache_of(self._table, self._matcher.sample) if cache else None
+                compiled = (
+                    saving.cache_of(self._table, self._matcher.sample) if flag("cache", cache) else None
+                )
             saving.write(Path(path), snapshot, compiled)
 
     @classmethod
@@ -551,7 +555,8 @@ class Engine:
         if rows_max is None:
             rows_max = saved.rows_max or max(PRIVATE_ROWS_MAX, 2 * snapshot.facts["subscriptions"])
         engine = cls(saved.schema, limits or saved.limits, rows_max, injected_clock, sampling)
-        is_cached = cache and limits in (None, saved.limits)  # other limits may refuse some expressions
+        # Other limits may refuse some expressions.
+        is_cached = flag("cache", cache) and limits in (None, saved.limits)
         engine._matcher.loaded_layout = saving.fill(engine._table, snapshot, file if is_cached else None)
         return engine
 

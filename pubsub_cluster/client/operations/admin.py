@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable
 from typing import Any, Literal, TypeAlias
 
 from pubsub_cluster.base.errors import ClusterError, ProtocolError, ReplyTimeoutError, error_from_dict
+from pubsub_cluster.base.flags import flag
 from pubsub_cluster.client.session import Session
 from pubsub_cluster.protocol.messages import COUNTED_ITEMS, Message, Op
 
@@ -87,7 +88,7 @@ class AdminCalls:
 
     async def tune_freeze(self, frozen: bool = True) -> dict[str, Any]:
         """Freeze or unfreeze the tuner's choice of tables; return all tunable settings."""
-        action = "freeze" if frozen else "thaw"
+        action = "freeze" if flag("frozen", frozen) else "thaw"
         return dict((await self._session.ask(Op.TUNE, {"action": action})).header["settings"])
 
     async def tune_import_statistics(
@@ -149,6 +150,7 @@ class AdminCalls:
         ReplyTimeoutError
             The backup is still running.
         """
+        credentials, full = flag("credentials", credentials), flag("full", full)
         options = {} if credentials else {"credentials": False}
         fields = {"path": os.path.abspath(path), **options, **({"full": full} if full else {})}
         try:

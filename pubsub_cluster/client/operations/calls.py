@@ -41,6 +41,7 @@ from pubsub_cluster.api.reporting import RefusedItems, report_refused, report_re
 from pubsub_cluster.api.splitting import ATOMIC_TYPES, is_splittable, joined_matches, split_batch
 from pubsub_cluster.api.timestamp_units import UnitCheck
 from pubsub_cluster.base.errors import CallerError, EventError, PubSubError, UnknownQueueError
+from pubsub_cluster.base.flags import flag
 from pubsub_cluster.base.limits import for_stored_rules
 from pubsub_cluster.client import at_exit
 from pubsub_cluster.client.catalogue import CatalogueCalls
@@ -168,7 +169,9 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         }
         if enabled is not True:
             item["enabled"] = enabled
-        return _raised((await _collected(self._subscribe([item], retained, replace, set), None))[0])
+        return _raised(
+            (await _collected(self._subscribe([item], retained, flag("replace", replace), set), None))[0]
+        )
 
     async def subscribe_many(
         self,
@@ -204,7 +207,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         list of Subscription or PubSubError
             In the order of the items.
         """
-        if replace:
+        if replace := flag("replace", replace):
             keep_disabled(items)
         found = self._subscribe(whole_items(items), retained, replace, set)
         return report_refused_items(await _collected(found, on_progress))
@@ -313,7 +316,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
             raise CallerError("`owner` must be a non-empty string", seen=owner)
         count = await self._catalogue.remove_listed(owner)
         is_forgetting = False  # a discard in one keyed queue has all of them forget removed subscriptions
-        for queue in await self._queues_after_accepted() if discard else ():
+        for queue in await self._queues_after_accepted() if flag("discard", discard) else ():
             name, remembers = queue["name"], bool(queue.get("remembered"))
             with contextlib.suppress(UnknownQueueError):  # deleted meanwhile
                 # A discard waits for the disk, and looking does not.

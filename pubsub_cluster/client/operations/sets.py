@@ -18,6 +18,7 @@ from pubsub_cluster.base.errors import (
     PubSubError,
     UnknownIdError,
 )
+from pubsub_cluster.base.flags import flag
 from pubsub_cluster.base.tenants import check_label
 from pubsub_cluster.client.catalogue import CatalogueCalls
 from pubsub_cluster.client.operations.consuming import ConsumeCalls
@@ -86,7 +87,8 @@ class SetCalls(PreviewCalls, ConsumeCalls):
             raise rules.incomplete[0]
         if isinstance(rules, FileItems) and rules.settings:
             await self._check_settings(definition, rules.settings, owner)
-        return await self._apply(definition, queues, dry_run, allow_empty, adopt)
+        flags = flag("dry_run", dry_run), flag("allow_empty", allow_empty), flag("adopt", adopt)
+        return await self._apply(definition, queues, *flags)
 
     async def _check_settings(
         self, definition: Definition, settings: dict[str, list[dict[str, Any]]], owner: str | None

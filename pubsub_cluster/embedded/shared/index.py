@@ -15,6 +15,7 @@ from typing import Any, Self
 from pubsub_cluster.api.matches import Matches
 from pubsub_cluster.api.timestamp_units import UnitCheck
 from pubsub_cluster.base.errors import CallerError, PubSubError
+from pubsub_cluster.base.flags import flag
 from pubsub_cluster.base.tenants import DEFAULT_TENANT, check_label
 from pubsub_cluster.embedded.inputs import Event, document_of, match_in_batches
 from pubsub_cluster.embedded.locks import Locks
@@ -71,6 +72,7 @@ class SharedIndex:
             )
         path = Path(os.path.abspath(default_data_dir() if data_dir is None else data_dir))
         tenant = DEFAULT_TENANT if tenant is None else check_label(tenant, "tenant")
+        sampling = flag("sampling", sampling)
         self._arguments = {"data_dir": path, "tenant": tenant, "sampling": sampling}
         self._locks = Locks()
         self._follower = Follower(path, tenant)
