@@ -105,6 +105,7 @@ class WebhookFeed:
             "attempts_max": found.settings.attempts_max,
             "digest_s": found.settings.digest_s,
             "digest_at": found.settings.digest_at,
+            "is_keyed": found.settings.key is not None and not found.settings.notify_cleared,
             "suspended": found.suspension,
             "recalled": self._recalled.get((tenant, name), ()),
         }

@@ -47,11 +47,17 @@ class WatchedQueue(msgspec.Struct, frozen=True):
     suspended: str | None = None
     digest_at: str | None = None
     recalled: tuple[int, ...] = ()  # the sequences of leased notifications that have been erased
+    is_keyed: bool = False  # and without `notify_cleared`
 
     @property
     def is_digest(self) -> bool:
         """Whether an owner's notifications come together."""
         return self.digest_s > 0 or self.digest_at is not None
+
+    @property
+    def is_keyed_digest(self) -> bool:
+        """Whether events can change its digests until they are leased. These must not be leased ahead."""
+        return self.is_keyed and self.is_digest
 
     @property
     def destination(self) -> tuple[str, Webhook | None, float, str | None]:
@@ -121,12 +127,18 @@ class Sender:
         """Wait until more notifications are needed; return False once stopped."""
         while not self._is_stopped:
             pause_s = self._breaker.paused_until_s - time.monotonic()
-            is_full = self._poster_count if self._breaker.is_probing else len(self._waiting) > self._refill_at
-            if pause_s <= 0 and not is_full:
+            if pause_s <= 0 and not self._is_full():
                 return True
             self._room.clear()
             await _wait(self._room, pause_s if pause_s > 0 else None)
         return False
+
+    def _is_full(self) -> bool:
+        if self._breaker.is_probing:
+            return self._poster_count > 0
+        if self._queue.is_keyed_digest:
+            return self._poster_count >= self._webhook.concurrency
+        return len(self._waiting) > self._refill_at
 
     async def _receive(self) -> None:
         """Take notifications, or wait until there may be some."""
@@ -164,6 +176,8 @@ class Sender:
     def _prefetch_count(self) -> int:
         if self._breaker.is_probing:
             return min(self._breaker.failures_left, self._webhook.concurrency)
+        if self._queue.is_keyed_digest:  # each has at least one notification
+            return self._webhook.concurrency - self._poster_count
         now_s = time.monotonic()
         self._recent_count *= math.exp((self._counted_s - now_s) / PREFETCH_S)
         self._counted_s = now_s

@@ -101,6 +101,21 @@ def test_batches_and_digests_are_arrays(client, server):
     assert digests == [[0, 2, 3], [1]]
 
 
+def test_a_keyed_digest_is_not_leased_before_its_request_can_begin(client, server):
+    turns = threading.Semaphore(0)
+    server.respond = lambda request: 200 if turns.acquire(timeout=60) else 500
+    client.queue_put("q", webhook={"url": server.url, "concurrency": 2}, key="n", digest_s=0.05)
+    publish(client, "abcd")
+    posted = {one.json[0]["owner"] for one in server.take(2)}
+    turns.release()
+    posted.add(server.take(1)[0].json[0]["owner"])
+    [last] = set("abcd") - posted
+    client.publish({"to": "sold", "n": "abcd".index(last)})
+    turns.release(3)
+    wait_for(client, backlog=0, leased=0)
+    assert server.requests.empty() and client.queue_get("q")["delivered"] == 3
+
+
 def test_a_failure_holds_up_only_its_owner_and_ends_as_a_dead_letter(client, server):
     server.respond = lambda request: 500 if request.json["event"]["n"] == 0 else 200
     client.queue_put("q", webhook={"url": server.url}, attempts_max=2)
