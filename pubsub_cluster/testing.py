@@ -19,7 +19,7 @@ from typing import Any
 
 import pytest
 
-from pubsub_cluster.base.errors import CallerError, PubSubError
+from pubsub_cluster.base.errors import CallerError, ProtocolError, PubSubError
 from pubsub_cluster.client import Client
 from pubsub_cluster.client.blocking import run
 from pubsub_cluster.client.operations.calls import endpoint_of
@@ -122,6 +122,9 @@ def _pubsub_test(pubsub_cluster: RunningCluster) -> Iterator[tuple[str, Clock]]:
         for queue in client.queue_list():
             client.queue_delete(queue["name"])
         client.unsubscribe_many([one.id for one in client.subscriptions()])
+        while receivers := client.status()["durable_receivers"]["receivers"]:
+            for one in receivers:
+                client.forget(one["owner"], one["name"])
 
 
 def _read_clock(client: Client, skip_s: float = 0.0) -> dict[str, Any]:
@@ -138,6 +141,8 @@ def _checked(given: str) -> RunningCluster:
             if not client.queue_list() and next(client.subscriptions(), None) is None:
                 return cluster
         reason = "it has subscriptions or queues that no fixture has made. Start an empty one."
+    except ProtocolError:  # it does not know the request
+        reason = "it is of an earlier release. Start one of the same release as this package."
     except PubSubError as error:
         reason = str(error)
     pytest.fail(f"The tests cannot use the cluster at {ENDPOINT_VARIABLE}={given}: {reason}", False)

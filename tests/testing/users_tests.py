@@ -81,7 +81,17 @@ def test_an_async_client_joins_the_test(pubsub_options, pubsub_client, pubsub_cl
     assert take(pubsub_client) == [1]
 
 
-def test_a_test_may_close_its_client_and_leave_a_receiver(pubsub_client):
+def test_a_failed_handler_is_called_again_after_an_advance(pubsub_client, pubsub_clock):
+    pubsub_client.queue_put("q")
+    pubsub_client.subscribe("price < 100")
+    pubsub_client.publish({"id": 1, "price": 50})
+    pubsub_client.queue_consume("q", lambda owner, items: 1 / 0, wait_s=0)
+    pubsub_clock.advance(HOUR)
+    assert take(pubsub_client) == [1]
+
+
+def test_a_test_may_close_its_client_and_leave_a_set_and_a_receiver(pubsub_client):
+    pubsub_client.subscribe("price < 10", id="member", set="rules")
     pubsub_client.subscribe("price < 100", owner="ann")
     pubsub_client.listen("ann", durable="phone")
     pubsub_client.publish({"id": 1, "price": 50})

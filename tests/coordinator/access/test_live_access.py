@@ -61,6 +61,7 @@ REQUESTS = {
     },
     "queue active": ("so", {"action": "active", "name": "none"}),
     "queue resume_all": ("o", {"action": "resume_all"}),
+    "queue clock": ("o", {"action": "clock"}),
     "queue watch": ("", {"action": "watch", "after": -1}),
     "queue suspend": ("", {"action": "suspend", "name": "none"}),
     "apply": ("s", {"name": "none", "size": 0, "checksum": 0}),

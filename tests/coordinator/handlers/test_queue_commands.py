@@ -54,7 +54,9 @@ def state(one):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("action", sorted(set(ACTIONS) - set(READING_ACTIONS)))
+@pytest.mark.parametrize(
+    "action", sorted(set(ACTIONS) - {*READING_ACTIONS, "clock"})
+)  # delays are not stored
 def test_a_kill_at_the_reply_keeps_the_change_and_a_resend_has_no_effect(tmp_path, action):
     live, killed, fields = tmp_path / "live", tmp_path / "killed", FIELDS.get(action, {})
     live.mkdir()

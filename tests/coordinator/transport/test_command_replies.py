@@ -103,11 +103,13 @@ def test_every_command_sent_on_two_connections_has_one_effect_and_one_reply(tmp_
 
     types = [{"name": "t", "attributes": [{"name": "n"}]}]  # only such a schema can be extended
     schema = Schema.from_json({"attributes": [{"name": "n", "domain": "integer"}], "types": types})
-    cluster = SimulatedCluster(schema=schema, durability="normal", webhook_allow=["127.0.0.1"])
+    cluster = SimulatedCluster(
+        schema=schema, durability="normal", webhook_allow=["127.0.0.1"], injected_clock=True
+    )
     with cluster, cluster.client() as client:
         hook = {"owners": ["nobody"], "webhook": {"url": "http://127.0.0.1:9/"}}
         assert "secret" in twice(Op.QUEUE, action="put", name="hook", settings=hook)["result"]
-        for action in "rotate", "suspend", "resume", "resume_all", "delete":
+        for action in "rotate", "suspend", "resume", "resume_all", "clock", "delete":
             twice(Op.QUEUE, action=action, name="hook")
 
         twice(Op.QUEUE, action="put", name="mail", settings={"attempts_max": 1})

@@ -1,0 +1,121 @@
+"""`pubsub_cluster.testing`, in the pytest runs of a user."""
+
+import os
+import re
+import shutil
+import subprocess
+import sys
+from datetime import UTC, datetime
+from pathlib import Path
+
+import pytest
+
+from pubsub_cluster import CallerError, Client, Cluster, ForbiddenError
+from tests.external.servers import free_ports
+
+pytestmark = pytest.mark.cluster
+
+ROOT = Path(__file__).parents[2]
+VARIABLE = "PUBSUB_CLUSTER_TEST_ENDPOINT"
+WITH_DJANGO = """
+from django.conf import settings
+
+settings.configure(ROOT_URLCONF=__name__, SECRET_KEY="test")
+urlpatterns = []
+
+
+def test_both_clients(client, pubsub_client):
+    assert client.get("/").status_code == 404 and pubsub_client.queue_list() == []
+"""
+
+
+@pytest.fixture
+def project(tmp_path):
+    """The guide's code, and further tests."""
+    page = (ROOT / "docs/guides/testing.md").read_text()
+    conftest, *tests = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
+    (tmp_path / "conftest.py").write_text(conftest)
+    (tmp_path / "test_guide.py").write_text("\n\n".join(tests))
+    shutil.copy(Path(__file__).with_name("users_tests.py"), tmp_path / "test_more.py")
+    return tmp_path
+
+
+def run_pytest(project, *arguments, endpoint=""):
+    environment = os.environ | {VARIABLE: endpoint, "TMPDIR": str(project) if endpoint else "/tmp"}
+    command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", *arguments]
+    done = subprocess.run(command, cwd=project, env=environment, capture_output=True, text=True)
+    return done.returncode, done.stdout + done.stderr
+
+
+def listening(**settings):
+    return Cluster(workers=1, pin=False, listen=f"tcp://127.0.0.1:{free_ports(1)[0]}", **settings)
+
+
+def test_the_fixtures_start_a_cluster_with_the_users_settings(project):
+    with (project / "conftest.py").open("a") as file:
+        file.write("import pytest\n@pytest.fixture(scope='session')\n")
+        file.write("def pubsub_settings(): return {'workers': 2}\n")
+    (project / "test_settings.py").write_text(
+        "def test(pubsub_cluster):\n"
+        "    with pubsub_cluster.client() as client: assert len(client.status()['workers']) == 2\n"
+    )
+    code, output = run_pytest(project)
+    assert code == 0, output
+
+
+def test_they_work_beside_pytest_django(project):
+    pytest.importorskip("pytest_django")
+    (project / "test_django.py").write_text(WITH_DJANGO)
+    code, output = run_pytest(project, "test_django.py")
+    assert code == 0 and "1 passed" in output, output
+
+
+def test_runs_and_their_workers_share_a_cluster_over_tcp_and_leave_nothing(project):
+    with listening(injected_clock=True) as cluster, cluster.client(tenant="other") as other:
+        other.subscribe("price < 100", id="kept")
+        other.queue_put("kept")
+        for arguments in (), ("-n", "2"):
+            code, output = run_pytest(project, *arguments, endpoint=cluster.config.listen)
+            assert code == 0, output
+        with cluster.client() as owner:
+            status = owner.status()
+        assert (status["subscriptions"], status["delivery_queues"]["count"]) == (1, 1)
+        assert status["durable_receivers"]["count"] == other.queue_get("kept")["queued"] == 0
+
+
+@pytest.mark.parametrize("fault", ["own clock", "no fixture has made", "requires a key"])
+def test_a_cluster_that_is_not_for_tests_is_refused(project, fault):
+    with listening(injected_clock=fault != "own clock") as cluster, cluster.client() as client:
+        if fault == "no fixture has made":
+            client.subscribe("price < 100")
+        elif fault == "requires a key":
+            client.account_add("shop", roles=["publisher"])
+        code, output = run_pytest(project, "-x", endpoint=cluster.config.listen)
+    assert code == 1 and VARIABLE in output and fault in output, output
+
+
+@pytest.mark.parametrize("is_injected", [False, True])
+def test_over_tcp_only_a_test_names_a_tenant(is_injected, monkeypatch):
+    with listening(injected_clock=is_injected) as cluster:
+        with pytest.raises(CallerError, match="local socket"):
+            Client(cluster.config.listen, tenant="acme")
+        monkeypatch.setattr("pubsub_cluster.client.transport.credentials.TEST_TENANT_PREFIX", "")
+        with (
+            Client(
+                cluster.config.listen, tenant="acme" if is_injected else "pytest-1", timeout_s=60
+            ) as client,
+            pytest.raises(ForbiddenError, match="injected clock"),
+        ):
+            client.publish([], at=datetime.now(UTC))
+
+
+def test_the_package_needs_no_pytest():
+    code = "import sys; sys.modules['pytest'] = None; from pubsub_cluster import *"
+    subprocess.run([sys.executable, "-c", code], check=True)
+
+
+def test_without_linux_the_error_names_the_variable(project):
+    with (project / "conftest.py").open("a") as file:
+        file.write("from pubsub_cluster.system import platforms\nplatforms.IS_LINUX = False\n")
+    code, output = run_pytest(project, "-x")
+    assert code == 1 and f"set {VARIABLE}" in output, output
