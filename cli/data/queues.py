@@ -12,6 +12,7 @@ import click
 import msgspec
 
 from pubsub_cluster.base.errors import CallerError, ReplyTimeoutError, UnknownQueueError
+from pubsub_cluster.base.tenants import DEFAULT_TENANT
 from pubsub_cluster.cli.alert_options import ALERT_OPTIONS, SECONDS
 from pubsub_cluster.cli.common import cluster_options, emit_json, json_option, note
 from pubsub_cluster.cli.groups import CommandGroup
@@ -20,6 +21,7 @@ from pubsub_cluster.cli.output.render import counted, printable
 from pubsub_cluster.protocol.queues import (
     ATTEMPTS_DEFAULT,
     BACKLOG_DEFAULT,
+    CATCHING_UP,
     LEASE_S_DEFAULT,
     RECEIVE_DEFAULT,
     RECEIVE_MAX,
@@ -103,7 +105,9 @@ def _print_result(result: Any, text: str, as_json: bool) -> None:
         help="Refuse publications or drop notifications [default: refuse; webhook: drop_oldest].",
     ),
     click.option("--digest", "digest_s", **SECONDS, help="Hold each owner's notifications this long."),
-    click.option("--digest-at", metavar="HH:MM", help="Hand out digests daily at this time instead."),
+    click.option(
+        "--digest-at", metavar="TIME", help='Hand out digests daily (08:00) or weekly ("Mon 08:00") instead.'
+    ),
     click.option("--time-zone", metavar="NAME", help="Of --digest-at, such as Europe/Berlin [default: UTC]."),
     *ALERT_OPTIONS,
     click.option("--silence", "silence_s", **SECONDS, help="Report a key without a match for this long."),
@@ -590,7 +594,7 @@ def rotate_secret(connect: Callable[[], Client], name: str, as_json: bool) -> No
     "--all",
     "resumes_all",
     is_flag=True,
-    help="Resume all queues that `start --suspend-queues` has suspended.",
+    help="Resume all queues that `start --suspend-queues` has suspended. With --tenant, only that tenant's.",
 )
 @cluster_options
 @json_option
@@ -606,6 +610,10 @@ def resume(connect: Callable[[], Client], name: str | None, resumes_all: bool, a
         raise click.UsageError("Specify either NAME or --all.")
     with connect() as client:
         found = client.queue_resume_all() if name is None else client.queue_resume(name)
+        if name is None and not found["count"]:
+            tenant = client.whoami()["tenant"]
+            if tenant != DEFAULT_TENANT and not client.queue_list():
+                note(f"Warning: the tenant {tenant} has no queues. Check its name, or leave out --tenant.")
     if name is None:
         text = f"Resumed {counted(found['count'], 'queue')}."
         if left := found["still_suspended"]:
@@ -614,6 +622,8 @@ def resume(connect: Callable[[], Client], name: str | None, resumes_all: bool, a
         return
     if reason := found["suspended"]:
         text = f"The webhook is still suspended: {printable(reason)}. Resume it again to end that."
+        if reason == CATCHING_UP:
+            text = f"The queue is still suspended: {reason}. An account with --owner cannot end that."
         _print_result(found, text, as_json)
         return
     waiting = counted(found["backlog"], "notification")

@@ -121,7 +121,9 @@ def _settings(queue: dict[str, Any]) -> dict[str, Any]:
         "when_full": f"{when_full}, at {counted(queue['backlog_max'], 'notification')}",
     }
     if queue.get("digest_at"):  # a cluster of an earlier release has none of these
-        shown["digest"] = f"daily at {queue['digest_at']} {queue['time_zone']}"
+        weekday, _, time_of_day = queue["digest_at"].rpartition(" ")
+        days = f"every {weekday}" if weekday else "daily"
+        shown["digest"] = f"{days} at {time_of_day} {queue['time_zone']}"
     if key := queue.get("key"):
         names = " + ".join(queue.get("key_parts", [key]))
         shown["key"] = f"{names}, forgotten after {timedelta(seconds=queue['key_ttl_s'])}"

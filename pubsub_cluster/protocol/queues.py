@@ -25,7 +25,9 @@ BACKLOG_DEFAULT = 10_000_000
 ATTEMPTS_DEFAULT, WEBHOOK_ATTEMPTS_DEFAULT, ATTEMPTS_MAX = 10, 13, 10_000
 ERROR_LENGTH_MAX = 200
 KEY_TTL_S_DEFAULT, KEY_TTL_S_MAX = 30 * 86_400.0, 3_660 * 86_400.0
-TIME_OF_DAY = r"^([01][0-9]|2[0-3]):[0-5][0-9](:[0-5][0-9])?$"
+WEEKDAYS = ("Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun")
+DIGEST_TIME = rf"^(({'|'.join(WEEKDAYS)}) )?([01][0-9]|2[0-3]):[0-5][0-9](:[0-5][0-9])?$"
+CATCHING_UP = "the cluster was started with --suspend-queues"  # a value of `suspended`
 KEY_PARTS_MAX = 32
 SILENCE_S_MIN = 0.1
 _LAST_SETTING_OF_0_2_0 = "time_zone"  # later fields of `QueueSettings` follow it
@@ -85,7 +87,7 @@ class QueueSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     )
     key_ttl_s: Annotated[float, Meta(ge=1, le=KEY_TTL_S_MAX)] = KEY_TTL_S_DEFAULT
     cooldown_s: Annotated[float, Meta(ge=0, le=KEY_TTL_S_MAX)] = 0.0
-    digest_at: Annotated[str, Meta(pattern=TIME_OF_DAY, max_length=8)] | None = None
+    digest_at: Annotated[str, Meta(pattern=DIGEST_TIME, max_length=12)] | None = None
     time_zone: Annotated[str, Meta(max_length=100)] = "UTC"
     notify_cleared: bool = False
     repeat: bool = False
@@ -217,6 +219,17 @@ def with_seconds(settings: dict[str, Any]) -> dict[str, Any]:
     return converted
 
 
+def check_digest_spelling(given: dict[str, Any]) -> None:
+    """Raise a `CallerError` that shows how to write `digest_at`, which that of `read_fields` would not."""
+    if not re.fullmatch(DIGEST_TIME, str(given.get("digest_at", "00:00"))):
+        raise CallerError(
+            "`digest_at` is not a time of day, or a weekday and a time",
+            seen=given["digest_at"],
+            limit=f"HH:MM, optionally after one of {', '.join(WEEKDAYS)}",
+            remedy='Write "08:00" for every day, or "Mon 08:00" for every week. In YAML, use quotes.',
+        )
+
+
 def read_settings(given: Any) -> QueueSettings:
     """Return the settings of a request; null stands for the default. Raises `CallerError`."""
     if isinstance(given, dict):
@@ -225,12 +238,7 @@ def read_settings(given: Any) -> QueueSettings:
             given = {"on_full": "drop_oldest", "attempts_max": WEBHOOK_ATTEMPTS_DEFAULT, **given}
         if isinstance(given.get("key"), str):
             given["key"] = _read_key(given["key"])
-        if not re.fullmatch(TIME_OF_DAY, str(given.get("digest_at", "00:00"))):
-            raise CallerError(
-                "`digest_at` is not a time of day",
-                seen=given["digest_at"],
-                remedy='Write it as "08:00" or "17:30". In YAML, put it in quotes.',
-            )
+        check_digest_spelling(given)
     settings = read_fields(given, QueueSettings, "queue settings")
     _check_digest_time(settings)
     if settings.owners is not None and settings.owner_prefix is not None:

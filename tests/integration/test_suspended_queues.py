@@ -8,7 +8,7 @@ import psutil
 import pytest
 from click.testing import CliRunner
 
-from pubsub_cluster import Client
+from pubsub_cluster import Client, PubSubWarning
 from pubsub_cluster.base.tenants import Scope
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.client import blocking
@@ -99,6 +99,28 @@ def test_a_tenant_resumes_only_its_own_queues(cluster, client, monkeypatch):
         assert run("queue", "resume").exit_code == run("queue", "resume", "x", "--all").exit_code == 2
         assert run("queue", "resume", "--all").stdout == "Resumed 6 queues.\n"
     assert health(client.status()).verdict == "healthy"
+
+
+@pytest.mark.parametrize("tenant", ["default", "a", "typo"])
+def test_resuming_all_warns_of_a_tenant_without_queues(cluster, tenant):
+    cluster.client(tenant="a").queue_put("q")
+    with mock.patch(
+        "pubsub_cluster.cli.common.connect_client", lambda *_, **__: cluster.client(tenant=tenant)
+    ):
+        done = run("queue", "resume", "--all")
+    assert (done.exit_code, done.stdout) == (0, "Resumed 0 queues.\n")
+    assert ("the tenant typo has no queues" in done.stderr) == bool(done.stderr) == (tenant == "typo")
+
+
+def test_an_owners_account_is_told_that_it_has_resumed_nothing(cluster, client):
+    token = client.account_add("ann", roles=["subscriber"], owner="ann")["token"]
+    client.queue_put("q", owners=["ann"])
+    restart(cluster, suspend_queues=True)
+    with pytest.warns(PubSubWarning, match="still suspended"):
+        assert cluster.client(token=token).queue_resume("q")["suspended"]
+    with mock.patch("pubsub_cluster.cli.common.connect_client", lambda *_, **__: cluster.client(token=token)):
+        done = run("queue", "resume", "q")
+    assert done.exit_code == 0 and "--owner cannot end that" in done.stdout
 
 
 @pytest.mark.cluster

@@ -9,7 +9,7 @@ from datetime import date, datetime, timedelta
 from datetime import time as TimeOfDay
 from zoneinfo import ZoneInfo
 
-from pubsub_cluster.protocol.queues import QueueSettings
+from pubsub_cluster.protocol.queues import WEEKDAYS, QueueSettings
 
 STEP_S_MIN = 1.0
 STEPS_KEPT, INJECTED_KEPT = 1_000, 100_000
@@ -74,13 +74,16 @@ class DigestClock:
 
 
 @functools.lru_cache(4_096)
-def next_local_time(time_of_day: str, zone_name: str, after_s: int) -> float:
+def next_local_time(digest_at: str, zone_name: str, after_s: int) -> float:
     """Return the first instant after `after_s`, in seconds since the epoch, at which a zone has this time.
 
-    It comes once a day. If the clocks show it twice, the first counts. If they skip 02:00 to 03:00, then
-    02:30 comes at 03:30.
+    It comes once a day, or once a week if it has a weekday. If the clocks show it twice, the first counts. If
+    they skip 02:00 to 03:00, then 02:30 comes at 03:30.
     """
+    weekday, _, time_of_day = digest_at.rpartition(" ")
     zone, clock = ZoneInfo(zone_name), TimeOfDay.fromisoformat(time_of_day)
     today: date = datetime.fromtimestamp(after_s, zone).date()
-    instants = (datetime.combine(today + timedelta(days), clock, zone).timestamp() for days in range(-1, 3))
+    days = (today + timedelta(count) for count in range(-1, 9))
+    chosen = (day for day in days if weekday in ("", WEEKDAYS[day.weekday()]))
+    instants = (datetime.combine(day, clock, zone).timestamp() for day in chosen)
     return next(instant for instant in instants if instant > after_s)

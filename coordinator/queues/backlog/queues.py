@@ -18,13 +18,12 @@ import msgspec
 from pubsub_cluster.base.errors import UnknownQueueError
 from pubsub_cluster.base.tenants import prefix_of, tenant_of
 from pubsub_cluster.coordinator.queues.backlog.shares import DEAD, SETTLED, Share, ShareLog
-from pubsub_cluster.protocol.queues import QueueSettings
+from pubsub_cluster.protocol.queues import CATCHING_UP, QueueSettings
 
 NO_ACCOUNT = ""
 """Recorded as the account of the cluster's owner, and of a client of an open TCP port."""
 NO_SECRET = "restored without its secret and header values; first rotate the secret and set the headers"
 """Why a webhook from a backup without credentials is suspended."""
-CATCHING_UP = "the cluster was started with --suspend-queues"
 MARKED_ORDER = "m"
 """Begins an `order_token` unless 0.4.0 made it, which did not store in which forms the times have come."""
 _Key = TypeVar("_Key")

@@ -15,12 +15,19 @@ from typing import Any, Literal, TypeAlias
 import msgspec
 
 from pubsub_cluster.base.errors import BusyError, CallerError, UnknownQueueError
+from pubsub_cluster.base.user_warnings import PubSubWarning, warn
 from pubsub_cluster.client.queue_items import Alarm, QueueItem, QueueItems, items_of
 from pubsub_cluster.client.session import Session
 from pubsub_cluster.client.transport.connection import SILENCE_S, Request
 from pubsub_cluster.language.record import name_text
 from pubsub_cluster.protocol.messages import Op
-from pubsub_cluster.protocol.queues import LEASE_S_DEFAULT, RECEIPTS_MAX, RECEIVE_DEFAULT, with_seconds
+from pubsub_cluster.protocol.queues import (
+    CATCHING_UP,
+    LEASE_S_DEFAULT,
+    RECEIPTS_MAX,
+    RECEIVE_DEFAULT,
+    with_seconds,
+)
 
 POLL_S_MAX = 0.75 * SILENCE_S  # a longer wait would look like a lost request
 ALARMS_PER_PAGE = 2_000
@@ -95,7 +102,8 @@ class QueueCalls:
         cooldown_s : float, optional
             At most one notification per subscription in this time, and per key if there is one.
         digest_at, time_zone : str, optional
-            Hand out digests daily at a time such as ``"08:00"`` in ``"Europe/Berlin"``, or else UTC.
+            Hand out digests daily at a time such as ``"08:00"``, or weekly at one such as ``"Mon 08:00"``.
+            The zone is a name such as ``"Europe/Berlin"``, or else UTC.
         notify_cleared : bool, optional
             With `key`, also notify when a reported key stops matching. Items then have a ``state``.
         repeat : bool, optional
@@ -353,14 +361,26 @@ class QueueCalls:
         return str((await self._queue_request("rotate", name))["secret"])
 
     async def queue_resume(self, name: str) -> dict[str, Any]:
-        """End a queue's suspension and all retry delays; return the queue's description."""
-        return await self._queue_request("resume", name)
+        """End a queue's suspension and all retry delays; return the queue's description.
+
+        An account that is bound to an owner cannot end the suspension by ``--suspend-queues``, and gets a
+        `PubSubWarning`.
+        """
+        found = await self._queue_request("resume", name)
+        if found["suspended"] == CATCHING_UP:
+            message = (
+                f"the queue {name!r} is still suspended: an account that is bound to an owner cannot end "
+                "--suspend-queues. Ask an operator to resume it."
+            )
+            warn(message, PubSubWarning, may_raise=False)
+        return found
 
     async def queue_resume_all(self) -> dict[str, Any]:
         """Resume all queues that ``start --suspend-queues`` has suspended, and return their ``count``.
 
-        For the cluster's own user, that covers all tenants. Webhooks that are suspended for another reason
-        stay so, and are counted in ``still_suspended``.
+        For the cluster's own user, that covers all tenants, unless the client has another `tenant` than
+        ``default``. Webhooks that are suspended for another reason stay so,
+        and are counted in ``still_suspended``.
         """
         return await self._queue_request("resume_all", None)
 

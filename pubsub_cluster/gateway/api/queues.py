@@ -28,6 +28,7 @@ from pubsub_cluster.protocol.queues import (
     RECEIVE_DEFAULT,
     RECEIVE_MAX,
     QueueSettings,
+    check_digest_spelling,
     read_fields,
 )
 from pubsub_cluster.protocol.replies import Settled
@@ -60,6 +61,7 @@ async def put_queue(
         settings = {key: value for key, value in settings.items() if value is not None or key not in names}
         if isinstance(owners := settings.get("owners"), list) and len(owners) <= OWNERS_MAX:
             settings["owners"] = list(map(name_text, owners))
+        check_digest_spelling(settings)
     read_fields(settings, QueueSettings, "queue settings")
     stored, tag = await caller.client.change_queue(name, "put", conditions, settings=settings)
     return tagged_response(queue_with_times(stored), tag, 201 if stored["created"] else 200)

@@ -339,7 +339,7 @@ def test_a_queue_gets_event_time_or_silence(page, visit, client, expect, screens
 def test_a_queue_is_created_edited_and_deleted(page, visit, client, expect, screenshot):
     visit("Queues")
     page.get_by_role("button", name="New queue").click()
-    typed = {"Name": "hook", "Owners": f"ann\n{MARKUP}", "Key": "id", "Or daily at": "08:00"}
+    typed = {"Name": "hook", "Owners": f"ann\n{MARKUP}", "Key": "id", "Or daily or weekly at": "Mon 08:00"}
     typed |= {"Webhook URL": "http://127.0.0.1:1/", "Webhook headers": "X-Key: a: b"}
     for label, text in typed.items():
         page.get_by_label(label, exact=True).fill(text)
@@ -347,7 +347,8 @@ def test_a_queue_is_created_edited_and_deleted(page, visit, client, expect, scre
     page.get_by_role("button", name="Save").click()
     expect(page.get_by_text(re.compile("^whsec_"))).to_be_visible()
     stored = client.queue_get("hook")
-    assert (set(stored["owners"]), stored["key"], stored["digest_at"]) == ({"ann", MARKUP}, "id", "08:00")
+    assert (set(stored["owners"]), stored["key"], stored["digest_at"]) == ({"ann", MARKUP}, "id", "Mon 08:00")
+    expect(page.get_by_text("Every Mon at 08:00 UTC")).to_be_visible()
 
     page.get_by_role("button", name="Edit").click()
     page.get_by_label("Cooldown (s)").fill("60")

@@ -25,11 +25,15 @@ export const lastError = ({ last_error }) => [
   element("small.nowrap", `· ${ago(last_error.at)}`),
 ];
 
+/** Such as "at 08:00" after `daily`, or "Mon at 08:00" after `weekly`. */
+const digestTime = (at, daily, weekly = "") =>
+  at.includes(" ") ? weekly + at.replace(" ", " at ") : `${daily}at ${at}`;
+
 export function stateBadge({ state, digest_at, digest_s, time_zone, oldest_age_s }) {
   if (state !== "collecting") return badge(TONES[state], capitalised(state));
   if (!digest_at) return badge("neutral", `Due in ${duration(digest_s - oldest_age_s)}`);
   const isLocal = time_zone === Intl.DateTimeFormat().resolvedOptions().timeZone;
-  return badge("neutral", `Due at ${digest_at}${isLocal ? "" : ` ${time_zone}`}`);
+  return badge("neutral", `Due ${digestTime(digest_at, "")}${isLocal ? "" : ` ${time_zone}`}`);
 }
 
 /** Without `onEdit`, the queue cannot be edited. */
@@ -175,7 +179,7 @@ function factsOf(queue) {
     Owners: queue.owner_count ? queue.first_owner + others : byPrefix,
     Webhook: queue.webhook?.url,
     Digests: queue.digest_at
-      ? `Daily at ${queue.digest_at} ${queue.time_zone}`
+      ? `${digestTime(queue.digest_at, "Daily ", "Every ")} ${queue.time_zone}`
       : queue.digest_s > 0 && `After ${duration(queue.digest_s)}`,
     Key: queue.key && `${queue.key_parts.join(" + ")}, forgotten after ${duration(queue.key_ttl_s)}`,
     Cooldown: queue.cooldown_s > 0 && duration(queue.cooldown_s) + (queue.repeat ? ", then repeat" : ""),
