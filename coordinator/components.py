@@ -264,6 +264,7 @@ class Components:
         self.clear_when = ClearWhenService(
             self.registry, texts.changes_of, texts.of, self.scheduler, self.carry_out, config.batch_deadline_s
         )
+        self.rule_facts = RuleFacts(self.resources, self.registry, texts, self.clear_when)
         self.durable = DurableService(
             outbox,
             OutboxQuotas.of(config),
@@ -273,7 +274,7 @@ class Components:
             frontend.offer,
             lambda record, error: self.publishing.kept(record, error),
             self.commands.offer,
-            RuleFacts(self.resources, self.registry, texts, self.clear_when),
+            self.rule_facts,
             SubscriptionIdentities(self.registry, self.summaries, lambda: self.resources.catalogue_reader),
             clock,
         )

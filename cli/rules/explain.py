@@ -31,7 +31,6 @@ if TYPE_CHECKING:
     from pubsub_cluster.client import Client
     from pubsub_cluster.detection.event_form import EventForm
     from pubsub_cluster.language.reference.naive import Values
-    from pubsub_cluster.language.schema import Schema
     from pubsub_cluster.readers import ReadOptions
 
 MISSED_SHOWN_MAX = 4
@@ -89,6 +88,7 @@ def explain(
 
     Prints the expression tree as written: + marks true nodes, - false ones, and each predicate is followed
     by the event's values. It also reports if the subscription is paused or outside its validity window.
+    For a cluster with queues, it then says what each queue would do with the event.
 
     --nearest lists the rules that missed by the fewest predicates, and makes RULE optional. It pages
     through a cluster's catalogue in constant memory, without pausing matching, and stops once N rules have
@@ -134,11 +134,12 @@ def explain(
         )
         is_sns = dialect == "sns" or (source is not None and source.is_sns)
         options = with_envelope_for(options, is_sns, source is not None and source.has_filter_criteria)
-        values, number = read_event(form, event_file, line, options, entry)
+        event, number = read_event(form, event_file, line, options, entry)
+        values = form.values(event)
         result: dict[str, Any] = {"line": number}
         if rule is not None:
             result |= _explain_one(
-                rule, dialect, None if is_expression else source, form.schema, values, full, as_json
+                rule, dialect, None if is_expression else source, form, event, full, as_json
             )
         if nearest_count is not None and source is not None:
             result["nearest"] = _nearest(source, values, nearest_count, as_json)
@@ -221,8 +222,8 @@ def read_event(
     line: int | None,
     options: ReadOptions,
     entry: int | None = None,
-) -> tuple[Values, int]:
-    """Return the canonical values of one event of a file, and the number of its line.
+) -> tuple[dict[str, Any], int]:
+    """Return one event of a file, as `EventForm.flat` does, and the number of its line.
 
     Raises
     ------
@@ -267,7 +268,7 @@ def read_event(
         event = form.flat(text)
         if event is None:
             raise EventError("this line is blank", seen=number)
-        return form.values(event), number
+        return event, number
     raise EventError(
         "the file has no such event",
         seen={"line": line, "member": options.member} | ({} if entry is None else {"entry": entry}),
@@ -280,8 +281,8 @@ def _explain_one(
     rule: str,
     dialect: str | None,
     source: Source | None,
-    schema: Schema,
-    values: Values,
+    form: EventForm,
+    event: dict[str, Any],
     full: bool,
     as_json: bool,
 ) -> dict[str, Any]:
@@ -295,19 +296,21 @@ def _explain_one(
     )
     from pubsub_cluster.language.syntax.json_form import expression_from_any
 
-    subject = None
+    subject, schema = None, form.schema
     if source is None:
         expression = expression_from_any(parse_expression(rule, dialect))
         for finding in lint(parse_expression(rule, dialect), schema):
             note(f"Warning: {finding}")
     else:
         subject, expression = source.find(rule)
-    explained = explain(expression, values, schema)
+    explained = explain(expression, form.values(event), schema)
+    queues = source.queues(subject.id, form.seen(event), explained.holds) if source and subject else None
     if as_json:
         about = {} if subject is None else _about(subject)
         details = {"details": subject.details} if subject is not None and subject.details else {}
         title = None if subject is None else subject.title
-        return {"title": title, **about, **details, **explanation_to_json(explained)}
+        outcomes = queues.to_json() if queues else {}
+        return {"title": title, **about, **details, **explanation_to_json(explained), **outcomes}
     if subject is not None:
         click.echo(printable(str(subject)))
         if subject.details:
@@ -315,6 +318,8 @@ def _explain_one(
     click.echo("\n".join(map(printable, tree_lines(explained, None if full else CHILDREN_SHOWN_MAX))))
     held = f"holds, but does not match: it is {subject.obstacle}" if subject and subject.obstacle else "holds"
     click.echo(held if explained.holds else _missed_by(explained.misses))
+    for line in queues.lines() if queues else ():
+        click.echo(printable(line))
     return {}
 
 

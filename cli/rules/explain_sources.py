@@ -8,11 +8,13 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
-from pubsub_cluster.base.errors import ForbiddenError
+from pubsub_cluster.base.errors import EventError, ForbiddenError, LimitError
+from pubsub_cluster.cli.common import note
 from pubsub_cluster.cli.output.progress import Progress
 from pubsub_cluster.cli.rules.sigma_options import logsource_table
 
 if TYPE_CHECKING:
+    from pubsub_cluster.api.queue_outcomes import QueueOutcomes
     from pubsub_cluster.client import Client
     from pubsub_cluster.detection.event_form import EventForm
     from pubsub_cluster.detection.rules import BookRule, RuleBook
@@ -90,6 +92,10 @@ class Source(Protocol):
         """Return one by its id, or title; raises `UnknownIdError`."""
         ...
 
+    def queues(self, id: str, event: dict[str, Any], holds: bool) -> QueueOutcomes | None:
+        """Return what the queues would do with an event, if there are any."""
+        ...
+
     def all(self) -> Iterator[tuple[Any, Expression]]:
         """Yield every key with its expression."""
         ...
@@ -148,6 +154,10 @@ class RuleSource:
             remedy=f"Similar titles: {'; '.join(near)}." if near else "`match --json` prints ids and titles.",
         )
 
+    def queues(self, id: str, event: dict[str, Any], holds: bool) -> QueueOutcomes | None:
+        """Return None: files have no queues."""
+        return None
+
     def all(self) -> Iterator[tuple[Any, Expression]]:
         """Yield position and expression of every rule."""
         yield from enumerate(self._book.expressions)
@@ -203,6 +213,14 @@ class ClusterSource:
         if isinstance(found, PubSubError):
             raise found
         return _subject(found), self._expression(found["expr"])
+
+    def queues(self, id: str, event: dict[str, Any], holds: bool) -> QueueOutcomes | None:
+        """Return what the queues would do with an event, if the account can read any."""
+        try:
+            return self._client.explain_queues(id, event, holds=holds)
+        except (EventError, LimitError) as error:  # its conditions can still be shown
+            note(f"Warning: the cluster would refuse this event: {error.condition}")
+            return None
 
     def all(self) -> Iterator[tuple[Any, Expression]]:
         """Yield id and expression of every subscription, with a progress line."""

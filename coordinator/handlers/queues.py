@@ -155,7 +155,7 @@ class QueueHandler:
         queue = self.durable.outbox.queues.named(scope.tenant, given) if isinstance(given, str) else None
         if queue is None or not queue.is_open:
             raise unknown_queue(check_label(given, "queue"))
-        if not _is_visible(queue, scope):
+        if not is_visible(queue, scope):
             raise ForbiddenError(
                 f"the queue `{given}` serves other owners", limit=scope.owner, remedy="Choose another name."
             )
@@ -172,7 +172,7 @@ class QueueHandler:
         if queue not in self.durable.outbox.queues or owner not in owners:
             return True
         others = tuple(filter(owner.__ne__, owners))
-        if not _is_visible(queue, scope) or (queue.waiting_count and not others):
+        if not is_visible(queue, scope) or (queue.waiting_count and not others):
             return False
         changed = replace(queue.defined, settings=replace(queue.defined.settings, owners=others))
         change = (
@@ -194,7 +194,7 @@ class QueueHandler:
 
     def _list(self, scope: Scope, after: int, now_s: float) -> dict[str, Any]:
         queues = self.durable.outbox.queues.of_tenant(scope.tenant)
-        chosen = (one for one in queues if one.number > after and _is_visible(one, scope))
+        chosen = (one for one in queues if one.number > after and is_visible(one, scope))
         page = list(islice(chosen, LISTED_MAX))
         following = page[-1].number if len(page) == LISTED_MAX else None
         return {"queues": [describe(self.durable, one, now_s) for one in page], "next": following}
@@ -283,7 +283,7 @@ class QueueHandler:
         """End ``--suspend-queues`` for the sender's queues; for the cluster's owner, in all tenants."""
         queues = self.durable.outbox.queues
         chosen = queues if who == LOCAL_OWNER else queues.of_tenant(who.scope.tenant)
-        own = [one for one in chosen if _is_visible(one, who.scope)]
+        own = [one for one in chosen if is_visible(one, who.scope)]
         held = [one for one in own if one.defined.is_catching_up]
         for first in range(0, len(held), RESUMED_TOGETHER):
             yield from self._resume_together(held[first : first + RESUMED_TOGETHER])
@@ -370,7 +370,7 @@ class QueueHandler:
             last = None  # a later command may have replaced the secret, so it must not be shown
         if result is None:
             return None
-        if queue is None or not _is_visible(queue, scope) or (last is None and action == "rotate"):
+        if queue is None or not is_visible(queue, scope) or (last is None and action == "rotate"):
             raise _changed_by_another(name)
         result = describe(self.durable, queue, time.monotonic(), True) | (result if action == "put" else {})
         if last is not None and last.created_secret:
@@ -499,7 +499,8 @@ def _check_credentials(definition: Definition, name: object) -> None:
         raise CallerError("the webhook was restored without its secret", seen=name, remedy=remedy)
 
 
-def _is_visible(queue: Queue, scope: Scope) -> bool:
+def is_visible(queue: Queue, scope: Scope) -> bool:
+    """Return whether a queue of the scope's tenant is a named one that the scope may read."""
     if queue.definition is None or not queue.is_open:
         return False
     return scope.owner is None or queue.definition.sole_owner == scope.owner

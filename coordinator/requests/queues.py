@@ -8,14 +8,20 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from pubsub_cluster.base.errors import CallerError, ForbiddenError, ProtocolError
-from pubsub_cluster.base.tenants import Scope, check_label
+from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
+from pubsub_cluster.base.tenants import Scope, check_label, qualified
 from pubsub_cluster.coordinator.access import rules
+from pubsub_cluster.coordinator.handlers import explain
 from pubsub_cluster.coordinator.requests.declaration import Call, Declaration, Effect, Request
 from pubsub_cluster.coordinator.requests.fields import (
     Inline,
+    boolean,
     converted,
+    in_range,
     one_of,
+    or_null,
 )
+from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.protocol import queues, replies
 from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.protocol.queues import (
@@ -97,6 +103,26 @@ class Orders(Request[replies.Result[list[str | None]]], frozen=True):
 
     def handle(self, call: Call) -> replies.Result[list[str | None]]:
         return {"result": call.parts.queue_handler.durable.outbox.queues.orders_of(call.who.scope.tenant)}
+
+
+@Declaration(Op.EXPLAIN, rules.READER, Effect.REPEATABLE, needs_figures=False)
+class Explain(Request[replies.Explained], frozen=True):
+    """Says what the queues would do with the event in the buffer, if a subscription's expression `holds`."""
+
+    id: object
+    holds: Annotated[bool, boolean("holds")]
+    at: Annotated[int | None, or_null(in_range("at", INT64_MIN, INT64_MAX - 1))] = None
+
+    def handle(self, call: Call) -> Steps[replies.Explained]:
+        parts, scope, registry = call.parts, call.who.scope, call.parts.registry
+        _, row, live = registry.live(qualified(scope.tenant, self.id))
+        call.who.check_owner(live.owner)
+        event = explain.read_event(call.message.buffers, registry.schema, registry.limits)
+        if self.at is not None and not parts.batches.clock.is_injected:  # nothing can be published then
+            return explain.NO_QUEUES
+        now = explain.time_of(parts.durable, self.at)
+        matched = parts.rule_facts.trial(scope.tenant, event, now.at_us)
+        return (yield from explain.explain(parts.durable, scope, matched, row, self.holds, now))
 
 
 @Declaration(Op.RECEIVE, rules.SUBSCRIBER, Effect.COMMAND, needs_figures=False, starts_work=False)

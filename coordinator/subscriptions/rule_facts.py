@@ -23,6 +23,7 @@ from pubsub_cluster.coordinator.events.clear_when import (
     ClearWhenService,
     PublishedConditions,
 )
+from pubsub_cluster.coordinator.events.event_keys import BatchKeys
 from pubsub_cluster.coordinator.notifications.notifications import Merged
 from pubsub_cluster.coordinator.queues.deduplication.retest import Named, StoredMatch
 from pubsub_cluster.coordinator.queues.routing.endings import Endings
@@ -30,7 +31,8 @@ from pubsub_cluster.coordinator.queues.routing.intake import Matched
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.steps import Steps, slices_of
 from pubsub_cluster.coordinator.subscriptions.rule_texts import RuleTextCache
-from pubsub_cluster.protocol.batch.payload import payload_from_documents
+from pubsub_cluster.protocol.batch.decode import events_as_json
+from pubsub_cluster.protocol.batch.payload import Payload, payload_from_documents
 from pubsub_cluster.protocol.queues import Key
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.catalogue.handle_rows import HandleRows
@@ -81,6 +83,21 @@ class RuleFacts:
             lambda indices: [events[at] for at in indices],
             version,
             endings=Endings(PublishedConditions(self._workers, publisher, untested, 0, *moment)),
+        )
+
+    def trial(self, tenant: str, event: Payload, now_us: int) -> Matched:
+        """Return one valid event as a publication without matches, whose keys and endings can be read."""
+        matched = self.publication(tenant, events_as_json(event.header, event.buffers, [0]), now_us)
+        moment = matched.catalogue, self._registry.catalogue.counts(), matched.version, now_us
+        conditions = PublishedConditions(
+            self._workers, matched.publisher, event, len(event.buffers[1]), *moment
+        )
+        keys = BatchKeys(event.header, event.buffers, ())
+        return matched._replace(
+            keys_of=keys,
+            positions_of=keys.positions,
+            endings=Endings(conditions),
+            schema=self._registry.schema,
         )
 
     def names(self, tenant: str, handles: U4) -> list[tuple[str, str] | None]:

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
+from pubsub_cluster.api.queue_outcomes import QueueOutcomes
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.expression import Expression
 from pubsub_cluster.language.reference.explain import (
@@ -31,12 +32,16 @@ class Explanation:
         The truth of every node of the expression.
     enabled : bool
         False while the subscription is paused.
+    queues : QueueOutcomes or None
+        What each queue would do with the event, by its name. None if there is no queue that the caller may
+        read, and from an `Engine` or a cluster of release 0.6 or earlier.
     """
 
     id: str
     in_window: bool
     tree: Explained
     enabled: bool = True
+    queues: QueueOutcomes | None = field(default=None, compare=False)
 
     @property
     def matches(self) -> bool:
@@ -55,7 +60,8 @@ class Explanation:
         verdict = "matches" if self.matches else "does not match"
         window = "" if self.in_window else " (outside its validity window)"
         paused = "" if self.enabled else " (paused)"
-        return "\n".join([f"{self.id} {verdict}{paused}{window}", *tree_lines(self.tree)])
+        queues = [] if self.queues is None else self.queues.lines()
+        return "\n".join([f"{self.id} {verdict}{paused}{window}", *tree_lines(self.tree), *queues])
 
 
 def explain_event(expression: Expression, payload: Payload, schema: Schema, limits: Limits) -> Explained:

@@ -196,6 +196,7 @@ class Client:
     unsubscribe_owner = _blocking(Calls.unsubscribe_owner)
     describe = _blocking(Calls.describe)
     explain = _blocking(Calls.explain)
+    explain_queues = _blocking(Calls.explain_queues)
     describe_many = _bulk(_blocking(Calls.describe_many))
     subscription_page = _blocking(Calls.subscription_page)
     subscriptions = _iterating(Calls.subscriptions)

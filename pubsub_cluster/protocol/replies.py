@@ -64,6 +64,30 @@ class Described(TypedDict):
     results: list[dict[str, Any]]
 
 
+QueueOutcomeName: TypeAlias = Literal[
+    "not_taken", "no_match", "no_key", "late", "new", "waiting", "already_reported", "cooldown",
+    "dead_letter", "cleared", "withdrawn",
+]  # fmt: skip
+WaitsFor: TypeAlias = Literal["digest", "hold", "cooldown", "silence"]
+
+
+class QueueOutcome(TypedDict):
+    """What a queue would do with an event, for one subscription."""
+
+    name: str
+    outcome: QueueOutcomeName
+    waits_for: WaitsFor | None
+    until: Microseconds
+    text: Annotated[str, Meta(description="The same in words, with the time in the queue's time zone.")]
+
+
+class Explained(TypedDict):
+    """The outcomes of some queues, and how many more there are; None if the sender can read no queue."""
+
+    queues: list[QueueOutcome] | None
+    queues_omitted: int
+
+
 class Changed(Described):
     """The same, and the catalogue's version afterwards."""
 

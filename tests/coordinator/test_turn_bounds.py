@@ -103,6 +103,7 @@ def samples(cluster, size, is_one_batch, folder):
     _, cursor = changed_ids(client, None)
     yield "subscribe", partial(client.subscribe, "n = 1", id="new")
     yield "update", partial(client.update, "new", "n = 2")
+    yield "explain", partial(client.explain, "r0", {"all": 1, "id": 0})
     yield "describe", partial(client.describe, "new")
     yield "unsubscribe", partial(client.unsubscribe, "new")
     yield "apply", partial(client.apply, "s", rules[1:])

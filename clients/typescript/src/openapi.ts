@@ -99,6 +99,8 @@ export interface paths {
         /**
          * Explain
          * @description Show why an event satisfies an expression or not, as a tree. The event is not published.
+         *
+         *     With `id`, also show what each queue would do with it.
          */
         post: operations["explain"];
         delete?: never;
@@ -986,6 +988,11 @@ export interface components {
             /** Id */
             id?: string | null;
             /**
+             * Is Taken
+             * @description With `queues`: whether any takes the owner.
+             */
+            is_taken?: boolean | null;
+            /**
              * Misses
              * @description How many predicates would have to change for it to hold.
              */
@@ -994,6 +1001,16 @@ export interface components {
             predicate?: string | null;
             /** Quantifier */
             quantifier?: ("any" | "all") | null;
+            /**
+             * Queues
+             * @description With `id`, if the account can read any queue: what each would do with the event.
+             */
+            queues?: components["schemas"]["QueueOutcome"][] | null;
+            /**
+             * Queues Omitted
+             * @description With `queues`: how many more there are.
+             */
+            queues_omitted?: number | null;
             /**
              * Seen
              * @description The event's values, by attribute.
@@ -1775,6 +1792,36 @@ export interface components {
          */
         QueueList: {
             items: components["schemas"]["ListedQueue"][];
+        };
+        /**
+         * QueueOutcome
+         * @description What a queue would do with an event, for one subscription.
+         */
+        QueueOutcome: {
+            /** Name */
+            name: string;
+            /**
+             * Outcome
+             * @enum {string}
+             */
+            outcome: "not_taken" | "no_match" | "no_key" | "late" | "new" | "waiting" | "already_reported" | "cooldown" | "dead_letter" | "cleared" | "withdrawn";
+            /**
+             * Text
+             * @description The same in words, with the time in the queue's time zone.
+             */
+            text: string;
+            /**
+             * Until
+             * @description Microseconds since the epoch.
+             */
+            until: number | null;
+            /**
+             * Until Time
+             * @description The same instant in RFC 3339.
+             */
+            until_time: string | null;
+            /** Waits For */
+            waits_for: ("digest" | "hold" | "cooldown" | "silence") | null;
         };
         /**
          * QueueSettings

@@ -309,6 +309,16 @@ class Lanes:
         for lane in self._lanes.values():
             lane.due_s = max(0.0, lane.due_s - by_s)
 
+    def due_s_of(self, owner: str, unindexed: list[int]) -> float | None:
+        """Return when an owner's lane would be due with further notifications; None if it would be empty."""
+        lane, deliverable = self._lanes.get(owner) or Lane(owner, array("q")), self.queue.deliverable
+        first = itertools.islice(filter(deliverable, itertools.islice(lane.pending, lane.start, None)), 1)
+        times_s = [share.since_s(one) for one in (*first, *unindexed) if (share := deliverable(one))]
+        if not times_s:
+            return None
+        since_s = min(*times_s, math.inf if owner in self.leased else lane.since_s)
+        return max(lane.due_s, self._clock.due_s(self.queue.defined.settings, since_s))
+
     def reschedule(self, ends_delays: bool) -> Steps[None]:
         """Apply the present time of digests to the held lanes, and perhaps end their retry delays."""
         held, self._held = self._held, []

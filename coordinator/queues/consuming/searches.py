@@ -126,3 +126,14 @@ class Search:
                 if self.is_over:
                     break
         return len(run.rows)
+
+
+def digest_due_s(leases: Leases, cache: ChunkCache, owner: str) -> Steps[float | None]:
+    """Return when an owner's waiting notifications are due, if it has any; raises `StoreError`.
+
+    It reads only a step beyond the lanes, which is all of a digest except shortly after a start.
+    """
+    after = leases.lanes.indexed - 1
+    options = Waiting(after=after, max=STEP_ROWS, owner=owner, through=after + STEP_ROWS)
+    yield from (search := Search(leases, cache, "waiting", options)).run()
+    return leases.lanes.due_s_of(owner, search.listed)

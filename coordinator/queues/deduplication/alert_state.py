@@ -199,7 +199,14 @@ class AlertState:
 
     def judge(self, matched: Matched, takers: Takers, added: Mapping[int, int]) -> Steps[Judge]:
         """Return the `Judge` of a publication, at the present time; for `added`, see `within_limit`."""
-        policies, now = self.policies, self.now(matched.matched_at)
+        return (
+            yield from self.judge_with(self.policies, self.now(matched.matched_at), matched, takers, added)
+        )
+
+    def judge_with(
+        self, policies: QueuePolicies, now: Now, matched: Matched, takers: Takers, added: Mapping[int, int]
+    ) -> Steps[Judge]:
+        """Do `judge` for some queues, at any time."""
         lateness = yield from find_lateness(matched, policies, self.newest, now.at_us)
         tenant = tenant_of(matched.publisher)
         assert matched.endings is not None

@@ -364,7 +364,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         """Return why a subscription matches an event or does not. The event is not published.
 
         The client evaluates the expression itself, and judges the validity window by its own clock or at the
-        time `at`.
+        time `at`. The cluster adds what its queues would do; see `explain_queues`.
 
         Raises
         ------
@@ -385,7 +385,8 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
             )
         )
         in_window = state_of(True, found["valid_from"], found["valid_until"], now_us) == "active"
-        return Explanation(name_text(id), in_window, tree, found["enabled"])
+        queues = await self.explain_queues(id, event, holds=tree.holds, at=at)
+        return Explanation(name_text(id), in_window, tree, found["enabled"], queues)
 
     async def describe_many(
         self, ids: Iterable[str], *, expressions: bool = False

@@ -1,9 +1,14 @@
-"""Calls that look into a cluster at a bounded cost: search, history and tail."""
+"""Calls that look into a cluster at a bounded cost: search, history, tail, and what queues would do."""
 
 from __future__ import annotations
 
+from numbers import Integral
 from typing import Any
 
+from pubsub_cluster.api.queue_outcomes import QueueOutcomes
+from pubsub_cluster.base.errors import ForbiddenError, ProtocolError
+from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
+from pubsub_cluster.client.sending import document_of
 from pubsub_cluster.client.session import Session
 from pubsub_cluster.language.record import name_text
 from pubsub_cluster.protocol.messages import LISTED_MAX, Op
@@ -43,6 +48,31 @@ class InspectionCalls:
             if value
         }
         return list((await self._inspect(Op.TAIL, after=after, **given))["events"])
+
+    async def explain_queues(
+        self, id: str, event: Any, *, holds: bool, at: int | None = None
+    ) -> QueueOutcomes | None:
+        """Return only `Explanation.queues`, given whether the subscription's expression `holds` on the event.
+
+        It is None if there is no queue that the account may read, if the cluster is of release 0.6 or
+        earlier, or if `at` is given and the cluster has no injected clock.
+
+        Raises
+        ------
+        UnknownIdError, EventError, LimitError
+        """
+        if isinstance(at, Integral):
+            at = min(max(int(at), INT64_MIN), INT64_MAX - 1)
+        fields = {"id": name_text(id), "holds": holds, "at": at}
+        try:
+            reply = await self._session.ask(Op.EXPLAIN, fields, [document_of(event)])
+        except ForbiddenError:
+            return None
+        except ProtocolError as error:
+            if error.condition != "no such op":
+                raise
+            return None
+        return QueueOutcomes.from_reply(reply.header)
 
     async def _inspect(self, op: Op, **fields: Any) -> dict[str, Any]:
         header = (await self._session.ask(op, fields)).header

@@ -17,6 +17,7 @@ from pubsub_cluster.base.limits import Limits, check_limit
 from pubsub_cluster.gateway.api.models import Dialect, Expression, Name, RequestBody
 from pubsub_cluster.gateway.api.reply_models import Explanation, Preview
 from pubsub_cluster.gateway.api.subscriptions import describe
+from pubsub_cluster.gateway.api.times import with_times
 from pubsub_cluster.gateway.http.callers import CurrentCaller
 from pubsub_cluster.gateway.http.responses import json_response
 from pubsub_cluster.gateway.http.rights import body_needs
@@ -70,10 +71,13 @@ async def preview(request: Request, caller: CurrentCaller, body: PreviewRequest)
 @router.post("/explain", response_model=Explanation)
 @body_needs(Op.SAMPLE)
 async def explain(request: Request, caller: CurrentCaller, body: ExplainRequest) -> Response:
-    """Show why an event satisfies an expression or not, as a tree. The event is not published."""
+    """Show why an event satisfies an expression or not, as a tree. The event is not published.
+
+    With `id`, also show what each queue would do with it.
+    """
     if (body.id is None) == (body.expr is None):
         raise CallerError("give exactly one of `id` and `expr`")
-    written, about = in_dialect(body.expr, body.dialect), {}
+    written, about = in_dialect(body.expr, body.dialect), dict[str, Any]()
     if body.id is not None:
         found, now_us = await describe(caller.client, body.id), time.time_ns() // 1_000
         written, start, end = found["expr"], found["valid_from"], found["valid_until"]
@@ -84,7 +88,13 @@ async def explain(request: Request, caller: CurrentCaller, body: ExplainRequest)
         }
     async with evaluation_turn(request):
         schema, limits, _ = await caller.client.sample()
-        return json_response(about | await asyncio.to_thread(_explained, written, body.event, schema, limits))
+        about |= await asyncio.to_thread(_explained, written, body.event, schema, limits)
+    if body.id is not None and (
+        queues := await caller.client.explain_queues(body.id, body.event, holds=about["holds"])
+    ):
+        about |= queues.to_json()
+        about["queues"] = [with_times(one, "until") for one in about["queues"]]
+    return json_response(about)
 
 
 @contextlib.asynccontextmanager

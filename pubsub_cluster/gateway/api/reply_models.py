@@ -116,12 +116,20 @@ class ExplanationNode(BaseModel):
     children: list[dict[str, Any]] | None = Field(None, description="Each has these same members.")
 
 
+QueueOutcome: Any = _derived(replies.QueueOutcome)
+
+
 class Explanation(ExplanationNode):
     """Why an event satisfies an expression or not."""
 
     id: str | None = None
     valid_now: bool | None = Field(None, description="With `id`: whether its validity includes the present.")
     enabled: bool | None = Field(None, description="With `id`: false while it is paused.")
+    queues: list[QueueOutcome] | None = Field(
+        None, description="With `id`, if the account can read any queue: what each would do with the event."
+    )
+    queues_omitted: int | None = Field(None, description="With `queues`: how many more there are.")
+    is_taken: bool | None = Field(None, description="With `queues`: whether any takes the owner.")
 
 
 class Stats(BaseModel):

@@ -14,7 +14,7 @@ from typing import Any
 
 from pubsub_cluster.api.changes import expression_json
 from pubsub_cluster.base.deadline import OutOfTime, TimeSlice
-from pubsub_cluster.base.errors import EventError
+from pubsub_cluster.base.errors import EventError, UnknownIdError
 from pubsub_cluster.base.limits import Limits, check_limit
 from pubsub_cluster.client.aio import AsyncClient
 from pubsub_cluster.gateway.api.subscriptions import present_state
@@ -70,7 +70,7 @@ class Trial:
             raise matches.refused[0]
         ids = matches.ids_of(0)
         items = await described(self.client, ids[:MATCHES_SHOWN])
-        return {"count": len(ids), "items": await asyncio.to_thread(self._explained, items)}
+        return {"count": len(ids), "items": await self._with_queues(items)}
 
     async def nearest(self, query: str, owner: str, after: int) -> dict[str, Any]:
         """Scan the next subscriptions that contain the query's words.
@@ -92,11 +92,20 @@ class Trial:
             misses = sorted(misses, key=lambda item: (item["misses"], -item["conditions"]))[:MISSES_SHOWN]
         return {
             "misses": await asyncio.to_thread(self._explained, misses),
-            "matches": await asyncio.to_thread(self._explained, matches),
+            "matches": await self._with_queues(matches),
             "match_count": match_count,
             "next": following,
             "scanned": scanned,
         }
+
+    async def _with_queues(self, matches: list[dict[str, Any]]) -> list[dict[str, Any]]:
+        """Explain some matches, and add what the queues would do with each."""
+        results = await asyncio.to_thread(self._explained, matches)
+        for result in results:
+            with contextlib.suppress(UnknownIdError):  # removed meanwhile
+                if queues := await self.client.explain_queues(result["id"], self.event_json, holds=True):
+                    result |= queues.to_json()
+        return results
 
     async def _active(self, ids: list[str]) -> set[str]:
         described = await self.client.describe_many(ids)

@@ -73,6 +73,7 @@ REQUESTS = {
     "changes": ("so", {}),
     "rows": ("so", {}),
     "orders": ("p", {}),
+    "explain": ("so", {"id": "none", "holds": True}),
     "search": ("so", {"text": ""}),
     "history": ("o", {}),
     "tail": ("o", {}),

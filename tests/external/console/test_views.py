@@ -203,6 +203,24 @@ def test_a_search_is_listed_edited_and_explained_as_typed(page, visit, client, e
     screenshot("due")
 
 
+def test_a_tried_event_says_what_each_queue_would_do(page, visit, client, expect, screenshot):
+    client.queue_put("daily", owner_prefix="daily/", key="id", digest_at="08:00", time_zone="Europe/Berlin")
+    client.queue_put("instant", owner_prefix="instant/", key="id")
+    for name, owner in {"ann": "daily/7", "bob": "instant/8", MARKUP: "dayly/9"}.items():
+        client.subscribe("pay > 50", id=name, owner=owner)
+    client.publish(event := {"id": 1, "pay": 60})
+    visit("Try an event")
+    page.get_by_label("Event", exact=True).fill(json.dumps(event))
+    page.keyboard.press("Control+Enter")
+    ann, bob, misspelt = (page.locator(".reason").nth(at) for at in range(3))
+    expect(ann).to_contain_text(re.compile(r"Queue daily: waiting in the digest until .* 08:00:00 CES?T"))
+    expect(ann).to_contain_text("Queue instant: not taken")
+    expect(bob.locator(".badge")).to_have_text(["Match", "Already reported"])
+    expect(misspelt.locator(".badge")).to_have_text(["Match", "No queue takes this owner"])
+    expect(page.locator("main b, main img")).to_have_count(0)
+    screenshot("queue-outcomes")
+
+
 def test_clear_when_is_edited_and_listed_as_text(page, visit, client, expect):
     client.subscribe("c > 8", id="warm", clear_when="c < 6")
     visit("Subscriptions")

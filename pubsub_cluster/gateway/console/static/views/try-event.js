@@ -14,7 +14,7 @@ import {
   notice,
   slot,
 } from "../dom.js";
-import { counted, indented } from "../format.js";
+import { capitalised, counted, indented } from "../format.js";
 import { expressionSummary } from "../parts/search.js";
 import { subscriptionLink } from "./subscriptions.js";
 
@@ -22,6 +22,7 @@ const MATCHES_SHOWN = 50;
 const MATCHES_AT_FIRST = 5;
 const MISSES_SHOWN = 10;
 const EXPANDED = 2;
+const OUTCOME_TONES = { new: "good", waiting: "good", dead_letter: "bad" };
 const IMPOSSIBLE = 2 ** 40; // the number of misses when no event can match
 
 /** Go to this view with an event. It stays out of the URL, and so out of the browser's history. */
@@ -136,7 +137,7 @@ function merged(found, step) {
 }
 
 function matchCard(count, items, isPartial) {
-  const reasons = items.map((item, index) => reason(item, index, badge("good", "Match")));
+  const reasons = items.map((item, index) => reason(item, index, matchBadges(item)));
   const rest = reasons.splice(MATCHES_AT_FIRST);
   const more = button(`Show ${rest.length} more`, () => {
     more.replaceWith(...rest);
@@ -149,6 +150,28 @@ function matchCard(count, items, isPartial) {
     count
       ? element("div.stack", reasons, rest.length > 0 && more)
       : emptyState("No matches", "The nearest misses show what would have to change."),
+  );
+}
+
+/** A match notifies nobody if all its queues hold it back, so the closed row says that too. */
+function matchBadges({ queues, is_taken }) {
+  if (is_taken === false) return [badge("good", "Match"), badge("bad", "No queue takes this owner")];
+  const outcomes = new Set(queues?.map(({ outcome }) => outcome));
+  outcomes.delete("not_taken");
+  return [
+    badge("good", "Match"),
+    [...outcomes].map((one) => badge(OUTCOME_TONES[one] ?? "warning", capitalised(one.replace("_", " ")))),
+  ];
+}
+
+function queueLines({ queues, queues_omitted }) {
+  if (!queues) return null;
+  return element(
+    "div.queue-outcomes",
+    queues.map(({ name, outcome, text }) =>
+      element(outcome === "not_taken" ? "div.muted" : "div", "Queue ", element("strong", name), `: ${text}`),
+    ),
+    queues_omitted > 0 && element("div.muted", `… and ${counted(queues_omitted, "more queue")}`),
   );
 }
 
@@ -171,6 +194,7 @@ function reason(item, index, verdict) {
       verdict,
       expressionSummary(item.expression),
     ),
+    queueLines(item),
     // Other rules name their values in the lines, so a value that is marked whole would add nothing.
     item.passages.filter(({ pieces }) => item.has_search || pieces.join("") !== pieces[1]).map(passage),
     item.has_search

@@ -1,0 +1,145 @@
+"""The `explain` request: what each named queue would do with an event, for one subscription."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable, Sequence
+from datetime import datetime
+from itertools import chain, islice
+from zoneinfo import ZoneInfo
+
+import numpy as np
+
+from pubsub_cluster.alerts.transitions import Now
+from pubsub_cluster.base.errors import ProtocolError
+from pubsub_cluster.base.limits import INT64_MIN, Limits
+from pubsub_cluster.base.tenants import Scope, unqualified
+from pubsub_cluster.coordinator.handlers.queues import is_visible
+from pubsub_cluster.coordinator.queues.backlog.digest_times import next_local_time
+from pubsub_cluster.coordinator.queues.backlog.queues import Queue, Queues
+from pubsub_cluster.coordinator.queues.consuming.searches import digest_due_s
+from pubsub_cluster.coordinator.queues.deduplication.rehearsal import Subject, Verdict, rehearse
+from pubsub_cluster.coordinator.queues.routing.endings import NO_ROW
+from pubsub_cluster.coordinator.queues.routing.intake import Matched
+from pubsub_cluster.coordinator.queues.service import DurableService
+from pubsub_cluster.coordinator.steps import Steps
+from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.protocol.batch import Buffer, Payload, check_payload, decode_payload
+from pubsub_cluster.protocol.batch.payload import payload_from_documents
+from pubsub_cluster.protocol.replies import Explained, QueueOutcome
+
+TAKING_MAX, NOT_TAKING_MAX = 100, 10
+SEARCHED_MAX = 10_000  # for the latter, among a tenant's queues and receivers
+NO_QUEUES: Explained = {"queues": None, "queues_omitted": 0}
+_DATES_US = range(-(10**16), 10**17)  # within what `datetime` can hold
+_TEXTS = {
+    ("not_taken", None): "not taken: the queue is for other owners",
+    ("no_match", None): "nothing, as there is no match",
+    ("no_key", None): "ignored: the event lacks the queue's key",
+    ("late", None): "late: its key has had a newer event",
+    ("new", None): "new",
+    ("waiting", "digest"): "waiting in the digest until {}",
+    ("waiting", "hold"): "waiting until {}, if it still matches then",
+    ("waiting", "cooldown"): "waiting until the cooldown ends at {}, if it still matches then",
+    ("waiting", "silence"): "waiting until {}, and reported if its key stays silent",
+    ("already_reported", None): "already reported",
+    ("cooldown", None): "in a cooldown until {}",
+    ("dead_letter", None): "already reported, but that notification is a dead letter",
+    ("cleared", None): "cleared: the owner is told that the alarm is over",
+    ("cleared", "digest"): "cleared: the owner is told in the digest at {}",
+    ("withdrawn", None): "withdrawn: what was waiting will not be sent",
+}
+
+
+def read_event(buffers: Sequence[Buffer], schema: Schema, limits: Limits) -> Payload:
+    """Return the event of a request; raises the error that its publication would get."""
+    if len(buffers) != 1:
+        raise ProtocolError("`explain` needs one buffer, with the event", seen=len(buffers), limit=1)
+    document = bytes(buffers[0])
+    event = payload_from_documents("json" if document.lstrip()[:1] == b"{" else "msgpack", [document])
+    check_payload(event.header, event.buffers, limits)
+    if refused := decode_payload(event.header, event.buffers, schema, limits).refused:
+        raise refused.pop(0)
+    return event
+
+
+def time_of(durable: DurableService, at_us: int | None) -> Now:
+    """Return the time that a publication with this ``at`` would get, without advancing an injected clock."""
+    now = durable.alert_state.now()
+    if at_us is None or at_us <= now.at_us:
+        return now
+    return Now(at_us, now.latest_us, now.running_us + (0 if now.at_us == INT64_MIN else at_us - now.at_us))
+
+
+def explain(
+    durable: DurableService, scope: Scope, matched: Matched, row: int, holds: bool, now: Now
+) -> Steps[Explained]:
+    """Return the outcomes for a catalogue row, whose expression `holds` on the only event, or does not."""
+    assert matched.endings is not None
+    catalogue, queues = matched.catalogue, durable.outbox.queues
+    owner = catalogue.owner_name(catalogue.columns.owner.item(row))
+    rows, _ = yield from matched.endings.conditions.of(catalogue.columns.handle[[row]].astype(np.uint32))
+    is_active = rows.item() != NO_ROW
+    subject = Subject(row, is_active, holds and is_active)
+    taking, others, count = _listed(queues, scope, owner)
+    if not (taking or others):
+        return NO_QUEUES
+    verdicts = {one.number: Verdict("not_taken") for one in others}
+    verdicts |= {one.number: Verdict("new" if subject.is_match else "no_match") for one in taking}
+    if filtering := [one for one in taking if one.filters]:
+        takers = durable.recorder.intake.takers(matched, filters=True)
+        verdicts |= yield from rehearse(durable.alert_state, matched, takers, subject, filtering, now)
+    outcomes = []
+    for queue in (*taking, *others):
+        if queue in queues:  # unless it was deleted meanwhile
+            verdict = yield from _with_digest(durable, queue, owner, verdicts[queue.number], now)
+            outcomes.append(_outcome(queue, verdict))
+    return {"queues": outcomes, "queues_omitted": count - len(taking) - len(others)}
+
+
+def _listed(queues: Queues, scope: Scope, owner: str) -> tuple[list[Queue], list[Queue], int]:
+    """Return some of the scope's queues that take an owner, some that do not, and the number of all."""
+
+    def first(found: Iterable[Queue], count: int) -> list[Queue]:
+        chosen = islice((one for one in found if is_visible(one, scope)), count)
+        return sorted(chosen, key=lambda one: one.name)
+
+    if scope.owner is not None:  # it must not learn whether other queues take its owner
+        return first(queues.taking(owner), TAKING_MAX), [], queues.count_of_owner(owner, is_named=True)
+    taking = first(chain(queues.taking(owner), queues.taking_all(scope.tenant)), TAKING_MAX)
+    rest = (one for one in islice(queues.of_tenant(scope.tenant), SEARCHED_MAX) if one not in taking)
+    others = first(rest, NOT_TAKING_MAX) if len(taking) < TAKING_MAX else []
+    return taking, others, queues.named_count_of(scope.tenant)
+
+
+def _with_digest(
+    durable: DurableService, queue: Queue, owner: str, verdict: Verdict, now: Now
+) -> Steps[Verdict]:
+    """Add when the owner's digest is due, if the verdict has a notification for one."""
+    settings = queue.defined.settings
+    if not settings.is_digest or verdict.outcome not in ("new", "cleared"):
+        return verdict
+    now_us = now.at_us if now.at_us in _DATES_US else time.time_ns() // 1_000
+    if settings.digest_at is None:
+        until_us = now_us + round(settings.digest_s * 1e6)
+    else:
+        until_us = round(next_local_time(settings.digest_at, settings.time_zone, now_us // 10**6) * 1e6)
+    due_s = yield from digest_due_s(durable.consumers.of(queue).leases, durable.cache, unqualified(owner))
+    if due_s is not None:  # it joins earlier notifications
+        if (left_s := due_s - time.monotonic()) <= 0:
+            until_us = now_us
+        elif not durable.timers.is_injected:  # whose time does not pass with the monotonic one
+            until_us = round(time.time() + left_s) * 10**6
+    return Verdict("waiting" if verdict.outcome == "new" else "cleared", until_us, "digest")
+
+
+def _outcome(queue: Queue, verdict: Verdict) -> QueueOutcome:
+    outcome, until_us, waits_for = verdict
+    shown = "an unknown time"  # an injected clock has none before the first publication
+    if until_us is not None and until_us in _DATES_US:
+        local = datetime.fromtimestamp(until_us // 10**6, ZoneInfo(queue.defined.settings.time_zone))
+        shown = f"{local:%a %Y-%m-%d %H:%M:%S %Z}"
+    else:
+        until_us = None
+    text = _TEXTS[outcome, waits_for].format(shown)
+    return {"name": queue.name, "outcome": outcome, "waits_for": waits_for, "until": until_us, "text": text}

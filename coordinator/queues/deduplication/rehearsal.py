@@ -1,0 +1,152 @@
+"""Makes a publication's decision for one event and one subscription, and keeps nothing of it.
+
+It reads only committed rows, past the cache, so it needs no place in the tenant's line and holds up no
+publisher. It has policies of its own, because the shared ones learn from the events that they see.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+import numpy as np
+
+from pubsub_cluster.alerts.columns import NO_ALERTS, NO_KEY, Alerts, joined, own_keys
+from pubsub_cluster.alerts.decision import NO_MATCH, report_due
+from pubsub_cluster.alerts.history import Matches
+from pubsub_cluster.alerts.packing import unpack
+from pubsub_cluster.alerts.transitions import (
+    BLANK,
+    PENDING,
+    Alarm,
+    Alert,
+    NotificationState,
+    Now,
+    Policy,
+    Stored,
+    is_due,
+    load,
+)
+from pubsub_cluster.base.arrays import I8, U4, U8
+from pubsub_cluster.base.grouping import distinct
+from pubsub_cluster.coordinator.queues.backlog.queues import Queue
+from pubsub_cluster.coordinator.queues.deduplication.alert_state import AlertState
+from pubsub_cluster.coordinator.queues.deduplication.judging import Judge
+from pubsub_cluster.coordinator.queues.deduplication.queue_policies import QueuePolicies
+from pubsub_cluster.coordinator.queues.routing.intake import Matched
+from pubsub_cluster.coordinator.queues.routing.takers import Takers
+from pubsub_cluster.coordinator.queues.store.state.jobs import Page
+from pubsub_cluster.coordinator.steps import Steps
+from pubsub_cluster.protocol.replies import QueueOutcomeName, WaitsFor
+
+_ONLY_EVENT = np.zeros(1, np.int64)
+
+
+class Verdict(NamedTuple):
+    """What a queue would do. A digest is not considered yet, so any notification is ``new``."""
+
+    outcome: QueueOutcomeName
+    until_us: int | None = None
+    waits_for: WaitsFor | None = None
+
+
+class Subject(NamedTuple):
+    """A subscription's catalogue row, whether it can match now, and whether it matches the event."""
+
+    row: int
+    is_active: bool
+    is_match: bool
+
+
+def rehearse(
+    alert_state: AlertState,
+    matched: Matched,
+    takers: Takers,
+    subject: Subject,
+    queues: Sequence[Queue],
+    now: Now,
+) -> Steps[dict[int, Verdict]]:
+    """Return the verdict of each of some queues that deduplicate, by number; raises `StoreError`."""
+    policies = QueuePolicies(queues, alert_state.table.totals())
+    judge = yield from alert_state.judge_with(policies, now, matched, takers, {})
+    judge = judge._replace(on_unheard=lambda *_: None)
+    rule = judge.identities(np.array([subject.row], np.int32))
+    late = {number for order, _ in judge.lateness.late for number in order.queues}
+    verdicts = dict.fromkeys(late, Verdict("late"))
+    for source in policies.sources[judge.tenant]:
+        keys = np.zeros(1, np.uint64)
+        if source.key is not None:
+            keys = source.salted((yield from matched.keys_of(source.key)))
+        numbers = np.array([one for one in source.queues if one not in late], np.uint32)
+        stored_under = own_keys(rule.repeat(len(numbers)), numbers) if keys[0] == NO_KEY else keys
+        known = yield from _alerts_of(alert_state, distinct(stored_under), rule)
+        for number in numbers[:, None]:
+            own = known.take(known.queue == number)
+            verdicts[number.item()] = yield from _decide(judge, subject, keys, rule, number, own)
+            yield None
+    return verdicts
+
+
+def _alerts_of(alert_state: AlertState, keys: U8, rule: U8) -> Steps[Alerts]:
+    """Return one subscription's alerts of some keys, in steps: a key may have millions."""
+    found = [NO_ALERTS]
+
+    def take(page: Page) -> Steps[None]:
+        alerts = unpack(page.packs)
+        found.append(alerts.take(alerts.handles() == rule >> np.uint64(32)))
+        yield None
+
+    yield from alert_state.table.visit(keys, take)
+    return joined(found)
+
+
+def _decide(judge: Judge, subject: Subject, keys: U8, rule: U8, queue: U4, known: Alerts) -> Steps[Verdict]:
+    known, states = _after_timers(judge, known, subject.is_active)
+    judge = judge._replace(notification_states=lambda _: states)
+    matches = Matches(_ONLY_EVENT, rule, queue).take(np.array([subject.is_match]))
+    decision, _ = yield from judge.decide(judge.prepare(known, keys, _ONLY_EVENT, matches), _ONLY_EVENT)
+    if decision.is_notified.any():
+        return Verdict("new")
+    if decision.cleared:
+        return Verdict("cleared")
+    policy, before = judge.policies.of(queue.item()), Alert()
+    if keys[0] == NO_KEY:
+        if policy.listens and subject.is_match:
+            return Verdict("no_key")
+        policy = policy.for_events_without_key()
+    if known.size:
+        before = load(policy, list(known.states())[-1], states.item(-1), judge.now)
+    after = [before.stored, *decision.after.states()][-1]
+    return _of_match(policy, before, after, judge.now) if subject.is_match else _of_miss(before, after)
+
+
+def _after_timers(judge: Judge, known: Alerts, is_active: bool) -> tuple[Alerts, I8]:
+    """Return the alerts and their `NotificationState`s once what is due is reported, which comes first."""
+    if not (known.size and (due := judge.policies.select(is_due, known, judge.now)).any()):
+        return known, judge.notification_states(known)
+    pending = known.take(due)
+    decision = report_due(pending, np.full(pending.size, is_active), judge.policies, judge.now)
+    states = np.where(decision.digested == NO_MATCH, NotificationState.NONE, NotificationState.WAITING)
+    return decision.after, states
+
+
+def _of_match(policy: Policy, before: Alert, after: Stored, now: Now) -> Verdict:
+    """Say why a match gets no notification."""
+    cools_until_us = after.told_us + policy.cooldown_us if after.told_us else None
+    if after.alarm in PENDING:
+        is_listening = after.alarm == Alarm.LISTENING
+        until_us = (now.at_us if is_listening else after.since_us) + policy.hold_us
+        if cools_until_us is not None and cools_until_us > until_us:
+            return Verdict("waiting", cools_until_us, "silence" if is_listening else "cooldown")
+        return Verdict("waiting", until_us, "silence" if is_listening else "hold")
+    if before.notification == NotificationState.DEAD:
+        return Verdict("dead_letter")
+    if before.is_reported and not policy.repeats:
+        return Verdict("already_reported")
+    return Verdict("cooldown", cools_until_us)
+
+
+def _of_miss(before: Alert, after: Stored) -> Verdict:
+    leaves_digest = before.notification == NotificationState.WAITING and after == BLANK
+    ends_wait = before.alarm in PENDING and after.alarm not in PENDING
+    return Verdict("withdrawn" if leaves_digest or ends_wait else "no_match")
