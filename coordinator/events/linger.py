@@ -106,15 +106,15 @@ class Linger:
         tenant = answered[0].tenant
         if self._committing.get(tenant) == record:
             del self._committing[tenant]
-        present, prompt = {one.key[1] for one in waiting if one.tenant == tenant}, set()
+        present, prompt = {one.key[1] for one in waiting if one.tenant == tenant}, set[str]()
         for publisher in [one.key[1] for one in answered]:
-            returns = self._returns[publisher] = self._returns.pop(publisher, None) or _Returns()
+            returns = self._returns[publisher] = self._returns.pop(publisher, _Returns())
             returns.answered_s = now_s
             if now_s < returns.prompt_s + PROMPT_FOR_S:
                 prompt.add(publisher)
         while next(iter(self._returns.values())).answered_s < now_s - PROMPT_FOR_S:
             self._returns.popitem(last=False)
-        expected = present | (set(filter(self._is_in_loop, present | prompt)) or prompt)
+        expected = present | ({one for one in present | prompt if self._is_in_loop(one)} or prompt)
         if len(expected) > 1:
             self._awaited[tenant] = now_s + RETURN_S, len(expected)
 

@@ -222,7 +222,7 @@ class QueueHandler:
                 "this cluster uses its own clock",
                 remedy="For tests, start another one with `injected_clock = true` in its --config file.",
             )
-        queues = [one for one in durable.outbox.queues.of_tenant(scope.tenant) if _is_visible(one, scope)]
+        queues = [one for one in durable.outbox.queues.of_tenant(scope.tenant) if is_visible(one, scope)]
         if skip_s:
             for queue in queues:
                 durable.consumers.of(queue).leases.lanes.shorten_delays(skip_s)

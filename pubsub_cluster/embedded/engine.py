@@ -381,7 +381,7 @@ class Engine:
             expression_json(in_dialect(expression, dialect)), payloads, schema, limits, examples, time_limit_s
         )
 
-    def explain(self, id: str, event: Event, *, at: int | None = None) -> Explanation:
+    def explain(self, id: str, event: Event, *, at: int | datetime | None = None) -> Explanation:
         """Return why a subscription matches an event or does not, now or at the time `at`.
 
         Raises

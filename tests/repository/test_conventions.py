@@ -33,6 +33,7 @@ CONFINED = {
         "tuner/",
         "client/transport/credentials.py",
         "client/transport/sockets.py",
+        "client/transport/tcp_link.py",
         "client/transport/multicast_reader.py",
         "benchmarks/reproductions/lesub/times.py",
     ),

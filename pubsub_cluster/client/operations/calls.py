@@ -360,7 +360,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
             raise found
         return {name: value for name, value in found.items() if name != "ok"}
 
-    async def explain(self, id: str, event: Any, *, at: int | None = None) -> Explanation:
+    async def explain(self, id: str, event: Any, *, at: int | datetime | None = None) -> Explanation:
         """Return why a subscription matches an event or does not. The event is not published.
 
         The client evaluates the expression itself, and judges the validity window by its own clock or at the
@@ -373,7 +373,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         from pubsub_cluster.api.explanation import Explanation, explain_event  # loads the naive matcher
         from pubsub_cluster.language.syntax.json_form import expression_from_any
 
-        now_us = time.time_ns() // 1_000 if at is None else at
+        now_us = time.time_ns() // 1_000 if at is None else at_us(at)
         if not isinstance(now_us, Integral):
             raise CallerError("`at` must be an integer of microseconds since the epoch", seen=repr(at))
         payload = payload_of_documents([document_of(event)])
@@ -384,8 +384,8 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
                 expression_from_any(found["expr"], for_stored_rules(limits), schema), payload, schema, limits
             )
         )
-        in_window = state_of(True, found["valid_from"], found["valid_until"], now_us) == "active"
-        queues = await self.explain_queues(id, event, holds=tree.holds, at=at)
+        in_window = state_of(True, found["valid_from"], found["valid_until"], int(now_us)) == "active"
+        queues = await self.explain_queues(id, event, holds=tree.holds, at=at_us(at))
         return Explanation(name_text(id), in_window, tree, found["enabled"], queues)
 
     async def describe_many(

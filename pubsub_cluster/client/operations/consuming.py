@@ -160,8 +160,8 @@ class _Consumer:
         return self._counts
 
     async def _receive(self, wait_s: float) -> bool:
-        options = {"max": self._count_max, "lease_s": self.lease_s, "ack": self.held.handled}
-        items = await self._patiently(partial(self.calls.queue_receive, self.name, wait_s=wait_s, **options))
+        receive = partial(self.calls.queue_receive, self.name, max=self._count_max, lease_s=self.lease_s)
+        items = await self._patiently(partial(receive, wait_s=wait_s, ack=self.held.handled))
         self.held = _Held(list(items.by_owner().values()), time.monotonic() + self.hold_s)
         return bool(items)
 
