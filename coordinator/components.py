@@ -437,7 +437,7 @@ class Components:
             "access": self.access.status(self.config.listen),
             **self.traffic_status(None),
             "tenants_blocked": self.accounts.publish_quotas.blocked_count(),
-            "numeric_text_count": len(self.tuner.numeric_text.attributes),
+            **{f"{kind}_count": len(found) for kind, found in self.tuner.feed_status(None).items()},
             "clock_ahead_s": self.batches.clock.ahead_us() / 1e6,
             "retained": self.retained.status(),
             "self_check": self.self_check.status(),
@@ -452,7 +452,7 @@ class Components:
             "durable_receivers": self.receivers.status(tenant),
             "delivery_queues": queues,
             "costliest_subscriptions": self.costliest.status(tenant),
-            "numeric_text": self.tuner.numeric_text_status(tenant),
+            **self.tuner.feed_status(tenant),
             "unopened_envelopes": self.ledger.unopened.status(tenant, time.monotonic()),
         }
 

@@ -107,7 +107,7 @@ class SampleTaken(msgspec.Struct, tag="sample_taken", frozen=True):
     checked_rows: int = 0
     differences: list[Difference] = []
     check_cpu_s: float = 0.0
-    has_numeric_text: bool = False  # so `FindNumericText` is worth sending
+    has_feed_doubts: bool = False  # so `CheckFeeds` is worth sending
 
 
 class ReaderReport(msgspec.Struct, frozen=True):
@@ -130,11 +130,11 @@ class ReportsTaken(msgspec.Struct, tag="reports_taken", frozen=True):
 
     event_count: int
     held_count: int
-    has_numeric_text: bool = False
+    has_feed_doubts: bool = False
 
 
-class FindNumericText(msgspec.Struct, tag="find_numeric_text", frozen=True):
-    """Coordinator: look for rules, as of (counts, version), that need numbers where events have text."""
+class CheckFeeds(msgspec.Struct, tag="check_feeds", frozen=True):
+    """Coordinator: compare the sampled events with the rules as of (counts, version)."""
 
     counts: Counts
     version: int
@@ -142,10 +142,10 @@ class FindNumericText(msgspec.Struct, tag="find_numeric_text", frozen=True):
     now_us: int
 
 
-class NumericTextFound(msgspec.Struct, tag="numeric_text_found", frozen=True):
-    """Tuner: the tenant and name of each such attribute. Unless `is_complete`, rules are left to search."""
+class FeedFaults(msgspec.Struct, tag="feed_faults", frozen=True):
+    """Tuner: tenants and attributes, by kind of fault. Unless `is_complete`, rules are left to search."""
 
-    attributes: list[tuple[str, str]]
+    found: dict[str, list[tuple[str, str]]]
     is_complete: bool
 
 
@@ -311,7 +311,7 @@ ToTuner: TypeAlias = (
     | SchemaExtended
     | Sample
     | SampleReports
-    | FindNumericText
+    | CheckFeeds
     | Tune
     | BuildLayout
     | FormGroups
@@ -325,7 +325,7 @@ FromTuner: TypeAlias = (
     | DeliveryMeasured
     | SampleTaken
     | ReportsTaken
-    | NumericTextFound
+    | FeedFaults
     | Built
     | BuildFailed
     | GroupsFormed

@@ -49,13 +49,13 @@ from pubsub_cluster.tuner import messages as wire
 from pubsub_cluster.tuner.builder import build_layout
 from pubsub_cluster.tuner.deferred_release import HeldSegments
 from pubsub_cluster.tuner.epochs import Catalogues, write_epoch
+from pubsub_cluster.tuner.feeds.checks import FeedChecks
 from pubsub_cluster.tuner.model.constants import (
     DEFAULT_CONSTANTS,
     CostConstants,
     Measurement,
 )
 from pubsub_cluster.tuner.multicast.builder import form_group_map
-from pubsub_cluster.tuner.numeric_text import RECENT_VALUES, NumericText
 from pubsub_cluster.tuner.planner.live import LiveTables, decision_record
 from pubsub_cluster.tuner.report import RETIRED_KEYS, summarise
 from pubsub_cluster.tuner.self_check import check_event
@@ -64,6 +64,7 @@ from pubsub_cluster.tuner.statistics.frequencies_file import read_frequencies
 from pubsub_cluster.tuner.statistics.payload_sample import PayloadSample
 
 HEARTBEAT_S = 1.0
+CHECKED_EVENTS_MAX = 32  # of each sampled batch, by `FeedChecks`
 CHECK_S_MAX = 1.0  # a self-check with slower patterns is skipped
 MEASURE_AFTER_S = 3.0  # leaves the machine to the workers while they start
 MEASURE_FROM_CLAUSES = 2_000  # fewer are as fast by the default constants, and measuring takes seconds
@@ -99,7 +100,7 @@ class TunerLoop:
         self._imported: Frequencies | None = None
         self._import_error = ""
         self._held = HeldSegments()
-        self._numeric_text = NumericText()
+        self._feeds = FeedChecks()
 
     def run(self) -> int:
         """Handle messages until shutdown."""
@@ -127,8 +128,8 @@ class TunerLoop:
                 run_at_low_priority(functools.partial(self._sample, message))
             case wire.SampleReports(reports):
                 run_at_low_priority(functools.partial(self._sample_reports, reports))
-            case wire.FindNumericText():
-                run_at_low_priority(functools.partial(self._find_numeric_text, message))
+            case wire.CheckFeeds():
+                run_at_low_priority(functools.partial(self._check_feeds, message))
             case wire.Tune():
                 self._apply_settings(message)
             case wire.BuildLayout():
@@ -156,7 +157,7 @@ class TunerLoop:
         def free(names: list[str]) -> None:
             for name in names:
                 self._catalogues.drop(name)
-                self._numeric_text.drop(name)
+                self._feeds.drop(name)
                 self._held.release(name)
             release_memory()
 
@@ -202,20 +203,20 @@ class TunerLoop:
             log.warning("batch not sampled: %s", error)
         held_count = self._events.event_count
         taken = lent.chunk_idx, event_count, held_count, checked_rows, differences, cpu_s
-        self._send(wire.SampleTaken(*taken, self._numeric_text.is_present))
+        self._send(wire.SampleTaken(*taken, self._feeds.has_doubts))
 
     def _take(self, header: Mapping[str, Any], buffers: Sequence[Buffer]) -> int:
         """Add events of a payload to the sample; return how many."""
         if count := self._events.add(header, buffers):
-            self._numeric_text.observe(self._events.newest(RECENT_VALUES), time.monotonic())
+            self._feeds.observe(self._events.newest(CHECKED_EVENTS_MAX), time.monotonic())
         return count
 
-    def _find_numeric_text(self, request: wire.FindNumericText) -> None:
+    def _check_feeds(self, request: wire.CheckFeeds) -> None:
         try:
             catalogue = self._catalogues.of(request.catalogue_segment)
         except PubSubError:  # a compaction has replaced it, and the next request names the new one
             return
-        self._send(self._numeric_text.find(catalogue, request, time.monotonic()))
+        self._send(self._feeds.find(catalogue, request, time.monotonic()))
 
     def _sample_reports(self, reports: list[wire.ReaderReport]) -> None:
         event_count = 0
@@ -229,7 +230,7 @@ class TunerLoop:
                 event_count += self._take({**header, TENANTS_FIELD: tenants}, buffers)
             except PubSubError as error:
                 log.warning("a reader's events were not sampled: %s", error)
-        self._send(wire.ReportsTaken(event_count, self._events.event_count, self._numeric_text.is_present))
+        self._send(wire.ReportsTaken(event_count, self._events.event_count, self._feeds.has_doubts))
 
     def _check(self, payload: Payload, check: wire.Check) -> tuple[int, list[wire.Difference]]:
         header, buffers, _ = slice_payload(payload, check.event_idx, check.event_idx + 1)

@@ -107,12 +107,12 @@ class LayoutBuildService:
                 chunk_idx = tuner.taken_back(message)
                 if chunk_idx is not None:
                     self.resources.slab.release(chunk_idx)
-                self._find_numeric_text(message.has_numeric_text)
+                self._check_feeds(message.has_feed_doubts)
             case wire.ReportsTaken():
                 tuner.reports_taken(message)
-                self._find_numeric_text(message.has_numeric_text)
-            case wire.NumericTextFound():
-                tuner.numeric_text = message
+                self._check_feeds(message.has_feed_doubts)
+            case wire.FeedFaults():
+                tuner.feed_faults = message
             case wire.Built():
                 tuner.built(message, now_s)
                 self.runtime_settings.layout_built()
@@ -126,14 +126,14 @@ class LayoutBuildService:
             case wire.GroupsFailed():
                 self.groups.failed(message, now_s)
             case wire.TunerHeartbeat():
-                self._find_numeric_text(is_sampled=False)
+                self._check_feeds(is_sampled=False)
 
-    def _find_numeric_text(self, is_sampled: bool) -> None:
-        """Have the tuner compare sampled numeric text with the rules, or renew its last answer."""
-        last, catalogue = self.tuner.numeric_text, self.registry.catalogue
-        if (is_sampled or last.attributes or not last.is_complete) and not self.epochs.busy:
+    def _check_feeds(self, is_sampled: bool) -> None:
+        """Have the tuner compare its sampled events with the rules, or renew its last answer."""
+        last, catalogue = self.tuner.feed_faults, self.registry.catalogue
+        if (is_sampled or last.found or not last.is_complete) and not self.epochs.busy:
             state = tuple(catalogue.counts()), self.registry.version, catalogue.name
-            self.backend.send_tuner(wire.FindNumericText(*state, self._clock_us))
+            self.backend.send_tuner(wire.CheckFeeds(*state, self._clock_us))
 
     def adopt(self, built: wire.Built, reason: str, now_s: float) -> None:
         """Install a prebuilt layout as if the tuner had built it."""

@@ -13,6 +13,7 @@ import numpy as np
 
 from pubsub_cluster.base.backoff import backoff_s
 from pubsub_cluster.coordinator.tuning.rebuild_policy import CAN_WAIT, RebuildPolicy
+from pubsub_cluster.protocol.health import FEED_FAULTS
 from pubsub_cluster.shm.catalogue import CatalogueWriter
 from pubsub_cluster.shm.catalogue.rows import is_removed
 from pubsub_cluster.shm.catalogue.store import FIRST_EPOCH, CatalogueColumns
@@ -78,12 +79,15 @@ class TunerState:
     history: list[dict[str, Any]] = field(default_factory=list)
     summary: dict[str, Any] = field(default_factory=dict)
     constants: dict[str, float] = field(default_factory=dict)
-    numeric_text: wire.NumericTextFound = field(default_factory=lambda: wire.NumericTextFound([], True))
+    feed_faults: wire.FeedFaults = field(default_factory=lambda: wire.FeedFaults({}, True))
 
-    def numeric_text_status(self, tenant: str | None) -> list[dict[str, str]]:
-        """Return the attributes of a tenant, or of all, that rules need as numbers but that come as text."""
-        found = self.numeric_text.attributes
-        return [{"tenant": own, "attribute": name} for own, name in found if tenant in (None, own)]
+    def feed_status(self, tenant: str | None) -> dict[str, list[dict[str, str]]]:
+        """Return the findings on the feed of a tenant, or of all, for each of `FEED_FAULTS`."""
+        found = {kind: self.feed_faults.found.get(kind, ()) for kind in FEED_FAULTS}
+        return {
+            kind: [{"tenant": own, "attribute": name} for own, name in pairs if tenant in (None, own)]
+            for kind, pairs in found.items()
+        }
 
     def wants_sample(self, event_count: int, now_s: float) -> bool:
         """Return whether to lend the tuner the batch just matched."""

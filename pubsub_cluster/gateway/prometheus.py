@@ -73,7 +73,9 @@ QUEUE_TOTALS = (
     Metric("queues_keys_missing", "Queues whose recent matches mostly lack the key", ("keys_missing",)),
     Metric("queues_order_missing", "Queues whose recent events mostly lack an order", ("order_missing",)),
     Metric("queues_in_outage", "Queues in which no key has matched for outage_s", ("in_outage",)),
-    Metric("queues_mostly_late", "Queues whose events have been mostly late for an hour", ("mostly_late",)),
+    Metric(
+        "queues_mostly_late", "Queues whose events are mostly late or repeat their time", ("mostly_late",)
+    ),
 )
 QUEUE_METRICS = (
     *(Metric(f"queue_{name}", f"{text}, by queue", (key,)) for name, text, key in QUEUE_FIGURES),

@@ -8,6 +8,7 @@ import re
 from pubsub_cluster.language.values import Value, is_wide
 
 _DECIMAL = re.compile(r"[+-]?(?:[0-9]++\.?[0-9]*+|\.[0-9]++)(?:[eE][+-]?[0-9]++)?")
+_DIGIT = re.compile(r"\d")
 _INTEGER = re.compile(r"([+-]?)0*([0-9]{1,19})")
 
 
@@ -24,3 +25,8 @@ def as_number(value: Value) -> float | None:
 def is_numeric_text(value: Value) -> bool:
     """Return whether a value is a string that ``NUMBER`` converts."""
     return isinstance(value, str) and as_number(value) is not None
+
+
+def is_unreadable_text(value: Value) -> bool:
+    """Return whether a value is a string with a digit that ``NUMBER`` does not convert, such as "850,00"."""
+    return isinstance(value, str) and _DIGIT.search(value) is not None and as_number(value) is None

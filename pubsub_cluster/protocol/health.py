@@ -29,6 +29,21 @@ INCIDENTS = {
     "long_turns": "long turns of the coordinator, which held up all clients",
 }
 """What each key of the status's ``incidents`` counts."""
+FEED_FAULTS = {
+    "numeric_text": (
+        "numeric text where rules need a number",
+        "`{name}`{whose} has {fault}: write NUMBER({name}), or convert it before publishing",
+    ),
+    "unreadable_text": (
+        "text that NUMBER cannot read where rules need a number",
+        "`{name}`{whose} has {fault}, such as a currency or a time: convert it before publishing",
+    ),
+    "unrelated_events": (
+        "none of the attributes that the rules name",
+        "the events{whose} have {fault}, but others such as `{name}`: check the names, or remove a wrapper",
+    ),
+}
+"""For each list of findings in the status: the fault, and the line for one finding."""
 NAMED_ATTRIBUTES_MAX = 8
 _STORES = {"durable": "change log", "durable_receivers": "outbox"}
 
@@ -71,7 +86,7 @@ def health(status: dict[str, Any]) -> Health:
     if error := status["durable"].get("backup_error"):
         warnings.append(f"the last full backup failed: {error}")
     warnings += _delivery_problems(status)
-    warnings += _numeric_text_problems(status)
+    warnings += _feed_problems(status)
     for kind, count in status.get("incidents", {}).items():
         warnings.append(f"{INCIDENTS.get(kind, kind)} in the last minute: {count:,}")
     if tuner["pid"] is None or (tuner["restarts"] and not tuner["ready"]):
@@ -128,24 +143,24 @@ def _delivery_problems(status: dict[str, Any]) -> Iterator[str]:
     if count := totals.get("in_outage"):
         yield f"the feed of {_counted(count, 'queue')} is down, so no silence is counted: check the publisher"
     if count := totals.get("mostly_late"):
-        yield f"most events of {_counted(count, 'queue')} are late: check the clocks, or set order_ttl_s"
+        advice = "check the clocks, or set order_ttl_s"
+        yield f"most events of {_counted(count, 'queue')} are late or repeat their time: {advice}"
     if count := status.get("tenants_blocked"):
         yield f"{_counted(count, 'tenant')} cannot publish: the backlog has reached its quota"
     if ahead_s := status.get("clock_ahead_s"):
         yield f"the cluster's time is ahead of the system's by {_duration(ahead_s)}: see the log"
 
 
-def _numeric_text_problems(status: dict[str, Any]) -> Iterator[str]:
-    visible = status.get("numeric_text", [])
-    problem = "mostly numeric text, which rules compare with numbers"
-    for one in visible[:NAMED_ATTRIBUTES_MAX]:
-        name, tenant = one["attribute"], one["tenant"]
-        whose = "" if tenant == DEFAULT_TENANT else f" of tenant {tenant}"
-        yield f"`{name}`{whose} is {problem}: write NUMBER({name}), or convert it before publishing"
-    if count := len(visible[NAMED_ATTRIBUTES_MAX:]):
-        yield f"{_counted(count, 'more attribute is', 'more attributes are')} {problem}: see `status --json`"
-    if (count := status.get("numeric_text_count", 0) - len(visible)) > 0:
-        yield f"other tenants have {_counted(count, 'attribute')} of {problem}: see their status"
+def _feed_problems(status: dict[str, Any]) -> Iterator[str]:
+    for kind, (fault, line) in FEED_FAULTS.items():
+        visible = status.get(kind, [])
+        for one in visible[:NAMED_ATTRIBUTES_MAX]:
+            whose = "" if one["tenant"] == DEFAULT_TENANT else f" of tenant {one['tenant']}"
+            yield line.format(name=one["attribute"], whose=whose, fault=fault)
+        if count := len(visible[NAMED_ATTRIBUTES_MAX:]):
+            yield f"events have {fault} in {_counted(count, 'more case')}: see `status --json`"
+        if (count := status.get(f"{kind}_count", 0) - len(visible)) > 0:
+            yield f"other tenants have events with {fault} in {_counted(count, 'case')}: see their status"
 
 
 def _duration(seconds: float) -> timedelta:

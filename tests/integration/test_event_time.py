@@ -213,3 +213,43 @@ def test_stragglers_after_a_replay_do_not_degrade_the_verdict(rooms):
         rooms.told(*[(5, 4)] * 20, after_s=600)
         rooms.told((1, 4))
         assert not rooms.has_problem("are late")
+
+
+def iso(seconds):
+    return datetime.fromtimestamp(seconds, UTC).isoformat()
+
+
+@pytest.mark.parametrize(
+    "time_at",
+    [lambda _: "0001-01-01T00:00:00Z", lambda _: START_S, lambda s: iso(s / 1e9), lambda s: iso(s / 1e3)],
+    ids=["year 1", "stopped", "scaled by 1e-9", "scaled by 1e-3"],
+)
+@pytest.mark.parametrize("step_s", [300, HOUR])
+def test_times_that_stand_still_are_shown_in_the_verdict(rooms, time_at, step_s):
+    def send(time_at):
+        rooms.publish([{"room": n, "time": time_at(rooms.now_s + step_s), "v": 9} for n in range(50)], step_s)
+
+    rooms.client.queue_put("q", **TIMED, hold_s=1_800)
+    rooms.client.queue_put("arrival", **ORDERED)
+    for _ in range(4 if step_s == HOUR else 22):
+        send(time_at)
+    assert rooms.has_problem("of 1 queue are late or repeat their time")
+    for _ in range(3):
+        send(iso)
+    assert not rooms.has_problem("repeat their time")
+
+
+@pytest.mark.parametrize("kind", ["shared times", "polled", "replayed", "replayed again", "a few stopped"])
+def test_a_healthy_feed_does_not_stand_still(rooms, kind):
+    rooms.client.queue_put("q", **TIMED, hold_s=1_800)
+    for step in range(60):
+        now_s, again_s = rooms.now_s + 240, START_S + 60 * (step % 10)
+        readings = {
+            "shared times": itertools.product(range(10), [now_s // 900 * 900] * 3),
+            "polled": itertools.product(range(10), [now_s // HOUR * HOUR]),
+            "replayed": itertools.product(range(10), [START_S + 60 * step]),
+            "replayed again": itertools.product(range(10), [again_s] * (step < 20)),
+            "a few stopped": enumerate([START_S] * 3 + [now_s] * 7),
+        }[kind]
+        rooms.publish([{"room": room, "time": time, "v": 4} for room, time in readings] or [{}], 240)
+        assert not rooms.has_problem("repeat their time")

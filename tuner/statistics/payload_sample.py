@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
+from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE
@@ -24,6 +25,7 @@ from pubsub_cluster.tuner.statistics.selectivity import BATCHES_HELD_MAX, SAMPLE
 
 PENDING_SIZE_BYTES_MAX = 8 << 20
 """Bounds the memory of undecoded events, and the time that a build spends decoding them."""
+PHASE_STEP = 0.618_034  # the golden ratio, whose multiples spread most evenly
 NEWEST_SIZE_BYTES = 16 << 10  # about the most that `newest` decodes, unless one event is larger
 EVENTS_PER_BATCH = SAMPLE_EVENTS_MAX // BATCHES_HELD_MAX
 OTHER_TEXTS = "\0"
@@ -71,7 +73,7 @@ class PayloadSample:
     def __init__(self, schema: Schema, limits: Limits) -> None:
         self.schema = schema
         self.taken_count = 0
-        self._limits = limits
+        self._limits, self._phase = limits, 0.0
         self._decoded = EventSample()
         self._names: set[str] | None = None  # the attributes in `_decoded`
         self._pending = _Recent()
@@ -88,7 +90,7 @@ class PayloadSample:
         count = min(total, max(EVENTS_PER_BATCH, (SAMPLE_EVENTS_MAX - self.event_count) // 2))
         if not count:
             return 0
-        picked = np.arange(count) * total // count
+        picked, self._phase = self._spread(count, total), (self._phase + PHASE_STEP) % 1
         tenants = event_tenants(header)[picked]
         if header["format"] == "columns":  # picking from columns is most of the work of decoding them
             names = {column["name"] for column in header["columns"]}
@@ -114,7 +116,7 @@ class PayloadSample:
         piece, reader = self._recent.pieces[-1], event_reader(self.schema, self._limits)
         fitting = 1 + piece.event_count * NEWEST_SIZE_BYTES // max(piece.size_bytes, 1)
         count = min(count_max, piece.event_count, fitting)
-        for at in (number * piece.event_count // count for number in range(count)):
+        for at in self._spread(count, piece.event_count).tolist():
             if isinstance(piece.events, RawBatch):
                 yield piece.tenants[at], event_values(piece.events, at)
                 continue
@@ -173,6 +175,13 @@ class PayloadSample:
                 others = (value for name in flat if name not in names for value in flat[name])
                 event[OTHER_TEXTS] = event.get(OTHER_TEXTS, ()) + tuple(v for v in others if type(v) is str)
             yield event
+
+    def _spread(self, count: int, total: int) -> I8:
+        """Return an index from each of `count` equal parts. A fixed stride would hide every second kind."""
+        bounds = np.arange(count + 1, dtype=np.int64) * total // count
+        places = (self._phase + PHASE_STEP * np.arange(count)) % 1
+        indices: I8 = bounds[:-1] + (places * np.diff(bounds)).astype(np.int64)
+        return indices
 
     def _keep(self, piece: _Piece) -> None:
         self.taken_count += piece.event_count

@@ -33,7 +33,11 @@ from pubsub_cluster.base.grouping import distinct, distinct_with_indices, mixed
 from pubsub_cluster.base.limits import INT64_MIN
 from pubsub_cluster.base.tenants import tenant_of
 from pubsub_cluster.coordinator.queues.deduplication.newest import NewestRanks
-from pubsub_cluster.coordinator.queues.deduplication.order_health import LATE_LEAD, UNORDERED_LEAD
+from pubsub_cluster.coordinator.queues.deduplication.order_health import (
+    LATE_LEAD,
+    STILL_RANKS,
+    UNORDERED_LEAD,
+)
 from pubsub_cluster.coordinator.queues.deduplication.queue_policies import Order, QueuePolicies
 from pubsub_cluster.coordinator.queues.routing.intake import Matched
 from pubsub_cluster.coordinator.queues.store.state.newest_rows import entries_of
@@ -86,7 +90,7 @@ def find_lateness(
         usable = ((keys != NO_KEY) & (scale != NO_SCALE)).nonzero()[0]
         keyed_count, ordered_count, timed_count = int(np.count_nonzero(keys)), len(usable), 0
         settings = [policies.definitions[queue].settings for queue in order.queues]
-        if any(one.event_time for one in settings):
+        if has_event_time := any(one.event_time for one in settings):
             timed = rank
             if repeats_hours(zone):
                 _, timed = yield from matched.positions_of(order.attribute, present_us, zone, True)
@@ -115,22 +119,28 @@ def find_lateness(
             resent_count = order.overlaps.explained(
                 names[series], is_late[usable], rank[usable] == before[series]
             )
-        for queue in order.queues:
-            usable_count = timed_count if policies.definitions[queue].settings.event_time else ordered_count
-            figures += _figures(queue, keyed_count, keyed_count - usable_count, late_count, resent_count)
+        still_count = 0
+        if has_event_time and np.count_nonzero(is_still := has_counted & (after < before + STILL_RANKS)):
+            share = order.standstills.share(names[is_still], after[is_still], present_us)
+            still_count = round(share * int(np.count_nonzero(is_still[series] & ~is_late[usable])))
+        for queue, own_settings in zip(order.queues, settings, strict=True):
+            usable_count, stuck_count = ordered_count, late_count - resent_count
+            if own_settings.event_time:
+                usable_count, stuck_count = timed_count, stuck_count + still_count
+            figures += _figures(queue, keyed_count, keyed_count - usable_count, late_count, stuck_count)
         if late_count:
             late.append((order, is_late))
     return Lateness(late, b"".join(ranks), figures, times)
 
 
 def _figures(
-    queue: int, keyed_count: int, unordered_count: int, late_count: int, resent_count: int
+    queue: int, keyed_count: int, unordered_count: int, late_count: int, stuck_count: int
 ) -> list[tuple[str, int, int]]:
     counts = {
         "without_order": unordered_count,
         "late": late_count,
         UNORDERED_LEAD: 2 * unordered_count - keyed_count,
-        LATE_LEAD: 2 * (late_count - resent_count) - keyed_count,
+        LATE_LEAD: 2 * stuck_count - keyed_count,
     }
     return [(name, queue, count) for name, count in counts.items() if count]
 

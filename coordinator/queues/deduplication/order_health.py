@@ -17,6 +17,10 @@ LATE_US = 3_600 * 10**6  # a replay is late too, but ends sooner
 PERIOD_US, CARRIED_MAX = 600 * 10**6, 10
 """Late events must lead in each period. A small lead is carried over, or the verdict would flicker."""
 WATCHED_KEYS_MAX = 1 << 16
+STILL_US = 1_800 * 10**6  # several readings may share a time, and a poll may repeat the last one
+STILL_RANKS = 10**7
+"""Ten seconds of an ISO time, and a few of a number. A time in the wrong unit creeps on by less."""
+EXAMINED_KEYS_MAX = 16  # of one publication; they stand for the others
 
 
 class Overlaps:
@@ -40,6 +44,26 @@ class Overlaps:
         return bool(self._late_counts)
 
 
+class Standstills:
+    """Notices keys whose time has stopped. Equal times are not late, but with `event_time` no wait ends."""
+
+    def __init__(self) -> None:
+        self._since: dict[int, tuple[int, int]] = {}  # by key: a rank, and since when it has hardly moved
+
+    def share(self, names: I8, ranks: I8, now_us: int) -> float:
+        """Take keys that a publication has hardly advanced; return which share has long stood still."""
+        if len(self._since) > WATCHED_KEYS_MAX:
+            self._since.clear()
+        still = []
+        for name, rank in zip(
+            names[:EXAMINED_KEYS_MAX].tolist(), ranks[:EXAMINED_KEYS_MAX].tolist(), strict=True
+        ):
+            if name not in self._since or abs(rank - self._since[name][0]) >= STILL_RANKS:
+                self._since[name] = rank, now_us
+            still.append(now_us - self._since[name][1] >= STILL_US)
+        return sum(still) / len(still)
+
+
 @dataclass(slots=True)
 class OrderHealth:
     """The running sums of one queue's `LEADS`."""
@@ -57,7 +81,7 @@ class OrderHealth:
 
     @property
     def is_mostly_late(self) -> bool:
-        """Whether late events have been in the majority for `LATE_US`."""
+        """Whether events that are late or stand still have been in the majority for `LATE_US`."""
         return self._late_lead > 0 and self._last_late_us - self._first_late_us >= LATE_US
 
     def add(self, figure: str, lead: int, now_us: int) -> None:

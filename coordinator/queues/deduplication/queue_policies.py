@@ -13,7 +13,7 @@ from pubsub_cluster.alerts.transitions import Policy
 from pubsub_cluster.base.arrays import U8
 from pubsub_cluster.base.grouping import mixed
 from pubsub_cluster.coordinator.queues.backlog.queues import MARKED_ORDER, Queue
-from pubsub_cluster.coordinator.queues.deduplication.order_health import Overlaps
+from pubsub_cluster.coordinator.queues.deduplication.order_health import Overlaps, Standstills
 from pubsub_cluster.coordinator.queues.store.state.schema import Totals, stable_hash
 from pubsub_cluster.protocol.queues import Key
 
@@ -42,6 +42,7 @@ class Order(NamedTuple):
     forms: set[int]  # the scales in which it has had times; empty until `lateness` has read that
     is_marked: bool  # see `MARKED_ORDER`
     overlaps: Overlaps
+    standstills: Standstills
 
 
 class QueuePolicies(Policies):
@@ -76,6 +77,13 @@ class QueuePolicies(Policies):
                 self.order[slot] = salt = stable_hash(totals.secret, queue.tenant, queue.defined.order_token)
                 is_marked = queue.defined.order_token.startswith(MARKED_ORDER)
                 order = Order(
-                    settings.key, settings.order_by, np.uint64(salt), [], set(), is_marked, Overlaps()
+                    settings.key,
+                    settings.order_by,
+                    np.uint64(salt),
+                    [],
+                    set(),
+                    is_marked,
+                    Overlaps(),
+                    Standstills(),
                 )
                 self.orders.setdefault(queue.tenant, {}).setdefault(salt, order).queues.append(queue.number)
