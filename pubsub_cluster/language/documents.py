@@ -17,7 +17,7 @@ from pubsub_cluster.base.limits import INT64_MIN
 WIDE_INTEGER_EXTENSION = 1
 """MessagePack extension type of an integer beyond 64 bits, written in ASCII decimal."""
 
-_NON_FINITE = re.compile(rb"NaN|Infinity")
+_NON_FINITE = re.compile(rb"\+?(nan|inf(?:inity)?)\b", re.IGNORECASE)
 _SURROGATE_START = re.compile(rb"\\u[dD][89a-fA-F]")
 # Escaped backslashes and whole pairs are matched too, so that no match starts inside one.
 _SURROGATE = re.compile(
@@ -48,13 +48,14 @@ def decode_json(document: bytes | memoryview) -> Any:
 
 
 def non_finite_remedy(document: bytes | memoryview, error: Exception) -> str | None:
-    """Return advice if decoding has failed at ``NaN`` or ``Infinity``, which some encoders write."""
+    """Return advice if decoding has failed at ``NaN``, ``inf`` or the like, which some encoders write."""
     place = re.search(r"\(byte (\d+)\)$", str(error))
-    word = place and _NON_FINITE.match(document, int(place[1]))
-    if not word:
+    # The decoder takes ``nan`` for the start of ``null``, and fails after that word's length.
+    starts = () if place is None else (int(place[1]), max(int(place[1]) - len("null"), 0))
+    if not (word := next(filter(None, (_NON_FINITE.match(document, at) for at in starts)), None)):
         return None
     return (
-        f"JSON has no {word[0].decode()}: write null, or leave the field out. "
+        f"JSON has no {word[1].decode()}: write null, or leave the field out. "
         "Python's json.dumps writes it unless allow_nan=False."
     )
 

@@ -11,7 +11,7 @@ from pubsub_cluster.language.compiler.from_template import TemplateCompiler
 from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.language.syntax.python_form import to_expression, to_json
-from pubsub_cluster.language.syntax.text_form import format_text
+from pubsub_cluster.language.syntax.text_form import format_text, parse_text
 
 PRICE = attr("price").as_number()
 PRICES = [0, -37.63, "0", " -1e3 ", "101.50", -math.inf, math.inf, ["N/A", "1"]]
@@ -118,3 +118,37 @@ def test_a_place_that_was_pickled_without_conversions_loads():
         loaded = object.__new__(type(tree))
         loaded.__setstate__(tree.__getstate__()[:-1])
         assert loaded == tree
+
+
+@pytest.mark.parametrize(
+    "rule",
+    [
+        "NUMBER(p) < 900",
+        "EXISTS NUMBER(p)",
+        "p >= 1750000000",
+        "p * 2 > 3",
+        "POINT(NUMBER(p), q) WITHIN 5 KM OF (1, 2)",
+    ],
+)
+@pytest.mark.parametrize("text", ["850 € VB", "1,050.00", "2026-01-31T10:00:00Z"])
+def test_one_text_that_number_cannot_read_gets_a_hint(rule, text):
+    engine = Engine()
+    events = [{"p": one, "q": 2} for n in range(100) for one in (n, f"{n}.5")] + [{"p": text, "q": 2}]
+    assert any(f'NUMBER cannot read "{text}"' in one.message for one in engine.preview(rule, events).warnings)
+    assert f'NUMBER cannot read "{text}"' in str(engine.explain(engine.subscribe(rule).id, events[-1]))
+
+
+def test_gaps_get_no_hint_inside_number():
+    assert (
+        not Engine()
+        .preview("NUMBER(p) < 900", [{"p": one} for one in ("850.00", "N/A", "", None, 3)])
+        .warnings
+    )
+
+
+@pytest.mark.parametrize(
+    ("options", "text"),
+    [({}, "BETWEEN 5 AND 9"), ({"lo_open": True}, "IN (5, 9]"), ({"hi_open": True}, "IN [5, 9)")],
+)
+def test_between_is_the_rule_of_its_text(options, text):
+    assert PRICE.between(5, 9, **options).expression == parse_text(f"NUMBER(price) {text}")

@@ -203,7 +203,13 @@ def test_large_concatenated_objects_are_all_read():
     assert Read(b"".join(map(encoded, events))).events == events
 
 
-@pytest.mark.parametrize("word", ["NaN", "Infinity", "-Infinity"])
+@pytest.mark.parametrize("word", ["NaN", "Infinity", "-Infinity", "nan", "-nan", "inf", "-inf", "Inf"])
 def test_a_number_that_json_lacks_is_named(word):
     assert f"JSON has no {word.lstrip('-')}" in Read(f'{{"a": {word}}}\n').errors
     assert "JSON has no" not in Read(f'{{"a": "{word}",}}\n').errors
+
+
+def test_the_schema_of_kafka_connect_is_not_taken_for_a_list_of_records():
+    wrapped = {"schema": {"type": "struct", "fields": [{"field": "id"}]}, "payload": {"id": 1}}
+    assert "--records" not in str(Read(encoded(wrapped)).notes)
+    assert "--records payload.rows" in str(Read(encoded(wrapped | {"payload": {"rows": [{"id": 1}]}})).notes)

@@ -27,7 +27,7 @@ from pubsub_cluster.language.expression import (
 from pubsub_cluster.language.geometry import coordinate_paths
 from pubsub_cluster.language.lint.findings import Finding, cited
 from pubsub_cluster.language.lint.rules import MISREAD_EPOCH_US
-from pubsub_cluster.language.numeric_text import is_numeric_text
+from pubsub_cluster.language.numeric_text import is_numeric_text, is_unreadable_text
 from pubsub_cluster.language.schema import DomainKind, Schema
 from pubsub_cluster.language.strings.match import comparable, compile_operator
 from pubsub_cluster.language.syntax.text_writer import format_path
@@ -110,11 +110,15 @@ def value_finding(
 
 
 def number_advice(atom: Atom, seen: Mapping[str, Collection[Any]], scope: str | None) -> str:
-    """Return a further sentence if a predicate with full names compares numeric text with a number."""
+    """Return a further sentence if a predicate with full names compares text with a digit with a number."""
     values = seen.get(atom.attribute or "", ())
     others = constants_of(atom) if atom.other is None else seen.get(atom.other, ())
     for name, own, opposite in (atom.attribute, values, others), (atom.other, others, values):
-        if name is not None and "number" in kinds_of(opposite) and any(map(is_numeric_text, own)):
+        if name is None or "number" not in kinds_of(opposite):
+            continue
+        if advice := _conversion_advice(own):
+            return f" {advice}"
+        if any(map(is_numeric_text, own)):
             # Inside a scope, the rule may have written the name with a position, or relative to an element.
             remedy = f"Write {_converted((name,))}" if scope is None else "Put it in NUMBER(...)"
             return f" {remedy} to read the text as a number."
@@ -124,20 +128,30 @@ def number_advice(atom: Atom, seen: Mapping[str, Collection[Any]], scope: str | 
 def numeric_text_finding(
     node: Comparison | Spatial, seen: Mapping[str, Collection[Any]], scope: str | None
 ) -> Finding | None:
-    """Find an operand of arithmetic, or a coordinate, that has numeric text and no number."""
+    """Find an operand or a coordinate that has text with a digit, which the predicate does not read."""
     if isinstance(node, Spatial):
         read = point_references(node)
+    elif all(isinstance(side, Reference) and not side.as_number for side in (node.left, node.right)):
+        return None  # it compares texts too
     else:
-        read = list(references(*[one for one in (node.left, node.right) if not isinstance(one, Reference)]))
+        read = list(references(node.left, node.right))
     for one in read:
         values = seen.get(name := full_name(one.path, scope), ())
-        if one.as_number or "number" in kinds_of(values) or not any(map(is_numeric_text, values)):
+        if advice := _conversion_advice(values):
+            return Finding("type_mismatch", f"{cited(name)} holds text where a number is needed. {advice}")
+        if one.as_number or not any(map(is_numeric_text, values)):
             continue
         remedy = _converted(one.path)
         if isinstance(node, Spatial):
             remedy = f"POINT({', '.join(map(_converted, coordinate_paths(node)[-1]))})"
         return Finding("type_mismatch", f"{cited(name)} holds numbers as text. Write {remedy}.")
     return None
+
+
+def _conversion_advice(values: Collection[Any]) -> str:
+    if (text := next(filter(is_unreadable_text, values), None)) is None:
+        return ""
+    return f"""NUMBER cannot read {cited(text, '"')}: convert such text to a number before publishing."""
 
 
 def _converted(path: Path) -> str:

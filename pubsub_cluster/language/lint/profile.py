@@ -35,12 +35,12 @@ from pubsub_cluster.language.lint.mismatches import (
     numeric_text_finding,
     value_finding,
 )
-from pubsub_cluster.language.numeric_text import is_numeric_text
+from pubsub_cluster.language.numeric_text import is_numeric_text, is_unreadable_text
 from pubsub_cluster.language.schema import Schema
 
 NAMES_MAX = 10_000
 VALUES_MAX = 64
-"""Distinct values kept for each attribute and type."""
+"""Distinct values kept for each attribute and form of value."""
 PREDICATES_MAX, FINDINGS_MAX = 512, 20
 
 
@@ -59,7 +59,7 @@ class EventProfile:
         self._names: dict[str, None] = {}
         self._several: set[str] = set()
         self._kinds: dict[str, Counter[frozenset[str]]] = {name: Counter() for name in wanted}
-        self._values: dict[str, dict[type, dict[Any, None]]] = {name: {} for name in wanted}
+        self._values: dict[str, dict[object, dict[Any, None]]] = {name: {} for name in wanted}
         self._typed = {f"{name}.type": name for name in wanted}  # if they hold GeoJSON
         self._not_points: dict[str, Finding] = {}
 
@@ -76,7 +76,9 @@ class EventProfile:
             if len(event[name]) > 1:
                 self._several.add(name)
             for value in event[name]:
-                if len(known := self._values[name].setdefault(type(value), {})) < VALUES_MAX:
+                # A few odd texts must not be crowded out by many others.
+                form = type(value), is_numeric_text(value), is_unreadable_text(value)
+                if len(known := self._values[name].setdefault(form, {})) < VALUES_MAX:
                     known[value] = None
 
     def kind_counts(self, name: str) -> dict[str, int]:

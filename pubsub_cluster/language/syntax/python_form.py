@@ -48,7 +48,7 @@ from pubsub_cluster.language.expression import (
     Within,
     at_path,
 )
-from pubsub_cluster.language.syntax.comparisons import compare, number_exists
+from pubsub_cluster.language.syntax.comparisons import compare, number_exists, term_test
 from pubsub_cluster.language.syntax.geojson import read_area
 from pubsub_cluster.language.syntax.json_form import expression_from_any, expression_to_json
 from pubsub_cluster.language.syntax.text_form import format_text
@@ -287,6 +287,12 @@ class NumericAttribute(Operand):
     def __init__(self, path: Path) -> None:
         super().__init__(Reference(path, as_number=True))
         self._path = path
+
+    def between(self, lo: float, hi: float, *, lo_open: bool = False, hi_open: bool = False) -> Condition:
+        """The number lies between `lo` and `hi`, the ends included unless they are open."""
+        ends = {"lo": _term(lo), "hi": _term(hi)}
+        test = Atom(None, Operator.BETWEEN, **ends, lo_open=lo_open, hi_open=hi_open)  # type: ignore[arg-type]
+        return _checked(term_test(self._term, test))
 
     def exists(self) -> Condition:
         """The attribute has a number, or a string that spells one. Zero and negative numbers count."""

@@ -21,6 +21,7 @@ ADJACENT_OBJECTS = re.compile(rb"\}[ \t\r]*+\{")
 _OBJECT_LINE = re.compile(rb'^\{ ?"[^"\n]+" ?:.*\}\s*$', re.MULTILINE)
 _OPEN_DOCUMENT = re.compile(rb'\{(\s*\n(?!\{)|[^\n]*\[\s*\n|[^\n]*\n\s*["}])')
 _TOKEN = re.compile(rb'"((?:[^"\\]|\\.)*+)"\s*(:\s*(?=(\[\s*\{)?))?|[\[\]{}]')
+_CONNECT_SCHEMA = re.compile(r"schema\.fields\b")  # Kafka Connect describes a record's fields in this list
 _NEXT_DOCUMENT = re.compile(rb"\}[ \r]*\n\s*\{")
 _SURROGATE = re.compile(rb"\\u[dD][89a-fA-F]")
 
@@ -116,7 +117,7 @@ def _note_doubts(source: Source) -> None:
     head = source.head.rpartition(b'"')[0]
     if _SURROGATE.search(head) and repair_json(head) != head:
         source.note("half of a surrogate pair was read as U+FFFD.")
-    path = next(_lists(source.head), None)
+    path = next((one for one in _lists(source.head) if not _CONNECT_SCHEMA.match(one)), None)
     opened = [source.options.envelope] if source.options.envelope else source.options.detected_envelopes
     if (
         path
