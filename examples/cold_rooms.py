@@ -9,6 +9,8 @@ from typing import Any
 from pubsub_cluster import Client, Cluster, attr
 
 MIDNIGHT_S, HOUR_S = 1_750_032_000, 3_600
+READING = attr("celsius").as_number()  # also reads text, such as "8.5"
+IS_PLAUSIBLE = READING.between(-55, 84)  # a faulty probe sends -127 or 85
 TEXTS = {
     "warm": {
         "matched": "Room {room} is too warm at {at}",
@@ -29,15 +31,13 @@ def create_queues(client: Client) -> None:
     silence: dict[str, Any] = {"owners": ["repairs"], "silence_s": 3 * HOUR_S, **alarms}
     client.queue_put("silent", key="room", outage_s=1.5 * HOUR_S, **silence)
     client.queue_put("feed", key="site", **silence)
-    is_alive = "EXISTS NUMBER(celsius)"
-    client.subscribe(is_alive, clear_when="retired = true", id="alive", owner="repairs", replace=True)
+    client.subscribe(IS_PLAUSIBLE, clear_when="retired = true", id="alive", owner="repairs", replace=True)
 
 
 def set_limit(client: Client, celsius: float) -> None:
-    """Create or edit the rule. Neither noise nor a battery report ends its alarm."""
-    reading = attr("celsius").as_number()  # also reads text, such as "8.5"
-    is_cold = reading < celsius - 2
-    client.subscribe(reading > celsius, clear_when=is_cold, id="warm", owner="duty", replace=True)
+    """Create or edit the rule. Neither noise, an error code nor a battery report ends its alarm."""
+    is_warm, is_cold = IS_PLAUSIBLE & (celsius < READING), IS_PLAUSIBLE & (celsius - 2 > READING)
+    client.subscribe(is_warm, clear_when=is_cold, id="warm", owner="duty", replace=True)
 
 
 def send_messages(client: Client, send: Callable[[str], None]) -> None:

@@ -51,6 +51,7 @@ def test_a_van_leaves_its_geofence_only_with_a_position(site):
     site.send(
         {"battery": 80}, {"lat": 0, "lon": 0}, {"lat": "N/A", "lon": 13.4}, {"lat": 52.55}, after=MINUTE
     )
+    site.send({"lat": 91, "lon": 181}, {"lat": 52.55, "lon": 999}, after=MINUTE)
     assert site.states("geofences") == ["matched"]
     site.send({"lat": 52.4, "lon": 13.4}, after=WINTER)
     assert site.states("geofences") == ["cleared"]
@@ -112,3 +113,13 @@ def test_a_dead_feed_and_a_dead_pump_are_reported_at_the_guides_times(site):
             site.send(*[{"feed": "north", "device": n, "kind": "ping"} for n in range(3)])
         told += [(minute, queue, state) for queue in ("feed", "pumps") for state in site.states(queue)]
     assert told == [(12, "feed", "matched"), (120, "feed", "cleared"), (135, "pumps", "matched")]
+
+
+def test_an_error_code_neither_hides_nor_ends_nor_raises_an_alarm(site):
+    rooms, told = example("cold_rooms"), []
+    rooms.create_queues(site.client)
+    rooms.set_limit(site.client, 8)
+    values = [12, 12, 12, 12, -127] * 3 + [-127] * 4 + [4] + [85] * 9
+    site.send(*(one | {"room": 1} for one in readings(site, values)))
+    rooms.send_messages(site.client, told.append)
+    assert ["too warm" in one for one in told] == [True, False]
