@@ -202,6 +202,9 @@ class UndeliverableError(CallerError):
 
     code = "undeliverable"
 
+    def __init__(self, condition: object = "it cannot be delivered", **fields: Any) -> None:
+        super().__init__(str(condition), **fields)  # a handler may pass the exception that it has caught
+
 
 class ClusterError(PubSubError):
     """The cluster could not serve a valid request."""

@@ -11,6 +11,7 @@ import pytest
 
 from pubsub_cluster import CallerError, ReplyTimeoutError, UndeliverableError, UnknownQueueError
 from pubsub_cluster.client import retry_delays
+from pubsub_cluster.client.operations import consuming
 from tests.simulation.cluster import SimulatedCluster
 
 HOUR_S = 3_600
@@ -48,10 +49,10 @@ def waiting(client):
 
 def test_each_owner_gets_one_call_and_an_exception_fails_only_its_owner(cluster, client, caplog):
     client.publish([{"n": 1}, {"n": 2}])
-    mailer = Mailer(b=OSError("mailbox \udcff busy"))
+    mailer = Mailer(b=OSError("mailbox busy"))
     assert client.queue_consume("q", mailer, wait_s=0) == {"handled": 4, "failed": 2}
     assert mailer.sent == [("a", [1, 2]), ("c", [1, 2])] and waiting(client) == [("b", 1), ("b", 1)]
-    assert client.queue_get("q")["last_error"]["message"] == r"OSError: mailbox \udcff busy"
+    assert client.queue_get("q")["last_error"]["message"] == "OSError: mailbox busy"
     assert [(one.getMessage(), one.exc_info[0]) for one in caplog.records if one.exc_info] == [
         ("queue 'q': attempt 1 for 'b' has failed", OSError)
     ]
@@ -113,6 +114,28 @@ def test_an_undeliverable_mail_is_not_retried(client, digest_s):
     assert dead == [("b", 1, "550 unknown")] * 2 and not waiting(client)
 
 
+class UnprintableError(Exception):
+    def __str__(self):
+        raise ValueError
+
+
+@pytest.mark.parametrize(
+    ("error", "text"),
+    [
+        (UndeliverableError(OSError("550")), "550"),
+        (UndeliverableError, "it cannot be delivered"),
+        (UnprintableError(), "UnprintableError"),
+        (OSError("\udcff" + "x" * 999), r"OSError: \udcffxxx"),
+    ],
+    ids=["of an exception", "bare", "unprintable", "long, with a lone surrogate"],
+)
+def test_any_error_is_kept_and_holds_up_nobody_else(client, monkeypatch, error, text):
+    monkeypatch.setattr(consuming.log, "disabled", True)  # pytest cannot report a lone surrogate
+    client.publish({"n": 1})
+    assert client.queue_consume("q", Mailer(a=error), wait_s=0) == {"handled": 2, "failed": 1}
+    assert client.queue_get("q")["last_error"]["message"].startswith(text)
+
+
 def test_a_handler_may_change_its_list_and_nack_an_item_itself(client):
     def handler(owner, items):
         client.queue_nack("q", items[-1], delay_s=timedelta(minutes=1))
@@ -142,14 +165,15 @@ def test_a_stop_or_ctrl_c_releases_what_was_not_tried(client, is_interrupted):
     assert left == [("b", 1)] * is_interrupted + [("c", 1)] and client.queue_get("q")["backlog"] == len(left)
 
 
-def test_a_slow_handler_is_acknowledged_at_once_and_gets_no_listing_that_was_sold_meanwhile(client):
+@pytest.mark.parametrize("notify_once", [False, True])
+def test_a_slow_handler_is_acknowledged_at_once_and_gets_no_listing_sold_meanwhile(client, notify_once):
     def handler(owner, items):
         seen.append((owner, client.queue_get("q")["backlog"]))
         time.sleep(1)
         if owner == "b":
             client.publish({"id": 7, "n": 0})
 
-    client.queue_put("q", key="id", digest_s=1)
+    client.queue_put("q", key="id", digest_s=1, notify_once=notify_once)
     client.publish({"id": 7, "n": 1})
     seen = []
     client.queue_consume("q", handler, wait_s=2)

@@ -68,7 +68,8 @@ def test_a_coroutine_fails_only_its_owner_and_a_cancelled_one_costs_no_attempt(c
     async def handler(owner, items):
         await asyncio.sleep(0)
         if owner == "a":
-            raise OSError("down")
+            (child := asyncio.ensure_future(asyncio.sleep(WAIT_S_MAX))).cancel()
+            await child
         if owner == "c":
             asyncio.current_task().cancel()
             await asyncio.sleep(WAIT_S_MAX)

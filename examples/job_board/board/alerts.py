@@ -10,7 +10,7 @@ from django.db.models.signals import post_delete, post_save
 from django.dispatch import receiver
 
 from board.models import Change, Job, Mailed, Search
-from pubsub_cluster import CallerError, Client, UndeliverableError, attr, search
+from pubsub_cluster import CallerError, Client, DuplicateIdError, UndeliverableError, attr, search
 
 
 @receiver([post_save, post_delete], sender=Job)
@@ -62,7 +62,12 @@ def relay_search(client: Client, id: int) -> None:
     rule &= attr("listed") >= one.saved.timestamp()
     if one.salary_min:
         rule &= attr("salary") >= one.salary_min
-    client.subscribe(rule, id=id, owner=f"{one.rate}/{one.email}", enabled=not one.is_paused, replace=True)
+    options: dict[str, Any] = {"id": id, "owner": f"{one.rate}/{one.email}", "enabled": not one.is_paused}
+    try:
+        client.subscribe(rule, **options, replace=True)
+    except DuplicateIdError:  # the rate or the address has changed, and a subscription keeps its owner
+        client.unsubscribe(id)
+        client.subscribe(rule, **options)
 
 
 def mail(owner: str, items: list[Any]) -> None:

@@ -67,6 +67,15 @@ def test_a_search_that_is_switched_off_in_the_evening_is_silent(client, pubsub_c
     assert mails_after(DAY) == []
 
 
+def test_a_search_can_change_its_rate(mails_after):
+    search = save_search(rate="weekly")
+    assert mails_after(DAY) == []
+    search.rate = "instant"
+    search.save()
+    Job.objects.create(title="Python")
+    assert mails_after(timedelta(seconds=1)) == [("ann@example.com", ["Python"])]
+
+
 def test_a_job_is_mailed_once_although_a_second_search_finds_it_later(mails_after):
     save_search("python"), save_search("remote")
     job = Job.objects.create(title="Python developer")

@@ -14,6 +14,7 @@ import math
 import threading
 import time
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import timedelta
 from functools import partial
@@ -25,7 +26,13 @@ from pubsub_cluster.client.blocking import run
 from pubsub_cluster.client.operations.queues import QueueCalls, checked_wait_s, seconds_of
 from pubsub_cluster.client.queue_items import QueueItem
 from pubsub_cluster.client.retry_delays import retry_delay_s
-from pubsub_cluster.protocol.queues import ERROR_LENGTH_MAX, LEASE_S_DEFAULT, RECEIVE_DEFAULT
+from pubsub_cluster.protocol.queues import (
+    ERROR_LENGTH_MAX,
+    LEASE_S_DEFAULT,
+    RECEIVE_DEFAULT,
+    Receive,
+    read_fields,
+)
 from pubsub_cluster.system.greenlets import start_daemon
 
 HOLD_S = 0.2
@@ -67,7 +74,7 @@ class ConsumeCalls(QueueCalls):
         name : str
         handler : callable
             Called for one owner at a time, in the caller's thread. `AsyncClient` also takes a coroutine
-            function.
+            function. It must not modify an ``event``, which several owners' items may share.
         wait_s : float
             Return once nothing has been due for this long: 0 for a cron job or a test. The default is never.
         stop : threading.Event or asyncio.Event, optional
@@ -87,6 +94,7 @@ class ConsumeCalls(QueueCalls):
         _check_handler(handler)
         if stop is not None and not hasattr(stop, "is_set"):
             raise CallerError("`stop` is not an event", seen=stop, remedy="Pass a `threading.Event`.")
+        read_fields({"max": max, "lease_s": seconds_of(lease_s)}, Receive, "options")
         consumer = _Consumer(self, name, handler, stop or threading.Event(), max, seconds_of(lease_s))
         return await consumer.run(checked_wait_s(wait_s))
 
@@ -144,11 +152,20 @@ class _Consumer:
             await self.calls._session.hello()
         keeper = _Keeper(self)
         try:
-            idle_until_s = time.monotonic() + wait_s
+            is_digest = await self._read_settings()
+            count, idle_until_s = 1 if is_digest else self._count_max, time.monotonic() + wait_s
             while not self._stop.is_set():
-                if await self._receive(min(max(idle_until_s - time.monotonic(), 0.0), STOP_S)):
+                if items := await self._receive(
+                    count, min(max(idle_until_s - time.monotonic(), 0.0), STOP_S)
+                ):
                     keeper.start()
+                    began_s = time.monotonic()
                     await self._handle_held()
+                    if (
+                        is_digest
+                    ):  # it comes whole at any size, and a sale cannot update it while it is leased
+                        fitting = len(items) * self.hold_s / 2 / max(time.monotonic() - began_s, 1e-6)
+                        count = max(1, min(int(fitting), 2 * len(items), self._count_max))
                     idle_until_s = time.monotonic() + wait_s
                 elif time.monotonic() >= idle_until_s:
                     break
@@ -159,11 +176,17 @@ class _Consumer:
             await self._settle_held()
         return self._counts
 
-    async def _receive(self, wait_s: float) -> bool:
-        receive = partial(self.calls.queue_receive, self.name, max=self._count_max, lease_s=self.lease_s)
+    async def _read_settings(self) -> bool:
+        """Note the queue's attempts, and return whether it has digests."""
+        queue = await self._patiently(partial(self.calls.queue_get, self.name))
+        self._attempts_max = queue["attempts_max"]
+        return bool(queue["digest_s"] or queue.get("digest_at"))
+
+    async def _receive(self, count: int, wait_s: float) -> list[QueueItem]:
+        receive = partial(self.calls.queue_receive, self.name, max=count, lease_s=self.lease_s)
         items = await self._patiently(partial(receive, wait_s=wait_s, ack=self.held.handled))
         self.held = _Held(list(items.by_owner().values()), time.monotonic() + self.hold_s)
-        return bool(items)
+        return items
 
     async def _handle_held(self) -> None:
         held, session, handler = self.held, self.calls._session, self._handler
@@ -179,7 +202,7 @@ class _Consumer:
             try:
                 result = session.unlocked(handler, items[0].owner, items.copy())
                 if result is not None and session.has_event_loop and inspect.isawaitable(result):
-                    result = await result
+                    result = await _awaited(result)
             except Exception as error:
                 await self._fail(items, error)
             else:
@@ -205,8 +228,7 @@ class _Consumer:
         log.error("queue %r: attempt %d for %r has failed", self.name, attempt, owner, exc_info=error)
         self._counts["failed"] += len(items)
         if attempt >= self._attempts_max:
-            queue = await self._patiently(partial(self.calls.queue_get, self.name))
-            self._attempts_max = queue["attempts_max"]
+            await self._read_settings()
         # Left to itself, the queue would take a digest apart after its last attempt, into many mails.
         last = 0 if is_hopeless else self._attempts_max
         nack = partial(self.calls._settle, "nack", self.name, error=_text_of(error))
@@ -294,6 +316,18 @@ def _check_handler(handler: Handler) -> None:
         pass
 
 
+async def _awaited(work: Awaitable[object]) -> object:
+    """Await a handler. If only something that it awaits is cancelled, that is a failure like any other."""
+    import asyncio  # slow, and a blocking client does not need it
+
+    try:
+        return await work
+    except asyncio.CancelledError as error:
+        if (task := asyncio.current_task()) is None or task.cancelling():
+            raise
+        raise RuntimeError("something that the handler awaited was cancelled") from error
+
+
 def _check_has_run(result: object) -> None:
     """Refuse a handler that has only returned its work: an acknowledgement would lose the items."""
     if inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
@@ -307,5 +341,7 @@ def _check_has_run(result: object) -> None:
 
 
 def _text_of(error: Exception) -> str:
-    text = str(error) if isinstance(error, UndeliverableError) else f"{type(error).__name__}: {error}"
+    text = type(error).__name__
+    with suppress(Exception):  # from its `__str__`
+        text = str(error) if isinstance(error, UndeliverableError) else f"{text}: {error}"
     return text[:ERROR_LENGTH_MAX].encode(errors="backslashreplace").decode()
