@@ -1,7 +1,6 @@
 # Every target does its own set-up: it needs only Python 3.11 to 3.14 with its venv module.
 #
 #   make demo       match real flights against alerts; DEMO_FLAGS=--no-spark skips Spark and its download
-#   make job-board  run the Django example
 #   make test       the quick tests of every part; PYTEST_FLAGS='-k name' selects some
 #   make test-all   the quick and the long tests
 #   make lint       check the style of code and prose, and the import rules

@@ -7,7 +7,7 @@ from typing import Annotated, Any
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from pubsub_cluster.base.errors import CallerError, ForbiddenError, ProtocolError
+from pubsub_cluster.base.errors import CallerError, ForbiddenError, ProtocolError, UnknownIdError
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.base.tenants import Scope, check_label, qualified
 from pubsub_cluster.coordinator.access import rules
@@ -115,7 +115,11 @@ class Explain(Request[replies.Explained], frozen=True):
 
     def handle(self, call: Call) -> Steps[replies.Explained]:
         parts, scope, registry = call.parts, call.who.scope, call.parts.registry
-        _, row, live = registry.live(qualified(scope.tenant, self.id))
+        try:
+            _, row, live = registry.live(qualified(scope.tenant, self.id))
+        except UnknownIdError as error:
+            error.seen = self.id  # without the tenant
+            raise
         call.who.check_owner(live.owner)
         event = explain.read_event(call.message.buffers, registry.schema, registry.limits)
         if self.at is not None and not parts.batches.clock.is_injected:  # nothing can be published then

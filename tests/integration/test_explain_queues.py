@@ -80,7 +80,7 @@ def test_an_account_learns_only_of_the_queues_that_it_may_read(cluster, client):
     with login("bob", "subscriber", owner="instant/8") as bob:
         assert bob.explain("bob", EVENT).queues is None
     with login("acme", "subscriber", tenant="acme") as acme:
-        with pytest.raises(UnknownIdError):
+        with pytest.raises(UnknownIdError, match=r'seen "\w+"'):
             acme.explain_queues("ann", EVENT, holds=True)
         acme.subscribe("pay > 50", id="ann", owner="daily/7")
         assert acme.explain("ann", EVENT).queues is None

@@ -3,7 +3,7 @@
 import contextlib
 import itertools
 
-from pubsub_cluster.base.errors import ProtocolError, PubSubError
+from pubsub_cluster.base.errors import CallerError, ProtocolError, PubSubError, UnknownIdError
 from pubsub_cluster.protocol.messages import Op
 from tests.simulation import quotas
 from tests.simulation.actors import pause
@@ -49,6 +49,10 @@ class Operator(User):
         for op in (Op.CHANGES, Op.ROWS, Op.ORDERS):
             await self.calls._session.ask(op, {})
         await self.calls.dry_run([{"event_type": "reading", "batch": "", "room": "p0", "n": 0, "v": 9}])
+        with contextlib.suppress(UnknownIdError):
+            await self.calls.explain_queues("r4", {"room": "p0", "v": 9}, holds=True)
+        with contextlib.suppress(CallerError):  # only an injected clock can be read
+            await self.calls._queue_request("clock", None)
 
     async def _apply(self):
         rules = [

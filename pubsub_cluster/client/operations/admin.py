@@ -150,7 +150,7 @@ class AdminCalls:
         ReplyTimeoutError
             The backup is still running.
         """
-        credentials, full = flag("credentials", credentials), flag("full", full)
+        credentials = flag("credentials", credentials)
         options = {} if credentials else {"credentials": False}
         fields = {"path": os.path.abspath(path), **options, **({"full": full} if full else {})}
         try:

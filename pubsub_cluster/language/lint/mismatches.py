@@ -151,7 +151,10 @@ def numeric_text_finding(
 def _conversion_advice(values: Collection[Any]) -> str:
     if (text := next(filter(is_unreadable_text, values), None)) is None:
         return ""
-    return f"""NUMBER cannot read {cited(text, '"')}: convert such text to a number before publishing."""
+    remedy = "convert such text to a number before publishing"
+    if ISO_DATE.match(text):
+        remedy += ", or declare a time column as a timestamp"
+    return f"""NUMBER cannot read {cited(text, '"')}: {remedy}."""
 
 
 def _converted(path: Path) -> str:
