@@ -14,7 +14,7 @@ import sys
 
 REQUIRED = (
     "numpy>=1.26",
-    "numba>=0.68,<0.69",
+    "numba>=0.62,<0.69",
     "pyzmq>=25.1",
     "psutil>=5.9",
     "orjson>=3.10",

@@ -23,6 +23,8 @@ from pubsub_cluster.workers.kernels._jit import kernel, leaf
 
 pytestmark = pytest.mark.skipif(numba.config.DISABLE_JIT, reason="nothing is compiled")
 
+HAS_OWN_PIPELINE = numba.version_info.short == _cache.NUMBA_TESTED
+
 
 @pytest.fixture(autouse=True)
 def store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> KernelStore:
@@ -89,6 +91,7 @@ def test_bounds_are_checked_on_request_in_either_pipeline(
         kernel(first_two)(values[:1])
 
 
+@pytest.mark.skipif(not HAS_OWN_PIPELINE, reason="this release of Numba uses its own pipeline")
 def test_bounds_checks_run_on_our_own_array_access(monkeypatch):
     monkeypatch.setattr(numba.config, "BOUNDSCHECK", 1)
     accessed, item_pointer = [], _passes._LeanLower._item_pointer
@@ -109,10 +112,12 @@ def test_bounds_checks_run_on_our_own_array_access(monkeypatch):
             copy(source, read, out, written)
 
 
-def test_pyproject_admits_only_the_tested_numba():
-    project = tomllib.loads((Path(__file__).parents[3] / "pyproject.toml").read_text())["project"]
+def test_the_tested_numba_is_pinned_and_the_newest_that_is_admitted():
+    root = Path(__file__).parents[3]
+    project = tomllib.loads((root / "pyproject.toml").read_text())["project"]
     major, minor = _cache.NUMBA_TESTED
-    assert f"numba>={major}.{minor},<{major}.{minor + 1}" in project["dependencies"]
+    assert f"numba>=0.62,<{major}.{minor + 1}" in project["dependencies"]
+    assert f"\nnumba=={major}.{minor}." in (root / "constraints.txt").read_text()
 
 
 PROGRAM = """
@@ -140,7 +145,7 @@ def test_a_new_process_loads_numbas_registries_only_if_needed(allocates, tested,
     program.write_text(PROGRAM.format(result=result, tested=tested, allocates=allocates))
     environment = os.environ | {CACHE_VARIABLE: str(tmp_path / "cache")}
     runs = [subprocess.check_output([sys.executable, program], env=environment, text=True) for _ in range(2)]
-    assert runs == ["4 0 True\n", f"4 1 {loads_registries}\n"]
+    assert runs == ["4 0 True\n", f"4 1 {loads_registries or not HAS_OWN_PIPELINE}\n"]
 
 
 def test_reordered_tuple_fields_are_another_signature() -> None:
