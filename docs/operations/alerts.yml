@@ -3,10 +3,10 @@ groups:
   - name: pubsub-cluster
     rules:
       - alert: PubSubClusterDown
-        expr: up{job="pubsub-cluster"} == 0
+        expr: up{job="pubsub-cluster"} == 0 or absent(up{job="pubsub-cluster"})
         for: 2m
         labels: {severity: critical}
-        annotations: {summary: "The gateway or the coordinator does not answer."}
+        annotations: {summary: "The gateway or the coordinator does not answer, or its target is gone."}
       - alert: PubSubClusterUnhealthy
         expr: pubsub_cluster_health == 2
         for: 2m
@@ -116,6 +116,7 @@ groups:
           increase(pubsub_cluster_worker_restarts_total[15m]) > 2
           or increase(pubsub_cluster_tuner_restarts_total[15m]) > 2
           or increase(pubsub_cluster_gateway_restarts_total[15m]) > 2
+          or resets(pubsub_cluster_uptime_seconds[15m]) > 2
         labels: {severity: warning}
         annotations: {summary: "A process keeps crashing."}
       - alert: PubSubClusterBuildsFailing

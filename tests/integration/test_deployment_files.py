@@ -96,3 +96,7 @@ def test_the_first_process_of_a_container_ends_on_a_sigterm_during_its_imports()
         "run_interruptibly(lambda: signal.raise_signal(signal.SIGTERM) or int)"
     )
     assert subprocess.run([sys.executable, "-c", code], timeout=60).returncode == 143
+
+
+def test_the_unit_outlives_a_child_that_is_killed_for_memory():
+    assert "OOMPolicy=continue" in UNIT.partition("[Service]")[2].splitlines()
