@@ -6,6 +6,7 @@ missing item that is `required` prevents a start; Java, for example, is optional
 
 from __future__ import annotations
 
+import contextlib
 import importlib.metadata
 import os
 import re
@@ -37,6 +38,7 @@ SHM_FREE_BYTES_GOOD = 1 << 30
 # What a cluster with hardly any subscriptions takes: without its workers, and for each of them.
 CLUSTER_BYTES_MIN, WORKER_BYTES_MIN = 100 << 20, 70 << 20
 FILES_GOOD = 1024
+SQLITE_MIN = (3, 25)  # for window functions
 SQLITE_WAL_RESET_FIX = (3, 51, 3)
 PYTHON_MIN = (3, 11)
 PURPOSE_OF_EXTRA = {
@@ -309,12 +311,20 @@ def check_child_processes() -> Finding:
 
 
 def check_sqlite() -> Finding:
-    """Report the version of SQLite."""
+    """Check the version of SQLite, and that it has the JSON functions, which were optional before 3.38."""
     try:
         import sqlite3
     except ImportError as error:
         return Finding("sqlite", MISSING, str(error), "Install a Python that was built with SQLite.")
-    seen = sqlite3.sqlite_version
+    seen, oldest = sqlite3.sqlite_version, ".".join(map(str, SQLITE_MIN))
+    remedy = f"A cluster needs SQLite {oldest} or later with its JSON functions. Use a Python that has it."
+    if sqlite3.sqlite_version_info < SQLITE_MIN:
+        return Finding("sqlite", MISSING, f"{seen} is too old", remedy)
+    try:
+        with contextlib.closing(sqlite3.connect(":memory:")) as connection:
+            connection.execute("SELECT value FROM json_each('[]')")
+    except sqlite3.OperationalError:
+        return Finding("sqlite", MISSING, f"{seen} has no JSON functions", remedy)
     if sqlite3.sqlite_version_info < SQLITE_WAL_RESET_FIX:
         seen += "; the cluster serialises its writes to avoid the WAL-reset bug"
     return Finding("sqlite", OK, seen)

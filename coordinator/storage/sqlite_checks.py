@@ -50,9 +50,10 @@ def insert_rows(
     The caller rolls back on an error, so ``OR FAIL`` spares SQLite a copy of each page that it changes.
     `on_conflict` is what follows these two words in an upsert.
     """
-    at = 0
+    at, variables_max = 0, connection.getlimit(sqlite3.SQLITE_LIMIT_VARIABLE_NUMBER)  # 999 before 3.32
     while at < len(rows):
-        count = min(INSERTED_ROWS_MAX, 1 << (len(rows) - at).bit_length() - 1)  # few statements to prepare
+        fitting = min(INSERTED_ROWS_MAX, variables_max // len(rows[0]), len(rows) - at)
+        count = 1 << fitting.bit_length() - 1  # few statements to prepare
         statement = _insertion(table, count, len(rows[0]), on_conflict)
         connection.execute(statement, [*chain(*rows[at : at + count])])
         at += count

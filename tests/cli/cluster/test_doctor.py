@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import socket
+import sqlite3
 import sys
 from pathlib import Path
 from types import SimpleNamespace
@@ -181,3 +182,19 @@ def test_an_unsupported_version_is_a_warning(
     finding = checks.check_packages() if package == "numpy" else checks.check_extra("http")
     assert finding.state == state
     assert (f"{package} {version} is not" in finding.detail) == (state == "warning")
+
+
+@pytest.mark.parametrize(("version", "state"), [((3, 24, 0), "missing"), ((3, 25, 0), "ok")])
+def test_the_oldest_sqlite_is_that_of_the_manual(version, state, monkeypatch):
+    monkeypatch.setattr(sqlite3, "sqlite_version_info", version)
+    finding = checks.check_sqlite()
+    manual = (Path(__file__).parents[3] / "docs/operations/deploy.md").read_text()
+    assert finding.state == state
+    assert state == "ok" or all("SQLite 3.25 or later" in one for one in (finding.remedy, manual))
+
+
+def test_sqlite_needs_its_json_functions(monkeypatch):
+    connection = sqlite3.connect(":memory:")
+    connection.execute("CREATE TABLE json_each (other)")  # it hides the function
+    monkeypatch.setattr(sqlite3, "connect", lambda _: connection)
+    assert checks.check_sqlite().state == "missing"

@@ -45,7 +45,7 @@ from pubsub_cluster.coordinator.storage.sqlite_checks import (
 # Of one `EndStorm`. The pages that it writes must fit the reserve.
 DELETED_ROWS, DELETED_SIZE_BYTES, DELETED_MARKS = 1_024, 1 << 20, 16_384
 KEPT_SIZE_BYTES = 1_024  # a smaller pack is written again without looking whether it has changed
-COMPARED_ROWS = 500  # in one statement
+COMPARED_ROWS = 500  # in one statement; SQLite before 3.32 allows 999 variables
 
 _MARK = (
     f"INSERT OR REPLACE INTO alert_marks SELECT *, {MARK_CHECKSUM} "
