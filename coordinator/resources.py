@@ -52,6 +52,7 @@ from pubsub_cluster.shm.segments.owner import (
 )
 from pubsub_cluster.system.fault_points import fault_point
 from pubsub_cluster.system.file_lock import try_lock
+from pubsub_cluster.system.syncing import Syncer
 from pubsub_cluster.tuner import messages as tuner_wire
 from pubsub_cluster.workers import messages as worker_wire
 
@@ -139,6 +140,9 @@ class Resources:
         self.data_dir = ensure_private_dir(config.data_dir)
         self.cluster_id = hashlib.sha256(os.fsencode(os.path.realpath(self.data_dir))).hexdigest()[:8]
         self._lock()
+        # Nothing may be confirmed from files that a power loss could still take: those of an unpacked backup
+        # or a copy, and a commit that a killed coordinator wrote but did not sync, which SQLite accepts.
+        Syncer(self.data_dir).sync()
         self.swept = sweep_dead()
         self.owner = current_owner(self.cluster_id)
         self.life = f"{self.owner.pid}-{self.owner.start_time_ticks}-{next(_lives)}"
