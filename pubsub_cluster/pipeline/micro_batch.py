@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
@@ -66,6 +66,7 @@ class BatchMatcher:
     files: WatchedFolder | None
     order: Order
     keyed: KeyedAlerts | None
+    sync_logs: Callable[[], None]
     event_id: str | None = ID_COLUMN
     json: str | None = None
     at_us: int | None = None
@@ -122,6 +123,7 @@ class BatchMatcher:
         begin_s, spark = time.perf_counter(), batch.sparkSession
         at_us = time.time_ns() // 1_000 if self.at_us is None else self.at_us
         checkpoint = locate_table(self.checkpoint, spark)
+        self.sync_logs()  # before anything is written that a replay must write again
         record, generation, notes = self.rules.begin(spark, checkpoint, batch_id, at_us)
         match = self._match if self.forward_to is None else self._forward
         record = match(batch, generation, record, checkpoint)
@@ -130,6 +132,7 @@ class BatchMatcher:
         record = record._replace(notes=(*notes, *record.notes))
         for reject in record.rejects:
             log.warning("micro-batch %d, rejected: %s", batch_id, reject)
+        self.sync_logs()  # the caller's own operators, such as dropDuplicates, have stored their state
         write_batch(
             checkpoint, record._replace(seconds=round(time.perf_counter() - begin_s, 3), finished=True)
         )

@@ -38,7 +38,7 @@ from pubsub_cluster.pipeline.rules import RuleSource
 from pubsub_cluster.pipeline.rules.following import follow, rule_paths
 from pubsub_cluster.pipeline.running_cluster import RunningCluster
 from pubsub_cluster.pipeline.spark.features import is_connect, require_connector
-from pubsub_cluster.pipeline.storage.files import locate_table
+from pubsub_cluster.pipeline.storage.files import locate_table, syncer
 from pubsub_cluster.pipeline.storage.sharing import check_shared
 from pubsub_cluster.pipeline.streaming.changed_columns import warn_of_changed_columns
 from pubsub_cluster.pipeline.streaming.closing import ClosingQuery
@@ -53,8 +53,10 @@ from pubsub_cluster.pipeline.streaming.kafka import arriving_messages as arrivin
 from pubsub_cluster.pipeline.streaming.kafka import is_kafka
 from pubsub_cluster.pipeline.streaming.order import Order, order_of
 from pubsub_cluster.pipeline.streaming.ownership import query_id
+from pubsub_cluster.pipeline.streaming.records import RECORDS_DIR
 from pubsub_cluster.pipeline.streaming.restored import warn_of_later_output, warn_of_missing_state
 from pubsub_cluster.pipeline.streaming.sinks import Output, open_sink
+from pubsub_cluster.pipeline.streaming.torn_logs import remove_torn_files
 from pubsub_cluster.readers.options import ReadOptions
 
 QueryFailed = StreamingQueryException
@@ -175,6 +177,8 @@ def match_stream(
         [named], _ = with_dates([events], options.get("csv") or ReadOptions())
         options["event_id"] = id_column(named, options.get("event_id", ID_COLUMN), options["keep"])
     watched = UNKNOWN_FOLDER if isinstance(files, pa.Schema) else files
+    remove_torn_files(folder := locate_table(checkpoint, spark))
+    syncer(folder)()  # it may be a fresh copy, or the last run may have been killed
     rules = follow(
         layout,
         checkpoint,
@@ -184,7 +188,8 @@ def match_stream(
         waits_for_merges=once,
         numbers_by_id=numbers_by_id,
     )
-    matcher = BatchMatcher(rules, absolute(checkpoint), sink, watched, order, keyed, **options)
+    sync_logs = syncer(folder, left_out=[RECORDS_DIR])
+    matcher = BatchMatcher(rules, absolute(checkpoint), sink, watched, order, keyed, sync_logs, **options)
     for text in _unused_options(output, inputs, bool(kafka_options), files is not None, options):
         warn(text, PubSubWarning, may_raise=False)
     if isinstance(output, str | Path) and not is_kafka(output):
@@ -199,7 +204,9 @@ def match_stream(
     except BaseException:
         matcher.close()
         raise
-    return query if is_connect(spark) else ClosingQuery(query, matcher.close)
+    return (
+        query if is_connect(spark) else ClosingQuery(query, matcher.close, syncer(folder / "commits", folder))
+    )
 
 
 def _check_keyed(spark: SparkSession, output: Output, has_order: bool) -> None:

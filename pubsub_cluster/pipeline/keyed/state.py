@@ -29,10 +29,10 @@ from pubsub_cluster.pipeline.storage.files import (
     read_own,
     remove,
     store_json,
-    sync_table,
+    syncer,
     table_size_bytes,
 )
-from pubsub_cluster.pipeline.streaming.records import RECORDS_DIR
+from pubsub_cluster.pipeline.streaming.records import GOING_BACK, RECORDS_DIR
 
 STATE_DIR = "alerts-2"
 """The number is that of the format of this module and `records`."""
@@ -118,7 +118,7 @@ class State:
             raise incomplete(path) from None
 
     def _sync(self, batch_id: int) -> None:
-        sync_table(self.table(batch_id), self.folder.parent)
+        syncer(self.table(batch_id), self.folder.parent)()
 
     def finish(self, kept: Sequence[Run], batch_id: int, at_us: int, origin: str) -> int:
         """Record the runs after a micro-batch, and return their size."""
@@ -158,6 +158,5 @@ def incomplete(place: Location) -> StoreError:
         seen=f"{place} is missing or damaged",
         remedy="Restore the whole checkpoint from one moment. Copy it only while the stream is stopped. "
         "An older copy needs a new output. "
-        f"Or go back before the damage, by up to {EARLIER_STATES} micro-batches: delete their files in the "
-        "checkpoint's `offsets` and `commits`.",
+        f"Or go back before the damage, by up to {EARLIER_STATES} micro-batches: {GOING_BACK}",
     )

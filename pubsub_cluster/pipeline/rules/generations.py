@@ -26,7 +26,7 @@ from pubsub_cluster.pipeline.directory import name_of
 from pubsub_cluster.pipeline.layers import Layers, is_absent, layers_of
 from pubsub_cluster.pipeline.rules.changes import Form
 from pubsub_cluster.pipeline.rules.layer_store import LAYOUT_DIR, Layer
-from pubsub_cluster.pipeline.storage.files import Location, load_json, local_copy, names_in, remove
+from pubsub_cluster.pipeline.storage.files import Location, load_json, local_copy, names_in, remove, syncer
 from pubsub_cluster.pipeline.storage.layouts import open_generation, release
 from pubsub_cluster.pipeline.streaming.records import RECORDS_DIR
 from pubsub_cluster.shm.files.layout_folder import (
@@ -87,7 +87,9 @@ class Generations:
         return Contents(version, form, layers, _origin(facts), facts.get("based_at_s", 0.0))
 
     def add(self, contents: Contents) -> None:
-        """Activate a new generation."""
+        """Activate a new generation, once its layers are durable."""
+        for name in {one.name for one in contents.layers} - self._opened.keys():
+            syncer(self.folder / name, self.folder.parent.parent)()
         (number, target), form = generations.begin(self.root), contents.form
         facts = {
             VERSION_FACT: f"{READING}-{contents.version}",

@@ -13,7 +13,6 @@ import contextlib
 import dataclasses
 import itertools
 import logging
-import os
 import uuid
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import NamedTuple
@@ -180,7 +179,7 @@ class LayerStore:
 
 @contextlib.contextmanager
 def _writing_rows(target: Location) -> Iterator[Callable[[list[Row]], None]]:
-    """Yield a function that appends rows to a new table, which is durable when the block has completed."""
+    """Yield a function that appends rows to a new table."""
     waiting: list[Row] = []
 
     def add(rows: list[Row], count_min: int = _GROUP_ROWS) -> None:
@@ -189,12 +188,13 @@ def _writing_rows(target: Location) -> Iterator[Callable[[list[Row]], None]]:
             writer.write_batch(pa.RecordBatch.from_pylist(waiting, REFUSED_SCHEMA))
             waiting.clear()
 
-    with writing_into(target) as local, (local / "part-0.parquet").open("wb") as file:
-        with pq.ParquetWriter(file, REFUSED_SCHEMA) as writer:
-            yield add
-            add([], count_min=1)
-        file.flush()
-        os.fsync(file.fileno())
+    with (
+        writing_into(target) as local,
+        (local / "part-0.parquet").open("wb") as file,
+        pq.ParquetWriter(file, REFUSED_SCHEMA) as writer,
+    ):
+        yield add
+        add([], count_min=1)
 
 
 def _differences(known: DataFrame, present: DataFrame) -> DataFrame:

@@ -7,7 +7,7 @@ import os
 import re
 import shutil
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -17,13 +17,16 @@ from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.pipeline.io.paths import absolute, has_scheme, local_path
 from pubsub_cluster.pipeline.spark.features import is_connect
 from pubsub_cluster.pipeline.storage.remote import ConnectPath, RemotePath, escape_glob
-from pubsub_cluster.protocol.paths import sync_directory
+from pubsub_cluster.protocol.paths import make_directory
+from pubsub_cluster.system.syncing import Syncer
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
     from pyspark.sql.types import StructType
 
 Location = Path | RemotePath
+WRITTEN_BACK_S = 3_600
+"""Older files are not synced, since a table may have very many. Linux writes them back after 30 s."""
 
 
 def locate(path: str | Path, spark: SparkSession | None) -> Location:
@@ -80,20 +83,21 @@ def table_size_bytes(folder: Location) -> int:
     return sum(one.stat().st_size if isinstance(one, Path) else one.size_bytes() for one in files)
 
 
-def sync_table(folder: Location, root: Location) -> None:
-    """Make a table that Spark has written durable, with the folders that lead to it from `root`.
+def syncer(
+    folder: Location, top: Location | None = None, left_out: Collection[str] = ()
+) -> Callable[[], None]:
+    """Return a function that makes durable what Spark has added to a folder; see `Syncer`.
 
-    Hadoop never syncs a local file. Other stores have taken a file over once it is closed.
+    Hadoop never syncs a local file, nor its hidden checksums, without which it may be unreadable. Other
+    stores have taken a file over once it is closed.
     """
-    if not isinstance(folder, Path) or not folder.exists():
-        return
-    for path in folder.iterdir():  # also the hidden checksums, since a damaged one makes its file unreadable
-        with path.open("rb") as file:
-            os.fsync(file.fileno())
-    for path in (folder, *folder.parents):
-        sync_directory(path)
-        if path == root:
-            break
+    if not isinstance(folder, Path):
+        return _do_nothing
+    return Syncer(folder, top if isinstance(top, Path) else None, left_out, WRITTEN_BACK_S).sync
+
+
+def _do_nothing() -> None:
+    return
 
 
 def highest_number(folder: Location, pattern: str, default: int = -1) -> int:
@@ -128,8 +132,7 @@ def create(path: Location, content: bytes) -> None:
     path.parent.mkdir(parents=True, exist_ok=True)
     with path.open("xb") as file:
         file.write(content)
-        file.flush()
-        os.fsync(file.fileno())
+    syncer(path.parent)()
 
 
 def store_json(path: Location, body: dict[str, Any]) -> None:
@@ -141,7 +144,7 @@ def store_json(path: Location, body: dict[str, Any]) -> None:
     from pubsub_cluster.shm.files.layout_folder import write_json
 
     if isinstance(path, Path):
-        path.parent.mkdir(parents=True, exist_ok=True)
+        make_directory(path.parent)
         write_json(path, body)
         return
     copy = path.parent / f"{path.name}.part"

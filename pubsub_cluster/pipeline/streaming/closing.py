@@ -15,10 +15,14 @@ POLL_S = 1.0
 
 
 class ClosingQuery(StreamingQuery):
-    """A query that calls `close` once. A caller that has seen it end may delete its checkpoint at once."""
+    """A query that calls `close` once. A caller that has seen it end may delete its checkpoint at once.
 
-    def __init__(self, query: StreamingQuery, close: Callable[[], None]) -> None:
+    It calls `sync` at each poll and at the end, since no micro-batch may follow to sync the last commit.
+    """
+
+    def __init__(self, query: StreamingQuery, close: Callable[[], None], sync: Callable[[], None]) -> None:
         vars(self).update(vars(query))
+        self._sync = sync
         self._close, self._lock, self._closed = close, threading.Lock(), threading.Event()
         threading.Thread(target=self._watch, name="pubsub-cluster-query", daemon=True).start()
 
@@ -50,7 +54,12 @@ class ClosingQuery(StreamingQuery):
     def _close_if_ended(self) -> None:
         with self._lock:
             with suppress(Exception):  # the session has ended, and with it all of its work
-                if self._closed.is_set() or self.isActive:
+                if self._closed.is_set():
+                    return
+                is_active = self.isActive
+                with suppress(OSError):  # at worst, a power loss then repeats the last micro-batch
+                    self._sync()
+                if is_active:
                     return
                 self._close()
             self._closed.set()

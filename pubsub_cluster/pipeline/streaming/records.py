@@ -18,6 +18,10 @@ from pubsub_cluster.pipeline.storage.layouts import open_generation
 from pubsub_cluster.shm.files.layout_folder import LayoutGeneration
 
 RECORDS_DIR = "pubsub_cluster"
+GOING_BACK = (
+    "in the checkpoint, delete their files in `offsets` and `commits` and their "
+    f"`{RECORDS_DIR}/batch-*.json`, and start with a new output."
+)
 REJECTS_RECORDED_MAX = 20
 RECORDS_KEPT = 1_000
 """Only the newest record is needed for a replay."""

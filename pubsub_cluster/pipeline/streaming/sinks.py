@@ -23,7 +23,7 @@ from pubsub_cluster.pipeline.outputs import check_output, inputs_of
 from pubsub_cluster.pipeline.results import matches, replace_result, summarise, with_outcome
 from pubsub_cluster.pipeline.running_cluster import RunningCluster
 from pubsub_cluster.pipeline.spark.features import require_connector
-from pubsub_cluster.pipeline.storage.files import Location, locate_table, names_in
+from pubsub_cluster.pipeline.storage.files import Location, locate_table, names_in, syncer
 from pubsub_cluster.pipeline.storage.remote import ConnectPath
 from pubsub_cluster.pipeline.storage.sharing import check_shared
 from pubsub_cluster.pipeline.streaming.kafka import (
@@ -62,13 +62,13 @@ def open_sink(
     if is_kafka(output):
         return _kafka_sink(spark, str(output), inputs, kafka_options, is_keyed)
     if output_format == "table":
-        return partial(_append_to_table, str(output))
+        return partial(_append_to_table, str(output), {})
     check_stream_outputs(output, checkpoint, inputs, spark)
     _check_format(locate_table(output, spark), output_format)
     check_shared(output, spark)
     if output_format == "delta":
         require_connector(spark, "delta", "the delta-spark package for Spark {version}")
-        return partial(_append_to_delta, absolute(output))
+        return partial(_append_to_delta, absolute(output), syncer(locate_table(output, spark)))
     return partial(_replace_folder, absolute(output))
 
 
@@ -92,34 +92,49 @@ def _check_format(output: Location, output_format: str) -> None:
 
 
 def _replace_folder(output: str, result: DataFrame, batch_id: int, checkpoint: Location) -> dict[str, Any]:
-    claim(locate_table(output, result.sparkSession), checkpoint)
+    claim(root := locate_table(output, result.sparkSession), checkpoint)
     seen, folder = Observation(), f"{output}/batch_id={batch_id}"
     check_output(folder, MATCHES, inputs_of(result), result.sparkSession)
     summary = replace_result(_without_tallies(result.observe(seen, _event_count())), folder)
+    syncer(root / f"batch_id={batch_id}", root)()
     return {**summary, **seen.get}
 
 
-def _append_to_delta(output: str, result: DataFrame, batch_id: int, checkpoint: Location) -> dict[str, Any]:
+def _append_to_delta(
+    output: str, sync: Callable[[], None], result: DataFrame, batch_id: int, checkpoint: Location
+) -> dict[str, Any]:
     claim(locate_table(output, result.sparkSession), checkpoint)
 
     def write(result: DataFrame) -> None:
         _appending(result, batch_id, checkpoint).save(output, "delta")
+        sync()
 
     return _match_then(write, result)
 
 
-def _append_to_table(name: str, result: DataFrame, batch_id: int, checkpoint: Location) -> dict[str, Any]:
+def _append_to_table(
+    name: str, syncers: dict[str, Callable[[], None]], result: DataFrame, batch_id: int, checkpoint: Location
+) -> dict[str, Any]:
     def write(result: DataFrame) -> None:
         writer, spark = _appending(result, batch_id, checkpoint), result.sparkSession
         if spark.catalog.tableExists(name):  # Spark would take its default format, and refuse the mismatch
-            described = spark.sql("DESCRIBE TABLE EXTENDED IDENTIFIER(:name)", {"name": name}).collect()
-            providers = [row["data_type"] for row in described if row["col_name"] == "Provider"]
+            providers = _described(spark, name, "Provider")
             partitions = [one.name for one in spark.catalog.listColumns(name) if one.isPartition]
             writer = writer.format(providers[-1]) if providers else writer
             writer = writer.partitionBy(*partitions) if partitions else writer
         writer.saveAsTable(name)
+        if name not in syncers:  # only now the table is sure to exist
+            places = [one for one in _described(spark, name, "Location") if one.startswith("file:")]
+            syncers[name] = syncer(locate_table(places[-1], spark)) if places else lambda: None
+        syncers[name]()
 
     return _match_then(write, result)
+
+
+def _described(spark: SparkSession, table: str, fact: str) -> list[str]:
+    """Return the values of a fact about a table. A column of that name comes first."""
+    rows = spark.sql("DESCRIBE TABLE EXTENDED IDENTIFIER(:name)", {"name": table}).collect()
+    return [row["data_type"] for row in rows if row["col_name"] == fact]
 
 
 def _appending(result: DataFrame, batch_id: int, checkpoint: Location) -> DataFrameWriter:
