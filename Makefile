@@ -104,6 +104,10 @@ kafka-faults: $(VENV)/.installed-dev
 bench-kafka: $(VENV)/.installed-dev
 	$(BIN)/python -m tests.external.kafka_broker $(BIN)/python -m benchmarks.kafka_bridge
 
+.PHONY: power-loss
+power-loss: $(VENV)/.installed-dev
+	POWER_IMAGES=all $(addprefix POWER_SEED=,$(SEED)) $(BIN)/python -m pytest -m integration -s --timeout 0 tests/external/power $(PYTEST_FLAGS)
+
 .PHONY: test-network
 test-network: $(VENV)/.installed-dev $(NODE_MODULES)
 	$(BIN)/python -m pytest -m integration --timeout 900 tests/external/network $(PYTEST_FLAGS)
