@@ -14,6 +14,11 @@ DELTA = {
     "spark.sql.catalog.spark_catalog": "org.apache.spark.sql.delta.catalog.DeltaCatalog",
     "spark.databricks.delta.snapshotPartitions": "1",
 }
+NOTE_SYNCS = """
+import os
+os.fsync = lambda descriptor, os=os: os.fsync.paths.append(os.readlink(f"/proc/self/fd/{descriptor}"))
+os.fsync.paths = []
+"""
 
 
 def write_inputs(folder):
@@ -64,12 +69,15 @@ def test_pipeline_runs_on_spark_4_0_with_delta(tmp_path):
         driver.pipeline("match table --layout layout --output matches")
         assert matched(tmp_path / "matches") == [1]
         stream = "stream table --layout layout --output out --output-format delta --checkpoint state --once"
+        driver.python(NOTE_SYNCS)
         for _ in range(2):
             output = driver.pipeline(stream)
             assert "0: 2 events, 1 match" in output
             for name in ("0", ".0.crc"):  # as if the driver had died before Spark's commit
                 (tmp_path / "state/commits" / name).unlink()
         assert driver.rows(f"SELECT event_id, id FROM delta.`{tmp_path}/out`") == [(1, "de")]
+        written = {str(one) for one in (tmp_path / "out").rglob("*") if one.suffix in (".parquet", ".json")}
+        assert written and written <= {*driver.python("import os; answer = os.fsync.paths")}
         assert "micro-batches after" not in output
         driver.rows(f"UPDATE delta.`{tmp_path}/out` SET batch_id = 1")  # as if the checkpoint were older
         assert "micro-batches after 0" in driver.pipeline(stream)
