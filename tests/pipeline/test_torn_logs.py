@@ -7,6 +7,7 @@ import pytest
 pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
 
 from pubsub_cluster.base.errors import StoreError
+from pubsub_cluster.pipeline.streaming.ownership import QUERY_FILE, claim
 from pubsub_cluster.pipeline.streaming.records import BatchRecord, write_batch
 from pubsub_cluster.pipeline.streaming.torn_logs import remove_torn_files
 
@@ -102,3 +103,9 @@ def test_kafkas_first_offsets_go_only_before_the_first_micro_batch(tmp_path):
     assert not removed_from(tmp_path)
     (tmp_path / "sources/0/0").write_bytes(b"")
     assert removed_from(tmp_path) == {"offsets/0", "sources/0/0"}
+
+
+def test_a_torn_claim_of_the_output_names_no_other_query(tmp_path):
+    fill(tmp_path / "checkpoint", 0)
+    write(tmp_path / "output" / QUERY_FILE, bytes(36))
+    claim(tmp_path / "output", tmp_path / "checkpoint")

@@ -59,7 +59,7 @@ def _is_claimed(output: Location, checkpoint: Location) -> bool:
     """Return whether the output names this checkpoint's query; raise if it belongs to another."""
     owner = ""
     with contextlib.suppress(FileNotFoundError):
-        owner = (output / QUERY_FILE).read_bytes().decode(errors="replace")
+        owner = (output / QUERY_FILE).read_bytes().strip(b"\0").decode(errors="replace")  # may be torn
     if owner:
         is_foreign = owner != query_id(checkpoint)
     else:  # Spark logs the offsets of a micro-batch before anything of it is written

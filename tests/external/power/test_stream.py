@@ -55,6 +55,7 @@ class Stream:
         if self.kind == "own state":
             events = self.spark.readStream.schema("room long, event_id long, celsius long")
             events = events.json(str(self.folder / "in")).dropDuplicates(["room"])
+            events = events.selectExpr("11 * room event_id", "celsius")  # whichever reading it has kept
         else:
             events, own = arriving_files(self.spark, self.folder / "in", kind="ndjson")
             options |= own | ({"key": "room", "order_by": "event_id"} if self.kind == "keyed" else {})
