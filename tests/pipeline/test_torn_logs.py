@@ -7,6 +7,7 @@ import pytest
 pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
 
 from pubsub_cluster.base.errors import StoreError
+from pubsub_cluster.pipeline.storage.files import remove
 from pubsub_cluster.pipeline.streaming.ownership import QUERY_FILE, claim
 from pubsub_cluster.pipeline.streaming.records import BatchRecord, write_batch
 from pubsub_cluster.pipeline.streaming.torn_logs import remove_torn_files
@@ -109,3 +110,12 @@ def test_a_torn_claim_of_the_output_names_no_other_query(tmp_path):
     fill(tmp_path / "checkpoint", 0)
     write(tmp_path / "output" / QUERY_FILE, bytes(36))
     claim(tmp_path / "output", tmp_path / "checkpoint")
+
+
+def test_the_callers_state_goes_only_if_it_has_no_rows(tmp_path):
+    fill(tmp_path, 0)
+    for name in ("0/_metadata/metadata", "0/0/1.delta"):
+        write(tmp_path / "state" / name, b"v1")
+    assert not removed_from(tmp_path)
+    remove(tmp_path / "state/0/0")
+    assert "state" in removed_from(tmp_path)

@@ -14,7 +14,7 @@ import zlib
 from pathlib import Path
 
 from pubsub_cluster.base.errors import StoreError
-from pubsub_cluster.pipeline.storage.files import Location, names_in
+from pubsub_cluster.pipeline.storage.files import Location, names_in, remove
 from pubsub_cluster.pipeline.streaming.records import GOING_BACK, batch_path
 
 _PAGE_SIZE_BYTES = 4_096
@@ -30,7 +30,7 @@ def remove_torn_files(checkpoint: Location) -> None:
     logs = [checkpoint / "offsets", checkpoint / "commits", *checkpoint.glob("sources/*")]
     for file in _uncommitted(checkpoint):
         log.warning("removing %s, which a power loss has left incomplete or unusable", file)
-        file.unlink()
+        remove(file)
     for folder in logs:  # Hadoop could not put a new file's checksums in their place
         for name in (names := set(names_in(folder))):
             if (found := re.fullmatch(r"\.(\d+(\.compact)?)\.crc", name)) and found[1] not in names:
@@ -64,7 +64,15 @@ def _uncommitted(checkpoint: Path) -> list[Path]:
             removed += reversed(later) if any(map(_is_torn, later)) else ()
     if not offsets and not commits and metadata.is_file() and _is_torn(metadata):
         removed.append(metadata)
+    if not commits and not batch_path(checkpoint, 0).exists() and _is_only_described(checkpoint / "state"):
+        removed.append(checkpoint / "state")
     return removed
+
+
+def _is_only_described(state: Path) -> bool:
+    """Spark describes the caller's stateful operators before the first micro-batch, in an empty folder."""
+    files = (one.relative_to(state) for one in state.rglob("*") if one.is_file())
+    return state.is_dir() and all("_metadata" in one.parts for one in files)
 
 
 def _entries(folder: Path) -> dict[int, Path]:
