@@ -55,8 +55,8 @@ def _uncommitted(checkpoint: Path) -> list[Path]:
     for file in filter(None, (commits.get(done), offsets.get(last - 1), offsets.get(last))):
         if _is_torn(file):
             raise _damaged(file)
-    if offsets and (file := _lacking_source(checkpoint, offsets[last])):
-        raise _damaged(file)
+    if offsets and (lacking := _lacking_source(checkpoint, offsets[last])):
+        raise _damaged(lacking)
     used = _used_entries(offsets[last]) if offsets else {}
     for folder in checkpoint.glob("sources/*"):
         if folder.name in used or not offsets:  # only a source of files has a log that grows
