@@ -1,4 +1,8 @@
-"""Tells the coordinator which subscriptions have cost a worker most, in slices between its tasks."""
+"""Tells the coordinator which subscriptions have cost a worker most, in slices between its tasks.
+
+A worker computes the list in at most 0.2 % of its time, so it is a few seconds old, or minutes with a million
+rules.
+"""
 
 from __future__ import annotations
 

@@ -1,18 +1,16 @@
-"""Make the navigation from the table in ``docs/contents.md``, so that no page has Sphinx's syntax."""
+"""Make the navigation from the tables under "All pages" in the index, so that no page has Sphinx's syntax."""
 
 from __future__ import annotations
 
 import re
-from pathlib import Path
 from typing import Any
 
 
 def add_navigation(app: Any, name: str, source: list[str]) -> None:
-    """Append a hidden table of contents to the first page for each row of the table."""
+    """Append a hidden table of contents to the first page for each row of those tables."""
     if name != app.config.root_doc:
         return
-    contents = Path(app.srcdir, "docs/contents.md").read_text(encoding="utf-8")
-    app.env.note_dependency("docs/contents.md")
+    _, contents = source[0].split("\n## All pages\n")
     for section, cell in re.findall(r"^\| (.+?) \| (\[.+) \|$", contents, re.MULTILINE):
         links = re.findall(r"\[(.+?)\]\((.+?)\.md\)", cell)
         entries = "\n".join(f"{title[0].upper()}{title[1:]} <{page}>" for title, page in links)

@@ -8,25 +8,26 @@ from pathlib import Path
 import pytest
 
 from pubsub_cluster import Engine
+from tests.support.manual import before, code_blocks, section
 
-PAGE = Path(__file__).parents[2] / "docs" / "guides" / "embedding.md"
+PAGE, SHARED_TITLE = "guides/embedding", "SharedIndex: a cluster's rules in your own process"
+ENGINE, SHARED_INDEX = before(PAGE, SHARED_TITLE), section(PAGE, SHARED_TITLE)
 
 
 @pytest.mark.parametrize(
-    "page",
-    [PAGE, pytest.param(PAGE.with_name("shared-index.md"), marks=pytest.mark.cluster)],
-    ids=lambda page: page.stem,
+    "text",
+    [ENGINE, pytest.param(SHARED_INDEX, marks=pytest.mark.cluster)],
+    ids=["embedding", "shared-index"],
 )
 def test_guide_examples_print_the_documented_output(
-    page: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    text: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    code = "".join(re.findall(r"```python\n(.*?)```", page.read_text(), re.DOTALL))
+    code = "".join(code_blocks(text))
     monkeypatch.chdir(tmp_path)
-    exec(compile(code, str(page), "exec"), {})
+    exec(compile(code, PAGE, "exec"), {})
     assert capsys.readouterr().out.splitlines() == re.findall(r"# (.*)", code) != []
 
 
 def test_every_public_method_is_named() -> None:
-    text = PAGE.read_text()
     public = [name for name in vars(Engine) if not name.startswith("_")]
-    assert [name for name in public if not re.search(rf"[`.]{name}[`(]", text)] == []
+    assert [name for name in public if not re.search(rf"[`.]{name}[`(]", ENGINE)] == []

@@ -92,8 +92,13 @@ def test_commands_have_the_options_shown() -> None:
 
 def test_every_page_is_in_the_contents() -> None:
     index = (ROOT / "docs/index.md").resolve()
-    linked = {index, *(path for path, _ in links(index.with_name("contents.md")))}
+    linked = {index, *(path for path, _ in links(index))}
     assert [page for page in MANUAL if page.resolve() not in linked] == []
+
+
+@pytest.mark.parametrize("page", sorted(ROOT.glob("docs/guides/*.md")), ids=lambda page: page.stem)
+def test_no_two_headings_of_a_guide_have_one_anchor(page: Path) -> None:
+    assert len(anchors(page)) == len(re.findall(r"^#+ ", prose(page), re.MULTILINE))
 
 
 def test_pages_named_in_the_source_exist() -> None:

@@ -18,6 +18,7 @@ from standardwebhooks import Webhook
 
 from pubsub_cluster import Client
 from tests.simulation.cluster import SimulatedCluster
+from tests.support.manual import code_blocks, section
 from tests.support.webhook_server import WebhookServer
 
 ROOT = Path(__file__).parents[2]
@@ -95,21 +96,26 @@ def test_three_commands_lead_from_eventbridge_rules_to_a_signed_webhook(tmp_data
 
 
 @pytest.mark.parametrize(
-    ("page", "printed"),
+    ("page", "title", "printed"),
     [
-        ("timed-alarms", "[('front', 'matched')]\n[('front', 'left-open')]\n[('front', 'cleared')]\n1\n"),
-        ("sql-table", "['1'] 1\n"),
+        (
+            "timed-alarms",
+            None,
+            "[('front', 'matched')]\n[('front', 'left-open')]\n[('front', 'cleared')]\n1\n",
+        ),
+        ("rule-sets", "A SQL table as the source of truth", "['1'] 1\n"),
     ],
 )
-def test_guides_for_a_running_cluster_print_what_they_say(page, printed, capsys, monkeypatch):
+def test_guides_for_a_running_cluster_print_what_they_say(page, title, printed, capsys, monkeypatch):
+    text = section(f"guides/{page}", title) if title else (ROOT / f"docs/guides/{page}.md").read_text()
     with SimulatedCluster(has_tuner=False, workers=1) as cluster:
         monkeypatch.setattr("pubsub_cluster.Client", cluster.client)
-        exec(code := blocks(f"docs/guides/{page}.md", "python"), {})
+        exec(code := "".join(code_blocks(text)), {})
     assert capsys.readouterr().out == printed and all(f"# {one}" in code for one in printed.splitlines())
 
 
 @pytest.mark.cluster
 def test_the_highlighting_guide_writes_its_mail(capsys):
-    page = "docs/guides/highlighting.md"
-    exec(blocks(page, "python"), {})
-    assert capsys.readouterr().out == blocks(page, "text")
+    text = section("guides/search", "Highlighting")
+    exec("".join(code_blocks(text)), {})
+    assert [capsys.readouterr().out] == code_blocks(text, "text")

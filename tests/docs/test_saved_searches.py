@@ -15,11 +15,13 @@ import pytest
 
 from pubsub_cluster import Cluster, ExpressionError
 from tests.simulation.cluster import SimulatedCluster
+from tests.support.manual import code_blocks, section
 from tests.support.queue_items import drain
 from tests.support.shared_data import SHARED
 
 ROOT = Path(__file__).parents[2]
 QUARTERS = SHARED / "data/places/quarters.json.gz"
+RECIPES = code_blocks(section("guides/search", "Recipes"))
 site = SimpleNamespace(**runpy.run_path(str(ROOT / "examples/marketplace.py")))
 
 
@@ -49,7 +51,7 @@ def test_the_guide_mails_new_listings_once_across_a_change_of_rate(db, capsys, m
         exec("".join(steps), guide := {"client": client, "db": db})
         guide["subscribe"]("ida", "all", {}, 0)
         guide["erase"]("ida")
-        exec(blocks_of("search-recipes")[-1], guide)
+        exec(RECIPES[-1], guide)
         guide["subscribe"]("eva", "all", {}, [(0, "daily"), (saved, "instant")])
         offer("old", saved - 1)
         offer("waiting", saved)
@@ -74,7 +76,7 @@ def test_the_recipes_hold_and_only_a_price_cut_is_mailed_again():
         cluster.advance(2)
         return [one.event["price"] for one in drain(client, "q")]
 
-    exec("".join(blocks_of("search-recipes")[:-1]), recipes := {})
+    exec("".join(RECIPES[:-1]), recipes := {})
     versions = iter(range(99))
     with SimulatedCluster(has_tuner=False) as cluster, cluster.client() as client:
         client.queue_put("q", key=["id", "cuts"], notify_once=True, order_by="version", digest_s=1)

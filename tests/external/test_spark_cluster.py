@@ -17,6 +17,7 @@ from tests.external.downloads import jars
 from tests.external.spark_driver import ROOT, SEPARATE_EXECUTORS, spark_driver
 from tests.pipeline.flight_extract import write_extract
 from tests.pipeline.folders import write_folder
+from tests.support.manual import before, section
 
 pytestmark = pytest.mark.integration
 
@@ -157,7 +158,9 @@ def test_guide_examples_run(driver, s3, kafka, tmp_path):
     )
     kafka.produce("flights", [b'{"event_id": 1, "dest": "LAX"}'])
     pages = (
-        (ROOT / "docs" / part / "spark.md").read_text() for part in ("guides", "operations", "reference")
+        before("guides/spark", "Input files and tables"),  # whose example has files of its own
+        (ROOT / "docs/operations/spark.md").read_text(),
+        section("guides/spark", "Reference"),
     )
     guide = "".join(pages).replace("\\\n", "").replace("broker:9092", kafka.servers)
     with Cluster(pin=False) as cluster:

@@ -4,9 +4,7 @@ import contextlib
 import gzip
 import importlib
 import json
-import re
 from collections import defaultdict
-from pathlib import Path
 from unittest.mock import Mock
 from urllib.parse import urlencode
 
@@ -36,6 +34,7 @@ from tests.support.envelopes import (
 from tests.support.gateways import tenant_client
 from tests.support.kafka_bridges import Topics, running
 from tests.support.kafka_mock import MockBroker
+from tests.support.manual import code_blocks, section
 
 pytestmark = pytest.mark.cluster
 zstd = importlib.import_module(list(COMPRESSIONS)[1])
@@ -294,7 +293,6 @@ def test_registry_prefixes_may_span_chunks():
 
 
 def test_the_guide_example_runs():
-    guide = (Path(__file__).parents[2] / "docs" / "guides" / "envelopes.md").read_text()
-    (code,) = re.findall(r"```python\n(.*?)```", guide, re.DOTALL)
+    (code,) = code_blocks(section("guides/files", "Envelopes"))
     exec(code, names := {})
     assert names["event"]["detail-type"] == "Order"

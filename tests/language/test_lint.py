@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -11,9 +10,9 @@ import pytest
 from pubsub_cluster import Attribute, Engine, Schema, SubscriptionWarning, attr
 from pubsub_cluster.language.lint.findings import COST_CODE
 from pubsub_cluster.language.lint.linter import lint
+from tests.support.manual import before, section
 
-DOCS = Path(__file__).parents[2] / "docs"
-GUIDE = (DOCS / "guides/checking.md").read_text() + (DOCS / "reference/warnings.md").read_text()
+GUIDE = before("guides/checking", "What rules cost") + section("guides/checking", "Reference: warnings")
 SCHEMA = Schema((Attribute("seen", "timestamp"), Attribute("labels", "string")))
 MISTAKES = [
     *re.findall(r"(?m)^\| `(\w+)` \| `([^`]+)` \|", GUIDE),

@@ -1,6 +1,10 @@
 """Attributes the time of pattern tests, comparisons and checks to the subscriptions that have them.
 
 That reads the whole catalogue, so it is done in blocks of rows, between which a worker can match events.
+
+A test that several rules share runs once, and its time is divided among them or charged to the first. The
+time of compiled tests is estimated from the number of steps that they run. The time of reading texts is
+divided equally among the phrases that read them in the same way.
 """
 
 from __future__ import annotations

@@ -2,6 +2,10 @@
 
 SQL cannot tell which they are, since `key_ttl_s` can be changed and a digest keeps its keys. So a *pass*
 reads all rows, the oldest first. The larger the state, the rarer the passes, which bounds their cost.
+
+Up to six million alerts, a pass begins every ten minutes. A larger state is cleaned once a quarter of it is
+new, and otherwise every three hours for each 100 million alerts. Near `remembered_max`, a new pass begins
+after ten minutes at the latest.
 """
 
 from __future__ import annotations
