@@ -13,7 +13,7 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
-from benchmarks import paper_figures, readme_claims
+from benchmarks import paper_figures, readme_claims, releases, sizing
 from benchmarks.peers import alternatives, busy_site, churn, report, services, ticks
 from benchmarks.peers.systems import CLUSTER, ENGINE
 from benchmarks.peers.workloads import WORKLOADS
@@ -90,6 +90,7 @@ def _systems() -> str:
 BLOCKS: dict[str, Callable[[], str]] = {
     "service-claim": readme_claims.service,
     "month-claim": readme_claims.month,
+    "sizing-example": sizing.example,
     "month": Table(
         "service",
         _part("month"),
@@ -448,6 +449,8 @@ def rendered(page: Path) -> str:
 def main() -> int:
     """Rewrite stale pages, or with ``--check`` list them; return the exit code."""
     check = "--check" in sys.argv[1:]
+    if not check:
+        releases.update()
     stale = {page: text for page in PAGES if (text := rendered(page)) != page.read_text()}
     for page, text in stale.items():
         if check:

@@ -1,4 +1,4 @@
-"""Draws the README's chart from the figures of ``make peers``: ``python -m benchmarks.peers_chart``."""
+"""Draws the chart of matchers from the figures of ``make peers``: ``python -m benchmarks.peers_chart``."""
 
 from __future__ import annotations
 

@@ -1,19 +1,16 @@
-"""The README's sentences on speed and size, from recorded results."""
+"""The sentences on speed and size in the README and the manual, from recorded results."""
 
 from __future__ import annotations
 
 import math
 
-from benchmarks.peers import alternatives, busy_site, report, ticks
+from benchmarks import releases
+from benchmarks.peers import alternatives, report, ticks
 from benchmarks.peers.systems import ENGINE, LUCENE
 from benchmarks.peers.workloads import WORKLOADS
+from benchmarks.sizing import DAYS, DISK_FACTOR, SEARCHES, gib, memory_mib
 from benchmarks.tables import NOT_MEASURED, Line, markdown_table
 from pubsub_cluster.benchmarks.record import read, rounded
-
-CLAIMED_SEARCHES, DAYS = 1_000_000, 30
-# As "Sizing" in docs/operations/deploy.md advises: `routing_bytes_max` is half of the memory, and the disk
-# also holds a scrub's copy and two full backups.
-PEAK_FACTOR, ROUTING_FACTOR, DISK_FACTOR = 1.25, 2, 4
 
 
 def _values(lines: list[Line]) -> dict[str, float]:
@@ -22,7 +19,7 @@ def _values(lines: list[Line]) -> dict[str, float]:
 
 def service() -> str:
     """Return the delay at a fixed rate."""
-    lines = report.lines_of(read("service"), "marketplace", CLAIMED_SEARCHES)
+    lines = report.lines_of(read("service"), "marketplace", SEARCHES)
     if not (value := _values(lines)):
         return NOT_MEASURED
     events, edits, notifications = (
@@ -31,7 +28,7 @@ def service() -> str:
     )
     return (
         f"On {lines[0]['cores']} cores, a cluster serves "
-        f"**{CLAIMED_SEARCHES:,} saved searches** with stemmed words, categories, prices and distances. "
+        f"**{SEARCHES:,} saved searches** with stemmed words, categories, prices and distances. "
         f"In a simulated marketplace, each second brings {edits} edits of searches, {events} listings and "
         f"{notifications} durable notifications. In the median run, 99 % of the notifications arrive within "
         f"**{math.ceil(value['edited: delay p99'])} ms**."
@@ -54,7 +51,7 @@ def news() -> str:
 def month() -> str:
     """Return what an aged site needs and sustains. Only the paced run has edits, so its peaks count too."""
     paced, aged = (
-        _values(report.lines_of(read("service"), name, CLAIMED_SEARCHES))
+        _values(report.lines_of(read("service"), name, SEARCHES))
         for name in ("marketplace", "marketplace at capacity")
     )
     if not paced or "rate of old batches" not in aged:
@@ -64,53 +61,40 @@ def month() -> str:
         for what in ("memory", "/dev/shm", "disk")
     )
     return (
-        f"For a month of {aged['old: matches'] / DAYS / 1e6:.0f} million notifications a day, provide "
-        f"**{math.ceil(ROUTING_FACTOR * (PEAK_FACTOR * memory + shared) / 1024)} GiB of memory and "
-        f"{math.ceil(DISK_FACTOR * disk / 1024)} GiB of disk**, with default settings and room for "
-        "full backups and for [erasing users](docs/operations/erase.md). After that month, "
-        f"the highest rate in batches was **{rounded(aged['rate of old batches'])} listings and "
-        f"{rounded(aged['notifications of old batches'])} notifications a second** "
+        f"For a million saved searches and {aged['old: matches'] / DAYS / 1e6:.0f} million notifications a "
+        f"day, provide **{gib(memory_mib(memory, shared))} GiB of memory and "
+        f"{gib(DISK_FACTOR * disk)} GiB of disk**, with default settings. After a month of that, "
+        f"the highest rate in batches was {rounded(aged['rate of old batches'])} listings and "
+        f"{rounded(aged['notifications of old batches'])} notifications a second "
         f"in a run of {aged['old batches: time']:.0f} s."
     )
 
 
 def alternatives_table() -> str:
-    """Return the cluster's CPU time beside that of what users would build instead. The least is bold."""
+    """Return the cluster's CPU time relative to that of what users would build instead."""
     recorded = read(report.CSV)
-    servers = [
-        _values(report.lines_of(recorded, f"{alternatives.NAME} in {name}", CLAIMED_SEARCHES))
-        for name in ("cluster", "PostgreSQL", "OpenSearch")
-    ]
-    prices = _values(report.lines_of(recorded, f"{ticks.NAME} with key", CLAIMED_SEARCHES))
-    if not (prices and all(servers)):
-        return NOT_MEASURED
-    labels = {
-        "match in batches": "match in batches, µs/listing",
-        "tell once in batches": "match and notify once, in batches, µs/listing",
-        "tell once singly": "match and notify once, one at a time, µs/listing",
-        alternatives.LOADING: "load the rules, s",
-    }
-    rows = {label: [*(one.get(figure) for one in servers), None] for figure, label in labels.items()}
-    for call, way in ("`send` with `linger=True`", busy_site.BY_SEND), ("`publish`", busy_site.BY_PUBLISH):
-        ours, theirs = (
-            _values(report.lines_of(recorded, f"{busy_site.NAME} in {one}", busy_site.RULES))
-            for one in (way, alternatives.POSTGRES)
-        )
-        if ours and theirs:
-            rate = f"{ours[busy_site.RATE]:.0f} of {busy_site.OFFERED_PER_S} listings/s"
-            label = f"busy site by {call} ({busy_site.RULES:,} rules, {rate} reached), µs/listing"
-            rows[label] = [ours[busy_site.CPU], theirs[busy_site.CPU], None, None]
-    rows["price tick, µs"] = [prices[ticks.CLUSTER], None, None, prices[ticks.PLAIN]]
-    heads = (
-        f"{CLAIMED_SEARCHES:,} rules",
-        "cluster",
-        "PostgreSQL",
-        "OpenSearch percolator",
-        "sorted lists",
+    names = (
+        f"{alternatives.NAME} in cluster",
+        f"{alternatives.NAME} in {alternatives.POSTGRES}",
+        f"{ticks.NAME} with key",
     )
-    return markdown_table(heads, [(label, *_cells(values)) for label, values in rows.items()])
+    runs = [report.lines_of(recorded, name, SEARCHES) for name in names]
+    if not all(runs):
+        return NOT_MEASURED
+    ours, theirs, prices = map(_values, runs)
+    labels = {
+        "tell once in batches": "Matching and notifying, listings in batches",
+        "tell once singly": "Matching and notifying, one listing at a time",
+        alternatives.LOADING: "Loading the rules",
+    }
+    rows = [(label, f"{_ratio(ours[one] / theirs[one])} PostgreSQL's") for one, label in labels.items()]
+    ratio = _ratio(prices[ticks.CLUSTER] / prices[ticks.PLAIN])
+    rows.append(("Bare price thresholds", f"{ratio} that of sorted lists"))
+    table = markdown_table((f"With {SEARCHES:,} rules", "Our CPU time"), rows)
+    release = releases.named(line for run in runs for line in run)
+    return f"{table}\n\nMeasured with {release} on {runs[0][0]['cores']} cores."
 
 
-def _cells(values: list[float | None]) -> list[str]:
-    least = min(filter(None, values))
-    return ["" if one is None else f"**{rounded(one)}**" if one == least else rounded(one) for one in values]
+def _ratio(ratio: float) -> str:
+    """Return a share below one, and otherwise a factor of at least two digits."""
+    return f"{100 * ratio:.0f} % of" if ratio < 1 else f"{ratio:,.{int(ratio < 10)}f} times"

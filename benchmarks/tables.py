@@ -6,6 +6,7 @@ import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
+from benchmarks import releases
 from pubsub_cluster.benchmarks.record import read, rounded, run_name
 
 Line = dict[str, str]
@@ -21,12 +22,12 @@ def markdown_table(heads: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
 
 
 def provenance(lines: Sequence[Line], csv: str, command: str) -> str:
-    """Describe when, where and how results were measured."""
+    """Describe with which release, when, where and how results were measured."""
     if not lines:
         return NOT_MEASURED
     dates = sorted(line["date"] for line in lines)
     return (
-        f"Measured {_span(dates)} on {_machines(lines)}{_load(lines)}: "
+        f"Measured with {releases.named(lines)}, {_span(dates)} on {_machines(lines)}{_load(lines)}: "
         f"[{csv}.csv](/benchmarks/results/{csv}.csv), from `{command}`."
     )
 

@@ -55,7 +55,7 @@ def test_servers_are_recorded_and_shown_one_at_a_time(tmp_path, monkeypatch):
     assert figures.BLOCKS["alternatives-claim"]() == tables.NOT_MEASURED
 
 
-def test_the_readme_marks_the_cheapest_of_each_row(tmp_path, monkeypatch):
+def test_the_readme_gives_wins_and_losses_as_ratios(tmp_path, monkeypatch):
     monkeypatch.setattr(record, "RESULTS", tmp_path)
     parts = [Results(f"{ticks.NAME} with {KEY}", 1_000_000)]
     parts[0].add(ticks.CLUSTER, "us", 70)
@@ -64,8 +64,13 @@ def test_the_readme_marks_the_cheapest_of_each_row(tmp_path, monkeypatch):
         parts.append(results := Results(f"{alternatives.NAME} in {server}", 1_000_000))
         results.add(alternatives.LOADING, "s", load_s)
         for kind in alternatives.KINDS:
-            results.add(kind, "us", time_us)
+            results.add(kind, "us", time_us**2 if "singly" in kind else time_us)
     record.write(report.CSV, Parts(parts).figures())
     text = figures.BLOCKS["alternatives-claim"]()
-    for row in "| **40** | 50 | 900 |  |", "| 3 | **1** | 2 |  |", "| 70 |  |  | **7** |":
+    for row in (
+        "in batches | 80 % of PostgreSQL's |",
+        "at a time | 64 % of PostgreSQL's |",
+        "the rules | 3.0 times PostgreSQL's |",
+        "thresholds | 10 times that of sorted lists |",
+    ):
         assert row in text

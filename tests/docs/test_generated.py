@@ -7,7 +7,7 @@ import re
 import pytest
 
 import pubsub_cluster
-from benchmarks import figures, paper_figures, readme_claims, tables
+from benchmarks import figures, paper_figures, readme_claims, releases, sizing, tables
 from benchmarks.peers import report
 from docgen import commands, python_reference
 from pubsub_cluster import client
@@ -76,11 +76,43 @@ def test_the_month_provides_for_the_higher_peak_of_both_runs(monkeypatch):
 
 def test_the_deployment_files_provide_what_the_readme_advises():
     memory, disk = re.findall(r"(\d+) GiB", readme_claims.month())
-    for name in "deploy/Dockerfile", "deploy/pubsub-cluster.service", "docs/operations/deploy.md":
+    for name in "deploy/Dockerfile", "deploy/pubsub-cluster.service", "docs/operations/sizing.md":
         text = " ".join((figures.ROOT / name).read_text().split())
         assert f"{memory} GiB of memory and {disk} GiB of disk" in text, name
     manifest = (figures.ROOT / "deploy/kubernetes.yaml").read_text()
     assert re.findall(r"(?:memory|storage): (\d+)Gi", manifest) == [memory, memory, disk]
+
+
+def test_the_example_of_sizing_follows_the_formulas_of_its_page(monkeypatch):
+    values = {"workers' CPU per batched event": 5_000, "coordinator's CPU per notification": 50}
+    values |= {"matches per event": 10, "peak memory": 2_000, "peak /dev/shm": 500, "peak disk": 561}
+    run = dict(workload="marketplace", subscriptions="1000000")
+    lines = [dict(run, figure=name, value=str(value)) for name, value in values.items()]
+    monkeypatch.setattr(sizing, "read", lambda _: lines)
+    text = sizing.example()
+    for part in "1.00 + 0.10 + 1 = 2.10", "= 6,000 MiB", "= 8,000 MiB", "about 1,600 listings":
+        assert part in text
+    assert "3 cores, 6 GiB of memory and 8 GiB of disk" in text
+    page = (figures.ROOT / "docs/operations/sizing.md").read_text()
+    for formula in (
+        f"memory = {sizing.ROUTING_FACTOR} x ({sizing.PEAK_FACTOR} x peak memory",
+        f"disk   = {sizing.DISK_FACTOR} x (disk",
+        f"({sizing.MATCH_BYTES} bytes x new matches a day",
+        f"+ {sizing.KEY_BYTES} bytes x new keys a day",
+    ):
+        assert formula in page
+
+
+def test_a_caption_names_each_release_of_its_rows(monkeypatch):
+    monkeypatch.setattr(releases, "known", lambda: {"a": "0.10.0", "b": "0.9.0", "c": "0.9.0"})
+    run = dict(workload="W0", subscriptions="1", date="2026-01-01", cpu="X", cores="2", load="1")
+    for commits, named in (
+        ("bc", "0.9.0"),
+        ("abc", "0.9.0 and 0.10.0"),
+        ("abd", "0.9.0, 0.10.0 and an unknown version"),
+    ):
+        caption = tables.provenance([dict(run, commit=commit) for commit in commits], "some", "make it")
+        assert caption.startswith(f"Measured with {named}, 2026-01-01 on X")
 
 
 def test_the_claim_takes_the_better_time_of_the_peer():

@@ -8,6 +8,7 @@ import subprocess
 
 import pytest
 
+from benchmarks import releases
 from benchmarks.figures import PAGES
 from pubsub_cluster.benchmarks.record import RESULTS, ROOT, read
 
@@ -40,6 +41,12 @@ def test_figures_name_a_clean_commit(name: str) -> None:
 def test_the_commits_are_in_the_history(name: str, history: list[str]) -> None:
     missing = {commit for commit in commits(name) if not any(one.startswith(commit) for one in history)}
     assert not missing
+
+
+@pytest.mark.usefixtures("history")
+def test_the_stored_releases_are_those_of_the_recorded_commits() -> None:
+    recorded = {commit for name in NAMES for commit in commits(name)}
+    assert releases.known() == {commit: releases.version_at(commit) for commit in recorded}
 
 
 def test_every_results_file_and_image_is_used_by_a_page() -> None:
