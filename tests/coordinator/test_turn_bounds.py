@@ -127,6 +127,9 @@ def samples(cluster, size, is_one_batch, folder):
     yield "queue put, a new time", partial(client.queue_put, "daily", key="id", digest_at=in_hours(6))
     yield "queue put, dropping", partial(client.queue_put, "lowered", on_full="drop_oldest", backlog_max=1)
     yield "queue suspend", ask(Op.QUEUE, action="suspend", name="daily")
+    cluster.patch.setattr(cluster.parts.durable.timers, "is_injected", True)
+    yield "queue clock", ask(Op.QUEUE, action="clock", name=None, skip_s=60)
+    cluster.patch.setattr(cluster.parts.durable.timers, "is_injected", False)
     yield "queue resume_all", client.queue_resume_all
     yield "queue resume", partial(client.queue_resume, "daily")
     yield "a step of the clock", partial(cluster.clock.step_wall, 600)

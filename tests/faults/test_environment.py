@@ -261,6 +261,7 @@ def test_only_listed_modules_read_the_wall_clock() -> None:
                 # The alert state's `now` comes from `registry/clock.py`.
                 is_member = isinstance(node, ast.Attribute) and not ast.unparse(node).startswith("view.")
                 is_member = is_member and not (node.attr == "now" and "queues" in path.parts)
+                is_member = is_member and not ast.unparse(node).endswith("alert_state.now")
                 if is_member and node.attr in ("time", "time_ns", "now", "utcnow"):
                     users.append(f"{path.relative_to(PACKAGE)}: {ast.unparse(node)}")
     # The others show operators when counting began and when statistics were imported.
@@ -284,6 +285,10 @@ def test_only_listed_modules_read_the_wall_clock() -> None:
     expected += [f"coordinator/{module}.py: time.time" for module in others]
     expected.append("coordinator/queues/consuming/consumers.py: time.time_ns")
     expected.append("client/operations/calls.py: time.time_ns")  # `explain` judges a validity window
+    expected += [
+        f"coordinator/handlers/explain.py: time.{name}" for name in ("time", "time_ns")
+    ]  # it names times
+    expected.append("system/syncing.py: time.time")  # the age of a file
     # A daily digest is due at a time of day, and an event must not come from the future.
     readers = ("deduplication/lateness.py: time.time_ns",)
     readers += ("backlog/digest_times.py: time.time",) * 2

@@ -2,7 +2,6 @@
 
 import math
 import threading
-import time
 from collections import Counter
 from datetime import timedelta
 from random import Random
@@ -166,10 +165,12 @@ def test_a_stop_or_ctrl_c_releases_what_was_not_tried(client, is_interrupted):
 
 
 @pytest.mark.parametrize("notify_once", [False, True])
-def test_a_slow_handler_is_acknowledged_at_once_and_gets_no_listing_sold_meanwhile(client, notify_once):
+def test_a_slow_handler_is_acknowledged_at_once_and_gets_no_listing_sold_meanwhile(
+    cluster, client, notify_once
+):
     def handler(owner, items):
         seen.append((owner, client.queue_get("q")["backlog"]))
-        time.sleep(1)
+        cluster.advance(1)
         if owner == "b":
             client.publish({"id": 7, "n": 0})
 
@@ -233,7 +234,7 @@ def test_nothing_is_lost_or_reordered_through_failures_stops_and_crashes(cluster
         elif choice < 0.2:
             stop.set()
         elif choice < 0.3:
-            time.sleep(1)
+            cluster.advance(1)
         if draw.random() < 0.3:
             raise OSError("down")
         for item in items:

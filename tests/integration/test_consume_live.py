@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import threading
-import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -101,7 +100,6 @@ def test_it_outlasts_a_cut_network_and_a_restart(cluster, client, caplog, monkey
                 client.publish({"n": 2})
                 wait_until(lambda: outages() > before, "a failed call")
             cluster.kill()
-            time.sleep(1)
             cluster.start()
             client.publish({"n": 3})
             wait_until(lambda: len(seen) == 9 and not client.queue_get("q")["backlog"], "all mails")

@@ -48,9 +48,10 @@ class Operator(User):
         await self.calls.search("v")
         for op in (Op.CHANGES, Op.ROWS, Op.ORDERS):
             await self.calls._session.ask(op, {})
-        await self.calls.dry_run([{"event_type": "reading", "batch": "", "room": "p0", "n": 0, "v": 9}])
+        event = {"event_type": "reading", "batch": "", "room": "p0", "n": 0, "v": 9}
+        await self.calls.dry_run([event])
         with contextlib.suppress(UnknownIdError):
-            await self.calls.explain_queues("r4", {"room": "p0", "v": 9}, holds=True)
+            await self.calls.explain_queues("r4", event, holds=True)
         with contextlib.suppress(CallerError):  # only an injected clock can be read
             await self.calls._queue_request("clock", None)
 
