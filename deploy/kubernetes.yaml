@@ -1,4 +1,4 @@
-# The memory, /dev/shm and storage below fit a million saved searches: see "Sizing" in docs/operations/deploy.md.
+# The memory, /dev/shm and storage below fit a million saved searches: see docs/operations/sizing.md.
 apiVersion: v1
 kind: Service
 metadata:

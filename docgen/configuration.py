@@ -123,7 +123,7 @@ def _default(field: dataclasses.Field[Any]) -> str:
     if field.name == "data_dir":
         return "`$PUBSUB_CLUSTER_DATA`, else `~/.local/state/pubsub-cluster`"
     if field.name in ("shards", "replicas"):
-        return "[by CPUs and memory](../operations/tune.md#the-default-size)"
+        return "[by CPUs and memory](../operations/sizing.md#the-default-size)"
     if field.name in ("limits", "schema"):
         return "see below" if field.name == "limits" else "nothing declared"
     if field.default is None:

@@ -32,7 +32,7 @@ def precompile(engines: tuple[str, ...], as_json: bool) -> None:
 
     The code is specific to this CPU model. For an image that runs on other x86 machines, set
     NUMBA_CPU_NAME=x86-64-v3 and NUMBA_CPU_FEATURES="" both here and at run time:
-    docs/operations/precompile.md.
+    docs/operations/deploy.md.
     """
     from pubsub_cluster.workers.precompile import precompile as fill_cache
 

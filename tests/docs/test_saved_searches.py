@@ -20,6 +20,7 @@ from tests.support.queue_items import drain
 from tests.support.shared_data import SHARED
 
 ROOT = Path(__file__).parents[2]
+INSTANT_S = 1.1  # until an instant mail is due; a simulated cluster does not really wait
 QUARTERS = SHARED / "data/places/quarters.json.gz"
 RECIPES = code_blocks(section("guides/search", "Recipes"))
 site = SimpleNamespace(**runpy.run_path(str(ROOT / "examples/marketplace.py")))
@@ -143,7 +144,7 @@ class ToldPairs:
 
     def check_mails(self, client, rate):
         sent = []
-        time.sleep(1.1)  # virtual in a simulated cluster
+        time.sleep(INSTANT_S)
         site.send_mails(
             client, rate, lambda _, user, own: sent.extend((user, one["id"], one["price"]) for one in own)
         )
@@ -305,7 +306,7 @@ def test_a_repeat_after_an_edit_has_the_same_search_and_key(shop):
     site.subscribe(client, "ann", "s", {"q": "bike"}, [(0, "instant")])
     client.publish(bike(1))
     [first] = client.queue_receive("instant", wait_s=2, lease_s=1)
-    time.sleep(2)
+    time.sleep(2 * INSTANT_S)
     client.publish(bike(1, version=2))
     [second] = client.queue_receive("instant", wait_s=2)
     assert (second.ids, second.event["id"]) == (first.ids, 1) and second.batch_id != first.batch_id

@@ -308,7 +308,7 @@ def _left_behind(cluster: Cluster, points_dir: Path) -> list[str]:
 
 
 def figures_of(outcome: Outcome, workload: str) -> list[record.Figure]:
-    """Return what ``docs/operations/reliability.md`` shows of a run."""
+    """Return what ``docs/internals/testing.md`` shows of a run."""
 
     def figure(name: str, value: float, unit: str = "", target: str = "") -> record.Figure:
         return record.Figure(name, value, unit, target, seed=outcome.seed, workload=workload)

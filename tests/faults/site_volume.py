@@ -1,4 +1,4 @@
-"""The volume of `site_soak`: twice the peak of its data directory, as the README advises."""
+"""The volume of `site_soak`: twice the peak of its data directory, as the page on sizing advises."""
 
 from __future__ import annotations
 
