@@ -67,6 +67,17 @@ def test_a_search_that_is_switched_off_in_the_evening_is_silent(client, pubsub_c
     assert mails_after(DAY) == []
 
 
+def test_a_replayed_dead_letter_has_no_job_that_was_closed_meanwhile(client, pubsub_client, mails_after):
+    save_search()
+    closed, _ = (Job.objects.create(title=f"Python {n}") for n in range(2))
+    with patch.object(alerts, "send_mail", side_effect=ConnectionRefusedError):
+        while pubsub_client.queue_get("daily")["dead_letters"] < 2:
+            mails_after(DAY)
+    client.post(f"/jobs/{closed.pk}/close")
+    pubsub_client.queue_replay("daily")
+    assert mails_after(DAY) == [("ann@example.com", ["Python 1"])]
+
+
 def test_a_search_can_change_its_rate(mails_after):
     search = save_search(rate="weekly")
     assert mails_after(DAY) == []
