@@ -1,7 +1,7 @@
 """Finds attributes that a tenant's rules need as numbers, while its events have them as text with a digit.
 
 Rules are searched only for attributes that have had such text several times. A search stops at the first such
-rule, and goes on once that rule is no longer in force.
+rule, and goes on once that rule is removed, paused or expired.
 """
 
 from __future__ import annotations
@@ -98,7 +98,7 @@ class NumericText:
         )
         # The search that is furthest behind goes first.
         for (tenant, name), one in sorted(suspects.items(), key=lambda item: item[1].searched_rows):
-            if one.row is not None and not len(rules.in_force(np.array([one.row], np.int32))):
+            if one.row is not None and not len(rules.active(np.array([one.row], np.int32))):
                 one.row = None
             if name not in rules.attributes:
                 one.searched_rows = rules.counts.rows

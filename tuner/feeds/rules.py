@@ -41,11 +41,11 @@ class Rules:
             self.attributes[self.catalogue.attribute_name(number)] = number
 
     def step(self, first: int) -> tuple[I4, int]:
-        """Return the rows in force of one step, and where the next step begins."""
+        """Return the active rows of one step, and where the next step begins."""
         stop = min(first + STEP_ROWS, self.counts.rows)
-        return self.in_force(np.arange(first, stop, dtype=np.int32)), stop
+        return self.active(np.arange(first, stop, dtype=np.int32)), stop
 
-    def in_force(self, rows: I4) -> I4:
+    def active(self, rows: I4) -> I4:
         """Return the rows that are not removed, paused or expired."""
         columns, windows = self.catalogue.columns, self.counts.windows
         rows = rows[~is_removed(columns, rows, self._version)]

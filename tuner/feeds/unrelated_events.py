@@ -83,7 +83,7 @@ class UnrelatedEvents:
         """Collect the attributes that each tenant's rules name; return whether all rows have been read."""
         if self._searched_rows == rules.counts.rows:
             rows = np.array([row for one in tenants for row in self._named.get(one, {}).values()], np.int32)
-            if len(rules.in_force(rows)) < len(rows):  # it may have been the last rule with its attribute
+            if len(rules.active(rows)) < len(rows):  # it may have been the last rule with its attribute
                 self.forget_rows()
         for _ in range(STEPS_MAX):
             if self._searched_rows == rules.counts.rows:

@@ -290,8 +290,8 @@ class NumericAttribute(Operand):
 
     def between(self, lo: float, hi: float, *, lo_open: bool = False, hi_open: bool = False) -> Condition:
         """The number lies between `lo` and `hi`, the ends included unless they are open."""
-        ends = {"lo": _term(lo), "hi": _term(hi)}
-        test = Atom(None, Operator.BETWEEN, **ends, lo_open=lo_open, hi_open=hi_open)  # type: ignore[arg-type]
+        ends: dict[str, Any] = {"lo": _term(lo), "hi": _term(hi)}
+        test = Atom(None, Operator.BETWEEN, **ends, lo_open=lo_open, hi_open=hi_open)
         return _checked(term_test(self._term, test))
 
     def exists(self) -> Condition:
