@@ -425,6 +425,25 @@ def test_waiting_notifications_are_listed_and_charted(page, visit, client, expec
     screenshot("queue-waiting")
 
 
+# It comes first: a tail keeps recording for some seconds after another test has opened it.
+def test_an_event_from_the_tail_is_explained(page, visit, client, expect, screenshot):
+    client.subscribe(f"n = {BIG}", id=MARKUP)
+    client.subscribe(f"n = {BIG} AND note = 'other'", id="close")
+    visit("Live tail")
+    expect(page.get_by_text("Waiting for events")).to_be_visible()
+    client.publish([{"n": BIG, "note": MARKUP}, {"n": 1}])
+    expect(page.locator("tbody .badge")).to_have_text(["Unmatched", "1 match"])
+    expect(page.locator("main b, main img")).to_have_count(0)
+    page.get_by_label("Show").select_option("matched")
+    page.get_by_role("button", name="Explain").click()
+    expect(page.get_by_role("region", name="Matches")).to_contain_text(MARKUP)
+    expect(page.get_by_role("region", name="Nearest misses")).to_contain_text(f'note is "{MARKUP}"')
+    page.get_by_label("Event", exact=True).fill('{"n": ')
+    page.keyboard.press("Control+Enter")
+    expect(page.get_by_role("alert")).to_contain_text(re.compile("json", re.IGNORECASE))
+    screenshot("error-event")
+
+
 def test_every_view_fits_a_phone(page, visit, client, expect, screenshot):
     client.queue_put("mail")
     client.subscribe('origin = "JFK" AND dest IN ("LAX", "SFO") AND delay > 60', id="late-to-california")
@@ -465,24 +484,6 @@ def test_a_suspended_webhook_is_resumed(page, visit, client, expect, screenshot)
             expect(page.get_by_role("button", name="Resume")).to_have_count(0)
         finally:
             target.shutdown()
-
-
-def test_an_event_from_the_tail_is_explained(page, visit, client, expect, screenshot):
-    client.subscribe(f"n = {BIG}", id=MARKUP)
-    client.subscribe(f"n = {BIG} AND note = 'other'", id="close")
-    visit("Live tail")
-    expect(page.get_by_text("Waiting for events")).to_be_visible()
-    client.publish([{"n": BIG, "note": MARKUP}, {"n": 1}])
-    expect(page.locator("tbody .badge")).to_have_text(["Unmatched", "1 match"])
-    expect(page.locator("main b, main img")).to_have_count(0)
-    page.get_by_label("Show").select_option("matched")
-    page.get_by_role("button", name="Explain").click()
-    expect(page.get_by_role("region", name="Matches")).to_contain_text(MARKUP)
-    expect(page.get_by_role("region", name="Nearest misses")).to_contain_text(f'note is "{MARKUP}"')
-    page.get_by_label("Event", exact=True).fill('{"n": ')
-    page.keyboard.press("Control+Enter")
-    expect(page.get_by_role("alert")).to_contain_text(re.compile("json", re.IGNORECASE))
-    screenshot("error-event")
 
 
 def test_the_tuners_controls_change_the_cluster(page, visit, client, expect, screenshot):
