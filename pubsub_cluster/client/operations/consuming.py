@@ -155,17 +155,13 @@ class _Consumer:
             is_digest = await self._read_settings()
             count, idle_until_s = 1 if is_digest else self._count_max, time.monotonic() + wait_s
             while not self._stop.is_set():
-                if items := await self._receive(
-                    count, min(max(idle_until_s - time.monotonic(), 0.0), STOP_S)
-                ):
+                poll_s = min(max(idle_until_s - time.monotonic(), 0.0), STOP_S)
+                if items := await self._receive(count, poll_s):
                     keeper.start()
                     began_s = time.monotonic()
                     await self._handle_held()
-                    if (
-                        is_digest
-                    ):  # it comes whole at any size, and a sale cannot update it while it is leased
-                        fitting = len(items) * self.hold_s / 2 / max(time.monotonic() - began_s, 1e-6)
-                        count = max(1, min(int(fitting), 2 * len(items), self._count_max))
+                    if is_digest:
+                        count = self._next_count(len(items), time.monotonic() - began_s)
                     idle_until_s = time.monotonic() + wait_s
                 elif time.monotonic() >= idle_until_s:
                     break
@@ -175,6 +171,11 @@ class _Consumer:
             keeper.has_ended.set()
             await self._settle_held()
         return self._counts
+
+    def _next_count(self, count: int, spent_s: float) -> int:
+        """Lease few digests ahead: each comes whole at any `max`, and a sale cannot update a leased one."""
+        fitting = int(count * self.hold_s / 2 / max(spent_s, 1e-6))
+        return max(1, min(fitting, 2 * count, self._count_max))
 
     async def _read_settings(self) -> bool:
         """Note the queue's attempts, and return whether it has digests."""
