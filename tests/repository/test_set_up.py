@@ -44,7 +44,7 @@ def test_help_shows_six_targets_and_the_testing_page_has_the_rest():
     makefile = (ROOT / "Makefile").read_text()
     shown = set(re.findall(r"(?m)^#   make (\S+)", makefile))
     targets = set(" ".join(re.findall(r"(?m)^\.PHONY: (.*)", makefile)).split())
-    page = (ROOT / "docs/internals/testing.md").read_text()
+    page = (ROOT / "docs/internals/testing.md").read_text().replace("```", "")
     listed = set(" ".join(re.findall(r"`([^`]+)`", page)).split())
     assert len(shown) == 6
     assert targets - shown - listed == {"help", "chromium", "node"}  # the last two only set up others
