@@ -77,7 +77,7 @@ imported = facts()
 import numpy
 
 def main():
-    print(json.dumps([sys.argv, imported, facts(), numpy.__name__]))
+    print(json.dumps([sys.argv, imported, facts(), numpy.__name__]), flush=True)  # a child ends by os._exit
     return 7
 """
 
