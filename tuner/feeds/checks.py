@@ -16,7 +16,7 @@ class FeedChecks:
     """Each check takes notes on the events, and looks at the rules only when the coordinator asks."""
 
     def __init__(self) -> None:
-        self._checks = {
+        self._checks: dict[str, NumericText | UnrelatedEvents] = {
             "numeric_text": NumericText(is_readable=True),
             "unreadable_text": NumericText(is_readable=False),
             "unrelated_events": UnrelatedEvents(),

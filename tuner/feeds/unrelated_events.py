@@ -47,7 +47,7 @@ class UnrelatedEvents:
         """Note the names of events, each given with its tenant key. Empty events only move a clock."""
         for tenant, event in events:
             if names := [name for name, values in event.items() if values and name != TENANT_ATTRIBUTE]:
-                feed = self._feeds[tenant] = self._feeds.pop(tenant, None) or _Feed()
+                feed = self._feeds[tenant] = self._feeds.pop(tenant, _Feed())
                 feed.names.update(names)
                 feed.event_count, feed.seen_at_s = feed.event_count + 1, now_s
         while len(self._feeds) > TENANTS_MAX:
