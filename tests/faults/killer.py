@@ -101,7 +101,6 @@ class Killer:
         self.cluster = cluster
         self.kills: Counter[str] = Counter()
         self.named: Counter[str] = Counter()
-        self.restart_s: list[float] = []
         self.point_wait_s = POINT_WAIT_S
         self.frozen_share = 0.0
         self.frozen: Counter[str] = Counter()
@@ -244,7 +243,6 @@ class Killer:
 
     def _restart(self) -> None:
         """Restart the coordinator until it serves; some of these starts are killed too."""
-        begin_s = time.monotonic()
         orphans = children_of(self._coordinator_pid(), b"pubsub_cluster")
         left = set(list_segments(self.cluster.started["cluster_id"]))
         for _ in range(STARTS_MAX):
@@ -252,7 +250,6 @@ class Killer:
                 break
         else:
             raise AssertionError("the coordinator was never ready")
-        self.restart_s.append(time.monotonic() - begin_s)
         alive = [pid for pid in orphans if not _gone(pid)]
         if alive:
             self._violation(f"processes outlive their coordinator: {alive}")

@@ -27,8 +27,6 @@ class Outcome:
     kills, named, counts : Counter
         Kills by kind, kills by fault point, everything else by its name.
     violations : list of str
-    restart_s : list of float
-        From a coordinator's death to the next one's readiness.
     """
 
     name: str
@@ -40,7 +38,6 @@ class Outcome:
     named: Counter[str] = field(default_factory=Counter)
     counts: Counter[str] = field(default_factory=Counter)
     violations: list[str] = field(default_factory=list)
-    restart_s: list[float] = field(default_factory=list)
 
     def line(self) -> str:
         """Return the one line of counts."""

@@ -1,10 +1,9 @@
 """Measure a cluster's memory under overload from peers that publish constantly and read nothing.
 
-    python tests/faults/overload.py [--peers 24] [--seconds 20] [--record]
+    python tests/faults/overload.py [--peers 24] [--seconds 20]
 
 Each peer publishes as fast as its socket takes it, small batches with many matches, and reads no answer.
-A well-behaved client publishes beside them and waits for each answer. Prints a line; `--record`
-writes ``benchmarks/results/overload.csv``.
+A well-behaved client publishes beside them and waits for each answer. Prints a line.
 """
 
 from __future__ import annotations
@@ -21,7 +20,6 @@ import zmq
 
 from pubsub_cluster import Cluster
 from pubsub_cluster.api.encoding import publication_of
-from pubsub_cluster.benchmarks import record
 from pubsub_cluster.coordinator.transport.send_backlog import ALL_SIZE_BYTES_MAX
 from pubsub_cluster.protocol.messages import Answer, Op, request_frames
 
@@ -113,28 +111,10 @@ def main() -> None:
     parser = argparse.ArgumentParser(description="Overload a cluster; say how much memory it takes.")
     parser.add_argument("--peers", type=int, default=24)
     parser.add_argument("--seconds", type=float, default=20.0)
-    parser.add_argument("--record", action="store_true", help="write benchmarks/results/overload.csv")
     options = parser.parse_args()
     found = run(options.peers, options.seconds)
     shown = ", ".join(f"{name} {value:,.0f}" for name, value in found.items())
-    print(f"overload, {options.peers} peers: {shown}")
-    if options.record:
-        growth = "coordinator, largest growth"
-        targets = dict.fromkeys((growth, f"{growth} the second time"), f"<= {GROWTH_SIZE_MB_MAX}")
-        units = {"coordinator": "MB", "answer to": "ms"}
-        record.write(
-            "overload",
-            [
-                record.Figure(
-                    name,
-                    value,
-                    next((unit for start, unit in units.items() if name.startswith(start)), ""),
-                    targets.get(name, ""),
-                    workload=f"{options.peers} peers",
-                )
-                for name, value in found.items()
-            ],
-        )
+    print(f"overload, {options.peers} peers: {shown}; the growth should stay below {GROWTH_SIZE_MB_MAX} MB")
 
 
 if __name__ == "__main__":

@@ -105,10 +105,8 @@ class Killer:
             while point.exists() and time.monotonic() < deadline_s:
                 time.sleep(0.002)
         self._count(point)
-        begin_s = time.monotonic()
         for _ in range(STARTS_MAX):
             if self._start():
-                self._outcome.restart_s.append(time.monotonic() - begin_s)
                 return
         raise AssertionError("the coordinator was never ready")
 

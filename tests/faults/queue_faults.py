@@ -42,7 +42,6 @@ from queue_neighbours import Neighbours, prepare
 
 from pubsub_cluster import Client, Cluster
 from pubsub_cluster.base.errors import PubSubError
-from pubsub_cluster.benchmarks import record
 from pubsub_cluster.client import session
 from pubsub_cluster.gateway.webhooks.signing import Signer
 from pubsub_cluster.system.fault_points import VARIABLE
@@ -407,7 +406,6 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--faults", type=int, default=500)
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32))
-    parser.add_argument("--record", action="store_true", help="write benchmarks/results/faults_queues.csv")
     parser.add_argument("--consume", help=argparse.SUPPRESS)
     options = parser.parse_args()
     if options.consume:
@@ -415,18 +413,6 @@ def main() -> int:
         consume(Path(base), *rest)
     outcome = run(options.seed, options.faults, tuple(OTHER_WEIGHTS))
     print(outcome.line())
-    if options.record:
-        figures = {f"{kind}s killed": outcome.kills[kind] for kind in WEIGHTS}
-        figures |= {
-            f"notifications {name}": outcome.counts[name] for name in ("received", "lost", "repeated")
-        }
-        figures |= {
-            name: outcome.counts[name]
-            for name in (*OTHER_WEIGHTS, "dead letters", "alarms matched", "alarms cleared")
-        }
-        figures["guarantees violated"] = len(outcome.violations)
-        rows = [record.Figure(*one, "", seed=outcome.seed, workload="queues") for one in figures.items()]
-        record.write("faults_queues", rows)
     return outcome.status()
 
 

@@ -1,7 +1,7 @@
 """Inject faults into a cluster under load and check all its answers: ``make faults MINUTES=2``.
 
     python tests/faults/run.py --minutes 2
-    python tests/faults/run.py --faults 1000 --record        (kills and the faults of `disturber` together)
+    python tests/faults/run.py --faults 1000                 (kills and the faults of `disturber` together)
     python tests/faults/run.py --kills 500                   (only kills, of all kinds, in quick rounds)
     python tests/faults/run.py --kills 500,100,100           (workers, coordinators, tuners)
 
@@ -20,7 +20,6 @@ import os
 import random
 import shutil
 import signal
-import statistics
 import sys
 import tempfile
 import time
@@ -42,8 +41,6 @@ from tenant_loads import tenant_loads, total_counts
 
 from pubsub_cluster import Cluster
 from pubsub_cluster.base.errors import PubSubError
-from pubsub_cluster.benchmarks import record
-from pubsub_cluster.cli.output.render import counted
 from pubsub_cluster.client import session
 from pubsub_cluster.shm.segments.owner import list_segments
 from pubsub_cluster.system.fault_points import VARIABLE
@@ -210,7 +207,7 @@ def run(
     for left in _left_behind(cluster, points_dir):
         violation(f"left behind: {left}")
     outcome.seconds = time.monotonic() - begin_s
-    outcome.kills, outcome.named, outcome.restart_s = killer.kills, killer.named, killer.restart_s
+    outcome.kills, outcome.named = killer.kills, killer.named
     outcome.counts = total_counts(loads) + disturber.counts
     outcome.counts["frozen processes replaced"] = killer.frozen.total()
     if outcome.violations:
@@ -307,25 +304,6 @@ def _left_behind(cluster: Cluster, points_dir: Path) -> list[str]:
         time.sleep(0.05)
 
 
-def figures_of(outcome: Outcome, workload: str) -> list[record.Figure]:
-    """Return what ``docs/internals/testing.md`` shows of a run."""
-
-    def figure(name: str, value: float, unit: str = "", target: str = "") -> record.Figure:
-        return record.Figure(name, value, unit, target, seed=outcome.seed, workload=workload)
-
-    found = [figure(f"{kind}s killed", outcome.kills[kind]) for kind in CHANCES]
-    found.append(figure("faults", outcome.kills.total() + sum(outcome.counts[one] for one in DISTURBANCES)))
-    found.append(figure("kills at named instants", outcome.named.total()))
-    found.append(figure("named instants hit", len(outcome.named)))
-    found += [figure(name, outcome.counts[name]) for name in COUNTS_SHOWN]
-    if outcome.restart_s:
-        found.append(figure("coordinator restart, median", statistics.median(outcome.restart_s), "s"))
-        found.append(figure("coordinator restart, longest", max(outcome.restart_s), "s"))
-    found.append(figure("length of the run", outcome.seconds, "s"))
-    found.append(figure("broken promises", len(outcome.violations), "", "<= 0"))
-    return found
-
-
 def main() -> int:
     """Run from the command line; return the exit status."""
     faulthandler.register(signal.SIGUSR1)  # prints the thread stacks
@@ -336,7 +314,6 @@ def main() -> int:
     parser.add_argument("--seed", type=int, default=None)
     parser.add_argument("--shards", type=int, default=2)
     parser.add_argument("--replicas", type=int, default=1)
-    parser.add_argument("--record", action="store_true", help="write benchmarks/results/faults.csv")
     options = parser.parse_args()
     seed = options.seed if options.seed is not None else random.randrange(1 << 32)
     kills = options.faults
@@ -348,14 +325,6 @@ def main() -> int:
     seconds = None if kills else options.minutes * 60.0
     outcome = run(seed, seconds, kills, options.shards, options.replicas, is_mixed=not options.kills)
     print(outcome.line())
-    if options.record:
-        record.write(
-            "faults",
-            figures_of(
-                outcome, f"{counted(options.shards, 'shard')}, {counted(options.replicas, 'replica')}"
-            ),
-            keep_others=True,
-        )
     return 1 if outcome.violations else 0
 
 
