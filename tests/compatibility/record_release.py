@@ -21,6 +21,7 @@ import record_alerts
 import record_applications
 import record_queues
 import record_recovery
+import record_weekly
 
 from pubsub_cluster import Client, Cluster, Engine, Limits, PoisonBatchError
 from pubsub_cluster.cli.main import cli
@@ -189,6 +190,9 @@ def record(version: str) -> None:
         if version not in record_recovery.EARLIER:
             record_recovery.record_recovery()
             stored += record_recovery.STORED
+        if version not in record_weekly.EARLIER:
+            record_weekly.record_weekly()
+            stored += record_weekly.STORED
         with tarfile.open(RELEASES / f"{version}.tar.gz", "x:gz") as archive:
             for name in stored:
                 archive.add(name, filter=lambda entry: None if entry.name.endswith(TRANSIENT) else entry)
