@@ -1,16 +1,23 @@
 """Upgrading with pip, and systemd's verdict on the unit."""
 
+import json
 import shutil
 import subprocess
 import sys
 import tomllib
 from pathlib import Path
 
+import pyarrow.parquet as pq
 import pytest
+
+from tests.compatibility.record_alerts import WARM, reading
+from tests.compatibility.record_queues import stream_command
 
 pytestmark = pytest.mark.integration
 ROOT = Path(__file__).parents[2]
 LAST_RELEASE, LAST_VERSION = "ecda9518", "0.6.0"
+URL = f"git+{ROOT.as_uri()}"
+VERSION = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
 PROGRAM = """
 import importlib.metadata, os, sys, pubsub_cluster
 assert pubsub_cluster.__file__.startswith(sys.prefix)
@@ -59,23 +66,60 @@ def run(*command, folder):
     return done
 
 
-@pytest.mark.parametrize("source", ["wheel", "git"])
-def test_an_upgrade_with_pip_continues_alarms_timers_and_a_waiting_digest(source, tmp_path, monkeypatch):
+@pytest.fixture(autouse=True)
+def without_the_checkout(monkeypatch):
     monkeypatch.delenv("PYTHONPATH", raising=False)
-    run(sys.executable, "-m", "venv", "venv", folder=tmp_path)
-    python, url = tmp_path / "venv/bin/python", f"git+{ROOT.as_uri()}"
-    pip = [python, "-m", "pip"]
-    newer = url
+
+
+def pip(folder, *arguments):
+    run(folder / "venv/bin/python", "-m", "pip", *arguments, folder=folder)
+
+
+def install_last_release(folder, extras=""):
+    run(sys.executable, "-m", "venv", "venv", folder=folder)
+    pip(folder, "install", "--no-compile", f"pubsub-cluster{extras} @ {URL}@{LAST_RELEASE}")
+
+
+def upgrade(folder, source):
+    newer = URL
     if source == "wheel":
-        run(*pip, "wheel", "--no-deps", url, folder=tmp_path)
-        [newer] = tmp_path.glob("*.whl")
-    version = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
-    run(*pip, "install", "--no-compile", f"{url}@{LAST_RELEASE}", folder=tmp_path)
+        pip(folder, "wheel", "--no-deps", URL)
+        [newer] = folder.glob("*.whl")
+    pip(folder, "install", "--no-compile", "--upgrade", newer)
+
+
+@pytest.mark.parametrize("source", ["wheel", "git"])
+def test_an_upgrade_with_pip_continues_alarms_timers_and_a_waiting_digest(source, tmp_path):
+    python = tmp_path / "venv/bin/python"
+    install_last_release(tmp_path)
     assert run(python, "-c", PROGRAM, "data", folder=tmp_path).stdout.split() == [LAST_VERSION]
-    run(*pip, "install", "--no-compile", "--upgrade", newer, folder=tmp_path)
+    upgrade(tmp_path, source)
     for data_dir in "data", "backup":
         printed = run(python, "-c", PROGRAM, data_dir, folder=tmp_path).stdout.split()
-        assert printed == [version, "cheaper=4", "kept=5", "new=1"], data_dir
+        assert printed == [VERSION, "cheaper=4", "kept=5", "new=1"], data_dir
+
+
+def test_an_upgrade_with_the_wheel_continues_a_keyed_stream(tmp_path):
+    def all_messages_after(version, readings):
+        command = tmp_path / "venv/bin/pubsub-cluster"
+        assert version in run(command, "--version", folder=tmp_path).stdout
+        (tmp_path / f"events/{version}.ndjson").write_text("\n".join(map(json.dumps, readings)))
+        options = ["--key", "room", "--order-by", "time", "--notify-cleared"]
+        run(command, *stream_command(tmp_path, has_rules=True), *options, folder=tmp_path)
+        rows = [
+            row for file in tmp_path.glob("output/*/*.parquet") for row in pq.read_table(file).to_pylist()
+        ]
+        return sorted((row["event_id"], row["state"]) for row in rows)
+
+    (tmp_path / "events").mkdir()
+    (tmp_path / "rules.ndjson").write_text(json.dumps(WARM))
+    install_last_release(tmp_path, "[spark]")
+    opened = [(110, "matched"), (210, "matched"), (310, "matched")]
+    assert all_messages_after(LAST_VERSION, [reading(room, 10, 9) for room in (1, 2, 3)]) == opened
+    upgrade(tmp_path, "wheel")
+    still_warm, cooled, late, new = reading(1, 11, 10), reading(2, 11, 5), reading(3, 9, 5), reading(4, 11, 9)
+    messages = all_messages_after(VERSION, [still_warm, cooled, late, new])
+    assert messages == sorted([*opened, (211, "cleared"), (411, "matched")])
 
 
 def test_systemd_accepts_the_unit(tmp_path):
