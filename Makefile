@@ -191,56 +191,31 @@ site-soak: $(VENV)/.installed-dev
 soak: $(VENV)/.installed-dev $(if $(filter --help,$(SOAK_FLAGS)),,site-soak)
 	$(BIN)/python tests/faults/soak.py $(SOAK_FLAGS)
 
-PEERS_FLAGS ?= --keep
+# The runs that the manual's tables show.
+PEERS_FLAGS ?= --keep SERVICE EVENTBRIDGE MARKETPLACE NEWS WEBHOOKS AGENTS W0:1000000 NESTED:1000000 \
+	SEARCHES:1000000 SITE TICKS:1000000
 
 peers: $(VENV)/.installed-peers
 	$(BIN)/pubsub-cluster precompile
 	status=0; $(BIN)/python -m benchmarks.peers $(PEERS_FLAGS) || status=$$?; \
 	$(BIN)/python -m benchmarks.figures; $(BIN)/python -m benchmarks.peers_chart; exit $$status
 
-# By default, the parts that have a table in the manual; tests/docs/test_generated.py checks that.
-PARTS ?= service month cluster shared-index http spark spark-costs spark-streams sigma changes loading queues keyed-queues timed-alarms webhooks bystander maintenance \
-	faults queue-faults overload systems delivery live-drift
+# The parts that have a table in the manual; tests/docs/test_generated.py checks that.
+PARTS ?= service month spark-costs systems delivery live-drift
 FIGURES_FLAGS ?= --keep
-SHARED_DATA = $(or $(PUBSUB_CLUSTER_SHARED),../shared)/data
 FIGURES_service = benchmarks.service --seconds 20
 FIGURES_month = benchmarks.service --phases capacity --sites marketplace --sizes 1000000 --rounds 1 --pairs 120000000
-FIGURES_bystander = benchmarks.bystander
-FIGURES_maintenance = benchmarks.maintenance
-FIGURES_cluster = benchmarks.suite --only-cluster
-FIGURES_shared-index = benchmarks.shared_index
-FIGURES_http = benchmarks.http_gateway rate
-FIGURES_spark = benchmarks.pipeline --work build/pipeline
 FIGURES_spark-costs = benchmarks.spark_costs --parts joins
-FIGURES_spark-streams = benchmarks.spark_streams
-FIGURES_small-spark = benchmarks.spark_costs --parts build command
-FIGURES_sigma = benchmarks.sigma $(SHARED_DATA)/sigma/sigma-rules.zip $(SHARED_DATA)/windows-events --without naive sqlite growth
-FIGURES_changes = benchmarks.backpressure --seconds 10
-FIGURES_loading = benchmarks.loading
-FIGURES_restart = benchmarks.restart
-FIGURES_first-use = benchmarks.first_use --rounds 5
-FIGURES_fan-out = benchmarks.fan_out --processes 2
-FIGURES_webhooks = benchmarks.webhooks
-FIGURES_queues = benchmarks.queues backlog digests queues --rounds 2
-FIGURES_owners = benchmarks.queues owners
-FIGURES_quota = benchmarks.queues quota
-FIGURES_keyed-queues = benchmarks.keyed_queues
-FIGURES_timed-alarms = benchmarks.timed_alarms
 FIGURES_systems = benchmarks.systems
 FIGURES_delivery = benchmarks.delivery
 FIGURES_live-drift = benchmarks.live_drift --plot docs/images/live-drift.svg
-FIGURES_faults = tests/faults/run.py --faults 1000
-FIGURES_queue-faults = tests/faults/queue_faults.py --faults 120
-FIGURES_overload = tests/faults/overload.py
-# The fault runs are scripts, and their name for --keep is --record.
-part_arguments = $(if $(filter %.py,$1),$1 $(FIGURES_FLAGS:--keep=--record),-m $1 $(FIGURES_FLAGS))
 
 # A part that fails does not stop the others.
 .PHONY: figures
 figures: $(VENV)/.installed-dev
 	$(foreach part,$(PARTS),$(if $(FIGURES_$(part)),,$(error There is no part '$(part)'; see PARTS in the Makefile)))
 	$(BIN)/pubsub-cluster precompile
-	@failed=; $(foreach part,$(PARTS),echo "$$(date +%X) $(part)"; $(BIN)/python $(call part_arguments,$(FIGURES_$(part))) || failed+=" $(part)";) \
+	@failed=; $(foreach part,$(PARTS),echo "$$(date +%X) $(part)"; $(BIN)/python -m $(FIGURES_$(part)) $(FIGURES_FLAGS) || failed+=" $(part)";) \
 	$(BIN)/python -m benchmarks.figures; \
 	test -z "$$failed" || { echo "Not recorded:$$failed"; exit 1; }
 

@@ -14,7 +14,7 @@ PEERS = {  # the fastest one that can express all of a workload's rules
     "SERVICE": (RULER, "AWS event-ruler"),
     "EVENTBRIDGE": (RULER, "AWS event-ruler"),
     "WEBHOOKS": (RULER, "AWS event-ruler"),
-    "WORDS": (LUCENE, "Lucene Monitor"),
+    "MARKETPLACE": (LUCENE, "Lucene Monitor"),
     "AGENTS": (HYPERSCAN, "Hyperscan"),
 }
 OURS, THEIRS = "#3558d6", "#b4bbc9"

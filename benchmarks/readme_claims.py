@@ -73,23 +73,19 @@ def month() -> str:
 def alternatives_table() -> str:
     """Return the cluster's CPU time relative to that of what users would build instead."""
     recorded = read(report.CSV)
-    names = (
-        f"{alternatives.NAME} in cluster",
-        f"{alternatives.NAME} in {alternatives.POSTGRES}",
-        f"{ticks.NAME} with key",
-    )
+    names = (f"{alternatives.NAME} in {alternatives.POSTGRES}", f"{ticks.NAME} with key")
     runs = [report.lines_of(recorded, name, SEARCHES) for name in names]
     if not all(runs):
         return NOT_MEASURED
-    ours, theirs, prices = map(_values, runs)
+    postgres, prices = map(_values, runs)
     labels = {
         "tell once in batches": "Matching and notifying, listings in batches",
         "tell once singly": "Matching and notifying, one listing at a time",
         alternatives.LOADING: "Loading the rules",
     }
-    rows = [(label, f"{_ratio(ours[one] / theirs[one])} PostgreSQL's") for one, label in labels.items()]
-    ratio = _ratio(prices[ticks.CLUSTER] / prices[ticks.PLAIN])
-    rows.append(("Bare price thresholds", f"{ratio} that of sorted lists"))
+    ratios = {label: postgres[alternatives.ratio_of(kind)] for kind, label in labels.items()}
+    rows = [(label, f"{_ratio(ratio)} PostgreSQL's") for label, ratio in ratios.items()]
+    rows.append(("Bare price thresholds", f"{_ratio(prices[ticks.RATIO])} that of sorted lists"))
     table = markdown_table((f"With {SEARCHES:,} rules", "Our CPU time"), rows)
     release = releases.named(line for run in runs for line in run)
     return f"{table}\n\nMeasured with {release} on {runs[0][0]['cores']} cores."

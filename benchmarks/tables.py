@@ -33,13 +33,7 @@ def provenance(lines: Sequence[Line], csv: str, command: str) -> str:
 
 
 def _machines(lines: Sequence[Line]) -> str:
-    """Name the most common processor, and any other with its runs."""
-    runs: dict[str, dict[str, None]] = {}
-    for line in lines:
-        name = line.get("experiment") or _run_name(line)  # the papers' claims have no workload
-        runs.setdefault(f"{line['cpu']}, {line['cores']} cores", {})[name] = None
-    usual, *others = sorted(runs, key=lambda machine: -len(runs[machine]))
-    return usual + "".join(f" ({' / '.join(runs[machine])} on {machine})" for machine in others)
+    return " and ".join(sorted({f"{line['cpu']}, {line['cores']} cores" for line in lines}))
 
 
 def _load(lines: Sequence[Line]) -> str:
@@ -68,8 +62,6 @@ class Table:
         The heading, with its unit, for each figure to show.
     run_per_row : bool
         Put runs in rows and figures in columns, instead of the reverse.
-    is_list : bool
-        Give each measurement a row, for runs that have few figures in common.
     is_part : bool
         The figures come from a part of the benchmark, so the CSV may have none of them.
     shows : callable
@@ -80,7 +72,6 @@ class Table:
     command: str
     labels: Mapping[str, str]
     run_per_row: bool = False
-    is_list: bool = False
     is_part: bool = False
     shows: Callable[[Line], bool] = bool
 
@@ -97,10 +88,7 @@ class Table:
             runs.setdefault(_run_name(line), {})[line["figure"]] = cell(line)
         grid = [("", *self.labels.values())]
         grid += [(run, *(cells.get(figure, "") for figure in self.labels)) for run, cells in runs.items()]
-        if self.is_list:
-            grid = [("Run", "Figure", "Value")]
-            grid += [(run, self.labels[name], value) for run in runs for name, value in runs[run].items()]
-        elif not self.run_per_row:
+        if not self.run_per_row:
             grid = list(zip(*grid, strict=True))
         return f"{markdown_table(grid[0], grid[1:])}\n\n{provenance(lines, self.csv, self.command)}"
 

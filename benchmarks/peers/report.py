@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from benchmarks.peers import services
 from benchmarks.peers.comparison import EXTRA, MISSING, ORJSON, SEED, Samples
-from benchmarks.peers.sides import NATS
 from benchmarks.peers.systems import (
     BASELINES,
     CLUSTER,
@@ -87,13 +85,6 @@ TITLES = {
     "AGENTS": "Regular expressions",
     "AGENTS-SHORT": "Short regular expressions",
 }
-SERVICE_ROWS = {
-    "one request": (CLUSTER, services.REQUEST),
-    "live delivery, single events": (CLUSTER, services.LIVE),
-    "live delivery, cluster given batches": (services.BATCHED, services.LIVE),
-    "durable delivery, single events": (CLUSTER, services.DURABLE),
-    "durable delivery, cluster given batches": (services.BATCHED, services.DURABLE),
-}
 Line = dict[str, str]
 Run = dict[str, Line]
 """The CSV lines of one workload and size, by figure."""
@@ -157,26 +148,6 @@ def claim(lines: list[Line]) -> str:
         f"ids of the rules it matches. That is {min(ratios):.1f} to {max(ratios):.0f} times as fast as "
         "AWS event-ruler."
     )
-
-
-def services_table(lines: list[Line]) -> str:
-    """Return the cluster's and nats-server's times with their ranges, from the lines of one run."""
-    run = {line["figure"]: line for line in lines}
-    heads = ["", "cluster, µs", "nats-server, µs", "without the client, µs", "lost"]
-    rows = []
-    for label, (ours, kind) in SERVICE_ROWS.items():
-        sides = (ours, NATS)
-        rows.append(
-            [
-                label,
-                *(cell(run[f"{system}, {kind}"]) for system in sides),
-                *(
-                    " / ".join(_median(run, side, f"{kind}, {part}") for side in sides)
-                    for part in ("without the client", "lost")
-                ),
-            ]
-        )
-    return markdown_table(heads, rows)
 
 
 def lines_of(lines: list[Line], name: str, size: int) -> list[Line]:

@@ -57,15 +57,12 @@ def test_servers_are_recorded_and_shown_one_at_a_time(tmp_path, monkeypatch):
 
 def test_the_readme_gives_wins_and_losses_as_ratios(tmp_path, monkeypatch):
     monkeypatch.setattr(record, "RESULTS", tmp_path)
-    parts = [Results(f"{ticks.NAME} with {KEY}", 1_000_000)]
-    parts[0].add(ticks.CLUSTER, "us", 70)
-    parts[0].add(ticks.PLAIN, "us", 7)
-    for server, time_us, load_s in ("OpenSearch", 900, 2), ("PostgreSQL", 50, 1), ("cluster", 40, 3):
-        parts.append(results := Results(f"{alternatives.NAME} in {server}", 1_000_000))
-        results.add(alternatives.LOADING, "s", load_s)
-        for kind in alternatives.KINDS:
-            results.add(kind, "us", time_us**2 if "singly" in kind else time_us)
-    record.write(report.CSV, Parts(parts).figures())
+    prices = Results(f"{ticks.NAME} with {KEY}", 1_000_000)
+    prices.add_ratio(ticks.RATIO, [70], [7])
+    postgres = Results(f"{alternatives.NAME} in PostgreSQL", 1_000_000)
+    for kind, ratio in ("tell once in batches", 0.8), ("tell once singly", 0.64), (alternatives.LOADING, 3):
+        postgres.add(alternatives.ratio_of(kind), "", ratio)
+    record.write(report.CSV, Parts([prices, postgres]).figures())
     text = figures.BLOCKS["alternatives-claim"]()
     for row in (
         "in batches | 80 % of PostgreSQL's |",

@@ -60,6 +60,6 @@ def test_a_workload_is_recorded_alone_with_its_own_commit_and_processor(tmp_path
     record.write(report.CSV, report.results_of("NEWS", 20_000, samples).figures(), keep_others=True)
     assert others() == before
     text = figures.BLOCKS["peers-headline"]()
-    assert "NEWS, 20,000 on Z80" in text
+    assert " and Z80, " in text
     assert "NEWS: Lucene Monitor lacks 0.5% of our matches and adds 0%." in text
-    assert "Z80" not in figures.BLOCKS["nats"]()
+    assert "Z80" not in figures.BLOCKS["ticks"]()

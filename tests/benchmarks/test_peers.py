@@ -21,7 +21,7 @@ from benchmarks.peers.comparison import Comparison, Samples, Settings, check
 from benchmarks.peers.contender import Contender
 from benchmarks.peers.driver import batches_of
 from benchmarks.peers.process import DriverError
-from benchmarks.peers.sides import NATS, ClusterSide, Message, OnEvent
+from benchmarks.peers.sides import ClusterSide, Message, OnEvent
 from benchmarks.peers.systems import (
     CLUSTER,
     ENGINE,
@@ -40,7 +40,6 @@ from benchmarks.workloads.oracle import Oracle
 from pubsub_cluster import Engine
 from pubsub_cluster.benchmarks import record
 from pubsub_cluster.benchmarks.checksums import WrongAnswer
-from pubsub_cluster.benchmarks.runner import Results
 
 DIGESTS = {"W0": "46a4843eeadf", "SERVICE": "0761598d1f7f", "NESTED": "edd33fad660b", "TEXT": "9d9f7cce2833"}
 
@@ -250,7 +249,8 @@ def quick_turns(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_requests_and_deliveries_of_a_cluster_are_measured() -> None:
     with contextlib.ExitStack() as cleanup:
         results = services.compare(ClusterSide(cleanup), [], workloads.service(Random(1), 2_000), 2, 10)
-    for system, kind in report.SERVICE_ROWS.values():
+    deliveries = itertools.product((CLUSTER, services.BATCHED), (services.LIVE, services.DURABLE))
+    for system, kind in [(CLUSTER, services.REQUEST), *deliveries]:
         total, servers = (
             results.values[f"{system}, {kind}{part}", "us"] for part in ("", ", without the client")
         )
@@ -306,7 +306,7 @@ def test_a_missing_or_failing_nats_server_is_explained(
 
 def test_pages_show_each_run_once_it_is_recorded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(record, "RESULTS", tmp_path)
-    names = ("large-engine", "nats", "engine-churn", "service-claim")
+    names = ("large-engine", "service-claim")
     earlier = {(ENGINE, "batch"): [1.0], (ENGINE, "load and first match"): [3.0]}
     record.write(report.CSV, report.results_of("W0", 100_000, earlier).figures())
     assert [figures.BLOCKS[name]() for name in names] == [NOT_MEASURED] * len(names)
@@ -314,24 +314,12 @@ def test_pages_show_each_run_once_it_is_recorded(tmp_path: Path, monkeypatch: py
     quantities = ("batch", "single", "change", "load", "memory")
     samples: Samples = {(LUCENE, quantity): [24] for quantity in quantities}
     samples |= {(ENGINE, quantity): [2 if quantity == "batch" else 6] for quantity in quantities}
-    beside_nats = Results(services.NAME, services.RULES)
-    for kind in (services.REQUEST, services.LIVE, services.DURABLE):
-        turns = {CLUSTER: (30, 20, 1), services.BATCHED: (5, 3, 0), NATS: (10, 2, 0)}
-        services.add_turns(beside_nats, kind, {name: [services.Turn(*turn)] for name, turn in turns.items()})
-    changing = Results(churn.NAME, churn.RULES)
-    for number, figure in enumerate((churn.LONGEST, churn.TAIL, churn.GENERATIONS, churn.SUBSCRIBED), 1):
-        changing.add(figure, "", number)
-    for figure in (churn.LOADED, churn.READY_RATIO, churn.LOAD_RATIO):
-        changing.add(figure, "", 0.5)
     usual, large = (report.results_of("WORDS", size, samples) for size in (50_000, 500_000))
-    for results in (usual, large, beside_nats, changing):
+    for results in (usual, large):
         record.write(report.CSV, results.figures(), keep_others=True)
     text = "".join(figures.BLOCKS[name]() for name in (*names, "peers-headline"))
     for shown in (
         "| WORDS, 500,000 | 2 | 6 | 6 | 6 |",
-        "| live delivery, single events | 30 | 10 | 20 / 2 | 1 / 0 |",
-        "| longest call while rules change, ms | 1 |",
-        "| `Engine.load` and the first match, s | 0.5 |\n",
         "WORDS, 50,000 | `Engine` | **2** | **6** | **6** | 6 | **6** |\n|  | Lucene Monitor | 24 |",
     ):
         assert shown in text

@@ -41,7 +41,7 @@ def test_make_figures_records_exactly_the_published_tables() -> None:
         part_of[command] = part
     text = "".join(page.read_text() for page in figures.PAGES)
     cited = set(re.findall(r"\.csv\),\s+from\s+`(.*?)`", text)) - {"make peers", paper_figures.COMMAND}
-    recorded = {re.sub(r"^python (-m )?| --keep| --record", "", command) for command in cited}
+    recorded = {re.sub(r"^python (-m )?| --keep", "", command) for command in cited}
     assert {part_of.get(command, command) for command in recorded} == set(parts)
 
 

@@ -13,6 +13,7 @@ from benchmarks.figures import PAGES
 from pubsub_cluster.benchmarks.record import RESULTS, ROOT, read
 
 NAMES = sorted(path.stem for path in RESULTS.glob("*.csv"))
+OF_PAPERS = ("claims", "delivery", "live_drift", "systems")
 
 
 def commits(name: str) -> set[str]:
@@ -47,6 +48,16 @@ def test_the_commits_are_in_the_history(name: str, history: list[str]) -> None:
 def test_the_stored_releases_are_those_of_the_recorded_commits() -> None:
     recorded = {commit for name in NAMES for commit in commits(name)}
     assert releases.known() == {commit: releases.version_at(commit) for commit in recorded}
+
+
+@pytest.mark.parametrize("name", NAMES)
+def test_no_results_file_mixes_processors(name):
+    assert len({(line["cpu"], line["cores"]) for line in read(name)}) == 1
+
+
+def test_all_tables_but_those_of_the_papers_are_of_one_release():
+    stored = releases.known()
+    assert len({stored[commit] for name in NAMES if name not in OF_PAPERS for commit in commits(name)}) == 1
 
 
 def test_every_results_file_and_image_is_used_by_a_page() -> None:

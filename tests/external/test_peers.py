@@ -40,7 +40,8 @@ def test_lucene_monitor_gets_the_same_boolean_searches(
 def test_nats_server_answers_and_delivers_everything(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(services, "EVENTS", 50)
     values = {one.figure: one.value for one in services.measure(2_000, 1).figures()}
-    assert all(values[f"{ours} / {NATS}, {kind}"] > 0 for ours, kind in report.SERVICE_ROWS.values())
+    ratios = [value for figure, value in values.items() if f" / {NATS}, " in figure]
+    assert len(ratios) >= 5 and min(ratios) > 0
     assert [values[f"{NATS}, {kind}, lost"] for kind in (services.LIVE, services.DURABLE)] == [0, 0]
 
 
