@@ -16,7 +16,8 @@ from tests.compatibility.record_queues import stream_command
 pytestmark = pytest.mark.integration
 ROOT = Path(__file__).parents[2]
 LAST_RELEASE, LAST_VERSION = "ecda9518", "0.6.0"
-URL = f"git+{ROOT.as_uri()}"
+# After "name @", an old pip takes only a URL with a host.
+URL = ROOT.as_uri().replace("file://", "git+file://localhost", 1)
 VERSION = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
 PROGRAM = """
 import importlib.metadata, os, sys, pubsub_cluster
@@ -106,10 +107,8 @@ def test_an_upgrade_with_the_wheel_continues_a_keyed_stream(tmp_path):
         (tmp_path / f"events/{version}.ndjson").write_text("\n".join(map(json.dumps, readings)))
         options = ["--key", "room", "--order-by", "time", "--notify-cleared"]
         run(command, *stream_command(tmp_path, has_rules=True), *options, folder=tmp_path)
-        rows = [
-            row for file in tmp_path.glob("output/*/*.parquet") for row in pq.read_table(file).to_pylist()
-        ]
-        return sorted((row["event_id"], row["state"]) for row in rows)
+        rows = pq.read_table(tmp_path / "output").to_pylist()
+        return sorted((int(row["event_id"]), row["state"]) for row in rows)
 
     (tmp_path / "events").mkdir()
     (tmp_path / "rules.ndjson").write_text(json.dumps(WARM))
