@@ -63,7 +63,7 @@ def month() -> str:
     return (
         f"For a million saved searches and {aged['old: matches'] / DAYS / 1e6:.0f} million notifications a "
         f"day, provide **{gib(memory_mib(memory, shared))} GiB of memory and "
-        f"{gib(DISK_FACTOR * disk)} GiB of disk**, with default settings. After a month of that, "
+        f"{gib(DISK_FACTOR * disk)} GiB of disk**, with one worker. With a month's alerts stored, "
         f"the highest rate in batches was {rounded(aged['rate of old batches'])} listings and "
         f"{rounded(aged['notifications of old batches'])} notifications a second "
         f"in a run of {aged['old batches: time']:.0f} s."
@@ -88,7 +88,7 @@ def alternatives_table() -> str:
     rows.append(("Bare price thresholds", f"{_ratio(prices[ticks.RATIO])} that of sorted lists"))
     table = markdown_table((f"With {SEARCHES:,} rules", "Our CPU time"), rows)
     release = releases.named(line for run in runs for line in run)
-    return f"{table}\n\nMeasured with {release} on {runs[0][0]['cores']} cores."
+    return f"{table}\n\nMedians of the rounds' ratios, with {release} on {runs[0][0]['cores']} cores."
 
 
 def _ratio(ratio: float) -> str:

@@ -143,10 +143,10 @@ def claim(lines: list[Line]) -> str:
     times_us = [float(run[f"{ENGINE}, batch"]["value"]) for run in runs]
     ratios = [better_time_us(run, RULER) / ours for run, ours in zip(runs, times_us, strict=True)]
     return (
-        f"On {len(runs)} workloads of {int(runs[0][f'{ENGINE}, batch']['subscriptions']):,} rules, an event "
-        f"in a batch takes the library **{min(times_us):.0f} to {max(times_us):.0f} µs** from JSON to the "
-        f"ids of the rules it matches. That is {min(ratios):.1f} to {max(ratios):.0f} times as fast as "
-        "AWS event-ruler."
+        f"AWS event-ruler runs {len(runs)} of the workloads, with "
+        f"{int(runs[0][f'{ENGINE}, batch']['subscriptions']):,} rules each. On those, an event in a batch "
+        f"takes the library **{min(times_us):.0f} to {max(times_us):.0f} µs** from JSON to the ids of the "
+        f"rules it matches. That is {min(ratios):.1f} to {max(ratios):.0f} times as fast."
     )
 
 
