@@ -104,7 +104,6 @@ BLOCKS: dict[str, Callable[[], str]] = {
         "service",
         _part("service"),
         {
-            "peak memory above empty": "peak memory above an empty cluster, bytes per rule",
             "workers' CPU per batched event": "matching in batches, CPU µs per event",
             "matches per event": "notifications per event",
             "coordinator's CPU per notification": "coordinator, CPU µs per notification",

@@ -109,7 +109,7 @@ def test_a_run_fills_the_tables_and_keeps_other_rows(tmp_path: Path, monkeypatch
     record.write("service", [record.Figure("restart", 1, "s", workload="marketplace", subscriptions=7)])
     assert main(["--keep", "--sites=price-alerts", "--sizes=2000", "--seconds=2", "--rounds=1"]) == 0
     assert {line["figure"]: float(line["value"]) for line in record.read("service")}["rebuilt: builds"] >= 1
-    assert "|  | price-alerts, 2,000 |" in figures.BLOCKS["service"]()
+    assert "\n| price-alerts, 2,000 |" in figures.BLOCKS["service"]()
     assert "\n| marketplace, 7 |" in figures.BLOCKS["sizing"]()
     assert "\n| price-alerts, 2,000 |" in figures.BLOCKS["sizing"]()
 
