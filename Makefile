@@ -89,7 +89,7 @@ test-integration: $(VENV)/.installed-dev chromium $(NODE_MODULES)
 	$(BIN)/python -m pytest -m integration --timeout 900 tests/external $(PYTEST_FLAGS)
 
 .PHONY: test-released compare-released
-RELEASE ?= ecda9518
+RELEASE ?= f82e1905
 compare-released: $(VENV)/.installed-dev
 	$(BIN)/python tests/compatibility/compare_answers.py $(RELEASE)
 
