@@ -12,6 +12,7 @@ from pubsub_cluster.base.user_warnings import (
     RefusedEventWarning,
     RefusedItemWarning,
     SubscriptionWarning,
+    is_named_as_error,
     warn,
 )
 from pubsub_cluster.language.lint.findings import ADVICE_CODES
@@ -50,10 +51,11 @@ class RefusedItems:
         self._total += len(results)
 
     def report(self) -> None:
-        """Warn if any item was refused. It never raises: only the results say which items have counted."""
+        """Warn if any item was refused. A broad filter does not raise it, as that would lose the results."""
         if self._count:
             summary = f"{self._count:,} of {self._total:,} items were refused"
-            warn(f"{summary} (see the results). {self._first}", RefusedItemWarning, may_raise=False)
+            may_raise = is_named_as_error(RefusedItemWarning)
+            warn(f"{summary} (see the results). {self._first}", RefusedItemWarning, may_raise)
 
 
 def report_refused_items(results: list[T], is_removal: bool = False) -> list[T]:

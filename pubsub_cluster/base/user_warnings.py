@@ -35,6 +35,11 @@ class EventValueWarning(PubSubWarning):
     """Events were accepted, but a value was probably not read as intended."""
 
 
+def is_named_as_error(category: type[PubSubWarning]) -> bool:
+    """Return whether a filter makes an error of this very category, and not only of a base class."""
+    return any(action == "error" and named is category for action, _, named, _, _ in warnings.filters)
+
+
 def warn(message: str, category: type[PubSubWarning], may_raise: bool = True) -> None:
     """Issue a warning that points at the first caller outside this package.
 

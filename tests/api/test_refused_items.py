@@ -4,7 +4,7 @@ import warnings
 
 import pytest
 
-from pubsub_cluster import Engine, PubSubError, attr
+from pubsub_cluster import Engine, PubSubError, PubSubWarning, RefusedItemWarning, attr
 from tests.simulation.cluster import SimulatedCluster
 
 
@@ -44,14 +44,32 @@ def test_a_bulk_call_warns_once_and_a_single_call_only_raises(own):
             call()
 
 
-def test_with_warnings_as_errors_a_bulk_call_returns_its_results(own):
-    with warnings.catch_warnings(record=True, action="error") as shown:
+@pytest.mark.parametrize("broad", [Warning, UserWarning, PubSubWarning])
+def test_with_warnings_as_errors_a_bulk_call_returns_its_results(own, broad):
+    with warnings.catch_warnings(record=True, action="error", category=broad) as shown:
         made = own.subscribe_many([{"id": "a", "expr": "p > 1"}, "p >"])
         changed = own.update_many([{"id": name, "enabled": False} for name in "ab"])
         removed = own.unsubscribe_many(["a", None])
     for results in made, changed, removed:
         assert [isinstance(one, PubSubError) for one in results] == [False, True]
     assert len(shown) == 3
+
+
+@pytest.mark.parametrize("is_broad_too", [False, True])
+def test_a_filter_that_names_the_warning_raises_it(own, is_broad_too):
+    calls = [
+        lambda: own.subscribe_many([{"id": "a", "expr": "p > 1"}, "p >"]),
+        lambda: own.update_many([{"id": name, "enabled": False} for name in "ab"]),
+        lambda: own.unsubscribe_many(["a", None]),
+    ]
+    if not isinstance(own, Engine):
+        calls.append(lambda: list(own.subscribe_stream(["p > 1", "p >"])))
+    with warnings.catch_warnings(action="error", category=RefusedItemWarning):
+        if is_broad_too:
+            warnings.simplefilter("error")
+        for call in calls:
+            with pytest.raises(RefusedItemWarning, match="1 of 2 items"):
+                call()
 
 
 def test_a_stream_warns_at_its_end(client):
