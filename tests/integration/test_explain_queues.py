@@ -6,8 +6,17 @@ import urllib.request
 
 import pytest
 
-from pubsub_cluster import AsyncClient, Cluster, Engine, EventError, ForbiddenError, UnknownIdError
+from pubsub_cluster import (
+    AsyncClient,
+    Cluster,
+    Engine,
+    EventError,
+    ForbiddenError,
+    LimitError,
+    UnknownIdError,
+)
 from pubsub_cluster.coordinator.requests import check_request
+from pubsub_cluster.gateway.console.trial import Trial
 from pubsub_cluster.protocol.messages import Message, Op
 from tests.external.servers import free_ports
 from tests.support.commands import run
@@ -109,3 +118,49 @@ def test_the_command_and_http_show_the_same(cluster, client):
     for shown in (posted, json.loads(run(*command, "--json").stdout)):
         assert {one["name"]: one["outcome"] for one in shown["queues"]} == ANNS
         assert (shown["holds"], shown["is_taken"], shown["queues_omitted"]) == (True, True, 0)
+
+
+LARGE = EVENT | {f"page{number}": "x" * 900_000 for number in range(5)}
+
+
+def test_the_clients_name_the_limit_for_an_event_too_large_to_send(cluster, client):
+    async def explained():
+        async with AsyncClient(cluster.data_dir, timeout_s=60) as other:
+            return await other.explain_queues("ann", LARGE, holds=True)
+
+    for call in (
+        lambda: client.explain("ann", LARGE),
+        lambda: client.explain_queues("ann", LARGE, holds=True),
+        lambda: asyncio.run(explained()),
+    ):
+        with pytest.raises(LimitError, match=r"too many bytes.*allowed 4194304"):
+            call()
+
+
+def test_the_command_explains_an_event_too_large_to_send(cluster, tmp_path):
+    (path := tmp_path / "event.json").write_text(json.dumps(LARGE))
+    done = run("explain", "ann", "--data", str(cluster.data_dir), "--event", str(path), "--json")
+    shown = json.loads(done.stdout)
+    assert shown["holds"] and "queues" not in shown
+
+
+def test_http_explains_an_event_that_outgrows_the_limit_as_messagepack(cluster, client):
+    event = EVENT | {f"series{number}": [0.5] * 1_000 for number in range(500)}
+    token = client.account_add("charts", roles=["subscriber"])["token"]
+    request = urllib.request.Request(
+        f"{cluster.started['http']['url'].rstrip('/')}/v1/explain",
+        json.dumps({"id": "ann", "event": event}).encode(),
+        {"Authorization": f"Bearer {token}", "Content-Type": "application/json"},
+    )
+    with urllib.request.urlopen(request, timeout=60) as response:
+        posted = json.load(response)
+    assert posted["holds"] and "queues" not in posted
+
+
+def test_the_console_explains_an_event_too_large_to_send(cluster):
+    async def nearest():
+        async with AsyncClient(cluster.data_dir, timeout_s=60) as other:
+            return await (await Trial.of(other, json.dumps(LARGE))).nearest("", "daily/7", 0)
+
+    [match] = asyncio.run(nearest())["matches"]
+    assert match["id"] == "ann" and "queues" not in match

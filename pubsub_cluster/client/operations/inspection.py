@@ -7,7 +7,8 @@ from typing import Any
 
 from pubsub_cluster.api.queue_outcomes import QueueOutcomes
 from pubsub_cluster.base.errors import ForbiddenError, ProtocolError
-from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
+from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN, check_limit
+from pubsub_cluster.client.catalogue import CatalogueCalls
 from pubsub_cluster.client.sending import document_of
 from pubsub_cluster.client.session import Session
 from pubsub_cluster.language.record import name_text
@@ -18,6 +19,7 @@ class InspectionCalls:
     """Part of `Calls`."""
 
     _session: Session
+    _catalogue: CatalogueCalls
 
     async def search(self, text: str, *, after: int = 0, limit: int = LISTED_MAX) -> dict[str, Any]:
         """Scan some subscriptions for those whose id, owner and expression contain every word of `text`.
@@ -64,8 +66,18 @@ class InspectionCalls:
         if isinstance(at, Integral):
             at = min(max(int(at), INT64_MIN), INT64_MAX - 1)
         fields = {"id": name_text(id), "holds": holds, "at": at}
+        document = document_of(event)
+        # The cluster cannot refuse a much larger frame: ZeroMQ drops the connection.
+        size_bytes_max = await self._catalogue.limit("batch_size_bytes_max")
+        check_limit(
+            "batch_size_bytes_max",
+            len(document),
+            size_bytes_max,
+            "bytes in an event",
+            "Leave out attributes that no rule or queue reads.",
+        )
         try:
-            reply = await self._session.ask(Op.EXPLAIN, fields, [document_of(event)])
+            reply = await self._session.ask(Op.EXPLAIN, fields, [document])
         except ForbiddenError:
             return None
         except ProtocolError as error:

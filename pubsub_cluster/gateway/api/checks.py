@@ -12,7 +12,7 @@ from fastapi import APIRouter, Request, Response
 from pydantic import Field
 
 from pubsub_cluster.api.changes import expression_json
-from pubsub_cluster.base.errors import BusyError, CallerError, EventError
+from pubsub_cluster.base.errors import BusyError, CallerError, EventError, LimitError
 from pubsub_cluster.base.limits import Limits, check_limit
 from pubsub_cluster.gateway.api.models import Dialect, Expression, Name, RequestBody
 from pubsub_cluster.gateway.api.reply_models import Explanation, Preview
@@ -89,11 +89,11 @@ async def explain(request: Request, caller: CurrentCaller, body: ExplainRequest)
     async with evaluation_turn(request):
         schema, limits, _ = await caller.client.sample()
         about |= await asyncio.to_thread(_explained, written, body.event, schema, limits)
-    if body.id is not None and (
-        queues := await caller.client.explain_queues(body.id, body.event, holds=about["holds"])
-    ):
-        about |= queues.to_json()
-        about["queues"] = [with_times(one, "until") for one in about["queues"]]
+    if body.id is not None:
+        with contextlib.suppress(LimitError):  # too large to send, but its conditions can be shown
+            if queues := await caller.client.explain_queues(body.id, body.event, holds=about["holds"]):
+                about |= queues.to_json()
+                about["queues"] = [with_times(one, "until") for one in about["queues"]]
     return json_response(about)
 
 

@@ -14,7 +14,7 @@ from typing import Any
 
 from pubsub_cluster.api.changes import expression_json
 from pubsub_cluster.base.deadline import OutOfTime, TimeSlice
-from pubsub_cluster.base.errors import EventError, UnknownIdError
+from pubsub_cluster.base.errors import EventError, LimitError, UnknownIdError
 from pubsub_cluster.base.limits import Limits, check_limit
 from pubsub_cluster.client.aio import AsyncClient
 from pubsub_cluster.gateway.api.subscriptions import present_state
@@ -102,7 +102,7 @@ class Trial:
         """Explain some matches, and add what the queues would do with each."""
         results = await asyncio.to_thread(self._explained, matches)
         for result in results:
-            with contextlib.suppress(UnknownIdError):  # removed meanwhile
+            with contextlib.suppress(UnknownIdError, LimitError):  # removed meanwhile, or too large to send
                 if queues := await self.client.explain_queues(result["id"], self.event_json, holds=True):
                     result |= queues.to_json()
         return results
