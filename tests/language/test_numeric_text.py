@@ -1,5 +1,6 @@
 """`NUMBER` tests for a number and reads positions, and the hints name it."""
 
+import json
 import math
 import random
 
@@ -12,6 +13,7 @@ from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.language.syntax.python_form import to_expression, to_json
 from pubsub_cluster.language.syntax.text_form import format_text, parse_text
+from tests.support.commands import run
 
 PRICE = attr("price").as_number()
 PRICES = [0, -37.63, "0", " -1e3 ", "101.50", -math.inf, math.inf, ["N/A", "1"]]
@@ -152,3 +154,25 @@ def test_gaps_get_no_hint_inside_number():
 )
 def test_between_is_the_rule_of_its_text(options, text):
     assert PRICE.between(5, 9, **options).expression == parse_text(f"NUMBER(price) {text}")
+
+
+@pytest.mark.parametrize(
+    ("rule", "values", "status"),
+    [
+        ('NUMBER(p) > 40 OR p = "2XL"', ["42", "2XL"], 0),
+        ("NOT EXISTS NUMBER(p)", ["42", "850 €"], 0),
+        ("p * 2 > 3", [4, "5"], 0),
+        ("p * 2 > 3", [4, "5 kg"], 0),
+        ("POINT(p, q) WITHIN 5 KM OF (1, 2)", [1, "1"], 0),
+        ("p * 2 > 3", ["5"], 1),
+        ("p * 2 > 3", ["5 kg"], 1),
+        ("p * 2 > 3", [[4, 5], "5"], 1),
+        ("NUMBER(p) + text > 3", ["5", "5 kg"], 1),
+        ("POINT(p, q) WITHIN 5 KM OF (1, 2)", ["1 N"], 1),
+    ],
+)
+def test_a_strict_check_shows_odd_text_and_fails_only_for_other_faults(rule, values, status):
+    events = json.dumps([{"p": one, "q": 2, "text": "7"} for one in values])
+    done = run("check", rule, "--events", events, "--strict")
+    assert done.exit_code == status
+    assert status or "[unread_text]" in done.output

@@ -12,12 +12,13 @@ COST_CODE = "unindexed"
 """The one finding that is about speed and not about a mistake."""
 CLEAR_CODE, SET_CODE = "may_never_clear", "joins_set"
 AREA_CODE, POINT_CODE = "area_outline", "not_a_point"
-EXCHANGED_CODE = "exchanged_coordinates"
+EXCHANGED_CODE, UNREAD_CODE = "exchanged_coordinates", "unread_text"
 ADVICE_CODES = frozenset(
     {
         AREA_CODE,
         POINT_CODE,
         EXCHANGED_CODE,
+        UNREAD_CODE,
         COST_CODE,
         "ascii_boundary",
         CLEAR_CODE,

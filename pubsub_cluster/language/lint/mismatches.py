@@ -25,7 +25,7 @@ from pubsub_cluster.language.expression import (
     references,
 )
 from pubsub_cluster.language.geometry import coordinate_paths
-from pubsub_cluster.language.lint.findings import Finding, cited
+from pubsub_cluster.language.lint.findings import UNREAD_CODE, Finding, cited
 from pubsub_cluster.language.lint.rules import MISREAD_EPOCH_US
 from pubsub_cluster.language.numeric_text import is_numeric_text, is_unreadable_text
 from pubsub_cluster.language.schema import DomainKind, Schema
@@ -128,24 +128,34 @@ def number_advice(atom: Atom, seen: Mapping[str, Collection[Any]], scope: str | 
 def numeric_text_finding(
     node: Comparison | Spatial, seen: Mapping[str, Collection[Any]], scope: str | None
 ) -> Finding | None:
-    """Find an operand or a coordinate that has text with a digit, which the predicate does not read."""
+    """Find an operand or a coordinate that has text with a digit, which the predicate does not read.
+
+    It is a mismatch if a number is needed and occurs only as text. Otherwise the rule may be right.
+    """
     if isinstance(node, Spatial):
-        read = point_references(node)
+        read = needed = point_references(node)
     elif all(isinstance(side, Reference) and not side.as_number for side in (node.left, node.right)):
         return None  # it compares texts too
     else:
         read = list(references(node.left, node.right))
+        needed = list(references(*[one for one in (node.left, node.right) if not isinstance(one, Reference)]))
+    unread = None
     for one in read:
         values = seen.get(name := full_name(one.path, scope), ())
+        lacks_conversion = not one.as_number and any(map(is_numeric_text, values))
         if advice := _conversion_advice(values):
-            return Finding("type_mismatch", f"{cited(name)} holds text where a number is needed. {advice}")
-        if one.as_number or not any(map(is_numeric_text, values)):
+            message = f"{cited(name)} holds text where a number is needed. {advice}"
+        elif lacks_conversion:
+            remedy = _converted(one.path)
+            if isinstance(node, Spatial):
+                remedy = f"POINT({', '.join(map(_converted, coordinate_paths(node)[-1]))})"
+            message = f"{cited(name)} holds numbers as text. Write {remedy}."
+        else:
             continue
-        remedy = _converted(one.path)
-        if isinstance(node, Spatial):
-            remedy = f"POINT({', '.join(map(_converted, coordinate_paths(node)[-1]))})"
-        return Finding("type_mismatch", f"{cited(name)} holds numbers as text. Write {remedy}.")
-    return None
+        if lacks_conversion and one in needed and "number" not in kinds_of(values):
+            return Finding("type_mismatch", message)
+        unread = unread or Finding(UNREAD_CODE, message)
+    return unread
 
 
 def _conversion_advice(values: Collection[Any]) -> str:

@@ -26,7 +26,7 @@ from pubsub_cluster.language.expression import (
     with_full_names,
 )
 from pubsub_cluster.language.lint.areas import point_finding
-from pubsub_cluster.language.lint.findings import Finding, cited
+from pubsub_cluster.language.lint.findings import UNREAD_CODE, Finding, cited
 from pubsub_cluster.language.lint.mismatches import (
     constants_of,
     kinds_of,
@@ -102,10 +102,12 @@ class EventProfile:
                         yield Finding("unknown_attribute", f"no event has a value for {cited(name)}.")
                     elif finding.code != "object_attribute" or isinstance(predicate, Atom | Comparison):
                         yield finding
+            if isinstance(predicate, Comparison | Spatial) and (as_text := self._of_text(predicate, scope)):
+                yield as_text
+                if as_text.code != UNREAD_CODE:  # mere advice must not hide a fault
+                    continue
             if isinstance(predicate, Atom) and predicate.attribute is not None:
                 yield self._of_atom(with_full_names(predicate, scope), scope)
-            elif isinstance(predicate, Comparison | Spatial) and (as_text := self._of_text(predicate, scope)):
-                yield as_text
             elif isinstance(predicate, Comparison):
                 terms = [
                     term for term in (predicate.left, predicate.right) if not isinstance(term, Reference)
