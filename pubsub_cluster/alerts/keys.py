@@ -84,7 +84,7 @@ def _of_values(values: list[Any]) -> U8:
     for at, value in enumerate(values):
         if type(value) is float and value.is_integer():
             value = int(value)
-        elif type(value) is datetime:
+        elif isinstance(value, datetime):
             value = iso_text(value)
         if type(value) is str:
             texts[at] = value

@@ -92,7 +92,7 @@ def positions_of(
             if INT64_MIN <= value <= INT64_MAX:
                 numbers[at] = value
         elif (
-            type(value) in (str, datetime)
+            isinstance(value, (str, datetime))
             and (time_us := _time_us(value, zone, now_us, for_event_time)) is not None
             and time_us <= latest_us
         ):

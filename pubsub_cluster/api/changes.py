@@ -43,6 +43,7 @@ from pubsub_cluster.language.record import (
     standard_item,
     standard_update,
 )
+from pubsub_cluster.language.timestamps import base_time
 from pubsub_cluster.protocol.messages import SUBSCRIBE_ITEM_FIELDS, Fields, Message, check_field_names
 
 
@@ -139,7 +140,7 @@ def expression_json(expression: Any) -> bytes:
         return msgspec.json.encode(built)  # as below: digests depend on how the encoder spells numbers
     if isinstance(written, _WRITTEN):
         try:
-            data = orjson.dumps(written)
+            data = orjson.dumps(written, default=base_time)
         except orjson.JSONEncodeError:
             pass
         else:
@@ -228,7 +229,7 @@ def encode_item(item: Mapping[str, Any], fields: Fields, size_bytes_max: int) ->
     if body.get("clear_when") is not None:
         body["clear_when"] = orjson.Fragment(condition_json(body["clear_when"]))
     try:
-        data = orjson.dumps(body)
+        data = orjson.dumps(body, default=base_time)
     except orjson.JSONEncodeError as error:
         raise ProtocolError("an item has a field that cannot be encoded as JSON", seen=str(error)) from None
     if b"null" in data and body.get("metadata") is not None:

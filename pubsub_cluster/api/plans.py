@@ -22,6 +22,7 @@ from pubsub_cluster.base.buffers import trimmed
 from pubsub_cluster.base.errors import DuplicateIdError, ExpressionError, PubSubError, error_from_dict
 from pubsub_cluster.base.limits import INT64_MAX, check_limit
 from pubsub_cluster.language.record import name_text, without_reported
+from pubsub_cluster.language.timestamps import base_time
 from pubsub_cluster.protocol.messages import SUBSCRIBE_ITEM_FIELDS, as_json
 from pubsub_cluster.protocol.sets import APPLY_SIZE_BYTES_MAX, DIGEST_BITS, REPORTED_MAX
 
@@ -131,7 +132,7 @@ class Definition:
         id, owner = wire.get("id"), wire.get("owner", "")
         if type(id) is not str or type(owner) is not str or not (id + owner).isprintable():
             return rule  # `encode_item` converts or refuses such names
-        self._sent[id] = trimmed(orjson.dumps(wire))
+        self._sent[id] = trimmed(orjson.dumps(wire, default=base_time))
         return wire
 
     def _named(self, rule: Any, owner: str | None) -> dict[str, Any] | None:
@@ -159,7 +160,7 @@ class Definition:
                 return self._sent[rule["id"]]
             del self._sent[rule["id"]]  # of equal rules without an id, the last one counts
         try:
-            return orjson.dumps(rule, option=_CANONICAL)
+            return orjson.dumps(rule, default=base_time, option=_CANONICAL)
         except orjson.JSONEncodeError:
             try:
                 sent = self._sent[rule["id"]] = encode_item(rule, SUBSCRIBE_ITEM_FIELDS, INT64_MAX)

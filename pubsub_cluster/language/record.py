@@ -28,7 +28,7 @@ from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN, Limits, check_limit
 from pubsub_cluster.base.tenants import DEFAULT_TENANT, MARK, qualified
 from pubsub_cluster.language.dialects import EXPRESSION_KEYS, wrap_expressions
 from pubsub_cluster.language.names import check_name
-from pubsub_cluster.language.timestamps import parse_timestamp, validity_us
+from pubsub_cluster.language.timestamps import base_time, parse_timestamp, validity_us
 
 DEFAULT_OWNER = "default"
 IN_CLEAR_WHEN = "in `clear_when`: "  # begins its errors and warnings
@@ -204,7 +204,11 @@ def record_of(item: Any, limits: Limits) -> SubscriptionRecord:
 
 def _encoded_condition(value: Any) -> bytes:
     try:
-        data = orjson.dumps(value) if type(value) is orjson.Fragment else msgspec.json.encode(value)
+        data = (
+            orjson.dumps(value)
+            if type(value) is orjson.Fragment
+            else msgspec.json.encode(value, enc_hook=base_time)
+        )
     except (TypeError, ValueError, RecursionError) as error:
         raise about_clear_when(ExpressionError("it cannot be encoded as JSON", seen=str(error))) from None
     if not data.lstrip().startswith((b'"', b"{")):  # in a table's cell, `false` would pass for the text form
@@ -255,7 +259,7 @@ def _encoded_metadata(value: Any, limits: Limits) -> bytes | None:
     if not isinstance(value, dict):
         raise ExpressionError("metadata must be a JSON object", seen=type(value).__name__)
     try:
-        data = orjson.dumps(value)
+        data = orjson.dumps(value, default=base_time)
     except TypeError as error:
         raise ExpressionError(
             "metadata cannot be encoded as JSON",

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import re
-from datetime import UTC, date, datetime, timedelta, tzinfo
+from datetime import UTC, date, datetime, time, timedelta, tzinfo
 from typing import Any, Final
 
 from pubsub_cluster.base.errors import CallerError, WindowError
@@ -25,6 +25,7 @@ UNIT_NS: Final = {"s": 10**9, "ms": 10**6, "us": 10**3, "ns": 1}
 """Nanoseconds in each unit that a timestamp attribute may declare."""
 EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECOND: Final = timedelta(microseconds=1)
+_EXACT: Final = (datetime, date)
 _EPOCH_DAY: Final = date(1970, 1, 1).toordinal()
 _LEAP_CYCLE_DAYS: Final = 146_097  # 400 years; the Gregorian calendar repeats after them
 
@@ -62,9 +63,9 @@ def local_timestamp_us(text: str, zone: tzinfo = UTC) -> int | None:
     """As `timestamp_us`, but the time, its seconds and the offset are optional; `zone` is the default."""
     if (instant_us := timestamp_us(text)) is not None or (found := _ISO_8601.fullmatch(text)) is None:
         return instant_us
-    day, time, seconds, utc, hours, minutes = found.groups()
+    day, clock, seconds, utc, hours, minutes = found.groups()
     offset = f"{hours}:{minutes or '00'}" if hours else "Z"
-    instant_us = timestamp_us(f"{day}T{time or '00:00'}{seconds or ':00'}{offset}")
+    instant_us = timestamp_us(f"{day}T{clock or '00:00'}{seconds or ':00'}{offset}")
     return instant_us if instant_us is None or utc or hours else wall_clock_us(instant_us, zone)
 
 
@@ -92,12 +93,29 @@ def at_us(at: Any) -> Any:
     return datetime_us(at)
 
 
+def base_time(value: Any) -> Any:
+    """Return a date, time, datetime or timedelta as exactly that type, or raise `TypeError`.
+
+    msgspec and orjson refuse subclasses, such as those of pandas and freezegun.
+    """
+    if not isinstance(value, date | time | timedelta) or value != value:  # pandas.NaT is a datetime
+        raise TypeError(f"a value of type {type(value).__name__} has no JSON form")
+    # freezegun replaces this module's names with its subclasses.
+    base: Any = next(kind for kind in type(value).__mro__ if kind.__module__ == "datetime")
+    if isinstance(value, datetime):
+        return base.combine(value.date(), value.timetz())
+    if isinstance(value, date):
+        return base(value.year, value.month, value.day)
+    if isinstance(value, time):
+        return base(value.hour, value.minute, value.second, value.microsecond, value.tzinfo)
+    return base(value.days, value.seconds, value.microseconds)
+
+
 def iso_text(value: date) -> str:
     """Return the string that stands for a date or datetime; an aware one is written in UTC, with ``Z``."""
-    if not isinstance(value, datetime):
-        return value.isoformat()
-    value = datetime.combine(value.date(), value.timetz())  # drops the nanoseconds of pandas
-    if value.utcoffset() is not None:
+    if type(value) not in _EXACT:
+        value = base_time(value)  # drops the nanoseconds of pandas
+    if isinstance(value, datetime) and value.utcoffset() is not None:
         with contextlib.suppress(OverflowError):
             return value.astimezone(UTC).isoformat().replace("+00:00", "Z")
     return value.isoformat()

@@ -58,7 +58,7 @@ from pubsub_cluster.language.syntax.wellformed import (
     check_path,
     check_tree,
 )
-from pubsub_cluster.language.timestamps import iso_text
+from pubsub_cluster.language.timestamps import base_time, iso_text
 from pubsub_cluster.language.values import base_value, python_scalar
 
 ConstantLike: TypeAlias = Constant | date | time | timedelta | Decimal | UUID | Enum
@@ -676,8 +676,6 @@ def _constant(value: Any) -> Any:
         value = python_scalar(value)
     if isinstance(value, date) and value == value:  # pandas.NaT is a datetime
         return iso_text(value)
-    if isinstance(value, timedelta):  # msgspec refuses subclasses
-        value = timedelta(value.days, value.seconds, value.microseconds)
     if isinstance(value, UUID | time | timedelta):
-        return msgspec.to_builtins(value)
+        return msgspec.to_builtins(value, enc_hook=base_time)
     return float(value) if isinstance(value, Decimal) and not value.is_nan() else base_value(value)

@@ -7,13 +7,14 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Mapping
-from datetime import datetime, timedelta
+from datetime import date, time, timedelta
 from ipaddress import IPv4Address, IPv6Address
 from pathlib import PurePath
 from typing import Any
 
 import numpy as np
 
+from pubsub_cluster.language.timestamps import base_time
 from pubsub_cluster.language.values import base_value, python_scalar
 from pubsub_cluster.protocol.batch.from_pandas import is_missing, is_pandas
 
@@ -29,10 +30,8 @@ def plain_value(value: Any) -> Any:
         return list(value.flat) if value.dtype.kind in "Mm" else value.tolist()
     if is_missing(value):
         return None
-    if isinstance(value, datetime):  # pandas has subclasses of these two
-        return datetime.combine(value.date(), value.timetz())
-    if isinstance(value, timedelta):
-        return timedelta(value.days, value.seconds, value.microseconds)
+    if isinstance(value, date | time | timedelta):
+        return base_time(value)
     if (fields := fields_of(value)) is not None:
         return fields
     if (
