@@ -141,7 +141,7 @@ def test_a_handler_may_change_its_list_and_nack_an_item_itself(client):
         items.clear()
 
     client.publish([{"n": 1}, {"n": 2}])
-    client.queue_consume("q", handler, wait_s=0)
+    assert client.queue_consume("q", handler, wait_s=0) == {"handled": 3, "failed": 0}
     assert [(one.owner, one.event["n"]) for one in client.queue_waiting("q")] == [(one, 2) for one in "abc"]
 
 
@@ -221,6 +221,25 @@ def test_a_cron_job_without_a_cluster_raises(cluster):
     cluster.stop()
     with pytest.raises(ReplyTimeoutError):
         cluster.client(timeout_s=1).queue_consume("q", print, wait_s=0)
+
+
+@pytest.mark.parametrize("is_in_handler", [False, True])
+def test_a_periodic_job_raises_once_its_cluster_has_stopped(cluster, client, is_in_handler):
+    client.publish({"n": 1})
+    if not is_in_handler:
+        cluster.stop()
+    with pytest.raises(ReplyTimeoutError):
+        client.queue_consume("q", lambda *_: cluster.stop(), wait_s=0)
+
+
+def test_a_handler_may_exit_while_the_cluster_is_down(cluster, client):
+    def handler(owner, items):
+        cluster.stop()
+        raise SystemExit
+
+    client.publish({"n": 1})
+    with pytest.raises(SystemExit):
+        client.queue_consume("q", handler)
 
 
 @pytest.mark.parametrize("seed", range(6))

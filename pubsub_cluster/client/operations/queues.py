@@ -409,11 +409,16 @@ class QueueCalls:
             fields |= {"after": result["next"], "through": result["through"]}
 
     async def _settle(self, action: str, name: str, given: Receipts, **fields: Any) -> dict[str, int]:
-        receipts, fields = _receipts_of(given), with_seconds(fields)
+        receipts = _receipts_of(given)
         if action in ("nack", "release"):  # first: if the request fails, they must still not be acknowledged
             self._handed_back.update((one, None) for one in receipts if isinstance(one, str))
             while len(self._handed_back) > self._handed_back_max:
                 self._handed_back.popitem(last=False)
+        return await self._send_receipts(action, name, receipts, **with_seconds(fields))
+
+    async def _send_receipts(
+        self, action: str, name: str, receipts: list[Any], **fields: Any
+    ) -> dict[str, int]:
         counts = {"settled": 0, "late": 0}
         for first in range(0, len(receipts) or 1, RECEIPTS_MAX):
             part = {"action": action, "name": name, "receipts": receipts[first : first + RECEIPTS_MAX]}
