@@ -30,7 +30,7 @@ def test_the_sites_own_tests_pass():
 
 
 class Inboxes:
-    """An SMTP server's handler. It refuses one address, and can keep a sender waiting after a mail."""
+    """An SMTP server's handler. It refuses one address and each QUIT, and can keep a sender waiting."""
 
     def __init__(self):
         self.titles, self.refused_count = Counter(), 0
@@ -40,7 +40,7 @@ class Inboxes:
     async def handle_RCPT(self, server, session, envelope, address, options):
         if address.startswith("nobody"):
             self.refused_count += 1
-            return "550 no such mailbox"
+            return "550 5.1.1 no such mailbox"
         envelope.rcpt_tos.append(address)
         return "250 OK"
 
@@ -50,6 +50,9 @@ class Inboxes:
             self.titles[address.partition("@")[0], title] += 1
         self.may_answer.wait(WAIT_S_MAX)
         return "250 OK"
+
+    async def handle_QUIT(self, server, session, envelope):
+        return "421 closing"
 
 
 class Site:

@@ -4,6 +4,7 @@ import logging
 from smtplib import SMTPRecipientsRefused
 from typing import Any
 
+from django import db
 from django.conf import settings
 from django.core.mail import send_mail
 from django.db.models.signals import post_delete, post_save
@@ -11,6 +12,8 @@ from django.dispatch import receiver
 
 from board.models import Change, Job, Mailed, Search
 from pubsub_cluster import CallerError, Client, DuplicateIdError, UndeliverableError, attr, search
+
+NO_SUCH_ADDRESS = (b"5.1.1 ", b"5.1.2 ", b"5.1.3 ", b"5.1.6 ", b"5.1.10 ")  # other refusals may be our fault
 
 
 @receiver([post_save, post_delete], sender=Job)
@@ -86,7 +89,10 @@ def mail(owner: str, items: list[Any]) -> None:
     try:
         send_mail("New jobs for you", "\n".join(job.title for job in jobs), None, [email])
     except SMTPRecipientsRefused as error:
-        if all(code >= 500 for code, _ in error.recipients.values()):
+        if all(code >= 500 and text.startswith(NO_SUCH_ADDRESS) for code, text in error.recipients.values()):
             raise UndeliverableError(str(error)) from error
         raise
-    Mailed.objects.bulk_create([Mailed(email=email, job=job) for job in jobs], ignore_conflicts=True)
+    try:
+        Mailed.objects.bulk_create([Mailed(email=email, job=job) for job in jobs], ignore_conflicts=True)
+    except db.Error:  # a retry would send the mail again
+        logging.exception("The mail to %s is sent, but not recorded", email)

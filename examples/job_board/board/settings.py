@@ -3,13 +3,19 @@
 import os
 from pathlib import Path
 
+import django
+
 DATA = Path(os.environ.get("JOB_BOARD_DATA", Path(__file__).parents[1] / "data"))
 PUBSUB_CLUSTER = DATA / "cluster"
 
-if "JOB_BOARD_SMTP_PORT" not in os.environ:
-    EMAIL_BACKEND = "django.core.mail.backends.console.EmailBackend"
-EMAIL_PORT = int(os.environ.get("JOB_BOARD_SMTP_PORT", 25))
-EMAIL_TIMEOUT = 30
+if port := os.environ.get("JOB_BOARD_SMTP_PORT"):
+    backend, options = "board.smtp.EmailBackend", {"host": "localhost", "port": int(port), "timeout": 30}
+else:
+    backend, options = "django.core.mail.backends.console.EmailBackend", {}
+if django.VERSION >= (6, 1):
+    MAILERS = {"default": {"BACKEND": backend, "OPTIONS": options}}
+else:
+    EMAIL_BACKEND, EMAIL_PORT, EMAIL_TIMEOUT = backend, options.get("port"), options.get("timeout")
 DEFAULT_FROM_EMAIL = "jobs@example.com"
 TIME_ZONE = "Europe/Berlin"
 

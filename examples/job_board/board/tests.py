@@ -1,13 +1,17 @@
 """What users get in their inbox. `client`, `db` and `mailoutbox` are fixtures of pytest-django."""
 
+from contextlib import nullcontext
 from datetime import timedelta
 from smtplib import SMTPRecipientsRefused
 from unittest.mock import patch
 
 import pytest
+from django.core.management import call_command
+from django.db import OperationalError
 
 from board import alerts
-from board.models import Job, Search
+from board.management.commands import relay
+from board.models import Job, Mailed, Search
 
 DAY = timedelta(days=1)
 
@@ -96,10 +100,37 @@ def test_a_job_is_mailed_once_although_a_second_search_finds_it_later(mails_afte
     assert mails_after(DAY) == []
 
 
-@pytest.mark.parametrize(("code", "retried"), [(450, [("ann@example.com", ["Python"])]), (550, [])])
-def test_a_full_mailbox_is_tried_again_and_an_unknown_one_is_not(mails_after, code, retried):
+@pytest.mark.parametrize(
+    ("reply", "is_retried"),
+    [
+        ((550, b"5.1.1 User unknown"), False),
+        ((452, b"4.2.2 Mailbox full"), True),
+        ((554, b"5.7.1 Relay access denied"), True),
+        ((553, b"5.1.8 Sender address rejected"), True),
+    ],
+)
+def test_only_an_unknown_address_is_not_tried_again(mails_after, reply, is_retried):
     save_search(rate="instant")
     Job.objects.create(title="Python")
-    with patch.object(alerts, "send_mail", side_effect=SMTPRecipientsRefused({"ann": (code, b"No")})):
+    with patch.object(alerts, "send_mail", side_effect=SMTPRecipientsRefused({"ann": reply})):
         assert mails_after(timedelta(seconds=1)) == []
-    assert mails_after(timedelta(minutes=1)) == retried
+    assert mails_after(timedelta(minutes=1)) == [("ann@example.com", ["Python"])] * is_retried
+
+
+def test_a_mail_that_cannot_be_recorded_is_not_sent_again(mails_after):
+    save_search()
+    Job.objects.create(title="Python")
+    with patch.object(Mailed.objects, "bulk_create", side_effect=OperationalError("database is locked")):
+        assert len(mails_after(DAY)) == 1
+    assert mails_after(DAY) == []
+
+
+def test_the_relay_outlasts_a_database_error(transactional_db, pubsub_client):
+    with (
+        patch.object(relay, "Client", return_value=nullcontext(pubsub_client)),
+        patch.object(
+            alerts, "relay", side_effect=[OperationalError("database is locked"), KeyboardInterrupt]
+        ),
+        pytest.raises(KeyboardInterrupt),
+    ):
+        call_command("relay")

@@ -4,6 +4,7 @@ import logging
 import time
 from typing import Any
 
+from django import db
 from django.conf import settings
 from django.core.management import BaseCommand
 
@@ -20,6 +21,7 @@ class Command(BaseCommand):
             while True:
                 try:
                     alerts.relay(client)
-                except ClusterError as error:
+                except (ClusterError, db.Error) as error:
                     logging.warning("The relay tries again: %s", error)
+                    db.close_old_connections()  # a broken one would fail for ever
                 time.sleep(1)
