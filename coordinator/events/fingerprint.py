@@ -2,21 +2,22 @@
 
 from __future__ import annotations
 
-import re
 import zlib
 from collections.abc import Sequence
 
 from pubsub_cluster.coordinator.events.batch_headers import BatchShape
+from pubsub_cluster.protocol.batch_ids import is_generated
 from pubsub_cluster.protocol.messages import Buffer
 
 SAMPLED_BYTES = 4_096
-_GENERATED_ID = re.compile(r"b-[0-9a-f]{16}-[0-9]+")
 
 
-def fingerprint(form: BatchShape, frames: Sequence[Buffer], size_bytes: int, batch_id: str) -> int:
+def fingerprint(
+    form: BatchShape, frames: Sequence[Buffer], size_bytes: int, batch_id: str, request: str
+) -> int:
     """Return 64 bits that identify a batch's content. The outbox stores them, so they must not change."""
     # The client's own ids are random, so bulk publishing need not pay for a pass over every byte.
-    is_sampled = size_bytes > SAMPLED_BYTES and _GENERATED_ID.fullmatch(batch_id)
+    is_sampled = size_bytes > SAMPLED_BYTES and is_generated(batch_id, request)
     checksum = size_bytes
     for buffer in frames:
         checksum = zlib.crc32(buffer[:SAMPLED_BYTES] if is_sampled else buffer, checksum)

@@ -73,7 +73,7 @@ class Intake:
             valid_until=None if is_dry_run else header.valid_until,
             is_dry_run=is_dry_run,
             received_s=now_s,
-            fingerprint=fingerprint(form, frames, size_bytes, batch_id),
+            fingerprint=fingerprint(form, frames, size_bytes, batch_id, request.request),
             tenant=scope.tenant,
             owner=owner,
         )

@@ -171,7 +171,9 @@ class ReplyCache:
         if waiting is not None:
             return Waiting.IN_PROGRESS
         # With the credential, no account can mark another's future batches, and so silence them.
-        if key[0] == "batch" and (mark := mark_of((split_identity(identity)[0], key[1]), key[2], request)):
+        if key[0] == "batch" and (
+            mark := mark_of(split_identity(identity)[0], key[1], key[2], request, fingerprint)
+        ):
             self._unmarked[key] = tenant_of(key[1]), mark
         return None
 

@@ -451,7 +451,8 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         ids : bool
             Also return subscription ids. Requires ``answer="handles"``.
         batch_id : str, optional
-            Idempotency key: until the coordinator restarts, repeating it returns the cached reply.
+            Idempotency key: a repeat returns the cached reply and notifies nobody. It is recognised among the
+            tenant's last 4,096 batches, and not after a restart of the coordinator.
         at : datetime or int, optional
             Acceptance time; only for a cluster with an injected clock.
         valid_until : datetime, date, str or int, optional

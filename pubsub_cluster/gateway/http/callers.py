@@ -22,6 +22,7 @@ from pubsub_cluster.base.errors import AuthenticationError, BusyError, PubSubErr
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.client.aio import AsyncClient
 from pubsub_cluster.gateway.http.publishing import PublishingClient
+from pubsub_cluster.protocol.batch_ids import HTTP_PUBLISHER
 
 CALLERS_MAX = 640
 TENANT_SHARE = 0.8
@@ -83,7 +84,7 @@ class Caller:
             self.identity = await self.client.whoami()
             self._verified_s = time.monotonic()
             # A stable name lets the cluster recognise a retry after the gateway has restarted.
-            self.client.publisher = f"http:{self.identity['account']}"
+            self.client.publisher = f"{HTTP_PUBLISHER}{self.identity['account']}"
 
     async def limits(self) -> Limits:
         """Return the cluster's limits."""

@@ -1,10 +1,12 @@
 """A client's own retry has no second effect, although its reply has been evicted."""
 
+import random
 import tracemalloc
 
 import pytest
 
-from pubsub_cluster.base.errors import BusyError, DuplicateIdError
+from pubsub_cluster.base.errors import BusyError, DuplicateIdError, ProtocolError
+from pubsub_cluster.coordinator.events.fingerprint import SAMPLED_BYTES
 from pubsub_cluster.coordinator.transport import batch_marks, reply_cache
 from pubsub_cluster.coordinator.transport.batch_marks import BLOCK_BITS, BatchMarks, mark_of
 from pubsub_cluster.coordinator.transport.peers import identity_of
@@ -79,7 +81,7 @@ def test_only_the_same_senders_success_under_a_counted_id_makes_a_repeat(monkeyp
     cache, counted = ReplyCache(), f"b-{CLIENT}-1"
     assert not is_repeat(counted, "1", error=BusyError("busy"))
     assert not is_repeat(counted, "1", b"bob")
-    assert not is_repeat(counted, "1") and is_repeat(counted, "2")  # as through the gateway
+    assert not is_repeat(counted, "1") and is_repeat(counted, "2")
     assert not is_repeat("own", f"{CLIENT}-1") and is_repeat("own", f"{CLIENT}-1")
     assert not is_repeat("own", "script-1") and not is_repeat("own", "script-1")
 
@@ -87,16 +89,55 @@ def test_only_the_same_senders_success_under_a_counted_id_makes_a_repeat(monkeyp
 def test_the_largest_tenant_loses_its_idlest_block_and_memory_is_bounded(monkeypatch):
     monkeypatch.setattr(batch_marks, "BLOCKS_MAX", 1_000)
     marks = BatchMarks()
-    quiet, steady, *others = [mark_of(at, f"b-{CLIENT}-{BLOCK_BITS - 1}", "") for at in range(3_000)]
+    quiet, steady, *others = [mark_of(at, "p", "own", f"{CLIENT}-{BLOCK_BITS - 1}", 0) for at in range(3_000)]
     marks.add("quiet", quiet)
     tracemalloc.start()
     try:
         for mark in others:
             marks.add("busy", steady)
-            marks.add("busy", (mark[0] + 1 - 1, mark[1]))  # a key of its own, which is counted
+            marks.add("busy", (mark[0] + 1 - 1, *mark[1:]))  # a key of its own, which is counted
         held_bytes, _ = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()
     assert marks.has("quiet", quiet) and marks.has("busy", steady) and not marks.has("busy", quiet)
     assert [marks.has("busy", mark) for mark in others] == [False] * 2_000 + [True] * 998
     assert held_bytes < 400 * 1_000
+
+
+@pytest.mark.parametrize("publisher", [None, "sensor", "http:sensors"])
+@pytest.mark.parametrize("own_id", ["dev7-3", f"{CLIENT}-3", f"b-{CLIENT}-3"])
+def test_new_events_under_a_forgotten_id_of_the_caller_notify(cluster, own_id, publisher):
+    client = cluster.client(publisher=publisher)
+    client.queue_put("q")
+    client.subscribe("n >= 0", owner="ann")
+    for n in range(3):
+        client.publish({"text": "x" * 2 * SAMPLED_BYTES, "n": n}, batch_id=own_id)
+    assert [item.event["n"] for item in client.queue_receive("q")] == [0, 1, 2]
+
+
+@pytest.mark.parametrize("own_id", ["dev7-3", f"{CLIENT}-3", f"b-{CLIENT}-3", "b-{}-1"])
+def test_a_python_callers_id_is_forgotten_with_its_reply_whatever_its_form(cluster, own_id):
+    client = cluster.client()
+    client.subscribe("n >= 0", owner="ann")
+    with client.listen("ann", timeout_s=1) as listener:
+        for _ in range(2):
+            client.publish({"n": 1}, batch_id=own_id.format(client.publisher))
+        assert len(list(listener)) == 2
+
+
+def test_the_whole_of_a_large_batch_is_compared_under_an_id_that_only_looks_generated():
+    with SimulatedCluster(has_tuner=False) as cluster:
+        client, text = cluster.client(), "x" * 2 * SAMPLED_BYTES
+        client.publish({"text": text, "n": 1}, batch_id=f"b-{CLIENT}-3")
+        with pytest.raises(ProtocolError, match="already used"):
+            client.publish({"text": text, "n": 2}, batch_id=f"b-{CLIENT}-3")
+
+
+def test_an_http_key_is_a_repeat_exactly_if_its_latest_batch_had_the_same_content():
+    marks, latest, draw = BatchMarks(), {}, random.Random(1).randrange
+    for number in range(1, 5_000):
+        count, content = 1 + draw(100), (draw(3), "handles")
+        mark = mark_of(b"ann", "http:ann", f"b-{CLIENT}-{count}", f"{'f' * 16}-{number}", content)
+        assert marks.has("default", mark) == (latest.get(count) == content)
+        marks.add("default", mark)
+        latest[count] = content
