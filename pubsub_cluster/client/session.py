@@ -135,9 +135,8 @@ class Session:
 
     def _connect(self) -> None:
         self._pid = os.getpid()
-        self.client_id = os.urandom(8).hex()
         self._transport = Transport(self.endpoint, self._login)
-        self.connection = Connection(self.client_id, self.endpoint, SILENCE_S, self._transport.tcp)
+        self.connection = Connection(None, self.endpoint, SILENCE_S, self._transport.tcp)
         self._listeners: dict[ListenKey, BaseListener] = {}
         self._listener_table = ListenerTable()
         self._gaps = GapResolver(self._ask_about_gaps)
@@ -154,6 +153,11 @@ class Session:
         self.failed_event_count = 0
         self.outgoing: Outgoing | None = None
         at_exit.register(self)
+
+    @property
+    def client_id(self) -> str:
+        """The prefix of all ids that this client makes."""
+        return self.connection.client_id
 
     def second(self) -> Session:
         """Return a blocking session of the same account, for another thread."""

@@ -30,6 +30,13 @@ def start_daemon(name: str, target: Callable[..., object], *arguments: Any) -> N
         threading.Thread(target=target, args=arguments, name=name, daemon=True).start()
 
 
+def start_native_thread(target: Callable[[], object]) -> None:
+    """Run a call that would block all greenlets; raises `RuntimeError` if no thread can start."""
+    monkey = sys.modules.get("gevent.monkey")
+    start = _thread.start_new_thread if monkey is None else monkey.get_original("_thread", "start_new_thread")
+    start(target, ())
+
+
 def unpatched_select(name: str) -> Any:
     """Return a member of `select`, from which gevent removes epoll and kqueue."""
     monkey = sys.modules.get("gevent.monkey")

@@ -3,6 +3,8 @@
 import asyncio
 import contextlib
 import multiprocessing
+import os
+import random
 import socket
 
 import pytest
@@ -91,6 +93,20 @@ def test_cancelled_calls_outlast_a_proxy_that_discards_bytes(proxy, options):
                     return await asyncio.wait_for(client.whoami(), 0.2)
 
     assert asyncio.run(asyncio.wait_for(call_until_answered(), WAIT_S_MAX))["account"] == "app"
+
+
+def test_copies_of_a_client_that_was_made_before_a_memory_snapshot_differ(site, monkeypatch):
+    cluster, _, _ = site
+    with cluster.client(tenant="snapshots") as admin:
+        admin.queue_put("mail")
+        for owner in "ann", "bob":
+            with monkeypatch.context() as patch:
+                patch.setattr(os, "urandom", random.Random(1).randbytes)
+                copy = cluster.client(tenant="snapshots")
+            with copy:
+                copy.subscribe(f"name = '{owner}'", owner=owner)
+                copy.publish({"name": owner})
+        assert sorted(item.owner for item in admin.queue_receive("mail")) == ["ann", "bob"]
 
 
 def error_of(endpoint, credentials, kind=ReplyTimeoutError):

@@ -1,4 +1,4 @@
-"""The client side of the wire protocol, as a state machine without sockets or a clock.
+"""The client side of the wire protocol, as a state machine. Its caller has the sockets and the clock.
 
 Retries follow ZeroMQ's Lazy Pirate pattern. To avoid resending large batches needlessly, an unanswered
 request first triggers a small ``hello`` probe:
@@ -25,8 +25,10 @@ from __future__ import annotations
 
 import logging
 import math
+import os
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import cached_property
 from typing import Any
 
 import msgspec
@@ -63,6 +65,7 @@ from pubsub_cluster.protocol.multipart import parse_replies
 
 SILENCE_S = 2.0
 PATIENCE_S_MAX = 30.0
+PATIENCE_KEPT_S = 60.0
 RESENDS_MAX = 3
 ANSWER_MARGIN = 2  # the last retry has so many times as long as its refusal took
 RECONNECT_PAUSE_S_MIN, RECONNECT_PAUSE_S_MAX = 0.05, 0.5
@@ -155,8 +158,8 @@ class Connection:
 
     Parameters
     ----------
-    client_id : str
-        Globally unique prefix for request ids.
+    client_id : str or None
+        Globally unique prefix for request ids. None draws one at its first use.
     endpoint : str
     silence_s : float
         The interval of probes while a request is unanswered.
@@ -169,14 +172,16 @@ class Connection:
     """
 
     def __init__(
-        self, client_id: str, endpoint: str, silence_s: float = SILENCE_S, tcp: TcpLink | None = None
+        self, client_id: str | None, endpoint: str, silence_s: float = SILENCE_S, tcp: TcpLink | None = None
     ) -> None:
-        self._client_id = client_id
+        if client_id is not None:
+            self.client_id = client_id
         self._endpoint = endpoint
         self._silence_s = silence_s
         self._tcp = tcp
         self._progressed_s = -math.inf
         self._patience_s = 2 * silence_s  # without progress, a connection is dead after so long
+        self._patient_until_s = -math.inf
         self._has_given_up = False  # on a request, since the latest probe
         self._losses: tuple[object, ...] = ()
         self.unsent_count = 0
@@ -207,6 +212,11 @@ class Connection:
         self.reconnect_count = 0
         self.stray_count = 0
         self.given_up_change_count = 0
+
+    @cached_property
+    def client_id(self) -> str:
+        """Drawn at its first use, so that the copies of an unused client in a memory snapshot differ."""
+        return os.urandom(8).hex()
 
     @property
     def pending_count(self) -> int:
@@ -350,7 +360,7 @@ class Connection:
         if is_answer and message.request == self._probe_id:
             return self._on_probe_answer(message, now_s)
         if message.request not in self._relistens:  # those are answered before any large message
-            self._patience_s = 2 * self._silence_s
+            self._reset_patience(now_s)
         if not is_answer:
             return _pushed(message)
         request = self._pending.get(message.request)
@@ -438,7 +448,7 @@ class Connection:
 
     def _next_id(self) -> str:
         self._request_count += 1
-        return f"{self._client_id}-{self._request_count}"
+        return f"{self.client_id}-{self._request_count}"
 
     def _new_probe(self, now_s: float) -> list[Buffer]:
         self._probe_id, self._has_given_up = self._next_id(), False
@@ -451,11 +461,15 @@ class Connection:
         self._probed_at_s, self._probe_due_s = now_s, now_s + self._silence_s
         self._due(self._probe_due_s)
         number = f"{CONNECTION_MARK}{self.reconnect_count}" if self.reconnect_count else ""
-        return hello_frames(self._client_id + number, self._probe_id)
+        return hello_frames(self.client_id + number, self._probe_id)
 
     def _note_progress(self) -> None:
         if self._tcp is not None:
             self._progressed_s = self._tcp.progressed_at_s()
+
+    def _reset_patience(self, now_s: float) -> None:
+        if now_s >= self._patient_until_s:
+            self._patience_s = 2 * self._silence_s
 
     def _dead_at_s(self) -> float:
         """Return when the connection counts as dead, if the probe stays unanswered and nothing moves."""
@@ -471,6 +485,9 @@ class Connection:
             if self._is_greeted:
                 # A proxy's buffer hides a message's progress, so the next attempt to send it gets more time.
                 self._patience_s = min(2 * self._patience_s, PATIENCE_S_MAX)
+                if self._tcp is not None and not self._tcp.sees_progress:
+                    # Here a slow reply looks dead too, and may come only in a later call, after small ones.
+                    self._patient_until_s = now_s + PATIENCE_KEPT_S
             self.reconnect_count += 1
             self._is_lost, self._greeting_new_socket = False, True
             instructions.reconnect = True
@@ -531,7 +548,7 @@ class Connection:
         elif self._tcp is not None:  # all that was given up has arrived
             self._tcp.discard_at_close(False)
         if self._is_greeted:
-            self._patience_s = 2 * self._silence_s
+            self._reset_patience(now_s)
         if message.op == ERROR:
             self.refused(_error_of(message), now_s)
             return NOTHING

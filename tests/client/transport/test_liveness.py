@@ -13,6 +13,8 @@ from pubsub_cluster.protocol.messages import Op, parse_message, reply_frames
 class Peer:
     """A connection, and the link that it asks. Bytes move until `moves_until_s`."""
 
+    sees_progress = True
+
     def __init__(self, **hello):
         self.connection = Connection("me", "tcp://host:1", 2.0, self)
         self.now_s = self.moves_until_s = 0.0
@@ -121,6 +123,21 @@ def test_a_message_whose_progress_is_hidden_gets_more_time_on_each_connection():
     peer.ask()
     peer.run_until(33)
     assert peer.reconnected_s == [4, 12, 28, 32]
+
+
+@pytest.mark.parametrize(("later_s", "patience_s"), [(10, 8), (70, 4)])
+def test_a_link_that_shows_no_progress_keeps_the_longer_time_for_later_calls(later_s, patience_s):
+    peer = Peer(losses=0)
+    peer.sees_progress = False
+    request = peer.ask()
+    peer.run_until(4)
+    peer.answer(peer.probe.request, peer.hello)
+    peer.answer(request.request_id)
+    peer.run_until(later_s)
+    peer.answer(peer.ask().request_id)
+    peer.ask()
+    peer.run_until(later_s + 9)
+    assert peer.reconnected_s[:2] == [4, later_s + patience_s]
 
 
 @pytest.mark.parametrize("dropped_by", [None, "cluster", "client"])

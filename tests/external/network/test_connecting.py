@@ -1,12 +1,14 @@
 """A connection may take long to come up, and an error says at which step it did not."""
 
+import contextlib
 import socket
 import sys
 
+import psutil
 import pytest
 import zmq
 
-from pubsub_cluster import Client
+from pubsub_cluster import Client, ReplyTimeoutError
 from tests.external.network import name_server
 from tests.external.network.sites import PORT
 from tests.support.clusters import wait_until
@@ -27,6 +29,23 @@ def test_a_client_connects_while_the_first_name_server_is_down(site):
     silent.drop()
     host.use_name_servers(silent.address, start_name_server(site).address)
     site.program(host, endpoint=f"tcp://alerts.test:{PORT}").call(Client.publish, {"n": 1})
+
+
+def close_during_the_look_up(client):
+    """Return whether the look-up outlasts `close`. Its socket to the name server is the only one for UDP."""
+    with contextlib.suppress(ReplyTimeoutError):
+        client.ping()
+    client.close()
+    return bool(psutil.Process().net_connections("udp"))
+
+
+def test_close_does_not_wait_for_a_silent_name_server(site):
+    silent, host = site.host(), site.host()
+    silent.drop()
+    host.use_name_servers(silent.address)
+    assert site.program(host, endpoint=f"tcp://alerts.test:{PORT}", timeout_s=1).call(
+        close_during_the_look_up
+    )
 
 
 @pytest.mark.parametrize("round_trip_ms", [600, 1000])
@@ -61,6 +80,7 @@ def test_an_error_names_the_step_that_failed(site):
     for step, address in addresses.items():
         error = site.program(host, endpoint=f"tcp://{address}", timeout_s=5).failure(Client.queue_list)
         assert (error.kind, error.code) == ("ReplyTimeoutError", "no_reply")
+        assert (f"tcp://[alrets.test]:{PORT}" in error.text) == (step == "name")
         texts[step] = error.text.replace(address, "").replace(address.partition(":")[0], "")
     assert len(set(texts.values())) == len(texts), texts
     for step, text in texts.items():
