@@ -146,6 +146,24 @@ def test_a_task_that_a_coroutine_leaves_running_is_refused(client, async_client)
     assert left(client) == (dict.fromkeys("abc", 0), [])
 
 
+def test_a_destroyed_coroutine_leaves_its_items_to_the_lease(client, async_client):
+    async def handler(owner, items):
+        has_begun.set()
+        await asyncio.Future()
+
+    async def main():
+        async with async_client() as own:
+            task = asyncio.create_task(own.queue_consume("q", handler))
+            await asyncio.wait_for(has_begun.wait(), WAIT_S_MAX)
+            task.get_coro().close()  # raises if it goes on to await anything
+            task.cancel()
+            await asyncio.gather(task, return_exceptions=True)
+
+    has_begun = asyncio.Event()
+    asyncio.run(main())
+    assert client.queue_get("q")["leased"] == 1
+
+
 def test_a_handler_that_always_exits_ends_as_a_dead_letter(client):
     def handler(owner, items):
         if owner == "a":
@@ -237,7 +255,7 @@ def test_the_guides_handler_gives_up_only_on_an_unknown_address(
             return "250 OK"
 
         async def handle_QUIT(self, server, session, envelope):
-            return "421 closing"
+            return "421 closing" if mails else "221 Bye"
 
     mails, names, port = [], {}, free_port()
     blocks = re.findall(r"```python\n(.*?)```", GUIDE.read_text(), re.S)
