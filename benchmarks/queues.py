@@ -8,7 +8,10 @@ from __future__ import annotations
 
 import contextlib
 import os
+import threading
+import time
 from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from random import Random
 from typing import Any
 
@@ -35,6 +38,7 @@ BATCH_EVENTS, RECEIVED_MAX = 1_000, 1_000
 OWNER_ROUNDS = 7
 QUOTA_EVENTS, QUOTA_ROUNDS = 1_000, 15
 FAN_OUT = 10  # notifications per event, in the parts about size
+SLOW_OWNERS, SLOW_THREADS, SLOW_S, SLOW_ROUNDS = 48, 16, 0.3, 3
 TOTAL = "total CPU time"
 
 
@@ -242,6 +246,32 @@ def consume(count: int) -> Iterator[Results]:
     yield results
 
 
+def slow_handlers() -> Iterator[Results]:
+    """Mail each owner once, from threads that run `queue_consume` with its defaults and a slow handler."""
+
+    def mail(owner: str, items: list[Any]) -> None:
+        time.sleep(SLOW_S)
+        mailed.add(owner)
+        if len(mailed) == SLOW_OWNERS:
+            stop.set()
+
+    results = Results("slow handlers", SLOW_OWNERS)
+    with running() as bench, ThreadPoolExecutor(SLOW_THREADS) as threads:
+        client = bench.client
+        client.subscribe_many([{"expr": "key = 1", "owner": f"user{at}"} for at in range(SLOW_OWNERS)])
+        client.queue_put("all")
+        for _ in range(SLOW_ROUNDS):
+            client.publish({"key": 1})
+            mailed: set[str] = set()
+            stop, watch = threading.Event(), Stopwatch()
+            for one in [
+                threads.submit(client.queue_consume, "all", mail, stop=stop) for _ in range(SLOW_THREADS)
+            ]:
+                one.result()
+            results.add("until all have returned, wall time", "s", watch.wall_s())
+    yield results
+
+
 def _fill_and_drain(
     results: Results, bench: Bench, batches: list[bytes], names: list[str], count: int, base_mib: float
 ) -> None:
@@ -271,7 +301,9 @@ def _with_growth(sizes: Iterator[Results]) -> Iterator[Results]:
 
 @benchmark(
     "queues",
-    option("parts", nargs="*", help="owners, backlog, digests, queues, quota or consume; all by default"),
+    option(
+        "parts", nargs="*", help="owners, backlog, digests, queues, quota, consume or slow; all by default"
+    ),
     option("--scale", type=float, default=1.0, help="multiplies every size"),
     option("--rounds", type=positive, default=3, help="of the parts about size"),
 )
@@ -284,6 +316,7 @@ def main(options: Options) -> Iterator[Results]:
         "queues": _with_growth(queues(int(1e4 * options.scale), options.rounds)),
         "quota": quota(int(1e4 * options.scale)),
         "consume": consume(int(2e5 * options.scale)),
+        "slow": slow_handlers(),
     }
     if unknown := set(options.parts) - parts.keys():
         raise UsageError(f"there is no part {', '.join(sorted(unknown))}; choose from {', '.join(parts)}")
