@@ -62,8 +62,8 @@ class ClusterConfig:
     data_dir : Path
         Directory for stored data, sockets and the lock file. It must be owned by the user, with mode 0700.
     shards, replicas : int
-        The cluster runs ``shards * replicas`` workers. Shards split the subscriptions, which lowers latency.
-        Replicas match different batches in parallel, which raises throughput.
+        The cluster runs ``shards * replicas`` workers. Replicas match different batches in parallel, which
+        raises throughput. Shards split the subscriptions, which can shorten the wait for a costly batch.
     pin : bool
         Pin each worker to its own CPU. Workers are not pinned under a CPU quota, or when this and other
         clusters have taken all CPUs.
@@ -332,21 +332,17 @@ def default_worker_count() -> int:
 def shards_and_replicas(workers: int | None, shards: int | None, replicas: int | None) -> tuple[int, int]:
     """Complete the two numbers from what was given; ``workers = shards * replicas``.
 
-    Without any, `default_worker_count` is divided between two shards, so that two workers match each batch.
+    Without `shards` and `replicas`, the workers are replicas: every further shard adds work to each batch.
 
     Raises
     ------
     StartError
         The numbers contradict each other.
     """
-    if workers is None:
-        if shards is None and replicas is None:
-            count = default_worker_count()
-            shards = min(2, count)
-            replicas = count // shards
-        return shards or 1, replicas or 1
     if shards is None and replicas is None:
-        return (2, workers // 2) if workers % 2 == 0 and workers >= 2 else (workers, 1)
+        return 1, default_worker_count() if workers is None else workers
+    if workers is None:
+        return shards or 1, replicas or 1
     known = (shards or 1) * (replicas or 1)
     if known < 1 or workers < known or workers % known or (shards and replicas and workers != known):
         raise StartError(

@@ -122,7 +122,7 @@ def meanings(settings: type) -> dict[str, str]:
 def _default(field: dataclasses.Field[Any]) -> str:
     if field.name == "data_dir":
         return "`$PUBSUB_CLUSTER_DATA`, else `~/.local/state/pubsub-cluster`"
-    if field.name in ("shards", "replicas"):
+    if field.name == "replicas":
         return "[by CPUs and memory](../operations/sizing.md#the-default-size)"
     if field.name in ("limits", "schema"):
         return "see below" if field.name == "limits" else "nothing declared"
@@ -142,7 +142,8 @@ def _settings_rows() -> Iterator[str]:
     yield "| key | kind | default | option | meaning |\n|---|---|---|---|---|"
     yield (
         "| `workers` | integer | shards times replicas | `--workers` | Worker processes; "
-        f"at most {WORKERS_MAX}. Two of `workers`, `shards` and `replicas` give the third. |"
+        f"at most {WORKERS_MAX}. Two of `workers`, `shards` and `replicas` give the third. "
+        "Alone, it sets the replicas of one shard. |"
     )
     for field in dataclasses.fields(ClusterConfig):
         option = f"`{OPTIONS[field.name]}`" if field.name in OPTIONS else ""

@@ -75,8 +75,8 @@ def test_schema_path_is_relative_to_the_config_file(tmp_path: Path) -> None:
         ((4, 2, None), (2, 2)),
         ((4, None, 4), (1, 4)),
         ((4, 2, 2), (2, 2)),
-        ((4, None, None), (2, 2)),
-        ((3, None, None), (3, 1)),
+        ((4, None, None), (1, 4)),
+        ((7, None, None), (1, 7)),
         ((1, None, None), (1, 1)),
         ((None, 3, None), (3, 1)),
         ((None, None, 2), (1, 2)),
@@ -108,8 +108,8 @@ def test_invalid_schema_error_names_file_and_attribute(tmp_path: Path) -> None:
     ("given", "expected"),
     [
         ({"workers": 1}, (1, 1)),
-        ({"workers": 4}, (2, 2)),
-        ({"workers": 4, "shards": 1}, (1, 4)),
+        ({"workers": 4}, (1, 4)),
+        ({"workers": 4, "shards": 2}, (2, 2)),
         ({"workers": 4, "replicas": 1}, (4, 1)),
     ],
 )

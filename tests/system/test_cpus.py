@@ -14,10 +14,10 @@ V1 = {"cpu/cpu.cfs_quota_us": "400000\n", "cpu/cpu.cfs_period_us": "100000\n"}
     ("membership", "files", "quota", "workers"),
     [
         ("0::/", {"cpu.max": "50000 100000\n"}, 0.5, (1, 1)),
-        ("0::/a/b", {"a/cpu.max": "150000 100000", "a/b/cpu.max": "800000 100000"}, 1.5, (2, 1)),
-        ("0::/a", {"a/cpu.max": "max 100000", "b/cpu.max": "100000 100000"}, None, (2, 4)),
-        ("3:cpuset:/\n2:cpu,cpuacct:/docker/1", V1, 4, (2, 2)),
-        ("1:cpu:/", {**V1, "cpu/cpu.cfs_quota_us": "-1"}, None, (2, 4)),
+        ("0::/a/b", {"a/cpu.max": "150000 100000", "a/b/cpu.max": "800000 100000"}, 1.5, (1, 2)),
+        ("0::/a", {"a/cpu.max": "max 100000", "b/cpu.max": "100000 100000"}, None, (1, 8)),
+        ("3:cpuset:/\n2:cpu,cpuacct:/docker/1", V1, 4, (1, 4)),
+        ("1:cpu:/", {**V1, "cpu/cpu.cfs_quota_us": "-1"}, None, (1, 8)),
     ],
 )
 def test_defaults_follow_the_quota(membership, files, quota, workers, tmp_path, monkeypatch):
