@@ -15,6 +15,7 @@ if TYPE_CHECKING:
 
 
 @click.command()
+@click.option("--workers", type=click.IntRange(1), help="Worker processes, divided as by `start`.")
 @click.option("--shards", type=click.IntRange(1), help="Catalogue partitions, matched in parallel.")
 @click.option(
     "--replicas", type=click.IntRange(1), help="Workers per shard; batches are balanced across them."
@@ -23,21 +24,32 @@ if TYPE_CHECKING:
 @cluster_options
 @json_option
 def resize(
-    connect: Callable[[], Client], shards: int | None, replicas: int | None, wait: bool, as_json: bool
+    connect: Callable[[], Client],
+    workers: int | None,
+    shards: int | None,
+    replicas: int | None,
+    wait: bool,
+    as_json: bool,
 ) -> None:
     """Change the number of workers of a running cluster.
 
-    An omitted option keeps its current value. New workers start alongside the old ones and replace them
-    once ready, so no batch is lost or answered twice. The new size lasts until the cluster stops; set the
-    initial size with `start --shards --replicas` or in the configuration file.
+    With --workers alone, they become replicas of one shard. Without it, an omitted --shards or --replicas
+    keeps its current value. New workers start alongside the old ones and replace them once ready, so no
+    batch is lost or answered twice. The new size lasts until the cluster stops; set the initial size with
+    the same options of `start`, or in the configuration file.
 
     \b
     Example:
+      pubsub-cluster resize --workers 4
       pubsub-cluster resize --shards 2 --replicas 3
       pubsub-cluster resize --replicas 1
     """
-    if shards is None and replicas is None:
-        raise click.UsageError("Specify --shards, --replicas or both.")
+    if workers is not None:
+        from pubsub_cluster.coordinator.config import shards_and_replicas
+
+        shards, replicas = shards_and_replicas(workers, shards, replicas)
+    elif shards is None and replicas is None:
+        raise click.UsageError("Specify --workers, --shards or --replicas.")
     with connect() as client, continues_after_interrupt("resize"):
         found = client.resize(shards, replicas, wait=wait)
     if as_json:
@@ -52,8 +64,9 @@ def sentence(found: dict[str, Any]) -> str:
     from pubsub_cluster.cli.output.render import counted
 
     shape = _shape(found)
-    if found["resizing"] is not None:
-        return f"Resizing from {shape} to {_shape(found['resizing'])}."
+    if (wanted := found["resizing"]) is not None:
+        total = counted(wanted["shards"] * wanted["replicas"], "worker")
+        return f"Resizing from {shape} to {_shape(wanted)}: {total}."
     workers = found["workers"]
     ready = sum(bool(worker["ready"]) for worker in workers)
     return f"{shape}: {ready} of {counted(len(workers), 'worker')} ready."
