@@ -159,7 +159,8 @@ slow: $(VENV)/.installed-dev
 	$(BIN)/python -m pytest -m slow $(PYTEST_FLAGS)
 
 faults: $(VENV)/.installed-dev
-	$(BIN)/python tests/faults/run.py --minutes $(MINUTES) $(addprefix --kills=,$(KILLS)) $(addprefix --faults=,$(FAULTS))
+	$(BIN)/python tests/faults/run.py --minutes $(MINUTES) $(addprefix --kills=,$(KILLS)) $(addprefix --faults=,$(FAULTS)) \
+		$(addprefix --shards=,$(SHARDS)) $(addprefix --replicas=,$(REPLICAS))
 
 MINUTES ?= 2
 
@@ -205,6 +206,7 @@ PARTS ?= service month spark-costs systems delivery live-drift
 FIGURES_FLAGS ?= --keep
 FIGURES_service = benchmarks.service --seconds 20
 FIGURES_month = benchmarks.service --phases capacity --sites marketplace --sizes 1000000 --rounds 1 --pairs 120000000
+FIGURES_division = benchmarks.division
 FIGURES_spark-costs = benchmarks.spark_costs --parts joins
 FIGURES_systems = benchmarks.systems
 FIGURES_delivery = benchmarks.delivery

@@ -13,7 +13,7 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
-from benchmarks import paper_figures, readme_claims, releases, sizing
+from benchmarks import division, paper_figures, readme_claims, releases, sizing
 from benchmarks.peers import alternatives, busy_site, report, ticks
 from benchmarks.peers.systems import CLUSTER, ENGINE
 from benchmarks.peers.workloads import WORKLOADS
@@ -82,6 +82,15 @@ BLOCKS: dict[str, Callable[[], str]] = {
     "service-claim": readme_claims.service,
     "month-claim": readme_claims.month,
     "sizing-example": sizing.example,
+    "division": lambda: sizing.division_table({name: f"{name}, µs" for name in division.DIVISIONS}),
+    "coordinator-limit": lambda: sizing.division_table(
+        {
+            division.WORKERS: "workers, CPU µs per event",
+            division.LOOP: "coordinator's loop, CPU µs per event",
+            division.LIMIT: "estimated limit, events/s",
+            division.FED: "estimated busy workers",
+        }
+    ),
     "month": Table(
         "service",
         _part("month"),

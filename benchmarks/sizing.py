@@ -1,12 +1,14 @@
-"""The formulas of docs/operations/sizing.md, and its example from recorded results."""
+"""The formulas of docs/operations/sizing.md, and its example and tables of workers from recorded results."""
 
 from __future__ import annotations
 
 import math
+from collections.abc import Mapping
 
+from benchmarks import division
 from benchmarks.peers import report
-from benchmarks.tables import NOT_MEASURED
-from pubsub_cluster.benchmarks.record import read, rounded
+from benchmarks.tables import NOT_MEASURED, cell, markdown_table, provenance
+from pubsub_cluster.benchmarks.record import read, rounded, run_name
 
 SEARCHES, DAYS = 1_000_000, 30
 # `routing_bytes_max` is half of the memory, and the disk also holds a scrub's copy and two full backups.
@@ -61,3 +63,18 @@ def example() -> str:
         f"The coordinator's share reaches {BOTTLENECK_SHARE} at about {round(events_per_s_max, -1):,.0f} "
         "listings a second."
     )
+
+
+def division_table(labels: Mapping[str, str]) -> str:
+    """Return a row for each site and case of `benchmarks.division`, with the figures in `labels`."""
+    lines = [line for line in read(division.CSV) if line["figure"].partition(": ")[2] in labels]
+    if not lines:
+        return NOT_MEASURED
+    cases: dict[tuple[str, str], dict[str, str]] = {}
+    for line in lines:
+        case, _, figure = line["figure"].partition(": ")
+        site = run_name(line["workload"], int(line["subscriptions"]))
+        cases.setdefault((site, case), {})[figure] = cell(line)
+    rows = [(*case, *(cells[figure] for figure in labels)) for case, cells in cases.items()]
+    table = markdown_table(("site", "events", *labels.values()), rows)
+    return f"{table}\n\n{provenance(lines, division.CSV, 'make figures PARTS=division')}"

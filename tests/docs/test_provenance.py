@@ -55,9 +55,10 @@ def test_no_results_file_mixes_processors(name):
     assert len({(line["cpu"], line["cores"]) for line in read(name)}) == 1
 
 
-def test_all_tables_but_those_of_the_papers_are_of_one_release():
+@pytest.mark.parametrize("name", [name for name in NAMES if name not in OF_PAPERS])
+def test_no_results_file_mixes_releases(name):
     stored = releases.known()
-    assert len({stored[commit] for name in NAMES if name not in OF_PAPERS for commit in commits(name)}) == 1
+    assert len({stored[commit] for commit in commits(name)}) == 1
 
 
 def test_every_results_file_and_image_is_used_by_a_page() -> None:
