@@ -8,6 +8,7 @@ import click
 
 from pubsub_cluster.cli.common import cluster_options, emit_json, json_option
 from pubsub_cluster.cli.groups import CommandGroup
+from pubsub_cluster.cli.output.render import printable
 from pubsub_cluster.language.timestamps import UNIT_NS
 
 if TYPE_CHECKING:
@@ -187,7 +188,7 @@ def page(found: Schema) -> str:
         lines += [f"  {each.name}: {_describe_domain(each.attribute(each.name))}" for each in found.domains]
     if found.closed and found.types is None:
         lines.append("Other attributes are refused.")
-    return "\n".join(lines)
+    return "\n".join(map(printable, lines))
 
 
 def _describe_attribute(item: TypeAttribute) -> str:
