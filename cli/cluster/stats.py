@@ -35,6 +35,9 @@ def stats(
     For an owner: the same over all its subscriptions, the notifications sent, and the multicast messages
     that held no match for it (wasted receipts). For a multicast group: the traffic sent to it.
 
+    Without NAME, only owners that have had a listener are shown, by notifications sent. Those sent through
+    queues are not counted.
+
     \b
     Example:
       pubsub-cluster stats subscription --top 5
@@ -53,6 +56,8 @@ def stats(
         emit_json(items)
     elif items:
         click.echo(_table(items))
+    elif kind == "owner" and not names:
+        note("No owner has had a listener. For matches, run `pubsub-cluster stats owner NAME`.")
     else:
         note(f"No {kind} counters found.")
 
