@@ -217,8 +217,9 @@ def _print_made(done: str, made: Subscription, as_json: bool) -> None:
     for entry in made.retained.events:
         emit_json(entry["event"])
     if made.retained.count:
-        events = counted(made.retained.count, "retained event")
-        note(f"It matches {events}; the last {len(made.retained.events):,} are shown.")
+        shown_count = len(made.retained.events)
+        part = f"; showing the last {shown_count:,}" if 0 < shown_count < made.retained.count else ""
+        note(f"It matches {counted(made.retained.count, 'retained event')}{part}.")
 
 
 @click.command()
