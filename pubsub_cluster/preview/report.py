@@ -64,9 +64,8 @@ class Preview:
         """Return the report without its warnings."""
         lines = ["No events were tested."]
         if self.match_rate is not None:
-            lines = [
-                f"Matches {self.match_count:,} of {self.event_count:,} events ({100 * self.match_rate:.3g}%)."
-            ]
+            events = f"{self.event_count:,} event{'' if self.event_count == 1 else 's'}"
+            lines = [f"Matches {self.match_count:,} of {events} ({100 * self.match_rate:.3g}%)."]
             width = len(f"{self.event_count:,}")
             lines += [f"  {each['match_count']:>{width},}  {each['text']}" for each in self.conditions]
         if not self.complete:
