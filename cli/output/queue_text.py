@@ -126,7 +126,7 @@ def _settings(queue: dict[str, Any]) -> dict[str, Any]:
         shown["digest"] = f"{days} at {time_of_day} {queue['time_zone']}"
     if key := queue.get("key"):
         names = " + ".join(queue.get("key_parts", [key]))
-        shown["key"] = f"{names}, forgotten after {timedelta(seconds=queue['key_ttl_s'])}"
+        shown["key"] = f"{names}, forgotten after {_span(queue['key_ttl_s'])}"
     if queue.get("cooldown_s"):
         shown["cooldown"] = f"{number(queue['cooldown_s'])} s{', then repeat' if queue.get('repeat') else ''}"
     if (hold_s := queue.get("hold_s")) is not None:
@@ -139,7 +139,7 @@ def _settings(queue: dict[str, Any]) -> dict[str, Any]:
     if queue.get("order_by"):
         shown["ordered_by"] = queue["order_by"]
     if queue.get("order_ttl_s"):
-        shown["ordered_by"] += f", forgotten after {timedelta(seconds=queue['order_ttl_s'])}"
+        shown["ordered_by"] += f", forgotten after {_span(queue['order_ttl_s'])}"
     if queue.get("event_time"):
         shown["clock"] = "the events' own"
     if queue.get("notify_cleared"):
@@ -174,6 +174,10 @@ def _delivery(queue: dict[str, Any]) -> str:
     if queue["suspended"]:
         return "suspended"
     return "webhook" if queue["webhook"] else counted(queue["consumers"], "consumer")
+
+
+def _span(seconds: float) -> str:
+    return str(timedelta(seconds=seconds)).removesuffix(", 0:00:00")
 
 
 def _second(instant_us: int) -> str:
