@@ -121,7 +121,9 @@ METRICS = (
         "Records that durable receivers have not acknowledged",
         ("durable_receivers", "waiting"),
     ),
-    Metric("durable_bytes", "Bytes kept for durable receivers", ("durable_receivers", "size_bytes")),
+    Metric(
+        "durable_bytes", "Bytes kept for queues and durable receivers", ("durable_receivers", "size_bytes")
+    ),
     Metric(
         "durable_dropped_total",
         "Notifications dropped from queues and durable receivers",
