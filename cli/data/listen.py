@@ -77,7 +77,7 @@ def listen(
         connect() as client,
         _listener(client, owner, all_owners, idle_s, durable) as notifications,
     ):
-        note(f"Listening for {whom}; press Ctrl-C to stop.")
+        note(printable(f"Listening for {whom}; press Ctrl-C to stop."))
         for found in notifications:
             if found.dropped:
                 note(f"{counted(found.dropped, 'notification')} lost before this one.")
@@ -147,8 +147,8 @@ def forget(ctx: click.Context, connect: Callable[[], Client], owner: str, name: 
     if as_json:
         emit_json({"owner": owner, "durable": name, "forgotten": forgotten})
     elif forgotten:
-        click.echo(f"Forgot the durable receiver {name} of {owner}.")
+        click.echo(printable(f"Forgot the durable receiver {name} of {owner}."))
     else:
-        note(f"{owner} has no durable receiver {name}.")
+        note(printable(f"{owner} has no durable receiver {name}."))
     if not forgotten:
         ctx.exit(EXIT_ERROR)
