@@ -6,7 +6,7 @@ import smtplib
 import sys
 import threading
 import uuid
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import nullcontext
 from functools import partial
 from pathlib import Path
@@ -71,6 +71,9 @@ ENDINGS = {  # what the handler returns or raises, what is left, and what the ca
     "a pending future": (Future(), RELEASED, CallerError),
     "a future that has failed": (future(OSError()), RELEASED, CallerError),
     "futures": ([future(7), Future()], RELEASED, CallerError),
+    "futures by owner": ({"b": [Future()]}, RELEASED, CallerError),
+    "the result of wait": (wait([future(OSError())]), RELEASED, CallerError),
+    "a lazy map": (map(print, "ab"), RELEASED, CallerError),
     "a generator": ((one for one in "ab"), RELEASED, CallerError),
     "UndeliverableError": (UndeliverableError(), DEAD, None),
     "an Exception": (OSError(), RETRIED, None),
@@ -121,6 +124,15 @@ def test_each_ending_has_its_outcome(client, async_client, monkeypatch, name, fo
     failed = int(outcome != ACKNOWLEDGED)
     assert counts == (None if raised else {"handled": 3 - failed, "failed": failed})
     assert left(client) == outcome and client.queue_get("q")["leased"] == 0
+
+
+def test_items_that_a_failing_handler_has_nacked_stay_as_it_left_them(client):
+    def handler(owner, items):
+        client.queue_nack("q", items, delay_s=60)
+        raise UndeliverableError
+
+    assert client.queue_consume("q", handler, wait_s=0) == {"handled": 0, "failed": 0}
+    assert left(client) == (dict.fromkeys("abc", 1), [])
 
 
 def test_a_task_is_awaited_and_its_own_nacks_are_not_handled(client, async_client):

@@ -274,7 +274,7 @@ class _Consumer:
         attempt, is_hopeless = max(item.attempt for item in items), isinstance(error, UndeliverableError)
         owner = items[0].owner
         log.error("queue %r: attempt %d for %r has failed", self.name, attempt, owner, exc_info=error)
-        self._counts["failed"] += len(items)
+        self._counts["failed"] += len(self.calls._not_handed_back(items))
         if attempt >= self._attempts_max:
             await self._read_settings()
         # Left to itself, the queue would take a digest apart after its last attempt, into many mails.

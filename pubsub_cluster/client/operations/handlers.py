@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import inspect
 import sys
-from collections.abc import Callable
+from collections import deque
+from collections.abc import Callable, Iterable
 from concurrent.futures import Future
 from contextlib import suppress
 from typing import Any, TypeAlias
@@ -32,8 +33,7 @@ def check_handler(handler: Handler) -> None:
 
 def check_has_run(result: object) -> None:
     """Refuse a handler that has only returned its work: an acknowledgement would lose the items."""
-    parts = result if isinstance(result, list | tuple | set) else [result]
-    if undone := [part for part in parts if _is_undone(part)]:
+    if undone := [inner for part in _parts(result) for inner in _parts(part) if _is_undone(inner)]:
         for coroutine in filter(inspect.iscoroutine, undone):
             coroutine.close()
     elif _is_future(result) or not inspect.isawaitable(result):
@@ -46,7 +46,15 @@ def check_has_run(result: object) -> None:
     )
 
 
+def _parts(result: object) -> Iterable[object]:
+    if isinstance(result, dict):
+        return [*result, *result.values()]
+    return result if isinstance(result, list | tuple | set | deque) else [result]
+
+
 def _is_undone(work: Any) -> bool:
+    if isinstance(work, map | filter):  # not any iterator: a database's cursor is one too
+        return True
     if _is_future(work):
         return (
             not work.done() or work.cancelled() or work.exception() is not None or _is_undone(work.result())
