@@ -18,6 +18,9 @@ REPORT_BYTES_MAX = 1 << 16  # fits a datagram
 STATISTICS_KIND, STATISTICS_FORMAT = "statistics", 1
 """Kind and format version of a statistics file (`tuner.statistics.frequencies_file`)."""
 
+CREATED, REMOVED, REDISTRIBUTED = "table created", "table removed", "redistributed"
+"""The kinds of decision."""
+
 STATISTICS_FILE = "statistics.packed"
 """File name within the output folder of ``pipeline statistics``."""
 
@@ -154,6 +157,7 @@ class BuildLayout(msgspec.Struct, tag="fold", frozen=True):
 
     Rows removed by `version` or expired by `now_us` are left out. With an `epoch`, compact the catalogue too.
     With `can_wait`, build at the lowest CPU priority. With `has_drifted`, choose the tables from scratch.
+    With `is_asked`, do not keep them unexamined.
     """
 
     generation: int
@@ -165,6 +169,7 @@ class BuildLayout(msgspec.Struct, tag="fold", frozen=True):
     can_wait: bool = False
     has_drifted: bool = False
     horizon_us: int = INT64_MAX  # as for `build_layout`
+    is_asked: bool = False
 
 
 class Built(msgspec.Struct, tag="built", frozen=True):

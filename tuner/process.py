@@ -59,18 +59,19 @@ from pubsub_cluster.tuner.multicast.builder import form_group_map
 from pubsub_cluster.tuner.planner.live import LiveTables, decision_record
 from pubsub_cluster.tuner.report import RETIRED_KEYS, summarise
 from pubsub_cluster.tuner.self_check import check_event
+from pubsub_cluster.tuner.statistics.feed_turns import FeedTurns
 from pubsub_cluster.tuner.statistics.frequencies import Frequencies
 from pubsub_cluster.tuner.statistics.frequencies_file import read_frequencies
 from pubsub_cluster.tuner.statistics.payload_sample import PayloadSample
+from pubsub_cluster.tuner.statistics.selectivity import EventSample
 
 HEARTBEAT_S = 1.0
-CHECKED_EVENTS_MAX = 32  # of each sampled batch, by `FeedChecks`
+CHECKED_EVENTS_MAX = 32  # of each sampled batch, by `FeedChecks` and `FeedTurns`
 CHECK_S_MAX = 1.0  # a self-check with slower patterns is skipped
 MEASURE_AFTER_S = 3.0  # leaves the machine to the workers while they start
 MEASURE_FROM_CLAUSES = 2_000  # fewer are as fast by the default constants, and measuring takes seconds
 MEASURED_FROM_CLAUSES = 50_000  # a larger build waits for the constants, but not for long
 MEASURE_WAIT_S_MAX = 10.0
-DECISIONS_REPORTED_MAX = 32  # of one generation
 log = logging.getLogger("pubsub_cluster.tuner")
 
 
@@ -100,7 +101,7 @@ class TunerLoop:
         self._imported: Frequencies | None = None
         self._import_error = ""
         self._held = HeldSegments()
-        self._feeds = FeedChecks()
+        self._feeds, self._turns = FeedChecks(), FeedTurns()
 
     def run(self) -> int:
         """Handle messages until shutdown."""
@@ -208,7 +209,9 @@ class TunerLoop:
     def _take(self, header: Mapping[str, Any], buffers: Sequence[Buffer]) -> int:
         """Add events of a payload to the sample; return how many."""
         if count := self._events.add(header, buffers):
-            self._feeds.observe(self._events.newest(CHECKED_EVENTS_MAX), time.monotonic())
+            newest, now_s = list(self._events.newest(CHECKED_EVENTS_MAX)), time.monotonic()
+            self._feeds.observe(newest, now_s)
+            self._turns.observe(newest, now_s)
         return count
 
     def _check_feeds(self, request: wire.CheckFeeds) -> None:
@@ -256,14 +259,18 @@ class TunerLoop:
                 catalogue,
                 counts,
                 request.version,
-                self._events.decoded(catalogue, counts) if self._imported is None else self._imported,
+                self._sample_for(catalogue, counts) if self._imported is None else self._imported,
                 request.generation,
                 partition_count=self._setup.partition_count,
-                configuration=functools.partial(self._live.configure, has_drifted=request.has_drifted),
+                configuration=functools.partial(
+                    self._live.configure, has_drifted=request.has_drifted, is_asked=request.is_asked
+                ),
                 constants=self._constants,
                 now_us=request.now_us,
                 horizon_us=request.horizon_us,
             )
+            if request.has_drifted or self._live.has_dropped:
+                self._turns.remember_left_feed()
             if is_worth_preparing(arrays, catalogue):
                 # Imported only now, because it loads Numba.
                 from pubsub_cluster.workers.matching.prepared import with_prepared
@@ -283,7 +290,8 @@ class TunerLoop:
                 "constants_measured": self._constants is not None,
                 "tables_chosen_anew": self._live.reason,
                 **RETIRED_KEYS,
-                "decisions": self._decision_records(catalogue),
+                "thresholds_unused": self._live.choice.why_unfollowed if self._live.choice else "",
+                "decisions": [decision_record(one, catalogue.attribute_name) for one in self._live.decisions],
                 **self._known_events(),
                 "build_ms": round((built_s - started_s) * 1_000),
                 "build_cpu_ms": round((time.process_time() - cpu_started_s) * 1_000),
@@ -347,10 +355,12 @@ class TunerLoop:
         self._live_over = epoch.catalogue_segment
         return epoch.reader, epoch.counts
 
-    def _decision_records(self, catalogue: CatalogueReader) -> list[dict[str, Any]]:
-        """Return the last decisions, as the coordinator records them."""
-        decisions = self._live.decisions[-DECISIONS_REPORTED_MAX:]
-        return [decision_record(decision, catalogue.attribute_name) for decision in decisions]
+    def _sample_for(self, catalogue: CatalogueReader, counts: CatalogueCounts) -> EventSample:
+        """Return the events that a build is for: the current ones, and those of feeds that take turns."""
+        names = map(catalogue.attribute_name, range(counts.attributes))
+        feeds = [self._events, *self._turns.begin_build(self._events, names, time.monotonic())]
+        samples = [feed.decoded(catalogue, counts) for feed in feeds]
+        return samples[0] if len(samples) == 1 else EventSample.mixed(samples)
 
     def _measure(self) -> None:
         """Start or poll the background cost measurements and report finished ones."""

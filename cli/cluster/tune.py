@@ -80,7 +80,16 @@ HISTORY_COLUMNS = {
 
 
 DECISION_COLUMNS = ("generation", "decision", "table", "moved", "because")
-FIGURES_APART = ("kind", "attributes", "moved")
+FIGURES_APART = (
+    "generation",
+    "kind",
+    "attributes",
+    "moved",
+    "reason",
+    "ways",
+    "clusters_left",
+    "clusters_entered",
+)
 
 
 @click.group(cls=CommandGroup)
@@ -151,7 +160,8 @@ def set_value(connect: Callable[[], Client], name: str, value: str, as_json: boo
 
     The setting is saved in the data directory and survives restarts. VALUE is a number, or `default` (also
     `auto`) for the value the cluster was started with. By default bm_max, b_min, rp_min and
-    multicast_threshold are derived from measured costs.
+    multicast_threshold are derived from measured costs. A change of one of the first three starts a rebuild.
+    A setting that has no effect on the current index is marked `not in use`, with the reason.
 
     \b
       bm_max               checks per event at which a clause cluster is redistributed
@@ -174,7 +184,7 @@ def set_value(connect: Callable[[], Client], name: str, value: str, as_json: boo
         words = "`on`, `off` or `default`" if name == "tree" else "a number, or `default`"
         raise click.BadParameter(f"{value!r} is not {words}.", param_hint="VALUE") from None
     with connect() as client:
-        show_settings(client.tune_set(name, number), as_json)
+        show_settings(client, client.tune_set(name, number), as_json)
 
 
 @tune.command()
@@ -192,7 +202,7 @@ def freeze(connect: Callable[[], Client], as_json: bool) -> None:
       pubsub-cluster tune freeze
     """
     with connect() as client:
-        show_settings(client.tune_freeze(), as_json)
+        show_settings(client, client.tune_freeze(), as_json)
 
 
 @tune.command()
@@ -206,21 +216,21 @@ def thaw(connect: Callable[[], Client], as_json: bool) -> None:
       pubsub-cluster tune thaw
     """
     with connect() as client:
-        show_settings(client.tune_freeze(False), as_json)
+        show_settings(client, client.tune_freeze(False), as_json)
 
 
-def show_settings(settings: dict[str, Any], as_json: bool) -> None:
+def show_settings(client: Client, settings: dict[str, Any], as_json: bool) -> None:
     """Print the current tuner settings."""
     from pubsub_cluster.cli.output.render import fields
 
     if as_json:
         emit_json(settings)
     else:
-        click.echo(fields(describe_settings(settings)))
+        click.echo(fields(describe_settings(settings, client.tune_show().get("unused_settings", {}))))
 
 
-def describe_settings(settings: dict[str, Any]) -> dict[str, Any]:
-    """Mark each setting as explicitly set or default."""
+def describe_settings(settings: dict[str, Any], unused: dict[str, str]) -> dict[str, Any]:
+    """Mark each setting as explicitly set or default, and say if it is not in use."""
     was_set = settings.get("set", [])
     words: dict[str, Any] = {}
     for name, value in settings.items():
@@ -229,6 +239,8 @@ def describe_settings(settings: dict[str, Any]) -> dict[str, Any]:
             words[name] = f"{shown} (set)"
         elif name != "set":
             words[name] = value if name == "frozen" else f"{value} (default)"
+    for name, why in unused.items():
+        words[name] += f", not in use: {why}"
     return words
 
 
@@ -241,7 +253,7 @@ tune.add_command(import_statistics)
 def show_log(connect: Callable[[], Client], as_json: bool) -> None:
     """Show the tuner's decisions about hash tables, with reasons.
 
-    Lists the last decisions of each recent generation, oldest first.
+    Lists each table that the last 64 builds since the cluster's start have added or dropped, oldest first.
 
     \b
     Example:
@@ -257,26 +269,26 @@ def show_log(connect: Callable[[], Client], as_json: bool) -> None:
     if as_json:
         emit_json(decisions)
     else:
-        click.echo(decision_page(decisions))
+        click.echo(decision_page(decisions, len(history)))
 
 
-def decision_page(decisions: list[dict[str, Any]]) -> str:
+def decision_page(decisions: list[dict[str, Any]], build_count: int = 0) -> str:
     """Return decisions as a table, or a sentence where there are none."""
-    from pubsub_cluster.cli.output.render import number, table, terminal_width
+    from pubsub_cluster.cli.output.render import counted, number, table
 
     if not decisions:
-        return "No decision yet: the tables have not changed since they were first chosen."
+        return f"No decision yet: no table was added or dropped in {counted(build_count, 'recent build')}."
     rows = []
     for decision in decisions:
-        apart = {"generation", *FIGURES_APART}
         figures = [
             f"{name.replace('_', ' ')} {number(value)}"
             for name, value in decision.items()
-            if name not in apart
+            if name not in FIGURES_APART
         ]
+        because = ": ".join(filter(None, [decision.get("reason"), ", ".join(figures)]))
         name = ", ".join(decision["attributes"])
-        rows.append([decision["generation"], decision["kind"], name, decision["moved"], ", ".join(figures)])
-    return table(list(DECISION_COLUMNS), rows, "  ", terminal_width())
+        rows.append([decision["generation"], decision["kind"], name, decision["moved"], because])
+    return table(list(DECISION_COLUMNS), rows, "  ")  # a reason must not be cut off
 
 
 def await_generation(client: Client, before: int) -> dict[str, Any]:
@@ -331,17 +343,18 @@ def page(found: dict[str, Any]) -> str:
 
     found = dict(found)
     layout = dict(found.pop("layout", None) or {})
-    settings = found.pop("settings", {})
+    settings, unused = found.pop("settings", {}), found.pop("unused_settings", {})
     if "statistics" in found:
         found["statistics"] = describe_statistics(found["statistics"])
     layout.pop("decisions", None)  # `tune log` has them
     for retired in ("tree_choice", "taken_over"):
         layout.pop(retired, None)
+    layout.pop("thresholds_unused", None)  # shown with the settings
     tables = layout.pop("tables", [])
     history = found.pop("history", [])[-HISTORY_SHOWN:]
     parts = [fields(_labelled(found))]
     if settings:
-        words = describe_settings(settings)
+        words = describe_settings(settings, unused)
         parts.append(f"  settings (change with `tune set`)\n{fields(words, '    ', are_words=False)}")
     if layout:
         layout.pop("generation", None)

@@ -36,7 +36,9 @@ class TuneHandler:
                 return self._tuning()
             case "now":
                 self.tuner.policy.asked = True
-                return {"asked": True, "generation": self.scheduler.current}
+                # Callers wait for a later generation. One that has begun may lack their changes.
+                begun = self.tuner.building.generation if self.tuner.building else self.scheduler.pending
+                return {"asked": True, "generation": begun or self.scheduler.current}
             case "set":
                 self.runtime_settings.set(name, value)
             case "freeze" | "thaw":
@@ -65,6 +67,7 @@ class TuneHandler:
             "delta_us_per_task": round(policy.delta_us, 1),
             "sampled_events": policy.sample_count,
             "settings": self.runtime_settings.status(),
+            "unused_settings": self.runtime_settings.unused(),
             "statistics": self.runtime_settings.statistics(),
             "constants": self.tuner.constants,
             "delivery": _delivery(self.multicast),

@@ -28,7 +28,7 @@ from pubsub_cluster.coordinator.tuning.catalogue_compaction import CatalogueComp
 from pubsub_cluster.coordinator.tuning.rebuild_policy import LOOK_INTERVAL_S
 from pubsub_cluster.coordinator.tuning.self_check import SelfCheck
 from pubsub_cluster.coordinator.tuning.settings import RuntimeSettings
-from pubsub_cluster.coordinator.tuning.tuner_state import BUILD_KEYS, Build, TunerState
+from pubsub_cluster.coordinator.tuning.tuner_state import BUILD_KEYS, RESTART, Build, TunerState
 from pubsub_cluster.registry.clock import Clock
 from pubsub_cluster.registry.index_cache import CachedIndex
 from pubsub_cluster.registry.registry import Registry
@@ -161,7 +161,7 @@ class LayoutBuildService:
         cost: list[float] = layout.partition_cost.tolist()
         self.adopt(
             wire.Built(number, name, tuple(layout.counts), layout.version, cost, summary),
-            "restart",
+            RESTART,
             time.monotonic(),
         )
         self.carry_out(self.scheduler.activate_pending())

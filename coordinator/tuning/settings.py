@@ -11,7 +11,7 @@ import msgspec
 
 from pubsub_cluster.base.errors import LimitError, ProtocolError, PubSubError, StoreError
 from pubsub_cluster.base.limits import INT64_MAX
-from pubsub_cluster.coordinator.config import ClusterConfig, check_bounds
+from pubsub_cluster.coordinator.config import LAYOUT_ENGINE, ClusterConfig, check_bounds
 from pubsub_cluster.coordinator.delivery.multicast.groups import GROUPS_DEFAULT, GroupManager
 from pubsub_cluster.coordinator.delivery.multicast.sender import Multicast
 from pubsub_cluster.coordinator.storage.settings_file import Settings, read_settings, write_settings
@@ -131,9 +131,11 @@ class RuntimeSettings:
         )
 
     def _take(self, settings: Settings) -> None:
-        _thresholds(settings)
+        applied = Thresholds() if self._settings.is_frozen else _thresholds(self._settings)
+        needs_build = _thresholds(settings) != applied and not settings.is_frozen
         write_settings(self.data_dir, settings)
         self._settings = settings
+        self.tuner.policy.asked |= needs_build
         self._apply()
         self.tell_tuner()
 
@@ -172,6 +174,22 @@ class RuntimeSettings:
             "frozen": self._settings.is_frozen,
             "set": sorted(self._settings.values),
         }
+
+    def unused(self) -> dict[str, str]:
+        """Return the settings that have no effect at present, each with the reason."""
+        if self.config.engine != LAYOUT_ENGINE:
+            return dict.fromkeys((*THRESHOLDS, "retune_interval_s"), f"the engine is {self.config.engine}")
+        why = (
+            "the tables are frozen"
+            if self._settings.is_frozen
+            else self.tuner.summary.get("thresholds_unused")
+        )
+        unused = dict.fromkeys(THRESHOLDS, why) if why else {}
+        if self._settings.statistics is not None:
+            unused["retune_interval_s"] = "statistics are imported"
+        if not self.groups.group_count:
+            unused["multicast_threshold"] = "multicast_groups is 0"
+        return unused
 
 
 def _thresholds(settings: Settings) -> Thresholds:

@@ -13,6 +13,7 @@ import numpy as np
 
 from pubsub_cluster.base.backoff import backoff_s
 from pubsub_cluster.coordinator.tuning.rebuild_policy import CAN_WAIT, RebuildPolicy
+from pubsub_cluster.coordinator.tuning.table_changes import all_decisions, trimmed_history
 from pubsub_cluster.protocol.health import FEED_FAULTS
 from pubsub_cluster.shm.catalogue import CatalogueWriter
 from pubsub_cluster.shm.catalogue.rows import is_removed
@@ -33,6 +34,7 @@ EPOCH_PAUSE_S_MAX = 600.0
 SILENCE_S_MAX = 30.0  # an idle tuner sends a heartbeat every second
 BUILD_S_MAX = 900.0
 HISTORY_LENGTH = 64
+RESTART = "restart"  # the reason of a layout that was stored
 BUILD_KEYS = ("generation", "reason", "seconds", "version", "epoch")
 """What `TunerState.built` adds to the tuner's summary."""
 
@@ -146,11 +148,12 @@ class TunerState:
         self.building = Build(self.next_generation, reason, now_s, epoch)
         self.next_generation += 1
         self.next_epoch += bool(epoch)
-        has_drifted = self.policy.drift.needs_build
+        has_drifted, is_asked = self.policy.drift.needs_build, self.policy.asked
         self.policy.started()
         named = self.building.generation, tuple(counts), version, catalogue.name
         # A retry is urgent: the failure may have been CPU starvation.
-        return wire.BuildLayout(*named, epoch, now_us, reason in CAN_WAIT and not self.failures, has_drifted)
+        can_wait = reason in CAN_WAIT and not self.failures
+        return wire.BuildLayout(*named, epoch, now_us, can_wait, has_drifted, is_asked=is_asked)
 
     def built(self, message: wire.Built, now_s: float) -> None:
         """Record a completed build."""
@@ -166,8 +169,10 @@ class TunerState:
             "epoch": build.epoch if build else 0,
             **message.summary,
         }
+        # A restart takes the stored index over, and decides nothing.
+        record["decisions"] = [] if record["reason"] == RESTART else all_decisions(self.summary, record)
         brief = {name: value for name, value in record.items() if name != "tables"}
-        self.history = [*self.history[1 - HISTORY_LENGTH :], brief]
+        self.history = trimmed_history([*self.history[1 - HISTORY_LENGTH :], brief])
         self.summary = record
 
     def failed(self, message: wire.BuildFailed, now_s: float) -> None:

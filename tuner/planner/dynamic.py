@@ -25,7 +25,7 @@ from typing import Any, Generic, TypeVar
 import numpy as np
 
 from pubsub_cluster.base.arrays import F8, I4, I8
-from pubsub_cluster.tuner.messages import Thresholds
+from pubsub_cluster.tuner.messages import CREATED, REDISTRIBUTED, REMOVED, Thresholds
 from pubsub_cluster.tuner.model.configuration import Bools
 from pubsub_cluster.tuner.model.constants import DEFAULT_CONSTANTS, CostConstants
 from pubsub_cluster.tuner.planner.cluster_store import CandidateSums, ClusterStore
@@ -33,7 +33,6 @@ from pubsub_cluster.tuner.planner.clustering import BETTER, Clustering, Placemen
 from pubsub_cluster.tuner.planner.reparation import Reparation
 from pubsub_cluster.tuner.planner.thresholds import EXCESS_SHARE, KEEP_SHARE, TablePrices
 
-CREATED, REMOVED, REDISTRIBUTED = "table created", "table removed", "redistributed"
 SAMPLE_PER_TABLE = 1_024
 """Subscriptions sampled per table to estimate the loss from removing it."""
 

@@ -6,19 +6,21 @@ algorithm runs again when most clauses are new, the event sample has grown subst
 become much more expensive.
 
 Tracking is off if tables use cells (which every layout redefines) or would need too much memory. The greedy
-choice then stays until enough clauses are new or the estimates drift. Tracking is also off while tables are
-frozen (`tuner.planner.frozen`). Choices are stored by attribute name so that they survive a new epoch.
+choice then stays until enough clauses are new, the estimates drift or the operator asks.
+Tracking is also off while tables are frozen (`tuner.planner.frozen`). Choices are stored by attribute name
+so that they survive a new epoch.
 """
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any, NamedTuple
 
 import numpy as np
 
 from pubsub_cluster.base.arrays import F8, I4, I8
 from pubsub_cluster.shm.index.layout import COMPUTED
-from pubsub_cluster.tuner.messages import FrozenTable, Thresholds
+from pubsub_cluster.tuner.messages import CREATED, REDISTRIBUTED, REMOVED, FrozenTable, Thresholds
 from pubsub_cluster.tuner.model.configuration import (
     BY_LABEL,
     EMPTY_CONFIGURATION,
@@ -33,7 +35,7 @@ from pubsub_cluster.tuner.model.tables import NO_LOOKUP, find_lookup, map_cells
 from pubsub_cluster.tuner.model.work import BuildInput
 from pubsub_cluster.tuner.planner.choice import choose_tables
 from pubsub_cluster.tuner.planner.clustering import Clustering
-from pubsub_cluster.tuner.planner.dynamic import REDISTRIBUTED, Decision, DynamicClustering
+from pubsub_cluster.tuner.planner.dynamic import Decision, DynamicClustering
 from pubsub_cluster.tuner.planner.frozen import frozen_configuration
 
 CLAUSES_MAX = 2_000_000
@@ -51,6 +53,11 @@ DRIFT_SIGMAS = 5.0
 """Estimates must differ by this many standard deviations to count as drift."""
 
 UNKNOWN = -1
+REASONS = {
+    CREATED: "enough subscriptions gain from it",
+    REMOVED: "it holds too few subscriptions",
+    REDISTRIBUTED: "clusters cost too many checks",
+}
 
 
 class _Atoms(NamedTuple):
@@ -73,8 +80,8 @@ class Choice(NamedTuple):
         Size of the event sample at the time.
     new_count : int
         Clauses added since.
-    is_followed : bool
-        Whether the dynamic algorithm tracks changes. It knows only the catalogue's attributes.
+    why_unfollowed : str
+        Why the dynamic algorithm does not track changes, so that its thresholds do not apply; else empty.
     computed_size : int
         The length of the layout's column ``computed``.
     """
@@ -82,8 +89,13 @@ class Choice(NamedTuple):
     tables: tuple[FrozenTable, ...]
     sampled: int
     new_count: int
-    is_followed: bool
+    why_unfollowed: str
     computed_size: int = 0
+
+    @property
+    def is_followed(self) -> bool:
+        """Whether the dynamic algorithm tracks changes."""
+        return not self.why_unfollowed
 
 
 class LiveTables:
@@ -105,6 +117,8 @@ class LiveTables:
         What `configure` decided at its last call.
     reason : str
         Why the last `configure` ran the greedy algorithm; empty if it did not.
+    has_dropped : bool
+        Whether it has given up a table.
     choice : Choice or None
         The tables there are.
     """
@@ -115,7 +129,7 @@ class LiveTables:
         self.thresholds = Thresholds()
         self.frozen: tuple[FrozenTable, ...] | None = None
         self.decisions: list[Decision] = []
-        self.reason = ""
+        self.reason, self.has_dropped = "", False
         self._dynamic: DynamicClustering | None = None
         self._chosen: list[tuple[int, ...]] | None = None
         self._atoms: _Atoms | None = None  # with the estimates that the clustering goes by
@@ -132,6 +146,7 @@ class LiveTables:
         constants: CostConstants | None,
         max_bytes: int | None,
         has_drifted: bool = False,
+        is_asked: bool = False,
     ) -> Configuration:
         """Return the tables of the next layout.
 
@@ -145,8 +160,10 @@ class LiveTables:
         has_drifted : bool
             Events cost much more than expected. Repairing the tables would take longer than choosing new
             ones, and tends to lengthen their keys.
+        is_asked : bool
+            The operator wants the tables examined, also if they are not tracked.
         """
-        self.decisions, self.reason = [], ""
+        self.decisions, self.reason, self.has_dropped = [], "", False
         if self.frozen is not None:
             return frozen_configuration(self.frozen, work)
         clause = work.source.catalogue_clauses(slice(None)).astype(np.int64)
@@ -156,20 +173,38 @@ class LiveTables:
         self._next = max(int(clause.max(initial=-1)) + 1, self._next)
         atoms = _atoms_of(work, 0 if self._atoms is None else len(self._atoms.present))
         self.reason = "events have changed" if has_drifted else self._why_greedy(work, atoms, new_count)
-        self._came = None
-        if self.reason or self.choice is None:
-            return self._choose(work, atoms, constants, max_bytes)
-        if is_first or not self.choice.is_followed:
-            return self._stay(work, atoms, new_count)
-        chosen = self._change(work, atoms, clause, constants)
-        self.choice = self.choice._replace(tables=_named(chosen, work))
+        self._came, before, thresholds = None, self.choice, self.thresholds
+        if is_asked and before is not None and not before.is_followed:
+            self.reason = self.reason or "asked for"
+        if self.reason:
+            chosen = self._choose(work, atoms, constants, max_bytes)
+            if thresholds.rp_min is not None:  # all these tables are new
+                thresholds = replace(thresholds, b_min=thresholds.rp_min)
+        elif is_first or (before is not None and not before.is_followed):
+            chosen = self._stay(work, atoms, new_count)
+        # The greedy algorithm does not know the operator's thresholds.
+        if (
+            self.choice is not None
+            and self.choice.is_followed
+            and (not self.reason or thresholds != Thresholds())
+        ):
+            chosen = self._change(work, atoms, clause, constants, thresholds)
+            self.choice = self.choice._replace(tables=_named(chosen, work))
+        if before is not None and self.choice is not None:
+            self.has_dropped = not set(before.tables) <= set(self.choice.tables)
         return chosen
 
     def _change(
-        self, work: BuildInput, atoms: _Atoms, clause: I8, constants: CostConstants | None
+        self,
+        work: BuildInput,
+        atoms: _Atoms,
+        clause: I8,
+        constants: CostConstants | None,
+        thresholds: Thresholds,
     ) -> Configuration:
         """Apply added and removed clauses to the dynamic algorithm."""
         dynamic = self._follow(atoms, len(work.statistics.events), constants)
+        dynamic.thresholds = thresholds
         number = np.append(self._number, np.full(self._next - len(self._number), UNKNOWN))
         gone = number != UNKNOWN
         gone[clause] = False
@@ -215,10 +250,8 @@ class LiveTables:
             return EMPTY_CONFIGURATION
         source = (count, work.clauses, work.spaces, work.predicates, work.ways)
         chosen = choose_tables(*source, work.statistics, constants, max_bytes)
-        is_followed = not _has_cells(chosen) and count <= CLAUSES_MAX and max_bytes is None
-        is_followed &= work.source.added is None  # it knows only the catalogue's predicates
-        sampled = len(work.statistics.events)
-        self.choice = Choice(_named(chosen, work), sampled, 0, is_followed, len(work.computed))
+        sampled, why = len(work.statistics.events), _why_unfollowed(chosen, work, max_bytes)
+        self.choice = Choice(_named(chosen, work), sampled, 0, why, len(work.computed))
         self._start_from(chosen, work, atoms)
         return chosen
 
@@ -243,10 +276,9 @@ class LiveTables:
             clustering = Clustering(atoms.way, atoms.nu, atoms.present)
             for ways in self._chosen or []:
                 clustering.add_table(clustering.schema(ways))
-            self._dynamic = DynamicClustering(clustering, constants or DEFAULT_CONSTANTS, self.thresholds)
+            self._dynamic = DynamicClustering(clustering, constants or DEFAULT_CONSTANTS)
             self._number, self._atoms = np.zeros(0, np.int64), atoms
             return self._dynamic
-        self._dynamic.thresholds = self.thresholds
         same = None if self._atoms is None else _merge_if_stable(self._atoms, atoms, event_count)
         self._atoms = same or atoms
         known = (self._atoms.way, self._atoms.nu, self._atoms.present)
@@ -270,8 +302,14 @@ class LiveTables:
             self._number[clause[block]] = mine
 
 
-def _has_cells(chosen: Configuration) -> bool:
-    return any(cell != BY_LABEL for schema in chosen.tables for cell in schema.cells)
+def _why_unfollowed(chosen: Configuration, work: BuildInput, max_bytes: int | None) -> str:
+    if any(cell != BY_LABEL for schema in chosen.tables for cell in schema.cells):
+        return "tables index ranges"
+    if work.source.clause_count > CLAUSES_MAX:
+        return f"there are over {CLAUSES_MAX:,} clauses"
+    if work.source.added is not None:  # the dynamic algorithm knows only the catalogue's predicates
+        return "the index has computed attributes"
+    return "" if max_bytes is None else "the index has a size limit"
 
 
 def _named(chosen: Configuration, work: BuildInput) -> tuple[FrozenTable, ...]:
@@ -361,5 +399,5 @@ def decision_record(decision: Decision, attribute_name: Any) -> dict[str, Any]:
     attribute_name : callable
         From a catalogue attribute to its name.
     """
-    record = decision.to_dict()
-    return {**record, "attributes": [attribute_name(way >> 1) for way in record.pop("ways")]}
+    attributes = [attribute_name(way >> 1) for way in decision.ways]
+    return {**decision.to_dict(), "attributes": attributes, "reason": REASONS[decision.kind]}

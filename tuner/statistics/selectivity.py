@@ -113,6 +113,15 @@ class EventSample:
         if raw.event_count > len(raw.refused):
             self._keep(raw, accepted_events(raw))
 
+    @classmethod
+    def mixed(cls, samples: Sequence[EventSample]) -> EventSample:
+        """Return the newest events of each sample, in equal shares of the capacity."""
+        found, share = cls(), SAMPLE_EVENTS_MAX // len(samples)
+        for sample in samples:
+            if sample.event_count:
+                found._keep(sample.events(), np.arange(sample.event_count, dtype=np.int64)[-share:])
+        return found
+
     def _keep(self, raw: RawBatch, picked: I8) -> int:
         while self._batches and self.event_count + len(picked) > self._event_count_max:
             self.event_count -= self._batches.popleft().event_count

@@ -20,7 +20,7 @@ from pubsub_cluster.algorithms.rr4089.two_phase import Clustered
 from pubsub_cluster.base.arrays import I4
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.tuner import messages
-from pubsub_cluster.tuner.planner.dynamic import CREATED, REMOVED
+from pubsub_cluster.tuner.messages import CREATED, REMOVED
 
 ROUND_SHARE = 32
 """Maintenance runs after one change per this many subscriptions."""

@@ -13,7 +13,8 @@ from pubsub_cluster.algorithms.rr4089.clusters import Clusters
 from pubsub_cluster.algorithms.rr4089.cost import COSTS
 from pubsub_cluster.algorithms.rr4089.maintained import MatcherStore, MatcherSums
 from pubsub_cluster.base.arrays import I8
-from pubsub_cluster.tuner.planner.dynamic import REDISTRIBUTED, Decision, Maintenance
+from pubsub_cluster.tuner.messages import REDISTRIBUTED
+from pubsub_cluster.tuner.planner.dynamic import Decision, Maintenance
 
 MOVES_PER_ROUND = 50_000
 """The most subscriptions that one round evicts from removed tables."""

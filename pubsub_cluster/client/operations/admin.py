@@ -61,7 +61,7 @@ class AdminCalls:
         return _reply_fields(await self._session.ask(Op.TUNE, {"action": "show"}))
 
     async def tune_now(self) -> dict[str, Any]:
-        """Ask the tuner to build a generation now."""
+        """Ask the tuner for a build now; return the ``generation`` that it will replace."""
         return _reply_fields(await self._session.ask(Op.TUNE, {"action": "now"}))
 
     async def tune_set(self, name: str, value: float | None) -> dict[str, Any]:

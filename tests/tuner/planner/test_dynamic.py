@@ -10,11 +10,11 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from pubsub_cluster.base.errors import LimitError
-from pubsub_cluster.tuner.messages import Thresholds
+from pubsub_cluster.tuner.messages import CREATED, REDISTRIBUTED, REMOVED, Thresholds
 from pubsub_cluster.tuner.model.constants import CostConstants
 from pubsub_cluster.tuner.planner import reparation
 from pubsub_cluster.tuner.planner.clustering import ATOMS_MAX, Clustering
-from pubsub_cluster.tuner.planner.dynamic import CREATED, REDISTRIBUTED, REMOVED, DynamicClustering
+from pubsub_cluster.tuner.planner.dynamic import DynamicClustering
 from pubsub_cluster.tuner.planner.reparation import subsets
 from tests.support.plain_clustering import (
     DOMAIN,

@@ -16,10 +16,10 @@ from pubsub_cluster.shm.catalogue import NO_COUNTS, CatalogueReader, CatalogueWr
 from pubsub_cluster.shm.index.layout import LayoutArrays
 from pubsub_cluster.tuner import process
 from pubsub_cluster.tuner.builder import build_layout
-from pubsub_cluster.tuner.messages import BuildFailed, BuildLayout, Measured
+from pubsub_cluster.tuner.messages import CREATED, REMOVED, BuildFailed, BuildLayout, Measured, Thresholds
 from pubsub_cluster.tuner.model.constants import DEFAULT_CONSTANTS, CostConstants
 from pubsub_cluster.tuner.planner import live as live_module
-from pubsub_cluster.tuner.planner.dynamic import CREATED, REMOVED, Decision, DynamicClustering
+from pubsub_cluster.tuner.planner.dynamic import Decision, DynamicClustering
 from pubsub_cluster.tuner.planner.live import LiveTables, _Atoms, _merge_if_stable, decision_record
 from pubsub_cluster.tuner.planner.reparation import Reparation
 from pubsub_cluster.tuner.report import describe_tables
@@ -183,6 +183,24 @@ def test_untracked_tables_stay_until_many_clauses_are_new(monkeypatch: pytest.Mo
 
 
 @pytest.mark.long
+def test_untracked_tables_are_chosen_anew_on_request_and_say_why_they_are_untracked(monkeypatch):
+    monkeypatch.setattr(live_module, "CLAUSES_MAX", 1_000)
+    builds = Builds(live := LiveTables())
+    builds.next()
+    live.configure = functools.partial(live.configure, is_asked=True)
+    builds.next()
+    assert (live.reason, live.choice.why_unfollowed) == ("asked for", "there are over 1,000 clauses")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", ["b_min", "rp_min"])
+def test_the_greedy_choice_obeys_a_threshold(name):
+    free, bound = Builds(LiveTables()), Builds(LiveTables())
+    bound.live.thresholds = Thresholds(**{name: SIZE + 1})
+    assert free.next() and not bound.next() and not bound.next()
+
+
+@pytest.mark.long
 def test_a_drift_replans_tables_unless_they_are_frozen():
     builds, fresh = Builds(LiveTables()), Builds(LiveTables())
     live, before = builds.live, builds.next()
@@ -203,7 +221,7 @@ def test_tables_outlive_an_epoch() -> None:
     tables = before.next()
     assert before.live._dynamic is not None and before.live.choice is not None
     after = Builds(LiveTables(before.live.choice))
-    assert after.next() == tables and after.live.reason == "" and after.live._dynamic is None
+    assert after.next() == tables and after.live.reason == "" and after.live._dynamic is not None
     after.changing.change(SIZE // 25)
     after.next()
     assert after.live.reason == "" and after.live._dynamic is not None
@@ -242,7 +260,7 @@ def test_failed_build_leaves_consistent_state(monkeypatch: pytest.MonkeyPatch) -
     before = LiveTables()
     parts = {
         "live": before,
-        "events": SimpleNamespace(decoded=lambda *_: None),
+        "sample_for": lambda *_: None,
         "setup": SimpleNamespace(partition_count=1),
     }
     for name, part in parts.items():

@@ -57,7 +57,7 @@ export function resizeControl() {
 
 export function thresholdControl() {
   const outcome = slot();
-  const inputs = new Map();
+  const [inputs, notes] = [new Map(), new Map()];
   const forms = Object.entries(SETTINGS).map(([name, meaning]) => {
     const input = element("input", { id: name, type: "number", step: "any" });
     inputs.set(name, input);
@@ -66,7 +66,8 @@ export function thresholdControl() {
       update((await send("POST", "v1/tune", { action: "set", name, value })).settings);
       return `Set ${name} to ${value ?? "its default"}.`;
     });
-    const label = element("label.grow", { htmlFor: name }, element("code", name), element("small", meaning));
+    notes.set(name, element("small", meaning));
+    const label = element("label.grow", { htmlFor: name }, element("code", name), notes.get(name));
     return form(
       "form.row.setting",
       apply,
@@ -76,11 +77,12 @@ export function thresholdControl() {
     );
   });
 
-  function update(settings) {
+  function update(settings, unused) {
     for (const [name, input] of inputs) {
       const isSet = settings.set.includes(name);
       input.placeholder = isSet ? "default" : settings[name];
       follow(input, isSet ? settings[name] : "");
+      if (unused) fill(notes.get(name), SETTINGS[name], unused[name] ? `. Not in use: ${unused[name]}` : "");
     }
   }
 

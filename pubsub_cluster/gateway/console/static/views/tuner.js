@@ -67,7 +67,7 @@ export function tuner({ signal }) {
       );
     }
     loggedHistory = history;
-    thresholds.update(tuning.settings);
+    thresholds.update(tuning.settings, tuning.unused_settings);
     isFrozen = tuning.settings.frozen;
     fill(freeze, isFrozen ? "Thaw tables" : "Freeze tables");
     fill(state, isFrozen ? badge("warning", "Frozen") : badge("good", "Adapting"));
@@ -146,8 +146,9 @@ function logEntries({ generation, error, decisions = [], ...build }) {
   ];
 }
 
-/** Each kind of decision compares one figure with one threshold. */
-function decisionReason({ power, power_min, benefit, benefit_min, margin, margin_max }) {
+/** Each decision of the dynamic algorithm compares one figure with one threshold. */
+function decisionReason({ reason, power, power_min, benefit, benefit_min, margin, margin_max }) {
+  if ((power ?? benefit ?? margin) == null) return capitalised(reason);
   if (power != null) return `It helps ${counted(power, "subscription")}; rp_min is ${rounded(power_min)}`;
   if (benefit != null) return `It held ${counted(benefit, "subscription")}; b_min is ${rounded(benefit_min)}`;
   return `A cluster cost ${rounded(margin)} extra checks per event; bm_max is ${rounded(margin_max)}`;
