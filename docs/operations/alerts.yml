@@ -56,7 +56,7 @@ groups:
         expr: pubsub_cluster_queues_order_missing + pubsub_cluster_queues_mostly_late > 0
         for: 5m
         labels: {severity: warning}
-        annotations: {summary: "Most events of a queue are late or lack an order; check order_by and the clocks."}
+        annotations: {summary: "Most events of a queue are late or lack an order, or a stopped time holds back an alert; check order_by and the clocks."}
       - alert: PubSubClusterQueueStalled
         expr: pubsub_cluster_queues_overdue_seconds > 3600
         for: 5m

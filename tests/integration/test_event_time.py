@@ -239,6 +239,41 @@ def test_times_that_stand_still_are_shown_in_the_verdict(rooms, time_at, step_s)
     assert not rooms.has_problem("repeat their time")
 
 
+@pytest.mark.parametrize(
+    ("settings", "first", "then", "is_named"),
+    [
+        ({"cooldown_s": HOUR}, [4], 4, False),
+        ({"hold_s": 600}, [4], 4, False),
+        ({"cooldown_s": HOUR}, [9], 9, False),  # it has been reported
+        ({"cooldown_s": HOUR}, [9, 4], 4, False),
+        ({"cooldown_s": HOUR}, [9, 4], 9, True),
+        ({"cooldown_s": HOUR, "repeat": True}, [9], 9, True),
+        ({"hold_s": 600}, [4], 9, True),
+    ],
+)
+@pytest.mark.parametrize("rule_count", [1, 300])
+def test_a_standstill_counts_only_while_it_holds_back_a_match(
+    rooms, settings, first, then, is_named, rule_count
+):
+    rooms.client.queue_put("q", key="room", order_by="time", event_time=True, **settings)
+    rooms.client.subscribe_many([{"expr": "v > 8", "owner": "bob"}] * (rule_count - 1) + ["other = 1"])
+    for step, v in enumerate([*first, *[then] * 10]):
+        if step == len(first):
+            rooms.cluster.crash()
+            rooms.cluster.start()
+        rooms.publish([{"room": 0, "time": START_S, "v": v}], 1_200)
+        rooms.publish([{"room": n, "time": START_S, "v": 4} for n in range(1, 30)])
+    assert rooms.has_problem("repeat their time") is is_named
+
+
+def test_the_wait_of_a_key_whose_time_moves_does_not_make_a_standstill_count(rooms):
+    rooms.client.queue_put("q", **TIMED, hold_s=HOUR)
+    for step in range(10):
+        closed = [{"room": n, "time": iso(START_S), "v": 4} for n in range(1, 30)]
+        rooms.publish([{"room": 0, "time": iso(START_S + 60 * step), "v": 9}, *closed], 1_200)
+    assert not rooms.has_problem("repeat their time")
+
+
 @pytest.mark.parametrize("kind", ["shared times", "polled", "replayed", "replayed again", "a few stopped"])
 def test_a_healthy_feed_does_not_stand_still(rooms, kind):
     rooms.client.queue_put("q", **TIMED, hold_s=1_800)
@@ -251,5 +286,5 @@ def test_a_healthy_feed_does_not_stand_still(rooms, kind):
             "replayed again": itertools.product(range(10), [again_s] * (step < 20)),
             "a few stopped": enumerate([START_S] * 3 + [now_s] * 7),
         }[kind]
-        rooms.publish([{"room": room, "time": time, "v": 4} for room, time in readings] or [{}], 240)
+        rooms.publish([{"room": room, "time": time, "v": 9} for room, time in readings] or [{}], 240)
         assert not rooms.has_problem("repeat their time")

@@ -26,6 +26,7 @@ from pubsub_cluster.coordinator.queues.backlog.leases import Leases
 from pubsub_cluster.coordinator.queues.backlog.queues import Queue, Queues
 from pubsub_cluster.coordinator.queues.backlog.stored import StoredShare
 from pubsub_cluster.coordinator.queues.deduplication.digested import StaleAlerts, Successors, digest_changes
+from pubsub_cluster.coordinator.queues.deduplication.held_back import find_held_back
 from pubsub_cluster.coordinator.queues.deduplication.judging import Judge
 from pubsub_cluster.coordinator.queues.deduplication.key_types import check_key_types
 from pubsub_cluster.coordinator.queues.deduplication.known_rows import KnownRows
@@ -207,7 +208,9 @@ class AlertState:
         self, policies: QueuePolicies, now: Now, matched: Matched, takers: Takers, added: Mapping[int, int]
     ) -> Steps[Judge]:
         """Do `judge` for some queues, at any time."""
-        lateness = yield from find_lateness(matched, policies, self.newest, now.at_us)
+        identities = partial(self.identities, matched.catalogue)
+        held_back = partial(find_held_back, self.table, policies, identities, matched, now.at_us)
+        lateness = yield from find_lateness(matched, policies, self.newest, now.at_us, held_back)
         tenant = tenant_of(matched.publisher)
         assert matched.endings is not None
         return Judge(
@@ -221,7 +224,7 @@ class AlertState:
             room=PendingRoom(tenant, self.quotas_of(tenant).get("pending_bytes"), self.pending_bytes),
             notification_states=self.notification_states,
             within_limit=partial(self._fitting, added=added),
-            identities=partial(self.identities, matched.catalogue),
+            identities=identities,
             on_unheard=self.on_unheard,
         )
 

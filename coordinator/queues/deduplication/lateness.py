@@ -8,7 +8,7 @@ compared only within a *scale*, such as ISO text or epoch seconds. Queues with t
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from itertools import compress
 from typing import NamedTuple
 
@@ -73,9 +73,16 @@ class Lateness(NamedTuple):
 
 
 def find_lateness(
-    matched: Matched, policies: QueuePolicies, newest: NewestRanks, now_us: int
+    matched: Matched,
+    policies: QueuePolicies,
+    newest: NewestRanks,
+    now_us: int,
+    held_back: Callable[[int, U8, I8], Steps[I8]],
 ) -> Steps[Lateness]:
-    """Compare a publication's events with the newest of their keys; raises `StoreError`."""
+    """Compare a publication's events with the newest of their keys; raises `StoreError`.
+
+    `held_back` is `find_held_back`, with its last three arguments left open.
+    """
     late, ranks, figures = [], list[bytes](), list[tuple[str, int, int]]()
     times: list[tuple[Order, I8]] = []
     for order in policies.orders.get(tenant_of(matched.publisher), {}).values():
@@ -119,14 +126,19 @@ def find_lateness(
             resent_count = order.overlaps.explained(
                 names[series], is_late[usable], rank[usable] == before[series]
             )
-        still_count = 0
+        still_count, still, standstills = 0, usable[:0], order.standstills
         if has_event_time and np.count_nonzero(is_still := has_counted & (after < before + STILL_RANKS)):
-            share = order.standstills.share(names[is_still], after[is_still], present_us)
-            still_count = round(share * int(np.count_nonzero(is_still[series] & ~is_late[usable])))
+            still = usable[is_still[series] & ~is_late[usable]]
+            still_count = round(standstills.share(names[is_still], after[is_still], present_us) * len(still))
         for queue, own_settings in zip(order.queues, settings, strict=True):
             usable_count, stuck_count = ordered_count, late_count - resent_count
             if own_settings.event_time:
-                usable_count, stuck_count = timed_count, stuck_count + still_count
+                if still_count:
+                    held = distinct(series[usable.searchsorted((yield from held_back(queue, keys, still)))])
+                    if standstills.share(names[held], after[held], present_us):
+                        standstills.held_at_us[queue] = present_us
+                usable_count = timed_count
+                stuck_count += still_count * standstills.holds_back(queue, present_us)
             figures += _figures(queue, keyed_count, keyed_count - usable_count, late_count, stuck_count)
         if late_count:
             late.append((order, is_late))

@@ -45,9 +45,13 @@ class Overlaps:
 
 
 class Standstills:
-    """Notices keys whose time has stopped. Equal times are not late, but with `event_time` no wait ends."""
+    """Notices keys whose time has stopped. Equal times are not late, but with `event_time` no wait ends.
+
+    A closed market stands still too. So that counts against a queue only while it holds back a match.
+    """
 
     def __init__(self) -> None:
+        self.held_at_us: dict[int, int] = {}  # by queue: when it last did so for such a key
         self._since: dict[int, tuple[int, int]] = {}  # by key: a rank, and since when it has hardly moved
 
     def share(self, names: I8, ranks: I8, now_us: int) -> float:
@@ -61,7 +65,11 @@ class Standstills:
             if name not in self._since or abs(rank - self._since[name][0]) >= STILL_RANKS:
                 self._since[name] = rank, now_us
             still.append(now_us - self._since[name][1] >= STILL_US)
-        return sum(still) / len(still)
+        return sum(still) / max(len(still), 1)
+
+    def holds_back(self, queue: int, now_us: int) -> bool:
+        """Return whether a queue has recently held back a match of a key that stands still."""
+        return now_us - self.held_at_us.get(queue, INT64_MIN) < LATE_US
 
 
 @dataclass(slots=True)
