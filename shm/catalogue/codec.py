@@ -186,9 +186,9 @@ def decode_predicate(
     lo_key = columns.predicate_lo_whole[predicate_idx], columns.predicate_lo_part[predicate_idx]
     hi_key = columns.predicate_hi_whole[predicate_idx], columns.predicate_hi_part[predicate_idx]
     if flags & FLAG_HAS_LO:
-        lo = _decode_end(columns, value_kind, *lo_key)
+        lo = decode_end(columns, value_kind, *lo_key)
     if flags & FLAG_HAS_HI:
-        hi = lo if lo is not None and hi_key == lo_key else _decode_end(columns, value_kind, *hi_key)
+        hi = lo if lo is not None and hi_key == lo_key else decode_end(columns, value_kind, *hi_key)
     first = int(columns.predicate_constant_start[predicate_idx])
     count = int(columns.predicate_constant_count[predicate_idx])
     stemmed, also_in = None, []
@@ -274,7 +274,8 @@ def _text(columns: CatalogueColumns, constant_idx: int) -> bytes:
     return columns.heap[start : start + int(columns.constant_size[constant_idx])].tobytes()
 
 
-def _decode_end(columns: CatalogueColumns, kind: ValueKind, whole: Any, part: Any) -> CanonicalConstant:
+def decode_end(columns: CatalogueColumns, kind: ValueKind, whole: Any, part: Any) -> CanonicalConstant:
+    """Return an end of a range, given its two columns."""
     if kind == ValueKind.TEXT:
         return decode_constant(columns, int(whole))[1]
     if kind == ValueKind.BOOLEAN:

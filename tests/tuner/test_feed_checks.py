@@ -4,6 +4,7 @@ import pytest
 
 from pubsub_cluster import any_attribute, point
 from pubsub_cluster.protocol.health import health
+from pubsub_cluster.tuner.feeds.kept_events import KeptEvents
 from tests.simulation.cluster import SimulatedCluster
 
 YARD = point("p", "lon").inside({"type": "Polygon", "coordinates": [[[1, 1], [3, 1], [2, 3]]]})
@@ -184,3 +185,68 @@ def test_a_feed_that_gets_a_wrapper_is_named_after_two_hours_and_forgotten_when_
     monkeypatch.setattr("pubsub_cluster.tuner.feeds.unrelated_events.KEPT_S", 40)
     assert not feed(cluster, client, [WRAPPED] * 40) and feed(cluster, client, [WRAPPED] * 40, count=12)
     assert not feed(cluster, client, [{}] * 40, count=24)
+
+
+@pytest.mark.parametrize("tenant", ["default", "shop"])
+@pytest.mark.parametrize(
+    ("rule", "matches"),
+    [
+        ("NOT EXISTS signature", True),
+        ("TRUE", True),
+        ("a = 1 OR NOT b = 2", True),
+        ("NOT NUMBER(a) * 2 > 1", True),
+        (" AND ".join(f"(a{n} = 1 OR NOT EXISTS b{n})" for n in range(12)), True),
+        (" AND ".join(f"(a{n} = 1 OR NOT EXISTS b{n})" for n in range(12)) + " AND c = 1", False),
+        ("a = 1 AND NOT EXISTS signature", False),
+        ("NUMBER(a) * 2 > 1", False),
+        ("a != 1", False),
+    ],
+)
+def test_events_that_a_rule_matches_without_its_attributes_are_no_problem(cluster, tenant, rule, matches):
+    cluster.client(tenant="other").subscribe("TRUE")
+    (client := cluster.client(tenant=tenant)).subscribe("rare = 1")
+    client.subscribe(rule, id="r")
+    assert len(feed(cluster, client, [WRAPPED] * 40)) == (not matches)
+
+
+def states(cellar):
+    return [{"id": "cellar", "state": cellar}] * 3 + [{"id": "boot", "state": "2026-01-03T10:00:00Z"}] * 17
+
+
+@pytest.mark.parametrize("tenant", ["default", "home"])
+@pytest.mark.parametrize(
+    "rule",
+    [
+        "id = 'cellar' AND NUMBER(state) > 30",
+        "id IN ('attic', 'cellar') AND state > 30",
+        "(id = 'attic' AND NUMBER(state) > 40) OR (id = 'cellar' AND NUMBER(state) * 2 > 30)",
+        "(id = 'cellar' AND NUMBER(state) > 30) OR id = 'boot'",
+        "(id = 'cellar' AND state > 30) OR id = 'boot'",
+        "id = 'cellar' AND state > 30 AND " + " AND ".join(f"(a{n} > 1 OR b{n} > 1)" for n in range(12)),
+    ],
+)
+def test_text_counts_only_in_events_that_a_rule_concerns(cluster, tenant, rule, monkeypatch):
+    monkeypatch.setattr("pubsub_cluster.tuner.feeds.numeric_text.RECENT_TEXTS", 64)
+    (client := cluster.client(tenant=tenant)).subscribe(rule)
+    assert not feed(cluster, client, states(31.5), count=3)
+    [problem] = feed(cluster, client, states("31.5 °C"), count=3)
+    assert problem.startswith("`state`")
+    assert not feed(cluster, client, states(31.5), count=5)
+
+
+def test_a_rare_device_is_found_among_many_rules_without_decoding_them(cluster, monkeypatch):
+    decoded, concerned = [], KeptEvents.concerned
+    monkeypatch.setattr(KeptEvents, "concerned", lambda *given: decoded.append(1) or concerned(*given))
+    (client := cluster.client()).subscribe_many(f"id = 'd{n}' AND state > {n}" for n in range(2_000))
+    others = [{"id": "boot", "state": "10:00"}] * 31
+    assert not feed(cluster, client, others, count=2) and not decoded
+    for n in range(1_996, 2_000):
+        assert not problems(cluster)
+        feed(cluster, client, [*others, {"id": f"d{n}", "state": "3 V"}], count=1)
+        feed(cluster, client, others, count=2)
+    assert len(problems(cluster)) == 1
+
+
+def test_two_faulty_attributes_do_not_hide_each_other(cluster):
+    (client := cluster.client()).subscribe("a = 1 AND b = 2")
+    assert len(feed(cluster, client, [{"a": "1", "b": "2 m"}] * 8, count=1)) == 2

@@ -1,20 +1,22 @@
 """Finds attributes that a tenant's rules need as numbers, while its events have them as text with a digit.
 
-Rules are searched only for attributes that have had such text several times. A search stops at the first such
-rule, and goes on once that rule is removed, paused or expired.
+Rules are searched only for attributes that have had such text several times. A search compares them with the
+last events that had it, and stops once enough of those concern a rule. Later events get their own search.
 """
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 import numpy as np
 
-from pubsub_cluster.base.arrays import I4
+from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.base.grouping import run_starts
 from pubsub_cluster.language.checks.storage import check_of
+from pubsub_cluster.language.compiler.denormalise import expression_of
 from pubsub_cluster.language.expression import (
     Atom,
     Comparison,
@@ -29,11 +31,13 @@ from pubsub_cluster.language.expression import (
 from pubsub_cluster.language.numeric_text import is_numeric_text, is_unreadable_text
 from pubsub_cluster.language.predicate import NormalForm, PredicateKind, ValueKind
 from pubsub_cluster.shm.catalogue.rows import check_carriers
-from pubsub_cluster.tuner.feeds.rules import KEPT_S, STEPS_MAX, Rules
+from pubsub_cluster.tuner.feeds.kept_events import EVENTS_MAX, KeptEvents, digest
+from pubsub_cluster.tuner.feeds.rules import DECODED_ROWS_MAX, KEPT_S, STEP_ROWS, STEPS_MAX, Rules
 
 RECENT_VALUES, TEXTS_MIN = 256, 4  # an attribute is judged by these, so that one stray value does not count
 ATTRIBUTES_MAX = 4_096  # events that use ids as keys have very many
-DECODED_ROWS_MAX = 48  # of one step
+RECENT_TEXTS = 1_024  # of which `TEXTS_MIN` must concern a rule; one device may be rare among the others
+PAUSE_ROWS = STEP_ROWS // 4  # between two searches, one request passes for so many rules
 
 
 @dataclass(slots=True)
@@ -42,6 +46,13 @@ class _Attribute:
 
     text_bits: int = 0  # one for each recent value
     seen_at_s: float = 0.0  # the last such text
+    events: deque[I8 | None] = field(
+        default_factory=lambda: deque(maxlen=EVENTS_MAX)
+    )  # with it, newest first
+    new_count: int = 0  # of those, since the search began
+    searched_events: list[I8 | None] = field(default_factory=list)
+    concerned_bits: int = 0  # one for each event of this search and the earlier ones
+    idle_count: int = 0  # of requests since the search ended
     searched_rows: int = 0
     row: int | None = None  # of a rule that needs a number
     tenant: str | None = None  # set from when such a rule is found until a search ends without one
@@ -50,10 +61,26 @@ class _Attribute:
     def is_suspect(self) -> bool:
         return self.text_bits.bit_count() >= TEXTS_MIN
 
-    def add(self, is_text: bool, now_s: float) -> None:
+    @property
+    def has_enough(self) -> bool:
+        """Whether this search need not go on."""
+        return (self.concerned_bits % (1 << len(self.searched_events))).bit_count() >= TEXTS_MIN
+
+    def add(self, is_text: bool) -> None:
         self.text_bits = (2 * self.text_bits + is_text) % (1 << RECENT_VALUES)
-        if is_text:
-            self.seen_at_s = now_s
+
+    def keep(self, event: I8 | None, now_s: float) -> None:
+        self.events.appendleft(event)
+        self.new_count, self.seen_at_s = min(self.new_count + 1, EVENTS_MAX), now_s
+
+    def begin_search(self) -> None:
+        self.concerned_bits = (self.concerned_bits << self.new_count) % (1 << RECENT_TEXTS)
+        self.searched_events = list(self.events)
+        self.searched_rows = self.new_count = self.idle_count = 0
+
+    def forget_rows(self) -> None:
+        self.row, self.concerned_bits = None, 0
+        self.begin_search()
 
 
 class NumericText:
@@ -72,12 +99,13 @@ class NumericText:
         """Count the values of events, each given with its tenant key."""
         is_such_text = is_numeric_text if self._is_readable else is_unreadable_text
         for tenant, event in events:
+            texts = {name for name, values in event.items() if values and is_such_text(values[0])}
+            kept = digest(event) if texts else None
             for name, values in event.items():
-                if not values:
-                    continue
-                is_text = is_such_text(values[0])
-                if is_text or (tenant, name) in self._attributes:
-                    self._attributes.setdefault((tenant, name), _Attribute()).add(is_text, now_s)
+                if name in texts:
+                    self._attributes.setdefault((tenant, name), _Attribute()).keep(kept, now_s)
+                if values and (one := self._attributes.get((tenant, name))):
+                    one.add(name in texts)
         if len(self._attributes) > ATTRIBUTES_MAX:
             ranked = sorted(self._attributes.items(), key=lambda one: (one[1].is_suspect, one[1].seen_at_s))
             self._attributes = dict(ranked[-ATTRIBUTES_MAX:])
@@ -85,7 +113,7 @@ class NumericText:
     def forget_rows(self) -> None:
         """Begin the searches of the rules again."""
         for one in self._attributes.values():
-            one.searched_rows, one.row = 0, None
+            one.forget_rows()
 
     def find(self, rules: Rules, now_s: float) -> tuple[list[tuple[str, str]], bool]:
         """Return the tenant and name of each such attribute, and whether the searches are complete."""
@@ -99,38 +127,55 @@ class NumericText:
         # The search that is furthest behind goes first.
         for (tenant, name), one in sorted(suspects.items(), key=lambda item: item[1].searched_rows):
             if one.row is not None and not len(rules.active(np.array([one.row], np.int32))):
-                one.row = None
+                one.forget_rows()
+            elif not one.searched_events or (
+                one.new_count and one.idle_count > rules.counts.rows // PAUSE_ROWS
+            ):
+                one.begin_search()
             if name not in rules.attributes:
                 one.searched_rows = rules.counts.rows
-            while one.row is None and one.searched_rows < rules.counts.rows and steps_left:
+            while not one.has_enough and one.searched_rows < rules.counts.rows and steps_left:
                 steps_left -= 1
-                one.row, one.searched_rows = self._search(rules, tenant, name, one.searched_rows)
-            if one.row is not None:
+                self._search(rules, tenant, name, one)
+            has_ended = one.has_enough or one.searched_rows == rules.counts.rows
+            one.idle_count += has_ended
+            if one.row is not None and one.concerned_bits.bit_count() >= TEXTS_MIN:
                 one.tenant = rules.tenant_name(one.row)
-            elif one.searched_rows == rules.counts.rows:
+            elif has_ended:
                 one.tenant = None
         return [(one.tenant, name) for (_, name), one in suspects.items() if one.tenant], steps_left > 0
 
-    def _search(self, rules: Rules, tenant: int, name: str, first: int) -> tuple[int | None, int]:
-        """Take one step in search of a tenant's row that needs a number in an attribute.
+    def _search(self, rules: Rules, tenant: int, name: str, one: _Attribute) -> None:
+        """Take one step in search of a tenant's rows that need a number in the attribute of some events."""
+        rows, one.searched_rows = rules.step(one.searched_rows)
+        rows, ways = _ways(rules, rows[rules.tenants.of(rows) == tenant], rules.attributes[name])
+        _, first, way_idx = np.unique(ways, return_index=True, return_inverse=True)
+        is_needy = np.zeros(len(first), np.bool_)
+        for count, at in enumerate(first.argsort().tolist()):
+            if count == DECODED_ROWS_MAX:
+                one.searched_rows = rows.item(first[at])
+                break
+            is_needy[at] = _needs_number(
+                rules.catalogue.normal_form(rows.item(first[at])), name, self._is_readable
+            )
+        if not len(rows := rows[is_needy[way_idx] & (rows < one.searched_rows)]):
+            return
+        events = KeptEvents(name, one.searched_events)
+        for count, row in enumerate(events.narrowed(rules, rows).tolist()):
+            if count == DECODED_ROWS_MAX or one.has_enough:
+                one.searched_rows = row
+                break
+            if concerned := events.concerned(expression_of(rules.catalogue.normal_form(row))):
+                one.row, one.concerned_bits = row, one.concerned_bits | concerned
 
-        Return that row if there is one, and the row at which the search must go on.
-        """
-        rows, stop = rules.step(first)
-        examples = _examples(rules, rows[rules.tenants.of(rows) == tenant], rules.attributes[name]).tolist()
-        for row in examples[:DECODED_ROWS_MAX]:
-            if _needs_number(rules.catalogue.normal_form(row), name, self._is_readable):
-                return row, row
-        return None, examples[DECODED_ROWS_MAX] if len(examples) > DECODED_ROWS_MAX else stop
 
-
-def _examples(rules: Rules, rows: I4, attribute: int) -> I4:
-    """Return the first row for each way to test an attribute: the constants' types and the check."""
+def _ways(rules: Rules, rows: I4, attribute: int) -> tuple[I4, I8]:
+    """Return the rows that test an attribute, and a number for how: the constants' types and the check."""
     columns, (rows, predicates) = rules.catalogue.columns, rules.predicates_of(rows)
     is_own = columns.predicate_attribute[predicates] == attribute
     rows, predicates = rows[is_own], predicates[is_own]
     if not len(rows):
-        return np.zeros(0, np.int32)
+        return rows, predicates
     kinds = columns.predicate_value_kind[predicates]
     kinds[columns.predicate_kind[predicates] == PredicateKind.TEXT] = ValueKind.TEXT
     is_list = columns.predicate_kind[predicates] == PredicateKind.SET
@@ -141,9 +186,7 @@ def _examples(rules: Rules, rows: I4, attribute: int) -> I4:
     has_number = np.logical_or.reduceat(kinds == ValueKind.NUMBER, starts)
     has_text = np.logical_or.reduceat(kinds == ValueKind.TEXT, starts)
     rows = rows[starts]
-    ways = 4 * check_carriers(columns, rows)[0].astype(np.int64) + 2 * has_number + has_text
-    examples: I4 = np.sort(rows[np.unique(ways, return_index=True)[1]])
-    return examples
+    return rows, 4 * check_carriers(columns, rows)[0].astype(np.int64) + 2 * has_number + has_text
 
 
 def _needs_number(form: NormalForm, name: str, is_readable: bool) -> bool:

@@ -2,17 +2,30 @@
 
 from __future__ import annotations
 
+from typing import NamedTuple
+
 import numpy as np
+import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import I4, I8, expand_slices
 from pubsub_cluster.base.tenants import tenant_of
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
-from pubsub_cluster.shm.catalogue.rows import first_clauses, is_removed
+from pubsub_cluster.shm.catalogue.rows import clause_ranges, first_clauses, is_removed, literal_ranges
 from pubsub_cluster.shm.catalogue.tenants import RowTenants
 from pubsub_cluster.tuner.messages import CheckFeeds
 
 KEPT_S = 2 * 3_600.0  # a finding after its last sample; longer than the pause between hourly uploads
 STEP_ROWS, STEPS_MAX = 16_384, 4  # of each check, for one request
+DECODED_ROWS_MAX = 48  # of one step
+
+
+class Clauses(NamedTuple):
+    """The clauses of some rows, and their literals. A program is one clause, without its connectives."""
+
+    row: I4
+    is_program: npt.NDArray[np.bool_]
+    clause_idx: I8  # of each literal
+    literal: I8
 
 
 class Rules:
@@ -63,6 +76,15 @@ class Rules:
         predicates = columns.literal[expand_slices(start, size)].astype(np.int64) >> 1
         is_predicate = predicates >= 0  # and not a connective
         return rows.repeat(size)[is_predicate], predicates[is_predicate]
+
+    def clauses_of(self, rows: I4) -> Clauses:
+        """Return the clauses of some rows."""
+        columns = self.catalogue.columns
+        first, count, is_program = clause_ranges(columns, rows)
+        start, size = literal_ranges(columns, expand_slices(first, count))
+        literal = columns.literal[expand_slices(start, size)].astype(np.int64)
+        clause_idx = np.arange(len(size)).repeat(size)[literal >= 0]
+        return Clauses(rows.repeat(count), is_program.repeat(count), clause_idx, literal[literal >= 0])
 
     def tenant_name(self, row: int) -> str:
         """Return the name of a row's tenant."""

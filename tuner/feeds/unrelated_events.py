@@ -1,7 +1,7 @@
 """Finds tenants whose events have none of the attributes that their rules name, as inside a wrapper.
 
 A tenant may well have some unrelated events, or only those for a while. So a single related one clears it for
-`KEPT_S`.
+`KEPT_S`. A rule that needs no attribute, such as ``NOT EXISTS signature``, makes every event related.
 """
 
 from __future__ import annotations
@@ -12,8 +12,11 @@ from typing import Any
 
 import numpy as np
 
+from pubsub_cluster.base.arrays import I4
 from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE
-from pubsub_cluster.tuner.feeds.rules import KEPT_S, STEPS_MAX, Rules
+from pubsub_cluster.language.reference.normal_form import form_holds
+from pubsub_cluster.shm.catalogue.rows import check_carriers
+from pubsub_cluster.tuner.feeds.rules import DECODED_ROWS_MAX, KEPT_S, STEPS_MAX, Rules
 
 EVENTS_MIN = 128  # sampled in a row
 NAMES_MAX = TENANTS_MAX = 4_096  # events that use ids as keys have very many names
@@ -89,6 +92,10 @@ class UnrelatedEvents:
             if self._searched_rows == rules.counts.rows:
                 break
             rows, self._searched_rows = rules.step(self._searched_rows)
+            needless = _matching_empty_events(rules, rows)
+            keys, first = np.unique(rules.tenants.of(needless), return_index=True)
+            for tenant, row in zip(keys.tolist(), needless[first].tolist(), strict=True):
+                self._named.setdefault(tenant, {})[ANY_ATTRIBUTE] = row
             rows, predicates = rules.predicates_of(rows)
             attributes = rules.catalogue.columns.predicate_attribute[predicates]
             is_named = attributes != rules.attributes.get(TENANT_ATTRIBUTE, rules.counts.attributes)
@@ -99,6 +106,31 @@ class UnrelatedEvents:
             for (tenant, attribute), row in zip(pairs, rows[first].tolist(), strict=True):
                 self._named.setdefault(tenant, {})[max(attribute, ANY_ATTRIBUTE)] = row
         return self._searched_rows == rules.counts.rows
+
+
+def _matching_empty_events(rules: Rules, rows: I4) -> I4:
+    """Return the rows that match an event without any of their attributes."""
+    columns, clauses = rules.catalogue.columns, rules.clauses_of(rows)
+    is_negated = clauses.literal & 1 == 1
+    tenant_attribute = rules.attributes.get(TENANT_ATTRIBUTE, rules.counts.attributes)
+    is_needed = ~is_negated & (columns.predicate_attribute[clauses.literal >> 1] != tenant_attribute)
+    may_hold = np.ones(len(clauses.row), np.bool_)
+    may_hold[clauses.clause_idx[is_needed]] = False
+    may_hold[clauses.clause_idx[is_negated & clauses.is_program[clauses.clause_idx]]] = True
+    rows, is_program = clauses.row[may_hold], clauses.is_program[may_hold]
+    # Constants do not matter here, so one row stands for all whose checks have its shape, or that have none.
+    ways = np.where(is_program, rules.counts.predicates + rows, check_carriers(columns, rows)[0])
+    _, first, way_idx = np.unique(ways, return_index=True, return_inverse=True)
+    holds = np.zeros(len(first), np.bool_)
+    examples = rows[first[:DECODED_ROWS_MAX]]
+    for at, (row, tenant) in enumerate(
+        zip(examples.tolist(), rules.tenants.of(examples).tolist(), strict=True)
+    ):
+        holds[at] = form_holds(
+            rules.catalogue.normal_form(row), {TENANT_ATTRIBUTE: (tenant,)} if tenant else {}
+        )
+    matching: I4 = rows[holds[way_idx]]
+    return matching
 
 
 def _with_objects(name: str) -> Iterator[str]:
