@@ -226,7 +226,8 @@ def show_settings(client: Client, settings: dict[str, Any], as_json: bool) -> No
     if as_json:
         emit_json(settings)
     else:
-        click.echo(fields(describe_settings(settings, client.tune_show().get("unused_settings", {}))))
+        unused = client.tune_show().get("unused_settings", {})
+        click.echo(fields(describe_settings(settings, unused), are_words=False))
 
 
 def describe_settings(settings: dict[str, Any], unused: dict[str, str]) -> dict[str, Any]:
@@ -350,6 +351,10 @@ def page(found: dict[str, Any]) -> str:
     for retired in ("tree_choice", "taken_over"):
         layout.pop(retired, None)
     layout.pop("thresholds_unused", None)  # shown with the settings
+    if not layout.get("tables_chosen_anew"):
+        layout.pop("tables_chosen_anew", None)
+    if "constants" in layout:  # the defaults, until they are measured
+        layout["nanoseconds per step"] = layout.pop("constants")
     tables = layout.pop("tables", [])
     history = found.pop("history", [])[-HISTORY_SHOWN:]
     parts = [fields(_labelled(found))]
