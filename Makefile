@@ -202,7 +202,7 @@ peers: $(VENV)/.installed-peers
 	$(BIN)/python -m benchmarks.figures; $(BIN)/python -m benchmarks.peers_chart; exit $$status
 
 # The parts that have a table in the manual; tests/docs/test_generated.py checks that.
-PARTS ?= service month spark-costs systems delivery live-drift
+PARTS ?= service month division spark-costs systems delivery live-drift
 FIGURES_FLAGS ?= --keep
 FIGURES_service = benchmarks.service --seconds 20
 FIGURES_month = benchmarks.service --phases capacity --sites marketplace --sizes 1000000 --rounds 1 --pairs 120000000
