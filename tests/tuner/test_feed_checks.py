@@ -238,6 +238,7 @@ def test_a_rare_device_is_found_among_many_rules_without_decoding_them(cluster, 
     decoded, concerned = [], KeptEvents.concerned
     monkeypatch.setattr(KeptEvents, "concerned", lambda *given: decoded.append(1) or concerned(*given))
     (client := cluster.client()).subscribe_many(f"id = 'd{n}' AND state > {n}" for n in range(2_000))
+    client.subscribe_many(f"id BETWEEN 'e{n}' AND 'e{n}' AND state > 1" for n in range(9))  # two stored ends
     others = [{"id": "boot", "state": "10:00"}] * 31
     assert not feed(cluster, client, others, count=2) and not decoded
     for n in range(1_996, 2_000):

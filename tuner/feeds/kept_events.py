@@ -107,10 +107,12 @@ def _equalities(
 ) -> Iterator[tuple[int, str, list[tuple[ValueKind, Any]]]]:
     """Yield the index, attribute and constants of each list, and of each range that is a single value."""
     columns, name_of = catalogue.columns, cache(catalogue.attribute_name)
-    whole, part = columns.predicate_lo_whole[predicates], columns.predicate_lo_part[predicates]
-    is_point = (whole == columns.predicate_hi_whole[predicates]) & (
-        part == columns.predicate_hi_part[predicates]
-    )
+    lo = columns.predicate_lo_whole[predicates], columns.predicate_lo_part[predicates]
+    hi = columns.predicate_hi_whole[predicates], columns.predicate_hi_part[predicates]
+    is_same = (lo[0] == hi[0]) & (lo[1] == hi[1])
+    is_point = is_same | (
+        columns.predicate_value_kind[predicates] == ValueKind.TEXT
+    )  # it may be stored twice
     is_point &= columns.predicate_flags[predicates] == FLAG_HAS_LO | FLAG_HAS_HI
     is_list = columns.predicate_kind[predicates] == PredicateKind.SET
     counts = np.where(is_list, columns.predicate_constant_count[predicates], is_point)
@@ -121,5 +123,8 @@ def _equalities(
             constants = [decode_constant(columns, first + at) for at in range(counts[idx])]
         else:
             kind = ValueKind(columns.predicate_value_kind.item(number))
-            constants = [(kind, decode_end(columns, kind, whole.item(idx), part.item(idx)))]
+            value = decode_end(columns, kind, lo[0].item(idx), lo[1].item(idx))
+            if not is_same[idx] and value != decode_end(columns, kind, hi[0].item(idx), hi[1].item(idx)):
+                continue
+            constants = [(kind, value)]
         yield idx, name_of(columns.predicate_attribute.item(number)), constants

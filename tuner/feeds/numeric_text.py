@@ -15,6 +15,7 @@ import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.base.grouping import run_starts
+from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.language.checks.storage import check_of
 from pubsub_cluster.language.compiler.denormalise import expression_of
 from pubsub_cluster.language.expression import (
@@ -54,6 +55,7 @@ class _Attribute:
     concerned_bits: int = 0  # one for each event of this search and the earlier ones
     idle_count: int = 0  # of requests since the search ended
     searched_rows: int = 0
+    first_row: int = INT64_MAX  # that needs a number in any event; later searches begin there
     row: int | None = None  # of a rule that needs a number
     tenant: str | None = None  # set from when such a rule is found until a search ends without one
 
@@ -76,10 +78,10 @@ class _Attribute:
     def begin_search(self) -> None:
         self.concerned_bits = (self.concerned_bits << self.new_count) % (1 << RECENT_TEXTS)
         self.searched_events = list(self.events)
-        self.searched_rows = self.new_count = self.idle_count = 0
+        self.searched_rows, self.new_count, self.idle_count = min(self.searched_rows, self.first_row), 0, 0
 
     def forget_rows(self) -> None:
-        self.row, self.concerned_bits = None, 0
+        self.row, self.first_row, self.concerned_bits, self.searched_rows = None, INT64_MAX, 0, 0
         self.begin_search()
 
 
@@ -160,6 +162,7 @@ class NumericText:
             )
         if not len(rows := rows[is_needy[way_idx] & (rows < one.searched_rows)]):
             return
+        one.first_row = min(one.first_row, rows.item(0))
         events = KeptEvents(name, one.searched_events)
         for count, row in enumerate(events.narrowed(rules, rows).tolist()):
             if count == DECODED_ROWS_MAX or one.has_enough:
