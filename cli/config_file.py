@@ -2,7 +2,7 @@
 
 The keys are the fields of `ClusterConfig`, plus the tables ``[limits]`` and ``[schema]`` (or ``schema =
 "FILE.json"``). An unknown key is an error with a spelling suggestion, so a typo is never silently ignored.
-Options override the file.
+Options override the file of ``--config``, and that of ``--overrides`` overrides both.
 """
 
 from __future__ import annotations
@@ -24,7 +24,8 @@ if TYPE_CHECKING:
     from pubsub_cluster.language.schema import Schema
 
 WORKERS_KEY = "workers"
-TLS_KEYS = ("http_cert", "http_key")
+FILE_KEYS = ("http_cert", "http_key", "site_credentials")
+PATH_KEYS = ("schema", "layout", *FILE_KEYS)
 
 
 def read_settings(path: Path) -> dict[str, Any]:
@@ -51,14 +52,29 @@ def read_settings(path: Path) -> dict[str, Any]:
     return settings
 
 
-def command_config(config_file: Path | None, options: dict[str, Any]) -> ClusterConfig:
-    """Return the configuration of a file, overridden by the command-line options that were given."""
+def command_config(
+    config_file: Path | None, options: dict[str, Any], overrides: Path | None = None
+) -> ClusterConfig:
+    """Return the configuration of a file, overridden by the given options, and then by an optional file."""
     settings = {} if config_file is None else read_settings(config_file)
     for name, value in options.items():
         if value is not None:
-            is_path = name in ("schema", "layout", *TLS_KEYS) and not isinstance(value, InlineJson)
+            is_path = name in PATH_KEYS and not isinstance(value, InlineJson)
             settings[name] = str(Path(value).absolute()) if is_path else value
+    if overrides is not None and not _is_missing(overrides):
+        for name, value in read_settings(overrides).items():
+            is_path = name in PATH_KEYS and isinstance(value, str)
+            settings[name] = str(overrides.parent.absolute() / value) if is_path else value
     return cluster_config(settings, None if config_file is None else config_file.parent)
+
+
+def _is_missing(path: Path) -> bool:
+    """A file behind a closed folder or a broken link is not missing: its settings must not be left out."""
+    try:
+        path.lstat()
+    except OSError as error:
+        return isinstance(error, FileNotFoundError)
+    return False
 
 
 def cluster_config(settings: dict[str, Any], base_dir: Path | None = None) -> ClusterConfig:
@@ -84,7 +100,7 @@ def cluster_config(settings: dict[str, Any], base_dir: Path | None = None) -> Cl
     given["data_dir"] = resolve_data_dir(None if data_dir is None else Path(data_dir))
     if "layout" in given:
         given["layout"] = (base_dir or Path.cwd()) / given["layout"]
-    for name in given.keys() & TLS_KEYS:
+    for name in given.keys() & FILE_KEYS:
         given[name] = str((base_dir or Path.cwd()) / str(given[name]))
     if "limits" in given:
         given["limits"] = Limits(**given["limits"])

@@ -8,6 +8,7 @@ import math
 import time
 from collections.abc import Callable, Iterator
 from functools import partial
+from pathlib import Path
 from typing import Any, NamedTuple
 
 from msgspec.structs import replace
@@ -16,6 +17,7 @@ from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.coordinator.access.accounts import Accounts
 from pubsub_cluster.coordinator.access.control import AccessControl
 from pubsub_cluster.coordinator.access.quotas import PublishQuotas, SubscriptionQuotas
+from pubsub_cluster.coordinator.access.site_credentials import ensure_site_credentials
 from pubsub_cluster.coordinator.access.webhook_accounts import WebhookAccounts
 from pubsub_cluster.coordinator.activity.costliest import CostliestSubscriptions
 from pubsub_cluster.coordinator.activity.ledger import Ledger
@@ -166,6 +168,9 @@ class Components:
         self.reply_cache = ReplyCache()
         self.refusals = RefusalLog()
         self._outbox_store = outbox = self._open_outbox()
+        if config.site_credentials is not None:  # after a restore, which may have replaced the accounts
+            ensure_site_credentials(self.access.accounts, Path(config.site_credentials))
+            self.access = AccessControl(self.access.accounts, config.injected_clock)
         self.frontend = transports.frontend([resources.client_endpoint], config.limits, self.access.is_valid)
         self.commands = CommandReplies(self.frontend.send, self.frontend.offer)
         self.backend = transports.backend(resources.worker_endpoint, pinnable_cpus() if config.pin else [])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass, field
@@ -124,6 +125,9 @@ class ClusterConfig:
     listen : str or None
         Additional client endpoint, ``tcp://host:port``. From the first account on it requires a key. Before
         that it is open to anyone, and the next port is used for multicast.
+    site_credentials : str or None
+        File with a site's credentials. Unless it has working ones, each start gives the account ``site`` new
+        ones and writes them there, before the TCP port opens.
     http : str or None
         Address of the HTTP API and web console, ``host:port``. Port 0 picks a free one.
     http_cert, http_key : str or None
@@ -180,6 +184,7 @@ class ClusterConfig:
     remembered_max: int = 2_000_000_000
     routing_bytes_max: int = 0
     suspend_queues: bool = False
+    site_credentials: str | None = None
 
     def __post_init__(self) -> None:
         for name, declared in self.__dataclass_fields__.items():
@@ -196,6 +201,8 @@ class ClusterConfig:
             raise StartError("unknown durability", seen=self.durability, limit=list(DURABILITIES))
         if self.listen is not None:
             _check_listen(self.listen)
+        if self.site_credentials is not None:
+            object.__setattr__(self, "site_credentials", os.path.expanduser(self.site_credentials))
         if self.http is not None:
             http_address(self.http)
         if (self.http_key and not self.http_cert) or (self.http_cert and self.http is None):

@@ -12,7 +12,7 @@ from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.gateway_process import GatewayProcess
 from pubsub_cluster.coordinator.maintenance.jobs import Job
 from pubsub_cluster.coordinator.server import AGAIN, Coordinator
-from pubsub_cluster.system.process import SHORT_SLICE_US, on_reload, on_stop, set_time_slice
+from pubsub_cluster.system.process import SHORT_SLICE_US, hold_reload, on_reload, on_stop, set_time_slice
 
 
 def run_coordinator(
@@ -26,6 +26,7 @@ def run_coordinator(
     errors are those of `Coordinator`.
     """
     set_time_slice(SHORT_SLICE_US)  # before there are any other threads
+    hold_reload(config.http_cert is not None)
     if config.http is None:
         return _run(config, on_ready, parent_pid, None)
     with contextlib.closing(GatewayProcess(config, config.http)) as gateway:

@@ -25,7 +25,7 @@ from pubsub_cluster.system.child_process import child_environment
 from pubsub_cluster.system.entry_points import COORDINATOR_MODULE
 from pubsub_cluster.system.liveness import CHECK_INTERVAL_S, LivenessCheck
 from pubsub_cluster.system.log_setup import configure_logging, event
-from pubsub_cluster.system.process import on_reload, on_stop
+from pubsub_cluster.system.process import hold_reload, on_reload, on_stop
 
 PAUSE_S_MIN = 0.1
 PAUSE_S_MAX = 5.0
@@ -56,11 +56,12 @@ class Supervisor:
         self._ready_fd = ready_fd
         self._process: subprocess.Popen[bytes] | None = None
         self._stopping = False
+        self._has_certificate = json.loads(settings).get("http_cert") is not None
 
     def run(self) -> int:
         """Run until the cluster is stopped, or cannot even start once; return the exit status."""
         on_stop(self.stop)
-        if json.loads(self._settings).get("http_cert") is not None:
+        if self._has_certificate:
             on_reload(self._reload)
         quick_ends = 0
         is_first = True
@@ -101,6 +102,7 @@ class Supervisor:
     def _run_once(self, was_ready_fd: int) -> int:
         arguments = ["--ready-fd", str(self._ready_fd), "--parent", str(os.getpid())]
         arguments += ["--was-ready-fd", str(was_ready_fd)]
+        hold_reload(self._has_certificate)
         self._process = subprocess.Popen(
             [sys.executable, "-m", COORDINATOR_MODULE, *arguments],
             stdin=subprocess.PIPE,
@@ -108,6 +110,7 @@ class Supervisor:
             env=child_environment(),
             process_group=0,  # a terminal's Ctrl-C comes to it through `stop`, once
         )
+        hold_reload(False)
         os.close(self._ready_fd)
         self._ready_fd = os.open(os.devnull, os.O_WRONLY)  # only the first is waited for
         if self._stopping:

@@ -1,6 +1,6 @@
 """Accounts and quotas, and the `account` request that changes them.
 
-The requester generates the secrets and sends only a public key and a hash. So the coordinator never holds
+The requester generates the secrets and sends only a public key and a hash. So the coordinator never stores
 them, and a resent request is recognised by its hash.
 """
 
@@ -75,7 +75,7 @@ class Accounts:
         account = accounts.pop(name)
         if action == "rotate":
             secrets = {field: settings.get(field) for field in ("public_key", "token_hash")}
-            return self._put(name, _validated(msgspec.to_builtins(account) | secrets))
+            return self.put(name, _validated(msgspec.to_builtins(account) | secrets))
         self._save(accounts, self.quotas)
         return _described(name, account)
 
@@ -91,14 +91,20 @@ class Accounts:
             raise LimitError(
                 "too many accounts", limit=ACCOUNTS_MAX, remedy="Revoke some.", limit_name="ACCOUNTS_MAX"
             )
-        return self._put(name, account)
+        return self.put(name, account)
 
-    def _put(self, name: str, account: Account) -> dict[str, Any]:
+    def put(self, name: str, account: Account) -> dict[str, Any]:
+        """Add or replace an account durably, and return its description; raises `StoreError`."""
+        described = self.describe(name, account)
+        self._save({**self._current(), name: account}, self.quotas)
+        return described
+
+    def describe(self, name: str, account: Account) -> dict[str, Any]:
+        """Return the public part of an account's credentials. The first one creates the cluster's key."""
         described = _described(name, account)
         if account.public_key is not None:
             self.server_key = self.server_key or create_server_key(self._data_dir)
             described["server_key"] = zmq.curve_public(self.server_key).decode()
-        self._save({**self._current(), name: account}, self.quotas)
         return described
 
     def _set_quotas(self, tenant: str, changes: dict[str, Any]) -> dict[str, Any]:

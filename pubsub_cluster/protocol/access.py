@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import enum
 import hashlib
+import secrets
 
 TOKEN_FRAME = b"TOKEN "
 """Followed by a token: the request has the rights of that account."""
@@ -38,3 +39,13 @@ class Role(enum.StrEnum):
 def token_hash(token: bytes) -> str:
     """Return what is stored of a token. Tokens are random, so they need no salt or slow hash."""
     return hashlib.sha256(token).hexdigest()
+
+
+def new_secrets() -> tuple[dict[str, str], dict[str, str]]:
+    """Generate a key pair and a token; return what the cluster stores, and what only the user gets."""
+    import zmq  # `--help` needs only the roles
+
+    public_key, secret_key = (key.decode() for key in zmq.curve_keypair())
+    token = f"psc_{secrets.token_urlsafe(32)}"
+    public = {"public_key": public_key, "token_hash": token_hash(token.encode())}
+    return public, {"secret_key": secret_key, "token": token}

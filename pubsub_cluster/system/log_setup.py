@@ -13,6 +13,8 @@ import sys
 from collections.abc import Iterator
 from datetime import UTC, datetime
 
+from pubsub_cluster.system.service_manager import with_priority
+
 LEVEL_VARIABLE = "PUBSUB_CLUSTER_LOG_LEVEL"
 FORMAT_VARIABLE = "PUBSUB_CLUSTER_LOG_FORMAT"
 LEVELS = ("debug", "info", "warning", "error")
@@ -35,6 +37,10 @@ class LineFormatter(logging.Formatter):
 
     def format(self, record: logging.LogRecord) -> str:
         """Return the line, with control characters escaped: messages quote clients' text."""
+        return with_priority(self.plain(record), record.levelno)
+
+    def plain(self, record: logging.LogRecord) -> str:
+        """Return the line without a priority for the journal."""
         time = datetime.fromtimestamp(record.created, UTC).isoformat(timespec="milliseconds")
         time = time.replace("+00:00", "Z")
         message = record.getMessage()
@@ -53,6 +59,12 @@ class LineFormatter(logging.Formatter):
         if trace:
             body["exception"] = trace
         return json.dumps(body, default=str)
+
+
+def json_record(process: str, message: str, **fields: object) -> str:
+    """Return a line like those of the JSON log, to be printed whatever the level."""
+    record = logging.makeLogRecord({"msg": message, "levelname": "INFO", "fields": fields})
+    return LineFormatter(process, as_json=True).plain(record)
 
 
 def configure_logging(process: str) -> None:

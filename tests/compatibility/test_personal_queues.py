@@ -5,11 +5,11 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from pubsub_cluster.client.transport.credentials import new_secrets
 from pubsub_cluster.coordinator.access.accounts import Accounts
 from pubsub_cluster.coordinator.access.webhook_accounts import WebhookAccounts
 from pubsub_cluster.coordinator.queues.backlog.queues import NO_ACCOUNT, Definition
 from pubsub_cluster.coordinator.queues.consuming.webhook_feed import WebhookFeed
+from pubsub_cluster.protocol.access import new_secrets
 from tests.support.outbox_driver import OutboxDriver
 
 SETTINGS = {"owners": ["ann"], "on_full": "drop_oldest"}

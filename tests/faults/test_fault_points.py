@@ -66,5 +66,5 @@ def test_runner_lists_exactly_the_existing_fault_points() -> None:
     text = "\n".join(path.read_text() for path in sources)
     marked = {part.split('"')[0] for part in text.split('fault_point("')[1:]}
     assert named <= marked
-    rare = {"schema.write", "poison.write"}
+    rare = {"schema.write", "poison.write", "site.write"}
     assert marked - named <= rare, "a new fault point must be listed in killer.POINTS"

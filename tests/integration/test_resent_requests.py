@@ -8,7 +8,7 @@ import orjson
 
 from pubsub_cluster import Schema
 from pubsub_cluster.api.encoding import publication_of
-from pubsub_cluster.client.transport.credentials import new_secrets
+from pubsub_cluster.protocol.access import new_secrets
 from pubsub_cluster.protocol.batch import payload_from_dicts
 from pubsub_cluster.protocol.messages import Answer, Op, request_frames
 from tests.simulation.cluster import SimulatedCluster

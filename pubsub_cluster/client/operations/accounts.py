@@ -11,9 +11,8 @@ from typing import Any
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.base.tenants import DEFAULT_TENANT
 from pubsub_cluster.client.session import Session
-from pubsub_cluster.client.transport.credentials import new_secrets
 from pubsub_cluster.language.record import name_text
-from pubsub_cluster.protocol.access import Role
+from pubsub_cluster.protocol.access import Role, new_secrets
 from pubsub_cluster.protocol.messages import Op
 
 

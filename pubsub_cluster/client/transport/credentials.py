@@ -1,9 +1,8 @@
-"""An account's secrets: generating them, reading them and presenting them to the cluster."""
+"""An account's secrets: reading them and presenting them to the cluster."""
 
 from __future__ import annotations
 
 import os
-import secrets
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, TypeAlias
@@ -13,7 +12,7 @@ import zmq
 
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.base.tenants import check_label
-from pubsub_cluster.protocol.access import TENANT_FRAME, TEST_TENANT_PREFIX, TOKEN_FRAME, token_hash
+from pubsub_cluster.protocol.access import TENANT_FRAME, TEST_TENANT_PREFIX, TOKEN_FRAME
 
 Credentials: TypeAlias = Mapping[str, Any] | str | os.PathLike[str]
 FILE_SIZE_BYTES_MAX = 1 << 16
@@ -59,14 +58,6 @@ def login_for(endpoint: str, credentials: Credentials | None, token: str | None,
     if token is not None:
         return Login(frame=TOKEN_FRAME + token.encode(errors="replace"))
     return Login(frame=TENANT_FRAME + check_label(tenant, "tenant").encode())
-
-
-def new_secrets() -> tuple[dict[str, str], dict[str, str]]:
-    """Generate a key pair and a token; return what the cluster stores, and what only the user gets."""
-    public_key, secret_key = (key.decode() for key in zmq.curve_keypair())
-    token = f"psc_{secrets.token_urlsafe(32)}"
-    public = {"public_key": public_key, "token_hash": token_hash(token.encode())}
-    return public, {"secret_key": secret_key, "token": token}
 
 
 def _read(path: str | os.PathLike[str]) -> dict[str, Any]:

@@ -11,7 +11,6 @@ from click.testing import CliRunner
 
 from pubsub_cluster import CallerError, Client, QuotaError, StoreError
 from pubsub_cluster.cli.main import cli
-from pubsub_cluster.client.transport.credentials import new_secrets
 from pubsub_cluster.coordinator.access.account_file import ACCOUNTS_FILE, SERVER_KEY_FILE
 from pubsub_cluster.coordinator.access.accounts import Accounts
 from pubsub_cluster.coordinator.access.audit import DENIALS_PER_INTERVAL_MAX, AuditLog
@@ -20,6 +19,7 @@ from pubsub_cluster.coordinator.access.quotas import PublishQuotas
 from pubsub_cluster.coordinator.queues.backlog.outbox import Outbox
 from pubsub_cluster.coordinator.queues.backlog.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.transport.peers import OPEN_TCP, TOKEN
+from pubsub_cluster.protocol.access import new_secrets
 
 
 def addition(name="ann", **settings):

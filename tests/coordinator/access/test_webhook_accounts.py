@@ -10,12 +10,12 @@ import pytest
 
 from pubsub_cluster.base.errors import QuotaError
 from pubsub_cluster.base.tenants import Scope
-from pubsub_cluster.client.transport.credentials import new_secrets
 from pubsub_cluster.coordinator.access.accounts import Accounts
 from pubsub_cluster.coordinator.access.quotas import PublishQuotas
 from pubsub_cluster.coordinator.access.rules import LOCAL_OWNER, Principal
 from pubsub_cluster.coordinator.handlers import queues
 from pubsub_cluster.coordinator.queues.backlog.queues import Definition
+from pubsub_cluster.protocol.access import new_secrets
 from pubsub_cluster.protocol.queues import QueueSettings, Webhook
 from tests.support.outbox_driver import OutboxDriver
 from tests.support.webhook_accounts import HERS, OURS, Running

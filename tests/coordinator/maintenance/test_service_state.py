@@ -15,7 +15,6 @@ import pytest
 from msgspec.structs import replace
 
 from pubsub_cluster import Engine, StoreError
-from pubsub_cluster.client.transport.credentials import new_secrets
 from pubsub_cluster.coordinator.access.accounts import Accounts
 from pubsub_cluster.coordinator.maintenance import backup, process, service_state
 from pubsub_cluster.coordinator.queues.backlog.queues import Definition
@@ -27,6 +26,7 @@ from pubsub_cluster.coordinator.queues.store.outbox_store import (
     RemoveQueue,
 )
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog
+from pubsub_cluster.protocol.access import new_secrets
 from pubsub_cluster.protocol.queues import QueueSettings, Webhook, new_webhook_secret
 from pubsub_cluster.protocol.webhook_policy import AddressPolicy
 from pubsub_cluster.registry.snapshots import RESTORE_FILE

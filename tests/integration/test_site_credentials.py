@@ -1,0 +1,156 @@
+"""``start --site-credentials``: the site can always get in, and nobody else ever can."""
+
+import json
+import os
+import shutil
+import socket
+import stat
+
+import pytest
+
+from pubsub_cluster import AuthenticationError, Client, Cluster, StartError
+from pubsub_cluster.cli.config_file import command_config
+from pubsub_cluster.system import fault_points
+from tests.support.clusters import WAIT_S_MAX
+from tests.support.proxy import LOOPBACK, free_port
+
+pytestmark = pytest.mark.cluster
+
+
+class Site:
+    def __init__(self, data_dir, folder):
+        self.data_dir, self.file, self.port = data_dir, folder / "keys" / "site.json", free_port()
+        self.endpoint = f"tcp://{LOOPBACK}:{self.port}"
+
+    def cluster(self, data_dir=None):
+        return Cluster(data_dir or self.data_dir, pin=False, listen=self.endpoint, site_credentials=self.file)
+
+    def whoami(self, credentials):
+        with Client(self.endpoint, credentials=credentials, timeout_s=WAIT_S_MAX) as client:
+            return client.whoami()
+
+    def check(self):
+        """Return the account of the file, after checking that a client without a key is refused."""
+        with pytest.raises(AuthenticationError):
+            self.whoami(None)
+        return self.whoami(self.file)
+
+    def state(self):
+        files = self.file, self.data_dir / "accounts.json"
+        return [(one.read_bytes(), one.stat().st_ino) for one in files]
+
+
+@pytest.fixture
+def site(tmp_data_dir, tmp_path):
+    return Site(tmp_data_dir, tmp_path)
+
+
+@pytest.mark.real_start
+def test_the_first_start_writes_a_file_for_the_group_and_later_ones_change_nothing(site):
+    umask = os.umask(0o077)
+    try:
+        with site.cluster():
+            who = site.check()
+    finally:
+        os.umask(umask)
+    assert (who["account"], who["roles"]) == ("site", ["publisher", "subscriber"])
+    assert [stat.S_IMODE(one.stat().st_mode) for one in (site.file, site.file.parent)] == [0o640, 0o750]
+    before = site.state()
+    with site.cluster():
+        assert site.check() == who and site.state() == before
+
+
+DAMAGE = {
+    "missing": lambda site, client: site.file.unlink(),
+    "empty": lambda site, client: site.file.write_text(""),
+    "rotated": lambda site, client: client.account_rotate("site"),
+    "revoked": lambda site, client: client.account_revoke("site"),
+    **{
+        f"wrong {name}": lambda site, client, name=name: site.file.write_text(
+            json.dumps(json.loads(site.file.read_text()) | {name: "0" * 40})
+        )
+        for name in ("server_key", "secret_key", "public_key", "token")
+    },
+}
+
+
+def test_a_file_that_does_not_work_is_repaired(site):
+    for damage in DAMAGE.values():
+        with site.cluster() as cluster, cluster.client() as client:
+            assert site.check()["account"] == "site"
+            with Client(site.data_dir, credentials=site.file) as local:
+                assert local.whoami()["account"] == "site", "by its token"
+            before = site.file.read_text()
+            damage(site, client)
+    with site.cluster():
+        assert site.check()["account"] == "site" and site.file.read_text() != before
+    assert os.listdir(site.file.parent) == ["site.json"]
+
+
+def test_an_operators_account_keeps_its_rights_and_other_contents_are_set_aside(site):
+    site.file.parent.mkdir()
+    with Cluster(site.data_dir, pin=False) as cluster, cluster.client() as client:
+        client.account_add("site", roles=["publisher"], tenant="shop")
+        site.file.write_text(json.dumps(client.account_add("mine", roles=["subscriber"])))
+    with site.cluster():
+        assert site.check()["account"] == "mine"
+    site.file.write_text("my notes")
+    with site.cluster():
+        assert site.check() == {"account": "site", "tenant": "shop", "owner": None, "roles": ["publisher"]}
+    assert site.file.with_name("site.json.replaced").read_text() == "my notes"
+
+
+def test_the_file_works_after_a_recovery_and_a_restore_from_before_a_rotation(site, tmp_path):
+    with site.cluster() as cluster, cluster.client(timeout_s=WAIT_S_MAX) as client:
+        client.backup(tmp_path / "full", full=True)
+        client.backup(tmp_path / "backup")
+        site.file.write_text(json.dumps(client.account_rotate("site")))
+        client.restore(tmp_path / "backup")
+        assert site.check()["account"] == "site"
+        site.file.write_text(json.dumps(client.account_rotate("site")))
+    shutil.rmtree(site.data_dir)
+    with site.cluster(shutil.copytree(tmp_path / "full", site.data_dir)):
+        assert site.check()["account"] == "site"
+
+
+@pytest.mark.real_start
+@pytest.mark.parametrize("point", ["accounts.write", "site.write"])
+@pytest.mark.parametrize("moment", ["before", "after"])
+def test_a_crash_leaves_no_port_and_no_half_written_file(site, tmp_path, monkeypatch, moment, point):
+    (points := tmp_path / "points").mkdir()
+    (points / f"{moment}.{point}").touch()
+    monkeypatch.setenv(fault_points.VARIABLE, str(points))
+    with pytest.raises(StartError):
+        site.cluster().start()
+    assert not site.file.exists() or json.loads(site.file.read_text())["name"] == "site"
+    with pytest.raises(ConnectionRefusedError):
+        socket.create_connection((LOOPBACK, site.port))
+    with site.cluster():
+        assert site.check()["account"] == "site"
+
+
+def test_a_file_that_cannot_be_written_refuses_the_start_and_keeps_the_old_key(site):
+    with site.cluster():
+        credentials = json.loads(site.file.read_text())
+    site.file.unlink()
+    site.file.with_name("site.json.part").mkdir()
+    with pytest.raises(StartError, match="site's credentials"):
+        site.cluster().start()
+    with Cluster(site.data_dir, pin=False, listen=site.endpoint):
+        assert site.whoami(credentials)["account"] == "site"
+
+
+def test_a_file_of_overrides_wins_over_the_options_if_it_exists(tmp_path):
+    options = {
+        "data_dir": tmp_path,
+        "workers": 1,
+        "http": "127.0.0.1:8080",
+        "site_credentials": "/keys/site.json",
+    }
+    assert command_config(None, options, tmp_path / "cluster.toml").http == "127.0.0.1:8080"
+    (tmp_path / "cluster.toml").write_text('http = "127.0.0.1:9090"\nsite_credentials = "own.json"')
+    config = command_config(None, options, tmp_path / "cluster.toml")
+    assert (config.http, config.site_credentials) == ("127.0.0.1:9090", str(tmp_path / "own.json"))
+    (tmp_path / "link.toml").symlink_to("missing")
+    with pytest.raises(StartError, match="cannot be read"):
+        command_config(None, options, tmp_path / "link.toml")
