@@ -7,11 +7,14 @@ cluster's owner can make one, it survives restarts, and deleting the file redeem
 from __future__ import annotations
 
 import contextlib
+import os
 import secrets
+import shlex
 import time
 from pathlib import Path
 
-from pubsub_cluster.base.errors import AuthenticationError
+from pubsub_cluster.base.errors import AuthenticationError, CallerError
+from pubsub_cluster.base.users import as_owner_of
 from pubsub_cluster.protocol.access import token_hash
 
 LINK_VALID_S = 3_600.0
@@ -20,10 +23,18 @@ FOLDER = "logins"
 
 def new_login_link(data_dir: Path, url: str) -> str:
     """Return a link to the gateway at `url`. The code is in the fragment, which proxies never see."""
-    (data_dir / FOLDER).mkdir(mode=0o700, exist_ok=True)
-    _remove_expired(data_dir)
-    code = secrets.token_urlsafe(24)
-    _path(data_dir, code).touch(mode=0o600)
+    folder, code = data_dir / FOLDER, secrets.token_urlsafe(24)
+    with as_owner_of(data_dir):
+        folder.mkdir(mode=0o700, exist_ok=True)
+        if (owner := folder.lstat().st_uid) != os.geteuid():
+            raise CallerError(
+                "the folder for login links belongs to another user than the cluster's",
+                seen=owner,
+                limit=os.geteuid(),
+                remedy=f"It holds only unused links. Remove it: sudo rm -r {shlex.quote(str(folder))}",
+            )
+        _remove_expired(data_dir)
+        _path(data_dir, code).touch(mode=0o600)
     return f"{url}/#login={code}"
 
 
@@ -32,7 +43,7 @@ def redeem(data_dir: Path, code: str) -> None:
     _remove_expired(data_dir)
     try:
         _path(data_dir, code).unlink()
-    except FileNotFoundError:
+    except (FileNotFoundError, PermissionError):  # `login` explains the latter
         raise AuthenticationError(
             "the login link is unknown, used or expired", remedy="Get a new one with `pubsub-cluster login`."
         ) from None

@@ -22,6 +22,10 @@ _KEY_OPTIONS = {
     "secret_key": zmq.CURVE_SECRETKEY,
 }
 _REMEDY = "Use the output of `pubsub-cluster account add --json`."
+_PERMISSION_REMEDY = (
+    "Add this user to the group of the file and its folder (`usermod -aG GROUP USER`; in a container, "
+    "`--group-add`), and start the program again."
+)
 
 
 @dataclass(frozen=True)
@@ -68,9 +72,8 @@ def _read(path: str | os.PathLike[str]) -> dict[str, Any]:
                 file.read(FILE_SIZE_BYTES_MAX).decode("utf-8-sig"), type=dict[str, Any]
             )
     except OSError as error:
-        raise CallerError(
-            "the credentials file cannot be read", seen=error.strerror, remedy=_REMEDY
-        ) from None
+        remedy = _PERMISSION_REMEDY if isinstance(error, PermissionError) else _REMEDY
+        raise CallerError("the credentials file cannot be read", seen=error.strerror, remedy=remedy) from None
     except (ValueError, RecursionError, msgspec.DecodeError):
         raise CallerError("the credentials file is not a JSON object in UTF-8", remedy=_REMEDY) from None
 
