@@ -17,6 +17,7 @@ from pubsub_cluster.cli.common import (
     continues_after_interrupt,
     emit_json,
     json_option,
+    named_endpoint,
     note,
 )
 from pubsub_cluster.cli.output.progress import Progress
@@ -91,7 +92,8 @@ def backup(
         else:
             found = client.backup(file, credentials=not no_credentials, timeout_s=WAIT_S_MAX)
     _print_result(found, "Backed up", file, as_json)
-    is_remote = str(click.get_current_context().params["endpoint"]).startswith("tcp://")
+    given = click.get_current_context().params
+    is_remote = str(named_endpoint(given["data_dir"], given["endpoint"])).startswith("tcp://")
     if not is_remote and earlier is not None and _identity(file) == earlier:
         note(
             f"Warning: the new backup is not visible here: the cluster has its own {file.absolute().parent}, "

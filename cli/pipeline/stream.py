@@ -157,7 +157,8 @@ def stream(
         raise click.UsageError("Specify exactly one of --layout, --rules, --rules-table and --cluster.")
     if (name or owner_from_id) and not rules_path:
         raise click.UsageError("--name and --owner-from-id are for --rules.")
-    if not follows_cluster and (cluster.data_dir or cluster.endpoint or cluster.tenant):
+    given = click.get_current_context().params
+    if not follows_cluster and any(map(given.get, ("data_dir", "endpoint", "tenant"))):
         raise click.UsageError("--data, --endpoint and --tenant are for --cluster.")
     if output is None and not follows_cluster:
         raise click.UsageError("--output is required unless --cluster is given.")

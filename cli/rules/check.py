@@ -36,6 +36,7 @@ from pubsub_cluster.cli.inputs import (
 )
 from pubsub_cluster.cli.output.render import counted, printable
 from pubsub_cluster.language.dialects import item_fields
+from pubsub_cluster.protocol.paths import default_endpoint
 
 if TYPE_CHECKING:
     from pubsub_cluster.client import Client
@@ -81,7 +82,8 @@ def check(
     or any files that `load` reads.
 
     A running cluster supplies the schema and a sample of its recent events; --schema and --events replace
-    them. No cluster is needed. The exit code is 1 if a subscription is invalid or an event is unreadable.
+    them. No cluster is needed, unless an option or $PUBSUB_CLUSTER_ENDPOINT names one. The exit code is 1
+    if a subscription is invalid or an event is unreadable.
 
     \b
     Example:
@@ -103,9 +105,8 @@ def check(
     schema, limits = schema_in(schema_file), DEFAULT_LIMITS
     payloads: Iterable[Payload] = ()
     given = click.get_current_context().params
-    if any(map(given.get, ("data_dir", "endpoint", "credentials", "tenant"))) or is_running(
-        resolve_data_dir(None)
-    ):
+    is_named = any(map(given.get, ("data_dir", "endpoint", "credentials", "tenant"))) or default_endpoint()
+    if is_named or is_running(resolve_data_dir(None)):
         with connect() as client:
             cluster_schema, limits, payloads = client.sample()
         schema = schema if schema_file else cluster_schema

@@ -28,6 +28,7 @@ from pubsub_cluster.client.sending import OnSendError
 from pubsub_cluster.client.shared_session import SharedSession
 from pubsub_cluster.client.transport.credentials import Credentials, login_for
 from pubsub_cluster.protocol.messages import ALL_OWNERS, UNMATCHED, WINDOW_DEFAULT, Op
+from pubsub_cluster.protocol.paths import with_environment
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -83,8 +84,8 @@ class Client:
     ----------
     data_dir : path, optional
         The cluster's data directory, or an endpoint such as ``tcp://host:port``.
-        Defaults to ``$PUBSUB_CLUSTER_DATA`` or
-        ``~/.local/state/pubsub-cluster``.
+        Without this and `endpoint`, the client uses ``$PUBSUB_CLUSTER_ENDPOINT``, else
+        ``$PUBSUB_CLUSTER_DATA``, else ``~/.local/state/pubsub-cluster``. An empty variable counts as unset.
     endpoint : str, optional
         A ZeroMQ endpoint to use instead.
     timeout_s : float
@@ -98,6 +99,8 @@ class Client:
         PUB/SUB multicast, or by unicast only. Accounts always get unicast.
     credentials : path or mapping, optional
         An account, as printed by ``pubsub-cluster account add --json`` or returned by `account_add`.
+        Defaults to ``$PUBSUB_CLUSTER_CREDENTIALS`` if the endpoint comes from ``$PUBSUB_CLUSTER_ENDPOINT``
+        and neither `token` nor `tenant` is given.
     token : str, optional
         An account's token. On the local socket it limits the client to that account's rights.
     tenant : str, optional
@@ -136,6 +139,7 @@ class Client:
         on_send_error: OnSendError | None = None,
         linger: bool = False,
     ) -> None:
+        endpoint, credentials = with_environment(data_dir, endpoint, credentials, token, tenant)
         endpoint = endpoint_of(data_dir, endpoint)
         login = login_for(endpoint, credentials, token, tenant)
         self._session = SharedSession(endpoint, timeout_s, notified_by, login)

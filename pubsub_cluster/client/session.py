@@ -16,7 +16,6 @@ import time
 from collections import deque
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Mapping, Sequence
 from functools import partial
-from pathlib import Path
 from typing import Any, Protocol, TypeAlias, TypeVar
 
 from pubsub_cluster.base.errors import CallerError, ProtocolError, PubSubError
@@ -48,6 +47,7 @@ from pubsub_cluster.client.transport.multicast_reader import DELIVERY_MODES, rea
 from pubsub_cluster.client.transport.send_order import Place
 from pubsub_cluster.client.transport.sockets import Transport
 from pubsub_cluster.protocol.messages import ACKNOWLEDGED_MAX, MISSED_MAX, UNMATCHED, Buffer, Message, Op
+from pubsub_cluster.protocol.paths import check_socket_access
 
 # How long to wait for a missing socket file, in case the cluster is starting.
 ABSENT_S = 1.0
@@ -299,6 +299,7 @@ class Session:
             if self.connection.hello_error is not None:
                 raise self.connection.hello_error
         if self.connection.hello is None:
+            check_socket_access(self.endpoint)
             raise self._transport.refusal() or self.connection.no_reply("no cluster answered at the endpoint")
         if self.connection.hello is not self._checked_hello:
             check_version(self.connection.hello)
@@ -518,8 +519,8 @@ class Session:
     def _greeted(self, start_s: float) -> bool:
         if self.connection.hello is not None or self.connection.hello_error is not None:
             return True
-        absent = (
-            self.endpoint.startswith("ipc://") and not Path(self.endpoint.removeprefix("ipc://")).exists()
+        absent = self.endpoint.startswith("ipc://") and not os.path.exists(
+            self.endpoint.removeprefix("ipc://")
         )
         return absent and time.monotonic() - start_s >= min(ABSENT_S, self.timeout_s)
 

@@ -6,6 +6,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from pubsub_cluster.protocol.paths import with_environment
+
 if TYPE_CHECKING:
     from pubsub_cluster.client import Client
 
@@ -20,6 +22,11 @@ class RunningCluster:
         As for `Client`.
     credentials : path, optional
         A credentials file, which must exist on each host that connects.
+
+    Notes
+    -----
+    ``$PUBSUB_CLUSTER_ENDPOINT`` and ``$PUBSUB_CLUSTER_CREDENTIALS`` apply as for `Client`. They are read when
+    the object is made, so executors need not have them.
     """
 
     data_dir: str | Path | None = None
@@ -27,6 +34,13 @@ class RunningCluster:
     credentials: str | Path | None = None
     timeout_s: float = 60.0
     tenant: str | None = None
+
+    def __post_init__(self) -> None:
+        """Fill in what the environment names."""
+        endpoint, credentials = with_environment(
+            self.data_dir, self.endpoint, self.credentials, None, self.tenant
+        )
+        vars(self).update(endpoint=endpoint, credentials=credentials)
 
     def client(self, **options: Any) -> Client:
         """Return a new client, which the caller closes; `options` are further arguments of `Client`."""

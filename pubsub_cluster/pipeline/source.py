@@ -6,7 +6,7 @@ For example::
     events.write.format("pubsub_cluster").option("dataDir", "/srv/cluster").mode("append").save()
     notifications = spark.readStream.format("pubsub_cluster").option("owner", "ann").load()
 
-Both directions take ``dataDir`` (the default data directory if omitted) or ``endpoint``, and ``timeout`` in
+Both directions take ``dataDir`` or ``endpoint`` (default: as for `Client`, on the driver), and ``timeout`` in
 seconds (`TIMEOUT_S`). Executors on other hosts need an endpoint they can reach. ``credentials`` names a
 file with the output of ``account add --json``; writing reads it on each executor, and reading on the driver.
 

@@ -6,7 +6,8 @@ from pathlib import Path
 import django
 
 DATA = Path(os.environ.get("JOB_BOARD_DATA", Path(__file__).parents[1] / "data"))
-PUBSUB_CLUSTER = DATA / "cluster"
+# With None, a client follows PUBSUB_CLUSTER_ENDPOINT and PUBSUB_CLUSTER_CREDENTIALS.
+PUBSUB_CLUSTER = None if os.environ.get("PUBSUB_CLUSTER_ENDPOINT") else DATA / "cluster"
 
 if port := os.environ.get("JOB_BOARD_SMTP_PORT"):
     backend, options = "board.smtp.EmailBackend", {"host": "localhost", "port": int(port), "timeout": 30}

@@ -8,6 +8,7 @@ from pyspark.sql.datasource import DataSource
 from pyspark.sql.types import StructType
 
 from pubsub_cluster.base.errors import CallerError
+from pubsub_cluster.pipeline.running_cluster import RunningCluster
 from pubsub_cluster.pipeline.streaming.publishing import REFUSED, WriteOptions
 from pubsub_cluster.pipeline.streaming.source_reader import NotificationReader
 from pubsub_cluster.pipeline.streaming.source_writer import ClusterWriter, StreamClusterWriter
@@ -63,13 +64,9 @@ class ClusterSource(DataSource):
             timeout_s = float(timeout)
         except ValueError:
             raise CallerError("the option `timeout` must be a number of seconds", seen=timeout) from None
-        return {
-            "data_dir": self.options.get("dataDir"),
-            "endpoint": self.options.get("endpoint"),
-            "timeout_s": timeout_s,
-            # Only the file's name passes through Spark, whose plans and logs show options.
-            "credentials": self.options.get("credentials"),
-        }
+        # Only the name of the credentials file passes through Spark, whose plans and logs show options.
+        data_dir, endpoint, credentials = map(self.options.get, ("dataDir", "endpoint", "credentials"))
+        return vars(RunningCluster(data_dir, endpoint, credentials, timeout_s))
 
     def _write_options(self, schema: StructType) -> WriteOptions:
         names = schema.fieldNames()
