@@ -7,8 +7,11 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+UNCOMMITTED = r"(_temporary|__magic[^/]*)"
+"""Where a job keeps a table's files until it commits: with Hadoop's committer, and S3's magic one."""
 _BOOKKEEPING = (
-    r"\.?_(SUCCESS|(common_)?metadata|(started|committed)_\w+)(\.crc)?|(_temporary|\.spark-staging-[^/]+)/.+"
+    r"\.?_(SUCCESS|(common_)?metadata|(started|committed)_\w+)(\.crc)?"
+    rf"|({UNCOMMITTED}|\.spark-staging-[^/]+)/.+"
 )
 _TABLE = rf"(\.?part-\d+-[^/]+\.parquet(\.crc)?|{_BOOKKEEPING})"
 _MATCHES = rf"(outcome=(match|reject)/{_TABLE}|{_BOOKKEEPING})"

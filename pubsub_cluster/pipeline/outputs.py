@@ -22,6 +22,7 @@ from pubsub_cluster.pipeline.output_kinds import (
     COMPANIONS,
     REJECT_COLUMNS,
     SIGNATURES,
+    UNCOMMITTED,
     OutputKind,
 )
 from pubsub_cluster.pipeline.storage.files import Location, locate, locate_table, names_in
@@ -183,7 +184,7 @@ def _check_names(output: Location, kind: OutputKind, files: Iterable[str], entri
         unproven |= {entry for entry, columns in REJECT_COLUMNS.items() if columns != found}
     for name in files:
         entry = name.partition("/")[0]
-        is_alone = entry in unproven and "/_temporary/" not in name
+        is_alone = entry in unproven and not re.search(f"/{UNCOMMITTED}/", name)
         if re.fullmatch(kind.replaces, entry) and (is_alone or not re.fullmatch(kind.files, name)):
             raise _not_a_result(f"{output}/{name}")
 

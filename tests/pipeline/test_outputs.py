@@ -106,6 +106,27 @@ def test_earlier_result_is_replaceable_unless_it_contains_a_link() -> None:
     assert FOREIGN in refusal(f"{MATCH} out")
 
 
+@pytest.mark.parametrize("staging", ["_temporary", "__magic", "__magic_job-1f2e"])
+@pytest.mark.parametrize(
+    ("kind", "table"),
+    [
+        ("MATCHES", "."),
+        ("MATCHES", "outcome=match"),
+        ("EVENTS", "events"),
+        ("EVENTS", "rejects"),
+        ("SUBSCRIPTIONS", "subscriptions"),
+        ("ALERTS", "subscriptions"),
+        ("GROUPS", "members"),
+    ],
+)
+def test_what_a_killed_job_has_staged_is_replaceable(kind: str, table: str, staging: str) -> None:
+    create(f"out/{table}/{staging}/job-1f2e/00/tasks/attempt_1/__base/{PART}.pending")
+    check_output("out", getattr(output_kinds, kind), [])
+    create(f"out/{table}/{staging}.txt")
+    with pytest.raises(CallerError, match=FOREIGN):
+        check_output("out", getattr(output_kinds, kind), [])
+
+
 @pytest.mark.parametrize("prepared", ["events", "subscriptions"])
 def test_rejects_mark_only_their_own_table_as_replaceable(prepared: str) -> None:
     from pubsub_cluster.pipeline.prepare import subscriptions, tables

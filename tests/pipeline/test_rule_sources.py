@@ -27,7 +27,7 @@ from pubsub_cluster.pipeline.match import match
 from pubsub_cluster.pipeline.prepare.subscriptions import prepare_subscriptions
 from pubsub_cluster.pipeline.rules import RuleFiles, RuleTable, open_rules
 from pubsub_cluster.pipeline.rules.following import follow
-from pubsub_cluster.pipeline.rules.sources import read_rules, source_of
+from pubsub_cluster.pipeline.rules.sources import read_rules, source_of, table_of
 from pubsub_cluster.pipeline.running_cluster import RunningCluster
 
 if TYPE_CHECKING:
@@ -214,3 +214,16 @@ def test_the_command_goes_on_with_the_last_rules(spark: SparkSession, tmp_path: 
     write_lines(tmp_path / "events/1.json", EVENTS[2:])
     assert "the rules were not updated" in CliRunner().invoke(pipeline, arguments).output
     assert sorted(pq.read_table(tmp_path / "out")["id"].to_pylist()) == ["odd", "odd"]
+
+
+@pytest.mark.parametrize("staging", ["_temporary", "__magic", "__magic_job-1f2e"])
+def test_rules_are_not_read_while_a_job_writes_them(staging: str, tmp_path: Path) -> None:
+    (tmp_path / staging).mkdir()
+    with pytest.raises(StoreError, match="a job is writing the rules"):
+        table_of(RuleFiles(tmp_path), None)
+
+
+def test_a_killed_job_does_not_hide_the_rules_that_a_later_one_has_committed(tmp_path: Path) -> None:
+    (tmp_path / "__magic_job-1f2e").mkdir()
+    (tmp_path / "_SUCCESS").touch()
+    assert table_of(RuleFiles(tmp_path), None) is None

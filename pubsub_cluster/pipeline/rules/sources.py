@@ -175,7 +175,9 @@ def table_of(source: RuleFiles | RuleTable, spark: SparkSession | None) -> DataF
         return spark.table(source.name)
     path, place = str(source.path), locate(source.path, spark)
     names = names_in(place)
-    if "_temporary" in names:
+    # The magic committer never removes a killed job's folder, but each job begins by removing _SUCCESS.
+    is_staging = any(name.startswith("__magic") for name in names) and "_SUCCESS" not in names
+    if is_staging or "_temporary" in names:
         raise StoreError("a job is writing the rules", seen=path, remedy="Try again when it has finished.")
     if "_delta_log" in names:
         require_connector(_required(spark), "delta", "the delta-spark package for Spark {version}")
