@@ -96,3 +96,18 @@ def test_each_new_directory_is_synced_into_its_parent(
     for _ in range(2):
         paths.ensure_private_dir(tmp_path / "new" / "data")
     assert synced == [tmp_path, tmp_path / "new"]
+
+
+@pytest.mark.parametrize("mode", [0o2770, 0o750])
+def test_a_directory_that_only_the_users_group_can_enter_is_made_private(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, mode: int
+) -> None:
+    (tmp_path / "file").touch()
+    tmp_path.chmod(mode)
+    group = tmp_path.stat().st_gid
+    monkeypatch.setattr(os, "getgid", lambda: group + 1)
+    monkeypatch.setattr(os, "getgroups", list)
+    with pytest.raises(StartError, match="chmod 700"):
+        paths.ensure_private_dir(tmp_path)
+    monkeypatch.setattr(os, "getgroups", lambda: [group])
+    assert stat.S_IMODE(paths.ensure_private_dir(tmp_path).stat().st_mode) == 0o700
