@@ -17,9 +17,11 @@ FROM ${TARGETARCH:-amd64}
 ENV NUMBA_CPU_FEATURES="" PUBSUB_CLUSTER_CACHE=/opt/pubsub-cache PUBSUB_CLUSTER_DATA=/volume/data
 
 COPY . /src
+# Group 0 may write to /volume, for platforms that choose the user. A new volume on /keys takes that folder's owner.
 RUN pip install --no-cache-dir --constraint /src/constraints.txt "/src[http]" \
     && pubsub-cluster precompile \
-    && install -d -o 10001 -g 10001 /volume
+    && install -d -o 10001 -g 0 -m 775 /volume \
+    && install -d -o 10001 -g 10001 -m 750 /keys
 
 USER 10001:10001
 VOLUME /volume
@@ -27,4 +29,4 @@ VOLUME /volume
 WORKDIR /volume
 EXPOSE 8080
 HEALTHCHECK --start-period=120s --timeout=30s CMD ["pubsub-cluster", "status", "--check"]
-CMD ["pubsub-cluster", "start", "--http", "0.0.0.0:8080", "--log-format", "json"]
+CMD ["pubsub-cluster", "start", "--http", "0.0.0.0:8080", "--log-format", "json", "--overrides", "/etc/pubsub-cluster/cluster.toml"]

@@ -11,6 +11,9 @@ spec:
     - name: http
       port: 8080
       targetPort: http
+    - name: clients
+      port: 7700
+      targetPort: clients
 ---
 apiVersion: v1
 kind: ConfigMap
@@ -18,7 +21,7 @@ metadata:
   name: pubsub-cluster
 data:
   cluster.toml: |
-    # Your settings: see docs/reference/configuration.md.
+    # Your settings, which override the options below: see docs/reference/configuration.md.
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -43,18 +46,27 @@ spec:
         runAsUser: 10001
         runAsGroup: 10001
         fsGroup: 10001
-        # Otherwise each mount opens the data directory to the group, and `start` refuses it.
+        # Otherwise each mount opens every file to the group again.
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
       containers:
         - name: pubsub-cluster
           image: pubsub-cluster # built from the Dockerfile beside this file
-          # Other pods share the node's CPUs, so the workers are not pinned.
-          args: [pubsub-cluster, start, --http, "0.0.0.0:8080", --log-format, json, --no-pin, --config, /etc/pubsub-cluster/cluster.toml]
+          args:
+            - pubsub-cluster
+            - start
+            - --http=0.0.0.0:8080
+            - --listen=tcp://0.0.0.0:7700
+            - --site-credentials=/volume/site.json
+            - --log-format=json
+            - --no-pin # other pods share the node's CPUs
+            - --overrides=/etc/pubsub-cluster/cluster.toml
           ports:
             - name: http
               containerPort: 8080
+            - name: clients
+              containerPort: 7700
           resources:
             requests: { cpu: "2", memory: 5Gi }
             limits: { cpu: "2", memory: 5Gi } # the limits set the number of workers

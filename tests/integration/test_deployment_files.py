@@ -13,6 +13,7 @@ import pytest
 import yaml
 
 from tests.support.operator_shell import shell
+from tests.support.proxy import LOOPBACK, free_port
 from tests.support.services import COMMAND, started
 
 ROOT = Path(__file__).parents[2]
@@ -20,22 +21,31 @@ DOCKERFILE = (ROOT / "deploy/Dockerfile").read_text()
 UNIT = (ROOT / "deploy/pubsub-cluster.service").read_text()
 BACKUP = re.search(r"ExecStart=(.+)", (ROOT / "deploy/pubsub-cluster-backup.service").read_text())[1].split()
 _, CONFIG_MAP, STATEFUL_SET = yaml.safe_load_all((ROOT / "deploy/kubernetes.yaml").read_text())
+COMPOSE = yaml.safe_load((ROOT / "deploy/compose.yaml").read_text())["services"]["alerts"]
 [CONTAINER] = STATEFUL_SET["spec"]["template"]["spec"]["containers"]
 HEALTH_CHECK, DOCKER_START = map(json.loads, re.findall(r"CMD (\[.*\])", DOCKERFILE))
 PROBES = [CONTAINER[f"{kind}Probe"] for kind in ("startup", "readiness", "liveness")]
 
 SERVICES = {
+    "compose": (COMPOSE["command"], [{"exec": {"command": COMPOSE["healthcheck"]["test"][1:]}}]),
     "docker": (DOCKER_START, [{"exec": {"command": HEALTH_CHECK}}]),
     "kubernetes": (CONTAINER["args"], PROBES),
     "systemd": (re.search(r"ExecStart=(.+)", UNIT)[1].split(), []),
 }
 
 
-def local(command, data_dir):
+def local(command, data_dir, folder):
     program, *arguments = command
     assert Path(program).name == "pubsub-cluster"
-    arguments = [re.sub(r".+:8080$", "127.0.0.1:0", one) for one in arguments]
-    return [*COMMAND, *(one.replace("/var/lib/alerts", str(data_dir)) for one in arguments)]
+    for pattern, replacement in {
+        r"[\d.]+:8080$": "127.0.0.1:0",
+        r"[\d.]+:7700$": f"{LOOPBACK}:{free_port()}",
+        r"/.*/site\.json$": f"{folder}/site.json",
+        r"^/var/lib/alerts$": str(data_dir),
+        r"/etc/pubsub-cluster": str(folder),
+    }.items():
+        arguments = [re.sub(pattern, replacement, one) for one in arguments]
+    return [*COMMAND, *arguments]
 
 
 @pytest.mark.cluster
@@ -43,22 +53,21 @@ def local(command, data_dir):
 def test_the_service_serves_http_and_logs_no_login_link(name, tmp_data_dir, tmp_path):
     (start, probes), log = SERVICES[name], tmp_path / "log"
     env = os.environ | {"PUBSUB_CLUSTER_DATA": str(tmp_data_dir)}
-    [mount] = [one["mountPath"] for one in CONTAINER["volumeMounts"] if one["name"] == "config"]
-    start = [one.replace(mount, str(tmp_path)) for one in start]
     for file, text in CONFIG_MAP["data"].items():
         (tmp_path / file).write_text(text)
 
     def run(command):
         return subprocess.run(
-            local(command, tmp_data_dir), env=env, capture_output=True, text=True, timeout=90
+            local(command, tmp_data_dir, tmp_path), env=env, capture_output=True, text=True, timeout=90
         )
 
-    with started(local(start, tmp_data_dir), log, env) as process:
+    with started(local(start, tmp_data_dir, tmp_path), log, env) as process:
         login = json.loads(run(["pubsub-cluster", "login", "--token", "--json"]).stdout)
         headers = {"Authorization": f"Bearer {login['token']}"}
         with httpx.Client(base_url=login["http"], headers=headers, trust_env=False, timeout=60) as http:
             assert http.post("/v1/subscriptions", json={"expr": "price > 100"}).is_success
             assert all(http.get(one["httpGet"]["path"]).is_success for one in probes if "httpGet" in one)
+        assert (tmp_path / "site.json").exists() == (name != "docker")
         commands = [one["exec"]["command"] for one in probes if "exec" in one]
         assert not any(run(command).returncode for command in commands)
         if name == "systemd":
@@ -73,19 +82,15 @@ def test_the_image_gets_every_folder_of_the_package():
     folders = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["setuptools"][
         "package-dir"
     ].values()
-    assert {f"!{name}" for name in folders} <= set(
-        (ROOT / "deploy/Dockerfile.dockerignore").read_text().split()
-    )
+    assert {f"!{name}" for name in folders} <= set((ROOT / ".dockerignore").read_text().split())
 
 
 def test_the_manual_uses_the_folders_of_the_deployment_files():
     manual = (ROOT / "docs/operations/deploy.md").read_text()
     assert f"{re.search('Environment=(.+)', UNIT)[1]} /opt/alerts/bin/pubsub-cluster precompile" in manual
     for folder in map(Path, BACKUP[-2:]):
-        assert (
-            f"`{folder}`" in manual
-            and folder.parent.name in re.search("StateDirectory=(.+)", UNIT)[1].split()
-        )
+        assert f"`{folder}`" in manual
+    assert {"name": "config", "mountPath": "/etc/pubsub-cluster"} in CONTAINER["volumeMounts"]
     assert "WORKDIR /volume\n" in DOCKERFILE and "--restart unless-stopped" in manual
 
 

@@ -3,18 +3,19 @@
 import signal
 import subprocess
 import sys
+import time
 from argparse import ArgumentParser
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from typing import Any
 
 from django.conf import settings
-from django.core.management import BaseCommand, call_command
+from django.core.management import BaseCommand, CommandError, call_command
 
 from pubsub_cluster import Cluster
 
 
 class Command(BaseCommand):
-    help = "Run a cluster, the relay, the mailers and the web server, until Ctrl-C."
+    help = "Run the relay, the mailers, the web server and, without PUBSUB_CLUSTER_ENDPOINT, a cluster."
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         parser.add_argument("port", nargs="?", default="8000")
@@ -23,9 +24,16 @@ class Command(BaseCommand):
         signal.signal(signal.SIGTERM, signal.default_int_handler)
         settings.DATA.mkdir(parents=True, exist_ok=True)
         call_command("migrate", verbosity=0)
-        with Cluster(settings.PUBSUB_CLUSTER, workers=1), ExitStack() as running:
-            for command in "relay", "mailer instant", "mailer daily", "mailer weekly":
+        commands = "relay", "mailer instant", "mailer daily", "mailer weekly", f"runserver --noreload {port}"
+        with suppress(KeyboardInterrupt), ExitStack() as running:
+            if settings.PUBSUB_CLUSTER:
+                running.enter_context(Cluster(settings.PUBSUB_CLUSTER, workers=1))
+            processes = {}
+            for command in commands:
                 arguments = [sys.executable, sys.argv[0], *command.split()]
-                process = running.enter_context(subprocess.Popen(arguments, process_group=0))
-                running.callback(process.terminate)
-            call_command("runserver", port, use_reloader=False)
+                processes[command] = running.enter_context(subprocess.Popen(arguments, process_group=0))
+                running.callback(processes[command].terminate)
+            # If one ends, all do. A service manager then starts them again, with the current credentials.
+            while not (ended := [name for name, one in processes.items() if one.poll() is not None]):
+                time.sleep(1)
+            raise CommandError(f"`{ended[0]}` has ended.")
