@@ -128,8 +128,14 @@ def test_head_is_allowed_where_get_has_no_side_effect(http: httpx.Client) -> Non
         assert head.headers["content-type"] == get.headers["content-type"]
     assert int(head.headers["content-length"]) == len(get.content)
     assert http.head("/v1/subscriptions/none").status_code == 404
-    refused = http.head("/v1/notifications?owner=ann&durable=d")
-    assert (refused.status_code, refused.headers["allow"]) == (405, "DELETE, GET")
+
+
+@pytest.mark.parametrize("ending", ["", "%0A"])  # a route's pattern may accept a final newline
+def test_head_creates_no_receiver(http: httpx.Client, ending: str) -> None:
+    with http.stream("HEAD", f"/v1/notifications{ending}?owner=ann&durable=d") as refused:
+        answer = refused.status_code, refused.headers.get("allow")
+    assert answer == (405, "DELETE, GET") or (ending and answer == (404, None))
+    assert http.delete("/v1/notifications?owner=ann&durable=d").status_code == 404
 
 
 @pytest.mark.parametrize("headers", [{}, {"Idempotency-Key": "k"}])

@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import AsyncGenerator
 from typing import Annotated
 
-from fastapi import APIRouter, Header, Query, Request, Response
+from fastapi import APIRouter, Header, HTTPException, Query, Request, Response
 from fastapi.responses import StreamingResponse
 from starlette.types import Send
 
@@ -57,6 +57,8 @@ async def listen(
 
     For a durable receiver that header also acknowledges, and the stream ends after `window` notifications.
     """
+    if request.scope.get("sent_method") == "HEAD":  # it would create a receiver, or take one from its reader
+        raise HTTPException(405)
     if bool(owner) == all_owners or (all_owners and durable):
         raise CallerError(
             "give either `owner` or `all=true`; `durable` requires `owner`",

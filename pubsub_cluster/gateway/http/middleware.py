@@ -22,12 +22,7 @@ from pubsub_cluster.gateway.http.callers import Callers
 from pubsub_cluster.gateway.http.cors import CorsPolicy, is_preflight
 from pubsub_cluster.gateway.http.draining import Drain
 from pubsub_cluster.gateway.http.idempotency import ResponseCache
-from pubsub_cluster.gateway.http.responses import (
-    GET_ONLY_PATHS,
-    SECURITY_HEADERS,
-    URL_REMEDY,
-    problem_response,
-)
+from pubsub_cluster.gateway.http.responses import SECURITY_HEADERS, URL_REMEDY, problem_response
 from pubsub_cluster.gateway.http.rights import BodyRoutes
 from pubsub_cluster.gateway.http.uploads import Upload
 
@@ -140,8 +135,8 @@ def _normalised(scope: Scope) -> Scope:
     if origin := _ORIGIN.match(scope["raw_path"]):
         scope["raw_path"] = scope["raw_path"][origin.end() :] or b"/"
         scope["path"] = unquote(scope["raw_path"])
-    if scope["method"] == "HEAD" and scope["path"] not in GET_ONLY_PATHS:
-        scope["method"] = "GET"
+    if scope["method"] == "HEAD":
+        scope["method"], scope["sent_method"] = "GET", "HEAD"
     return scope
 
 

@@ -29,7 +29,7 @@ STATUS_BY_CODE = {
 }
 URL_REMEDY = "Percent-encode spaces and non-ASCII characters in the URL as UTF-8, as in caf%C3%A9."
 GET_ONLY_PATHS = frozenset({"/v1/notifications"})
-"""Their GET has side effects, so they do not answer HEAD."""
+"""Their GET has side effects, so their routes refuse HEAD."""
 REPORTED_MAX = 1_000
 """Entries in each list of errors or warnings in a response."""
 SECURITY_HEADERS = (
