@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from typing import Any, NamedTuple
 
 from pubsub_cluster.base.tenants import DEFAULT_TENANT
+from pubsub_cluster.language.syntax.text_writer import format_name
 
 VERDICTS = ("healthy", "degraded", "unhealthy")
 RECENT_S = 60.0
@@ -32,7 +34,7 @@ INCIDENTS = {
 FEED_FAULTS = {
     "numeric_text": (
         "numeric text where rules need a number",
-        "`{name}`{whose} has {fault}: write NUMBER({name}), or convert it before publishing",
+        "`{name}`{whose} has {fault}: write NUMBER({written}), or convert it before publishing",
     ),
     "unreadable_text": (
         "text that NUMBER cannot read where rules need a number",
@@ -95,6 +97,11 @@ def health(status: dict[str, Any]) -> Health:
         warnings.append("the last index build failed: see `pubsub-cluster tune show`")
     if reason := status.get("multicast", {}).get("unavailable"):
         warnings.append(f"multicast is unavailable: {reason}")
+    if lacking_bytes := status.get("shared_memory_lacking_bytes"):
+        warnings.append(
+            "/dev/shm is nearly full, so rebuilds and changes may fail: "
+            f"enlarge it by at least {math.ceil(lacking_bytes / (1 << 20)):,} MiB"
+        )
     if not status["chunks_free"]:
         warnings.append("no batch buffer is free: publishers get backpressure")
     return Health("unhealthy" if failures else "degraded" if warnings else "healthy", failures + warnings)
@@ -156,7 +163,8 @@ def _feed_problems(status: dict[str, Any]) -> Iterator[str]:
         visible = status.get(kind, [])
         for one in visible[:NAMED_ATTRIBUTES_MAX]:
             whose = "" if one["tenant"] == DEFAULT_TENANT else f" of tenant {one['tenant']}"
-            yield line.format(name=one["attribute"], whose=whose, fault=fault)
+            name = one["attribute"]
+            yield line.format(name=name, written=format_name(name), whose=whose, fault=fault)
         if count := len(visible[NAMED_ATTRIBUTES_MAX:]):
             yield f"events have {fault} in {_counted(count, 'more case')}: see `status --json`"
         if (count := status.get(f"{kind}_count", 0) - len(visible)) > 0:

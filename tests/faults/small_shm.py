@@ -51,7 +51,13 @@ def main() -> None:
         assert not any(subscribe(client, 0, 100))
         client.tune_now()
         _until(lambda: client.status()["generation"] > 0)
+        assert not _warns(client)
         print("started")
+        filler = fill("filler", 3 << 20)
+        assert _warns(client) and not client.status()["incidents"].get("no_room")
+        filler.unlink()
+        assert not _warns(client)
+        print("warned")
         filler = fill("filler", 128 << 10)
         good = set(range(100))
         for first in range(100, MOST, 500):  # some pages are reserved ahead
@@ -92,6 +98,10 @@ def main() -> None:
         cluster.start()
         assert matched(client, MOST + 100) == good
         print("restarted")
+
+
+def _warns(client: Client) -> bool:
+    return any("/dev/shm is nearly full" in problem for problem in health(client.status()).problems)
 
 
 def _flat(pids: Iterable[int | list[int | None] | None]) -> list[int | None]:

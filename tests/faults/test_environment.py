@@ -179,7 +179,8 @@ def test_full_shared_memory_refuses_what_does_not_fit(tmp_data_dir: Path) -> Non
         pytest.skip("cannot mount here")
     done = subprocess.run(command, capture_output=True, text=True, timeout=480, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
-    assert done.stdout.split() == ["started", "refused", "matched", "unbuilt", "recovered", "restarted"]
+    steps = ["started", "warned", "refused", "matched", "unbuilt", "recovered", "restarted"]
+    assert done.stdout.split() == steps
 
 
 def test_truncated_store_is_reported_or_complete(tmp_path: Path) -> None:

@@ -28,6 +28,17 @@ def problems(cluster):
     return health(cluster.client().status()).problems
 
 
+@pytest.mark.parametrize(("name", "written"), [("unit price", "`unit price`"), ("in", "`in`"), ("p", "p")])
+def test_the_advice_is_a_valid_rule(cluster, name, written):
+    (client := cluster.client()).subscribe(f"{written} > 1")
+    cluster.advance(2)
+    client.publish([{name: "1.50"}] * 40)
+    [problem] = problems(cluster)
+    assert f"write NUMBER({written})," in problem
+    client.subscribe(f"NUMBER({written}) > 1")
+    assert client.publish({name: "1.50"}).match_count == 1
+
+
 def test_only_rules_that_need_a_number_count(cluster):
     client = cluster.client()
     for rule in "NUMBER(p) > 1", "p = 1 OR p = '1'", "p IN ('1', '2')", "EXISTS p", "p > 1 OR NUMBER(p) > 1":

@@ -42,14 +42,14 @@ from pubsub_cluster.language.syntax.wellformed import (
 def format_text(expression: Expression) -> str:
     """Return the text form; `parse_text` reads an equivalent tree from it."""
     if isinstance(expression, Atom):
-        return _format_atom(expression, _format_name(expression.attribute))
+        return _format_atom(expression, format_name(expression.attribute))
     if isinstance(expression, Computed):
         return _format_computed(expression)
     if isinstance(expression, Not):
         child = expression.child
         if isinstance(child, Atom) and child.operator is Operator.EXISTS:
             # With EXISTS in front it would read as the operator NOT EXISTS.
-            return f"NOT {_format_name(child.attribute)} EXISTS"
+            return f"NOT {format_name(child.attribute)} EXISTS"
         if isinstance(child, Is) and child.presence is Presence.NOT_NULL:
             return f"{format_path(child.path)} IS NULL"
         return f"NOT {_format_operand(child)}"
@@ -68,7 +68,7 @@ def _format_operand(expression: Expression) -> str:
 
 def format_path(path: Path) -> str:
     """Return a path such as ``items[0].sku``."""
-    return "".join(f"[{step}]" if isinstance(step, int) else f".{_format_name(step)}" for step in path)[1:]
+    return "".join(f"[{step}]" if isinstance(step, int) else f".{format_name(step)}" for step in path)[1:]
 
 
 def _format_computed(node: Computed) -> str:
@@ -113,7 +113,7 @@ def _format_atom(atom: Atom, name: str) -> str:
             return f"{name} BETWEEN {lo} AND {hi}"
         return f"{name} IN {']' if atom.lo_open else '['}{lo}, {hi}{'[' if atom.hi_open else ']'}"
     if atom.other is not None:
-        right = _format_name(atom.other)
+        right = format_name(atom.other)
     elif operator in WITH_LIST and isinstance(atom.value, tuple):
         right = f"({', '.join(map(_format_constant, atom.value))})"
     else:
@@ -124,7 +124,8 @@ def _format_atom(atom: Atom, name: str) -> str:
     return f"{name} {operator.value.upper()} {right}{modifiers}"
 
 
-def _format_name(name: str | None) -> str:
+def format_name(name: str | None) -> str:
+    """Return an attribute's name as a rule writes it, quoted if necessary."""
     if name is None:
         return "ANY ATTRIBUTE"
     is_bare = BARE_NAME.fullmatch(name) and name.upper() not in RESERVED

@@ -39,6 +39,7 @@ PROBLEMS = [
     ({"tuner": {**TUNER, "ready": False}}, "degraded", "tuner"),
     ({"tuner": {**TUNER, "last_build_failed": True}}, "degraded", "build failed"),
     ({"chunks_free": 0}, "degraded", "backpressure"),
+    ({"shared_memory_lacking_bytes": (2 << 20) + 1}, "degraded", "at least 3 MiB"),
 ]
 DELIVERY_PROBLEMS = [
     ({"all_queues": {"suspended": 2}}, "degraded", "2 webhooks are suspended"),
