@@ -16,6 +16,7 @@ from pubsub_cluster import AsyncClient, AuthenticationError, CallerError, Client
 from pubsub_cluster.pipeline.running_cluster import RunningCluster
 from pubsub_cluster.protocol.paths import client_endpoint
 from tests.external.servers import free_ports
+from tests.support.clusters import wait_until
 from tests.support.commands import run
 from tests.support.operator_shell import ROOT
 from tests.support.webhook_server import WebhookServer
@@ -159,6 +160,19 @@ def test_a_clusters_own_processes_stay_with_it():
         client.publish([{"price": 2}])
         assert server.take(1)[0].json["event"] == {"price": 2}
         assert client.verify()["in_store"] == 2
+
+
+def test_the_job_board_follows_the_variables(tmp_path, monkeypatch):
+    pytest.importorskip("django")
+    monkeypatch.setenv("JOB_BOARD_DATA", str(tmp_path))
+    manage = [sys.executable, ROOT / "examples/job_board/manage.py"]
+    subprocess.run([*manage, "migrate", "-v0"], check=True, timeout=300)
+    with Client() as client, subprocess.Popen([*manage, "relay"]) as relay:
+        try:
+            wait_until(lambda: len(client.queue_list()) == 3 or relay.poll(), "the relay makes its queues")
+        finally:
+            relay.kill()
+        assert {one["name"] for one in client.queue_list()} == {"instant", "daily", "weekly"}
 
 
 def run_pytest(folder, *arguments):
