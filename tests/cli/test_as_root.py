@@ -20,7 +20,7 @@ from pubsub_cluster import AuthenticationError, CallerError, Client
 from pubsub_cluster.base.users import as_owner_of
 from pubsub_cluster.gateway.login_links import new_login_link, redeem
 from pubsub_cluster.workers.kernels import _cache, _compiler
-from tests.cli.test_every_command import RULES, STEPS, TYPED, output_of
+from tests.support.command_steps import RULES, STEPS, TYPED, output_of
 from tests.support.commands import run
 from tests.support.operator_shell import ROOT
 
