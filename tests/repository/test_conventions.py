@@ -31,6 +31,7 @@ CONFINED = {
         "coordinator/",
         "workers/",
         "tuner/",
+        "protocol/access.py",  # only to make keys
         "client/transport/credentials.py",
         "client/transport/sockets.py",
         "client/transport/tcp_link.py",
