@@ -313,6 +313,7 @@ class Coordinator:
         parts.batches.clock.warn_if_ahead()
         parts.activity.tick()
         parts.access.audit.tick(now_s)
+        parts.resources.keep_files()
 
     def stop(self) -> None:
         """Finish accepted requests, then exit."""

@@ -20,12 +20,12 @@ import time
 
 from pubsub_cluster.base.backoff import backoff_s
 from pubsub_cluster.coordinator.main import CANNOT_START
-from pubsub_cluster.shm.segments.anonymous_file import anonymous_file
 from pubsub_cluster.system.child_process import child_environment
 from pubsub_cluster.system.entry_points import COORDINATOR_MODULE
 from pubsub_cluster.system.liveness import CHECK_INTERVAL_S, LivenessCheck
 from pubsub_cluster.system.log_setup import configure_logging, event
 from pubsub_cluster.system.process import hold_reload, on_reload, on_stop
+from pubsub_cluster.system.shared_memory import anonymous_file
 
 PAUSE_S_MIN = 0.1
 PAUSE_S_MAX = 5.0

@@ -33,6 +33,7 @@ from pubsub_cluster.shm.catalogue import CatalogueWriter
 from pubsub_cluster.shm.catalogue.packed import pack_catalogue
 from pubsub_cluster.shm.catalogue.rows import live_rows
 from pubsub_cluster.shm.files.change_groups import Change, decode_changes
+from pubsub_cluster.system.shared_memory import SHM_PLACE
 
 log = logging.getLogger("pubsub_cluster.coordinator")
 
@@ -122,7 +123,7 @@ def _take_over(registry: Registry, snapshot: Snapshot) -> None:
             f"the stored subscriptions do not fit: {error.condition}",
             seen=error.seen,
             limit=error.limit,
-            remedy="Start with as large a `subscriptions_max` and /dev/shm as they were created with.",
+            remedy=f"Start with as large a `subscriptions_max` and {SHM_PLACE} as they were created with.",
         ) from error
 
 

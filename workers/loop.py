@@ -22,10 +22,10 @@ from pubsub_cluster.shm.buffers.counters import CounterWriter
 from pubsub_cluster.shm.buffers.result_slots import ResultSlots
 from pubsub_cluster.shm.catalogue import CatalogueCounts
 from pubsub_cluster.shm.index.layout import LayoutView, attach_layout
-from pubsub_cluster.shm.segments.anonymous_file import anonymous_file
 from pubsub_cluster.system.fault_points import fault_point
 from pubsub_cluster.system.memory import forget_pages, keep_memory, release_memory
 from pubsub_cluster.system.process import run_at_low_priority
+from pubsub_cluster.system.shared_memory import anonymous_file
 from pubsub_cluster.workers import messages as wire
 from pubsub_cluster.workers.catalogues import Catalogue, Catalogues
 from pubsub_cluster.workers.clear_when import SlowCondition

@@ -11,10 +11,10 @@ from types import SimpleNamespace
 from typing import NamedTuple
 
 from pubsub_cluster.base.errors import StartError
-from pubsub_cluster.base.users import other_owner, user_name
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.system.compilers import Compilers, free_cores
 from pubsub_cluster.system.entry_points import engine_plugin
+from pubsub_cluster.system.users import other_owner, user_name
 from pubsub_cluster.workers.calibration.measure import measure_steps
 from pubsub_cluster.workers.compilation.store import CACHE_VARIABLE, cache_roots
 from pubsub_cluster.workers.events.line_projector import LineProjector

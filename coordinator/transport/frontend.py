@@ -15,7 +15,6 @@ import zmq
 
 from pubsub_cluster.base.errors import ProtocolError, PubSubError
 from pubsub_cluster.base.limits import Limits
-from pubsub_cluster.coordinator.transport.connection_gate import ConnectionGate
 from pubsub_cluster.coordinator.transport.connections import Connections
 from pubsub_cluster.coordinator.transport.peers import (
     KEY,
@@ -57,6 +56,7 @@ from pubsub_cluster.protocol.multipart import (
     packed_multipart_frames,
     parse_requests,
 )
+from pubsub_cluster.system.connection_gate import ConnectionGate
 from pubsub_cluster.system.fault_points import fault_point
 
 SEND_QUEUE_MESSAGES_MAX = 1_000

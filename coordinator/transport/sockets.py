@@ -10,9 +10,9 @@ from collections.abc import Sequence
 import zmq
 
 from pubsub_cluster.base.errors import StartError
-from pubsub_cluster.coordinator.transport.connection_gate import ConnectionGate, listening_descriptors
 from pubsub_cluster.protocol.messages import Buffer
 from pubsub_cluster.protocol.tcp import configure_tcp
+from pubsub_cluster.system.connection_gate import ConnectionGate, listening_descriptors
 
 # Plain ints: combining pyzmq's flag enums costs more than a send. Socket options are faster as enums.
 NOT_LAST = int(zmq.NOBLOCK) | int(zmq.SNDMORE)

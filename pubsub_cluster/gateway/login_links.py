@@ -14,8 +14,8 @@ import time
 from pathlib import Path
 
 from pubsub_cluster.base.errors import AuthenticationError, CallerError
-from pubsub_cluster.base.users import as_owner_of
 from pubsub_cluster.protocol.access import token_hash
+from pubsub_cluster.system.users import as_owner_of
 
 LINK_VALID_S = 3_600.0
 FOLDER = "logins"

@@ -17,8 +17,8 @@ from pathlib import Path
 import pytest
 
 from pubsub_cluster import AuthenticationError, CallerError, Client
-from pubsub_cluster.base.users import as_owner_of
 from pubsub_cluster.gateway.login_links import new_login_link, redeem
+from pubsub_cluster.system.users import as_owner_of
 from pubsub_cluster.workers.kernels import _cache, _compiler
 from tests.support.command_steps import RULES, STEPS, TYPED, output_of
 from tests.support.commands import run

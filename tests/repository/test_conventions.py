@@ -5,6 +5,7 @@ from __future__ import annotations
 import ast
 import gc
 import os
+import re
 import subprocess
 import sys
 import tomllib
@@ -153,13 +154,27 @@ def test_restricted_calls_occur_only_where_allowed() -> None:
             place = f"{name_of(path)}:{node.lineno}"
             if called == "SharedMemory" and name_of(path) != "shm/segments/segment.py":
                 wrong.append(f"{place}: SharedMemory( outside shm/segments/segment.py")
-            if called == "memfd_create" and name_of(path) != "shm/segments/anonymous_file.py":
+            if called == "memfd_create" and name_of(path) != "system/shared_memory.py":
                 wrong.append(f"{place}: conda-forge's Python lacks it; use anonymous_file")
             if called == "print" and not name_of(path).startswith("cli/") and not _is_script(path):
                 wrong.append(f"{place}: print outside cli/")
             if called in ("eval", "exec") and isinstance(node.func, ast.Name):
                 wrong.append(f"{place}: {called}")
     assert not wrong
+
+
+def test_only_the_system_package_asks_which_system_it_runs_on() -> None:
+    asks = re.compile(
+        r"\bIS_(LINUX|MACOS|WINDOWS)\b|\bsys\.platform\b|\bos\.(name|uname)\b|\bplatform\.system\b"
+        r"|\b(has|get)attr\((os|fcntl|mmap|resource|select|signal|socket),"
+    )
+    others = [path for path in sources() if not name_of(path).startswith(("system/", "benchmarks/"))]
+    assert not [name_of(path) for path in others if asks.search(path.read_text())]
+
+
+def test_every_sync_goes_through_the_function_that_reaches_the_disk_on_macos() -> None:
+    others = [path for path in sources() if not name_of(path).startswith(("system/syncing", "benchmarks/"))]
+    assert not [name_of(path) for path in others if re.search(r"\bos\.f(data)?sync\b", path.read_text())]
 
 
 def _is_script(path: Path) -> bool:

@@ -13,10 +13,10 @@ from collections.abc import Iterator, Sequence
 import zmq
 
 from pubsub_cluster.base.errors import LimitError
-from pubsub_cluster.coordinator.transport.connection_gate import ConnectionGate
 from pubsub_cluster.coordinator.transport.sockets import LAST, NOT_LAST, bind_gated
 from pubsub_cluster.protocol.multicast import is_whole_topic, mark_topic, token_of, wake_topic, whole_topic
 from pubsub_cluster.shm.buffers.broadcast_ring import BroadcastRing
+from pubsub_cluster.system.connection_gate import ConnectionGate
 
 QUEUED_MESSAGES_MAX = 256
 MESSAGE_SIZE_BYTES_MAX = 256 << 10

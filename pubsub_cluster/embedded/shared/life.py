@@ -10,6 +10,7 @@ from pubsub_cluster.shm.files.checked_json import decode_checked
 from pubsub_cluster.shm.index.state import IndexState, attach_record, decode_state
 from pubsub_cluster.shm.segments.lease import LeaseProbe
 from pubsub_cluster.shm.segments.owner import Owner, parse_name
+from pubsub_cluster.system.shared_memory import SHM_PLACE
 
 READS_MAX = 8  # of a record whose copies were both being written
 
@@ -30,7 +31,7 @@ class Life:
                 f"cannot map the index of the cluster in {data_dir}",
                 seen=error.condition if isinstance(error, SegmentError) else str(error),
                 remedy="Check that the cluster is running, with the same version of pubsub-cluster, the same "
-                "user and the same /dev/shm as this process.",
+                f"user and the same {SHM_PLACE} as this process.",
             ) from None
 
     def read(self) -> tuple[bytes, IndexState] | None:

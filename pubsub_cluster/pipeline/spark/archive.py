@@ -5,7 +5,6 @@ from __future__ import annotations
 import io
 import json
 import os
-import platform
 import shlex
 import subprocess
 import sys
@@ -16,6 +15,7 @@ from typing import NamedTuple
 
 from pubsub_cluster.base.errors import CallerError, StartError
 from pubsub_cluster.pipeline.spark.distributions import installed_files
+from pubsub_cluster.system.cpus import has_avx2
 from pubsub_cluster.workers.compilation.store import KernelStore, cache_roots
 
 SUFFIXES = (".tar.gz", ".tgz")
@@ -115,8 +115,7 @@ def _is_packed(archive: Path) -> bool:
 
 def _cpu_settings() -> dict[str, str]:
     """Name a family of processors. Numba's default is this very model, which executors may not have."""
-    has_avx2 = platform.machine() == "x86_64" and "avx2" in Path("/proc/cpuinfo").read_text().split()
-    name = os.environ.get("NUMBA_CPU_NAME") or (PORTABLE_X86 if has_avx2 else "generic")
+    name = os.environ.get("NUMBA_CPU_NAME") or (PORTABLE_X86 if has_avx2() else "generic")
     return {"NUMBA_CPU_NAME": name, "NUMBA_CPU_FEATURES": os.environ.get("NUMBA_CPU_FEATURES", "")}
 
 

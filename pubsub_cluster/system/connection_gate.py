@@ -24,6 +24,9 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
+from pubsub_cluster.system.platforms import IS_LINUX
+from pubsub_cluster.system.polling import Waker
+
 RESERVED_MAX = 1_024
 """A quarter of the descriptors, up to this many, are kept for files and child processes."""
 ACCEPT_S = 0.000_2  # time for libzmq to take a connection
@@ -48,24 +51,24 @@ class ConnectionGate:
             self._entries[descriptor] = entry
             os.set_blocking(descriptor, False)  # two threads may go for the same connection
             self._admit_one(descriptor)
-        self._stop_fd = os.eventfd(0)
+        self._stop = Waker()
         self._thread = threading.Thread(target=self._run, name="connections", daemon=True)
         self._thread.start()
 
     def close(self) -> None:
         """Stop admitting connections."""
         if self._thread.is_alive():
-            os.eventfd_write(self._stop_fd, 1)
+            self._stop.set()
             self._thread.join()
-            os.close(self._stop_fd)
+            self._stop.close()
 
     def _run(self) -> None:
         poller = select.poll()
-        for descriptor in (*self._entries, self._stop_fd):
+        for descriptor in (*self._entries, self._stop.descriptor):
             poller.register(descriptor, select.POLLIN)
         while True:
             for descriptor, events in poller.poll():
-                if descriptor == self._stop_fd or events & select.POLLNVAL:
+                if descriptor == self._stop.descriptor or events & select.POLLNVAL:
                     return
                 with contextlib.suppress(OSError):  # the connection is gone, or waits for the next round
                     self._decide(descriptor)
@@ -73,7 +76,7 @@ class ConnectionGate:
 
     def _decide(self, descriptor: int) -> None:
         limit = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
-        lowest_free = os.dup(self._stop_fd)
+        lowest_free = os.dup(self._stop.descriptor)
         os.close(lowest_free)
         if lowest_free < limit - min(limit // 4, RESERVED_MAX):
             self._admit_one(descriptor)
@@ -90,7 +93,7 @@ class ConnectionGate:
 
 
 def listening_descriptors() -> set[int]:
-    """Return this process's listening sockets."""
+    """Return this process's listening sockets; off Linux none, so nothing is limited."""
     found = set()
     for descriptor in _descriptors("socket:"):
         with contextlib.suppress(OSError), _borrowed(descriptor) as one:
@@ -114,7 +117,7 @@ def _epoll_entry(descriptor: int) -> tuple[int, bytes] | None:
 
 
 def _descriptors(kind: str) -> Iterator[int]:
-    for name in os.listdir("/proc/self/fd"):
+    for name in os.listdir("/proc/self/fd") if IS_LINUX else ():
         with contextlib.suppress(OSError):
             if os.readlink(f"/proc/self/fd/{name}").startswith(kind):
                 yield int(name)

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import contextlib
 import os
-import pwd
 import shlex
 from collections.abc import Iterator
 from pathlib import Path
 
+from pubsub_cluster.system.platforms import IS_WINDOWS
+
 
 def user_name(uid: int) -> str:
     """Return a user as ``sudo -u`` takes it, quoted for a shell."""
+    import pwd  # Windows has none, and imports this module
+
     try:
         return shlex.quote(pwd.getpwuid(uid).pw_name)
     except KeyError:
@@ -20,7 +23,7 @@ def user_name(uid: int) -> str:
 
 def other_owner(path: Path) -> os.stat_result | None:
     """If root is about to write at `path` in another user's folder, return the status of that folder."""
-    if os.geteuid() != 0:
+    if IS_WINDOWS or os.geteuid() != 0:
         return None
     found = os.stat(next(one for one in (path, *path.absolute().parents) if os.path.exists(one)))
     return found if found.st_uid != 0 else None
