@@ -84,6 +84,12 @@ PORTABLE_TESTS = $(addprefix tests/,embedded/test_api.py embedded/test_saving.py
 test-portable: $(VENV)/.installed-dev
 	$(BIN)/python -m pytest -m "not cluster and not slow" $(PORTABLE_TESTS) $(PYTEST_FLAGS)
 
+# On Linux in an imitation, and on a Mac directly.
+.PHONY: test-macos
+MACOS_TESTS ?= tests/system/test_macos.py
+test-macos: $(VENV)/.installed-dev
+	tests/external/macos/run $(BIN)/python -m pytest $(MACOS_TESTS) $(PYTEST_FLAGS)
+
 test-integration: $(VENV)/.installed-dev chromium $(NODE_MODULES)
 	$(PIP) $(addprefix --constraint=,$(CONSTRAINTS)) --editable '.[integration]'
 	$(BIN)/python -m pytest -m integration --timeout 900 tests/external $(PYTEST_FLAGS)

@@ -30,6 +30,7 @@ from pubsub_cluster.coordinator.config import ClusterConfig, shards_and_replicas
 from pubsub_cluster.coordinator.maintenance import jobs
 from pubsub_cluster.coordinator.transport.backend import COMPILER, RETAINER, TUNER, WEBHOOKS
 from pubsub_cluster.coordinator.tuning import catalogue_compaction
+from pubsub_cluster.system.shared_memory import SHM_DIRECTORY
 from tests.simulation import children
 from tests.simulation.backend import MemoryBackend
 from tests.simulation.clock import VirtualClock, seeded_randomness
@@ -92,7 +93,7 @@ class SimulatedCluster:
             history = marks.read_bytes().hex() if marks and marks.is_file() else ""
             if self.data_dir is None:
                 self.data_dir = Path(
-                    stack.enter_context(tempfile.TemporaryDirectory(prefix="psc-", dir="/dev/shm"))
+                    stack.enter_context(tempfile.TemporaryDirectory(prefix="psc-", dir=SHM_DIRECTORY))
                 )
             self.config = ClusterConfig(self.data_dir, **{"pin": False, **self._settings})
             stack.enter_context(_collected_afterwards())
@@ -125,7 +126,8 @@ class SimulatedCluster:
         patch.setattr(watchdog, "os", SimpleNamespace(kill=self._kill_child))
         patch.setattr(watchdog, "children_of", lambda pid: [])
         patch.setattr(watchdog.LivenessCheck, "frozen_s", lambda *_: 0.0)
-        patch.setattr(os, "posix_fallocate", partial(_allocate_if_small, os.posix_fallocate))
+        if hasattr(os, "posix_fallocate"):
+            patch.setattr(os, "posix_fallocate", partial(_allocate_if_small, os.posix_fallocate))
 
     # ---- the coordinator's lives ---------------------------------------------------------------
 

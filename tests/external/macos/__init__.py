@@ -1,0 +1,1 @@
+"""An imitation of macOS on Linux; see `run`."""
