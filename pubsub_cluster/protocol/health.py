@@ -8,7 +8,6 @@ from datetime import UTC, datetime, timedelta
 from typing import Any, NamedTuple
 
 from pubsub_cluster.base.tenants import DEFAULT_TENANT
-from pubsub_cluster.language.syntax.text_writer import format_name
 
 VERDICTS = ("healthy", "degraded", "unhealthy")
 RECENT_S = 60.0
@@ -99,8 +98,8 @@ def health(status: dict[str, Any]) -> Health:
         warnings.append(f"multicast is unavailable: {reason}")
     if lacking_bytes := status.get("shared_memory_lacking_bytes"):
         warnings.append(
-            "/dev/shm is nearly full, so rebuilds and changes may fail: "
-            f"enlarge it by at least {math.ceil(lacking_bytes / (1 << 20)):,} MiB"
+            f"/dev/shm is nearly full: add at least {math.ceil(lacking_bytes / (1 << 20)):,} MiB, "
+            "or rebuilds and changes may fail"
         )
     if not status["chunks_free"]:
         warnings.append("no batch buffer is free: publishers get backpressure")
@@ -162,6 +161,8 @@ def _feed_problems(status: dict[str, Any]) -> Iterator[str]:
     for kind, (fault, line) in FEED_FAULTS.items():
         visible = status.get(kind, [])
         for one in visible[:NAMED_ATTRIBUTES_MAX]:
+            from pubsub_cluster.language.syntax.text_writer import format_name  # loads NumPy
+
             whose = "" if one["tenant"] == DEFAULT_TENANT else f" of tenant {one['tenant']}"
             name = one["attribute"]
             yield line.format(name=name, written=format_name(name), whose=whose, fault=fault)
