@@ -25,6 +25,7 @@ from pubsub_cluster.cli.common import (
 )
 from pubsub_cluster.cli.groups import CommandGroup
 from pubsub_cluster.cli.interrupts import run_interruptibly
+from pubsub_cluster.system.streams import write_utf8
 
 SECTIONS = {
     "Get started": {
@@ -175,6 +176,7 @@ def cli() -> None:
 
 def run() -> int:
     """Run the command line of this process and return the exit code."""
+    write_utf8()
     try:
         code = cli.main(prog_name="pubsub-cluster", standalone_mode=False)
     except click.Abort:
