@@ -16,6 +16,7 @@ from pubsub_cluster.cli.pipeline.prepare import prepare
 from pubsub_cluster.cli.pipeline.statistics import statistics
 from pubsub_cluster.cli.pipeline.stream import stream
 from pubsub_cluster.pipeline.spark.failures import job_errors
+from pubsub_cluster.system.platforms import require_cluster_support
 
 
 class _SparkGroup(CommandGroup):
@@ -42,6 +43,7 @@ def pipeline(ctx: click.Context, settings: dict[str, str]) -> None:
       pubsub-cluster pipeline build prepared/subscriptions --output layout
       pubsub-cluster pipeline match events/ --layout layout --output matches
     """
+    require_cluster_support("matching on Spark")
     ctx.meta[SETTINGS_KEY] = settings
 
 

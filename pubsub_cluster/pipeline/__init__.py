@@ -9,6 +9,8 @@ from __future__ import annotations
 import importlib
 from typing import Any
 
+from pubsub_cluster.system.platforms import require_cluster_support
+
 # `build` and `match` are modules, which can be called; see `pipeline.callable_module`.
 _MODULE_OF = {
     "RuleFiles": "rules",
@@ -26,6 +28,8 @@ __all__ = ["build", "match", *_MODULE_OF]  # noqa: PLE0604
 
 def __getattr__(name: str) -> Any:
     """Import on first use, because parts of this package work without pyspark."""
+    if name in __all__:
+        require_cluster_support("matching on Spark")
     if name not in _MODULE_OF:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     return getattr(importlib.import_module(f"{__name__}.{_MODULE_OF[name]}"), name)

@@ -7,7 +7,6 @@ others wait, and a file is verified each time it is handed out.
 from __future__ import annotations
 
 import contextlib
-import fcntl
 import os
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -16,6 +15,7 @@ from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.shm.files.holds import hold, remove_unless_held
 from pubsub_cluster.shm.files.layout_folder import MANIFEST_FILE, generation_name
 from pubsub_cluster.shm.files.packed_file import PART_SUFFIX, opened
+from pubsub_cluster.system.file_lock import lock
 from pubsub_cluster.workers.compilation.store import CACHE_VARIABLE, cache_roots, is_trusted
 
 ENTRIES_KEPT = 4
@@ -31,7 +31,7 @@ def cache_entry(key: str, generation: int, manifest: bytes) -> Iterator[Path]:
         stack.callback(os.close, _hold_entry(entry))
         os.utime(entry)
         _evict(entry.parent)
-        fcntl.flock(stack.enter_context((entry / _LOCK_FILE).open("wb")), fcntl.LOCK_EX)
+        lock(stack.enter_context((entry / _LOCK_FILE).open("wb")).fileno())
         folder = entry / generation_name(generation)
         folder.mkdir(exist_ok=True)
         path = folder / MANIFEST_FILE
