@@ -90,6 +90,10 @@ MACOS_TESTS ?= tests/system/test_macos.py
 test-macos: $(VENV)/.installed-dev
 	tests/external/macos/run $(BIN)/python -m pytest $(MACOS_TESTS) $(PYTEST_FLAGS)
 
+.PHONY: test-windows
+test-windows: $(VENV)/.installed-dev
+	$(BIN)/python -m tests.external.windows.run $(PYTEST_FLAGS)
+
 test-integration: $(VENV)/.installed-dev chromium $(NODE_MODULES)
 	$(PIP) $(addprefix --constraint=,$(CONSTRAINTS)) --editable '.[integration]'
 	$(BIN)/python -m pytest -m integration --timeout 900 tests/external $(PYTEST_FLAGS)
