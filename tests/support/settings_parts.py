@@ -19,7 +19,7 @@ class Parts:
     def __init__(self, data_dir: Path, **settings: Any) -> None:
         self.sent: list[Tune] = []
         self.config = ClusterConfig(data_dir=data_dir, **settings)
-        self.tuner = SimpleNamespace(policy=SimpleNamespace(retune_interval_s=0.0), summary={})
+        self.tuner = SimpleNamespace(policy=SimpleNamespace(retune_interval_s=0.0, asked=False), summary={})
         self.self_check = SimpleNamespace(row_count=0)
         self.multicast = SimpleNamespace(rule=MulticastRule())
         self.groups = SimpleNamespace(group_count=0)

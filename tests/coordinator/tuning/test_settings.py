@@ -67,11 +67,11 @@ def test_the_tree_setting_is_still_accepted_and_stored(tmp_path: Path) -> None:
     first = Parts(tmp_path)
     assert first.settings.status()["tree"] == "auto"
     first.settings.tell_tuner()
-    assert describe_settings(first.settings.status())["tree"] == "auto (default)"
+    assert describe_settings(first.settings.status(), {})["tree"] == "auto (default)"
     for value, word in ((0, "off"), (1, "on")):
         first.settings.set("tree", value)
         assert first.settings.status()["tree"] == value
-        assert describe_settings(first.settings.status())["tree"] == f"{word} (set)"
+        assert describe_settings(first.settings.status(), {})["tree"] == f"{word} (set)"
     second = Parts(tmp_path)
     second.settings.tell_tuner()
     assert second.settings.status()["tree"] == 1
