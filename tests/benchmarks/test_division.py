@@ -8,6 +8,7 @@ from benchmarks import division, figures, sizing
 from benchmarks.division import Cost
 from pubsub_cluster.benchmarks import record
 from pubsub_cluster.benchmarks.runner import Results
+from tests.support.systems import needs_linux
 
 
 def rows_of(block, folder, monkeypatch):
@@ -17,6 +18,7 @@ def rows_of(block, folder, monkeypatch):
 
 
 @pytest.mark.quick
+@needs_linux("the benchmarks")
 def test_the_limit_follows_from_the_busiest_thread_with_two_replicas(tmp_path, monkeypatch):
     rounds = {
         "one worker": [{"blocking": Cost(50, 1, 1, 1), "streamed": Cost(40, 1, 1, 1)}],

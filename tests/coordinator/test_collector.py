@@ -7,6 +7,8 @@ import sys
 
 import pytest
 
+from tests.support.systems import needs_linux
+
 # The sizes are those of the whole process, so each test needs a new one.
 PRELUDE = """
 import resource, sys, weakref
@@ -31,7 +33,13 @@ def run(script):
     subprocess.run([sys.executable, "-c", PRELUDE + script], check=True, timeout=60)
 
 
-@pytest.mark.parametrize("content", ["[object() for _ in range(block_count)]", "b'x' * size_bytes"])
+@pytest.mark.parametrize(
+    "content",
+    [
+        "[object() for _ in range(block_count)]",
+        pytest.param("b'x' * size_bytes", marks=needs_linux("malloc_trim")),
+    ],
+)
 def test_cycles_that_have_grown_the_process_are_freed_at_the_next_check(content):
     run(f"""
 for due_s in (HOUR, 2 * HOUR, 3 * HOUR):

@@ -24,6 +24,7 @@ from pubsub_cluster.shm.catalogue.id_index import IdIndex
 from pubsub_cluster.tuner import policy
 from tests.embedded.conftest import join_upkeep
 from tests.support.forked_answers import answer_of_child
+from tests.support.systems import needs_linux
 
 pytestmark = pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:DeprecationWarning")
 
@@ -193,6 +194,7 @@ def test_a_daemon_starts_no_thread_once_the_main_one_has_ended(is_daemon, monkey
     assert (builders == [caller]) == is_daemon
 
 
+@needs_linux("the size of the data segment")
 def test_jobs_take_little_address_space_under_a_limit():
     script = """
 import resource, threading, psutil

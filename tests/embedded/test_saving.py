@@ -13,6 +13,7 @@ import pytest
 from pubsub_cluster import Attribute, Cluster, Engine, Schema, attr
 from pubsub_cluster.base.errors import CallerError, EventError, LimitError, StoreError
 from pubsub_cluster.base.limits import Limits
+from tests.support.systems import replaced_syncs
 
 pytestmark = pytest.mark.usefixtures("interpreted")
 
@@ -82,7 +83,7 @@ def test_too_small_a_capacity_is_refused(path: Path) -> None:
 
 def test_a_failed_save_loses_nothing(path: Path) -> None:
     full = OSError(errno.ENOSPC, "No space")
-    with mock.patch("os.fsync", side_effect=full), pytest.raises(StoreError, match="No space"):
+    with replaced_syncs(mock.Mock(side_effect=full)), pytest.raises(StoreError, match="No space"):
         Engine().save(path)
     assert list(path.parent.iterdir()) == [path] and len(Engine.load(path)) == 3
     path.write_text("notes")

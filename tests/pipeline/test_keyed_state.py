@@ -18,6 +18,7 @@ from pubsub_cluster.pipeline.keyed.event_rows import BUCKET, HASH, LANE, RANK, S
 from pubsub_cluster.pipeline.keyed.ordering import in_order
 from pubsub_cluster.pipeline.keyed.records import NEWEST, RECORD, VALUE, joined, records_of
 from pubsub_cluster.pipeline.keyed.state import State
+from tests.support.systems import replaced_syncs
 
 NOW_S = 1_800_000_000
 
@@ -51,9 +52,14 @@ def test_a_damaged_earlier_state_costs_no_other(tmp_path):
     assert sorted(state.recorded()) == [4, 6]
 
 
-def test_runs_are_synced_when_written_and_at_a_start(tmp_path, monkeypatch):
-    synced = set()
-    monkeypatch.setattr(os, "fsync", lambda descriptor: synced.add(os.fstat(descriptor).st_ino))
+@pytest.fixture
+def synced():
+    inodes = set()
+    with replaced_syncs(lambda descriptor: inodes.add(os.fstat(descriptor).st_ino)):
+        yield inodes
+
+
+def test_runs_are_synced_when_written_and_at_a_start(tmp_path, synced):
     state = state_after(tmp_path, 1)
     table = state.table(0)
     needed = {one.stat().st_ino for one in [*table.iterdir(), table, table.parent, state.folder]}

@@ -10,6 +10,7 @@ import pytest
 
 from pubsub_cluster.base.errors import StartError
 from pubsub_cluster.protocol import paths
+from tests.support.systems import path_of, replaced_syncs
 
 
 def test_default_data_dir_follows_the_environment(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
@@ -88,13 +89,11 @@ def test_an_empty_directory_is_made_private_unless_it_is_sticky(tmp_path: Path) 
         paths.ensure_private_dir(tmp_path)
 
 
-def test_each_new_directory_is_synced_into_its_parent(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_each_new_directory_is_synced_into_its_parent(tmp_path: Path) -> None:
     synced: list[Path] = []
-    monkeypatch.setattr(os, "fsync", lambda fd: synced.append(Path(os.readlink(f"/proc/self/fd/{fd}"))))
-    for _ in range(2):
-        paths.ensure_private_dir(tmp_path / "new" / "data")
+    with replaced_syncs(lambda descriptor: synced.append(path_of(descriptor))):
+        for _ in range(2):
+            paths.ensure_private_dir(tmp_path / "new" / "data")
     assert synced == [tmp_path, tmp_path / "new"]
 
 

@@ -22,12 +22,12 @@ from pubsub_cluster.system.platforms import IS_MACOS
 from tests.external.servers import free_ports
 from tests.support.clusters import WAIT_S_MAX, next_generation, wait_until
 from tests.support.manual import DOCS, code_blocks
+from tests.support.systems import IMITATION
 
 pytestmark = [
     pytest.mark.skipif(not IS_MACOS, reason="needs macOS, or its imitation: make test-macos"),
     pytest.mark.cluster,
 ]
-IMITATION = os.environ.get("IMITATED_MAC")
 RUN_S_MAX = 300
 IDLE_S = 3 * 86_400
 ENGINE = """

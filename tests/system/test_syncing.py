@@ -2,17 +2,17 @@
 
 import errno
 import os
-from pathlib import Path
 from unittest import mock
 
 import pytest
 
 from pubsub_cluster.system.syncing import Syncer
+from tests.support.systems import path_of, replaced_syncs
 
 
 def synced_by(syncer):
     paths = []
-    with mock.patch("os.fsync", lambda one: paths.append(Path(os.readlink(f"/proc/self/fd/{one}")))):
+    with replaced_syncs(lambda one: paths.append(path_of(one))):
         syncer.sync()
     return set(paths)
 
@@ -35,10 +35,10 @@ def test_each_new_file_and_name_is_synced_once(tmp_path):
 
 
 def test_a_failed_sync_is_raised_unless_the_file_system_has_none(tmp_path):
-    with mock.patch("os.fsync", side_effect=OSError(errno.EINVAL, "")):
+    with replaced_syncs(mock.Mock(side_effect=OSError(errno.EINVAL, ""))):
         Syncer(tmp_path).sync()
     with (
-        mock.patch("os.fsync", side_effect=OSError(errno.EIO, "")),
+        replaced_syncs(mock.Mock(side_effect=OSError(errno.EIO, ""))),
         pytest.raises(OSError, match=tmp_path.name),
     ):
         Syncer(tmp_path).sync()

@@ -10,6 +10,7 @@ from pubsub_cluster.cli.cluster.doctor_checks import check_cpus
 from pubsub_cluster.cli.config_file import cluster_config
 from pubsub_cluster.shm.segments import lease
 from pubsub_cluster.system import cpus
+from tests.support.systems import needs_linux
 
 
 @pytest.fixture
@@ -49,6 +50,7 @@ def configure(tmp_path, monkeypatch):
     ],
     ids=str,
 )
+@needs_linux("a container's limits")
 def test_the_default_fits_the_host(configure, given, shape):
     config = configure(**given)
     assert (config.shards, config.replicas) == shape
@@ -67,6 +69,7 @@ def test_the_default_fits_the_host(configure, given, shape):
     ],
     ids=str,
 )
+@needs_linux("a container's limits")
 def test_a_chosen_number_is_kept_and_checked(configure, given, shape, warning):
     config = configure(**given)
     assert (config.shards, config.replicas) == shape

@@ -25,6 +25,7 @@ from pubsub_cluster.coordinator.maintenance.full_backup.writing import write_ful
 from pubsub_cluster.coordinator.queues.store.outbox_store import OutboxStore
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog
 from pubsub_cluster.system.file_lock import file_lock, try_lock
+from tests.support.systems import replaced_syncs
 
 MIB = 1 << 20
 
@@ -44,9 +45,9 @@ def path(tmp_data_dir):
 
 
 @pytest.fixture(autouse=True)
-def no_syncs(monkeypatch):
-    for name in "fsync", "fdatasync":
-        monkeypatch.setattr(os, name, lambda _: None)
+def no_syncs():
+    with replaced_syncs(lambda _: None):
+        yield
 
 
 def back_up(data_dir, path):
@@ -82,8 +83,8 @@ def test_a_kill_at_any_step_leaves_a_complete_backup(data_dir, path, monkeypatch
 
         return after_a_look
 
-    with monkeypatch.context() as patch:
-        for name in "fsync", "rename", "unlink", "rmdir":
+    with monkeypatch.context() as patch, replaced_syncs(watched(lambda _: None)):
+        for name in "rename", "unlink", "rmdir":
             patch.setattr(os, name, watched(getattr(os, name)))
         back_up(data_dir, path)
     assert len(moments) > 20
@@ -169,8 +170,7 @@ def test_without_room_the_previous_backup_stays(data_dir, path, monkeypatch):
     def fail(_):
         raise OSError(errno.ENOSPC, "No space left on device")
 
-    monkeypatch.setattr(os, "fdatasync", fail)
-    with pytest.raises(OSError, match="full"):
+    with replaced_syncs(fail), pytest.raises(OSError, match="full"):
         back_up(data_dir, path)
     with_free_bytes(monkeypatch, 16 * MIB)  # enough, but for what the cluster needs on the same volume
     with pytest.raises(StoreError, match="not enough free space"):

@@ -13,6 +13,7 @@ import pytest
 from pubsub_cluster.coordinator.transport.backend import RETAINER, SPAWN_AGAIN_S, TUNER, Backend
 from pubsub_cluster.system import child_process
 from pubsub_cluster.system.child_process import Child
+from tests.support.systems import needs_linux
 
 
 class Process(subprocess.Popen[bytes]):
@@ -58,6 +59,7 @@ def test_child_starts_at_lower_priority(tmp_path: Path, monkeypatch: pytest.Monk
         child.reap()
 
 
+@needs_linux("pinning")
 def test_workers_are_pinned_to_distinct_cpus_while_any_are_free(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

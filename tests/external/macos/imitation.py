@@ -18,7 +18,8 @@ import threading
 import types
 
 FOLDER = os.environ["IMITATED_MAC"]
-INFINITY, OPEN_MAX, PAGE_BYTES, F_FULLFSYNC = 2**63 - 1, 10_240, 16_384, 51
+INFINITY, OPEN_MAX, PAGE_BYTES = 2**63 - 1, 10_240, 16_384
+F_GETPATH, F_FULLFSYNC = 50, 51
 MAP_RESILIENT_MEDIA = 0x4000  # Linux's MAP_NORESERVE
 LINUX_SYMBOLS = {
     "prctl",
@@ -122,6 +123,8 @@ def fsync(descriptor):
 
 
 def control_file(descriptor, command, *rest):
+    if command == F_GETPATH:
+        return os.fsencode(os.readlink(f"/dev/fd/{descriptor}")).ljust(len(rest[0]), b"\0")
     return real.fsync(descriptor) if command == F_FULLFSYNC else real.fcntl(descriptor, command, *rest)
 
 
@@ -202,7 +205,7 @@ with open(f"{FOLDER}/absent.json") as listing:
 os.__all__, socket.__all__ = ([name for name in one.__all__ if hasattr(one, name)] for one in (os, socket))
 vars(select).update(poll=Poll, kqueue=Kqueue, kevent=Kevent, KQ_FILTER_READ=-1, KQ_EV_ADD=1, KQ_EV_DELETE=2)
 vars(mmap).update(mmap=Mapping, PAGESIZE=PAGE_BYTES, ALLOCATIONGRANULARITY=PAGE_BYTES)
-vars(fcntl).update(fcntl=control_file, F_FULLFSYNC=F_FULLFSYNC)
+vars(fcntl).update(fcntl=control_file, F_GETPATH=F_GETPATH, F_FULLFSYNC=F_FULLFSYNC)
 vars(resource).update(getrlimit=getrlimit, setrlimit=setrlimit)
 threading.get_native_id = lambda: real.native_id() + 10_000_000  # never a pid
 os.fsync, ctypes.CDLL.__getattr__, sys.__class__ = fsync, symbol, System

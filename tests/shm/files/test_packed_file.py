@@ -11,23 +11,21 @@ import numpy as np
 import pytest
 
 from pubsub_cluster.shm.files.packed_file import STEP_SIZE_BYTES, PackedWriter, opened, write_atomically
+from tests.support.systems import replaced_syncs
 
 
-def test_file_is_synced_in_bounded_steps(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_file_is_synced_in_bounded_steps(tmp_path: Path) -> None:
     """The bytes written between two syncs are bounded for any column sizes."""
     sizes: list[int] = []
-    synchronise = os.fsync
 
     def fsync(descriptor: int) -> None:
-        synchronise(descriptor)
         sizes.append(os.fstat(descriptor).st_size)
 
     columns = {"large": np.arange(3 * STEP_SIZE_BYTES // 8 + 5)}
     columns |= {f"small {number}": np.full(STEP_SIZE_BYTES // 32, number) for number in range(9)}
     columns["empty"] = np.zeros(0)
     path = tmp_path / "columns"
-    with monkeypatch.context() as patch, PackedWriter(path, "test") as file:
-        patch.setattr(os, "fsync", fsync)
+    with replaced_syncs(fsync), PackedWriter(path, "test") as file:
         for name, column in columns.items():
             file.add(name, column)
         size_bytes = file.finish({})
@@ -52,14 +50,17 @@ def test_full_disk_leaves_no_file(tmp_path: Path) -> None:
         resource.setrlimit(resource.RLIMIT_FSIZE, most)
 
 
-def test_a_failed_write_names_the_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failed_write_names_the_file(tmp_path: Path) -> None:
     def full(_: int) -> None:
         raise OSError(errno.ENOSPC, "No space left on device")
 
-    monkeypatch.setattr(os, "fsync", full)
-    with pytest.raises(OSError) as packed, PackedWriter(tmp_path / "file", "test") as file:
+    with (
+        replaced_syncs(full),
+        pytest.raises(OSError) as packed,
+        PackedWriter(tmp_path / "file", "test") as file,
+    ):
         file.finish({})
-    with pytest.raises(OSError) as small:
+    with replaced_syncs(full), pytest.raises(OSError) as small:
         write_atomically(tmp_path / "file", b"text")
     assert packed.value.filename == small.value.filename == str(tmp_path / "file")
     assert not list(tmp_path.iterdir())
