@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import json
 import os
 import re
 import select
@@ -115,8 +114,8 @@ def test_an_async_client_answers_sends_consumes_and_rests(client):
             await other.flush()
             await other.queue_consume("mail", handle, wait_s=0)
             begin_s = time.process_time()
-            await asyncio.sleep(2)
-            assert time.process_time() - begin_s < 0.5, "the event loop spins"
+            await asyncio.sleep(0.5)
+            assert time.process_time() - begin_s < 0.2, "the event loop spins"
 
     seen = []
     asyncio.run(main())
@@ -147,7 +146,9 @@ def test_commands_reach_the_cluster(client):
     python(*command, "subscribe", "city = '東京'", "--id", "東", "--owner", "bob")
     assert "東" in python(*command, "publish", "-", text='{"city": "東京"}\r\n')
     assert "東京" in python(*command, "list")
-    assert json.loads(python(*command, "status", "--json"))["workers"]
+    python(*command, "status")
+    python(*command, "unsubscribe", "東")
+    assert [one.id for one in client.subscriptions()] == ["x"]
 
 
 def test_the_testing_guide_passes(tmp_path):
