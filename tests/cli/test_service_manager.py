@@ -12,8 +12,8 @@ import psutil
 import pytest
 
 from pubsub_cluster import Client
-from tests.gateway.test_start import make_certificate
 from tests.support.clusters import WAIT_S_MAX, wait_until
+from tests.support.gateways import make_certificate
 from tests.support.services import COMMAND
 
 pytestmark = [pytest.mark.cluster, pytest.mark.real_start]

@@ -118,7 +118,7 @@ def test_a_seed_repeats():
 def test_nothing_is_left_behind():
     def state():
         return (
-            os.listdir("/proc/self/fd"),
+            os.listdir("/dev/fd"),
             threading.active_count(),
             gc.get_threshold(),
             time.time,

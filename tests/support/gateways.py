@@ -6,6 +6,8 @@ import contextlib
 import json
 import os
 import socket
+import ssl
+import subprocess
 from collections.abc import Iterable, Iterator
 from http.client import HTTPResponse
 from typing import Any, NamedTuple
@@ -88,3 +90,13 @@ def listening(
     headers = {"Last-Event-ID": last_id} if last_id else {}
     with http.stream("GET", "/v1/notifications", params=params, headers=headers) as response:
         yield server_events(response.raise_for_status().iter_lines())
+
+
+def make_certificate(folder, kind="ec -pkeyopt ec_paramgen_curve:P-256"):
+    """Write the files `cert` and `key`, and return a context that trusts only them."""
+    command = (
+        f"openssl req -x509 -newkey {kind} -nodes -keyout key -out cert "
+        "-subj /CN=test -addext subjectAltName=IP:127.0.0.1"
+    )
+    subprocess.run(command.split(), cwd=folder, check=True, capture_output=True)
+    return ssl.create_default_context(cafile=folder / "cert")

@@ -20,7 +20,7 @@ import types
 FOLDER = os.environ["IMITATED_MAC"]
 INFINITY, OPEN_MAX, PAGE_BYTES = 2**63 - 1, 10_240, 16_384
 F_GETPATH, F_FULLFSYNC = 50, 51
-MAP_RESILIENT_MEDIA = 0x4000  # Linux's MAP_NORESERVE
+MAP_RESILIENT_MEDIA = LINUX_MAP_NORESERVE = 0x4000
 LINUX_SYMBOLS = {
     "prctl",
     "epoll_ctl",
@@ -99,6 +99,8 @@ class Mapping(mmap.mmap):
     def __new__(cls, fileno, length, flags=mmap.MAP_SHARED, *rest, **options):
         if fileno == -1 and flags & MAP_RESILIENT_MEDIA:
             raise OSError(errno.EINVAL, "Invalid argument")
+        if fileno == -1 and flags & mmap.MAP_PRIVATE:
+            flags |= LINUX_MAP_NORESERVE  # XNU sets no swap space aside
         return super().__new__(cls, fileno, length, flags, *rest, **options)
 
     def resize(self, size_bytes):

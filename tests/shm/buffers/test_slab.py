@@ -26,6 +26,7 @@ from pubsub_cluster.shm.buffers.slab import (
 from pubsub_cluster.shm.segments.family import FamilySegment
 from pubsub_cluster.shm.segments.segment import Owner, current_owner, list_segments, unlink_segment
 from tests.support.scale import scaled
+from tests.support.systems import needs_linux
 
 ROOT = Path(__file__).resolve().parents[3]
 BATCH_BYTES = 1 << 20
@@ -127,6 +128,7 @@ def test_the_largest_batch_fits_and_a_larger_one_is_refused(slab: BatchSlab) -> 
     assert slab.free_count == 2
 
 
+@needs_linux("segments that are files")
 def test_memory_is_allocated_on_demand(slab: BatchSlab) -> None:
     path = Path("/dev/shm") / slab.name
     slab.place(b"{}", [b"small"])

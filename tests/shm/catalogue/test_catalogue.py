@@ -40,6 +40,7 @@ from tests.support.catalogue_forms import (
     row,
 )
 from tests.support.scale import scaled
+from tests.support.systems import needs_linux
 
 ROOT = Path(__file__).resolve().parents[3]
 SMALL = Limits(subscriptions_max=50)
@@ -232,6 +233,7 @@ def test_readers_cannot_write(make: Callable[[int], CatalogueWriter]) -> None:
     assert not any(column.flags.writeable for column in columns)
 
 
+@needs_linux("segments that are files")
 def test_segment_grows_with_the_rows(owner: Owner) -> None:
     writer = CatalogueWriter.create(owner, DEFAULT_LIMITS)
     path = Path("/dev/shm") / writer.name

@@ -14,6 +14,7 @@ from hypothesis import strategies as st
 from pubsub_cluster.base.errors import SegmentError, error_from_dict
 from pubsub_cluster.shm.segments.header import HEADER_SIZE_BYTES, Stamp, check_stamp, read_stamp, write_stamp
 from pubsub_cluster.shm.segments.segment import Segment, SegmentName, current_owner, unlink_segment
+from tests.support.systems import needs_linux
 
 SHM = Path("/dev/shm")
 INT64 = st.integers(-(2**63), 2**63 - 1)
@@ -45,7 +46,7 @@ def test_a_stamp_reads_back(kind: str, layout: int, generation: int, pid: int, s
         (24, "owner pid"),
         (32, "owner start ticks"),
         (40, "kind"),
-        (56, "payload size"),
+        pytest.param(56, "payload size", marks=needs_linux("segments that are not rounded to pages")),
     ],
 )
 def test_each_field_is_checked_at_attach(segment: Segment, offset_bytes: int, message: str) -> None:
@@ -63,6 +64,7 @@ def test_other_layout_version_is_refused_unless_allowed(segment: Segment) -> Non
     assert Segment.attach(segment.name, layout_version=None).stamp == segment.stamp
 
 
+@needs_linux("segments that are files")
 def test_a_renamed_segment_is_refused(segment: Segment) -> None:
     owner = current_owner(segment.name.split("-")[1])
     for other in (SegmentName(owner, "test", 8), SegmentName(owner, "tess", 7)):

@@ -15,6 +15,7 @@ from multiprocessing import resource_tracker, shared_memory
 from pathlib import Path
 
 import numpy as np
+import psutil
 import pytest
 
 from pubsub_cluster.base.errors import SegmentError
@@ -30,9 +31,12 @@ from pubsub_cluster.shm.segments.segment import (
     parse_name,
     unlink_segment,
 )
+from pubsub_cluster.system.shared_memory import SHM_DIRECTORY
+from tests.support.clusters import wait_until
+from tests.support.systems import needs_linux
 
 ROOT = Path(__file__).resolve().parents[3]
-SHM = Path("/dev/shm")
+SHM = Path(SHM_DIRECTORY)
 WAIT_S_MAX = 60
 
 
@@ -206,12 +210,13 @@ def test_reused_pid_does_not_protect_a_leftover(owner: Owner) -> None:
 
 def test_zombie_owner_counts_as_dead() -> None:
     child = subprocess.Popen([sys.executable, "-c", ""])
-    os.waitid(os.P_PID, child.pid, os.WEXITED | os.WNOWAIT)
+    wait_until(lambda: psutil.Process(child.pid).status() == psutil.STATUS_ZOMBIE, "the child ends")
     assert process_start_ticks(child.pid) is None
     child.wait(WAIT_S_MAX)
     assert process_start_ticks(child.pid) is None
 
 
+@needs_linux("a limit on shared memory")
 def test_a_size_beyond_the_file_system_is_refused_before_use(owner: Owner) -> None:
     with pytest.raises(SegmentError) as caught:
         Segment.create("test", 1, 1 << 50, owner)
@@ -225,12 +230,13 @@ def test_a_failed_create_leaves_no_name(owner: Owner, monkeypatch: pytest.Monkey
     def interrupted(*_: int) -> None:
         raise KeyboardInterrupt
 
-    monkeypatch.setattr(os, "posix_fallocate", interrupted)
+    monkeypatch.setattr("pubsub_cluster.shm.segments.segment.reserve_pages", interrupted)
     with pytest.raises(KeyboardInterrupt):
         Segment.create("test", 1, 4096, owner)
     assert list_segments(owner.cluster_id) == []
 
 
+@needs_linux("segments that are files")
 def test_a_sparse_segment_takes_only_what_is_reserved(owner: Owner) -> None:
     segment = Segment.create("test", 1, 1 << 40, owner, reserve=False)
 
