@@ -9,7 +9,7 @@ import click
 
 from pubsub_cluster.base.extras import install_advice
 from pubsub_cluster.cli.common import emit_json, json_option, note
-from pubsub_cluster.system.platforms import require_linux
+from pubsub_cluster.system.platforms import require_cluster_support, require_linux
 
 
 @click.command()
@@ -45,6 +45,7 @@ def reproduce(
       pubsub-cluster reproduce --list
       pubsub-cluster reproduce riabov-6 --scale paper
     """
+    require_cluster_support("an experiment")  # even their list imports what Windows lacks
     try:
         from pubsub_cluster.benchmarks.reproductions.figures import FIGURES
         from pubsub_cluster.benchmarks.reproductions.figures import reproduce as run

@@ -105,6 +105,8 @@ def test_spark_is_refused(name):
         "account add ann --role operator --data data",
         "backup saved",
         "restore rules.ndjson --yes --data data",
+        "reproduce",
+        "bench W0",
         "scrub",
         "verify",
         "pipeline build rules.ndjson --output layout",
