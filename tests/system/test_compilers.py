@@ -19,7 +19,7 @@ def test_cores_and_memory_limit_their_number(monkeypatch, cpu_count, memory_gib,
 
 
 def test_cores_are_counted_without_an_affinity_mask(monkeypatch):
-    monkeypatch.delattr(os, "sched_getaffinity")  # as on macOS
+    monkeypatch.delattr(os, "sched_getaffinity", raising=False)  # as on macOS
     monkeypatch.setattr(os, "cpu_count", lambda: 1)
     assert compilers.free_cores(busy_count=0) == 1
 

@@ -6,6 +6,7 @@ import pytest
 
 from pubsub_cluster.coordinator.config import shards_and_replicas
 from pubsub_cluster.system import cpus
+from tests.support.systems import needs_linux
 
 V1 = {"cpu/cpu.cfs_quota_us": "400000\n", "cpu/cpu.cfs_period_us": "100000\n"}
 
@@ -20,6 +21,7 @@ V1 = {"cpu/cpu.cfs_quota_us": "400000\n", "cpu/cpu.cfs_period_us": "100000\n"}
         ("1:cpu:/", {**V1, "cpu/cpu.cfs_quota_us": "-1"}, None, (1, 8)),
     ],
 )
+@needs_linux("a container's limits")
 def test_defaults_follow_the_quota(membership, files, quota, workers, tmp_path, monkeypatch):
     for name, text in {**files, "membership": membership}.items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
@@ -33,6 +35,7 @@ def test_defaults_follow_the_quota(membership, files, quota, workers, tmp_path, 
     assert len(cpus.pinnable_cpus()) == (0 if quota else 64)
 
 
+@needs_linux("pinning")
 def test_two_clusters_take_different_cpus(monkeypatch):
     monkeypatch.setattr(cpus, "CLAIM_PREFIX", f"test-{os.getpid()}")
     first, second = cpus.CpuClaims([4, 7]), cpus.CpuClaims([4, 7])

@@ -15,10 +15,13 @@ from pubsub_cluster.system.greenlets import start_daemon
 
 @pytest.fixture(autouse=True)
 def patched(monkeypatch):
-    epoll = select.epoll
-    monkey = SimpleNamespace(is_module_patched=lambda name: True, get_original=lambda module, name: epoll)
+    hidden = "epoll" if hasattr(select, "epoll") else "kqueue"
+    originals = dict(vars(select))
+    monkey = SimpleNamespace(
+        is_module_patched=lambda name: True, get_original=lambda _, name: originals[name]
+    )
     monkeypatch.setitem(sys.modules, "gevent.monkey", monkey)
-    monkeypatch.delattr(select, "epoll")
+    monkeypatch.delattr(select, hidden)
     monkeypatch.setattr(threading.Thread, "start", lambda self: pytest.fail("this would switch greenlets"))
 
 

@@ -13,6 +13,7 @@ import pytest
 from pubsub_cluster.coordinator.watchdog import Watchdog, Watched
 from pubsub_cluster.system.liveness import LivenessCheck, children_of
 from tests.support.clusters import wait_until
+from tests.support.systems import needs_linux
 
 BLOCKED = "import sys; sys.stdin.read()"
 SPINNING_THREAD = "import threading; threading.Thread(target=exec, args=['while True: pass']).start()"
@@ -44,6 +45,7 @@ def frozen_for(pid, may_sleep=False):
     return frozen_s
 
 
+@needs_linux("telling a sleeping process from a running one")
 def test_a_blocked_process_is_frozen_unless_it_may_sleep(start):
     pid = start(BLOCKED).pid
     wait_until(lambda: frozen_for(pid) == 4, "it counts as frozen")
@@ -56,6 +58,7 @@ def test_a_process_that_waits_for_its_working_thread_is_not_frozen(start):
     assert frozen_for(start(SPINNING_THREAD).pid) == 0
 
 
+@needs_linux("telling a sleeping process from a running one")
 def test_without_context_switch_counts_only_a_stopped_process_is_frozen(start, monkeypatch):
     pid = start(BLOCKED).pid
     wait_until(lambda: frozen_for(pid) == 4, "it is blocked")
@@ -65,6 +68,7 @@ def test_without_context_switch_counts_only_a_stopped_process_is_frozen(start, m
     wait_until(lambda: frozen_for(pid) == 4, "it counts as frozen")
 
 
+@needs_linux("telling a sleeping process from a running one")
 def test_time_without_checks_is_not_counted(start):
     pid = start(BLOCKED).pid
     wait_until(lambda: frozen_for(pid) == 4, "it is blocked")
@@ -80,6 +84,7 @@ def test_the_watchdog_kills_an_overdue_child_once(start):
     assert process.wait(60) == -9 and watchdog.status()["killed"] == 1
 
 
+@needs_linux("a list of children in /proc")
 def test_the_watchdog_reports_and_kills_a_stopped_grandchild(start):
     parent = start(PARENT)
     wait_until(lambda: bool(children_of(parent.pid)), "it has started its child")

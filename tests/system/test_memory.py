@@ -20,6 +20,7 @@ from pubsub_cluster.system.memory import (
     release_memory,
     untouched_zeros,
 )
+from tests.support.systems import needs_linux
 
 SMAPS = Path("/proc/self/smaps")
 LARGE_PAGES_KNOWN = Path("/sys/kernel/mm/transparent_hugepage")
@@ -130,6 +131,7 @@ def resident_kb(kind: str) -> int:
     return next(int(line.split()[1]) for line in lines if line.startswith(kind))
 
 
+@needs_linux("figures on resident memory")
 def test_zeros_take_memory_only_where_touched() -> None:
     before = resident_kb("RssAnon")
     zeros = untouched_zeros(4 << 20, np.int64)
@@ -140,6 +142,7 @@ def test_zeros_take_memory_only_where_touched() -> None:
     assert untouched_zeros(0, np.int64).shape == (0,)
 
 
+@needs_linux("figures on resident memory")
 def test_dropped_pages_keep_their_contents() -> None:
     slices = 3
     made = Segment.create("scratch", 1, slices * FORGOTTEN_BYTES, current_owner(uuid.uuid4().hex[:8]))

@@ -17,6 +17,8 @@ import pytest
 
 from pubsub_cluster.system import low_priority, process
 from pubsub_cluster.system.child_process import child_environment
+from pubsub_cluster.system.process_facts import process_start_ticks
+from tests.support.systems import needs_linux
 
 
 def turn_us_now() -> int:
@@ -28,6 +30,7 @@ def turn_us_now() -> int:
 
 
 @pytest.mark.skipif(platform.machine() not in process._SCHED_SETATTR, reason="an unknown machine")
+@needs_linux("time slices")
 def test_short_time_slice_affects_only_the_thread_and_its_children() -> None:
     """Other threads of this process keep theirs."""
     seen: dict[str, int] = {}
@@ -55,6 +58,7 @@ def test_short_time_slice_affects_only_the_thread_and_its_children() -> None:
         assert seen["inner"] == process.SHORT_SLICE_US
 
 
+@needs_linux("priorities of threads")
 def test_only_the_given_work_runs_at_low_priority() -> None:
     before = os.getpriority(os.PRIO_PROCESS, 0)
     found = process.run_at_low_priority(
@@ -97,6 +101,7 @@ def start_at_low_priority(folder: Path, module: str, nice: int = 0) -> subproces
 
 @pytest.mark.long
 @pytest.mark.parametrize("nice", [0, 15])
+@needs_linux("priorities of threads")
 def test_low_priority_start_restores_priority_after_importing(tmp_path: Path, nice: int) -> None:
     (tmp_path / "tells.py").write_text(PRIORITY_MODULE)
     done = start_at_low_priority(tmp_path, "tells", nice)
@@ -107,6 +112,7 @@ def test_low_priority_start_restores_priority_after_importing(tmp_path: Path, ni
     assert imported == [max(mine, 12), False] and ran == [mine, True]
 
 
+@needs_linux("priorities of threads")
 def test_low_priority_start_ends_with_its_parent_during_import(tmp_path: Path) -> None:
     (tmp_path / "slow.py").write_text("import os, time\nprint(os.getpid(), flush=True)\ntime.sleep(60.0)")
     environment = child_environment()
@@ -122,11 +128,12 @@ def test_low_priority_start_ends_with_its_parent_during_import(tmp_path: Path) -
     done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=60.0)
     assert done.returncode == -signal.SIGKILL
     pid, stop_s = int(done.stdout), time.monotonic() + 20.0
-    while Path(f"/proc/{pid}").exists() and "Z" not in Path(f"/proc/{pid}/stat").read_text().split()[2]:
+    while process_start_ticks(pid) is not None:
         assert time.monotonic() < stop_s, "it keeps importing without its parent"
         time.sleep(0.01)
 
 
+@needs_linux("priorities of threads")
 def test_failed_low_priority_start_reports_the_error_and_exits(tmp_path: Path) -> None:
     done = start_at_low_priority(tmp_path, "is_not_there")
     assert done.returncode == 1
@@ -163,6 +170,7 @@ def test_termination_signals_stop_the_process_cleanly(number: int, how: str, sto
     assert int(ended.stdout) == stop_count
 
 
+@needs_linux("priorities of threads")
 def test_exit_lowers_the_priority_of_all_threads() -> None:
     script = """
 import os, threading
@@ -181,6 +189,7 @@ process.leave(3)
     assert (done.returncode, done.stdout) == (3, f"[{nice}, {nice}]"), done.stderr
 
 
+@needs_linux("a list of threads in /proc")
 def test_child_uses_one_linear_algebra_thread() -> None:
     """A BLAS helper thread would not follow the caller's priority, and would spin while it waits."""
     script = """

@@ -12,6 +12,7 @@ import pytest
 
 from pubsub_cluster.shm.segments.segment import Segment, current_owner
 from pubsub_cluster.tuner.deferred_release import HELD_S, HeldSegments
+from tests.support.systems import needs_linux
 
 
 def is_open(segment: str) -> bool:
@@ -20,6 +21,7 @@ def is_open(segment: str) -> bool:
     return f"/dev/shm/{segment} (deleted)" in names
 
 
+@needs_linux("segments that are files")
 def test_a_segment_is_held_until_some_time_after_it_is_dropped(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(time, "monotonic", lambda: 100.0)
     made = Segment.create("scratch", 1, 4096, current_owner(uuid.uuid4().hex[:8]))
