@@ -11,7 +11,6 @@ from types import SimpleNamespace
 from typing import NamedTuple
 
 from pubsub_cluster.base.errors import StartError
-from pubsub_cluster.base.users import other_owner, user_name
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.system.compilers import Compilers, free_cores
 from pubsub_cluster.system.entry_points import engine_plugin
@@ -49,15 +48,10 @@ def precompile(matchers: Iterable[str] = ()) -> Precompiled:
     """
     folder, preferred = _cache.STORE.writable, next(iter(cache_roots()), None)
     if folder is None or (os.environ.get(CACHE_VARIABLE) and folder.parent != preferred):
-        remedy = f"Set {CACHE_VARIABLE} to a folder that only you can write to."
-        if preferred is not None and (found := other_owner(preferred)) is not None:
-            remedy += (
-                f" To fill this one, run the command as its owner: sudo -u {user_name(found.st_uid)} ..."
-            )
         raise StartError(
             "the kernel cache cannot be written, or other users can write to it",
             seen=str(preferred),
-            remedy=remedy,
+            remedy=f"Set {CACHE_VARIABLE} to a folder that only you can write to.",
         )
     matchers, stored_before = list(matchers), _stored_files(folder)
     if not _compiler.runs_from_cache(partial(run_all_kernels, matchers)):

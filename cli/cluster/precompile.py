@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import time
+from pathlib import Path
 
 import click
 
@@ -34,6 +36,12 @@ def precompile(engines: tuple[str, ...], as_json: bool) -> None:
     NUMBA_CPU_NAME=x86-64-v3 and NUMBA_CPU_FEATURES="" both here and at run time:
     docs/operations/deploy.md.
     """
+    from pubsub_cluster.base.users import become_owner_of
+    from pubsub_cluster.workers.compilation.store import CACHE_VARIABLE
+
+    if named := os.environ.get(CACHE_VARIABLE):  # a service could not renew files of root
+        become_owner_of(Path(named, "kernels"))
+
     from pubsub_cluster.workers.precompile import precompile as fill_cache
 
     begin_s = time.monotonic()

@@ -41,3 +41,11 @@ def as_owner_of(folder: Path) -> Iterator[None]:
             restore.callback(os.seteuid, 0)
             os.seteuid(found.st_uid)
         yield
+
+
+def become_owner_of(path: Path) -> None:
+    """If this process is root, give it and its children the rights of the folder's owner for good."""
+    if (found := other_owner(path)) is not None:
+        os.setgroups([])
+        os.setgid(found.st_gid)
+        os.setuid(found.st_uid)

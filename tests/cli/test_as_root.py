@@ -95,7 +95,6 @@ def run_everything_as_root(service):
         patch.setenv("PUBSUB_CLUSTER_CACHE", str(service.home / "empty-cache"))
         lines = ["backup backup.packed", "login --token", *lines]
         worked = {line for line in lines if output_of(shlex.split(line), "")[0] == 0}
-    assert "sudo -u nobody" in service.run("precompile", as_root=True).stderr
     assert service.run(f"{START} --site-credentials site.json", as_root=True).returncode == 1
     return worked
 
@@ -121,6 +120,17 @@ def test_no_command_of_root_leaves_a_file_of_root(service):
     for line in "account add site --role publisher", "doctor", "start":
         refused = run(*line.split())
         assert refused.exit_code == 1 and "sudo -u nobody pubsub-cluster" in refused.stdout + refused.stderr
+
+
+@pytest.mark.cluster
+def test_root_fills_the_services_cache_as_the_service(service):
+    kernels = service.home / "cache" / "kernels"
+    files = (kernels / name for kernel in _compiler.KERNELS for name in kernel.cache_files())
+    min(files, key=os.path.getsize).unlink()
+    command = [service.python, "-m", "pubsub_cluster.cli", "precompile", "--json"]
+    variables = {"PUBSUB_CLUSTER_CACHE": str(kernels.parent), **import_variables()}
+    done = subprocess.run(command, env=os.environ | variables, capture_output=True, check=True, timeout=300)
+    assert json.loads(done.stdout)["compiled"] == 1 and service.files_of_root() == []
 
 
 def test_a_login_does_not_follow_the_owners_link_with_the_rights_of_root(tmp_data_dir, tmp_path):

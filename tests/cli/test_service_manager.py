@@ -12,7 +12,7 @@ import psutil
 import pytest
 
 from pubsub_cluster import Client
-from tests.gateway.test_start import make_certificate
+from tests.support.certificates import make_certificate
 from tests.support.clusters import WAIT_S_MAX, wait_until
 from tests.support.services import COMMAND
 

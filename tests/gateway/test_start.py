@@ -8,7 +8,6 @@ import re
 import select
 import signal
 import socket
-import ssl
 import subprocess
 import sys
 from itertools import takewhile
@@ -24,21 +23,12 @@ from pubsub_cluster.cli.main import cli
 from pubsub_cluster.coordinator.config import ClusterConfig, http_address
 from pubsub_cluster.coordinator.gateway_process import GatewayProcess
 from pubsub_cluster.gateway.login_links import FOLDER, new_login_link, redeem
+from tests.support.certificates import make_certificate
 from tests.support.clusters import wait_until
 from tests.support.gateways import listening
 from tests.support.services import COMMAND, started
 
 pytestmark = pytest.mark.real_start
-
-
-def make_certificate(folder, kind="ec -pkeyopt ec_paramgen_curve:P-256"):
-    """Write the files `cert` and `key`, and return a context that trusts only them."""
-    command = (
-        f"openssl req -x509 -newkey {kind} -nodes -keyout key -out cert "
-        "-subj /CN=test -addext subjectAltName=IP:127.0.0.1"
-    )
-    subprocess.run(command.split(), cwd=folder, check=True, capture_output=True)
-    return ssl.create_default_context(cafile=folder / "cert")
 
 
 @pytest.mark.cluster
