@@ -112,6 +112,11 @@ power-loss: $(VENV)/.installed-dev
 test-network: $(VENV)/.installed-dev $(NODE_MODULES)
 	$(BIN)/python -m pytest -m integration --timeout 900 tests/external/network $(PYTEST_FLAGS)
 
+.PHONY: test-deploy
+test-deploy: $(VENV)/.installed-dev
+	@$(BIN)/python -c 'import sys, tests.external.deploy.machine as m; sys.exit(m.what_is_missing())'
+	$(BIN)/python -m pytest -m integration tests/external/deploy $(PYTEST_FLAGS)
+
 .PHONY: test-console chromium
 test-console:
 	$(MAKE) test-integration PYTEST_FLAGS="-k console $(PYTEST_FLAGS)"

@@ -22,7 +22,7 @@ services:
       # - ./cluster.toml:/etc/pubsub-cluster/cluster.toml:ro # your settings
     ports: ["127.0.0.1:8080:8080", "127.0.0.1:7700:7700"]
     # It has no --check, because the site must also start while the cluster is degraded, as in a recovery.
-    healthcheck: { test: [CMD, pubsub-cluster, status] }
+    healthcheck: { test: [CMD, pubsub-cluster, status], start_period: 120s, start_interval: 2s }
     restart: unless-stopped
     stop_grace_period: 60s
     shm_size: 1g

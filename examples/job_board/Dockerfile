@@ -10,5 +10,5 @@ COPY --chown=www-data manage.py .
 COPY --chown=www-data board board
 ENV JOB_BOARD_DATA=/data PYTHONUNBUFFERED=1
 USER www-data
-HEALTHCHECK --start-period=120s CMD ["python", "-c", "import socket; socket.create_connection(('127.0.0.1', 8000))"]
+HEALTHCHECK --interval=5s --start-period=120s CMD ["python", "-c", "import socket; socket.create_connection(('127.0.0.1', 8000))"]
 CMD ["python", "manage.py", "demo", "0.0.0.0:8000"]
