@@ -1,4 +1,4 @@
-"""One machine for all tests, with the checkout in /srv, and the package installed as the manual says."""
+"""A machine that boots for each test, with the checkout in /srv, and installed as the manual says."""
 
 import fcntl
 import shutil
@@ -77,14 +77,17 @@ def prepared(disk):
         machine.run(SHARE_KERNELS)
         machine.run(f"docker image prune --force; rm -rf /opt/alerts\n{recipe('python3 -m venv')}")
         machine.run("/opt/alerts/bin/pip install -c constraints.txt django pytest-django")
-        yield machine
     finally:
         machine.stop()
+    return machine
 
 
 @pytest.fixture
 def machine(prepared):
-    yield prepared
-    # pytest shows this if the test has failed.
-    print(prepared.run(LOGS, status=None))
-    prepared.run(CLEAN, status=None)
+    try:
+        prepared.start()
+        yield prepared
+        print(prepared.run(LOGS, status=None))  # pytest shows this if the test has failed
+        prepared.run(CLEAN, status=None)
+    finally:
+        prepared.stop()
