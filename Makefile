@@ -68,7 +68,7 @@ test-all: $(VENV)/.installed-dev
 	$(PYTEST) -n 3 -m "not slow and not integration" $(PYTEST_FLAGS)
 
 # Each test of test-all is in exactly one of these parts.
-.PHONY: test-unit test-cluster test-spark test-papers test-portable
+.PHONY: test-unit test-cluster test-spark test-papers
 PAPER_TESTS = $(MATCHER_TESTS) $(EXPERIMENT_TESTS)
 MARKS_unit = not cluster and not spark
 MARKS_cluster = cluster and not spark
@@ -78,11 +78,6 @@ test-unit test-cluster test-spark: test-%: $(VENV)/.installed-dev
 
 test-papers: $(VENV)/.installed-dev
 	$(PYTEST) -n 3 -m "not slow and not integration" $(PAPER_TESTS) $(PYTEST_FLAGS)
-
-# The clients talk to a fake cluster.
-PORTABLE_TESTS = $(addprefix tests/,embedded/test_api.py embedded/test_saving.py client/test_client.py client/test_aio.py)
-test-portable: $(VENV)/.installed-dev
-	$(BIN)/python -m pytest -m "not cluster and not slow" $(PORTABLE_TESTS) $(PYTEST_FLAGS)
 
 # On Linux in an imitation, and on a Mac directly.
 .PHONY: test-macos

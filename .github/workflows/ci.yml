@@ -1,4 +1,4 @@
-# Each job is one step of .ci/run; tests/repository/test_ci.py keeps the two in agreement.
+# Each job of `check` is one step of .ci/run; tests/repository/test_ci.py keeps the two in agreement.
 name: CI
 
 on:
@@ -45,7 +45,9 @@ jobs:
           - { os: ubuntu-latest, python: "3.14", step: tests-cluster }
           - { os: ubuntu-latest, python: "3.14", step: tests-spark }
           - { os: ubuntu-latest, python: "3.14", step: tests-papers }
-          - { os: macos-latest, python: "3.14", step: portable }
+          - { os: ubuntu-24.04-arm, python: "3.14", step: quick-tests }
+          - { os: macos-latest, python: "3.14", step: quick-tests }
+          - { os: macos-latest, python: "3.14", step: macos }
     steps:
       - uses: actions/checkout@v5
         with:
@@ -63,3 +65,17 @@ jobs:
           PYTHON: python${{ matrix.python }}
           # The nightly run gives generated tests their full numbers of cases.
           PUBSUB_CLUSTER_TESTS_SCALE: ${{ github.event_name == 'schedule' && '1' || '' }}
+
+  windows:
+    name: library (3.11, windows-latest)
+    runs-on: windows-latest
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - run: pip install -c constraints.txt . pytest pytest-timeout
+      - run: pytest --noconftest tests/external/windows/test_library.py

@@ -27,6 +27,7 @@ TAKEN = ("tests", "docs", "examples", "deploy", "README.md", "pyproject.toml")
 LEFT_OUT = (
     "algorithms",
     "benchmarks",
+    "cli/test_manual.py",  # it compares today's pages with the release's
     "docs/test_files.py",
     "external",
     "faults",

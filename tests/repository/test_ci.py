@@ -41,7 +41,7 @@ def made(done):
 
 def test_the_workflow_runs_every_step(run):
     jobs = {*MATRIX["step"], *(job["step"] for job in MATRIX["include"])}
-    assert jobs == listed(run("--help").stdout).keys() - {"quick-tests", "long-tests"}  # it has them in parts
+    assert jobs == listed(run("--help").stdout).keys() - {"long-tests"}  # it has them in parts
 
 
 def test_the_workflow_has_the_oldest_and_newest_python():
@@ -56,7 +56,7 @@ def test_each_step_has_its_targets(run):
 
 def test_without_a_name_each_local_step_runs_once(run):
     steps = listed(run("--help").stdout)
-    local = [steps[name] for name in steps if not name.startswith(("tests-", "released", "portable"))]
+    local = [steps[name] for name in steps if not name.startswith(("tests-", "released", "macos"))]
     done = run()
     assert (done.returncode, sorted(made(done))) == (0, sorted(local))
 
