@@ -28,23 +28,23 @@ SITUATIONS = (
 # Each with the seed to try first. Any change of the coordinator may move it, which only costs time.
 NOTICED = {
     "hold-in-milliseconds": 7,
-    "delay-ignored": 29,
+    "delay-ignored": 9,
     "expired-keys-kept": 0,
-    "no-final-checkpoint": 4,
+    "no-final-checkpoint": 36,
     "failed-checkpoint-forgotten": 4,
-    "newest-kept-after-failure": 327,
-    "kept-event-deleted": 8,
-    "once-ended-by-edit": 4,
-    "digest-not-updated": 1,
+    "newest-kept-after-failure": 250,
+    "kept-event-deleted": 10,
+    "once-ended-by-edit": 20,
+    "digest-not-updated": 0,
     "illegal-state": 0,
     "no-renumbering": 1,
     "receiver-backlog-not-moved": 1,
     "old-connection-served": 2,
     "lease-out-of-turn": 11,
-    "unchanged-alert-overlooked": 3,
-    "withdrawn-by-one-bucket": 111,
-    "cooldown-lets-go": 51,
-    "leased-not-withdrawn": 8,
+    "unchanged-alert-overlooked": 7,
+    "withdrawn-by-one-bucket": 27,
+    "cooldown-lets-go": 35,
+    "leased-not-withdrawn": 4,
 }
 
 
