@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from pubsub_cluster.language.schema import Schema
 
 WORKERS_KEY = "workers"
+SIZE_KEYS = (WORKERS_KEY, "shards", "replicas")
 FILE_KEYS = ("http_cert", "http_key", "site_credentials")
 PATH_KEYS = ("schema", "layout", *FILE_KEYS)
 
@@ -62,7 +63,10 @@ def command_config(
             is_path = name in PATH_KEYS and not isinstance(value, InlineJson)
             settings[name] = str(Path(value).absolute()) if is_path else value
     if overrides is not None and not _is_missing(overrides):
-        for name, value in read_settings(overrides).items():
+        overriding = read_settings(overrides)
+        if not overriding.keys().isdisjoint(SIZE_KEYS):  # a mix could contradict itself
+            settings = {name: value for name, value in settings.items() if name not in SIZE_KEYS}
+        for name, value in overriding.items():
             is_path = name in PATH_KEYS and isinstance(value, str)
             settings[name] = str(overrides.parent.absolute() / value) if is_path else value
     return cluster_config(settings, None if config_file is None else config_file.parent)
@@ -92,7 +96,7 @@ def cluster_config(settings: dict[str, Any], base_dir: Path | None = None) -> Cl
     from pubsub_cluster.coordinator.config import ClusterConfig, shards_and_replicas
 
     given = {name: value for name, value in settings.items() if value is not None}
-    has_default_size = given.keys().isdisjoint((WORKERS_KEY, "shards", "replicas"))
+    has_default_size = given.keys().isdisjoint(SIZE_KEYS)
     given["shards"], given["replicas"] = shards_and_replicas(
         given.pop(WORKERS_KEY, None), given.get("shards"), given.get("replicas")
     )

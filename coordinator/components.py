@@ -169,7 +169,7 @@ class Components:
         self.refusals = RefusalLog()
         self._outbox_store = outbox = self._open_outbox()
         if config.site_credentials is not None:  # after a restore, which may have replaced the accounts
-            ensure_site_credentials(self.access.accounts, Path(config.site_credentials))
+            ensure_site_credentials(self.access.accounts, Path(config.site_credentials), config.listen)
             self.access = AccessControl(self.access.accounts, config.injected_clock)
         self.frontend = transports.frontend([resources.client_endpoint], config.limits, self.access.is_valid)
         self.commands = CommandReplies(self.frontend.send, self.frontend.offer)

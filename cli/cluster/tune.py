@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import time
+from itertools import zip_longest
 from typing import TYPE_CHECKING, Any
 
 import click
 
+from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE
 from pubsub_cluster.cli.cluster.tune_statistics import describe_statistics, import_statistics
 from pubsub_cluster.cli.common import cluster_options, continues_after_interrupt, emit_json, json_option
 from pubsub_cluster.cli.groups import CommandGroup
@@ -80,16 +82,11 @@ HISTORY_COLUMNS = {
 
 
 DECISION_COLUMNS = ("generation", "decision", "table", "moved", "because")
-FIGURES_APART = (
-    "generation",
-    "kind",
-    "attributes",
-    "moved",
-    "reason",
-    "ways",
-    "clusters_left",
-    "clusters_entered",
-)
+FIGURES = {  # each decision of the dynamic algorithm compares one figure with one threshold
+    "power": "it helps {} subscriptions, and rp_min is {}",
+    "benefit": "it held {} subscriptions, and b_min is {}",
+    "margin": "clusters cost {} checks per event, and bm_max is {}",
+}
 
 
 @click.group(cls=CommandGroup)
@@ -281,14 +278,12 @@ def decision_page(decisions: list[dict[str, Any]], build_count: int = 0) -> str:
         return f"No decision yet: no table was added or dropped in {counted(build_count, 'recent build')}."
     rows = []
     for decision in decisions:
-        figures = [
-            f"{name.replace('_', ' ')} {number(value)}"
-            for name, value in decision.items()
-            if name not in FIGURES_APART
-        ]
-        because = ": ".join(filter(None, [decision.get("reason"), ", ".join(figures)]))
-        name = ", ".join(decision["attributes"])
-        rows.append([decision["generation"], decision["kind"], name, decision["moved"], because])
+        because = decision.get("reason", "")
+        for name, text in FIGURES.items():
+            if name in decision:
+                limit = decision.get(f"{name}_min", decision.get(f"{name}_max"))
+                because = text.format(number(decision[name]), number(limit))
+        rows.append([decision["generation"], decision["kind"], _key(decision), decision["moved"], because])
     return table(list(DECISION_COLUMNS), rows, "  ")  # a reason must not be cut off
 
 
@@ -381,11 +376,15 @@ def page(found: dict[str, Any]) -> str:
 
 
 def _table_cell(name: str, found: dict[str, Any]) -> Any:
-    """Return one cell of the hash table listing; a key reads ``attribute[/slices], ...``."""
-    if name != "key":
-        return found.get(name)
-    parts = zip(found["attributes"], found["slices"], strict=True)
-    return ", ".join(f"{attribute}/{slices}" if slices else attribute for attribute, slices in parts)
+    """Return one cell of the hash table listing."""
+    return _key(found) if name == "key" else found.get(name)
+
+
+def _key(found: dict[str, Any]) -> str:
+    """Return a table's key as ``attribute[/slices], ...``."""
+    names = ["(tenant)" if name == TENANT_ATTRIBUTE else name for name in found["attributes"]]
+    parts = zip_longest(names, found.get("slices", ()))
+    return ", ".join(f"{name}/{slices}" if slices else name for name, slices in parts)
 
 
 def _labelled(facts: dict[str, Any]) -> dict[str, Any]:

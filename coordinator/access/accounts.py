@@ -49,6 +49,11 @@ class Accounts:
         self.by_name, self.quotas = stored.accounts, stored.quotas
         self.server_key = read_server_key(data_dir, stored)
 
+    @property
+    def public_key(self) -> str | None:
+        """The cluster's key, as credentials name it."""
+        return None if self.server_key is None else zmq.curve_public(self.server_key).decode()
+
     def answer(self, header: Mapping[str, Any]) -> dict[str, Any]:
         """Carry out an `account` request; on return the change is durable.
 
@@ -104,7 +109,7 @@ class Accounts:
         described = _described(name, account)
         if account.public_key is not None:
             self.server_key = self.server_key or create_server_key(self._data_dir)
-            described["server_key"] = zmq.curve_public(self.server_key).decode()
+            described["server_key"] = self.public_key
         return described
 
     def _set_quotas(self, tenant: str, changes: dict[str, Any]) -> dict[str, Any]:

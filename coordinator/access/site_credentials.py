@@ -6,6 +6,7 @@ it. The other order would end a working key although its successor cannot be wri
 
 from __future__ import annotations
 
+import itertools
 import logging
 from pathlib import Path
 from typing import Any
@@ -16,6 +17,7 @@ import zmq
 from pubsub_cluster.base.errors import StartError
 from pubsub_cluster.coordinator.access.account_file import Account
 from pubsub_cluster.coordinator.access.accounts import Accounts
+from pubsub_cluster.coordinator.transport.sockets import check_bindable
 from pubsub_cluster.protocol.access import Role, new_secrets, token_hash
 from pubsub_cluster.protocol.paths import make_directory
 from pubsub_cluster.shm.files.packed_file import write_atomically
@@ -35,18 +37,24 @@ class _Secrets(msgspec.Struct):
     token: str
 
 
-def ensure_site_credentials(accounts: Accounts, path: Path) -> None:
+def ensure_site_credentials(accounts: Accounts, path: Path, listen: str | None) -> None:
     """Leave a file that works alone. Otherwise give it new secrets of the account ``site``.
 
     Raises
     ------
     StartError, StoreError
-        A file cannot be read or written; no account has changed.
+        A file cannot be read or written, or the port is taken; no account has changed.
     """
     try:
-        found = _read(path)
-        if found is not None and _works(found, accounts):
-            return
+        contents = path.read_bytes() if path.exists() else b""
+        found = _secrets_in(contents)
+        if found is not None and found.server_key == accounts.public_key:
+            if _works(found, accounts):
+                return
+        elif contents:  # the name of the file or of the data directory may be a mistake
+            if listen is not None:
+                check_bindable(listen)  # else the file's own cluster may be running there
+            _set_aside(path, contents)
         public, secret = new_secrets()
         # An operator may have given the account other rights.
         earlier = accounts.by_name.get(ACCOUNT) or Account(ROLES, public["token_hash"])
@@ -59,7 +67,7 @@ def ensure_site_credentials(accounts: Accounts, path: Path) -> None:
             remedy="Let the cluster's user write to its folder, or change --site-credentials.",
         ) from None
     accounts.put(ACCOUNT, account)
-    if earlier.public_key is None and found is None:
+    if earlier.public_key is None and not contents:
         log.info("added the account %r, with its credentials in %s", ACCOUNT, path, extra=event("site_added"))
     else:
         text = (
@@ -68,24 +76,21 @@ def ensure_site_credentials(accounts: Accounts, path: Path) -> None:
         log.warning(text, path, ACCOUNT, extra=event("site_rotated"))
 
 
-def _read(path: Path) -> _Secrets | None:
-    """Return the file's secrets. Any other contents are set aside, because the name may be a mistake."""
-    try:
-        contents = path.read_bytes()
-    except FileNotFoundError:
-        return None
+def _secrets_in(contents: bytes) -> _Secrets | None:
     try:
         return msgspec.json.decode(contents.decode("utf-8-sig"), type=_Secrets)
     except (ValueError, RecursionError):
-        if contents:
-            write_atomically(aside := path.with_name(f"{path.name}.replaced"), contents)
-            log.warning("%s has no credentials; its contents are now in %s", path, aside)
         return None
 
 
+def _set_aside(path: Path, contents: bytes) -> None:
+    names = (path.with_name(f"{path.name}.replaced-{number}") for number in itertools.count(1))
+    aside = next(one for one in names if not one.exists() or one.read_bytes() == contents)
+    write_atomically(aside, contents)
+    log.warning("%s has no credentials of this cluster; its contents are kept in %s", path, aside)
+
+
 def _works(found: _Secrets, accounts: Accounts) -> bool:
-    if accounts.server_key is None or found.server_key != zmq.curve_public(accounts.server_key).decode():
-        return False
     try:
         public_key = zmq.curve_public(found.secret_key.encode()).decode()
     except (ValueError, zmq.ZMQError):

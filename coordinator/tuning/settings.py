@@ -187,6 +187,8 @@ class RuntimeSettings:
         unused = dict.fromkeys(THRESHOLDS, why) if why else {}
         if self._settings.statistics is not None:
             unused["retune_interval_s"] = "statistics are imported"
+        if "tree" in self._settings.values:
+            unused["tree"] = "layouts have no trees"
         if not self.groups.group_count:
             unused["multicast_threshold"] = "multicast_groups is 0"
         return unused

@@ -20,11 +20,19 @@ def all_decisions(before: Record, after: Record) -> list[Record]:
     decided: list[Record] = after.get("decisions", [])
     known = {(one["kind"], frozenset(one["attributes"])) for one in decided}
     old, new = _tables(before), _tables(after)
+    # A threshold may remove a table of the greedy choice before any index has it.
+    existing = known | {(CREATED, frozenset(table["attributes"])) for table in old.values()}
+    decided = [
+        one
+        for one in decided
+        if one["kind"] != REMOVED or (CREATED, frozenset(one["attributes"])) in existing
+    ]
     anew, changes = after.get("tables_chosen_anew"), []
     for kind, own, other in (REMOVED, old, new), (CREATED, new, old):
         reason = f"all tables were chosen anew: {anew}" if anew else _UNPLANNED[kind]
         changes += [
-            {"kind": kind, "attributes": table["attributes"], "moved": table["clauses"], "reason": reason}
+            {"kind": kind, "attributes": table["attributes"], "slices": table["slices"]}
+            | {"moved": table["clauses"], "reason": reason}
             for key, table in own.items()
             if key not in other and (kind, frozenset(table["attributes"])) not in known
         ]

@@ -58,8 +58,8 @@ class Limits:
     matches_per_batch_max : int
         (event, subscription) pairs that one batch may give; beyond it the batch is refused.
     subscriptions_max : int
-        Live subscriptions; the catalogue has room for twice as many rows. A cluster lowers the default, with a
-        warning, if its address space is too small.
+        Live subscriptions; the catalogue has room for twice as many rows. A cluster lowers the default, with
+        a warning, if its address space is too small.
     values_per_event_max : int
         Values of one event after flattening.
     """

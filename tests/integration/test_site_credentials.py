@@ -84,7 +84,9 @@ def test_a_file_that_does_not_work_is_repaired(site):
             damage(site, client)
     with site.cluster():
         assert site.check()["account"] == "site" and site.file.read_text() != before
-    assert os.listdir(site.file.parent) == ["site.json"]
+    assert sorted(os.listdir(site.file.parent)) == ["site.json", "site.json.replaced-1"], (
+        "the wrong server key"
+    )
 
 
 def test_an_operators_account_keeps_its_rights_and_other_contents_are_set_aside(site):
@@ -97,7 +99,7 @@ def test_an_operators_account_keeps_its_rights_and_other_contents_are_set_aside(
     site.file.write_text("my notes")
     with site.cluster():
         assert site.check() == {"account": "site", "tenant": "shop", "owner": None, "roles": ["publisher"]}
-    assert site.file.with_name("site.json.replaced").read_text() == "my notes"
+    assert site.file.with_name("site.json.replaced-1").read_text() == "my notes"
 
 
 def test_the_file_works_after_a_recovery_and_a_restore_from_before_a_rotation(site, tmp_path):
@@ -138,6 +140,24 @@ def test_a_file_that_cannot_be_written_refuses_the_start_and_keeps_the_old_key(s
         site.cluster().start()
     with Cluster(site.data_dir, pin=False, listen=site.endpoint):
         assert site.whoami(credentials)["account"] == "site"
+
+
+def test_a_start_on_the_wrong_directory_loses_no_key(site, tmp_path):
+    with site.cluster():
+        credentials = site.file.read_text()
+        with pytest.raises(StartError, match="in use"):
+            site.cluster(tmp_path / "wrong").start()
+        assert site.file.read_text() == credentials
+    for name in "wrong", "other":
+        with site.cluster(tmp_path / name):
+            assert site.check()["account"] == "site"
+    assert site.file.with_name("site.json.replaced-1").read_text() == credentials
+
+
+def test_overrides_replace_the_size_as_a_whole(tmp_path):
+    (tmp_path / "cluster.toml").write_text("shards = 2")
+    config = command_config(None, {"data_dir": tmp_path, "workers": 1}, tmp_path / "cluster.toml")
+    assert (config.shards, config.replicas) == (2, 1)
 
 
 def test_a_file_of_overrides_wins_over_the_options_if_it_exists(tmp_path):

@@ -6,6 +6,7 @@ import pytest
 from rich.cells import cell_len
 from rich.console import Console
 
+from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE
 from pubsub_cluster.cli.cluster import tune
 from pubsub_cluster.cli.cluster.status import page
 from pubsub_cluster.cli.output import render
@@ -179,12 +180,12 @@ def test_tuner_decisions_are_shown_with_their_figures() -> None:
     decision = {
         "generation": 4,
         "kind": "table created",
-        "attributes": ["price", "size"],
+        "attributes": ["price", TENANT_ATTRIBUTE],
         "power": 1_234.0,
         "power_min": 987.5,
         "moved": 1_200,
     }
     text = tune.decision_page([decision])
-    for part in ("4", "table created", "price, size", "1,200", "power 1,234", "power min 988"):
+    for part in ("4", "table created", "price, (tenant)", "1,200", "helps 1,234", "rp_min is 988"):
         assert part in text
     assert "No decision" in tune.decision_page([])

@@ -10,20 +10,14 @@ import { Timeline } from "../parts/timeline.js";
 
 const REFRESH_MS = 2000;
 const CHART_SPAN_S = 300;
+const TENANT_ATTRIBUTE = "\x1e\x1ftenant";
 
 export function tuner({ signal }) {
   const timeline = new Timeline();
   const [chart, resize, thresholds] = [throughputChart(signal), resizeControl(), thresholdControl()];
   const [problems, outcome, state, tiles] = [slot(), slot(), element("span"), element("div.tiles")];
   const tables = new Table([
-    [
-      "Key",
-      (one) =>
-        element(
-          "code",
-          one.attributes.map((name, i) => (one.slices[i] ? `${name}/${one.slices[i]}` : name)).join(", "),
-        ),
-    ],
+    ["Key", key],
     ["Form", (one) => one.form],
     ["Clauses", (one) => integer(one.clauses), "number"],
     ["Expected", (one) => bar(one.expected_cost / one.scale, nanoseconds(one.expected_cost), "neutral")],
@@ -98,6 +92,11 @@ export function tuner({ signal }) {
   ];
 }
 
+function key({ attributes, slices = [] }) {
+  const names = attributes.map((name) => (name === TENANT_ATTRIBUTE ? "(tenant)" : name));
+  return element("code", names.map((name, i) => (slices[i] ? `${name}/${slices[i]}` : name)).join(", "));
+}
+
 function headlineFigures({ layout, generation, base_rows, delta_rows, sampled_events }) {
   return [
     tile(
@@ -132,12 +131,12 @@ function logEntries({ generation, error, decisions = [], ...build }) {
     .join("; ");
   return [
     { generation, tone: "good", kind: "rebuilt", subject, reason: capitalised(reason) },
-    ...decisions.map(({ kind, attributes, moved, ...figures }) => ({
+    ...decisions.map(({ kind, attributes, slices, moved, ...figures }) => ({
       generation,
       tone: "neutral",
       kind,
       subject: [
-        element("code", attributes.join(", ")),
+        key({ attributes, slices }),
         " ",
         element("small.nowrap", `${integer(moved)} moved`),
       ],
