@@ -162,3 +162,11 @@ def test_tune_now_does_not_take_a_build_that_had_begun_for_its_own(site):
     finally:
         tuner.resume()
     assert await_generation(site.client, before)["subscriptions"] == 20
+
+
+def test_tenants_are_not_called_computed_attributes(site):
+    with site.cluster.client(tenant="acme") as other:
+        for client in site.client, other:
+            client.subscribe_many(f"a0 = {n % 5}" for n in range(900))
+    site.run("now")
+    assert "not in use: the index separates the default tenant" in site.run("show")

@@ -308,7 +308,11 @@ def _why_unfollowed(chosen: Configuration, work: BuildInput, max_bytes: int | No
     if work.source.clause_count > CLAUSES_MAX:
         return f"there are over {CLAUSES_MAX:,} clauses"
     if work.source.added is not None:  # the dynamic algorithm knows only the catalogue's predicates
-        return "the index has computed attributes"
+        return (
+            "the index has computed attributes"
+            if len(work.computed)
+            else "the index separates the default tenant"
+        )
     return "" if max_bytes is None else "the index has a size limit"
 
 
