@@ -596,7 +596,10 @@ class Registry:
             self._apply(waiting, forms)
         except PubSubError as error:
             raise StartError(
-                f"the stored subscriptions do not fit: {error.condition}", seen=error.seen
+                f"the stored subscriptions do not fit: {error.condition}",
+                seen=error.seen,
+                limit=error.limit,
+                remedy="Start with the `subscriptions_max` and the shared memory that they were created with.",
             ) from error
         self.version = self.staging.next_version - 1
         self.staging.forget(self.version)

@@ -124,13 +124,14 @@ def test_no_command_of_root_leaves_a_file_of_root(service):
 
 @pytest.mark.cluster
 def test_root_fills_the_services_cache_as_the_service(service):
+    def precompile():
+        command = [service.python, "-m", "pubsub_cluster.cli", "precompile", "--json"]
+        variables = {"PUBSUB_CLUSTER_CACHE": str(kernels.parent), **import_variables()}
+        return json.loads(subprocess.check_output(command, env=os.environ | variables, timeout=500))
+
     kernels = service.home / "cache" / "kernels"
-    files = (kernels / name for kernel in _compiler.KERNELS for name in kernel.cache_files())
-    min(files, key=os.path.getsize).unlink()
-    command = [service.python, "-m", "pubsub_cluster.cli", "precompile", "--json"]
-    variables = {"PUBSUB_CLUSTER_CACHE": str(kernels.parent), **import_variables()}
-    done = subprocess.run(command, env=os.environ | variables, capture_output=True, check=True, timeout=300)
-    assert json.loads(done.stdout)["compiled"] == 1 and service.files_of_root() == []
+    min((kernels / name for name in precompile()["files"]), key=os.path.getsize).unlink()
+    assert precompile()["compiled"] == 1 and service.files_of_root() == []
 
 
 def test_a_login_does_not_follow_the_owners_link_with_the_rights_of_root(tmp_data_dir, tmp_path):

@@ -290,6 +290,8 @@ def test_only_listed_modules_read_the_wall_clock() -> None:
         f"coordinator/handlers/explain.py: time.{name}" for name in ("time", "time_ns")
     ]  # it names times
     expected.append("system/syncing.py: time.time")  # the age of a file
+    # A cleaner of temporary folders goes by the wall clock, which also runs while a Mac sleeps.
+    expected += [*["coordinator/resources.py: time.time"] * 3, "system/shared_memory.py: time.time_ns"]
     # A daily digest is due at a time of day, and an event must not come from the future.
     readers = ("deduplication/lateness.py: time.time_ns",)
     readers += ("backlog/digest_times.py: time.time",) * 2

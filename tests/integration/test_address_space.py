@@ -48,7 +48,7 @@ def test_a_size_that_the_user_has_set_is_not_lowered(tmp_data_dir):
 
 
 def test_stored_subscriptions_that_do_not_fit_refuse_the_start_and_stay(tmp_data_dir):
-    assert run(tmp_data_dir, None, 140_000)[0].startswith("1 ")
+    assert run(tmp_data_dir, None, 270_000)[0].startswith("1 ")
     output, log = run(tmp_data_dir, 2)
     assert "subscriptions_max" in output and "raise `ulimit -v`" in log
     assert run(tmp_data_dir, None)[0].startswith("1 ")
