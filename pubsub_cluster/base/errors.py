@@ -88,7 +88,8 @@ def _by_code() -> dict[str, type[PubSubError]]:
     queue: list[type[PubSubError]] = [PubSubError]
     while queue:
         kind = queue.pop()
-        found[kind.code] = kind
+        if "code" in vars(kind):  # one without a code of its own stays in its process
+            found[kind.code] = kind
         queue.extend(kind.__subclasses__())
     return found
 

@@ -599,7 +599,7 @@ class Registry:
                 f"the stored subscriptions do not fit: {error.condition}",
                 seen=error.seen,
                 limit=error.limit,
-                remedy="Start with the `subscriptions_max` and the shared memory that they were created with.",
+                remedy="Start with the `subscriptions_max` and shared memory that they were created with.",
             ) from error
         self.version = self.staging.next_version - 1
         self.staging.forget(self.version)
