@@ -281,7 +281,7 @@ def decision_page(decisions: list[dict[str, Any]], build_count: int = 0) -> str:
         because = decision.get("reason", "")
         for name, text in FIGURES.items():
             if name in decision:
-                limit = decision.get(f"{name}_min", decision.get(f"{name}_max"))
+                limit = decision[f"{name}_max" if name == "margin" else f"{name}_min"]
                 because = text.format(number(decision[name]), number(limit))
         rows.append([decision["generation"], decision["kind"], _key(decision), decision["moved"], because])
     return table(list(DECISION_COLUMNS), rows, "  ")  # a reason must not be cut off
