@@ -29,6 +29,7 @@ from pubsub_cluster.cli.demo.screen import Screen
 from pubsub_cluster.cli.output.progress import Progress
 from pubsub_cluster.cli.output.render import counted
 from pubsub_cluster.pipeline.prepare.flight_tables import data_folder
+from pubsub_cluster.protocol.paths import data_flag
 from pubsub_cluster.system.compilers import Compilers, free_cores
 
 if TYPE_CHECKING:
@@ -241,7 +242,7 @@ def _cluster(options: DemoOptions, flights: Flights, screen: Screen) -> Iterator
         screen.took()
         yield cluster
     if data_dir is not None:
-        screen.say(f"kept: pubsub-cluster start --data {data_dir}")
+        screen.say(f"kept: pubsub-cluster start {data_flag(data_dir)}")
 
 
 def _load(client: Client, control: Client, alerts: list[Alert], screen: Screen) -> NDArray[np.uint64]:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 from pubsub_cluster.benchmarks.flights.dataset import Flights
 from pubsub_cluster.cli.demo.screen import Screen
 from pubsub_cluster.gateway.login_links import new_login_link
+from pubsub_cluster.protocol.paths import data_flag
 
 if TYPE_CHECKING:
     from pubsub_cluster.client import Client
@@ -28,7 +29,7 @@ def replay(cluster: Cluster, client: Client, flights: Flights, screen: Screen) -
     link = new_login_link(cluster.data_dir, cluster.started["http"]["url"])
     screen.step("Console", "replaying the flights until you press Ctrl-C.")
     screen.verbatim(f"open {link}")
-    screen.verbatim(f"the link works once; for another: pubsub-cluster login --data {cluster.data_dir}")
+    screen.verbatim(f"the link works once; for another: pubsub-cluster login {data_flag(cluster.data_dir)}")
     # Without a display, `webbrowser` would start a text browser in this terminal.
     if sys.stdout.isatty() and (os.environ.get("DISPLAY") or os.environ.get("WAYLAND_DISPLAY")):
         threading.Thread(target=webbrowser.open, args=[link], daemon=True).start()

@@ -1,6 +1,7 @@
 """A cluster under ``ulimit -v``, which stands for a system that cannot map the default catalogue."""
 
 import json
+import shlex
 import subprocess
 import sys
 
@@ -52,3 +53,13 @@ def test_stored_subscriptions_that_do_not_fit_refuse_the_start_and_stay(tmp_data
     output, log = run(tmp_data_dir, 2)
     assert "subscriptions_max" in output and "raise `ulimit -v`" in log
     assert run(tmp_data_dir, None)[0].startswith("1 ")
+
+
+def test_a_detached_start_shows_the_lowered_size_and_a_stop_command_that_works(tmp_data_dir):
+    command = f"{shlex.quote(sys.executable)} -m pubsub_cluster.cli"
+    data = shlex.quote(str(tmp_data_dir / "a b"))
+    start = f"ulimit -v {4 << 20}; {command} start --detach --no-pin --data {data}"
+    done = subprocess.run(["bash", "-c", start], capture_output=True, text=True, timeout=300)
+    subprocess.run(["bash", "-c", f"{command} stop --data {data}"], capture_output=True, check=True)
+    assert "Note: the address space is small, so subscriptions_max is 262,144;" in done.stderr
+    assert f"Stop it: pubsub-cluster stop --data {data}" in done.stdout

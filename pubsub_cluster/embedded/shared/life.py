@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from pubsub_cluster.base.errors import ClusterError, SegmentError
-from pubsub_cluster.protocol.paths import FACTS_FILE
+from pubsub_cluster.protocol.paths import FACTS_FILE, data_flag
 from pubsub_cluster.shm.files.checked_json import decode_checked
 from pubsub_cluster.shm.index.state import IndexState, attach_record, decode_state
 from pubsub_cluster.shm.segments.lease import LeaseProbe
@@ -67,5 +67,5 @@ def unavailable(data_dir: Path, reason: str) -> ClusterError:
     """Return the error for a cluster that shares nothing now."""
     return ClusterError(
         f"the cluster in {data_dir} is not serving: {reason}",
-        remedy=f"Start it (pubsub-cluster start --data {data_dir}) or wait for it, then try again.",
+        remedy=f"Start it (pubsub-cluster start {data_flag(data_dir)}) or wait for it, then try again.",
     )

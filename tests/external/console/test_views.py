@@ -498,7 +498,7 @@ def test_the_tuners_controls_change_the_cluster(page, visit, client, expect, scr
     page.get_by_role("button", name="Rebuild now").click()
     expect(page.get_by_role("region", name="Decision log")).to_contain_text("1 subscription in")
     page.get_by_role("button", name="Freeze tables").click()
-    expect(page.get_by_text("Frozen")).to_be_visible()
+    expect(page.get_by_text("Frozen", exact=True)).to_be_visible()
     page.get_by_label("Replicas", exact=True).fill("100000")
     page.keyboard.press("Enter")
     expect(page.get_by_role("alert")).to_contain_text("Too many workers")
