@@ -22,7 +22,9 @@ HARNESS = {
 """Internal, but only the way in which tests run the commands and start Spark."""
 _SIMULATED = ("backend", "children", "clock", "cluster", "disk", "limits", "maintenance", "network")
 OF_TODAY = ("tests/conftest.py", "tests/pipeline/folders.py", "tests/support/layout_folders.py")
-OF_TODAY += tuple(f"tests/support/{name}.py" for name in ("costs", "forking", "processes", "scale"))
+OF_TODAY += tuple(
+    f"tests/support/{name}.py" for name in ("costs", "forking", "processes", "scale", "systems")
+)
 OF_TODAY += ("tests/pipeline/worker_startup/sitecustomize.py",)
 OF_TODAY += tuple(f"tests/simulation/{name}.py" for name in _SIMULATED)
 """They need today's internals: to fork, find leftovers, write a layout folder without Spark, and simulate."""

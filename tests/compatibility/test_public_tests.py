@@ -1,10 +1,11 @@
 """`make test-released` keeps a release's public tests, and only those."""
 
 import ast
+import re
 
 import pytest
 import run_released
-from public_tests import Pruner, public_names
+from public_tests import OF_TODAY, Pruner, public_names
 from record_release import RELEASES
 
 FILES = {
@@ -70,3 +71,8 @@ def test_an_expected_failure_needs_one_of_the_reasons(monkeypatch):
     )
     with pytest.raises(SystemExit, match="corrected result"):
         run_released.expected_failures("89f4a9a0")
+
+
+def test_todays_conftest_is_copied_with_the_modules_that_it_imports():
+    imported = re.findall(r"^from (tests\.\S+)", (run_released.ROOT / "tests/conftest.py").read_text(), re.M)
+    assert imported and {f"{name.replace('.', '/')}.py" for name in imported} <= set(OF_TODAY)
