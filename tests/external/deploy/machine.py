@@ -92,7 +92,7 @@ class Machine:
         )
         wait_until(self._has_booted, "systemd runs", WAIT_S_MAX)
         for group in self._groups:
-            _make_cgroup(group / "commands")  # cgroup v2 allows processes only in the leaves
+            _for_commands(group).mkdir(exist_ok=True)
         self.run("systemctl is-system-running --wait", status=None)
 
     def _has_booted(self):
@@ -136,7 +136,7 @@ class Machine:
         enter = ["nsenter", "--target", str(self._systemd.pid), *NAMESPACES, *SPARE_THE_HOST]
         shell = ["env", "-i", "-C", "/srv", "HOME=/root", "LANG=C.UTF-8", f"PATH={PATH}", "bash", "-ec"]
         return subprocess.run(
-            [*_joining(one / "commands" for one in self._groups), *enter, *shell, commands],
+            [*_joining(map(_for_commands, self._groups)), *enter, *shell, commands],
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
@@ -144,6 +144,11 @@ class Machine:
             umask=0o022,
             timeout=timeout_s,
         )
+
+
+def _for_commands(group):
+    """Cgroup v2 allows processes only in the leaves. In v1, systemd removes empty leaves while it boots."""
+    return group / "commands" if (group / "cgroup.subtree_control").exists() else group
 
 
 def _make_cgroup(group):
