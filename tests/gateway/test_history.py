@@ -21,7 +21,7 @@ STEPS = [
     ("GET /console/overview", None, {"status": {"subscriptions": 957}, "health": {"verdict": bool}}),
     ("GET /console/tail?id=cheap", None, {"events": []}),
     ("GET /console/search?query=note", None, {"items": [{"id": f"odd{ODD}", "matches": 3}]}),
-    ("GET /console/most-matched", None, {"items": [{"id": "dear", "matches": 3}]}),
+    ("GET /console/most-matched", None, {"items": [{"id": "high", "matches": 3}]}),
     ("GET /console/queues", None, {"items": [{"name": "mail", "dead_letters": 2}]}),
     ("GET /console/queue?name=hook", None, {"dead_letters": [{"sequence": 2, "error": "HTTP 422"}]}),
     ("GET /console/active?name=alarms", None, {"items": [{"id": "hot", "owner": "eve"}]}),

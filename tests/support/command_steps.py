@@ -15,7 +15,7 @@ SHOWN = MARKUP + r"\x1b[31m"
 EVENT = json.dumps({"price": 101, "note": ODD})
 RULES = {"id": f"new{ODD}", "expr": "price > 102", "owner": "dan"}
 TYPED = "--data typed"  # only a cluster with event types can extend its schema
-BOB, DEAR = f"bob{ODD}", {"id": "dear", "owner": "ann", "expr": "price > 100"}
+BOB, HIGH = f"bob{ODD}", {"id": "high", "owner": "ann", "expr": "price > 100"}
 
 # A command line, a part of its text, and a part of its JSON (see `has`). In the text, a space stands for
 # any white space, and "..." for anything. They run in this order, and `-` reads the previous one's output.
@@ -25,12 +25,12 @@ STEPS = [
     ("status", "subscriptions 957 ... queues 5 (backlog 12, ... 3 dead)", {"subscriptions": 957}),
     ("status --all", f"default bob{SHOWN} phone no 3", {"durable_receivers": {"waiting": 3}}),
     ("status --tenant acme", "tenant acme subscriptions 1", {"delivery_queues": {"backlog": 1}}),
-    ("stats subscription --top 2", f"dear 2 ann 3 ... odd{SHOWN}", [{"id": "dear", "matches": 3}]),
+    ("stats subscription --top 2", f"high 2 ann 3 ... odd{SHOWN}", [{"id": "high", "matches": 3}]),
     ("stats owner ann eve", "ann 3 3 ... eve 1 1", [{"owner": "eve", "matches": 1}]),
     ("stats owner --tenant acme", "No owner has had a listener", []),
     ("sets", "shop 1", [{"name": "shop", "size": 1}]),
-    ("list --owner ann", '"id":"dear"..."id":"paused"..."id":"late"', [DEAR, {"enabled": False}]),
-    ("list --tenant acme", '"owner":"zoe"', {"id": "dear", "expr": "price > 7"}),
+    ("list --owner ann", '"id":"high"..."id":"paused"..."id":"late"', [HIGH, {"enabled": False}]),
+    ("list --tenant acme", '"owner":"zoe"', {"id": "high", "expr": "price > 7"}),
     ("check 'price > 101'", "Matches 2 of", {"match_count": 2}),
     (f"check 'price > 101' --events '{EVENT}'", "Matches 0 of 1 event (", {"event_count": 1}),
     (f"explain 'odd{ODD}' --event '{EVENT}'", f"owner bob{SHOWN} ... in the digest", {"holds": True}),
@@ -58,10 +58,10 @@ STEPS = [
     (f"listen '{BOB}' --durable phone --count 1", '(handle 3) {"price":101', {"event": {"price": 101}}),
     (f"forget '{BOB}' phone", f"Forgot the durable receiver phone of bob{SHOWN}.", {"forgotten": True}),
     # Edits
-    (f"publish '{EVENT}' --valid-until 2999-01-01", f"2 matches: dear, odd{SHOWN}", {"matches": ["dear"]}),
+    (f"publish '{EVENT}' --valid-until 2999-01-01", f"2 matches: high, odd{SHOWN}", {"matches": ["high"]}),
     ("subscribe 'price = 101' --id one", '"price":101 ... 1 retained event.', {"retained": {"count": 1}}),
     ("update one 'price = 1 OR size = 2'", "Updated one ... 2 clauses", {"id": "one", "clauses": 2}),
-    ("pause dear", "Paused dear.", {"paused": ["dear"]}),
+    ("pause high", "Paused high.", {"paused": ["high"]}),
     ("resume paused", "Resumed paused.", {"resumed": ["paused"]}),
     ("""publish '{"price": 150}'""", "1 match: paused", {"matches": ["paused"]}),
     ("unsubscribe one", "Unsubscribed one.", {"removed": ["one"]}),

@@ -55,8 +55,8 @@ def tune(client: Client) -> None:
 
 
 def subscribe(client: Client) -> None:
-    client.subscribe("price > 1", id="dear", owner="ann", metadata={"note": ODD})
-    client.update("dear", "price > 100")
+    client.subscribe("price > 1", id="high", owner="ann", metadata={"note": ODD})
+    client.update("high", "price > 100")
     client.subscribe(f'price > 100 AND note = "{ODD}"', id=f"odd{ODD}", owner=f"bob{ODD}")
     client.subscribe("price > 0", id="paused", owner="ann", enabled=False)
     client.subscribe("price > 0", id="removed", owner="ann")
@@ -92,7 +92,7 @@ def history(tmp_data_dir: Path) -> Iterator[History]:
     ):
         client.account_add("shop", tenant="acme", roles=["publisher", "subscriber"])
         client.quota("acme", subscriptions=10)
-        acme.subscribe("price > 7", id="dear", owner="zoe")
+        acme.subscribe("price > 7", id="high", owner="zoe")
         acme.queue_put("orders")
         acme.publish([{"price": 8}])
         subscribe(client)

@@ -25,7 +25,7 @@ def test_every_view_shows_the_history(page, history, expect, screenshot):
     links = page.get_by_role("navigation").get_by_role("link")
     expect(links).to_have_text(list(FACTS))  # a new view needs an entry
     for title, facts in FACTS.items():
-        if title == "Live tail":  # events are sampled only while somebody watches
+        if title == "Live tail":  # events are sampled only while the page is open
             history.client.tail(0)
             history.client.publish(EVENT)
         links.get_by_text(title, exact=True).click()
