@@ -27,6 +27,7 @@ from pubsub_cluster.language.strings.needles import (
     with_inner_boundaries,
 )
 from pubsub_cluster.language.strings.reading import AS_WRITTEN, Reading, reading_of
+from pubsub_cluster.language.strings.regex_tokens import is_ascii_only
 from pubsub_cluster.language.values import fold
 from pubsub_cluster.tuner.statistics.needles import count_needles
 from pubsub_cluster.tuner.statistics.selectivity import EventStatistics
@@ -42,7 +43,7 @@ NEW_TEXTS_MIN = 0.05
 
 # Nanoseconds. Only their ratios matter, so they are not calibrated.
 OUTPUT_NS, KERNEL_TEST_NS, KERNEL_BYTE_NS = 3.0, 25.0, 0.5
-PYTHON_TEST_NS, REWRITE_BYTE_NS = 2_000.0, 50.0
+REGEX_TEST_NS, PYTHON_TEST_NS, REWRITE_BYTE_NS = 200.0, 2_000.0, 50.0
 WORDS_BYTE_NS, PROXIMITY_BYTE_NS = 150.0, 0.02
 
 
@@ -125,12 +126,10 @@ def _estimates(
     for bit, needles in members.items():
         match needles.choices:
             case ((needle,),) if needles.is_decided:
-                shared = (
-                    shared or _estimate(predicates[bit].text_operator, needles, chances, texts, reading)[1:]
-                )
+                shared = shared or _estimate(predicates[bit], needles, chances, texts, reading)[1:]
                 found += min(chances[needle], 1.0), *shared
             case _:
-                found += _estimate(predicates[bit].text_operator, needles, chances, texts, reading)
+                found += _estimate(predicates[bit], needles, chances, texts, reading)
     return np.array(found, np.float64).reshape(len(members), -1)
 
 
@@ -167,25 +166,26 @@ def _chances(members: list[Needles], texts: _Texts, reading: Reading, is_folded:
 
 
 def _estimate(
-    operator: str, needles: Needles, chances: dict[bytes, float], texts: _Texts, reading: Reading
+    predicate: Predicate, needles: Needles, chances: dict[bytes, float], texts: _Texts, reading: Reading
 ) -> tuple[float, bool, int, float, float]:
     """Return the fields of `BitEstimates` for one string predicate."""
     found = [min(sum([chances[needle] for needle in choice]), 1.0) for choice in needles.choices]
     rarest, all_found = min(found, default=1.0), math.prod(found)
     kernel_ns = KERNEL_TEST_NS + KERNEL_BYTE_NS * texts.size_bytes
-    python_ns = PYTHON_TEST_NS + KERNEL_BYTE_NS * texts.size_bytes
+    operator, python_ns = predicate.text_operator, PYTHON_TEST_NS + KERNEL_BYTE_NS * texts.size_bytes
+    test_ns = REGEX_TEST_NS + KERNEL_BYTE_NS * texts.size_bytes if _is_kernel_regex(predicate) else python_ns
     if reading != AS_WRITTEN:
         last_ns = python_ns + (WORDS_BYTE_NS if reading.by_words else REWRITE_BYTE_NS) * texts.size_bytes
     elif operator == "like" or (needles.is_decided and len(needles.needles) <= 1):
         last_ns = kernel_ns
     else:
-        last_ns = kernel_ns + all_found * python_ns
+        last_ns = kernel_ns + all_found * test_ns
     if operator == "in_network":
         return UNKNOWN_PROBABILITY, False, -1, 0.0, last_ns
     if needles.is_decided:
         return rarest, False, -1, 0.0, last_ns
     confirm_ns = (
-        KERNEL_TEST_NS + PROXIMITY_BYTE_NS * texts.size_bytes if operator == "matches words" else python_ns
+        KERNEL_TEST_NS + PROXIMITY_BYTE_NS * texts.size_bytes if operator == "matches words" else test_ns
     )
     search_ns = (
         rarest * kernel_ns if operator == "like" else rarest * KERNEL_TEST_NS / 2 + all_found * confirm_ns
@@ -194,3 +194,9 @@ def _estimate(
     probability = math.sqrt(rarest * all_found) / 2
     first_ns = texts.new_share * search_ns + probability * OUTPUT_NS
     return probability, True, found.index(rarest) if len(found) > 1 else -1, first_ns, last_ns
+
+
+def _is_kernel_regex(predicate: Predicate) -> bool:
+    """Guess whether the kernel tests a predicate as a regular expression; compiling it takes too long."""
+    pattern = predicate.constants[0][1] if predicate.text_operator == "matches" else None
+    return isinstance(pattern, bytes) and is_ascii_only(pattern.decode())

@@ -14,7 +14,7 @@ from pubsub_cluster.base.arrays import I8, U1, with_room
 from pubsub_cluster.base.deadline import check_deadline
 from pubsub_cluster.language.predicate import Predicate
 from pubsub_cluster.language.reference.normal_form import predicate_holds
-from pubsub_cluster.language.strings.encoded import EncodedTest, compile_encoded
+from pubsub_cluster.language.strings.encoded import EncodedTest, compile_encoded, regex_of
 from pubsub_cluster.language.strings.needles import needles_of
 from pubsub_cluster.language.strings.reading import AS_WRITTEN, reading_of
 from pubsub_cluster.protocol.batch.raw_batch import event_values
@@ -22,7 +22,9 @@ from pubsub_cluster.workers.checks.meter import RowMeter
 from pubsub_cluster.workers.events.batch import EventBatch
 from pubsub_cluster.workers.kernels.checks import instructions as op
 from pubsub_cluster.workers.kernels.checks import questions as asked
+from pubsub_cluster.workers.kernels.strings.regex import NO_PROGRAM, NOT_COMPILED
 from pubsub_cluster.workers.strings.like import encode_like, encode_needle
+from pubsub_cluster.workers.strings.regexes.programs import Programs
 
 QUESTIONS_MIN, QUESTIONS_KEPT_MAX = 256, 1 << 14
 SCREEN_CHOICES_MAX, SCREEN_NEEDLES_MAX = 3, 8
@@ -68,8 +70,9 @@ class Answers:
         self._tests: dict[tuple[int, int], EncodedTest] = {}
         self._compiled: dict[Predicate, EncodedTest] = {}  # different checks may have the same test
         self._code, self._pattern = array("q", [0]), bytearray()
-        screens = op.Screens(np.zeros(0, np.int32), np.zeros(1, np.int64), np.zeros(0, np.uint8))
-        self.arrays = screens, _no_questions(QUESTIONS_MIN)
+        self._programs = Programs()
+        empty = np.zeros(0, np.int32), np.zeros(1, np.int64), np.zeros(0, np.uint8)
+        self.arrays = op.Screens(*empty, self._programs.arrays), _no_questions(QUESTIONS_MIN)
 
     def clear(self) -> None:
         """Forget the questions of the last batch. Call this before the kernel sees a new one."""
@@ -87,12 +90,15 @@ class Answers:
             return
         table = questions.asked[:count]
         is_open = table[:, asked.ANSWER] == op.ASKED
-        is_new = table[:, asked.POSITION] == asked.NEW_TEST
+        is_new = table[:, asked.POSITION] < 0
         if gives_up:
             table[is_open, asked.ANSWER] = op.UNDECIDED
             return
         if is_new.any():
-            self._add_screens(table[is_open & is_new, : asked.POSITION].tolist())
+            new = table[is_open & is_new, : asked.ROW].tolist()
+            self._add_programs([one[:2] for one in new if one[asked.POSITION] == asked.NEW_PROGRAM])
+            if tests := [one[:2] for one in new if one[asked.POSITION] == asked.NEW_TEST]:
+                self._add_screens(tests)
             table[is_new, asked.ANSWER] = op.UNDECIDED  # never read: the kernel finds the screen first
         at = np.flatnonzero(is_open & ~is_new)
         held = self._run(table[at, : asked.ANSWER].tolist(), batch, outline, meter)
@@ -103,7 +109,9 @@ class Answers:
         first = np.zeros(int(ready.constants.max(initial=-1)) + 1, np.int32)
         first[ready.constants] = ready.starts
         self._code, self._pattern = array("q", ready.code.tobytes()), bytearray(ready.pattern.data)
-        self.arrays = op.Screens(first, ready.code.copy(), ready.pattern.copy()), self.arrays[1]
+        self._programs = Programs()
+        screens = op.Screens(first, ready.code.copy(), ready.pattern.copy(), self._programs.arrays)
+        self.arrays = screens, self.arrays[1]
 
     def _run(
         self, questions: list[list[int]], batch: EventBatch, outline: op.Outline, meter: RowMeter
@@ -136,8 +144,16 @@ class Answers:
         test = self._tests[constant, number] = self._compiled[predicate]
         return test
 
+    def _add_programs(self, tests: list[list[int]]) -> None:
+        for constant, number in tests:
+            start = self._programs.add(regex_of(self._predicate_of(constant, number), is_rewritten=False))
+            screens, questions = self.arrays
+            if screens.regexes is not self._programs.arrays:
+                self.arrays = screens._replace(regexes=self._programs.arrays), questions
+            screens.code[screens.first[constant] + asked.SCREEN_PROGRAM] = start
+
     def _add_screens(self, tests: list[list[int]]) -> None:
-        (first, code, pattern), questions = self.arrays
+        (first, code, pattern, regexes), questions = self.arrays
         code_size, pattern_size = len(self._code), len(self._pattern)
         starts = [
             _write_screen(self._code, self._pattern, number, self._predicate_of(constant, number))
@@ -148,7 +164,7 @@ class Answers:
         code, pattern = with_room(code, len(self._code)), with_room(pattern, len(self._pattern))
         code[code_size : len(self._code)] = self._code[code_size:]
         pattern[pattern_size : len(self._pattern)] = np.frombuffer(self._pattern[pattern_size:], np.uint8)
-        self.arrays = op.Screens(first, code, pattern), questions
+        self.arrays = op.Screens(first, code, pattern, regexes), questions
         first[constants] = starts  # last, so that an interrupted call leaves no incomplete screen
 
 
@@ -156,7 +172,7 @@ def _write_screen(code: array[int], patterns: bytearray, number: int, predicate:
     """Append the screen of test `number`; return where it starts in `code`."""
     choices, is_decided = _screen_of(predicate)
     start = len(code)
-    code.extend((number, is_decided))
+    code.extend((number, is_decided, NOT_COMPILED if predicate.text_operator == "matches" else NO_PROGRAM))
     for choice in choices:
         for pattern in choice:
             code.append(len(patterns) + 1)

@@ -10,6 +10,7 @@ import numpy as np
 from pubsub_cluster.base.arrays import I4, I8, U1
 from pubsub_cluster.base.deadline import check_deadline
 from pubsub_cluster.language.predicate import PredicateKind
+from pubsub_cluster.language.strings.encoded import regex_of
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.catalogue.codec import TEXT_OPERATOR_NAMES
 from pubsub_cluster.shm.index.layout import LayoutView, frozen
@@ -28,7 +29,7 @@ from pubsub_cluster.workers.strings.automata import folding
 SLICE_STEPS = 5_000_000
 """Between two looks at the batch's deadline."""
 
-STEP_NAME = "LIKE, or a comparison of two attributes"
+STEP_NAME = "a pattern, or a comparison of two attributes"
 _CANDIDATES_KEPT = 1_024
 _PREDICATES_CACHED = 4_096
 _ORDERS = frozen(np.array([op.ORDERS.get(name, 0) for name in TEXT_OPERATOR_NAMES], np.int32))
@@ -126,7 +127,7 @@ class DeferredPredicates:
             done, kept_count = self._run((rows, offsets, verdict, kept), done, outline, name_of)
             if kept_count >= 0:
                 return kept[:kept_count]
-            check_deadline(STEP_NAME)
+            check_deadline(STEP_NAME if kept_count == op.ASKED else self._step_name(int(rows[done - 1])))
             if kept_count == op.ASKED:
                 self._answers.answer(batch, outline, self._meter)
                 done = 0
@@ -136,6 +137,15 @@ class DeferredPredicates:
         offsets = np.zeros(1, np.int64)
         self.confirm(batch, offsets, offsets[:0], counts)
         self._run((offsets[:0], offsets, *self._buffers), 0, *self._outline(batch, counts))
+
+    def _step_name(self, row: int) -> str:
+        """Name a slice after the regular expression of its last row: most often the costliest one."""
+        rows = self._rows
+        first, stop = rows.literal_start[rows.clause_start[row : row + 2] >> 1]
+        numbers = (rows.literal[first:stop] >> 1).tolist()
+        own = {one for one in numbers if 0 <= one < len(rows.is_deferred) and rows.is_deferred[one]}
+        regex = regex_of(self._catalogue.predicate(own.pop()), is_rewritten=False) if len(own) == 1 else None
+        return regex[0] if regex else STEP_NAME
 
     @cached_property
     def _tests(self) -> kernels.Tests:

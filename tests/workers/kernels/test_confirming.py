@@ -147,6 +147,7 @@ def test_memory_does_not_grow_with_events_times_shared_parts(monkeypatch):
     assert sizes == [100, 100, 40]
 
 
+@pytest.mark.usefixtures("re2_only")
 def test_a_pattern_runs_only_for_rules_that_match_otherwise_and_once_per_text(monkeypatch):
     texts = [
         f"service = {at % 50} AND level > {at // 50} AND message MATCHES 'a.{at % 50}'" for at in range(150)

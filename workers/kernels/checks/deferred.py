@@ -31,6 +31,7 @@ from pubsub_cluster.workers.kernels.checks.values import value_at, value_holds
 from pubsub_cluster.workers.kernels.parsing.entries import FALLBACK, KIND_TEXT
 from pubsub_cluster.workers.kernels.scalars import int64
 from pubsub_cluster.workers.kernels.strings.automaton import Folding
+from pubsub_cluster.workers.kernels.strings.regex import BYTES_PER_STEP
 from pubsub_cluster.workers.kernels.tables import Index
 
 _TEXT, _COMPARE = int(PredicateKind.TEXT), int(PredicateKind.COMPARE)
@@ -132,8 +133,8 @@ def _evaluate(
             elif value[0] == KIND_TEXT:
                 question = predicates.predicate_constant_start[predicate], ~predicate, entry, asker
                 text = outline.data, value[1], value[3]
-                steps += (value[3] - value[1]) // op.TEXT_BYTES_PER_STEP
-                found = text_verdict(text, question, work.screens, work.questions, tests.folding)
+                found, more = text_verdict(text, question, work.screens, work.questions, tests.folding)
+                steps += (value[3] - value[1] + BYTES_PER_STEP * more) // op.TEXT_BYTES_PER_STEP
             if found != FAILS:
                 verdict = found
                 if found == HOLDS:

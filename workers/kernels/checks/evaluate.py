@@ -221,8 +221,8 @@ def _test_in_python(
             if outline.name[Index(entry)] == name and values.kind[entry] == KIND_TEXT:
                 text = outline.data, values.whole[entry], values.stop[entry]
                 question = test[0], test[1], entry, test[2]
-                found = text_verdict(text, question, asking[0], asking[1], scratch.folding)
-                steps += text[2] - text[1]
+                found, more = text_verdict(text, question, asking[0], asking[1], scratch.folding)
+                steps += max(text[2] - text[1], more)
                 if found != FAILS and verdict != ASKED:
                     verdict = found
                     if found != ASKED:

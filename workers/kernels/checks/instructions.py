@@ -14,6 +14,7 @@ import numpy as np
 from pubsub_cluster.base.arrays import F8, I1, I4, I8, U1, U2
 from pubsub_cluster.workers.kernels._jit import leaf
 from pubsub_cluster.workers.kernels.strings.automaton import Folding
+from pubsub_cluster.workers.kernels.strings.regex import Regexes
 
 OPERATION, IF_TRUE, IF_FALSE, DEPTH, NAME, CONSTANT, FIRST, SECOND = range(8)
 INSTRUCTION_WORDS = 8
@@ -115,11 +116,12 @@ class Questions(NamedTuple):
 
 
 class Screens(NamedTuple):
-    """LIKE patterns that a text must fit before Python is asked to test it."""
+    """What the kernel tries before it asks Python to test a text (see `questions`)."""
 
     first: I4  # by a test's first constant: where its screen is in `code`, or 0
     code: I8
     pattern: U1
+    regexes: Regexes
 
 
 class Meter(NamedTuple):

@@ -1,11 +1,12 @@
-"""Lets a kernel have a test run in Python, such as a regular expression.
+"""Lets a kernel have a test run in Python, such as one on stemmed words.
 
 The kernel records a *question* and gives its candidate the verdict `ASKED`. Python answers all questions and
 runs the kernel again on those candidates. Questions are kept in a hash table for the length of a batch, so
 each is asked once, however many candidates need it.
 
 Most texts are rejected without a question, by the test's *screen*: LIKE patterns for the literals that it
-requires. Python writes the screen when it is first asked about a test.
+requires. Python writes the screen when it is first asked about a test. Once a text passes the screen of a
+regular expression, Python compiles it, and the kernel tests it too (see `strings.regex`).
 """
 
 from __future__ import annotations
@@ -21,21 +22,21 @@ from pubsub_cluster.workers.kernels.checks.instructions import (
     Screens,
 )
 from pubsub_cluster.workers.kernels.scalars import int64
-from pubsub_cluster.workers.kernels.strings import like
+from pubsub_cluster.workers.kernels.strings import like, regex
 from pubsub_cluster.workers.kernels.strings.automaton import Folding
 
 CONSTANT, TEST, POSITION, ROW, ANSWER, LINK = range(6)
 """Columns of `Questions.asked`. A test is an instruction, or ``~predicate``, with its first constant."""
 QUESTION_WORDS = 6
 
-NEW_TEST = -1
-"""As a position: the test has no screen yet."""
+NEW_TEST, NEW_PROGRAM = -1, -2
+"""As a position: the test has no screen yet; its regular expression is not compiled yet."""
 WHOLE_EVENT = -1
 """As a constant: the position is an event. Otherwise it is an entry with a text."""
 NO_ROW = -1
 """As a row: look for an answer, but record no question."""
 
-SCREEN_TEST, SCREEN_DECIDES, SCREEN_PATTERNS = range(3)
+SCREEN_TEST, SCREEN_DECIDES, SCREEN_PROGRAM, SCREEN_PATTERNS = range(4)
 """A screen in `Screens.code`. Its patterns follow as 1 + their start, negated for the last one of a choice,
 and 0 ends them. Some pattern of each choice must fit."""
 
@@ -91,15 +92,26 @@ def text_verdict(
     screens: Screens,
     questions: Questions,
     folding: Folding,
-) -> int:
-    """Return the verdict of a test on a text; `question` is (constant, test, entry, row)."""
-    constant, test, entry, row = question
+) -> tuple[int, int]:
+    """Return the verdict of a test on a text, and the steps of its program.
+
+    `question` is (constant, test, entry, row).
+    """
+    constant, test, position, row = question
     at = int64(screens.first[constant]) if constant < len(screens.first) else int64(0)
+    steps = int64(0)
     if at == 0:
-        return ask(questions, constant, test, int64(NEW_TEST), row)
+        position = int64(NEW_TEST)
     # Checks of different shapes may share their constants. The screen is for the one that came first.
-    if screens.code[at + SCREEN_TEST] == test:
-        verdict = _screened(screens, at, text, folding)
+    elif screens.code[at + SCREEN_TEST] == test:
+        verdict, program = _screened(screens, at, text, folding), screens.code[at + SCREEN_PROGRAM]
         if verdict != UNDECIDED:
-            return int64(verdict)
-    return ask(questions, constant, test, entry, row)
+            return int64(verdict), steps
+        if program == regex.NOT_COMPILED:
+            position = int64(NEW_PROGRAM)
+        elif program != regex.NO_PROGRAM:
+            length = regex.read_text(text, screens.regexes)
+            answer, steps = regex.confirm_regex(screens.regexes, program, length)
+            if answer != like.UNDECIDED:
+                return int64(HOLDS if answer == like.HOLDS else FAILS), steps
+    return ask(questions, constant, test, position, row), steps

@@ -1,0 +1,1 @@
+"""Compiles regular expressions for `workers.kernels.strings.regex`."""
