@@ -12,10 +12,11 @@ from typing import NamedTuple, TypeAlias
 
 from pubsub_cluster.language.strings.regex_tokens import CONTROLS, TOKEN, repeat_bounds
 from pubsub_cluster.workers.kernels.strings import regex as kernels
+from pubsub_cluster.workers.kernels.strings.positions import WORD_BITS
 
 COPIES_MAX = 64
 """Of a group with a counted repetition."""
-TAKEN_MAX = kernels.WORD_BITS - 1
+TAKEN_MAX = WORD_BITS - 1
 """Characters that one instruction can advance by."""
 _ANY = (2 << kernels.OTHER) - 1  # a class is a mask of the bytes in it
 

@@ -10,6 +10,7 @@ import numpy as np
 from pubsub_cluster.base.arrays import with_room
 from pubsub_cluster.base.deadline import check_deadline
 from pubsub_cluster.workers.kernels.strings import regex as kernels
+from pubsub_cluster.workers.kernels.strings.positions import WORD_BITS
 from pubsub_cluster.workers.kernels.strings.regex import ACCEPT, JOIN, REPLACE
 from pubsub_cluster.workers.strings.regexes.parser import (
     TAKEN_MAX,
@@ -55,7 +56,7 @@ class Programs:
 
 
 def _arrays(text_bytes: int) -> kernels.Regexes:
-    registers = np.empty(kernels.REGISTERS_MAX * text_bytes // kernels.WORD_BITS, np.uint64)
+    registers = np.empty(kernels.REGISTERS_MAX * text_bytes // WORD_BITS, np.uint64)
     return kernels.Regexes(np.zeros(0, np.int32), np.empty(text_bytes, np.uint8), registers)
 
 
