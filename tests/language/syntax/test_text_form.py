@@ -14,6 +14,7 @@ from pubsub_cluster.base.errors import CallerError, LimitError, TextSyntaxError,
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, INT64_MIN, Limits
 from pubsub_cluster.language.expression import And, Atom, Expression, Not, Operator, Or
 from pubsub_cluster.language.schema import Attribute, Schema
+from pubsub_cluster.language.syntax.text_cursor import RESERVED
 from pubsub_cluster.language.syntax.text_form import format_text, parse_text
 from pubsub_cluster.language.syntax.wellformed import check_tree
 from tests.support import strategies
@@ -353,3 +354,9 @@ def test_undeclared_name_on_the_right_suggests_quoting() -> None:
     with pytest.raises(TextSyntaxError) as refused:
         parse_text("JFK = origin", closed)
     assert "for a string" not in str(refused.value.remedy)
+
+
+def test_no_word_is_reserved_beyond_the_released_ones():
+    """A further one would refuse the stored rules that have it as a name."""
+    tests = "BETWEEN CONTAINS EXISTS IN IN_NETWORK LIKE MATCHES PREFIX SUFFIX UNDER"
+    assert {*tests.split(), "AND", "OR", "NOT", "TRUE", "FALSE", "INF", "NULL", "NAN"} == RESERVED
