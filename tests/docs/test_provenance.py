@@ -13,7 +13,6 @@ from benchmarks.figures import PAGES
 from pubsub_cluster.benchmarks.record import RESULTS, ROOT, read
 
 NAMES = sorted(path.stem for path in RESULTS.glob("*.csv"))
-OF_PAPERS = ("claims", "delivery", "live_drift", "systems")
 
 
 def commits(name: str) -> set[str]:
@@ -55,10 +54,13 @@ def test_no_results_file_mixes_processors(name):
     assert len({(line["cpu"], line["cores"]) for line in read(name)}) == 1
 
 
-@pytest.mark.parametrize("name", [name for name in NAMES if name not in OF_PAPERS])
-def test_no_results_file_mixes_releases(name):
-    stored = releases.known()
-    assert len({stored[commit] for commit in commits(name)}) == 1
+def test_no_table_of_the_product_mixes_releases():
+    """The caption of a table names the releases of its rows."""
+    pages = [page for page in PAGES if page.parent.name != "papers"]
+    text = " ".join(" ".join(page.read_text() for page in pages).split())
+    named = re.findall(r"(?:Measured|ratios,) with (\d.*?)(?:, \d{4}-| on \d)", text)
+    assert len(named) > 10
+    assert [one for one in named if not re.fullmatch(r"[\d.]+", one)] == []
 
 
 def test_every_results_file_and_image_is_used_by_a_page() -> None:
