@@ -43,8 +43,8 @@ def news() -> str:
         return NOT_MEASURED
     return (
         f"The library matches a real news article against {size:,} searches in "
-        f"**{rounded(value[f'{ENGINE}, batch'])} µs**, in batches and with the words' stems cached. "
-        f"Lucene Monitor takes {rounded(value[f'{LUCENE}, batch'])} µs."
+        f"**{_roughly(value[f'{ENGINE}, batch'])} µs**, in batches and with the words' stems cached. "
+        f"Lucene Monitor takes {_roughly(value[f'{LUCENE}, batch'])} µs."
     )
 
 
@@ -64,10 +64,14 @@ def month() -> str:
         f"For a million saved searches and {aged['old: matches'] / DAYS / 1e6:.0f} million notifications a "
         f"day, provide **{gib(memory_mib(memory, shared))} GiB of memory and "
         f"{gib(DISK_FACTOR * disk)} GiB of disk**, with one worker. With a month's alerts stored, "
-        f"the highest rate in batches was {rounded(aged['rate of old batches'])} listings and "
-        f"{rounded(aged['notifications of old batches'])} notifications a second "
-        f"in a run of {aged['old batches: time']:.0f} s."
+        f"a short run in batches reached about {_roughly(aged['rate of old batches'])} listings and "
+        f"{_roughly(aged['notifications of old batches'])} notifications a second."
     )
+
+
+def _roughly(number: float) -> str:
+    """Return two significant digits, as a reader would say the number."""
+    return rounded(float(f"{number:.2g}"))
 
 
 def alternatives_table() -> str:

@@ -62,8 +62,8 @@ def test_the_month_provides_for_the_higher_peak_of_both_runs(monkeypatch):
         "aged site's peak /dev/shm": 1_100,
         "aged site's peak disk": 3_100,
     }
-    aged |= {"old: matches": 6e7, "old batches: time": 90}
-    aged |= {"rate of old batches": 500, "notifications of old batches": 9_000}
+    aged |= {"old: matches": 6e7}
+    aged |= {"rate of old batches": 504, "notifications of old batches": 8_962}
     paced = {"peak memory": 1_900, "peak /dev/shm": 500, "peak disk": 900}
     lines = [
         dict(workload=workload, subscriptions="1000000", figure=name, value=str(value))
@@ -71,7 +71,7 @@ def test_the_month_provides_for_the_higher_peak_of_both_runs(monkeypatch):
         for name, value in values.items()
     ]
     monkeypatch.setattr(readme_claims, "read", lambda _: lines)
-    assert re.findall(r"\d[\d,]*", readme_claims.month()) == ["2", "7", "13", "500", "9,000", "90"]
+    assert re.findall(r"\d[\d,]*", readme_claims.month()) == ["2", "7", "13", "500", "9,000"]
 
 
 def test_the_deployment_files_provide_what_the_readme_advises():
