@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from pubsub_cluster.base.arrays import I4, I8
-from pubsub_cluster.workers.kernels._jit import OK, OVERFLOW, kernel
+from pubsub_cluster.workers.kernels._jit import OK, OVERFLOW, kernel, leaf
 from pubsub_cluster.workers.kernels.scalars import Word, int64, uint64
 from pubsub_cluster.workers.kernels.strings.bits import (
     STAMP,
@@ -20,8 +20,8 @@ from pubsub_cluster.workers.kernels.strings.bits import (
 )
 from pubsub_cluster.workers.kernels.text import MIX_A, hash_of, same_tails, word_of
 
-TEXT_WORDS = 3
-"""A distinct text is listed as its start, its stop and its group."""
+TEXT_WORDS = 4
+"""A distinct text is listed as its start, its stop, its group and its first slow row."""
 
 
 class SlowRows(NamedTuple):
@@ -30,7 +30,19 @@ class SlowRows(NamedTuple):
     row: I4  # in `TextRows`
     group: I4
     span: I8  # two per string: where its outputs start and stop
-    number: I4  # the same for equal strings of one group, in the order of their first occurrence
+    number: I4  # the same for equal strings with the same group and outputs, in the order of first occurrence
+
+
+@leaf
+def _same_outputs(span: I8, one: int, other: int, output: I4) -> bool:
+    """Compare two slow rows. Equal strings can differ: a pattern may move to Python between them."""
+    first, other_first, size = span[2 * one], span[2 * other], span[2 * one + 1] - span[2 * one]
+    if size != span[2 * other + 1] - other_first:
+        return False
+    at = int64(0)
+    while at < size and output[first + at] == output[other_first + at]:
+        at += 1
+    return bool(at == size)
 
 
 @kernel
@@ -69,12 +81,13 @@ def list_tests(
                 and texts[other + 2] == group
                 and word_of(data, texts[other], texts[other + 1]) == word
                 and same_tails(data, texts[other], data, start, stop - start)
+                and _same_outputs(slow.span, int64(at), texts[other + 3], output)
             ):
                 break
             place = (place + 1) & mask
         if slot[place] < 0:
             slot[place], own = text_count, TEXT_WORDS * text_count
-            texts[own], texts[own + 1], texts[own + 2] = start, stop, group
+            texts[own], texts[own + 1], texts[own + 2], texts[own + 3] = start, stop, group, at
             state[STAMP] += 1
             for item in range(slow.span[2 * at], slow.span[2 * at + 1]):
                 bit = ~output[item]
