@@ -13,7 +13,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DELETE_ON_ERROR:
 .NOTPARALLEL:
-.PHONY: peers demo test test-long test-all test-integration test-latest constraints matchers slow faults queue-faults soak lint format types docs docs-check kernels kernels-interpreted kernels-checked matcher-kernels wheel-check clean help
+.PHONY: peers demo test test-long test-all test-external test-latest constraints matchers slow faults queue-faults soak lint format types docs docs-check kernels kernels-interpreted kernels-checked matcher-kernels wheel-check clean help
 
 VENV := .venv
 BIN := $(VENV)/bin
@@ -58,14 +58,14 @@ job-board: $(VENV)/.installed-dev
 	$(BIN)/python examples/job_board/manage.py demo
 
 test: $(VENV)/.installed-dev
-	$(PYTEST) -n 2 -m "not long and not slow and not integration" $(PYTEST_FLAGS)
+	$(PYTEST) -n 2 -m "not long and not slow and not external" $(PYTEST_FLAGS)
 
 # Three on two processors: many long tests wait for processes.
 test-long: $(VENV)/.installed-dev
-	$(PYTEST) -n 3 -m "long and not slow and not integration" $(PYTEST_FLAGS)
+	$(PYTEST) -n 3 -m "long and not slow and not external" $(PYTEST_FLAGS)
 
 test-all: $(VENV)/.installed-dev
-	$(PYTEST) -n 3 -m "not slow and not integration" $(PYTEST_FLAGS)
+	$(PYTEST) -n 3 -m "not slow and not external" $(PYTEST_FLAGS)
 
 # Each test of test-all is in exactly one of these parts.
 .PHONY: test-unit test-cluster test-spark test-papers
@@ -74,10 +74,10 @@ MARKS_unit = not cluster and not spark
 MARKS_cluster = cluster and not spark
 MARKS_spark = spark
 test-unit test-cluster test-spark: test-%: $(VENV)/.installed-dev
-	$(PYTEST) -n 3 -m "$(MARKS_$*) and not slow and not integration" $(addprefix --ignore=,$(PAPER_TESTS)) $(PYTEST_FLAGS)
+	$(PYTEST) -n 3 -m "$(MARKS_$*) and not slow and not external" $(addprefix --ignore=,$(PAPER_TESTS)) $(PYTEST_FLAGS)
 
 test-papers: $(VENV)/.installed-dev
-	$(PYTEST) -n 3 -m "not slow and not integration" $(PAPER_TESTS) $(PYTEST_FLAGS)
+	$(PYTEST) -n 3 -m "not slow and not external" $(PAPER_TESTS) $(PYTEST_FLAGS)
 
 # On Linux in an imitation, and on a Mac directly.
 .PHONY: test-macos
@@ -89,9 +89,9 @@ test-macos: $(VENV)/.installed-dev
 test-windows: $(VENV)/.installed-dev
 	$(BIN)/python -m tests.external.windows.run $(PYTEST_FLAGS)
 
-test-integration: $(VENV)/.installed-dev chromium $(NODE_MODULES)
+test-external: $(VENV)/.installed-dev chromium $(NODE_MODULES)
 	$(PIP) $(addprefix --constraint=,$(CONSTRAINTS)) --editable '.[integration]'
-	$(BIN)/python -m pytest -m integration --timeout 900 tests/external $(PYTEST_FLAGS)
+	$(BIN)/python -m pytest -m external --timeout 900 tests/external $(PYTEST_FLAGS)
 
 .PHONY: test-released compare-released
 RELEASE ?= f82e1905
@@ -104,27 +104,27 @@ test-released: compare-released
 .PHONY: kafka-faults bench-kafka
 BRIDGE_KILLS ?= 50
 kafka-faults: $(VENV)/.installed-dev
-	BRIDGE_KILLS=$(BRIDGE_KILLS) $(BIN)/python -m pytest -m integration -s -k kills tests/external/test_kafka_bridge.py
+	BRIDGE_KILLS=$(BRIDGE_KILLS) $(BIN)/python -m pytest -m external -s -k kills tests/external/test_kafka_bridge.py
 
 bench-kafka: $(VENV)/.installed-dev
 	$(BIN)/python -m tests.external.kafka_broker $(BIN)/python -m benchmarks.kafka_bridge
 
 .PHONY: power-loss
 power-loss: $(VENV)/.installed-dev
-	POWER_IMAGES=all $(addprefix POWER_SEED=,$(SEED)) $(BIN)/python -m pytest -m integration -s --timeout 0 tests/external/power $(PYTEST_FLAGS)
+	POWER_IMAGES=all $(addprefix POWER_SEED=,$(SEED)) $(BIN)/python -m pytest -m external -s --timeout 0 tests/external/power $(PYTEST_FLAGS)
 
 .PHONY: test-network
 test-network: $(VENV)/.installed-dev $(NODE_MODULES)
-	$(BIN)/python -m pytest -m integration --timeout 900 tests/external/network $(PYTEST_FLAGS)
+	$(BIN)/python -m pytest -m external --timeout 900 tests/external/network $(PYTEST_FLAGS)
 
 .PHONY: test-deploy
 test-deploy: $(VENV)/.installed-dev
 	@$(BIN)/python -c 'import sys, tests.external.deploy.machine as m; sys.exit(m.what_is_missing())'
-	$(BIN)/python -m pytest -m integration tests/external/deploy $(PYTEST_FLAGS)
+	$(BIN)/python -m pytest -m external tests/external/deploy $(PYTEST_FLAGS)
 
 .PHONY: test-console chromium
 test-console:
-	$(MAKE) test-integration PYTEST_FLAGS="-k console $(PYTEST_FLAGS)"
+	$(MAKE) test-external PYTEST_FLAGS="-k console $(PYTEST_FLAGS)"
 
 chromium:
 	@command -v "$${CHROMIUM:-chromium}" >/dev/null || { apt-get update && apt-get install -y chromium; } \
@@ -141,7 +141,7 @@ typescript-types: $(VENV)/.installed-dev $(NODE_MODULES)
 	$(OPENAPI_TYPES)
 
 test-typescript:
-	$(MAKE) test-integration PYTEST_FLAGS="-k typescript $(PYTEST_FLAGS)"
+	$(MAKE) test-external PYTEST_FLAGS="-k typescript $(PYTEST_FLAGS)"
 
 node: | $(BIN)/python
 	@.ci/find-node $(VENV)/node
@@ -186,7 +186,7 @@ simulate: $(VENV)/.installed-dev
 fuzz: simulate
 	OPENBLAS_NUM_THREADS=1 $(BIN)/python -m tests.support.input_fuzz $(addprefix --inputs=,$(INPUTS)) $(addprefix --seed=,$(SEED))
 	NUMBA_BOUNDSCHECK=1 $(BIN)/python -m tests.support.scan_fuzz --minutes $(MINUTES) $(addprefix --seed=,$(SEED))
-	HYPOTHESIS_PROFILE=random PUBSUB_CLUSTER_TESTS_SCALE=$(or $(SCALE),1) $(BIN)/python -m pytest -n 3 -m "hypothesis and not slow and not integration" $(addprefix --hypothesis-seed=,$(SEED))
+	HYPOTHESIS_PROFILE=random PUBSUB_CLUSTER_TESTS_SCALE=$(or $(SCALE),1) $(BIN)/python -m pytest -n 3 -m "hypothesis and not slow and not external" $(addprefix --hypothesis-seed=,$(SEED))
 
 .PHONY: http-faults
 http-faults: $(VENV)/.installed-dev

@@ -102,7 +102,7 @@ def main(commit: str, *options: str) -> int:
             "PYTHONPATH": os.pathsep.join(paths),
             COMMIT_VARIABLE: commit,
         }
-        command = [sys.executable, "-m", "pytest", "-p", "run_released", "-m", "not slow and not integration"]
+        command = [sys.executable, "-m", "pytest", "-p", "run_released", "-m", "not slow"]
         command += [f"--ignore=tests/{name}" for name in LEFT_OUT]
         return subprocess.run([*command, *options], cwd=folder, env=environment).returncode
 

@@ -1,4 +1,4 @@
-"""The servers and the browser that integration tests share."""
+"""The servers and the browser that external tests share."""
 
 from tests.external.browser import browser
 from tests.external.kafka_broker import kafka

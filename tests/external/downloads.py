@@ -1,4 +1,4 @@
-"""Jars and other downloads of the integration tests, fetched once into a cache folder."""
+"""Jars and other downloads of the external tests, fetched once into a cache folder."""
 
 import fcntl
 import os

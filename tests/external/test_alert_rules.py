@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.external
 RULES = Path(__file__).parents[2] / "docs/operations/alerts.yml"
 UPTIME, RESTARTS = "pubsub_cluster_uptime_seconds", "pubsub_cluster_worker_restarts_total"
 HEALTHY = {"up": "1x60", "pubsub_cluster_backup_age_seconds": "600x60", UPTIME: "0+60x60", RESTARTS: "0x60"}

@@ -13,7 +13,7 @@ from pubsub_cluster.system.child_process import child_environment
 from tests.external.downloads import cached
 from tests.support.clusters import wait_until
 
-pytestmark = [pytest.mark.integration, pytest.mark.cluster]
+pytestmark = [pytest.mark.external, pytest.mark.cluster]
 VERSION = sysconfig.get_python_version()
 
 

@@ -13,7 +13,7 @@ from tests.external.downloads import jars
 from tests.support.random_filters import random_document, random_pattern, random_properties, random_selector
 
 pytestmark = [
-    pytest.mark.integration,
+    pytest.mark.external,
     pytest.mark.filterwarnings("ignore::pubsub_cluster.SubscriptionWarning"),
 ]
 

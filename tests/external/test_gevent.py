@@ -7,7 +7,7 @@ import pytest
 
 from pubsub_cluster import Cluster
 
-pytestmark = [pytest.mark.integration, pytest.mark.cluster]
+pytestmark = [pytest.mark.external, pytest.mark.cluster]
 SCRIPT = """
 import os, sys
 import gevent.monkey

@@ -13,7 +13,7 @@ import pytest
 from tests.compatibility.record_alerts import WARM, reading
 from tests.compatibility.record_queues import stream_command
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.external
 ROOT = Path(__file__).parents[2]
 LAST_RELEASE, LAST_VERSION = "f82e1905", "0.7.0"
 # After "name @", an old pip takes only a URL with a host.

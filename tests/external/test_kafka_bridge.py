@@ -16,7 +16,7 @@ from tests.support import kafka_offset_cases as cases
 from tests.support.clusters import WAIT_S_MAX, wait_until
 from tests.support.kafka_bridges import PARTITIONS, Topics, running
 
-pytestmark = [pytest.mark.integration, pytest.mark.cluster]
+pytestmark = [pytest.mark.external, pytest.mark.cluster]
 KILLS = int(os.environ.get("BRIDGE_KILLS", "6"))
 OUTPUT_BYTES_MAX = "500000"
 FITTING = {"producer.message.max.bytes": OUTPUT_BYTES_MAX}

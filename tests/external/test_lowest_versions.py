@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.external
 ROOT = Path(__file__).parents[2]
 EXTRAS = ("http", "arrow", "sql")  # test_spark_versions.py has the oldest Spark
 TOOLS = ("pytest", "pytest-timeout", "pytest-xdist", "hypothesis", "httpx", "polars", "standardwebhooks")

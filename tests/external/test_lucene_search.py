@@ -12,7 +12,7 @@ from tests.external.downloads import jars
 from tests.support.full_searches import FIELDS, WORDS, random_article, random_query
 
 pytestmark = [
-    pytest.mark.integration,
+    pytest.mark.external,
     pytest.mark.filterwarnings("ignore::pubsub_cluster.SubscriptionWarning"),
 ]
 

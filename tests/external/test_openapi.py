@@ -12,7 +12,7 @@ import pytest
 from pubsub_cluster import Cluster
 from tests.support.gateways import tenant_client
 
-pytestmark = [pytest.mark.integration, pytest.mark.cluster, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.external, pytest.mark.cluster, pytest.mark.timeout(900)]
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,7 @@ from benchmarks.peers.workloads import WORKLOADS
 from pubsub_cluster.benchmarks import record
 from tests.benchmarks.small_news import MATCHES, use_small_news
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.external
 
 
 def test_lucene_monitor_gives_the_engines_answers() -> None:

@@ -15,7 +15,7 @@ from tests.external.servers import HOST, free_ports
 from tests.support.searches import FIELDS, random_listing, random_search, typed
 
 pytestmark = [
-    pytest.mark.integration,
+    pytest.mark.external,
     pytest.mark.filterwarnings("ignore::pubsub_cluster.SubscriptionWarning"),
 ]
 

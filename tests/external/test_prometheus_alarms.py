@@ -10,7 +10,7 @@ import pytest
 from pubsub_cluster import Cluster
 from tests.support.queue_items import drain
 
-pytestmark = [pytest.mark.integration, pytest.mark.cluster]
+pytestmark = [pytest.mark.external, pytest.mark.cluster]
 START_S, STEP_S, HOLD_S, ROOMS, STEPS = 1_600_000_000, 300, 1_800, 4, 144
 
 

@@ -24,7 +24,7 @@ from tests.external.kafka_broker import BROKER, WAIT_S, running_broker
 from tests.support.clusters import wait_until
 from tests.support.operator_shell import ARCHIVE_SCRIPT, ROOT, environment, shell, write_program
 
-pytestmark = [pytest.mark.integration, pytest.mark.cluster]
+pytestmark = [pytest.mark.external, pytest.mark.cluster]
 MANUAL = (ROOT / "docs/operations/backup.md").read_text()
 TOOLS = BROKER.replace("kafka_2.13", "kafka-tools")
 LAG_ALLOWANCE = timedelta(minutes=5)

@@ -16,7 +16,7 @@ from tests.external.spark_driver import ROOT, spark_driver
 from tests.external.standalone import standalone
 from tests.pipeline.alarm_history import History, told_in
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.external
 SETTINGS = {"key": "room", "notify_cleared": True}
 FLAGS = "--key room --notify-cleared"
 

@@ -19,7 +19,7 @@ from tests.pipeline.flight_extract import write_extract
 from tests.pipeline.folders import write_folder
 from tests.support.manual import before, section
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.external
 
 
 @pytest.fixture(scope="module")

@@ -12,7 +12,7 @@ from tests.external.spark_driver import spark_driver
 from tests.pipeline.folders import write_folder
 from tests.support.clusters import wait_until
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.external
 
 # Its first task commits. The second sleeps until the driver is killed, so the job never cleans up.
 STUCK_JOB = """

@@ -19,7 +19,7 @@ from pubsub_cluster import Cluster
 from tests.pipeline.alarm_history import History, told_in
 from tests.pipeline.keyed_site import KEYED, Site
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.external
 MICRO_BATCHES = int(os.environ.get("MICRO_BATCHES", "1000"))
 
 

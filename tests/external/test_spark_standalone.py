@@ -12,7 +12,7 @@ from pubsub_cluster import Engine
 from tests.external.spark_driver import ROOT
 from tests.external.standalone import standalone
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.external
 GUIDE = "".join((ROOT / "docs" / part / "spark.md").read_text() for part in ("guides", "operations"))
 GUIDE_STEPS = ("prepare flights", "statistics", "build")
 LOST = "ExecutorLostFailure"

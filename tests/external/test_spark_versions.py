@@ -7,7 +7,7 @@ import pytest
 from tests.external.downloads import jars
 from tests.external.spark_driver import spark_driver
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.external
 RULES = """{"id": "de", "expr": "country = 'DE' AND user.age > 1"}\n"""
 DELTA = {
     "spark.sql.extensions": "io.delta.sql.DeltaSparkSessionExtension",

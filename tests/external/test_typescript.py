@@ -15,7 +15,7 @@ import pytest
 from pubsub_cluster import Cluster
 from tests.support.gateways import ALL_ROLES
 
-pytestmark = [pytest.mark.integration, pytest.mark.cluster]
+pytestmark = [pytest.mark.external, pytest.mark.cluster]
 ROOT = Path(__file__).parents[2]
 SOURCE = ROOT / "clients" / "typescript"
 NAME = "pubsub-cluster-client"

@@ -8,7 +8,7 @@ from pubsub_cluster.gateway.login_links import new_login_link
 from tests.support.history import MARKUP
 from tests.support.history import history as history
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.external
 EVENT = {"price": 150, "note": MARKUP}
 FACTS = {
     "Overview": ["957", "11 in 4 queues", "Swapped to index generation 2"],

@@ -11,7 +11,7 @@ import pytest
 
 from tests.support.clusters import wait_until
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.external
 ROOT = Path(__file__).parents[3]
 LINK = re.compile(r"(http://\S+#login=\S+)\n")
 

@@ -13,7 +13,7 @@ from pubsub_cluster.gateway.login_links import new_login_link
 from tests.external.servers import free_ports
 from tests.support.clusters import next_generation
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.external
 MARKUP = "<b>bold</b> & <img alt=x>"
 BIG = 2**53 + 1  # JavaScript would round it
 

@@ -7,7 +7,7 @@ import pytest
 from tests.external.deploy.machine import BUILD_S_MAX
 from tests.external.deploy.manual import expect_mail, recipe, save_search
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(2 * BUILD_S_MAX)]
+pytestmark = [pytest.mark.external, pytest.mark.timeout(2 * BUILD_S_MAX)]
 COMPOSE = "docker compose -f deploy/compose.yaml"
 MAILS = f"{COMPOSE} logs --no-log-prefix site"
 SITE = f"{COMPOSE} exec -T site"

@@ -5,7 +5,7 @@ import pytest
 from tests.external.deploy.machine import BUILD_S_MAX
 from tests.external.deploy.manual import expect_mail, recipe, save_search
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(2 * BUILD_S_MAX)]
+pytestmark = [pytest.mark.external, pytest.mark.timeout(2 * BUILD_S_MAX)]
 AS_SERVICE = "sudo -u alerts env PUBSUB_CLUSTER_DATA=/var/lib/alerts PATH=/opt/alerts/bin pubsub-cluster"
 BACKUPS = "/var/lib/alerts-backups"
 KEY = "/var/lib/alerts-keys/site.json"

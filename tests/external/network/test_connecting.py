@@ -13,7 +13,7 @@ from tests.external.network import name_server
 from tests.external.network.sites import PORT
 from tests.support.clusters import wait_until
 
-pytestmark = [pytest.mark.integration, pytest.mark.cluster, pytest.mark.xdist_group("network")]
+pytestmark = [pytest.mark.external, pytest.mark.cluster, pytest.mark.xdist_group("network")]
 
 
 def start_name_server(site):

@@ -5,7 +5,7 @@ import pytest
 from pubsub_cluster import Client
 from tests.external.network.sites import OUTAGE_S, let_old_requests_arrive
 
-pytestmark = [pytest.mark.integration, pytest.mark.cluster, pytest.mark.xdist_group("network")]
+pytestmark = [pytest.mark.external, pytest.mark.cluster, pytest.mark.xdist_group("network")]
 
 
 def send_reading(client, celsius):

@@ -13,7 +13,7 @@ from tests.external.network.hosts import ROOT
 from tests.external.network.sites import OUTAGE_S, WAIT_S_MAX
 from tests.support.clusters import wait_until
 
-pytestmark = [pytest.mark.integration, pytest.mark.cluster, pytest.mark.xdist_group("network")]
+pytestmark = [pytest.mark.external, pytest.mark.cluster, pytest.mark.xdist_group("network")]
 RECOVERY_S_MAX = 20  # five times what it should take; the kernel alone needs a quarter of an hour
 LEASE_S = 5
 REMEMBERED_BATCHES = 4096  # by count alone

@@ -9,7 +9,7 @@ import pytest
 from tests.external.network.sites import BATCH_BYTES, WAIT_S_MAX, listings
 from tests.support.clusters import wait_until
 
-pytestmark = [pytest.mark.integration, pytest.mark.cluster, pytest.mark.xdist_group("network")]
+pytestmark = [pytest.mark.external, pytest.mark.cluster, pytest.mark.xdist_group("network")]
 RECEIVE_S_MAX = 40
 
 

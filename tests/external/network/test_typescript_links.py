@@ -13,7 +13,7 @@ SOURCE = ROOT / "clients" / "typescript"
 PROGRAM = ROOT / "tests/external/network/typescript_program.mjs"
 TSC = SOURCE / "node_modules" / ".bin" / "tsc"
 pytestmark = [
-    pytest.mark.integration,
+    pytest.mark.external,
     pytest.mark.cluster,
     pytest.mark.xdist_group("network"),
     pytest.mark.skipif(not (shutil.which("node") and TSC.exists()), reason="needs `make typescript`"),

@@ -15,7 +15,7 @@ from tests.external.power.disk import Disk, check_each
 from tests.external.power.promises import ACK_S, SETTING, SETTINGS, VALUE, Promises, check_start, contents
 from tests.external.power.sync_hook import hooked
 
-pytestmark = [pytest.mark.integration, pytest.mark.cluster]
+pytestmark = [pytest.mark.external, pytest.mark.cluster]
 OWNERS = ("ann", "bob", "cat")
 WAIT_S = 120
 

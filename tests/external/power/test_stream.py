@@ -21,7 +21,7 @@ from tests.pipeline.conftest import spark
 from tests.pipeline.keyed_site import WARM
 
 __all__ = ["spark"]
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.external
 BATCH_COUNT = 3
 
 

@@ -20,7 +20,7 @@ from pubsub_cluster import AsyncClient, AuthenticationError, Client
 ENDPOINT = os.environ.get("PUBSUB_CLUSTER_TESTS_ACCOUNT_ENDPOINT")
 GUIDE = Path(__file__).parents[3] / "docs/guides/testing.md"
 WAIT_S = 120
-pytestmark = [pytest.mark.integration, pytest.mark.skipif(not ENDPOINT, reason="needs make test-windows")]
+pytestmark = [pytest.mark.external, pytest.mark.skipif(not ENDPOINT, reason="needs make test-windows")]
 
 
 @pytest.fixture

@@ -19,7 +19,7 @@ from pubsub_cluster import AsyncClient, Client, Cluster, Engine, SharedIndex, St
 from pubsub_cluster.cli.main import COMMANDS, cli
 from pubsub_cluster.system.polling import READ_EVENT, Waker, add_reader, new_poller
 
-pytestmark = [pytest.mark.integration, pytest.mark.skipif(sys.platform != "win32", reason="needs Windows")]
+pytestmark = [pytest.mark.external, pytest.mark.skipif(sys.platform != "win32", reason="needs Windows")]
 ADVICE = r"WSL\s2.*Compose"
 WAIT_S = 60
 
