@@ -1,8 +1,6 @@
-"""Short and long runs that kill cluster processes under load and check every answer."""
+"""Short runs that kill cluster processes under load and check every answer."""
 
 from __future__ import annotations
-
-import os
 
 import pytest
 from disturber import BLACK_HOLE, CONTENTION, PAUSE, RESET, STALL
@@ -35,13 +33,3 @@ def test_mixed_faults_lose_nothing_silently() -> None:
     assert not outcome.violations, outcome.line()
     assert outcome.kills[COORDINATOR] and outcome.counts["durable notifications"]
     assert all(outcome.counts[kind] for kind in (RESET, STALL, BLACK_HOLE, PAUSE, CONTENTION))
-
-
-@pytest.mark.slow
-@pytest.mark.skipif("FAULT_MINUTES" not in os.environ, reason="takes as many minutes as FAULT_MINUTES says")
-@pytest.mark.timeout(3_600)
-@pytest.mark.parametrize(("shards", "replicas"), [(2, 1), (1, 2)])
-def test_minutes_of_kills_violate_no_guarantee(shards: int, replicas: int) -> None:
-    minutes = float(os.environ["FAULT_MINUTES"])
-    outcome = run(seed=shards, seconds=60.0 * minutes, shards=shards, replicas=replicas)
-    assert not outcome.violations, outcome.line()

@@ -1,28 +1,29 @@
-"""Measure a cluster's memory under overload from peers that publish constantly and read nothing.
-
-    python tests/faults/overload.py [--peers 24] [--seconds 20]
+"""A cluster's memory is bounded while peers publish constantly and read nothing.
 
 Each peer publishes as fast as its socket takes it, small batches with many matches, and reads no answer.
-A well-behaved client publishes beside them and waits for each answer. Prints a line.
+A well-behaved client publishes beside them and waits for each answer.
 """
 
 from __future__ import annotations
 
-import argparse
-import statistics
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+import pytest
 import zmq
 
 from pubsub_cluster import Cluster
 from pubsub_cluster.api.encoding import publication_of
 from pubsub_cluster.coordinator.transport.send_backlog import ALL_SIZE_BYTES_MAX
 from pubsub_cluster.protocol.messages import Answer, Op, request_frames
+from tests.support.systems import needs_linux
 
+pytestmark = [pytest.mark.slow, pytest.mark.cluster, needs_linux("/proc")]
+PEERS = 24
+FLOOD_S = 15.0
 SUBSCRIPTIONS = 2_000
 EVENTS_PER_BATCH = 10
 PAUSE_S = 2.0
@@ -57,39 +58,22 @@ def stalled_peers(endpoint: str, count: int) -> Iterator[list[Any]]:
         context.term()
 
 
-def run(peer_count: int, seconds: float) -> dict[str, float]:
-    """Overload a cluster twice, each time for the given duration; return the figures by name."""
-    with Cluster(replicas=1) as cluster, cluster.client(timeout_s=120.0) as client:
+def test_peers_that_never_read_take_bounded_memory_and_a_client_is_answered() -> None:
+    with Cluster(replicas=1) as cluster, cluster.client() as client:
         client.subscribe_many([{"expr": f"x >= 0 AND y != {i}"} for i in range(SUBSCRIPTIONS)])
         client.publish([{"x": 1, "y": -1}])
         pid = int(client.status()["pid"])
-        before_mb = anonymous_mb(pid)
-        largest_mb: list[float] = []
-        latencies_s: list[float] = []
-        sent = 0
-        for _ in range(2):
-            largest_mb.append(before_mb)
-            with stalled_peers(cluster.started["endpoint"], peer_count) as peers:
-                until_s = time.monotonic() + seconds
+        before_mb, sent = anonymous_mb(pid), 0
+        for _ in range(2):  # the second flood must reuse the memory of the first
+            with stalled_peers(cluster.started["endpoint"], PEERS) as peers:
+                until_s = time.monotonic() + FLOOD_S
                 while time.monotonic() < until_s:
                     sent += sum(_publish(peer, number, sent) for number, peer in enumerate(peers))
-                    begin_s = time.monotonic()
                     client.publish([{"x": 1, "y": -1}])
-                    latencies_s.append(time.monotonic() - begin_s)
-                    largest_mb[-1] = max(largest_mb[-1], anonymous_mb(pid))
+                    assert anonymous_mb(pid) - before_mb < GROWTH_SIZE_MB_MAX
             time.sleep(PAUSE_S)
             client.publish([{"x": 1, "y": -1}])
-        counters, after_mb = client.status()["counters"], anonymous_mb(pid)
-    return {
-        "batches sent by peers that read nothing": sent,
-        "batches answered to all": counters["batches_answered"],
-        "coordinator before": before_mb,
-        "coordinator, largest growth": largest_mb[0] - before_mb,
-        "coordinator, largest growth the second time": largest_mb[1] - before_mb,
-        "coordinator after the peers left": after_mb,
-        "answer to a client that behaves, median": 1e3 * statistics.median(latencies_s),
-        "answer to a client that behaves, longest": 1e3 * max(latencies_s),
-    }
+        assert client.status()["counters"]["batches_answered"] > 10 * PEERS
 
 
 def _publish(peer: Any, number: int, sent: int) -> int:
@@ -104,18 +88,3 @@ def _publish(peer: Any, number: int, sent: int) -> int:
         except zmq.Again:
             return turn
     return 10
-
-
-def main() -> None:
-    """Run from the command line."""
-    parser = argparse.ArgumentParser(description="Overload a cluster; say how much memory it takes.")
-    parser.add_argument("--peers", type=int, default=24)
-    parser.add_argument("--seconds", type=float, default=20.0)
-    options = parser.parse_args()
-    found = run(options.peers, options.seconds)
-    shown = ", ".join(f"{name} {value:,.0f}" for name, value in found.items())
-    print(f"overload, {options.peers} peers: {shown}; the growth should stay below {GROWTH_SIZE_MB_MAX} MB")
-
-
-if __name__ == "__main__":
-    main()
