@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import importlib.util
 import json
+import os
 import shutil
+import subprocess
+import sys
 from pathlib import Path
 from typing import Any
 
@@ -19,12 +22,6 @@ from pubsub_cluster.pipeline.outputs import check_output
 VERSIONS = sorted(path.name.removesuffix(".api.txt") for path in RELEASES.glob("*.api.txt"))
 every_release = pytest.mark.parametrize("version", VERSIONS)
 later_releases = pytest.mark.parametrize("version", [one for one in VERSIONS if one != "0.1.0"])
-# Where it exists, `.ci/run` runs this check, which opens the same kinds of file from every release.
-REPEATED = [pytest.mark.slow] if (Path(__file__).parents[3] / "shared/compat/check.py").exists() else []
-NEWEST = max((one for one in VERSIONS if "." in one), key=lambda one: tuple(map(int, one.split("."))))
-outer_releases = pytest.mark.parametrize(
-    "version", [pytest.param(one, marks=[] if one in ("0.1.0", NEWEST) else REPEATED) for one in VERSIONS]
-)
 
 
 @pytest.fixture
@@ -56,7 +53,7 @@ def test_released_api_is_still_available(version: str) -> None:
 
 @pytest.mark.cluster
 @pytest.mark.parametrize("with_snapshot", [True, False])
-@outer_releases
+@every_release
 def test_released_data_directory_opens(stored: Path, with_snapshot: bool) -> None:
     if not with_snapshot:
         shutil.rmtree(stored / "data" / "snapshots")
@@ -67,7 +64,7 @@ def test_released_data_directory_opens(stored: Path, with_snapshot: bool) -> Non
 
 
 @pytest.mark.cluster
-@outer_releases
+@every_release
 def test_released_layout_statistics_and_backup_open(stored: Path) -> None:
     with Cluster(stored / "new", layout=stored / "layout", pin=False) as cluster, cluster.client() as client:
         assert_whole(client, stored, "layout")
@@ -124,3 +121,14 @@ def test_killed_cluster_restarts_with_settings_accounts_tenants_and_outbox(store
                 assert next(iter(inbox)).event == LATER_RULES["words"][2]
             assert_later_rules(client, expected)
     assert poison_file.read_bytes() == poison
+
+
+@pytest.mark.slow
+@pytest.mark.cluster
+def test_today_can_be_recorded_as_a_release(tmp_path: Path) -> None:
+    script = (
+        f"import pathlib, record_release as r; r.RELEASES = pathlib.Path({str(tmp_path)!r}); r.record('next')"
+    )
+    paths = {"PYTHONPATH": os.pathsep.join(map(str, [RELEASES.parent, RELEASES.parents[2]]))}
+    subprocess.run([sys.executable, "-c", script], env=os.environ | paths, check=True)
+    assert sorted(path.name for path in tmp_path.iterdir()) == ["next.api.txt", "next.tar.gz"]
