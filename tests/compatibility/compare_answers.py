@@ -86,7 +86,7 @@ def main(commit: str, later: str | None = None) -> int:
         if PROSE.is_dir():
             suites += real_searches(PROSE)
         else:
-            print(f"The real searches are skipped, because {PROSE} is missing.")
+            print(f"The suite `real` needs the external test data: {PROSE} is not there.")
         (folder / "suites.json").write_text(json.dumps([suite._asdict() for suite in suites]))
         before, after = pool.map(partial(answers_of, folder), ("before", "after"), (commit, later))
     lost: list[Match] = []

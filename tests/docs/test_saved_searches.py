@@ -17,7 +17,7 @@ from pubsub_cluster import Cluster, ExpressionError
 from tests.simulation.cluster import SimulatedCluster
 from tests.support.manual import code_blocks, section
 from tests.support.queue_items import drain
-from tests.support.shared_data import SHARED
+from tests.support.shared_data import SHARED, needs_data
 
 ROOT = Path(__file__).parents[2]
 INSTANT_S = 1.1  # until an instant mail is due; a simulated cluster does not really wait
@@ -204,7 +204,7 @@ def test_a_refused_search_holds_up_nobody_else(db, caplog):
 
 @pytest.mark.slow
 @pytest.mark.cluster
-@pytest.mark.skipif(not QUARTERS.exists(), reason="needs the external test data")
+@needs_data(QUARTERS)
 def test_a_year_of_real_edits_equals_a_table_of_told_pairs(db):
     def save(now, n):
         category, price, _ = forms[n]

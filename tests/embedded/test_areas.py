@@ -21,7 +21,7 @@ from pubsub_cluster.language.syntax.geojson import read_area
 from pubsub_cluster.language.syntax.python_form import to_expression, to_json
 from pubsub_cluster.language.syntax.text_form import format_text
 from tests.support.queue_items import drain
-from tests.support.shared_data import SHARED
+from tests.support.shared_data import SHARED, needs_data
 
 inside = point("lat", "lon").inside
 CORNERS = [[0, 0], [4, 0], [0, 4]]
@@ -63,7 +63,7 @@ def test_shapes_with_holes_and_islands_agree_with_shapely(step, tmp_path):
 
 
 @pytest.mark.long
-@pytest.mark.skipif(not (SHARED / "data/places").exists(), reason="needs the external test data")
+@needs_data(SHARED / "data/places")
 @pytest.mark.parametrize("name", ["countries", "districts", pytest.param("drawn", marks=pytest.mark.slow)])
 def test_real_areas_agree_with_shapely(name):
     features = json.loads(gzip.decompress((SHARED / f"data/places/{name}.geojson.gz").read_bytes()))[

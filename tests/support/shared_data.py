@@ -18,8 +18,14 @@ SHARED = Path(os.environ.get("PUBSUB_CLUSTER_SHARED", Path(__file__).parents[3] 
 SIGMA_RULES = SHARED / "data" / "sigma" / "sigma-rules.zip"
 WINDOWS_EVENTS = SHARED / "data" / "windows-events"
 
-needs_rules = pytest.mark.skipif(not SIGMA_RULES.exists(), reason=f"{SIGMA_RULES} is not there")
-needs_events = pytest.mark.skipif(not WINDOWS_EVENTS.exists(), reason=f"{WINDOWS_EVENTS} is not there")
+
+def needs_data(path: Path) -> pytest.MarkDecorator:
+    """Return a mark that skips a test without this file or folder. `make test-release` knows the wording."""
+    return pytest.mark.skipif(not path.exists(), reason=f"needs the external test data: {path} is not there")
+
+
+needs_rules = needs_data(SIGMA_RULES)
+needs_events = needs_data(WINDOWS_EVENTS)
 
 
 @cache

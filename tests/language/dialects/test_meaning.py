@@ -15,7 +15,7 @@ from pubsub_cluster.language.reference.naive import holds
 from pubsub_cluster.language.syntax.json_form import expression_from_json
 from pubsub_cluster.language.syntax.text_form import parse_text
 from tests.support.random_filters import random_document, random_pattern, random_properties, random_selector
-from tests.support.shared_data import SHARED
+from tests.support.shared_data import SHARED, needs_data
 
 pytestmark = pytest.mark.filterwarnings("ignore::pubsub_cluster.SubscriptionWarning")
 
@@ -43,7 +43,7 @@ def answers(dialect, pairs):
 
 
 @pytest.mark.long
-@pytest.mark.skipif(not CASES.exists(), reason=f"{CASES} is not there")
+@needs_data(CASES)
 @pytest.mark.parametrize(
     ("file", "dialect"), [("eventbridge", "eventbridge"), ("sns", "sns"), ("jms", "sql")]
 )
