@@ -18,15 +18,15 @@ from benchmarks.peers.fetch import NEWS
 from pubsub_cluster import Cluster
 from tests.pipeline.alarm_history import History, told_in
 from tests.pipeline.keyed_site import KEYED, Site
+from tests.support.shared_data import needs_data
 
 pytestmark = pytest.mark.external
-MICRO_BATCHES = int(os.environ.get("MICRO_BATCHES", "1000"))
+# Before the last third, keys have expired for several periods, and Spark has begun to keep only 100 logs.
+MICRO_BATCHES = int(os.environ.get("MICRO_BATCHES", "240"))
 
 
 @pytest.fixture(scope="module")
 def news():
-    if not NEWS.exists():
-        pytest.skip("the news articles are not there")
     prose = json.loads(zipfile.Path(NEWS, "prose.json").read_bytes())
     how = {"fields": ["title", "text"], "stemmed": "english", "syntax": "full", "exact_quotes": True}
     searches = [{"dialect": "search", "filter": how | {"text": one}} for one in prose["queries"][:20_000]]
@@ -96,6 +96,7 @@ def test_a_busy_key_takes_level_memory_and_a_dead_jvm_is_named(tmp_path):
         assert stream.process.wait(60) and "JVM has ended: it was killed" in stream.log.read_text()
 
 
+@needs_data(NEWS)
 def test_kept_articles_fit_the_heap(tmp_path, news):
     rules, articles = news
     site = Site(None, tmp_path, rules)
@@ -104,10 +105,11 @@ def test_kept_articles_fit_the_heap(tmp_path, news):
         assert stream.finish(0)["matches"] == len(site.rows("id")) > 7_000
 
 
-@pytest.mark.timeout(7_200)
+@needs_data(NEWS)
+@pytest.mark.timeout(600 + 10 * MICRO_BATCHES)
 def test_many_micro_batches_equal_a_queue_and_stay_level(tmp_path, news):
     """An article is revised within two micro-batches or never, so no answer depends on when keys expire."""
-    (rules, articles), site, draw, ttl_s = news, Site(None, tmp_path), random.Random(1), 180
+    (rules, articles), site, draw, ttl_s = news, Site(None, tmp_path), random.Random(1), 90
     with Cluster(workers=1, pin=False) as cluster, cluster.client() as client:
         history = History(client, draw, rule_count=0, key_ttl_s=ttl_s, **KEYED)
         client.subscribe_many(rules[:2_000])
