@@ -1,11 +1,12 @@
 # Every target does its own set-up: it needs only Python 3.11 to 3.14 with its venv module.
 #
-#   make demo       match real flights against alerts; DEMO_FLAGS=--no-spark skips Spark and its download
-#   make test       the quick tests of every part; PYTEST_FLAGS='-k name' selects some
-#   make test-all   the quick and the long tests
-#   make lint       check the style of code and prose, and the import rules
-#   make format     fix the style
-#   make site       build the manual, with search, in build/site
+#   make demo           match real flights against alerts; DEMO_FLAGS=--no-spark skips Spark and its download
+#   make test           before a commit: the quick tests of every part; PYTEST_FLAGS='-k name' selects some
+#   .ci/run             before a merge: also the long tests, style, types and a sample of the external tests
+#   make test-release   before a release: all the rest; ONLY='network power' selects parts
+#   make lint           check the style of code and prose, and the import rules
+#   make format         fix the style
+#   make site           build the manual, with search, in build/site
 #
 # PYTHON=python3.12 names the interpreter for .venv.
 
@@ -13,7 +14,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DELETE_ON_ERROR:
 .NOTPARALLEL:
-.PHONY: peers demo test test-long test-all test-external test-latest constraints matchers slow faults queue-faults soak lint format types docs docs-check kernels kernels-interpreted kernels-checked matcher-kernels wheel-check clean help
+.PHONY: peers demo test test-long test-all test-release test-external test-latest constraints matchers slow faults queue-faults soak lint format types docs docs-check kernels kernels-interpreted kernels-checked matcher-kernels wheel-check clean help
 
 VENV := .venv
 BIN := $(VENV)/bin
@@ -79,19 +80,71 @@ test-unit test-cluster test-spark: test-%: $(VENV)/.installed-dev
 test-papers: $(VENV)/.installed-dev
 	$(PYTEST) -n 3 -m "not slow and not external" $(PAPER_TESTS) $(PYTEST_FLAGS)
 
+test-release: $(VENV)/.installed-integration
+	@$(BIN)/python .ci/release.py $(ONLY)
+
+test-external: $(VENV)/.installed-integration tools-typescript
+	$(BIN)/python -m pytest -m external --timeout 900 tests/external $(PYTEST_FLAGS)
+
+# The external tests by family. QUICK=1 selects the sample that .ci/run runs.
+.PHONY: test-network test-power test-typescript test-console test-kafka test-deploy test-long-streams test-spark-hosts test-lowest test-others
+FAMILIES = network power typescript console kafka deploy long-streams spark-hosts lowest
+TESTS_network = tests/external/network
+TESTS_power = tests/external/power
+TESTS_typescript = tests/external/test_typescript.py
+TESTS_console = tests/external/console
+TESTS_kafka = tests/external/test_kafka_bridge.py
+TESTS_deploy = tests/external/deploy
+TESTS_long-streams = tests/external/test_spark_long_streams.py
+TESTS_spark-hosts = $(filter-out $(TESTS_long-streams),$(wildcard tests/external/test_spark_*.py))
+TESTS_lowest = tests/external/test_lowest_versions.py
+TESTS_others = $(filter-out $(foreach one,$(FAMILIES),$(TESTS_$(one))),$(wildcard tests/external/test_*.py))
+$(addprefix test-,$(FAMILIES) others): test-%: tools-%
+	$(PYTEST) -m "external$(if $(QUICK), and quick)" --timeout 900 $(TESTS_$*) $(PYTEST_FLAGS)
+
 # On Linux in an imitation, and on a Mac directly.
 .PHONY: test-macos
 MACOS_TESTS ?= tests/system/test_macos.py
 test-macos: $(VENV)/.installed-dev
-	tests/external/macos/run $(BIN)/python -m pytest $(MACOS_TESTS) $(PYTEST_FLAGS)
+	tests/external/macos/run $(BIN)/python -m pytest $(if $(QUICK),-m quick) $(MACOS_TESTS) $(PYTEST_FLAGS)
 
 .PHONY: test-windows
 test-windows: $(VENV)/.installed-dev
 	$(BIN)/python -m tests.external.windows.run $(PYTEST_FLAGS)
 
-test-external: $(VENV)/.installed-dev chromium $(NODE_MODULES)
-	$(PIP) $(addprefix --constraint=,$(CONSTRAINTS)) --editable '.[integration]'
-	$(BIN)/python -m pytest -m external --timeout 900 tests/external $(PYTEST_FLAGS)
+# Each installs what a family needs, or fails with the reason as its last line. None runs the product,
+# because .ci/run takes a failure to mean that this host cannot run the family.
+TOOLS = $(addprefix tools-,$(FAMILIES) others macos)
+.PHONY: $(TOOLS)
+$(TOOLS): $(VENV)/.installed-dev
+tools-spark-hosts tools-others: $(VENV)/.installed-integration
+
+tools-network: $(if $(QUICK),,$(NODE_MODULES))
+	@.ci/find-programs ip:iproute2 nft:nftables vde_switch:vde-switch wirefilter:vde-wirefilter
+	@$(BIN)/python -c 'import sys, tests.external.network.hosts as h; sys.exit(h.what_is_missing())'
+
+tools-power:
+	@test "$$(uname)" = Linux || { echo "This needs Linux."; exit 1; }
+	@.ci/find-programs gcc:build-essential
+
+tools-typescript: $(NODE_MODULES) $(if $(QUICK),,tools-console)
+
+tools-console:
+	@.ci/find-programs "$${CHROMIUM:-chromium}:chromium"
+	@$(PIP) $(addprefix --constraint=,$(CONSTRAINTS)) playwright
+	@$(BIN)/python -m tests.external.browser || { echo "Chromium does not start."; exit 1; }
+
+tools-kafka:
+	@.ci/find-programs java:default-jre-headless mvn:maven
+	@$(BIN)/python -m tests.external.kafka_broker true || { echo "Kafka could not be fetched or started."; exit 1; }
+
+tools-deploy:
+	@.ci/find-programs debootstrap:debootstrap
+	@$(BIN)/python -c 'import sys, tests.external.deploy.machine as m; sys.exit(m.what_is_missing())'
+
+tools-macos:
+	@.ci/find-programs cc:build-essential
+	@tests/external/macos/run $(BIN)/python -c pass
 
 .PHONY: test-released compare-released
 RELEASE ?= f82e1905
@@ -113,24 +166,7 @@ bench-kafka: $(VENV)/.installed-dev
 power-loss: $(VENV)/.installed-dev
 	POWER_IMAGES=all $(addprefix POWER_SEED=,$(SEED)) $(BIN)/python -m pytest -m external -s --timeout 0 tests/external/power $(PYTEST_FLAGS)
 
-.PHONY: test-network
-test-network: $(VENV)/.installed-dev $(NODE_MODULES)
-	$(BIN)/python -m pytest -m external --timeout 900 tests/external/network $(PYTEST_FLAGS)
-
-.PHONY: test-deploy
-test-deploy: $(VENV)/.installed-dev
-	@$(BIN)/python -c 'import sys, tests.external.deploy.machine as m; sys.exit(m.what_is_missing())'
-	$(BIN)/python -m pytest -m external tests/external/deploy $(PYTEST_FLAGS)
-
-.PHONY: test-console chromium
-test-console:
-	$(MAKE) test-external PYTEST_FLAGS="-k console $(PYTEST_FLAGS)"
-
-chromium:
-	@command -v "$${CHROMIUM:-chromium}" >/dev/null || { apt-get update && apt-get install -y chromium; } \
-		|| { echo "Install Chromium (sudo apt-get install chromium), or set CHROMIUM to its path."; exit 1; }
-
-.PHONY: typescript typescript-types test-typescript node
+.PHONY: typescript typescript-types node
 OPENAPI_TYPES = $(BIN)/python -m pubsub_cluster.gateway.app >$(VENV)/openapi.json && $(NPM) run generate -- $(abspath $(VENV))/openapi.json
 
 typescript: $(VENV)/.installed-dev $(NODE_MODULES)
@@ -140,9 +176,6 @@ typescript: $(VENV)/.installed-dev $(NODE_MODULES)
 typescript-types: $(VENV)/.installed-dev $(NODE_MODULES)
 	$(OPENAPI_TYPES)
 
-test-typescript:
-	$(MAKE) test-external PYTEST_FLAGS="-k typescript $(PYTEST_FLAGS)"
-
 node: | $(BIN)/python
 	@.ci/find-node $(VENV)/node
 
@@ -150,9 +183,10 @@ $(NODE_MODULES): $(TYPESCRIPT)/package-lock.json | node
 	npm --prefix $(TYPESCRIPT) ci --ignore-scripts --no-audit --no-fund --loglevel=error
 
 # A new environment each time: pip would keep any installed version that is still in range.
+LATEST_TESTS ?= test-all
 test-latest:
 	rm -rf $(LATEST_VENV)
-	$(MAKE) test-all VENV=$(LATEST_VENV) CONSTRAINTS=
+	$(MAKE) $(LATEST_TESTS) VENV=$(LATEST_VENV) CONSTRAINTS=
 
 # One file for all supported Pythons. With UPGRADE= the pins that still fit are kept.
 constraints: | $(BIN)/python
@@ -166,7 +200,7 @@ matchers: $(VENV)/.installed-dev
 	$(BIN)/python -m pytest -n 2 $(MATCHER_TESTS) $(EXPERIMENT_TESTS) $(PYTEST_FLAGS)
 
 slow: $(VENV)/.installed-dev
-	$(BIN)/python -m pytest -m slow $(PYTEST_FLAGS)
+	$(PYTEST) -m slow $(PYTEST_FLAGS)
 
 faults: $(VENV)/.installed-dev
 	$(BIN)/python tests/faults/run.py --minutes $(MINUTES) $(addprefix --kills=,$(KILLS)) $(addprefix --faults=,$(FAULTS)) \
@@ -176,7 +210,7 @@ MINUTES ?= 2
 
 .PHONY: damage
 damage: $(VENV)/.installed-dev
-	$(BIN)/python -m tests.faults.damage --files 10000
+	$(BIN)/python -m tests.faults.damage --files $(or $(FILES),10000)
 
 .PHONY: fuzz simulate
 SEEDS ?= 10000
@@ -186,6 +220,7 @@ simulate: $(VENV)/.installed-dev
 fuzz: simulate
 	OPENBLAS_NUM_THREADS=1 $(BIN)/python -m tests.support.input_fuzz $(addprefix --inputs=,$(INPUTS)) $(addprefix --seed=,$(SEED))
 	NUMBA_BOUNDSCHECK=1 $(BIN)/python -m tests.support.scan_fuzz --minutes $(MINUTES) $(addprefix --seed=,$(SEED))
+	NUMBA_BOUNDSCHECK=1 $(BIN)/python -m tests.support.regex_fuzz --minutes $(MINUTES) $(addprefix --seed=,$(SEED))
 	HYPOTHESIS_PROFILE=random PUBSUB_CLUSTER_TESTS_SCALE=$(or $(SCALE),1) $(BIN)/python -m pytest -n 3 -m "hypothesis and not slow and not external" $(addprefix --hypothesis-seed=,$(SEED))
 
 .PHONY: http-faults
@@ -193,13 +228,13 @@ http-faults: $(VENV)/.installed-dev
 	$(BIN)/python -m tests.faults.http_kills $(addprefix --kills=,$(HTTP_KILLS))
 
 queue-faults: $(VENV)/.installed-dev
-	$(BIN)/python tests/faults/queue_faults.py
+	$(BIN)/python tests/faults/queue_faults.py $(addprefix --faults=,$(KILLS))
 
 .PHONY: site-soak
 site-soak: $(VENV)/.installed-dev
 	$(BIN)/python tests/faults/site_soak.py $(SITE_FLAGS)
 
-soak: $(VENV)/.installed-dev $(if $(filter --help,$(SOAK_FLAGS)),,site-soak)
+soak: $(VENV)/.installed-dev
 	$(BIN)/python tests/faults/soak.py $(SOAK_FLAGS)
 
 # The runs that the manual's tables show.
@@ -317,3 +352,7 @@ $(VENV)/.installed-spark: pyproject.toml $(CONSTRAINTS) | $(BIN)/python
 $(VENV)/.installed-dev: pyproject.toml $(CONSTRAINTS) | $(BIN)/python
 	$(PIP) $(addprefix --constraint=,$(CONSTRAINTS)) --editable '.[dev,demo,connect,reproduce,sql,peers]'
 	@touch $(VENV)/.installed-docs $(VENV)/.installed-demo $(VENV)/.installed-peers $(VENV)/.installed-spark $@
+
+$(VENV)/.installed-integration: $(VENV)/.installed-dev
+	$(PIP) $(addprefix --constraint=,$(CONSTRAINTS)) --editable '.[integration]'
+	@touch $@

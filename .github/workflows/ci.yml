@@ -30,7 +30,6 @@ jobs:
           - lint
           - site
           - types
-          - typescript
           - tests-unit
           - tests-cluster
           - tests-spark
@@ -47,7 +46,7 @@ jobs:
           - { os: ubuntu-latest, python: "3.14", step: tests-papers }
           - { os: ubuntu-24.04-arm, python: "3.14", step: quick-tests }
           - { os: macos-latest, python: "3.14", step: quick-tests }
-          - { os: macos-latest, python: "3.14", step: macos }
+          - { os: macos-latest, python: "3.14", step: all-macos }
     steps:
       - uses: actions/checkout@v5
         with:
@@ -56,15 +55,37 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: ${{ matrix.python }}
-      - uses: actions/setup-node@v5
-        if: matrix.step == 'typescript'
-        with:
-          node-version: 22
       - run: .ci/run ${{ matrix.step }}
         env:
           PYTHON: python${{ matrix.python }}
           # The nightly run gives generated tests their full numbers of cases.
           PUBSUB_CLUSTER_TESTS_SCALE: ${{ github.event_name == 'schedule' && '1' || '' }}
+
+  # These tests need root, namespaces and Debian's packages.
+  external:
+    runs-on: ubuntu-latest
+    container:
+      image: debian:12
+      options: --privileged --init --shm-size=4g
+    timeout-minutes: 240
+    steps:
+      - run: >-
+          apt-get update && apt-get install -y git curl bzip2 procps build-essential python3-dev python3-venv
+          default-jdk-headless maven
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: mamba-org/setup-micromamba@v2
+      - if: github.event_name == 'schedule'
+        run: apt-get install -y nats-server postgresql postgresql-postgis prometheus systemd wine wine64
+      - if: github.event_name != 'schedule'
+        run: .ci/run typescript network power console kafka macos
+      - if: github.event_name == 'schedule'
+        run: make test-release
+      - if: failure() && github.event_name == 'schedule'
+        run: tail -n 100 build/release/*.log
 
   windows:
     name: library (3.11, windows-latest)

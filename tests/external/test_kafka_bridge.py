@@ -82,6 +82,7 @@ def check_nothing_lost(topics):
     print(f"{count} records, none lost, {len(results) + len(rejects) - count} repeated")
 
 
+@pytest.mark.quick
 def test_a_result_that_the_broker_refuses_is_not_committed(topics, cluster):
     topics.send([json.dumps({"n": 1, "text": ["x" * 1000] * 600}), b'{"n": 2}'])
     with cluster.client() as client:
@@ -116,6 +117,7 @@ def test_a_waiting_bridge_lets_its_group_rebalance(topics, cluster, caplog, grou
     cases.check_a_waiting_bridge_lets_its_group_rebalance(topics, cluster, caplog, group)
 
 
+@pytest.mark.quick
 def test_transaction_markers_leave_no_lag(topics, cluster):
     cases.check_transaction_markers_leave_no_lag(topics, cluster)
 

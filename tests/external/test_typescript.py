@@ -88,11 +88,13 @@ def node(project, options, *arguments):
     return run(project, "node", *arguments, PUBSUB_URL=options["url"], PUBSUB_TOKEN=options["token"])
 
 
+@pytest.mark.quick
 def test_the_client_works_in_node(project, options):
     output = node(project, options, "--test", "--test-reporter=tap", *project.glob("*.test.js"))
     assert re.search(r"^# pass [1-9]\d+$", output, re.MULTILINE)
 
 
+@pytest.mark.quick
 def test_the_guide_prints_what_its_comments_say(project, options):
     expected = re.findall(r"console\.log\(.*\); // (.*)", (project / "guide.ts").read_text())
     assert expected and node(project, options, "guide.js").splitlines() == expected

@@ -1,4 +1,4 @@
-"""Months of a saved-search site on an injected clock, against a plain model. It is part of ``make soak``.
+"""Months of a saved-search site on an injected clock, against a plain model: ``make site-soak``.
 
 Each day, listings are added, saved again, repriced and sold, and some return after the queues have forgotten
 them. Users edit their searches, and some leave and are erased. An instant queue and a daily mail must deliver

@@ -139,6 +139,7 @@ def weak_syncs(tmp_path):
 
 
 @pytest.mark.skipif(not IMITATION, reason="only the imitation sees how a file is synced")
+@pytest.mark.quick
 def test_the_imitation_notices_weak_syncs(weak_syncs, tmp_path):
     code = "import os, sqlite3; __package__ = 'pubsub_cluster'; one = sqlite3.connect('a'); "
     code += "one.execute('CREATE TABLE t (a)'); one.execute('INSERT INTO t VALUES (1)'); one.commit(); "
@@ -164,6 +165,7 @@ def test_clients_and_commands_reach_a_cluster_over_tcp():
         assert "ann" in command("list", "--endpoint", endpoint)
 
 
+@pytest.mark.quick
 def test_the_example_of_the_readme(tmp_path):
     assert "ann [450]" in python("-c", code_blocks((DOCS.parent / "README.md").read_text())[0], cwd=tmp_path)
 
@@ -182,6 +184,7 @@ def test_a_small_demo(tmp_path):
     assert result["verified_events"] >= 100
 
 
+@pytest.mark.quick
 def test_three_kills_under_load_lose_nothing_and_leave_nothing(tmp_data_dir):
     confirmed, received = [], []
 

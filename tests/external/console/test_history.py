@@ -20,6 +20,7 @@ FACTS = {
 }
 
 
+@pytest.mark.quick
 def test_every_view_shows_the_history(page, history, expect, screenshot):
     page.goto(new_login_link(history.cluster.data_dir, history.cluster.started["http"]["url"]))
     links = page.get_by_role("navigation").get_by_role("link")

@@ -77,6 +77,7 @@ def test_the_overview_names_the_costliest_subscriptions(page, visit, client, exp
     screenshot("costliest")
 
 
+@pytest.mark.quick
 def test_the_editor_works_by_keyboard_and_previews(page, visit, client, expect, screenshot):
     client.publish([{"city": "Paris"}, {"city": "Rome"}])
     visit("Subscriptions")
@@ -508,6 +509,7 @@ def test_the_tuners_controls_change_the_cluster(page, visit, client, expect, scr
     expect(page.get_by_role("img", name="Resized to 1 shard × 2 replicas")).to_be_visible()  # noqa: RUF001
 
 
+@pytest.mark.quick
 def test_a_tenant_sees_only_its_own_until_it_is_revoked(page, cluster, client, expect, screenshot):
     client.subscribe("n = 1", id="foreign")
     with cluster.client(tenant="acme") as acme:

@@ -65,6 +65,7 @@ def open_a_mute_port(_):
     return port
 
 
+@pytest.mark.quick
 def test_an_error_names_the_step_that_failed(site):
     host, other, firewalled = site.host(), site.host(), site.host()
     host.use_name_servers(start_name_server(site).address)

@@ -42,6 +42,7 @@ def test_an_old_reading_opens_no_alarm_after_an_exit_that_follows_a_short_timeou
     assert list(site.local.queue_active("alarms")) == []
 
 
+@pytest.mark.quick
 def test_an_old_update_does_not_undo_a_newer_one(site):
     site.local.subscribe("price < 100", id="cheap", owner="ann")
     host = site.host()

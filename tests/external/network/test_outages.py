@@ -29,6 +29,7 @@ def publish_until_confirmed(client):
 
 
 @pytest.mark.parametrize("timeout_s", [1, 2, 10])
+@pytest.mark.quick
 def test_a_forgotten_connection_is_replaced_whatever_the_timeout(site, timeout_s):
     host = site.host()
     app = site.program(host, timeout_s=timeout_s)

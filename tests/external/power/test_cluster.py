@@ -119,6 +119,7 @@ def test_a_clusters_life(root):
     check_each(disk.images(16), root, partial(check_start, root, backups=backups))
 
 
+@pytest.mark.quick
 def test_a_recovery_from_an_unpacked_backup(root):
     promises, data, backup = Promises(), root / "data", root.parent / "backup"
     with Cluster(root.parent / "lost", **SETTINGS) as cluster, cluster.client() as client:
@@ -152,6 +153,7 @@ def test_a_recovery_from_an_unpacked_backup(root):
     check_each(disk.images(4), root, partial(check_start, root))
 
 
+@pytest.mark.quick
 def test_a_kill_between_a_write_and_its_sync(root):
     """The next coordinator finds the write in the page cache, and confirms the resent request without one."""
     promises = Promises()
