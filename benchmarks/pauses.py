@@ -63,6 +63,8 @@ def _epoch(client: Client, made: list[Any]) -> None:
     moves = client.status()["epochs"]["moves"]
     raise_first(client.unsubscribe_many([item["id"] for item in made[:MERGED]]))
     await_generation(client)
+    if client.status()["epochs"]["moves"] == moves:  # the removals had started a build of their own
+        await_generation(client)
     assert client.status()["epochs"]["moves"] > moves, "the dead rows are still there"
 
 
