@@ -10,6 +10,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 DISK_FACTOR = 2
+SCRUB_RESERVE_BYTES = 6 << 20
+"""What a scrub needs beside its copy. It matters only on a volume as small as this one."""
 IN_NAMESPACE = "SITE_SOAK_HAS_NAMESPACE"
 UNSHARE = ("unshare", "--map-root-user", "--mount")
 
@@ -36,7 +38,7 @@ class Volume:
         """Take note of the space in use, outside a scrub."""
         if self.is_mounted:
             found = os.statvfs(self.folder)
-            advised_bytes = DISK_FACTOR * (found.f_blocks - found.f_bfree) * found.f_frsize
+            advised_bytes = DISK_FACTOR * (found.f_blocks - found.f_bfree) * found.f_frsize + SCRUB_RESERVE_BYTES
             if advised_bytes > self.size_bytes:
                 subprocess.run(["mount", "-o", f"remount,size={advised_bytes}", self.folder], check=True)
                 self.size_bytes = advised_bytes
