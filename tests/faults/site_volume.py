@@ -38,7 +38,9 @@ class Volume:
         """Take note of the space in use, outside a scrub."""
         if self.is_mounted:
             found = os.statvfs(self.folder)
-            advised_bytes = DISK_FACTOR * (found.f_blocks - found.f_bfree) * found.f_frsize + SCRUB_RESERVE_BYTES
+            advised_bytes = (
+                DISK_FACTOR * (found.f_blocks - found.f_bfree) * found.f_frsize + SCRUB_RESERVE_BYTES
+            )
             if advised_bytes > self.size_bytes:
                 subprocess.run(["mount", "-o", f"remount,size={advised_bytes}", self.folder], check=True)
                 self.size_bytes = advised_bytes
