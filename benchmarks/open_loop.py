@@ -37,7 +37,8 @@ def publish_on_schedule(
 
     with punctual():
         start = time.monotonic() + START_S
-        for number in itertools.takewhile(lambda _: keep_going(), itertools.count()):
+        # At least one batch: the garbage collection of `punctual` can outlast a short run.
+        for number in itertools.takewhile(lambda sent: keep_going() or not sent, itertools.count()):
             while (left := start + number / rate - time.monotonic()) > 0:
                 client.receive(left)
                 while waiting and waiting[0][1].done:
