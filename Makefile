@@ -147,7 +147,7 @@ tools-macos:
 	@tests/external/macos/run $(BIN)/python -c pass
 
 .PHONY: test-released compare-released
-RELEASE ?= f82e1905
+RELEASE ?= 94a3260f
 compare-released: $(VENV)/.installed-dev
 	$(BIN)/python tests/compatibility/compare_answers.py $(RELEASE)
 
