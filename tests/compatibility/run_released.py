@@ -33,6 +33,7 @@ LEFT_OUT = (
     "faults",
     "repository",
     "simulation",
+    "system/test_macos.py",  # the mark that skips it elsewhere uses an internal name
 )
 LEFT_OUT += ("compatibility/test_releases.py",)  # today's version has the same records
 """They test the checkout or the research code, or need other programs."""
