@@ -1,4 +1,4 @@
-"""Refusals come in floods, so they must be freed without the coordinator's rare full collection."""
+"""Refusals come in floods and storms are large, so they must be freed without the rare full collection."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ import gc, pathlib, signal, sys
 
 def report(*_):
     gc.collect()
-    errors = [repr(one) for one in gc.garbage if isinstance(one, Exception) and hasattr(one, "remedy")]
+    ours = [kind.__name__ for kind in map(type, gc.garbage) if kind.__module__.startswith("pubsub_cluster")]
     path = pathlib.Path(__file__).with_name("partial")
-    path.write_text("\\n".join(errors))
+    path.write_text("\\n".join(ours))
     path.rename(path.with_name("garbage"))
 
 if "pubsub_cluster.coordinator.main" in sys.orig_argv:
@@ -30,8 +30,8 @@ if "pubsub_cluster.coordinator.main" in sys.orig_argv:
 
 
 @pytest.fixture
-def errors_in_cycles(tmp_path, monkeypatch):
-    """A function that returns the errors that reference counting has not freed in a client's coordinator."""
+def objects_in_cycles(tmp_path, monkeypatch):
+    """A function that names the package's objects that reference counting has not freed in a coordinator."""
     (tmp_path / "sitecustomize.py").write_text(PROBE)
     monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=os.pathsep)
 
@@ -43,7 +43,7 @@ def errors_in_cycles(tmp_path, monkeypatch):
     return read
 
 
-def test_refused_requests_leave_no_reference_cycles(errors_in_cycles):
+def test_refused_requests_leave_no_reference_cycles(objects_in_cycles):
     with Cluster(shards=1, replicas=1) as cluster, cluster.client() as client:
         client.subscribe("x = 1", id="one", owner="ann")
         client.queue_put("all")
@@ -63,10 +63,21 @@ def test_refused_requests_leave_no_reference_cycles(errors_in_cycles):
                 for _ in range(3):
                     client.publish([{"x": 1}] * 1_000)
             client.quota("default", **{quota: None})
-        assert errors_in_cycles(client) == []
+        assert objects_in_cycles(client) == []
 
 
-def test_writes_to_a_full_disk_leave_no_reference_cycles(errors_in_cycles, small_disk):
+@pytest.mark.parametrize("settings", [{}, {"key": "symbol"}, {"key": "symbol", "digest_s": 60}])
+def test_batches_of_any_size_leave_no_reference_cycles(objects_in_cycles, settings):
+    with Cluster(shards=1, replicas=1) as cluster, cluster.client() as client:
+        client.subscribe_many({"expr": f"price > {n % 99}", "owner": f"u{n}"} for n in range(2_000))
+        client.queue_put("mail", **settings)
+        for count in 1, 10, 100:  # the last is a storm
+            client.publish([{"symbol": n % 50, "price": 100} for n in range(count)])
+        assert client.queue_get("mail")["backlog"]
+        assert objects_in_cycles(client) == []
+
+
+def test_writes_to_a_full_disk_leave_no_reference_cycles(objects_in_cycles, small_disk):
     with Cluster(small_disk / "data", shards=1, replicas=1) as cluster, cluster.client() as client:
         client.subscribe("x = 1", owner="ann")
         client.queue_put("all")
@@ -75,4 +86,4 @@ def test_writes_to_a_full_disk_leave_no_reference_cycles(errors_in_cycles, small
             assert isinstance(client.subscribe_many(items(0, 4_000))[-1], StoreError)
             with pytest.raises(StoreError):
                 client.publish([{"x": 1, "text": os.urandom(5_000).hex()} for _ in range(200)])
-        assert errors_in_cycles(client) == []
+        assert objects_in_cycles(client) == []

@@ -11,6 +11,7 @@ import time
 from array import array
 from collections import Counter, deque
 from collections.abc import Sequence
+from functools import partial
 from itertools import islice
 from typing import NamedTuple
 
@@ -71,6 +72,18 @@ def queue_counts_by_event(matched: Matched, intake: QueueIntake, filters: bool) 
     return counts
 
 
+def _first_states(alert_state: AlertState, seen: dict[tuple[int, int], int], alerts: Alerts) -> I8:
+    """Return the state that each alert's notification had when the storm first saw it.
+
+    A lease may end between two buckets. If only the second then replaced its notification, the owner
+    would get the key twice.
+    """
+    states, at = alert_state.notification_states(alerts), alerts.sequence.nonzero()[0]
+    notifications = zip(alerts.queue[at].tolist(), alerts.sequence[at].tolist(), strict=True)
+    states[at] = list(map(seen.setdefault, notifications, states[at].tolist()))
+    return states
+
+
 class StormDeduplication:
     """What one storm means to the queues that deduplicate.
 
@@ -119,7 +132,9 @@ class StormDeduplication:
             return
         takers = self._intake.takers(self._matched, filters=True)
         judge = yield from self._alert_state.judge(self._matched, takers, self._added)
-        self._judge = judge._replace(notification_states=self._notification_states)
+        # A method would make a reference cycle, which keeps all the matches until a full collection.
+        first_states = partial(_first_states, self._alert_state, self._states)
+        self._judge = judge._replace(notification_states=first_states)
         self._figures.update({one[:2]: one[2] for one in judge.lateness.figures})
         self.ranks = judge.lateness.ranks
         yield from self._leave_out_unchanged()
@@ -164,7 +179,7 @@ class StormDeduplication:
         for bucket in buckets:
             if not bucket.part:
                 self._departures.take()  # so far, only their number is needed
-                self._states = {}
+                self._states.clear()
                 known = KnownAlerts(self._alert_state.table, self._budget, self._left_out)
                 own = distinct[bucket.items][stored[bucket.items] > 0]
                 yield from known.read(own, int(stored[bucket.items].sum()), bucket.part_count)
@@ -215,17 +230,6 @@ class StormDeduplication:
             self._queue.frombytes(cleared.queue.tobytes())
             self._cleared_event.frombytes(cleared.event.astype(np.int32).tobytes())
             self._cleared_row.frombytes(cleared.row.tobytes())
-
-    def _notification_states(self, alerts: Alerts) -> I8:
-        """Return the state that each alert's notification had when the storm first saw it.
-
-        A lease may end between two buckets. If only the second then replaced its notification, the owner
-        would get the key twice.
-        """
-        states, at = self._alert_state.notification_states(alerts), alerts.sequence.nonzero()[0]
-        notifications = zip(alerts.queue[at].tolist(), alerts.sequence[at].tolist(), strict=True)
-        states[at] = list(map(self._states.setdefault, notifications, states[at].tolist()))
-        return states
 
     def _add_part(self, bucket: Bucket, decision: Decision, is_kept: Mask) -> None:
         after = decision.after
