@@ -110,8 +110,10 @@ def test_copies_of_a_client_that_was_made_before_a_memory_snapshot_differ(site, 
 
 
 def error_of(endpoint, credentials, kind=ReplyTimeoutError):
+    # ZeroMQ may close a refused connection before it has said why. Then only a later attempt finds out.
+    timeout_s = 1 if kind is ReplyTimeoutError else WAIT_S_MAX
     with (
-        Client(endpoint=endpoint, credentials=credentials, timeout_s=1) as client,
+        Client(endpoint=endpoint, credentials=credentials, timeout_s=timeout_s) as client,
         pytest.raises(kind) as found,
     ):
         client.whoami()
