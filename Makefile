@@ -147,7 +147,7 @@ tools-macos:
 	@tests/external/macos/run $(BIN)/python -c pass
 
 .PHONY: test-released compare-released
-RELEASE ?= 94a3260f
+RELEASE ?= 6e44d66c
 compare-released: $(VENV)/.installed-dev
 	$(BIN)/python tests/compatibility/compare_answers.py $(RELEASE)
 
