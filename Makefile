@@ -234,7 +234,9 @@ queue-faults: $(VENV)/.installed-dev
 site-soak: $(VENV)/.installed-dev
 	$(BIN)/python tests/faults/site_soak.py $(SITE_FLAGS)
 
+# As in the deployment's image, the kernels are compiled first: otherwise every tenant waits for them.
 soak: $(VENV)/.installed-dev
+	$(BIN)/pubsub-cluster precompile
 	$(BIN)/python tests/faults/soak.py $(SOAK_FLAGS)
 
 # The runs that the manual's tables show.
