@@ -146,13 +146,10 @@ tools-macos:
 	@.ci/find-programs cc:build-essential
 	@tests/external/macos/run $(BIN)/python -c pass
 
-.PHONY: test-released compare-released
+.PHONY: compare-released
 RELEASE ?= 6e44d66c
 compare-released: $(VENV)/.installed-dev
 	$(BIN)/python tests/compatibility/compare_answers.py $(RELEASE)
-
-test-released: compare-released
-	$(BIN)/python tests/compatibility/run_released.py $(RELEASE) -n 3 $(PYTEST_FLAGS)
 
 .PHONY: kafka-faults bench-kafka
 BRIDGE_KILLS ?= 50

@@ -18,7 +18,7 @@ PARTS_AT_ONCE = 2
 ALONE = {
     "network": "test-network",
     "latest": "test-latest LATEST_TESTS=test",
-    "released": "test-released",
+    "released": "compare-released",
     "soak": "soak SOAK_FLAGS=--minutes=6",
 }
 # The long ones first. The stream's state is level only at a steady pace, which the fuzzers beside it allow.

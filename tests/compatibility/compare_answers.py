@@ -1,16 +1,19 @@
 """Compare the matches of a release with today's: ``compare_answers.py RELEASE [LATER COMMIT]``.
 
-It fails unless `expected_failures.toml` has a reason for each lost match. All differences go to `REPORT`.
+It fails unless `lost_matches.toml` has a reason for each lost match. All differences go to `REPORT`.
 """
 
 from __future__ import annotations
 
+import io
 import json
 import os
 import re
 import subprocess
 import sys
+import tarfile
 import tempfile
+import tomllib
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -18,8 +21,9 @@ from pathlib import Path
 from typing import Any, NamedTuple, TypeAlias
 
 from answer_inputs import Suite, generated_searches, real_searches, table_files
-from run_released import HERE, ROOT, check_out, release
 
+HERE = Path(__file__).absolute().parent
+ROOT = HERE.parents[1]
 REPORT = ROOT / "build" / "changed-answers.ndjson"
 PROSE = Path(os.environ.get("PUBSUB_CLUSTER_SHARED", ROOT.parent / "shared")) / "data" / "prose"
 SOURCE = ("pubsub_cluster", "cli", "coordinator", "shm", "tuner", "workers")
@@ -38,11 +42,21 @@ class Match(NamedTuple):
     event: str
 
 
+def check_out(commit: str, folder: Path) -> None:
+    """Write the source of a commit into `folder`."""
+    archive = subprocess.run(["git", "archive", commit, *SOURCE], cwd=ROOT, stdout=subprocess.PIPE)
+    if archive.returncode:
+        raise SystemExit(f"git cannot read commit {commit}. In a shallow clone, run `git fetch --unshallow`.")
+    with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
+        files.extraction_filter = getattr(tarfile, "data_filter", None)  # new in Python 3.11.4
+        files.extractall(folder)
+
+
 def answers_of(folder: Path, side: str, commit: str | None) -> list[Answers]:
     """Run a commit, or the working tree, on the suites in a folder."""
     source, answers = ROOT, folder / f"{side}.json"
     if commit is not None:
-        check_out(commit, SOURCE, source := folder / side)
+        check_out(commit, source := folder / side)
     command = [sys.executable, HERE / "answer.py", source, folder / "suites.json", answers]
     subprocess.run(command, env=os.environ | {"PYTHONPATH": str(source)}, check=True, timeout=ANSWER_S_MAX)
     return list(json.loads(answers.read_text()))
@@ -79,7 +93,7 @@ def examples(matches: list[Match]) -> str:
 
 def main(commit: str, later: str | None = None) -> int:
     """Print the differences, and return the exit code."""
-    reasons = release(commit).get("lost", [])
+    reasons = tomllib.loads((HERE / "lost_matches.toml").read_text()).get("lost", [])
     with tempfile.TemporaryDirectory(prefix="psc-answers-") as name, ThreadPoolExecutor() as pool:
         folder = Path(name)
         suites = [*generated_searches(), *table_files(folder)]

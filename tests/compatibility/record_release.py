@@ -1,4 +1,4 @@
-"""Record the API and the stored formats of the importable version: ``record_release.py VERSION``.
+"""Record the stored formats of the importable version: ``record_release.py VERSION``.
 
 Put the checkout to record on ``PYTHONPATH``.
 """
@@ -16,7 +16,6 @@ import time
 from pathlib import Path
 from typing import Any
 
-import public_api
 import record_alerts
 import record_applications
 import record_queues
@@ -171,7 +170,7 @@ def _run_service() -> dict[str, Any]:
 
 
 def record(version: str) -> None:
-    """Write the two files of a release; existing ones are never replaced."""
+    """Write the archive of a release; an existing one is never replaced."""
     with tempfile.TemporaryDirectory() as folder, contextlib.chdir(folder):
         _run_pipeline()
         _run_cluster()
@@ -196,8 +195,6 @@ def record(version: str) -> None:
         with tarfile.open(RELEASES / f"{version}.tar.gz", "x:gz") as archive:
             for name in stored:
                 archive.add(name, filter=lambda entry: None if entry.name.endswith(TRANSIENT) else entry)
-    with (RELEASES / f"{version}.api.txt").open("x") as file:
-        file.writelines(f"{line}\n" for line in sorted(public_api.describe()))
 
 
 if __name__ == "__main__":

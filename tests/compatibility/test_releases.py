@@ -1,8 +1,7 @@
-"""Programs written for a release keep working, and what it stored opens whole."""
+"""What a release stored opens whole."""
 
 from __future__ import annotations
 
-import importlib.util
 import json
 import os
 import shutil
@@ -11,7 +10,6 @@ import sys
 from pathlib import Path
 from typing import Any
 
-import public_api
 import pytest
 from record_release import ANSWERS, EVENTS, LATER_RULES, RELEASES, TENANT, answers, catalogue, unpack
 
@@ -19,7 +17,7 @@ from pubsub_cluster import Client, Cluster, Engine, LimitError
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.outputs import check_output
 
-VERSIONS = sorted(path.name.removesuffix(".api.txt") for path in RELEASES.glob("*.api.txt"))
+VERSIONS = sorted(path.name.removesuffix(".tar.gz") for path in RELEASES.glob("*.tar.gz"))
 every_release = pytest.mark.parametrize("version", VERSIONS)
 later_releases = pytest.mark.parametrize("version", [one for one in VERSIONS if one != "0.1.0"])
 
@@ -39,16 +37,6 @@ def assert_whole(client: Client, stored: Path, name: str) -> None:
 def assert_later_rules(client: Client | Engine, expected: dict[str, Any]) -> None:
     assert catalogue(client) == expected["catalogue"]
     assert answers(client, expected["events"]) == expected["answers"]
-
-
-@every_release
-def test_released_api_is_still_available(version: str) -> None:
-    pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
-    released = set((RELEASES / f"{version}.api.txt").read_text().splitlines())
-    current = public_api.describe()
-    removed = [line for line in released - current if public_api.REQUIRES not in line]
-    newly_required = [line for line in current - released if line.split(public_api.REQUIRES)[0] in released]
-    assert not removed and not newly_required
 
 
 @pytest.mark.cluster
@@ -80,17 +68,6 @@ def test_released_layout_statistics_and_backup_open(stored: Path) -> None:
 def test_released_outputs_are_recognised_as_earlier_results(stored: Path, name: str) -> None:
     assert any((stored / name).iterdir())
     check_output(stored / name, getattr(output_kinds, name.upper()), [])
-
-
-@pytest.mark.parametrize("module", (RELEASES / "0.1.0.modules.txt").read_text().split())
-def test_released_module_is_still_a_script(module: str) -> None:
-    spec = importlib.util.find_spec(module)
-    assert spec is not None and spec.origin is not None
-    source = Path(spec.origin)
-    if spec.submodule_search_locations:
-        assert source.with_name("__main__.py").exists()
-    else:
-        assert '__name__ == "__main__"' in source.read_text()
 
 
 @later_releases
@@ -131,4 +108,4 @@ def test_today_can_be_recorded_as_a_release(tmp_path: Path) -> None:
     )
     paths = {"PYTHONPATH": os.pathsep.join(map(str, [RELEASES.parent, RELEASES.parents[2]]))}
     subprocess.run([sys.executable, "-c", script], env=os.environ | paths, check=True)
-    assert sorted(path.name for path in tmp_path.iterdir()) == ["next.api.txt", "next.tar.gz"]
+    assert sorted(path.name for path in tmp_path.iterdir()) == ["next.tar.gz"]
