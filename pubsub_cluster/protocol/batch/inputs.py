@@ -41,7 +41,7 @@ def payload_of(batch: Any) -> Payload:
     raise EventError(
         "unsupported batch type",
         seen=type(batch).__name__,
-        remedy="Pass one or more events, a dict of columns, JSON, or a pandas, polars or Arrow frame.",
+        remedy="Pass one or more events, a dict of arrays, JSON, or a pandas, polars or Arrow frame.",
     )
 
 
@@ -56,7 +56,13 @@ def _is_columns(batch: Mapping[str, Any]) -> bool:
     # Some arrays of pandas 1 have no `__array__`, and those of Arrow have no `ndim`.
     if any(getattr(one, "ndim", 1) for one in values if hasattr(one, "__array__") or hasattr(one, "isna")):
         return True
-    return all(isinstance(one, Sequence) and not isinstance(one, str | bytes) for one in values)
+    if all(isinstance(one, Sequence) and not isinstance(one, str | bytes) for one in values):
+        raise EventError(
+            "a dict that is empty or has only lists could be one event or columns",
+            seen=list(batch),
+            remedy="For one event, pass [event]. For columns, pass NumPy arrays or a data frame.",
+        )
+    return False
 
 
 def _of_objects(events: list[Any]) -> Payload:
