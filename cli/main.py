@@ -147,7 +147,7 @@ class LazyGroup(CommandGroup):
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run a command with uniform error reporting."""
-        # Commands print refusals and findings themselves, with file names and line numbers.
+        # Commands print findings themselves, with file names and line numbers.
         with reporting(ctx), warnings.catch_warnings(action="ignore", category=PubSubWarning):
             warnings.simplefilter("always", EventValueWarning)
             warnings.showwarning = lambda message, *_, **__: note(f"Warning: {message}")

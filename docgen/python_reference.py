@@ -31,8 +31,6 @@ from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.base.user_warnings import (
     EventValueWarning,
     PubSubWarning,
-    RefusedEventWarning,
-    RefusedItemWarning,
     SubscriptionWarning,
     UnconfirmedEventWarning,
 )
@@ -48,8 +46,7 @@ CLASSES: dict[type, tuple[str, ...] | None] = {
     Preview: ("match_rate", "to_json"),
     Plan: ("to_json",),
     Finding: (),
-    **dict.fromkeys((PubSubWarning, SubscriptionWarning, RefusedEventWarning, EventValueWarning), ()),
-    RefusedItemWarning: (),
+    **dict.fromkeys((PubSubWarning, SubscriptionWarning, EventValueWarning), ()),
     UnconfirmedEventWarning: (),
     client.Notification: (),
     client.Pending: ("done", "result"),

@@ -97,7 +97,7 @@ def load_items(
         tally.findings.add(block.path, number, [("owner_kept", text)])
 
     # Reading overlaps with the requests in flight, also across chunks.
-    coming = client.subscribe_stream(items(), retained=0)
+    coming = client.subscribe_stream(items(), retained=0, strict=False)
     last_block = None
     while results := list(islice(coming, RESULTS_PER_CHUNK)):
         entries = [in_flight.popleft() for _ in results]
@@ -151,10 +151,10 @@ class _DryRun:
         self.update_many, self.describe_many = self._engine.update_many, self._engine.describe_many
 
     def subscribe_stream(
-        self, items: Iterator[dict[str, Any]], retained: int
+        self, items: Iterator[dict[str, Any]], retained: int, strict: bool
     ) -> Iterator[Subscription | PubSubError]:
         while some := list(islice(items, RESULTS_PER_CHUNK)):
-            yield from self._engine.subscribe_many(some)
+            yield from self._engine.subscribe_many(some, strict=strict)
 
 
 @click.command()

@@ -36,7 +36,7 @@ def _published(client: Client, batch: Batch, **how: Any) -> Matches:
     if batch.unopened is not None:
         client.report_unopened(batch.unopened)
     try:
-        return client.publish(batch.data, **how)
+        return client.publish(batch.data, strict=False, **how)
     except LimitError as error:
         if batch.event_count > 1 or error.fields.get("limit_name") != "batch_size_bytes_max":
             raise

@@ -26,7 +26,7 @@ def replace_existing(
         return 0
     # An update keeps the owner, and the wire does not let it name one.
     changed = [{name: x for name, x in items[i].items() if name != "owner"} for i in places]
-    for i, result in zip(places, client.update_many(changed), strict=True):
+    for i, result in zip(places, client.update_many(changed, strict=False), strict=True):
         results[i] = result
     replaced = [i for i in places if not isinstance(results[i], PubSubError)]
     owned = [i for i in replaced if items[i].get("owner") is not None]

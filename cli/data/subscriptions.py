@@ -155,7 +155,7 @@ def pause(connect: Callable[[], Client], ids: tuple[str, ...], as_json: bool) ->
       pubsub-cluster pause high-price
     """
     with connect() as client:
-        results = client.update_many([{"id": name, "enabled": False} for name in ids])
+        results = client.update_many([{"id": name, "enabled": False} for name in ids], strict=False)
     _print_results(ids, results, "paused", "Paused", as_json)
 
 
@@ -173,7 +173,7 @@ def resume(connect: Callable[[], Client], ids: tuple[str, ...], as_json: bool) -
       pubsub-cluster resume high-price
     """
     with connect() as client:
-        results = client.update_many([{"id": name, "enabled": True} for name in ids])
+        results = client.update_many([{"id": name, "enabled": True} for name in ids], strict=False)
     _print_results(ids, results, "resumed", "Resumed", as_json)
 
 
@@ -277,7 +277,7 @@ def unsubscribe(
     for file in files:
         ids = (*ids, *read_ids(file))
     with connect() as client:
-        results = client.unsubscribe_many(list(ids))
+        results = client.unsubscribe_many(list(ids), strict=False)
     _print_results(ids, results, "removed", "Unsubscribed", as_json)
 
 

@@ -259,7 +259,7 @@ def _load(client: Client, control: Client, alerts: list[Alert], screen: Screen) 
                 bar.advance(count - answered)
                 answered = count
 
-            results = client.subscribe_many([alert.item() for alert in some], on_progress=on_progress)
+            results = client.subscribe_many([alert.item() for alert in some], on_progress, strict=False)
             for i, result in enumerate(results, start=first):
                 if isinstance(result, PubSubError):
                     raise ClusterError(

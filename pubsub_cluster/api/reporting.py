@@ -1,37 +1,31 @@
-"""Turns refusals and the linter's findings into Python warnings, for the clients and `Engine`."""
+"""Raises for refusals and warns of the linter's findings, for the clients and `Engine`."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from pubsub_cluster.api.changes import Subscription
 from pubsub_cluster.api.matches import Matches
 from pubsub_cluster.base.errors import PubSubError, UnknownIdError
-from pubsub_cluster.base.user_warnings import (
-    RefusedEventWarning,
-    RefusedItemWarning,
-    SubscriptionWarning,
-    is_named_as_error,
-    warn,
-)
+from pubsub_cluster.base.flags import flag
+from pubsub_cluster.base.user_warnings import SubscriptionWarning, warn
 from pubsub_cluster.language.lint.findings import ADVICE_CODES
 
 T = TypeVar("T")
 
 
 def report_refused(matches: Matches, strict: bool) -> Matches:
-    """Return `matches` after a warning about its refused events; with `strict`, raise the first error."""
-    if matches.refused:
-        first, count = min(matches.refused), len(matches.refused)
-        error = matches.refused[first]
-        summary = f"{count:,} of {matches.event_count:,} events were refused"
-        if strict:
-            error.fields.update(event_index=first, refused_count=count)
-            error.add_note(f"This is event {first}. {summary}; the others were matched.")
-            raise error
-        warn(f"{summary} (see Matches.refused). Event {first}: {error}", RefusedEventWarning)
+    """Return `matches`, unless an event was refused and `strict` is set."""
+    if matches.refused and flag("strict", strict):
+        raise error_of_events(matches, matches)
     return matches
+
+
+def error_of_events(matches: Matches, results: Any) -> PubSubError:
+    """Return the error to raise for a batch with refused events."""
+    at = min(matches.refused)
+    return _error("event", matches.refused[at], at, len(matches.refused), matches.event_count, results)
 
 
 class RefusedItems:
@@ -40,30 +34,42 @@ class RefusedItems:
     def __init__(self, is_removal: bool = False) -> None:
         self._harmless = (UnknownIdError,) if is_removal else ()
         self._total = self._count = 0
-        self._first = ""
+        self._first: tuple[PubSubError, int] | None = None
 
     def add(self, results: Sequence[object]) -> None:
         """Count the next results."""
         for at, result in enumerate(results, self._total):
             if isinstance(result, PubSubError) and not isinstance(result, self._harmless):
                 self._count += 1
-                self._first = self._first or f"Item {at}: {result}"
+                self._first = self._first or (result, at)
         self._total += len(results)
 
-    def report(self) -> None:
-        """Warn if any item was refused. A broad filter does not raise it, as that would lose the results."""
-        if self._count:
-            summary = f"{self._count:,} of {self._total:,} items were refused"
-            may_raise = is_named_as_error(RefusedItemWarning)
-            warn(f"{summary} (see the results). {self._first}", RefusedItemWarning, may_raise)
+    def raise_error(self, results: list[Any]) -> None:
+        """Raise an error with these results, if any item was refused."""
+        if self._first is not None:
+            raise _error("item", *self._first, self._count, self._total, results)
 
 
-def report_refused_items(results: list[T], is_removal: bool = False) -> list[T]:
-    """Return all results of a bulk change after a warning about its refused items."""
-    refused = RefusedItems(is_removal)
-    refused.add(results)
-    refused.report()
+def report_refused_items(results: list[T], strict: bool, is_removal: bool = False) -> list[T]:
+    """Return the results of a bulk change, unless an item was refused and `strict` is set."""
+    if flag("strict", strict):
+        refused = RefusedItems(is_removal)
+        refused.add(results)
+        refused.raise_error(results)
     return results
+
+
+def _error(noun: str, first: PubSubError, at: int, count: int, total: int, results: Any) -> PubSubError:
+    # A copy: `results` holds the original, and that cycle would keep the caller's frames alive.
+    condition = f"{count:,} of {total:,} {noun}s were refused; {noun} {at}: {first.condition}"
+    error = type(first)(condition, seen=first.seen, limit=first.limit, remedy=first.remedy)
+    error.fields = {**first.fields, f"{noun}_index": at, "refused_count": count}
+    error.results = results
+    error.add_note(
+        f"The other {noun}s have taken effect. See this error's `results`, or pass strict=False to get "
+        "refusals in the result."
+    )
+    return error
 
 
 def report_findings(results: Iterable[Subscription | PubSubError], reported: set[str]) -> None:

@@ -30,10 +30,17 @@ class PubSubError(Exception):
         What the reader can do next.
     **fields : object
         Further named facts (``event_index``, ``position``, ...), kept in `fields`.
+
+    Attributes
+    ----------
+    results : Matches, list or None
+        If a call has refused some events or items and handled the others: what it would have returned with
+        ``strict=False``. Otherwise None.
     """
 
     code: ClassVar[str] = "error"
     caller_fault: ClassVar[bool] = False
+    results: Any = None
 
     def __init__(
         self, condition: str, *, seen: Any = None, limit: Any = None, remedy: str | None = None, **fields: Any
@@ -62,7 +69,11 @@ class PubSubError(Exception):
         return f"{text}. {self.remedy}" if self.remedy else text
 
     def __reduce__(self) -> Any:
-        return (error_from_dict, (self.to_dict(),))
+        return (
+            error_from_dict,
+            (self.to_dict(),),
+            None if self.results is None else {"results": self.results},
+        )
 
     def detached(self) -> Self:
         """Drop the traceback and causes, which would keep a stored error's frames and inputs alive."""

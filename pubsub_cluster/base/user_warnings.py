@@ -19,25 +19,12 @@ class SubscriptionWarning(PubSubWarning):
     """A subscription was accepted, but probably does not mean what was intended, or is slow to match."""
 
 
-class RefusedEventWarning(PubSubWarning):
-    """Events of a batch were refused, and so matched nothing."""
-
-
-class RefusedItemWarning(PubSubWarning):
-    """Items of a bulk change were refused; its results have the error in the place of each."""
-
-
 class UnconfirmedEventWarning(PubSubWarning):
     """A client ended with events that were refused or not answered, and no call had reported them."""
 
 
 class EventValueWarning(PubSubWarning):
     """Events were accepted, but a value was probably not read as intended."""
-
-
-def is_named_as_error(category: type[PubSubWarning]) -> bool:
-    """Return whether a filter makes an error of this very category, and not only of a base class."""
-    return any(action == "error" and named is category for action, _, named, _, _ in warnings.filters)
 
 
 def warn(message: str, category: type[PubSubWarning], may_raise: bool = True) -> None:

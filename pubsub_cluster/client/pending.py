@@ -31,7 +31,7 @@ class BasePending:
         self._failed_count = 0  # its part of the session's `failed_event_count`
 
     def _on_finish(self, on_answer: Callable[[Self], object] | None) -> None:
-        """Count the events that failed, so that `close` warns unless `result` reports them first."""
+        """Count the events that failed, so that `close` raises unless `result` reports them first."""
         if not self._is_read:
             reply, count = self._request.reply, self._request.event_count
             self._failed_count = count if reply is None else len(reply.header.get("refused", ()))
@@ -49,7 +49,7 @@ class BasePending:
         """The `time.monotonic` time of completion, or None while pending."""
         return self._request.finished_at_s
 
-    async def _result(self, strict: bool = False) -> Matches:
+    async def _result(self, strict: bool = True) -> Matches:
         if self._failed_count:
             self._session.failed_event_count = max(self._session.failed_event_count - self._failed_count, 0)
         self._is_read, self._failed_count = True, 0
@@ -65,10 +65,10 @@ class Pending(BasePending):
 
     __slots__ = ()
 
-    def result(self, *, strict: bool = False) -> Matches:
+    def result(self, *, strict: bool = True) -> Matches:
         """Return the matches, waiting until the request's timeout if necessary.
 
-        Refused events give a warning, or an error with `strict`.
+        `strict` is as for `Client.publish`.
 
         Raises
         ------
@@ -84,7 +84,7 @@ class AsyncPending(BasePending):
 
     __slots__ = ()
 
-    async def result(self, *, strict: bool = False) -> Matches:
+    async def result(self, *, strict: bool = True) -> Matches:
         """Return the matches, as `Pending.result`."""
         return await self._result(strict)
 

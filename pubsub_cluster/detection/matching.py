@@ -47,7 +47,7 @@ class EngineMatcher:
 
     def __call__(self, events: list[Event]) -> Answer:
         """Return the matches of each event."""
-        found = self._engine.publish(events)
+        found = self._engine.publish(events, strict=False)
         assert found.offsets is not None and found.handles is not None
         offsets, positions = found.offsets.tolist(), self._position
         handles = found.handles.tolist()

@@ -26,7 +26,6 @@ from pubsub_cluster.api.changes import (
     with_wire_values,
 )
 from pubsub_cluster.api.explanation import Explanation, explain_event
-from pubsub_cluster.api.file_items import keep_disabled
 from pubsub_cluster.api.matches import Matches
 from pubsub_cluster.api.reporting import report_findings, report_refused_items
 from pubsub_cluster.api.splitting import split_batch
@@ -155,10 +154,9 @@ class Engine:
         on_progress: Callable[[int], None] | None = None,
         *,
         replace: bool = False,
+        strict: bool = True,
     ) -> list[Subscription | PubSubError]:
-        """Make many subscriptions; return a result or an error for each. A refusal stops no other item.
-
-        One `RefusedItemWarning` gives the number of refused items and the first reason.
+        """Make many subscriptions; return a result for each. A refusal stops no other item.
 
         Parameters
         ----------
@@ -169,11 +167,13 @@ class Engine:
             Called with the number of items done so far, once per 2,000.
         replace : bool
             As for `Client.subscribe`.
+        strict : bool
+            If any item is refused, raise the first one's error after the others have taken effect; its
+            ``results`` has the whole list. With False, return that list.
         """
-        if replace := flag("replace", replace):
-            keep_disabled(items)
+        replace, strict = flag("replace", replace), flag("strict", strict)
         return self._change_many(
-            Op.SUBSCRIBE, SUBSCRIBE_ITEM_FIELDS, whole_items(items), on_progress, replace
+            Op.SUBSCRIBE, SUBSCRIBE_ITEM_FIELDS, whole_items(items), on_progress, strict, replace
         )
 
     def update(
@@ -200,24 +200,28 @@ class Engine:
         return self._change(Registry.stage_update, standard_update(given))
 
     def update_many(
-        self, items: Iterable[Mapping[str, Any]], on_progress: Callable[[int], None] | None = None
+        self,
+        items: Iterable[Mapping[str, Any]],
+        on_progress: Callable[[int], None] | None = None,
+        *,
+        strict: bool = True,
     ) -> list[Subscription | PubSubError]:
         """Replace many subscriptions; items as in `subscribe_many`, with ``id`` and without ``owner``."""
-        return self._change_many(Op.UPDATE, _UPDATE_FIELDS, items, on_progress)
+        return self._change_many(Op.UPDATE, _UPDATE_FIELDS, items, on_progress, strict)
 
     def unsubscribe(self, id: str) -> None:
         """Remove a subscription; raises `UnknownIdError`."""
         with self._locks.state:
             self._table.change(Registry.stage_unsubscribe, name_text(id))
 
-    def unsubscribe_many(self, ids: Iterable[str]) -> list[PubSubError | None]:
-        """Remove many subscriptions; return an error or None for each id."""
+    def unsubscribe_many(self, ids: Iterable[str], *, strict: bool = True) -> list[PubSubError | None]:
+        """Remove many subscriptions; see `Client.unsubscribe_many`."""
         results: list[PubSubError | None] = []
         for chunk in chunks_of(ids):
             with self._locks.state:
                 answers = self._table.change_many(Op.UNSUBSCRIBE, list(map(name_text, chunk)))
             results += [answer if isinstance(answer, PubSubError) else None for answer in answers]
-        return report_refused_items(results, is_removal=True)
+        return report_refused_items(results, strict, is_removal=True)
 
     def unsubscribe_expired(self) -> int:
         """Remove all subscriptions whose ``valid_until`` has passed; return their number."""
@@ -250,6 +254,7 @@ class Engine:
         fields: Fields,
         items: Iterable[Mapping[str, Any]],
         on_progress: Callable[[int], None] | None,
+        strict: bool,
         replace: bool = False,
     ) -> list[Subscription | PubSubError]:
         results: list[Subscription | PubSubError] = []
@@ -267,7 +272,7 @@ class Engine:
             if on_progress is not None:
                 on_progress(len(results))
         report_findings(results, set())
-        return report_refused_items(results)
+        return report_refused_items(results, strict)
 
     def _replace_existing(self, items: list[Any], answers: list[Any]) -> None:
         """Update the subscriptions whose id was taken, and put the outcomes in `answers`."""
@@ -318,9 +323,9 @@ class Engine:
             return ids
 
     def publish(
-        self, batch: Any, *, at: datetime | int | None = None, ids: bool = False, strict: bool = False
+        self, batch: Any, *, at: datetime | int | None = None, ids: bool = False, strict: bool = True
     ) -> Matches:
-        """Match a batch; an event that is refused has its error in `Matches.refused`.
+        """Match a batch. A refused event stops no other.
 
         Parameters
         ----------
@@ -331,7 +336,8 @@ class Engine:
         ids : bool
             Return text ids too.
         strict : bool
-            Raise the first refused event's error instead of a `RefusedEventWarning`.
+            If any event is refused, raise the first one's error after the others are matched; its
+            ``results`` has the `Matches`. With False, return them, with the errors in `Matches.refused`.
         """
         return match_in_batches(batch, self._table.limits, lambda one: self._publish(one, at, ids), strict)
 

@@ -51,13 +51,13 @@ log = logging.getLogger("pubsub_cluster.pipeline")
 call_through(__name__, __name__)
 
 
-def match(events: DataFrame, layout: RuleSource, **options: Any) -> DataFrame:
+def match(events: DataFrame, layout: RuleSource, *, strict: bool = True, **options: Any) -> DataFrame:
     """Return the matches of a DataFrame's events. Takes the options of `match_events`.
 
-    Rejected events, such as those without an id, are reported by a `RefusedEventWarning` when the job runs;
-    under Spark Connect, in the executors' logs. With ``strict=True`` they fail the job.
+    The result has no place for a rejected event, such as one without an id, so that fails the job.
+    ``strict=False`` leaves such events out, and `match_events` returns them as rows.
     """
-    return matches(_match_frame(events, layout, reports_rejects=not options.get("strict"), **options))
+    return matches(_match_frame(events, layout, strict=strict, **options))
 
 
 def match_events(
@@ -255,7 +255,6 @@ def match_input(
     per_event: bool = False,
     envelope: str | None = None,
     tally: bool = False,
-    reports_rejects: bool = False,
     forward: Forward | None = None,
     left_out: tuple[int, ...] = (),
     forwards_all: bool = False,
@@ -263,7 +262,7 @@ def match_input(
 ) -> DataFrame:
     """Match an input that was made for the `needs_of` a generation. The caller has checked its columns.
 
-    See `match_events`; from `tally` on, see `Shape`, `Reporter` and `MatchOptions`. `left_out`
+    See `match_events`; from `tally` on, see `Shape` and `MatchOptions`. `left_out`
     has the handles of all `affected_rules`, which otherwise fail the call.
     """
     layers = layers_of(generation)
@@ -281,7 +280,7 @@ def match_input(
     shape = Shape(ids, owners, metadata, per_event, opens_envelopes(events, envelope), tally)
     result_type, describe = described or (shape.result_type(events, generation), None)
     rows = ResultRows(arrow_schema(result_type)) if described else shape.rows(events, generation)
-    report = reporter(spark, reports_rejects)
+    report = reporter(spark)
     drop = events.dropped_members
     if shape.entries:  # these envelopes move their own members
         drop |= {f"{place}.{name}" for place in (ENVELOPE, LOG_CONTEXT) for name in drop}

@@ -22,7 +22,6 @@ from pubsub_cluster import (
     EventError,
     EventValueWarning,
     Limits,
-    RefusedEventWarning,
     Schema,
     WindowError,
     attr,

@@ -31,7 +31,6 @@ from pubsub_cluster import (
     LimitError,
     Limits,
     PubSubError,
-    RefusedEventWarning,
     Schema,
     SharedIndex,
 )

@@ -10,7 +10,7 @@ import contextlib
 import os
 import time
 from collections import deque
-from collections.abc import AsyncGenerator, AsyncIterable, Callable, Iterable, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterable, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import aclosing
 from datetime import datetime
 from functools import partial
@@ -34,10 +34,9 @@ from pubsub_cluster.api.encoding import (
     coalesced_publication,
     publication_of,
 )
-from pubsub_cluster.api.file_items import keep_disabled
 from pubsub_cluster.api.matches import Matches, matches_from_reply
 from pubsub_cluster.api.plans import joining
-from pubsub_cluster.api.reporting import RefusedItems, report_refused, report_refused_items
+from pubsub_cluster.api.reporting import RefusedItems, error_of_events, report_refused, report_refused_items
 from pubsub_cluster.api.splitting import ATOMIC_TYPES, is_splittable, joined_matches, split_batch
 from pubsub_cluster.api.timestamp_units import UnitCheck
 from pubsub_cluster.base.errors import CallerError, EventError, PubSubError, UnknownQueueError
@@ -181,10 +180,9 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         retained: int = RETAINED_DEFAULT,
         replace: bool = False,
         set: str | None = None,
+        strict: bool = True,
     ) -> list[Subscription | PubSubError]:
         """Create many subscriptions with pipelined requests. A rejected item does not affect the others.
-
-        One `RefusedItemWarning` gives the number of refused items and the first reason.
 
         Parameters
         ----------
@@ -201,16 +199,18 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
             As for `subscribe`. Of several items with one id, the last valid one remains.
         set : str, optional
             As for `subscribe`, for the items that have no ``set`` of their own.
+        strict : bool
+            If any item is refused, raise the first one's error after the others have taken effect; its
+            ``results`` has the whole list. With False, return that list.
 
         Returns
         -------
         list of Subscription or PubSubError
             In the order of the items.
         """
-        if replace := flag("replace", replace):
-            keep_disabled(items)
+        replace, strict = flag("replace", replace), flag("strict", strict)
         found = self._subscribe(whole_items(items), retained, replace, set)
-        return report_refused_items(await _collected(found, on_progress))
+        return report_refused_items(await _collected(found, on_progress), strict)
 
     def _subscribe(
         self, items: Iterable[Mapping[str, Any]], retained: int, replace: bool, set: str | None
@@ -226,19 +226,21 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
             yield [result for result, _ in await create_or_replace(self._catalogue, part, retained)]
 
     async def subscribe_stream(
-        self, items: Iterable[Any], *, retained: int = RETAINED_DEFAULT
+        self, items: Iterable[Any], *, retained: int = RETAINED_DEFAULT, strict: bool = True
     ) -> AsyncGenerator[Subscription | PubSubError, None]:
         """Like `subscribe_many`, but yield the results, for inputs that do not fit in memory.
 
-        Items are read a few thousand ahead of the results. A warning about refused ones comes at the end.
+        Items are read a few thousand ahead of the results. A refused item yields its error. With `strict`,
+        the first such error is also raised at the end, with empty ``results``.
         """
-        refused = RefusedItems()
+        refused, strict = RefusedItems(), flag("strict", strict)
         async with aclosing(self._catalogue.subscribe(map(joining, whole_items(items)), retained)) as found:
             async for results in found:
                 refused.add(results)
                 for result in results:
                     yield result
-        refused.report()
+        if strict:
+            refused.raise_error([])
 
     async def update(
         self,
@@ -280,10 +282,17 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         return _raised((await _collected(self._catalogue.update([given]), None))[0])
 
     async def update_many(
-        self, items: Iterable[Mapping[str, Any]], on_progress: Callable[[int], None] | None = None
+        self,
+        items: Iterable[Mapping[str, Any]],
+        on_progress: Callable[[int], None] | None = None,
+        *,
+        strict: bool = True,
     ) -> list[Subscription | PubSubError]:
-        """Update many subscriptions; an item has ``id``, and ``expr`` or other arguments of `update`."""
-        return report_refused_items(await _collected(self._catalogue.update(items), on_progress))
+        """Update many subscriptions; an item has ``id``, and ``expr`` or other arguments of `update`.
+
+        `strict` is as for `subscribe_many`.
+        """
+        return report_refused_items(await _collected(self._catalogue.update(items), on_progress), strict)
 
     async def unsubscribe(self, id: str, *, if_revision: int | None = None) -> None:
         """Remove a subscription; no later batch sees it.
@@ -301,9 +310,12 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         if error is not None:
             raise error
 
-    async def unsubscribe_many(self, ids: Iterable[str]) -> list[PubSubError | None]:
-        """Remove many subscriptions; the result has an error or None for each id."""
-        return report_refused_items(await self._catalogue.remove(ids), is_removal=True)
+    async def unsubscribe_many(self, ids: Iterable[str], *, strict: bool = True) -> list[PubSubError | None]:
+        """Remove many subscriptions; the result has an error or None for each id.
+
+        `strict` is as for `subscribe_many`, but an unknown id raises nothing.
+        """
+        return report_refused_items(await self._catalogue.remove(ids), strict, is_removal=True)
 
     async def unsubscribe_owner(self, owner: str, *, discard: bool = False) -> int:
         """Remove all subscriptions of an owner, a page at a time; return their number.
@@ -435,7 +447,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         batch_id: str | None = None,
         at: datetime | int | None = None,
         valid_until: Validity | None = None,
-        strict: bool = False,
+        strict: bool = True,
     ) -> Matches:
         """Publish a batch of events and return its matches.
 
@@ -443,7 +455,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         ----------
         batch : events, columns, a frame or JSON
             One event, or a list or iterator of them (dicts, pydantic models, dataclasses, named tuples); a
-            dict of equal-length columns; a pandas, polars or Arrow frame; or JSON, as lines or one array.
+            dict of equal-length arrays; a pandas, polars or Arrow frame; or JSON, as lines or one array.
             Frames and iterators of any length are split into batches. If one of those fails, the error's
             ``fields["published_count"]`` is the number of events before it.
         answer : {"handles", "counts", "none"}
@@ -458,13 +470,15 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         valid_until : datetime, date, str or int, optional
             Retain the events for later subscriptions until this time; see `subscribe`.
         strict : bool
-            Raise the first refused event's error instead of a `RefusedEventWarning`. The other events are
-            matched and delivered either way.
+            If any event is refused, raise the first one's error after the others are matched and delivered;
+            its ``results`` has the `Matches`. With False, return them, with the errors in `Matches.refused`.
 
         Raises
         ------
         LimitError, BusyError, PoisonBatchError, ReplyTimeoutError
-            The batch as a whole was not matched. A refused event is in `Matches.refused` instead.
+            The batch as a whole was not matched, and the error's ``results`` is None.
+        CallerError
+            Events were refused; see `strict`.
         """
         if type(batch) not in ATOMIC_TYPES and is_splittable(batch):
             matches = await self._publish_parts(batch, answer, ids, batch_id, at, valid_until)
@@ -556,7 +570,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         answer: AnswerName = "handles",
         ids: bool = False,
         valid_until: Validity | None = None,
-        strict: bool = False,
+        strict: bool = True,
     ) -> AsyncGenerator[Matches, None]:
         """Publish batches with up to `in_flight` outstanding; yield their matches in order.
 
@@ -568,8 +582,42 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         A list is sent a fifth of `in_flight` at a time, and its batches with the same integer columns are
         coalesced, so listeners see them under one batch id. Other iterables may block, so their batches are
         sent as soon as they are produced.
+
+        With `strict`, a refused event ends the stream too, after the rest of a list, or the batches already
+        taken from another iterable, are published. The error's ``results`` lists the `Matches` that were not
+        yielded, beginning with those of that event's batch.
         """
-        in_flight = max(1, in_flight)
+        held: list[Matches] = []
+
+        def until_refusal() -> Iterator[Batch]:  # an iterator may be endless, so the error cannot wait for it
+            for batch in batches:
+                yield batch
+                if held:
+                    return
+
+        given = batches if isinstance(batches, list | tuple) else until_refusal()
+        try:
+            async with aclosing(self._stream(given, max(1, in_flight), answer, ids, valid_until)) as found:
+                async for matches in found:
+                    if held or (matches.refused and flag("strict", strict)):
+                        held.append(matches)
+                    else:
+                        yield matches
+        except PubSubError as error:
+            if held:
+                raise error from error_of_events(held[0], held)
+            raise
+        if held:
+            raise error_of_events(held[0], held)
+
+    async def _stream(
+        self,
+        batches: Iterable[Batch],
+        in_flight: int,
+        answer: AnswerName,
+        ids: bool,
+        valid_until: Validity | None,
+    ) -> AsyncGenerator[Matches, None]:
         if isinstance(batches, list | tuple) and in_flight >= PARTS_IN_FLIGHT:
 
             async def again(batch: Batch) -> Matches:
@@ -584,7 +632,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
             )
             async with aclosing(publish_list(self._session, batches, in_flight, publisher)) as found:
                 async for matches in found:
-                    yield report_refused(matches, strict)
+                    yield matches
             return
         sent: deque[Publication] = deque()
         last: Place | None = None
@@ -600,7 +648,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         senders = (partial(send, batch) for batch in batches)
         async with aclosing(ask_in_order(self._session, senders, in_flight)) as finished:
             async for request in finished:
-                yield report_refused(_matches(await self._session.wait(request), sent.popleft()), strict)
+                yield _matches(await self._session.wait(request), sent.popleft())
 
     async def acknowledge(self, receiver: int, sequence: int) -> None:
         """Acknowledge durable notifications without their listener; `receiver` is its ``receipts.number``."""
@@ -631,6 +679,9 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
                 parts.append(_matches(await self._session.wait(_awaited(request)), publication))
         except PubSubError as error:
             error.fields["published_count"] = sum(map(len, parts))
+            if any(part.refused for part in parts):  # a caller who continues from there must learn of them
+                earlier = joined_matches(parts)
+                raise error from error_of_events(earlier, earlier)
             raise
         return joined_matches(parts)
 

@@ -191,7 +191,9 @@ async def patch_subscription(
         wrap_expressions(fields, fields.pop("dialect", None))
         if "metadata" in given:
             fields["metadata"] = _merged(found["metadata"], given["metadata"])
-        [made] = await caller.client.update_many([{**fields, "id": id, "if_revision": found["revision"]}])
+        [made] = await caller.client.update_many(
+            [{**fields, "id": id, "if_revision": found["revision"]}], strict=False
+        )
         if isinstance(made, PubSubError):
             raise made
         patched = representation(found | fields | {"revision": made.revision})

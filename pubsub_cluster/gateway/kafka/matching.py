@@ -56,7 +56,7 @@ class MatchRequest:
                 if not pending.done:
                     self._client.receive(timeout_s)
                 if pending.done:
-                    self._accept(pending.result())
+                    self._accept(pending.result(strict=False))
             except PoisonBatchError as error:
                 self._split(error)
             except (ClusterError, QuotaError) as error:

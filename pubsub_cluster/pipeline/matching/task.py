@@ -162,7 +162,7 @@ def match_batches(
         _raise_first(rejects)
     if reports:
         if options.reporter is not None:
-            options.reporter.report(rejects.records(), notes)
+            options.reporter.report(notes)
         yield rows.of_columns({REJECT_COLUMN: pa.array(rejects.lines(), pa.string())})
 
 
@@ -232,7 +232,8 @@ def _raise_first(rejects: Rejects) -> None:
             seen=", ".join(
                 f"{key} {records[0][key]!r}" for key in ("first", "seen", "file") if records[0][key]
             ),
-            remedy="Correct the input, or run without `strict` (--strict) to match the rest.",
+            remedy="Correct the input. To match the rest, pass strict=False, or leave out --strict. "
+            "`match_events` returns the rejects as rows.",
         )
 
 

@@ -6,7 +6,6 @@ import dataclasses
 import hashlib
 import itertools
 import os
-import warnings
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -18,7 +17,6 @@ from pyspark.sql import functions as F
 
 from pubsub_cluster.base.errors import CallerError, ForbiddenError, PubSubError, StoreError, UnknownIdError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
-from pubsub_cluster.base.user_warnings import RefusedItemWarning
 from pubsub_cluster.client.client import Client
 from pubsub_cluster.embedded.engine import PRIVATE_ROWS_MAX, Engine
 from pubsub_cluster.pipeline.build.fragments import REMOVED_CODE
@@ -234,8 +232,7 @@ def _engine_of(items: Sequence[Any]) -> Engine:
     """Subscribe a list, so that ids, handles and errors are those of an engine."""
     engine = Engine(rows_max=max(PRIVATE_ROWS_MAX, len(items)), sampling=False)
     whole = [item if isinstance(item, Mapping) else {"expr": item} for item in items]
-    with warnings.catch_warnings(action="ignore", category=RefusedItemWarning):  # it is raised below
-        results = engine.subscribe_many(whole)
+    results = engine.subscribe_many(whole, strict=False)
     for at, result in enumerate(results):
         if isinstance(result, PubSubError):
             raise CallerError(

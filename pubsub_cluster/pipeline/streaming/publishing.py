@@ -180,7 +180,7 @@ def publish_rows(
     def finish() -> None:
         piece, pending, was_alone = waiting.popleft()
         try:
-            matches = pending.result()
+            matches = pending.result(strict=False)
         except LimitError as error:
             handle(piece, error, was_alone)
             return

@@ -15,7 +15,6 @@ from pubsub_cluster import (
     EventError,
     LimitError,
     Limits,
-    RefusedEventWarning,
     SubscriptionWarning,
 )
 from tests.support.commands import run
