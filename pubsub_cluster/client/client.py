@@ -164,7 +164,7 @@ class Client:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        """Close the connection, without replacing an exception by one of `send`."""
+        """Close the connection, without replacing an exception by one about events."""
         if error is None:
             self.close()
         else:
@@ -174,9 +174,9 @@ class Client:
     def close(self) -> None:
         """Wait for pending events as `flush` does, and close the connection.
 
-        Listeners stop and other pending requests fail. An error of `send` is raised after closing. An
-        `UnconfirmedEventWarning` gives the number of other events that failed, unless `Pending.result` has
-        reported them. A client that is still open when the interpreter exits waits too, and only warns.
+        Listeners stop and other pending requests fail. An error of `send` is raised after closing. So is a
+        `CallerError` if events of `publish_soon` have failed, unless `Pending.result` has reported them. A
+        client that is still open when the interpreter exits waits too, but can only warn.
         """
         with self._session:
             run(self._session.finish_and_close())

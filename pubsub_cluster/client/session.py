@@ -194,7 +194,7 @@ class Session:
         self.connection.waits_for_quota = waits_for_quota
 
     async def finish_and_close(self, may_raise: bool = True) -> None:
-        """Wait for the pending events and close; raise an error of `send`, and warn about other failures."""
+        """Wait for the pending events and close; raise for the failed ones that no call has reported."""
         try:
             await self.wait_for_events()
         except BaseException:
@@ -205,6 +205,8 @@ class Session:
                 self.close()
                 if may_raise and self.outgoing is not None:
                     self.outgoing.raise_error()
+                if may_raise and (count := self._take_unconfirmed_count()):
+                    raise CallerError(UNCONFIRMED.format(count, self.endpoint), failed_count=count)
             finally:
                 self._warn_of_unconfirmed()
 
@@ -252,15 +254,18 @@ class Session:
     def _is_over(self, request: Request) -> bool:
         return not self.connection.is_pending(request)
 
-    def _warn_of_unconfirmed(self) -> None:
+    def _take_unconfirmed_count(self) -> int:
         if self._pid != os.getpid():
-            return
+            return 0
         count, self.failed_event_count = self.failed_event_count, 0
         for request in self.connection.publications:
             count, request.event_count = count + request.event_count, 0
         if self.outgoing is not None:
             count += self.outgoing.take_unconfirmed_count()
-        if count:
+        return count
+
+    def _warn_of_unconfirmed(self) -> None:
+        if count := self._take_unconfirmed_count():
             warn(UNCONFIRMED.format(count, self.endpoint), UnconfirmedEventWarning, may_raise=False)
 
     def close(self) -> None:

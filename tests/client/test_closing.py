@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import gc
 import os
 import subprocess
@@ -12,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from pubsub_cluster import UnconfirmedEventWarning
+from pubsub_cluster import CallerError, UnconfirmedEventWarning
 from pubsub_cluster.base.errors import BusyError, LimitError
 from pubsub_cluster.client import AsyncClient, Client, Pending
 from pubsub_cluster.protocol.messages import Message, Op, error_frames
@@ -67,21 +68,21 @@ def test_only_unreported_failures_are_counted(cluster: FakeCluster, client: Clie
     for pending in (sent[2], sent[0]):
         with pytest.raises(LimitError):
             pending.result()
-    with pytest.warns(UnconfirmedEventWarning, match="^2 of"):
+    with pytest.raises(CallerError, match=r"^2 of"):
         client.close()
 
 
-def test_closing_does_not_raise_the_warning(cluster: FakeCluster, client: Client) -> None:
+def test_a_block_that_fails_keeps_its_error_and_warns(cluster: FakeCluster, client: Client) -> None:
     cluster.script = lambda _, m: SILENT if m.op == Op.PUBLISH else None
     client.publish_soon({"x": 1})
     client._session.timeout_s = 0.05
     with warnings.catch_warnings(record=True) as shown:
         warnings.simplefilter("error")
-        client.close()
+        with pytest.raises(KeyError), client:
+            raise KeyError
     assert [one.category for one in shown] == [UnconfirmedEventWarning]
 
 
-@pytest.mark.filterwarnings("ignore::pubsub_cluster.UnconfirmedEventWarning")
 def test_closing_ends_although_a_callback_keeps_publishing(cluster: FakeCluster, client: Client) -> None:
     def again(_: Pending | None) -> None:
         if not client._session.closed:
@@ -89,7 +90,8 @@ def test_closing_ends_although_a_callback_keeps_publishing(cluster: FakeCluster,
 
     again(None)
     client._session.timeout_s = 0.1
-    client.close()
+    with contextlib.suppress(CallerError):  # the last one may be unanswered
+        client.close()
     assert client._session.closed
 
 

@@ -13,7 +13,6 @@ from pubsub_cluster.base.errors import (
     PubSubError,
     ReplyTimeoutError,
 )
-from pubsub_cluster.base.user_warnings import UnconfirmedEventWarning
 from pubsub_cluster.client import Client, Pending
 from pubsub_cluster.protocol.messages import Message, Op, error_frames
 from tests.support.fake_cluster import SILENT, FakeCluster, Frames, matches_frames
@@ -104,7 +103,7 @@ def test_closing_fails_pending_publications(cluster: FakeCluster, client: Client
     client.hello()
     sent = [client.publish_soon([{"x": i}] * 2, on_answer=completed.append) for i in range(3)]
     client._session.timeout_s = 0.1
-    with pytest.warns(UnconfirmedEventWarning, match="^6 of"):
+    with pytest.raises(CallerError, match=r"^6 of"):
         client.close()
     assert completed == sent
     for pending in sent:

@@ -9,9 +9,8 @@ from pathlib import Path
 import pytest
 
 from pubsub_cluster import Cluster, Pending
-from pubsub_cluster.base.errors import LimitError, PubSubError, ReplyTimeoutError
+from pubsub_cluster.base.errors import CallerError, LimitError, PubSubError, ReplyTimeoutError
 from pubsub_cluster.base.limits import Limits
-from pubsub_cluster.base.user_warnings import UnconfirmedEventWarning
 from pubsub_cluster.client import session
 from tests.support.clusters import stopped, wait_until
 
@@ -93,7 +92,7 @@ def test_late_answer_after_a_timeout_is_ignored(cluster: Cluster) -> None:
 def test_closing_gives_up_on_a_stopped_cluster(cluster: Cluster) -> None:
     completed: list[Pending] = []
     with stopped(cluster):
-        with pytest.warns(UnconfirmedEventWarning, match="^4 of"), cluster.client() as client:
+        with pytest.raises(CallerError, match=r"^4 of"), cluster.client() as client:
             sent = [client.publish_soon([{"x": i}], on_answer=completed.append) for i in range(4)]
             client._session.timeout_s = 0.1
         assert completed == sent
