@@ -544,13 +544,13 @@ class Engine:
 
         `limits` and `rows_max` default to the saved ones. A saved expression is loaded even if it is larger
         than `limits` allow. Without `cache`, or if the file's cache is damaged or from another release, the
-        expressions are compiled again. Of a backup, only the subscriptions of `tenant` are loaded. If you
-        name no tenant, the default tenant's are loaded, with a warning if the backup has other tenants.
+        expressions are compiled again. Of a backup, only the subscriptions of `tenant` are loaded. You
+        must name it, unless the backup has only the default tenant.
 
         Raises
         ------
         CallerError
-            The file has no subscriptions of the named tenant.
+            The file has no subscriptions of the named tenant, or `tenant` is missing.
         StoreError, LimitError
             The file is missing, damaged or of an unknown format, or its subscriptions do not fit.
         """

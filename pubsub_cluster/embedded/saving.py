@@ -17,7 +17,6 @@ import orjson
 from pubsub_cluster.base.errors import CallerError, StartError, StoreError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, INTERPRETED_SUBSCRIPTIONS_MAX, Limits, check_limit
 from pubsub_cluster.base.tenants import DEFAULT_TENANT, tenant_of, unqualified
-from pubsub_cluster.base.user_warnings import PubSubWarning, warn
 from pubsub_cluster.embedded.table import SubscriptionTable
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.registry.registry import given_window
@@ -114,16 +113,15 @@ def read(path: Path) -> tuple[PackedFile, Snapshot]:
 def of_tenant(file: PackedFile, snapshot: Snapshot, tenant: str | None) -> Snapshot:
     """Return one tenant's part of a cluster's backup, under the names that the tenant knows.
 
-    Without `tenant`, that of the default tenant, with a warning if there are others.
+    Without `tenant`, that of the default tenant, unless there are others.
     """
     counts = Counter(tenant_of(one.owner) for _, group in read_groups(file) for one in group)
     others = sorted(counts.keys() - {DEFAULT_TENANT})
     if tenant is None and others:
-        warn(
-            f"the subscriptions of other tenants ({counts.total() - counts[DEFAULT_TENANT]:,}), such as "
-            f"{others[0]!r}, were not loaded. Pass `tenant` to choose one.",
-            PubSubWarning,
-            may_raise=False,
+        raise CallerError(
+            "the backup has subscriptions of named tenants, which would be left out",
+            seen=sorted(counts),
+            remedy=f"Choose one with Engine.load(path, tenant=NAME), or tenant={DEFAULT_TENANT!r}.",
         )
     chosen = DEFAULT_TENANT if tenant is None else tenant
     if chosen != DEFAULT_TENANT and chosen not in others:

@@ -104,7 +104,7 @@ def backup_schema(paths: Iterable[str]) -> Schema:
 
 
 def read_backup(path: Path) -> Rules:
-    """Read a saved engine, or the default tenant's rules in a backup; warn if it has other tenants."""
+    """Read a saved engine, or a backup that has only the default tenant's rules."""
     file, snapshot = saving.read(path)
     if saving.settings_of(snapshot.facts).rows_max is None:  # a saved engine has no tenants
         snapshot = saving.of_tenant(file, snapshot, None)

@@ -114,7 +114,8 @@ def test_a_cluster_and_an_engine_exchange_files(path: Path) -> None:
     assert list(other.subscriptions()) == theirs and other.match({"a": 3}) == ["tree"]
     with pytest.raises(CallerError, match="no subscriptions of this tenant"):
         Engine.load(path, tenant="acne")
-    with pytest.warns(UserWarning, match=r"other tenants \(1\), such as 'acme'"):
-        loaded = Engine.load(path)
+    with pytest.raises(CallerError, match=r'left out; seen \["acme", "default"\]'):
+        Engine.load(path)
+    loaded = Engine.load(path, tenant="default")
     assert list(loaded.subscriptions()) == listed
     assert loaded.match({"a": 2}) == ["tree"]
