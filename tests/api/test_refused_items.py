@@ -1,11 +1,18 @@
-"""Bulk calls take bare expressions, and warn once about the items that they refuse."""
+"""A call that refuses an event or a rule handles the others, and then raises an error with all results."""
 
-import warnings
+import itertools
+import math
+import pickle
 
+import numpy as np
 import pytest
 
-from pubsub_cluster import Engine, PubSubError, PubSubWarning, RefusedItemWarning, attr
+from pubsub_cluster import CallerError, Engine, EventError, LimitError, PubSubError, UnknownIdError, attr
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from tests.simulation.cluster import SimulatedCluster
+from tests.support.queue_items import drain
+
+GOOD, BAD = {"p": 2}, {"p": 2, "humidity": math.nan}
 
 
 @pytest.fixture
@@ -19,10 +26,14 @@ def own(request):
     return Engine() if request.param == "engine" else request.getfixturevalue("client")
 
 
-def warned(call):
-    with warnings.catch_warnings(record=True, action="always") as found:
+def raised(call, kind=CallerError):
+    with pytest.raises(kind) as caught:
         call()
-    return [str(one.message) for one in found if one.category.__name__ == "RefusedItemWarning"]
+    return caught.value
+
+
+def failures(results):
+    return [isinstance(one, PubSubError) for one in results]
 
 
 @pytest.mark.parametrize("replace", [False, True])
@@ -33,48 +44,88 @@ def test_an_item_may_be_an_expression(own, replace):
     assert [own.explain(one.id, {"p": 2}).matches for one in made] == [True] * 6
 
 
-def test_a_bulk_call_warns_once_and_a_single_call_only_raises(own):
-    [text] = warned(lambda: own.subscribe_many([{"id": "a", "expr": "p > 1"}, "p >", None]))
-    assert text.startswith("2 of 3 items were refused") and "Item 1: expected" in text
-    assert len(warned(lambda: own.update_many([{"id": name, "enabled": False} for name in "abc"]))) == 1
-    assert len(warned(lambda: own.unsubscribe_many([None]))) == 1
-    assert not warned(lambda: own.unsubscribe_many(["a", "unknown"]))
-    for call in lambda: own.subscribe("p >"), lambda: own.update("unknown", "p > 1"):
-        with warnings.catch_warnings(action="error"), pytest.raises(PubSubError):
-            call()
+@pytest.mark.parametrize("form", [list, iter])
+def test_a_refused_event_raises_after_the_others_are_matched(own, form):
+    own.subscribe("p > 1")
+    error = raised(lambda: own.publish(form([GOOD, BAD, GOOD, BAD])), EventError)
+    assert str(error).startswith("2 of 4 events were refused; event 1: ") and "humidity" in str(error)
+    assert (error.fields["event_index"], error.fields["refused_count"]) == (1, 2)
+    copy = pickle.loads(pickle.dumps(error))  # as a process pool does
+    for matches in error.results, copy.results, own.publish(form([GOOD, BAD, GOOD, BAD]), strict=False):
+        assert matches.counts.tolist() == [1, 0, 1, 0] and sorted(matches.refused) == [1, 3]
+    assert list(raised(lambda: own.publish(BAD)).results.refused) == [0]
 
 
-@pytest.mark.parametrize("broad", [Warning, UserWarning, PubSubWarning])
-def test_with_warnings_as_errors_a_bulk_call_returns_its_results(own, broad):
-    with warnings.catch_warnings(record=True, action="error", category=broad) as shown:
-        made = own.subscribe_many([{"id": "a", "expr": "p > 1"}, "p >"])
-        changed = own.update_many([{"id": name, "enabled": False} for name in "ab"])
-        removed = own.unsubscribe_many(["a", None])
-    for results in made, changed, removed:
-        assert [isinstance(one, PubSubError) for one in results] == [False, True]
-    assert len(shown) == 3
+def test_a_repeated_batch_raises_again_and_notifies_once(client):
+    client.queue_put("q")
+    client.subscribe("p > 1", owner="ann")
+    for _ in range(2):
+        assert list(raised(lambda: client.publish([GOOD, BAD], batch_id="b")).results.refused) == [1]
+    assert len(drain(client, "q")) == 1
 
 
-@pytest.mark.parametrize("is_broad_too", [False, True])
-def test_a_filter_that_names_the_warning_raises_it(own, is_broad_too):
-    calls = [
-        lambda: own.subscribe_many([{"id": "a", "expr": "p > 1"}, "p >"]),
-        lambda: own.update_many([{"id": name, "enabled": False} for name in "ab"]),
-        lambda: own.unsubscribe_many(["a", None]),
-    ]
-    if not isinstance(own, Engine):
-        calls.append(lambda: list(own.subscribe_stream(["p > 1", "p >"])))
-    with warnings.catch_warnings(action="error", category=RefusedItemWarning):
-        if is_broad_too:
-            warnings.simplefilter("error")
-        for call in calls:
-            with pytest.raises(RefusedItemWarning, match="1 of 2 items"):
-                call()
+def test_a_batch_that_fails_as_a_whole_has_no_results_but_names_earlier_refusals(client):
+    large = {"s": "x" * DEFAULT_LIMITS.batch_size_bytes_max}
+    assert raised(lambda: client.publish([GOOD, large]), LimitError).results is None
+    error = raised(lambda: client.publish(iter([BAD, large])), LimitError)
+    assert error.results is None and list(error.__cause__.results.refused) == [0]
+    error = raised(lambda: list(client.publish_stream([[BAD], [large]])), LimitError)
+    assert error.results is None and len(error.__cause__.results) == 1
 
 
-def test_a_stream_warns_at_its_end(client):
-    [text] = warned(lambda: list(client.subscribe_stream(["p > 1", "p >"])))
-    assert text.startswith("1 of 2 items")
+@pytest.mark.parametrize("in_flight", [1, 4, 64])
+def test_a_stream_publishes_a_whole_list_before_it_raises(client, in_flight):
+    client.subscribe("p > 1")
+    batches, yielded = [[GOOD], [BAD, GOOD], *[[GOOD]] * 8], []
+    error = raised(lambda: yielded.extend(client.publish_stream(batches, in_flight=in_flight)))
+    assert len(yielded) == 1 and [one.match_count for one in error.results] == [1] * 9
+    assert len(list(client.publish_stream(batches, in_flight=in_flight, strict=False))) == 10
+
+
+@pytest.mark.parametrize("in_flight", [1, 4])
+def test_an_endless_stream_raises_and_accounts_for_each_batch_that_it_took(client, in_flight):
+    numbers, yielded = itertools.count(), []
+    batches = ([BAD if number == 2 else GOOD] for number in numbers)
+    error = raised(lambda: yielded.extend(client.publish_stream(batches, in_flight=in_flight)))
+    assert len(yielded) == 2 and error.results[0].refused and next(numbers) == 2 + len(error.results)
+
+
+def test_closing_raises_for_a_refusal_that_nobody_has_read(client):
+    assert raised(client.publish_soon([GOOD, BAD]).result).results.refused
+    assert client.publish_soon([BAD]).result(strict=False).refused
+    client.publish_soon([GOOD, BAD, BAD])
+    assert raised(client.close).fields["failed_count"] == 2
+
+
+def test_a_refused_item_raises_after_the_others_have_taken_effect(own):
+    error = raised(lambda: own.subscribe_many(["p >", {"id": "a", "expr": "p > 1"}, None]))
+    assert str(error).startswith("2 of 3 items were refused; item 0: expected")
+    assert failures(error.results) == [True, False, True] and own.publish(GOOD).match_count == 1
+    error = raised(lambda: own.update_many([{"id": id, "enabled": False} for id in "ba"]), UnknownIdError)
+    assert failures(error.results) == [True, False] and own.publish(GOOD).match_count == 0
+    assert failures(raised(lambda: own.unsubscribe_many([None, "a"])).results) == [True, False]
+    assert failures(own.unsubscribe_many(["a"])) == [True]  # an unknown id loses nothing
+
+
+def test_without_strict_a_bulk_change_returns_its_errors(own):
+    made = own.subscribe_many([{"id": "a", "expr": "p > 1"}, "p >"], strict=False)
+    changed = own.update_many([{"id": id, "enabled": False} for id in "ab"], strict=False)
+    for results in made, changed, own.unsubscribe_many(["a", None], strict=False):
+        assert failures(results) == [False, True]
+
+
+def test_a_stream_of_subscriptions_raises_at_its_end(client):
+    yielded = []
+    assert "1 of 2 items" in str(raised(lambda: yielded.extend(client.subscribe_stream(["p >", "p > 1"]))))
+    assert failures(yielded) == [True, False]
+    assert failures(client.subscribe_stream(["p >"], strict=False)) == [True]
+
+
+@pytest.mark.parametrize("event", [{"tags": ["python", "senior"]}, {"tags": ("python",), "n": []}, {}])
+def test_a_dictionary_of_plain_lists_is_refused(own, event):
+    assert "[event]" in raised(lambda: own.publish(event, strict=False)).remedy
+    assert len(own.publish([event])) == len(own.publish({**event, "id": 1})) == 1
+    assert len(own.publish({"tags": np.array(["python", "senior"]), "n": [1, 2]})) == 2
 
 
 def test_an_expression_joins_the_set_of_the_call(client):

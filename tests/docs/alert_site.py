@@ -49,7 +49,7 @@ class Site:
 
     def wait(self, seconds):
         self.now += seconds
-        self.client.publish({}, at=self.now * 10**6)
+        self.client.publish([], at=self.now * 10**6)
 
     def send(self, *events, after=0):
         self.wait(after)

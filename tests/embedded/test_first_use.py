@@ -29,7 +29,7 @@ from pubsub_cluster.embedded import matcher
 logging.basicConfig(level="INFO", stream=sys.stdout)
 engine = Engine()
 engine.subscribe("a > 1", id="s")
-assert engine.match({"a": 2}) == engine.publish({"a": [1, 2]}, ids=True).ids == ["s"]
+assert engine.match({"a": 2}) == engine.publish([{"a": 1}, {"a": 2}], ids=True).ids == ["s"]
 """
 SWITCH = """
 matcher.INTERPRETED_S_MAX = 0

@@ -19,7 +19,6 @@ from pubsub_cluster import (
     Attribute,
     CallerError,
     Engine,
-    EventError,
     EventValueWarning,
     Limits,
     Schema,
@@ -176,15 +175,6 @@ def test_frames_and_iterators_are_split(limits: Limits) -> None:
         assert [found.ids_of(n) for n in range(50)] == [["x"] * (20 <= n < 49) for n in range(50)]
         assert found.refused[49].fields["event_index"] == 49
     assert len(engine.publish(iter([]))) == 0
-
-
-def test_refused_events_warn_or_raise() -> None:
-    batch = [{"v": 1}, {"v": object()}]
-    with pytest.warns(RefusedEventWarning, match="1 of 2 events.*'v'") as caught:
-        Engine().publish(batch)
-    assert caught[0].filename == __file__
-    with pytest.raises(EventError, match="This is event 1"):
-        Engine().publish(batch, strict=True)
 
 
 @pytest.mark.parametrize(

@@ -160,10 +160,12 @@ def test_input_forms_and_refusals_equal_those_of_engine(client: Client, index: S
     for event in (b"{broken", [{"x": 1}]):
         with pytest.raises(EventError):
             index.match(event)
-    with pytest.warns(RefusedEventWarning):
-        assert list(index.match_many(b'{"x": 1}\n{broken').refused) == [1]
-    with pytest.raises(EventError):
-        index.match_many(b"{broken", strict=True)
+    assert list(index.match_many(b'{"x": 1}\n{broken', strict=False).refused) == [1]
+    with pytest.raises(EventError) as caught:
+        index.match_many(b'{"x": 1}\n{broken')
+    assert list(caught.value.results.refused) == [1]
+    with pytest.raises(EventError, match="one event or columns"):
+        index.match_many({"x": [1, 2]})
     with pytest.raises(LimitError, match="matches"):
         index.match_many([{"x": 9}] * (MATCHES_MAX // 400 + 1))
     with pytest.raises(LimitError):

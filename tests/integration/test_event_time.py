@@ -189,7 +189,7 @@ def test_a_batch_that_ends_and_restarts_a_digested_alarm_holds_it_again(rooms, e
     rooms.client.queue_put("q", key="room", order_by="time", event_time=event_time, hold_s=60, digest_s=1)
     publish(0, 9)
     publish(60, 10)
-    rooms.publish({}, 2)
+    rooms.publish([], 2)
     leased = rooms.client.queue_receive("q") if is_leased else []
     publish(0, 4, 11)
     rooms.client.queue_ack("q", leased)

@@ -13,6 +13,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 import pytest
 
 from pubsub_cluster import Client, Cluster
@@ -116,7 +117,7 @@ def test_parked_batches_get_their_own_matches(cluster: Cluster, client: Client) 
 
 def test_expired_subscriptions_do_not_count_as_matches(client: Client) -> None:
     client.subscribe_many([{"expr": "m >= 1", "valid_until": 1_000}] * 500 + [{"expr": "m = 2"}])
-    for batch in ([{"m": 1}, {"m": 2}] * 1_500, {"m": [1, 2] * 1_500}):
+    for batch in ([{"m": 1}, {"m": 2}] * 1_500, {"m": np.array([1, 2] * 1_500)}):
         assert client.publish(batch).counts.tolist() == [0, 1] * 1_500
         next_generation(client)
 
@@ -174,7 +175,7 @@ def test_a_slow_pattern_affects_only_its_tenant_while_it_is_live(cluster: Cluste
         other.unsubscribe("slow")
         assert other.publish(batch).match_count == 0
         other.subscribe_many([{"expr": "m >= 1", "valid_until": 1_000}] * 500 + [{"expr": "m = 2"}])
-        assert other.publish({"m": [1, 2] * 1_500}).counts.tolist() == [0, 1] * 1_500
+        assert other.publish({"m": np.array([1, 2] * 1_500)}).counts.tolist() == [0, 1] * 1_500
 
 
 @pytest.mark.parametrize("expression", ['t MATCHES "{}"', 'ALL t (@ MATCHES "{}")'])

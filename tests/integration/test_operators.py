@@ -6,6 +6,7 @@ import json
 import time
 from collections.abc import Iterator
 
+import numpy as np
 import pytest
 from click.testing import CliRunner
 
@@ -36,7 +37,7 @@ def test_unmatched_events_are_delivered(client: Client) -> None:
     with client.listen_unmatched(timeout_s=60.0) as unmatched:
         client.publish([{"x": 1}, {"x": 2}, {"x": float("nan")}, {"y": "tea"}], batch_id="b1")
         client.publish([{"x": 1}], answer="none")
-        client.publish({"x": [1, 5]}, batch_id="b2")
+        client.publish({"x": np.array([1, 5])}, batch_id="b2")
         found = [next(unmatched) for _ in range(3)]
         assert [(one.batch_id, one.event_index, one.event) for one in found] == [
             ("b1", 1, {"x": 2}),

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
+import numpy as np
 import pytest
 from click.testing import CliRunner
 
@@ -73,7 +74,7 @@ def test_cluster_passes_the_retained_vectors(cluster: Cluster) -> None:
 def test_subscription_gets_the_count_and_newest_retained_events(cluster: Cluster) -> None:
     with cluster.client(publisher="ann") as client:
         client.publish([{"k": 1}, {"k": float("nan")}, {"k": 2}], at=END, batch_id="b1", valid_until=END + 50)
-        client.publish({"k": [3, 4]}, batch_id="b2", valid_until=END + 60)
+        client.publish({"k": np.array([3, 4])}, batch_id="b2", valid_until=END + 60)
         made = client.subscribe("k > 0", id="k", retained=2)
         assert made.retained.count == 4
         assert [retained["event"] for retained in made.retained.events] == [{"k": 3}, {"k": 4}]

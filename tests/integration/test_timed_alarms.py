@@ -115,7 +115,7 @@ def test_messages_and_open_alarms_equal_the_model(seed, monkeypatch):
                 model.settings.setdefault("cooldown_s", draw.choice((0, 4)))
                 model.settings["hold_s"] = draw.choice((None, 0, 2, 6))
                 put(client, name, **model.settings)
-                client.publish({}, at=now_s * 10**6)
+                client.publish([], at=now_s * 10**6)
                 model.run_timers(now_s)
             now_s += draw.choice((0, 1, 1, 3))
             events = [

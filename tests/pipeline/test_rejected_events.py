@@ -12,7 +12,7 @@ import pytest
 from click.testing import CliRunner
 
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
-from pubsub_cluster.base.user_warnings import PubSubWarning, RefusedEventWarning
+from pubsub_cluster.base.user_warnings import PubSubWarning
 from pubsub_cluster.cli.pipeline.command import pipeline
 from tests.pipeline.folders import write_folder
 
@@ -40,13 +40,14 @@ def pairs(result: DataFrame) -> list[tuple[int, str]]:
     return sorted((row["event_id"], row["id"]) for row in result.collect())
 
 
-def test_match_reads_only_named_columns_and_reports_its_rejects(spark: SparkSession) -> None:
+def test_match_reads_only_named_columns_and_fails_for_a_reject(spark: SparkSession) -> None:
     events = spark.sql(
         "SELECT *, 52.5D lat, 13.4D lon, 9D fare, 2D tip, double('NaN') unrelated "
         "FROM VALUES (1, 75D), (2, double('NaN')), (null, 75D) AS t(event_id, delay)"
     ).coalesce(1)
-    with pytest.warns(RefusedEventWarning, match=r"rejected 2 event.*first '2'.*has no id"):
-        found = pairs(events.transform(match, "layout", ids=True))
+    with pytest.raises(Exception, match=r"rejected input.*first '2'.*strict=False"):
+        events.transform(match, "layout").collect()
+    found = pairs(events.transform(match, "layout", ids=True, strict=False))
     assert found == [(1, "late"), (1, "near"), (1, "sum"), (2, "near"), (2, "sum")]
 
 

@@ -86,10 +86,9 @@ def test_check_and_preview_use_a_running_cluster(tmp_data_dir: Path) -> None:
             lambda **how: list(client.publish_stream([bad], in_flight=8, **how)),
             lambda **how: client.publish_soon(bad).result(**how),
         ):
-            with pytest.warns(RefusedEventWarning):
-                publish()
+            publish(strict=False)
             with pytest.raises(EventError):
-                publish(strict=True)
+                publish()
         with pytest.raises(LimitError) as caught:
             client.publish(iter([{"n": 1}, {"s": "x" * limits.batch_size_bytes_max}]))
         assert caught.value.fields["published_count"] == 1
