@@ -47,8 +47,6 @@ def bridge() -> None:
               help="Include the event in its result.")  # fmt: skip
 @click.option("--unmatched", "with_unmatched", is_flag=True, help="Also write results without matches.")
 @click.option("--envelope", **ENVELOPE_SETTINGS)
-@click.option("--drop-value-headers", is_flag=True,
-              help="Never copy ce_*, __TypeId__ and other headers about a record's value.")  # fmt: skip
 @click.option("--kafka-config", type=click.File(encoding="utf-8-sig", errors="replace"), metavar="FILE",
               help="librdkafka properties, one NAME=VALUE per line. Put passwords here.")  # fmt: skip
 @click.option("--kafka-option", "kafka_options", multiple=True, metavar="NAME=VALUE",

@@ -1,6 +1,5 @@
 """Programs that were written against an earlier release keep their results; see the upgrade notes."""
 
-import gzip
 import json
 import warnings
 
@@ -170,37 +169,3 @@ def test_another_value_makes_a_column_enabled_without_false_metadata(other, row_
     engine = Engine()
     engine.subscribe_many([items[-1], off, blank, on])
     assert sorted(engine.match({"n": 1})) == ["blank", "last", "on"]
-
-
-class Record:
-    """What the bridge reads of a Kafka message."""
-
-    def __init__(self, value, headers):
-        self.value, self.headers = lambda: value, lambda: list(headers.items())
-        self.key, self.topic, self.partition, self.offset = lambda: None, lambda: "t", int, int
-
-
-CLOUD_EVENT = {"ce_specversion": b"1.0", "ce_id": b"1", "ce_source": b"s", "ce_type": b"t"}
-ENCODING = {"__TypeId__": b"Parcel", "content-type": b"application/x+json"}
-TRACE = {"trace": b"t"}
-
-
-@pytest.mark.parametrize(
-    ("value", "envelope", "kept"),
-    [
-        (b'{"n": 1}', None, CLOUD_EVENT | ENCODING),
-        (b'\xef\xbb\xbf{\n "n": 1\n}\n', None, CLOUD_EVENT | ENCODING),
-        (b'{"n": 1}', "sns", CLOUD_EVENT | ENCODING),
-        (gzip.compress(b'{"n": 1}', mtime=0), None, CLOUD_EVENT),
-        (b'{"n": 1}', "auto", {}),
-        (b'{"n": 1}', "cloudevents", {}),
-    ],
-)
-def test_a_kafka_result_keeps_the_headers_of_a_record_that_is_not_opened(value, envelope, kept):
-    from pubsub_cluster.gateway.kafka.decoding import events_of
-    from pubsub_cluster.gateway.kafka.records import results
-
-    record = Record(value, CLOUD_EVENT | ENCODING | TRACE)
-    events = events_of([record], envelope)
-    [(_, _, headers)] = results(record, None, ["a"], None, 1 << 20, events.stale_headers.get(0, ()))
-    assert not events.errors and dict(headers) == kept | TRACE

@@ -9,6 +9,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
 
 from pubsub_cluster import Cluster, PubSubError
@@ -106,6 +107,29 @@ def test_rebalances_lose_nothing(topics, cluster, group):
 
 def test_latest_skips_only_what_precedes_the_first_start(topics, cluster, caplog):
     cases.check_latest_skips_only_what_precedes_the_first_start(topics, cluster, caplog)
+
+
+def test_latest_reads_a_partition_that_is_added_later(topics, cluster):
+    cases.check_latest_reads_a_partition_that_is_added_later(topics, cluster)
+
+
+def test_latest_reads_what_retention_has_left(topics, cluster, admin, caplog):
+    def fill():
+        topics.send([cases.EVENT] * 10)
+        [deleted] = admin.delete_records([TopicPartition(topics.input, 0, 3)]).values()
+        deleted.result(WAIT_S_MAX)
+        return topics.bounds(0)
+
+    cases.check_latest_reads_what_retention_has_left(topics, cluster, caplog, fill)
+
+
+@each_group_protocol
+def test_a_new_topic_is_read_whole_after_a_restart(topics, cluster, admin, group):
+    def recreate():
+        admin.delete_topics([topics.input])[topics.input].result(WAIT_S_MAX)
+        admin.create_topics([NewTopic(topics.input, PARTITIONS)])[topics.input].result(WAIT_S_MAX)
+
+    cases.check_a_new_topic_is_read_whole_after_a_restart(topics, cluster, recreate, 10, group)
 
 
 def test_a_wait_beyond_the_poll_interval_repeats_nothing(topics, cluster, caplog):

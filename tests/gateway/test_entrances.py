@@ -244,12 +244,11 @@ def test_kafka_results_do_not_pose_as_their_records(cluster, topics):
     assert image["event"]["data_base64"] == "/w=="
 
 
-@pytest.mark.parametrize("drops", [False, True])
-def test_kafka_results_of_unopened_records_keep_their_headers(cluster, topics, drops):
-    own = CE_KAFKA | {"__TypeId__": "Parcel", "trace": "t"}
+def test_kafka_results_of_unopened_records_drop_the_headers_about_the_value(cluster, topics):
+    own = CE_KAFKA | {"__TypeId__": "Parcel", "__value_schema_id": b"\1" * 17, "trace": "t"}
     topics.send([HEAVY.encode()], headers=own)
-    [result], _ = bridged(topics, cluster, drop_value_headers=drops)
-    assert [name for name, _ in result.headers()] == (["trace"] if drops else list(own))
+    [result], _ = bridged(topics, cluster)
+    assert result.headers() == [("trace", b"t")]
 
 
 def test_dead_letters_hold_what_was_not_published(cluster, topics):

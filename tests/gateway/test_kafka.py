@@ -2,8 +2,10 @@
 
 import contextlib
 import json
+import os
 import subprocess
 import threading
+from functools import partial
 from unittest.mock import Mock
 
 import pytest
@@ -21,7 +23,7 @@ from pubsub_cluster.gateway.kafka.settings import Settings
 from tests.external.servers import free_ports
 from tests.support import kafka_offset_cases as cases
 from tests.support.clusters import WAIT_S_MAX, stopped, wait_until
-from tests.support.kafka_bridges import Topics, running
+from tests.support.kafka_bridges import PARTITIONS, Topics, running
 from tests.support.kafka_mock import FETCH, OFFSET_COMMIT, MockBroker
 
 pytestmark = pytest.mark.cluster
@@ -166,6 +168,52 @@ def test_closing_gives_up_on_an_unresponsive_broker(caplog, monkeypatch):
 
 def test_latest_skips_only_what_precedes_the_first_start(topics, cluster, caplog):
     cases.check_latest_skips_only_what_precedes_the_first_start(topics, cluster, caplog)
+
+
+def test_latest_reads_a_partition_that_is_added_later(topics, cluster):
+    cases.check_latest_reads_a_partition_that_is_added_later(topics, cluster)
+
+
+def test_latest_reads_what_retention_has_left(broker, topics, cluster, caplog):
+    def fill():
+        for _ in range(150):  # the mock keeps 5 MB of a partition
+            topics.send([json.dumps({"n": 1, "pad": os.urandom(25_000).hex()})])
+        return topics.bounds(0)
+
+    broker.create(topics.input, PARTITIONS)
+    cases.check_latest_reads_what_retention_has_left(topics, cluster, caplog, fill)
+
+
+@pytest.mark.parametrize("early_count", [0, 10])
+def test_a_new_topic_is_read_whole_after_a_restart(broker, topics, cluster, early_count):
+    recreate = partial(broker.recreate, topics.input, PARTITIONS)
+    cases.check_a_new_topic_is_read_whole_after_a_restart(
+        topics, cluster, recreate, early_count, cases.SHORT_SESSION
+    )
+
+
+def test_an_offset_beyond_the_end_is_replaced_at_the_start(topics, cluster):
+    topics.send([cases.EVENT] * 10)
+    topics.commit(0, 100)
+    with cluster.client() as client, running(topics.bridge(client, cases.SHORT_SESSION)) as until:
+        until(lambda: topics.committed() == 10)
+    assert topics.count(topics.output) == 10
+
+
+def test_a_new_topic_is_read_whole_after_a_pause(broker, topics, cluster, monkeypatch):
+    monkeypatch.setattr("pubsub_cluster.gateway.kafka.bridge.UNPOLLED_S_MAX", 0.2)
+    topics.send([cases.EVENT] * 100)
+    with cluster.client() as client, running(bridge := topics.bridge(client, cases.SHORT_SESSION)) as until:
+        until(lambda: topics.committed() == 100)
+        broker.recreate(topics.input, PARTITIONS)
+        cases.send_new(topics, range(10))
+        until(lambda: bridge.totals.record_count == 110)
+        with stopped(cluster):
+            cases.send_new(topics, [10])
+            until(lambda: bridge._is_paused)
+            cases.send_new(topics, range(11, 150))
+        until(lambda: topics.committed() == 150)
+    assert cases.new_numbers(topics) == set(range(150))
 
 
 def test_latest_reads_nothing_without_a_committed_start(broker, topics, cluster):

@@ -52,6 +52,13 @@ class Topics:
         """The committed offset of each input partition; negative where there is none."""
         return [one.offset for one in self._reader.committed(_partitions(self.input), WAIT_S_MAX)]
 
+    def commit(self, partition, offset):
+        self._reader.commit(offsets=[TopicPartition(self.input, partition, offset)], asynchronous=False)
+
+    def bounds(self, partition):
+        """The offsets that a partition of the input still has."""
+        return range(*self._reader.get_watermark_offsets(TopicPartition(self.input, partition), WAIT_S_MAX))
+
     def committed(self):
         return sum(max(0, offset) for offset in self.offsets())
 

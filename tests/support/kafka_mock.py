@@ -40,6 +40,14 @@ class MockBroker:
         count = ctypes.c_size_t(len(codes))
         self._library.rd_kafka_mock_push_request_errors_array(self._cluster, api_key, count, array)
 
+    def recreate(self, topic, partition_count):
+        """Delete a topic and create it again at once."""
+        assert not self._library.rd_kafka_mock_topic_delete(self._cluster, topic.encode())
+        self.create(topic, partition_count)
+
+    def create(self, topic, partition_count):
+        assert not self._library.rd_kafka_mock_topic_create(self._cluster, topic.encode(), partition_count, 1)
+
     def set_topic_error(self, topic, code):
         """Report an error in a topic's metadata, or none with 0."""
         self._library.rd_kafka_mock_topic_set_error(self._cluster, topic.encode(), code)

@@ -20,6 +20,7 @@ SHORT_SESSION = {
     "consumer.heartbeat.interval.ms": "300",
     "consumer.auto.commit.interval.ms": "50",
 }
+LATEST = SHORT_SESSION | {"auto.offset.reset": "latest"}
 
 
 def result_positions(topics):
@@ -28,17 +29,64 @@ def result_positions(topics):
 
 
 def check_latest_skips_only_what_precedes_the_first_start(topics, cluster, caplog):
-    latest = SHORT_SESSION | {"auto.offset.reset": "latest"}
     topics.send([EVENT] * 2)
     with cluster.client() as client, caplog.at_level("INFO"):
-        with running(topics.bridge(client, latest)) as until:
+        with running(topics.bridge(client, LATEST)) as until:
             until(lambda: "assigned" in caplog.text)
         assert topics.offsets() == [2, 0, 0, 0]
         for partition in range(PARTITIONS):
             topics.send([EVENT], partition)
-        with running(topics.bridge(client, latest)) as until:
+        with running(topics.bridge(client, LATEST)) as until:
             until(lambda: topics.offsets() == [3, 1, 1, 1])
     assert result_positions(topics) == [(0, 2), (1, 0), (2, 0), (3, 0)]
+
+
+def check_latest_reads_a_partition_that_is_added_later(topics, cluster):
+    """Such a partition has no offset, while the others have one."""
+    topics.send([EVENT])
+    topics.send([EVENT] * 2, 1)
+    topics.commit(0, 1)
+    with cluster.client() as client, running(topics.bridge(client, LATEST)) as until:
+        until(lambda: topics.committed() == 3)
+    assert result_positions(topics) == [(1, 0), (1, 1)]
+
+
+def check_latest_reads_what_retention_has_left(topics, cluster, caplog, fill):
+    """`fill` writes matching records to partition 0, removes some, and returns the offsets of the rest."""
+    topics.commit(0, 0)
+    left = fill()
+    with cluster.client() as client, running(topics.bridge(client, LATEST, with_event=False)) as until:
+        until(lambda: topics.committed() == left.stop)
+    assert left.start > 0 and result_positions(topics) == [(0, offset) for offset in left]
+    assert f"removed {left.start} records of {topics.input}/0" in caplog.text
+
+
+def send_new(topics, numbers):
+    """Write with a new producer, since the old one's sequence numbers belong to the deleted topic."""
+    with contextlib.closing(Producer({"bootstrap.servers": topics.servers})) as writer:
+        for number in numbers:
+            writer.produce(topics.input, json.dumps({"n": 1, "new": number}), partition=0)
+        assert writer.flush(WAIT_S_MAX) == 0
+
+
+def new_numbers(topics):
+    return {json.loads(one.value())["event"].get("new") for one in topics.read(topics.output)} - {None}
+
+
+def check_a_new_topic_is_read_whole_after_a_restart(topics, cluster, recreate, early_count, properties):
+    topics.send([EVENT] * 100)
+    with cluster.client() as client:
+        with running(topics.bridge(client, properties)) as until:
+            until(lambda: topics.committed() == 100)
+            recreate()
+            send_new(topics, range(early_count))
+            until(lambda: topics.count(topics.output) >= 100 + early_count)
+            until(lambda: topics.committed() == early_count)
+        assert topics.committed() == early_count
+        send_new(topics, range(early_count, 150))
+        with running(topics.bridge(client, properties)) as until:
+            until(lambda: topics.committed() == 150)
+    assert new_numbers(topics) == set(range(150))
 
 
 @contextlib.contextmanager

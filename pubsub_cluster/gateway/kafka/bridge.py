@@ -23,9 +23,10 @@ from pubsub_cluster.gateway.kafka.clients import check_topic, closing_clients, n
 from pubsub_cluster.gateway.kafka.decoding import Events, events_of
 from pubsub_cluster.gateway.kafka.errors import RETRIABLE_ERRORS, WARNING_INTERVAL_S, describe
 from pubsub_cluster.gateway.kafka.matching import MatchRequest, Outcome
-from pubsub_cluster.gateway.kafka.offsets import CommitMonitor, commit_ends, read_positions, store
+from pubsub_cluster.gateway.kafka.offsets import CommitMonitor, commit_ends
 from pubsub_cluster.gateway.kafka.outbox import Outbox
-from pubsub_cluster.gateway.kafka.records import VALUE_HEADERS, Outgoing, Place, dead_letter, results
+from pubsub_cluster.gateway.kafka.positions import Position, Positions
+from pubsub_cluster.gateway.kafka.records import Outgoing, Place, dead_letter, results
 from pubsub_cluster.gateway.kafka.settings import Settings
 from pubsub_cluster.protocol.envelopes import unopened_warning
 from pubsub_cluster.readers.envelopes.control import ControlLog
@@ -51,7 +52,7 @@ class Totals:
 class _Batch(NamedTuple):
     events: Events
     undecoded: list[Message]  # further records, if the events are too large to hold at once
-    offsets: list[TopicPartition]  # after all of them
+    offsets: list[Position]  # after all of them
     request: MatchRequest
 
 
@@ -64,6 +65,8 @@ class Bridge:
         self._commits = CommitMonitor(settings)
         self._producer = new_client(Producer, "producer", settings)
         self._consumer = new_client(Consumer, "consumer", settings, on_commit=self._commits.on_commit)
+        self._positions = Positions(self._consumer, settings)
+        self._skipped: list[list[TopicPartition]] = []  # by topic, to start at their ends if the group is new
         self._size_bytes_max = settings.record_size_bytes_max()
         self._unpolled_s_max = min(UNPOLLED_S_MAX, settings.poll_interval_s_max() / 3)
         self._batches: deque[_Batch] = deque()  # only the first is in flight, so listeners keep the order
@@ -91,6 +94,7 @@ class Bridge:
                     self._check_deadline()
                     self._set_paused(True)
                     self._read()
+                self._positions.check_ends(asks_always=True)  # before the last commit
             except BaseException as error:
                 self._failure = error
                 if not isinstance(error, KafkaException):
@@ -110,7 +114,9 @@ class Bridge:
                 remedy="Use an account that was added with --role publisher.",
             )
         for topic in settings.inputs:
-            check_topic(self._consumer, topic, settings)
+            partitions = check_topic(self._consumer, topic, settings)
+            if settings.starts_at_end():
+                self._skipped.append(partitions)
         for topic in (settings.output, settings.dead_letters):
             check_topic(self._producer, topic, settings)
         log.info("joining the group %s", settings.client_properties("consumer")["group.id"])
@@ -130,12 +136,13 @@ class Bridge:
                 log.warning("%s", describe(error, self._settings))
             else:
                 raise KafkaException(error)
+        records = self._positions.take(records)
         if records or not self._batches:  # a transaction marker moves the position without a record
-            self._batches.append(self._batch_of(records, read_positions(self._consumer)))
+            self._batches.append(self._batch_of(records, self._positions.current()))
             self._batches[0].request.start()
         return bool(records)
 
-    def _batch_of(self, records: list[Message], offsets: list[TopicPartition]) -> _Batch:
+    def _batch_of(self, records: list[Message], offsets: list[Position]) -> _Batch:
         events = events_of(records, self._settings.envelope)
         if events.unopened is not None and events.unopened not in self._unopened:
             self._unopened.add(events.unopened)
@@ -150,7 +157,7 @@ class Bridge:
         self._outbox.poll(0)
         while True:
             for offsets in self._outbox.acknowledged():
-                store(self._consumer, offsets)
+                self._positions.store(offsets)
             if len(self._batches) > unmatched_max and not self._outbox.is_full:
                 self._match_first()
             elif len(self._outbox) > pending_max or self._outbox.is_full:
@@ -175,6 +182,7 @@ class Bridge:
         self.totals.record_count += len(batch.events.records)
 
     def _set_paused(self, is_paused: bool) -> None:
+        self._positions.check_ends()  # or a partition would resume from a position that is gone
         if is_paused:  # every time, since partitions may have been assigned in between
             self._consumer.pause(self._consumer.assignment())
         elif self._is_paused:
@@ -187,7 +195,6 @@ class Bridge:
             outcomes[event_idx] = error
         for record, count in events.records:
             first, stop = stop, stop + count
-            dropped = VALUE_HEADERS if settings.drop_value_headers else events.stale_headers.get(first, ())
             if not count:
                 self.totals.tombstone_count += record.value() is None
             elif count > 1 and not any(isinstance(outcome, list) for outcome in outcomes[first:stop]):
@@ -202,7 +209,7 @@ class Bridge:
                 elif outcome or settings.with_unmatched:
                     self.totals.match_count += len(outcome)
                     event = text if settings.with_event else None
-                    for result in results(record, place, outcome, event, size_bytes_max, dropped):
+                    for result in results(record, place, outcome, event, size_bytes_max):
                         yield settings.output, result
 
     def _count_dead_letter(self) -> None:
@@ -218,8 +225,9 @@ class Bridge:
 
     def _on_assign(self, _: Consumer, partitions: list[TopicPartition]) -> None:
         try:
-            if self._settings.starts_at_end():
-                commit_ends(self._consumer, partitions, self._settings)
+            while self._skipped:  # only once: a partition or topic that appears later is read whole
+                commit_ends(self._consumer, self._skipped.pop(), self._settings)
+            self._positions.assign(partitions)
         except Exception as error:  # `_read` raises it, outside librdkafka's callback
             self._failure = error
         log.info("assigned: %s", ", ".join(f"{one.topic}/{one.partition}" for one in partitions) or "nothing")
@@ -233,6 +241,7 @@ class Bridge:
                     self._consumer.resume(partitions)
             except Exception as error:
                 self._failure = error
+        self._positions.revoke(partitions)
 
     def _check_deadline(self) -> None:
         if time.monotonic() > self._deadline_s:

@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any, TypeVar
 
-from confluent_kafka import Consumer, KafkaError, KafkaException, Producer
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
 from pubsub_cluster.base.errors import CallerError, PubSubError
 from pubsub_cluster.gateway.kafka.errors import describe
@@ -80,12 +80,15 @@ def closing_clients(consumer: Consumer, producer: Producer, settings: Settings) 
         )
 
 
-def check_topic(client: Consumer | Producer, topic: str, settings: Settings) -> None:
-    """Raise unless a topic exists or the broker creates it. A consumer must not have subscribed yet."""
+def check_topic(client: Consumer | Producer, topic: str, settings: Settings) -> list[TopicPartition]:
+    """Return a topic's partitions, or raise unless it exists or the broker creates it.
+
+    A consumer must not have subscribed yet.
+    """
     deadline_s = time.monotonic() + CONNECT_S_MAX
     while True:
         try:
-            error = client.list_topics(topic, timeout=CONNECT_S_MAX).topics[topic].error
+            found = client.list_topics(topic, timeout=CONNECT_S_MAX).topics[topic]
         except KafkaException as failure:
             client.poll(0)  # logs the cause, such as a refused password
             raise PubSubError(
@@ -93,8 +96,8 @@ def check_topic(client: Consumer | Producer, topic: str, settings: Settings) -> 
                 seen=describe(failure.args[0], settings),
                 remedy="Check --brokers and the security properties.",
             ) from None
-        if error is None:
-            return
+        if (error := found.error) is None:
+            return [TopicPartition(topic, number) for number in found.partitions]
         if time.monotonic() > deadline_s:
             raise CallerError(
                 f"the topic {topic} is not available",

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import codecs
 from typing import TYPE_CHECKING, NamedTuple
 
 from pubsub_cluster.base.errors import EventError, PubSubError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
-from pubsub_cluster.gateway.kafka.records import ENCODING_HEADERS, VALUE_HEADERS, headers_of
+from pubsub_cluster.gateway.kafka.records import headers_of
 from pubsub_cluster.readers.compression import UNPACKED_SIZE_BYTES_MAX
-from pubsub_cluster.readers.envelopes.cloudevents import OPENING_CLOUDEVENTS, is_binary_mode, media_type
-from pubsub_cluster.readers.messages import Decoded, decode_message, is_plain
+from pubsub_cluster.readers.envelopes.cloudevents import OPENING_CLOUDEVENTS, is_binary_mode
+from pubsub_cluster.readers.messages import decode_message, is_plain
 
 if TYPE_CHECKING:
     from confluent_kafka import Message
@@ -34,8 +33,6 @@ class Events(NamedTuple):
         By position in `texts`, the events that could not be decoded.
     unopened : str, optional
         An envelope among them that is matched as it stands.
-    stale_headers : dict of int to tuple of str
-        By the position of a record's first event, the prefixes of the headers that decoding made untrue.
     notes : list of str
         On the control messages that were left out.
     """
@@ -44,7 +41,6 @@ class Events(NamedTuple):
     texts: list[bytes]
     errors: dict[int, PubSubError]
     unopened: str | None
-    stale_headers: dict[int, tuple[str, ...]]
     notes: list[str]
 
     def documents(self) -> list[bytes]:
@@ -59,7 +55,6 @@ def events_of(records: list[Message], envelope: str | None) -> Events:
     counted: list[tuple[Message, int]] = []
     texts: list[bytes] = []
     errors: dict[int, PubSubError] = {}
-    stale_headers: dict[int, tuple[str, ...]] = {}
     notes: list[str] = []
     unopened, size_bytes = None, 0
     for record in records:
@@ -69,11 +64,6 @@ def events_of(records: list[Message], envelope: str | None) -> Events:
         if value is None and not (is_cloud_event and envelope in OPENING_CLOUDEVENTS):
             counted.append((record, 0))
             continue
-        is_opened = envelope in OPENING_CLOUDEVENTS and (
-            is_cloud_event or (bool(headers) and media_type(headers).startswith(b"application/cloudevents"))
-        )
-        if is_opened:
-            stale_headers[len(texts)] = VALUE_HEADERS
         if value and not is_cloud_event and value.find(b"\n", 0, -1) < 0 and is_plain(value, envelope):
             counted.append((record, 1))
             texts.append(value)
@@ -89,10 +79,6 @@ def events_of(records: list[Message], envelope: str | None) -> Events:
         else:
             unopened = unopened or decoded.unopened
             notes += decoded.notes
-            if not decoded.entries:  # its position is that of the next record's first event
-                stale_headers.pop(first, None)
-            elif not is_opened:
-                stale_headers[first] = _stale_headers(value or b"", decoded)
             for text, refusal in decoded.entries:
                 if refusal is not None:
                     errors[len(texts)] = refusal
@@ -101,11 +87,4 @@ def events_of(records: list[Message], envelope: str | None) -> Events:
         counted.append((record, len(texts) - first))
         if size_bytes >= BATCH_SIZE_BYTES:
             break
-    return Events(counted, texts, errors, unopened, stale_headers, notes)
-
-
-def _stale_headers(value: bytes, decoded: Decoded) -> tuple[str, ...]:
-    if decoded.documents is not None:
-        return VALUE_HEADERS
-    is_unchanged = decoded.entries[0].text == value.removeprefix(codecs.BOM_UTF8).strip()
-    return () if is_unchanged else ENCODING_HEADERS
+    return Events(counted, texts, errors, unopened, notes)

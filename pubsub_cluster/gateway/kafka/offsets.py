@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import math
 import time
+from collections.abc import Callable
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
 
@@ -24,35 +25,41 @@ log = logging.getLogger(__name__)
 
 
 def commit_ends(consumer: Consumer, partitions: list[TopicPartition], settings: Settings) -> None:
-    """Commit the end of each partition that has no offset yet.
+    """Commit the end of each of a topic's partitions, unless the group has an offset for one of them.
 
     librdkafka commits nothing before it has consumed a record, so every restart would skip to the end again.
     """
+    if all(one.offset < 0 for one in committed(consumer, partitions, settings)):
+        # Resolved once: a retry must not skip what has arrived since.
+        ends = _retried(lambda: [_end_of(consumer, one) for one in partitions], "read", settings)
+        commit(consumer, ends, settings)
+
+
+def committed(
+    consumer: Consumer, partitions: list[TopicPartition], settings: Settings
+) -> list[TopicPartition]:
+    """Return the group's offsets, which are negative where it has none."""
+    return _retried(lambda: consumer.committed(partitions, START_S_MAX), "read", settings)
+
+
+def commit(consumer: Consumer, offsets: list[TopicPartition], settings: Settings) -> None:
+    """Commit the offsets at which reading starts, and wait for the broker."""
+    _retried(lambda: consumer.commit(offsets=offsets, asynchronous=False), "committed", settings)
+
+
+def _retried(call: Callable[[], list[TopicPartition]], done: str, settings: Settings) -> list[TopicPartition]:
     deadline_s = time.monotonic() + START_S_MAX
-    ends: list[TopicPartition] = []  # resolved once: a retry must not skip what has arrived since
-    while partitions:
+    while True:
         try:
-            ends = ends or [
-                _end_of(consumer, one)
-                for one in _checked(consumer.committed(partitions, START_S_MAX))
-                if one.offset < 0
-            ]
-            if ends:
-                _checked(consumer.commit(offsets=ends, asynchronous=False))
-            return
+            return _checked(call())
         except KafkaException as error:
             if error.args[0].code() not in RETRIABLE_ERRORS or time.monotonic() > deadline_s:
                 raise PubSubError(
-                    "the starting offsets could not be committed",
+                    f"the starting offsets could not be {done}",
                     seen=describe(error.args[0], settings),
                     remedy=COMMIT_REMEDY,
                 ) from None
         time.sleep(START_STEP_S)
-
-
-def read_positions(consumer: Consumer) -> list[TopicPartition]:
-    """Return the offsets after all that was consumed, including transaction markers and aborted records."""
-    return [one for one in consumer.position(consumer.assignment()) if one.offset >= 0]
 
 
 def store(consumer: Consumer, offsets: list[TopicPartition]) -> None:

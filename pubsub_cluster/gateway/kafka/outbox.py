@@ -6,15 +6,16 @@ from collections import deque
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
-from confluent_kafka import KafkaError, Message, Producer, TopicPartition
+from confluent_kafka import KafkaError, Message, Producer
 
 from pubsub_cluster.base.errors import PubSubError
+from pubsub_cluster.gateway.kafka.positions import Position
 from pubsub_cluster.gateway.kafka.records import Outgoing
 
 
 @dataclass(slots=True)
 class _Batch:
-    offsets: list[TopicPartition]
+    offsets: list[Position]
     unsent: deque[tuple[str, Outgoing]]
     unacknowledged_count: int
     failure: PubSubError | None = None
@@ -41,7 +42,7 @@ class Outbox:
         """Whether the producer's queue has not yet taken all of the last batch."""
         return bool(self._batches and self._batches[-1].unsent)
 
-    def write(self, offsets: list[TopicPartition], outgoing: Iterable[tuple[str, Outgoing]]) -> None:
+    def write(self, offsets: list[Position], outgoing: Iterable[tuple[str, Outgoing]]) -> None:
         """Produce, by topic, the results of the records up to `offsets`. The outbox must not be full."""
         unsent = deque(outgoing)
         self._batches.append(_Batch(offsets, unsent, len(unsent)))
@@ -53,7 +54,7 @@ class Outbox:
         if self.is_full:
             self._produce()
 
-    def acknowledged(self) -> Iterator[list[TopicPartition]]:
+    def acknowledged(self) -> Iterator[list[Position]]:
         """Yield the offsets that are safe to commit; raise at a batch that Kafka did not accept."""
         while self._batches and not self._batches[0].unacknowledged_count:
             yield self._batches.popleft().offsets

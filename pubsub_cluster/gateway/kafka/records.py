@@ -15,15 +15,16 @@ if TYPE_CHECKING:
 # Upper bounds on Kafka's framing.
 RECORD_OVERHEAD_BYTES, HEADER_OVERHEAD_BYTES = 128, 10
 # Prefixes of the headers that describe a record's value: of Spring, Schema Registry, compression and
-# CloudEvents. A `content-type` is dropped with either group.
-ENCODING_HEADERS = (
+# CloudEvents. With them, a consumer would mistake a result for the record.
+VALUE_HEADERS = (
     "__typeid__",
     "__contenttypeid__",
     "__keytypeid__",
     "__value_schema_id",
     "content-encoding",
+    "ce_",
+    "ce-",
 )
-VALUE_HEADERS = (*ENCODING_HEADERS, "ce_", "ce-")
 
 Headers: TypeAlias = list[tuple[str, Any]]
 Outgoing: TypeAlias = tuple[bytes, bytes | None, Headers]
@@ -38,22 +39,14 @@ class Place(NamedTuple):
 
 
 def results(
-    record: Message,
-    place: Place | None,
-    ids: list[str],
-    event: bytes | None,
-    size_bytes_max: int,
-    dropped: tuple[str, ...] = (),
+    record: Message, place: Place | None, ids: list[str], event: bytes | None, size_bytes_max: int
 ) -> list[Outgoing]:
-    """Return an event's result. One that is too large becomes numbered parts, without event and headers.
-
-    `dropped` has the prefixes of the record's headers that the result does not keep.
-    """
+    """Return an event's result. One that is too large becomes numbered parts, without event and headers."""
     body = _position(record, place)
     body["matches"] = ids
     if event is not None:  # the cluster has validated it, so line breaks occur only between tokens
         body["event"] = orjson.Fragment(event.replace(b"\n", b"").replace(b"\r", b""))
-    value, key, headers = trimmed(orjson.dumps(body)), record.key(), _forwarded_headers(record, dropped)
+    value, key, headers = trimmed(orjson.dumps(body)), record.key(), _forwarded_headers(record)
     if len(value) <= _room(key, headers, size_bytes_max):
         return [(value, key, headers)]
     key = _short_key(key, size_bytes_max)
@@ -69,10 +62,7 @@ def dead_letter(
     record: Message, place: Place | None, value: bytes, error: PubSubError, size_bytes_max: int
 ) -> Outgoing:
     """Return a refused record or event with its position and error in headers, truncated if too large."""
-    key, own = (
-        record.key(),
-        headers_of(record) if place is None else _forwarded_headers(record, VALUE_HEADERS),
-    )
+    key, own = record.key(), headers_of(record) if place is None else _forwarded_headers(record)
     source = ("pubsub.source", trimmed(orjson.dumps(_position(record, place))))
     reason = {name: one for name, one in error.to_dict().items() if name != "event_index"}
     headers = [*own, source, ("pubsub.error", trimmed(orjson.dumps(reason)))]
@@ -93,15 +83,14 @@ def _position(record: Message, place: Place | None) -> dict[str, Any]:
     return position if place is None else position | place._asdict()
 
 
-def _forwarded_headers(record: Message, dropped: tuple[str, ...]) -> Headers:
-    headers = headers_of(record)
-    return [header for header in headers if not _is_dropped(*header, dropped)] if dropped else headers
+def _forwarded_headers(record: Message) -> Headers:
+    return [header for header in headers_of(record) if not _describes_value(*header)]
 
 
-def _is_dropped(name: str, value: bytes | None, dropped: tuple[str, ...]) -> bool:
+def _describes_value(name: str, value: bytes | None) -> bool:
     if name.lower() == "content-type":  # a result is JSON, so that type stays true
         return not (value or b"").lower().startswith(b"application/json")
-    return name.lower().startswith(dropped)
+    return name.lower().startswith(VALUE_HEADERS)
 
 
 def headers_of(record: Message) -> Headers:

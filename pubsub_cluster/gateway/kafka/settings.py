@@ -62,7 +62,6 @@ class Settings:
     with_event: bool = True
     with_unmatched: bool = False
     envelope: str | None = None
-    drop_value_headers: bool = False
 
     def __post_init__(self) -> None:
         check_envelope(self.envelope)
@@ -81,6 +80,13 @@ class Settings:
 
     def client_properties(self, role: str) -> dict[str, str]:
         """Return the configuration of the ``consumer`` or the ``producer``."""
+        # librdkafka would also jump to the end once retention has removed a single unread record.
+        return {
+            name: "earliest" if _is_latest(name, value) else value
+            for name, value in self._given_properties(role).items()
+        }
+
+    def _given_properties(self, role: str) -> dict[str, str]:
         shared, own = {}, {}
         for name, value in self.properties.items():
             prefix, _, rest = name.partition(".")
@@ -102,10 +108,8 @@ class Settings:
             raise CallerError("message.max.bytes and queue.buffering.max.kbytes must be integers") from None
 
     def starts_at_end(self) -> bool:
-        """Return whether a partition without a committed offset is read from its end."""
-        consumer = self.client_properties("consumer")
-        policy = consumer.get("topic.auto.offset.reset", consumer["auto.offset.reset"])
-        return policy.lower() in ("latest", "largest", "end")
+        """Return whether a new group skips the records that its topics have."""
+        return any(_is_latest(*one) for one in self._given_properties("consumer").items())
 
     def poll_interval_s_max(self) -> float:
         """Return how long the consumer keeps its partitions without being polled."""
@@ -120,6 +124,11 @@ class Settings:
         for secret in sorted(secrets, key=len, reverse=True):
             text = text.replace(secret, "[redacted]")
         return text
+
+
+def _is_latest(name: str, value: str) -> bool:
+    is_policy = name.removeprefix("topic.") == "auto.offset.reset"
+    return is_policy and value.lower() in ("latest", "largest", "end")
 
 
 def _check(role: str, properties: Mapping[str, str]) -> None:
