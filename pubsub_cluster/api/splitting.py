@@ -9,9 +9,9 @@ from typing import Any
 import numpy as np
 
 from pubsub_cluster.api.matches import Matches
-from pubsub_cluster.base.errors import PubSubError
+from pubsub_cluster.base.errors import EventError, PubSubError
 from pubsub_cluster.protocol.batch.inputs import is_frame, payload_of
-from pubsub_cluster.protocol.batch.payload import Payload
+from pubsub_cluster.protocol.batch.payload import Payload, payload_from_documents
 from pubsub_cluster.protocol.batch.python_values import fields_of
 from pubsub_cluster.protocol.batch.slicing import slice_payload
 
@@ -29,7 +29,7 @@ def is_splittable(batch: Any) -> bool:
 
 
 def split_batch(batch: Any, size_bytes_max: int, events_max: int) -> Iterator[Payload]:
-    """Yield at least one payload; each is within the limits, unless it is a single event."""
+    """Yield at least one payload; each is within the limits. An event that fits into none is refused."""
     if is_frame(batch) or not is_splittable(batch):
         yield from _fitting(payload_of(batch), size_bytes_max, events_max)
         return
@@ -67,8 +67,18 @@ def joined_matches(parts: Sequence[Matches]) -> Matches:
 
 def _fitting(payload: Payload, size_bytes_max: int, events_max: int) -> Iterator[Payload]:
     count = payload.header["event_count"]
-    if count <= 1 or (count <= events_max and payload.size_bytes <= size_bytes_max):
+    if not count or (count <= events_max and payload.size_bytes <= size_bytes_max):
         yield payload
+        return
+    if count == 1:
+        error = EventError(
+            "the event exceeds the maximum batch size in bytes",
+            seen=payload.size_bytes,
+            limit=size_bytes_max,
+            remedy="Make the event smaller, or raise the limit batch_size_bytes_max.",
+            event_index=0,
+        )
+        yield payload_from_documents("json", [b"null"])._replace(refused={0: error})
         return
     for start, stop in ((0, count // 2), (count // 2, count)):
         yield from _fitting(slice_payload(payload, start, stop), size_bytes_max, events_max)

@@ -8,11 +8,12 @@ import numpy as np
 import pytest
 
 from pubsub_cluster import CallerError, Engine, EventError, LimitError, PubSubError, UnknownIdError, attr
-from pubsub_cluster.base.limits import DEFAULT_LIMITS
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from tests.simulation.cluster import SimulatedCluster
 from tests.support.queue_items import drain
 
 GOOD, BAD = {"p": 2}, {"p": 2, "humidity": math.nan}
+LARGE = {"s": "x" * DEFAULT_LIMITS.batch_size_bytes_max}
 
 
 @pytest.fixture
@@ -64,13 +65,22 @@ def test_a_repeated_batch_raises_again_and_notifies_once(client):
     assert len(drain(client, "q")) == 1
 
 
-def test_a_batch_that_fails_as_a_whole_has_no_results_but_names_earlier_refusals(client):
-    large = {"s": "x" * DEFAULT_LIMITS.batch_size_bytes_max}
-    assert raised(lambda: client.publish([GOOD, large]), LimitError).results is None
-    error = raised(lambda: client.publish(iter([BAD, large])), LimitError)
-    assert error.results is None and list(error.__cause__.results.refused) == [0]
-    error = raised(lambda: list(client.publish_stream([[BAD], [large]])), LimitError)
-    assert error.results is None and len(error.__cause__.results) == 1
+def test_an_oversized_event_stops_no_other_of_an_iterator(own):
+    own.subscribe("p > 1")
+    error = raised(lambda: own.publish(iter([GOOD, LARGE, GOOD])), EventError)
+    assert error.results.counts.tolist() == [1, 0, 1] and error.limit == DEFAULT_LIMITS.batch_size_bytes_max
+
+
+def test_a_batch_that_fails_as_a_whole_has_no_results_but_names_earlier_refusals():
+    limits = Limits(events_per_batch_max=2, matches_per_batch_max=3)
+    with SimulatedCluster(has_tuner=False, workers=1, limits=limits) as cluster, cluster.client() as client:
+        client.subscribe_many(["p > 1"] * 2)
+        assert raised(lambda: client.publish([GOOD, GOOD]), LimitError).results is None
+        error = raised(lambda: client.publish(iter([BAD, GOOD, GOOD, GOOD])), LimitError)
+        assert error.results is None and error.fields["published_count"] == 2
+        assert list(error.__cause__.results.refused) == [0]
+        error = raised(lambda: list(client.publish_stream([[BAD], [GOOD, GOOD]])), LimitError)
+        assert error.results is None and len(error.__cause__.results) == 1
 
 
 @pytest.mark.parametrize("in_flight", [1, 4, 64])

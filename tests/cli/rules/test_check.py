@@ -13,7 +13,6 @@ from pubsub_cluster import (
     AsyncClient,
     Cluster,
     EventError,
-    LimitError,
     Limits,
     SubscriptionWarning,
 )
@@ -89,9 +88,8 @@ def test_check_and_preview_use_a_running_cluster(tmp_data_dir: Path) -> None:
             publish(strict=False)
             with pytest.raises(EventError):
                 publish()
-        with pytest.raises(LimitError) as caught:
-            client.publish(iter([{"n": 1}, {"s": "x" * limits.batch_size_bytes_max}]))
-        assert caught.value.fields["published_count"] == 1
+        events = [{"n": 1}, {"s": "x" * limits.batch_size_bytes_max}, {"n": 1}]
+        assert list(client.publish(iter(events), strict=False).refused) == [1]
 
 
 @pytest.mark.usefixtures("files")
