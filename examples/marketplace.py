@@ -12,7 +12,9 @@ from pubsub_cluster import CallerError, Client, Cluster, Engine, attr, point, se
 
 RATES = ("instant", "daily")
 TABLES = """
-CREATE TABLE listings (id PRIMARY KEY, fields, listed, version DEFAULT 1, relayed DEFAULT 0, relayed_at);
+CREATE TABLE listings (
+    id PRIMARY KEY, fields, listed, version DEFAULT 1, relayed DEFAULT 0, relayed_at, refused DEFAULT 0
+);
 CREATE TABLE searches (user, name, form, rates, version DEFAULT 1, relayed DEFAULT 0, UNIQUE (user, name));
 CREATE TABLE leavers (user PRIMARY KEY, relayed DEFAULT 0);
 CREATE INDEX changed_listings ON listings (id) WHERE relayed < version;
@@ -86,7 +88,8 @@ def create_queues(client: Client, **daily: Any) -> None:
 def relay(db: Database, client: Client) -> None:
     """Pass on all that has changed. A search arrives before the listings that were saved after it."""
     while True:
-        changed = "SELECT id, fields, listed, version FROM listings WHERE relayed < version LIMIT 1000"
+        changed = """SELECT id, fields, listed, version FROM listings
+            WHERE relayed < version AND refused < version LIMIT 1000"""
         events = [
             json.loads(fields) | {"id": id, "listed": listed, "version": version}
             for id, fields, listed, version in db.execute(changed)
@@ -94,10 +97,15 @@ def relay(db: Database, client: Client) -> None:
         relay_users(db, client)
         if not events:
             return
-        client.publish(events)
+        refused = client.publish(iter(events), strict=False).refused  # an iterator may have any size
         with db:
-            marks = [(one["version"], time.time(), one["id"]) for one in events]
-            db.executemany("UPDATE listings SET relayed = ?, relayed_at = ? WHERE id = ?", marks)
+            for at, one in enumerate(events):
+                if at in refused:  # it is set aside until its next edit
+                    logging.error("The listing %r is refused: %s", one["id"], refused[at])
+                    db.execute("UPDATE listings SET refused = :version WHERE id = :id", one)
+                else:
+                    mark = one["version"], time.time(), one["id"]
+                    db.execute("UPDATE listings SET relayed = ?, relayed_at = ? WHERE id = ?", mark)
 
 
 def relay_users(db: Database, client: Client) -> None:

@@ -35,7 +35,7 @@ def relay(client: Client) -> None:
     """Pass on the changes. Run it in one process only, and again after an error."""
     while True:
         # The jobs are read first and published last, so that none overtakes a search saved before it.
-        changes = list(Change.objects.filter(model="Job").order_by("pk")[:500])
+        changes = list(Change.objects.filter(model="Job", refusal="").order_by("pk")[:500])
         jobs = Job.objects.in_bulk([change.row for change in changes])
         for change in Change.objects.filter(model="Search"):
             try:
@@ -45,8 +45,14 @@ def relay(client: Client) -> None:
                 logging.error("The search %d is refused: %s", change.row, error)
         if not changes:
             return
-        client.publish([{"id": change.row, **event_of(jobs.get(change.row))} for change in changes])
-        Change.objects.filter(pk__in=[change.pk for change in changes]).delete()
+        events = ({"id": change.row, **event_of(jobs.get(change.row))} for change in changes)
+        for at, refusal in client.publish(events, strict=False).refused.items():
+            logging.error("The job %d is refused: %s", changes[at].row, refusal)
+            changes[at].refusal = str(refusal)  # it is set aside until the job's next change
+            changes[at].save()
+        sent = [change for change in changes if not change.refusal]
+        Change.objects.filter(pk__in=[change.pk for change in sent]).delete()
+        Change.objects.filter(row__in=[change.row for change in sent]).exclude(refusal="").delete()
 
 
 def event_of(job: Job | None) -> dict[str, Any]:

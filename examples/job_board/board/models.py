@@ -26,6 +26,7 @@ class Change(models.Model):
 
     model = models.CharField()
     row = models.BigIntegerField()
+    refusal = models.TextField(default="")  # why the cluster has refused the job
 
 
 class Mailed(models.Model):

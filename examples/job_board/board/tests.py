@@ -11,7 +11,7 @@ from django.db import OperationalError
 
 from board import alerts
 from board.management.commands import relay
-from board.models import Job, Mailed, Search
+from board.models import Change, Job, Mailed, Search
 
 DAY = timedelta(days=1)
 
@@ -80,6 +80,19 @@ def test_a_replayed_dead_letter_has_no_job_that_was_closed_meanwhile(client, pub
     client.post(f"/jobs/{closed.pk}/close")
     pubsub_client.queue_replay("daily")
     assert mails_after(DAY) == [("ann@example.com", ["Python 1"])]
+
+
+@pytest.mark.parametrize("text_bytes", [2 << 20, 5 << 20])  # too long for a string, and for a batch
+def test_a_refused_job_is_set_aside_until_it_is_repaired(mails_after, text_bytes):
+    save_search()
+    bad = Job.objects.create(title="Python bad", text="x" * text_bytes)
+    Job.objects.create(title="Python good")
+    assert mails_after(DAY) == [("ann@example.com", ["Python good"])]
+    assert [change.row for change in Change.objects.exclude(refusal="")] == [bad.pk]
+    bad.text = ""
+    bad.save()
+    assert mails_after(DAY) == [("ann@example.com", ["Python bad"])]
+    assert not Change.objects.exists()
 
 
 def test_a_search_can_change_its_rate(mails_after):
