@@ -1,4 +1,5 @@
 import { BatchIds } from "./batch-ids.js";
+import { refusal, type Strictness } from "./errors.js";
 import { Queues } from "./queues.js";
 import { Sender } from "./sender.js";
 import { Sets } from "./sets.js";
@@ -27,12 +28,14 @@ export class Client {
   /**
    * Publishes an event, an array of events, or JSON or NDJSON text, as one batch.
    *
-   * It succeeds if any event is valid, so check `refused`.
+   * If an event is refused, it throws after the others are published; the error's `results` has the reply.
    */
-  async publish(events: object | string, options: Query<"publish"> & ChangeOptions = {}) {
-    const { signal, idempotencyKey, ...query } = options;
+  async publish(events: object | string, options: Query<"publish"> & ChangeOptions & Strictness = {}) {
+    const { signal, idempotencyKey, strict = true, ...query } = options;
     const call = { body: events, query, signal, idempotencyKey, defaultKey: this.#batchIds.next() };
-    return (await this.#transport.change<Reply<"publish">>("POST", "/v1/events", call)).body;
+    const { body } = await this.#transport.change<Reply<"publish">>("POST", "/v1/events", call);
+    if (strict && body.refused[0]) throw refusal({ ...body.refused[0] }, body.refused_count, body);
+    return body;
   }
 
   /**

@@ -1,4 +1,4 @@
-import type { Problem } from "./types.js";
+import type { Problem, Reply } from "./types.js";
 
 /** A request has failed. Branch on `code`; the message may change. */
 export class PubSubError extends Error {
@@ -7,6 +7,8 @@ export class PubSubError extends Error {
   readonly code: string;
   /** The HTTP status; 0 without a response. */
   readonly status: number;
+  /** If `publish` or `load` has refused some items and handled the others: its whole reply. */
+  results?: Reply<"publish"> | Reply<"load_subscriptions">;
 
   constructor(
     readonly problem: Problem,
@@ -21,10 +23,23 @@ export class PubSubError extends Error {
 
   /** Whether the same request may succeed later. */
   get isTemporary(): boolean {
+    if (this.results) return false; // a repeat would apply the other items again
     // With `Retry-After`, 409 means that an earlier attempt is still running.
     const isRunning = this.status === 409 && this.retryAfterMs !== undefined;
     return isRunning || [0, 408, 429, 502, 503, 504].includes(this.status);
   }
+}
+
+/** Options of a call that takes many items. */
+export interface Strictness {
+  /** With false, refused items are only listed in the result, unless none is valid. */
+  strict?: boolean;
+}
+
+/** The error for a reply that lists refused items: that of the first, with the whole reply. */
+export function refusal(first: Problem, count: number, results: NonNullable<PubSubError["results"]>) {
+  const detail = `${count} refused, and the others have taken effect; at index ${String(first.index)}: ${first.detail}`;
+  return Object.assign(new PubSubError({ ...first, detail }), { results });
 }
 
 /** The error for a connection that failed or fell silent. */

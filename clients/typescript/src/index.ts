@@ -1,5 +1,5 @@
 export { Client } from "./client.js";
-export { PubSubError } from "./errors.js";
+export { PubSubError, type Strictness } from "./errors.js";
 export { SendError } from "./sender.js";
 export type { ConsumeOptions, Handler } from "./consume.js";
 export type { components, operations, paths } from "./openapi.js";

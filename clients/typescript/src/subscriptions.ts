@@ -1,3 +1,4 @@
+import { refusal, type Strictness } from "./errors.js";
 import { refuseRounded } from "./numbers.js";
 import { sendable } from "./rules.js";
 import { segment, type CallOptions, type ChangeOptions, type Transport } from "./transport.js";
@@ -92,9 +93,12 @@ export class Subscriptions {
     return (await this.#transport.change<Reply<"delete_subscriptions">>("DELETE", PATH, call)).body.removed;
   }
 
-  /** Creates many subscriptions, from rules or a file's text. It succeeds if any is valid, so check `refused`. */
-  async load(rules: readonly Rule[] | string, options: Query<"load_subscriptions"> & ChangeOptions = {}) {
-    const { signal, idempotencyKey, ...query } = options;
+  /** Creates many subscriptions, from rules or a file's text. It throws for a refused one, as `publish` does. */
+  async load(
+    rules: readonly Rule[] | string,
+    options: Query<"load_subscriptions"> & ChangeOptions & Strictness = {},
+  ) {
+    const { signal, idempotencyKey, strict = true, ...query } = options;
     const call = {
       body: typeof rules === "string" ? rules : rules.map(sendable),
       hasRules: true,
@@ -102,7 +106,9 @@ export class Subscriptions {
       signal,
       idempotencyKey,
     };
-    return (await this.#transport.change<Reply<"load_subscriptions">>("POST", PATH, call)).body;
+    const { body } = await this.#transport.change<Reply<"load_subscriptions">>("POST", PATH, call);
+    if (strict && body.errors[0]) throw refusal({ ...body.errors[0] }, body.refused, body);
+    return body;
   }
 }
 

@@ -62,9 +62,12 @@ test("a stream does not reconnect after a lasting problem", async () => {
 
 test("a proxy's error is retried with the same key and a new token", async () => {
   let count = 0;
-  const { client, requests } = scripted([new Response("<html>", { status: 502 }), Response.json({})], {
-    token: () => `t${++count}\n`,
-  });
+  const { client, requests } = scripted(
+    [new Response("<html>", { status: 502 }), Response.json({ refused: [] })],
+    {
+      token: () => `t${++count}\n`,
+    },
+  );
   await client.publish({});
   assert.deepEqual(
     requests.map((one) => one.headers.get("authorization")),
@@ -107,7 +110,7 @@ test("arguments that would be misread are refused", async () => {
 });
 
 test("publish passes on the envelope", async () => {
-  const { client, requests } = scripted([Response.json({})]);
+  const { client, requests } = scripted([Response.json({ refused: [] })]);
   await client.publish({}, { envelope: "sns" });
   assert.equal(requests[0]?.url, "http://gateway.test/prefix/v1/events?envelope=sns");
 });
@@ -229,7 +232,7 @@ test("a batch that was given up is withdrawn before the next change, unless the 
   assert.equal(await failure(client.publish({ n: 1 }, { idempotencyKey: "mine" })), "0 no_reply");
   assert.equal(await failure(client.publish({ n: 2 })), "0 no_reply");
   assert.equal(await failure(client.publish({ n: 3 })), "0 no_reply");
-  responses.push(Response.json({}), Response.json({}), Response.json({}));
+  responses.push(...[1, 2, 3].map(() => Response.json({ refused: [] })));
   await Promise.all([client.publish({ n: 4 }), client.publish({ n: 5 })]);
   const bodies = await Promise.all(requests.map((one) => one.text()));
   assert.deepEqual(bodies, ['{"n":1}', '{"n":2}', "[]", "[]", '{"n":4}', '{"n":5}']);
@@ -242,7 +245,7 @@ test("a slow request outlives its copy, and a receive gets none", async () => {
   const { client } = scripted([], {
     fetch(_, init) {
       if (signals.push(init?.signal) === 1) return new Promise((resolve) => (finish = resolve));
-      setImmediate(finish, Response.json({ event_count: 1 }));
+      setImmediate(finish, Response.json({ event_count: 1, refused: [] }));
       return Promise.resolve(new Response("", { status: 409, headers: { "retry-after": "1" } }));
     },
   });

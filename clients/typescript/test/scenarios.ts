@@ -171,7 +171,7 @@ export const scenarios: Record<string, (client: Client, options: ClientOptions) 
   async "an owner's subscriptions are loaded, listed and deleted"({ subscriptions }) {
     const owner = "josé+1&all=true";
     const rules = ["a", "b", "c"].map((name) => ({ id: `listed-${name}`, expr: "listed = 1" }));
-    const report = await subscriptions.load([...rules, { expr: "listed =" }], { owner });
+    const report = await subscriptions.load([...rules, { expr: "listed =" }], { owner, strict: false });
     same([report.loaded, report.errors.map((error) => error.index)], [3, [3]]);
     await subscriptions.load('{"id": "listed-other", "expr": "listed = 1"}\n');
     const listed = await all(subscriptions.list({ owner, limit: 2 }));
@@ -235,11 +235,23 @@ export const scenarios: Record<string, (client: Client, options: ClientOptions) 
     same([(await patient.publish({ topic: "full" })).match_count, waits[0]], [1, [429, true]]);
   },
 
+  async "a refused event or rule throws after the others have taken effect"(client) {
+    const thrown = (call: Promise<unknown>) => call.catch((error: unknown) => error);
+    const load = await thrown(
+      client.subscriptions.load([{ expr: "half =" }, { id: "half", expr: "half = 1" }]),
+    );
+    const batch = await thrown(client.publish('{"half": 1}\nnot JSON'));
+    if (!(load instanceof PubSubError && batch instanceof PubSubError)) throw new Error("nothing was thrown");
+    same([load.code, load.problem.index, load.results?.refused], ["bad_text", 0, 1]);
+    same([batch.code, batch.problem.index], ["bad_event", 1]);
+    same(batch.results && "matches" in batch.results && batch.results.matches, [["half"], []]);
+  },
+
   async "errors and checks are readable"(client, options) {
     same(await failure(new Client({ ...options, token: "unknown" }).whoami()), "401 unauthenticated");
     same(await failure(client.queues.consume("unknown", () => undefined)), "404 unknown_queue");
     same(
-      (await client.publish('{"a": 1}\nnot JSON')).refused.map((error) => error.index),
+      (await client.publish('{"a": 1}\nnot JSON', { strict: false })).refused.map((error) => error.index),
       [1],
     );
     same((await client.preview({ expr: "n > 1", events: [{ n: 1 }, { n: 2 }] })).match_rate, 0.5);
