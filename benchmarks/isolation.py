@@ -73,11 +73,9 @@ def send_case(endpoint: str, name: str) -> str:
     ]
     with Client(endpoint, timeout_s=600) as client:
         try:
-            for result in client.subscribe_many([{"expr": one} for one in case.expressions()]):
-                if isinstance(result, Exception):
-                    raise result
+            client.subscribe_many([{"expr": one} for one in case.expressions()])
             if events:
-                client.publish(events)
+                client.publish(events, strict=False)
         except LimitError as error:
             return str(error.fields["limit_name"])
     return "accepted"

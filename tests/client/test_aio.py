@@ -126,7 +126,7 @@ def test_streams_and_errors_equal_those_of_the_blocking_client(
     async def calls() -> None:
         async with AsyncClient(tmp_data_dir) as client:
             items = [{"expr": "x = 1", "id": f"s{n % 4_999}"} for n in range(5_000)]
-            made = [one async for one in client.subscribe_stream(items)]
+            made = [one async for one in client.subscribe_stream(items, strict=False)]
             assert len(made) == 5_000 and isinstance(made[-1], DuplicateIdError)
             with pytest.raises(DuplicateIdError):
                 await client.subscribe("x = 1", id="s0")

@@ -137,7 +137,7 @@ def test_change_stored_before_a_restart_succeeds_on_retry(
     item = {"expr": "TRUE", **({"id": "mine"} if given else {})}
     with FakeCluster(tmp_data_dir, "first", carry_out_in_silence):
         client.ping()
-        asking = threading.Thread(target=lambda: outcome.extend(client.subscribe_many([item])))
+        asking = threading.Thread(target=lambda: outcome.extend(client.subscribe_many([item], strict=False)))
         asking.start()
         while not durable:
             time.sleep(0.005)

@@ -53,7 +53,7 @@ def test_other_calls_also_collect_answers(cluster: FakeCluster, client: Client) 
     client.ping()  # its answer is the last
     assert completed == sent and all(one.done for one in sent)
     unwatched = client.publish_soon([{"x": 1}, {"x": object()}])
-    assert set(unwatched.result().refused) == {1}
+    assert set(unwatched.result(strict=False).refused) == {1}
 
 
 def test_an_answer_that_waits_in_the_socket_is_not_late(cluster: FakeCluster, client: Client) -> None:

@@ -105,7 +105,7 @@ def test_bulk_changes_report_each_item() -> None:
         {"id": "json", "expr": {"attr": "a", "op": "<", "value": 2}},
         {"expr": attr("a") >= 1, "metadata": {"k": None}},
     ]
-    made = engine.subscribe_many(items)
+    made = engine.subscribe_many(items, strict=False)
     assert made[0] == Subscription("text", 1, 1, False)
     refusals = [
         errors.DuplicateIdError,
@@ -115,7 +115,9 @@ def test_bulk_changes_report_each_item() -> None:
     ]
     assert [type(result) for result in made[1:6]] == refusals
     assert engine.match({"a": 1}) == ["text", "json", "s3"]
-    updated = engine.update_many([{"id": "gone", "expr": "a = 1"}, {"id": "text", "expr": "a = 2"}])
+    updated = engine.update_many(
+        [{"id": "gone", "expr": "a = 1"}, {"id": "text", "expr": "a = 2"}], strict=False
+    )
     assert isinstance(updated[0], errors.UnknownIdError) and updated[1] == made[0]
     first, second = engine.unsubscribe_many(["s3", "s3"])
     assert first is None and isinstance(second, errors.UnknownIdError)
@@ -218,6 +220,9 @@ def test_large_ndjson_reads_the_same_as_bytes_and_as_text(odd: str, end: str) ->
     text = "\n".join([*lines[:50], odd, *lines[50:]]) + end
     engine = Engine()
     engine.subscribe("a = 1", id="s")
-    found, expected = engine.publish(text.encode(), ids=True), engine.publish(text)
+    found, expected = (
+        engine.publish(text.encode(), ids=True, strict=False),
+        engine.publish(text, strict=False),
+    )
     assert [found.ids_of(at) for at in range(len(found))] == [["s"] * count for count in expected.counts]
     assert found.refused.keys() == expected.refused.keys() and found.match_count == 33

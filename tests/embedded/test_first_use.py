@@ -80,7 +80,7 @@ def test_expensive_matching_switches_to_the_kernels(bound: str, monkeypatch: pyt
 
 
 def outcome(engine: Engine, batch: Any) -> tuple[object, ...]:
-    found = engine.publish(batch, ids=True)
+    found = engine.publish(batch, ids=True, strict=False)
     refused = {event_idx: error.to_dict() for event_idx, error in found.refused.items()}
     return found.ids, found.offsets.tolist(), found.handles.tolist(), refused
 

@@ -102,7 +102,9 @@ def test_a_copy_is_equal_and_independent(duplicate: Callable[[Named], Named]) ->
         made.subscribe('a = "x"')
     with pytest.raises(CallerError):
         made.subscribe("a = 1", id="x" * 21)
-    assert [isinstance(one, LimitError) for one in made.subscribe_many([{"expr": "a = 1"}] * 2)] == [
+    assert [
+        isinstance(one, LimitError) for one in made.subscribe_many([{"expr": "a = 1"}] * 2, strict=False)
+    ] == [
         False,
         True,
     ]

@@ -40,7 +40,7 @@ def forms(values: list[Any]) -> dict[str, Any]:
     found = {kind.__name__: [kind(**event) for event in events] for kind in (dict, Model, Record, Row)}
     found |= {
         "iterator": iter(events),
-        "columns": {"v": values},
+        "columns": {"v": values, "n": np.arange(len(values))},
         "pandas": frame,
         "tuples": frame.itertuples(),
     }
@@ -111,7 +111,7 @@ def test_timestamps_use_the_declared_unit_and_zone(
 def test_scaling_a_timestamp_cannot_overflow() -> None:
     engine = Engine(Schema((Attribute("v", "timestamp", unit="s"),)))
     for name, batch in forms([2**62, 1, -(2**62)]).items():
-        assert sorted(engine.publish(batch).refused) == [0, 2], name
+        assert sorted(engine.publish(batch, strict=False).refused) == [0, 2], name
 
 
 @pytest.mark.parametrize(
@@ -171,7 +171,7 @@ def test_frames_and_iterators_are_split(limits: Limits) -> None:
     engine, values = Engine(limits=limits), [*map(float, range(49)), np.nan]
     engine.subscribe("v >= 20", id="x")
     for batch in (pa.table({"v": values}), ({"v": value} for value in values)):
-        found = engine.publish(batch, ids=True)
+        found = engine.publish(batch, ids=True, strict=False)
         assert [found.ids_of(n) for n in range(50)] == [["x"] * (20 <= n < 49) for n in range(50)]
         assert found.refused[49].fields["event_index"] == 49
     assert len(engine.publish(iter([]))) == 0

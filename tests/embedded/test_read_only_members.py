@@ -13,7 +13,7 @@ from pubsub_cluster import CallerError, Engine
 def test_an_update_refuses_a_member_that_it_would_ignore(member: dict[str, Any]) -> None:
     engine = Engine()
     engine.subscribe("n = 1", id="a", enabled=False)
-    [result] = engine.update_many([{"id": "a", "metadata": {"x": 1}} | member])
+    [result] = engine.update_many([{"id": "a", "metadata": {"x": 1}} | member], strict=False)
     assert isinstance(result, Exception)
     with pytest.raises(CallerError):
         engine.update("a", metadata={"x": 1}, **member)

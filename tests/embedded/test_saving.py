@@ -108,7 +108,7 @@ def test_a_cluster_and_an_engine_exchange_files(path: Path) -> None:
         with cluster.client(tenant="acme") as acme:
             acme.apply("rules", [{"id": "tree", "owner": "ann", "expr": "a = 3", "metadata": {"n": 1}}])
             theirs = list(acme.subscriptions())
-        client.backup(path)
+        client.backup(path, full=False)
         listed = list(client.subscriptions())
     other = Engine.load(path, tenant="acme")
     assert list(other.subscriptions()) == theirs and other.match({"a": 3}) == ["tree"]

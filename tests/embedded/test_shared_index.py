@@ -391,7 +391,7 @@ def test_reader_follows_sampling_schema_extensions_restores_and_restarts(tmp_dat
         client.schema_extend_type("order", "y")
         assert index.match({**order, "y": 1}) == ["a"]
 
-        client.backup(tmp_data_dir / "backup")
+        client.backup(tmp_data_dir / "backup", full=False)
         client.subscribe("x = 1", id="b")
         assert index.match(order) == ["a", "b"]
         client.restore(tmp_data_dir / "backup")

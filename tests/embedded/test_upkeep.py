@@ -76,7 +76,7 @@ def test_full_engine_accepts_unlimited_replacements() -> None:
     with pytest.raises(LimitError, match="rows_max"):
         engine.subscribe("a = 1")
     engine.unsubscribe("r7")
-    fits, refused = engine.subscribe_many([{"expr": "a = 1"}] * 2)
+    fits, refused = engine.subscribe_many([{"expr": "a = 1"}] * 2, strict=False)
     assert engine.match({"a": 1}) == [fits.id] and "rows_max" in str(refused)
 
 
@@ -86,7 +86,9 @@ def test_a_few_large_dead_rows_do_not_fill_the_catalogue(monkeypatch: pytest.Mon
     engine.subscribe("a = 1", id="s")
     made = engine.update_many({"id": "s", "expr": f'a = "{n}{text}"'} for n in range(30))
     assert [result.id for result in made] == ["s"] * 30
-    made = engine.subscribe_many({"id": f"r{n}", "expr": f'b = "{n}{text}"'} for n in range(20))
+    made = engine.subscribe_many(
+        ({"id": f"r{n}", "expr": f'b = "{n}{text}"'} for n in range(20)), strict=False
+    )
     assert isinstance(made[-1], LimitError)
     assert list(engine)[1:] == [result.id for result in made if not isinstance(result, PubSubError)]
     assert engine.match({"a": f"29{text}", "b": f"3{text}"}) == ["s", "r3"]

@@ -34,7 +34,7 @@ def fill(name: str, leave_bytes: int) -> Path:
 def subscribe(client: Client, first: int, count: int) -> list[bool]:
     """Subscribe to x = i for some i; return which were refused."""
     items = [{"id": f"n{i}", "expr": f'x = {i} AND item != "{i:0200}"'} for i in range(first, first + count)]
-    return [isinstance(found, PubSubError) for found in client.subscribe_many(items)]
+    return [isinstance(found, PubSubError) for found in client.subscribe_many(items, strict=False)]
 
 
 def matched(client: Client, count: int) -> set[int]:

@@ -45,7 +45,7 @@ def test_full_disk_refuses_only_changes(small_disk: Path) -> None:
     with Cluster(small_disk / "data") as cluster, cluster.client(timeout_s=200.0) as client:
         assert not any(isinstance(r, PubSubError) for r in client.subscribe_many(items(0, 100)))
         filler = fill(small_disk)
-        refused = client.subscribe_many(items(100, 4_000))
+        refused = client.subscribe_many(items(100, 4_000), strict=False)
         assert all(isinstance(r, PubSubError) for r in refused[-1_000:]), "the disk is full"
         good = {100 + i for i, r in enumerate(refused) if not isinstance(r, PubSubError)} | set(range(100))
         for error in refused:
@@ -154,7 +154,9 @@ def test_a_full_disk_refuses_an_extension_of_the_schema_as_a_whole(small_disk: P
             assert client.schema_show() == before
             with pytest.raises(CallerError, match=f"'{new}' is not declared"):
                 client.subscribe(f"{new} = 1")
-            result = client.publish([{"event_type": "item", "x": 1}, {"event_type": "item", "x": 1, new: 1}])
+            result = client.publish(
+                [{"event_type": "item", "x": 1}, {"event_type": "item", "x": 1, new: 1}], strict=False
+            )
             assert [len(found) for found in result] == [1, 0] and list(result.refused) == [1]
 
         is_as_before()

@@ -83,7 +83,7 @@ def test_writes_to_a_full_disk_leave_no_reference_cycles(objects_in_cycles, smal
         client.queue_put("all")
         fill(small_disk)
         for _ in range(3):  # the latest error is kept for the status
-            assert isinstance(client.subscribe_many(items(0, 4_000))[-1], StoreError)
+            assert isinstance(client.subscribe_many(items(0, 4_000), strict=False)[-1], StoreError)
             with pytest.raises(StoreError):
                 client.publish([{"x": 1, "text": os.urandom(5_000).hex()} for _ in range(200)])
         assert objects_in_cycles(client) == []

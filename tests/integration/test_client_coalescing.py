@@ -53,9 +53,9 @@ def accepted(client: Client) -> int:
 
 def compare(client: Client, batches: list[Any], answer: Any = "handles") -> int:
     """Compare the answers to a list with those to single batches; return how many the cluster accepted."""
-    expected = [client.publish(one, answer=answer) for one in batches]
+    expected = [client.publish(one, answer=answer, strict=False) for one in batches]
     before = accepted(client)
-    found = list(client.publish_stream(batches, in_flight=IN_FLIGHT, answer=answer))
+    found = list(client.publish_stream(batches, in_flight=IN_FLIGHT, answer=answer, strict=False))
     taken = accepted(client) - before
     assert len(found) == len(batches)
     for mine, alone in zip(found, expected, strict=True):
@@ -94,7 +94,7 @@ def test_refused_events_are_reported_in_their_own_batch(client: Client) -> None:
     """Integers are not booleans, so each event is refused with its own index."""
     batches = [batch(seed, 50, b=np.ones(50, np.int64)) for seed in range(4)]
     assert compare(client, batches) == 1
-    for matches in client.publish_stream(batches, in_flight=IN_FLIGHT):
+    for matches in client.publish_stream(batches, in_flight=IN_FLIGHT, strict=False):
         assert sorted(matches.refused) == list(range(50))
         assert [matches.refused[event].fields["event_index"] for event in range(50)] == list(range(50))
 

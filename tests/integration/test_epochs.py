@@ -133,7 +133,7 @@ def test_rows_are_reused_and_survive_a_restart(cluster: Cluster) -> None:
         for turn in range(5):
             made = [{"id": f"a{turn}.{i}", "expr": f"x = {i % 8}", "owner": f"o{turn}"} for i in range(150)]
             client.subscribe_many(made)
-            more = client.subscribe_many([{"id": f"b{i}", "expr": "x = 1"} for i in range(60)])
+            more = client.subscribe_many([{"id": f"b{i}", "expr": "x = 1"} for i in range(60)], strict=False)
             refused = [one for one in more if isinstance(one, PubSubError)]
             assert len(refused) == 60 - (200 - 150 - 8 * turn)
             assert {error.fields["limit_name"] for error in refused} == {"subscriptions_max"}

@@ -59,7 +59,9 @@ def test_a_reused_batch_id_needs_the_same_events(client: Client, size: int) -> N
 
 def test_expensive_items_keep_their_place_in_a_request(client: Client) -> None:
     expressions = ["a = 1", LARGE, LARGE + " AND", r't MATCHES "^\\pL{3}$"', "a =", LARGE, "a = 2"]
-    results = client.subscribe_many([{"id": str(at), "expr": one} for at, one in enumerate(expressions)])
+    results = client.subscribe_many(
+        [{"id": str(at), "expr": one} for at, one in enumerate(expressions)], strict=False
+    )
     assert [at for at, one in enumerate(results) if isinstance(one, Exception)] == [2, 4]
     client.update("6", LARGE)
     assert client.publish([{"a": 1, "t": "äöü"}], ids=True).ids == ["0", "1", "3", "5", "6"]
@@ -110,8 +112,8 @@ def test_parked_batches_get_their_own_matches(cluster: Cluster, client: Client) 
     with cluster.client() as other:
         pairs = [(client.publish_soon(events), other.publish_soon([{"x": 1}])) for _ in range(4)]
         for parked, quick in pairs:
-            assert parked.result().counts.tolist() == [2, 0, 0]
-            assert list(parked.result().refused) == [2]
+            assert parked.result(strict=False).counts.tolist() == [2, 0, 0]
+            assert list(parked.result(strict=False).refused) == [2]
             assert quick.result().match_count == 1
 
 
@@ -142,7 +144,7 @@ def test_oversized_results_are_refused_before_anyone_is_notified(client: Client)
 
 def test_event_depth_counts_levels_inside_the_event(client: Client) -> None:
     lines = [b'{"a":' * (1 + depth) + b"1" + b"}" * (1 + depth) for depth in (128, 129)]
-    assert list(client.publish(b"\n".join(lines)).refused) == [1]
+    assert list(client.publish(b"\n".join(lines), strict=False).refused) == [1]
 
 
 def test_a_burst_of_connections_is_refused(cluster: Cluster, client: Client) -> None:

@@ -253,7 +253,7 @@ def test_restarts_keep_subscriptions_and_schema(tmp_data_dir: Path) -> None:
         assert len(client.publish([event])[0]) == 1
     with Cluster(tmp_data_dir) as cluster, cluster.client() as client:
         assert len(client.publish([event])[0]) == 1
-        assert sorted(client.publish([{"whne": 3}]).refused) == [0]
+        assert sorted(client.publish([{"whne": 3}], strict=False).refused) == [0]
         client.subscribe("when exists")
     with pytest.raises(StartError, match="different schema") as caught:
         Cluster(tmp_data_dir, schema=Schema((Attribute("when", "string"),))).start()

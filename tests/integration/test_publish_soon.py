@@ -69,7 +69,7 @@ def test_refusal_affects_only_its_publication(cluster: Cluster) -> None:
                     pending.result()
             else:
                 assert pending.result().match_count == 1
-        matches = broken.result()
+        matches = broken.result(strict=False)
         assert sorted(matches.refused) == [1] and matches.match_count == 1
 
 

@@ -99,7 +99,8 @@ def test_bad_item_does_not_affect_the_others(client: Client) -> None:
             {"id": "bad-4", "expr": {"attr": "mixed", "op": "=", "value": {"$int": str(2**63)}}},
             {"id": "bad-5", "expr": {"attr": "mixed", "op": "matches", "value": "(a"}},
             {"id": "good-2", "expr": "mixed < 1"},
-        ]
+        ],
+        strict=False,
     )
     kinds = [type(result) for result in found]
     assert [kind for kind in kinds if not issubclass(kind, PubSubError)] == [kinds[0]] * 2
@@ -117,7 +118,7 @@ def test_metadata_is_stored_and_returned(client: Client) -> None:
     assert isinstance(two, dict) and two["metadata"] is None and two["handle"] == made.handle
     client.update_many([{"id": "m-two", "expr": "m = 3", "metadata": {"level": "high"}}])
     assert len(client.describe_many(["m-two"] * 2_500)) == 2_500
-    refused = client.subscribe_many([{"expr": "m = 4", "metadata": {"x": "y" * 5_000}}])[0]
+    refused = client.subscribe_many([{"expr": "m = 4", "metadata": {"x": "y" * 5_000}}], strict=False)[0]
     assert isinstance(refused, LimitError)
 
 
@@ -143,12 +144,12 @@ def test_bad_events_are_refused_by_index(client: Client) -> None:
         "no event",
         {"n": 2},
     ]
-    found = client.publish(events)
+    found = client.publish(events, strict=False)
     assert [len(handles) for handles in found] == [1, 0, 0, 0, 0, 0, 1]
     assert sorted(found.refused) == [1, 2, 3, 4, 5]
     assert all(isinstance(error, EventError | DomainError | LimitError) for error in found.refused.values())
     lines = b'{"n":1}\n{"n":}\n{"n":1e400}\n[1]\n{"n":3}\n'
-    assert sorted(client.publish(lines).refused) == [1, 2, 3]
+    assert sorted(client.publish(lines, strict=False).refused) == [1, 2, 3]
 
 
 def test_oversized_request_is_refused_before_it_is_sent(client: Client) -> None:
@@ -214,7 +215,7 @@ def test_refused_event_causes_no_match_or_notification(cluster: Cluster) -> None
             [{"hollow": float("nan")}, {"hollow": 2}, "nothing", {1: 1}],
             b'{"hollow":NaN}\n{"hollow":2}\n{"hollow":\n7\n',
         ):
-            found = publisher.publish(batch, ids=True)
+            found = publisher.publish(batch, ids=True, strict=False)
             assert sorted(found.refused) == [0, 2, 3]
             assert found.counts is not None
             assert found.counts.tolist() == [0, 1, 0, 0]

@@ -39,7 +39,7 @@ class Live:
 
     def publish(self, events: list[Any], at: int, valid_until: int | None) -> list[Any]:
         end = None if valid_until is None else self._start + valid_until
-        matches = self._client.publish(events, ids=True, at=self._start + at, valid_until=end)
+        matches = self._client.publish(events, ids=True, at=self._start + at, valid_until=end, strict=False)
         return [
             matches.refused[number] if number in matches.refused else sorted(matches.ids_of(number))
             for number in range(len(events))
@@ -73,7 +73,13 @@ def test_cluster_passes_the_retained_vectors(cluster: Cluster) -> None:
 
 def test_subscription_gets_the_count_and_newest_retained_events(cluster: Cluster) -> None:
     with cluster.client(publisher="ann") as client:
-        client.publish([{"k": 1}, {"k": float("nan")}, {"k": 2}], at=END, batch_id="b1", valid_until=END + 50)
+        client.publish(
+            [{"k": 1}, {"k": float("nan")}, {"k": 2}],
+            at=END,
+            batch_id="b1",
+            valid_until=END + 50,
+            strict=False,
+        )
         client.publish({"k": np.array([3, 4])}, batch_id="b2", valid_until=END + 60)
         made = client.subscribe("k > 0", id="k", retained=2)
         assert made.retained.count == 4

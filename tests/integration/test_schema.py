@@ -44,7 +44,7 @@ def test_extensions_are_global_and_durable(tmp_path: Path) -> None:
         client.subscribe('event_type = "furniture"', id="furniture")  # a type that is added later
         with pytest.raises(CallerError, match="'kind' is not declared"):
             client.subscribe('kind UNDER "dining"', id="dining")
-        matches = client.publish([ITEM, CHAIR, {"event_type": "item"}])
+        matches = client.publish([ITEM, CHAIR, {"event_type": "item"}], strict=False)
         assert counts(matches) == [1, 0, 0]
         assert sorted(matches.refused) == [1, 2]
         assert "'price', which is mandatory" in matches.refused[2].condition

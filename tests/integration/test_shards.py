@@ -46,8 +46,7 @@ def test_shared_scans_and_paged_results_equal_the_naive_matcher():
         expected = [[name for name, test in tests.items() if test(event)] for event in values]
         expected[7] = []
         for _ in range(3):  # each shard leads once
-            with pytest.warns(Warning):
-                matches = client.publish(b"\n".join(lines), ids=True)
+            matches = client.publish(b"\n".join(lines), ids=True, strict=False)
             assert list(matches.refused) == [7]
             assert [matches.ids_of(idx) for idx in range(len(lines))] == expected
         pending = [client.publish_soon(line, ids=True) for line in lines[8:60]]

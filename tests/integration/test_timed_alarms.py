@@ -371,7 +371,7 @@ def test_an_alarm_is_listed_for_as_long_as_it_can_be_cleared(cluster, client):
 
 def test_a_backup_keeps_the_settings(cluster, client, tmp_path):
     put(client, hold_s=0, order_by="t")
-    cluster.client().backup(tmp_path / "backup")
+    cluster.client().backup(tmp_path / "backup", full=False)
     client.queue_delete("q")
     cluster.client().restore(tmp_path / "backup")
     assert [client.queue_get("q")[name] for name in ("hold_s", "order_by")] == [0, "t"]
@@ -397,7 +397,7 @@ def test_a_restore_from_elsewhere_gives_no_pending_alarm_to_another_subscription
     pyarrow = pytest.importorskip("pyarrow")
     with SimulatedCluster(has_tuner=False, workers=1) as cluster:
         (client := cluster.client()).subscribe("price < 5", owner="bob")
-        client.backup(tmp_path / "backup")
+        client.backup(tmp_path / "backup", full=False)
     with SimulatedCluster(seed=1, has_tuner=False, workers=1) as cluster:
         (client := cluster.client()).subscribe("celsius > 8", owner="ann")
         put(client, hold_s=60, notify_cleared=False)

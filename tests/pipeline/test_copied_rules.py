@@ -131,7 +131,7 @@ def test_both_ways_give_the_same_rules_and_matches(spark, cluster, tmp_path, mon
     ):
         events += [make(draw) for _ in range(20)]
     with address.client() as client, cluster.client() as operator:
-        results = client.subscribe_many(generated_rules(draw))
+        results = client.subscribe_many(generated_rules(draw), strict=False)
         assert len([one for one in results if isinstance(one, Exception)]) < 10
         client.apply("set", [rule("member", 1)])
         client.update("é0", PROGRAM)

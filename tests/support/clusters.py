@@ -109,7 +109,7 @@ class ClusterAdapter:
         if self._swap_every and self._batches % self._swap_every == 0:
             next_generation(self._client)
             self._swap_every *= 2
-        matches = self._client.publish(list(events), at=at, ids=True)
+        matches = self._client.publish(list(events), at=at, ids=True, strict=False)
         return _results(matches, self._prefix)
 
     def clean(self) -> None:
@@ -146,7 +146,7 @@ class EngineAdapter:
         self._batches += 1
         if self._rebuilds and self._batches % 2 == 0:
             self._engine.rebuild()
-        return _results(self._engine.publish(list(events), at=at, ids=True), "")
+        return _results(self._engine.publish(list(events), at=at, ids=True, strict=False), "")
 
 
 def _results(matches: Any, prefix: str) -> list[list[str] | PubSubError]:

@@ -40,7 +40,7 @@ def check_against_naive(
             naive.subscribe(name, expression)
         if step in swaps:
             next_generation(client)
-        matches = client.publish(events, ids=True)
+        matches = client.publish(events, ids=True, strict=False)
         for event_idx, event in enumerate(events):
             try:
                 expected = naive.match(event)

@@ -85,7 +85,7 @@ def test_a_filtered_tail_finds_rare_events(tenant):
 def test_the_tail_samples_both_kinds_within_the_tenant(owner, tenant):
     tenant.subscribe("x = 1", id="one")
     assert tenant.tail() == owner.tail() == []
-    tenant.publish(b"\n".join([b"{broken", *[b'{"x":2}'] * 100, b'{"x":1}']))
+    tenant.publish(b"\n".join([b"{broken", *[b'{"x":2}'] * 100, b'{"x":1}']), strict=False)
     events = tenant.tail()
     expected = [('{"x":2}', [], "p")] * EVENTS_PER_S + [('{"x":1}', ["one"], "p")]
     assert [(one["json"], one["ids"], one["publisher"]) for one in events] == expected
