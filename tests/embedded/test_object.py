@@ -128,13 +128,14 @@ def test_memory_is_released_with_the_last_reference(
     def use() -> None:
         engine = Engine()
         texts = ["a = 1", "ANY a (@ > 1)", 't MATCHES "a.b"', "NUMBER(a) > a", "a =", *["b = 1"] * 20]
-        engine.subscribe_many({"id": f"s{n}", "expr": text} for n, text in enumerate(texts))
+        engine.subscribe_many([{"id": f"s{n}", "expr": one} for n, one in enumerate(texts)], strict=False)
         engine.match({"a": [1, 2], "t": "axb"})
-        engine.publish(b'{"a": 1}\nnot JSON')
+        engine.publish(b'{"a": 1}\nnot JSON', strict=False)
         engine.describe_many(["unknown"])
         for call in (
             lambda: engine.subscribe("a ="),
-            lambda: engine.publish(b"not JSON", strict=True),
+            lambda: engine.publish(b"not JSON"),
+            lambda: engine.subscribe_many(["a ="]),
             lambda: engine.explain("s0", b"not JSON"),
             lambda: engine.match({"a": object()}),
             lambda: engine.match(b"not JSON"),
@@ -184,7 +185,7 @@ def test_growth_changes_no_result(monkeypatch: pytest.MonkeyPatch, tmp_path: Pat
         seen: list[Any] = [engine.subscribe(f"a = {n}", metadata={"n": n}) for n in range(10)]
         seen += [engine.match({"a": 3}), engine.update(seen[3].id, "a = 4"), engine.unsubscribe(seen[0].id)]
         items = [{"expr": f"a = {n}" if n % 9 else "a =", "owner": f"o{n}"} for n in range(300)]
-        seen += map(str, engine.subscribe_many(items))
+        seen += map(str, engine.subscribe_many(items, strict=False))
         seen += engine.update_many(
             {"id": id, "expr": f'a = 4 OR b = "{id * 9_000}"'} for id in list(engine)[:20]
         )

@@ -157,7 +157,10 @@ def test_a_declared_time_column_beside_lists_is_microseconds(domain: Any) -> Non
 @pytest.mark.filterwarnings("error::pubsub_cluster.EventValueWarning")
 def test_seconds_on_a_timestamp_without_a_unit_warn_once() -> None:
     schema = Schema((Attribute("v", "timestamp"),))
-    for call, batch in [(Engine.match, {"v": SECONDS}), (Engine.publish, {"v": [None, SECONDS * 1_000]})]:
+    for call, batch in [
+        (Engine.match, {"v": SECONDS}),
+        (Engine.publish, [{"v": None}, {"v": SECONDS * 1_000}]),
+    ]:
         engine = Engine(schema)
         with pytest.warns(EventValueWarning, match="`v` is .* 1970"):
             call(engine, batch)

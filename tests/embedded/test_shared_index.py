@@ -90,7 +90,7 @@ class ReaderAdapter(ClusterAdapter):
         self._index = index
 
     def publish(self, events: Sequence[Any], at: int | None) -> list[list[str] | PubSubError]:
-        found = _results(self._index.match_many(list(events), at=at, ids=True), "")
+        found = _results(self._index.match_many(list(events), at=at, ids=True, strict=False), "")
         for event, expected in zip(events, found, strict=True):
             if isinstance(expected, list):
                 assert self._index.match(event, at=at) == expected

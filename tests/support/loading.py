@@ -35,7 +35,7 @@ class RecordingClient:
         return bool(item["expr"] == "bad")
 
     def subscribe_stream(
-        self, items: Iterable[dict[str, Any]], retained: int
+        self, items: Iterable[dict[str, Any]], retained: int, strict: bool
     ) -> Iterator[Subscription | PubSubError]:
         assert retained == 0, "a bulk load does not ask for retained events"
         coming = iter(items)
@@ -43,9 +43,9 @@ class RecordingClient:
             yield from map(self.subscribed, some)
 
     def subscribe_many(
-        self, items: Iterable[dict[str, Any]], retained: int
+        self, items: Iterable[dict[str, Any]], retained: int, strict: bool
     ) -> list[Subscription | PubSubError]:
-        return list(self.subscribe_stream(items, retained))
+        return list(self.subscribe_stream(items, retained, strict))
 
     def subscribed(self, item: dict[str, Any]) -> Subscription | PubSubError:
         """Record an item and return its result."""

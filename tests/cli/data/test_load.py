@@ -120,7 +120,7 @@ class StatefulClient(RecordingClient):
         self.kept[item["id"]] = item
         return Subscription(item["id"], len(self.kept), 1, False)
 
-    def update_many(self, items: list[dict[str, Any]]) -> list[Subscription | PubSubError]:
+    def update_many(self, items: list[dict[str, Any]], strict: bool) -> list[Subscription | PubSubError]:
         for item in map(plainly, items):
             assert "owner" not in item
             self.kept[item["id"]] = {**self.kept[item["id"]], **item}

@@ -37,7 +37,7 @@ class SigmaClient(RecordingClient):
     def has(self, item: dict[str, Any]) -> bool:
         return bool(item["id"] == SECOND_ID)
 
-    def update_many(self, items: list[dict[str, Any]]) -> list[Subscription | PubSubError]:
+    def update_many(self, items: list[dict[str, Any]], strict: bool) -> list[Subscription | PubSubError]:
         self.updated += items
         return [Subscription(item["id"], 1, 1, False) for item in items]
 
