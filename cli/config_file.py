@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import difflib
 import json
+import os
 import tomllib
 from collections.abc import Iterable
 from dataclasses import fields, replace
@@ -46,7 +47,8 @@ def read_settings(path: Path) -> dict[str, Any]:
         raise StartError(f"the configuration file cannot be read: {error}", seen=str(path)) from error
     except tomllib.TOMLDecodeError as error:
         raise StartError(f"{path} is not TOML: {error}", remedy="Fix the syntax at that position.") from error
-    kinds = {field.name: str(field.type) for field in fields(ClusterConfig)} | {WORKERS_KEY: "int"}
+    kinds = {one.name: str(one.type).removesuffix(" | None") for one in fields(ClusterConfig)}
+    kinds[WORKERS_KEY] = "int"
     _check_table(path, "", settings, kinds)
     if "limits" in settings:
         _check_table(path, "limits.", settings["limits"], {f.name: str(f.type) for f in fields(Limits)})
@@ -61,15 +63,22 @@ def command_config(
     for name, value in options.items():
         if value is not None:
             is_path = name in PATH_KEYS and not isinstance(value, InlineJson)
-            settings[name] = str(Path(value).absolute()) if is_path else value
+            settings[name] = str(_path(Path.cwd(), value)) if is_path else value
     if overrides is not None and not _is_missing(overrides):
         overriding = read_settings(overrides)
         if not overriding.keys().isdisjoint(SIZE_KEYS):  # a mix could contradict itself
             settings = {name: value for name, value in settings.items() if name not in SIZE_KEYS}
+        if "limits" in overriding:
+            overriding["limits"] = settings.get("limits", {}) | overriding["limits"]
         for name, value in overriding.items():
             is_path = name in PATH_KEYS and isinstance(value, str)
-            settings[name] = str(overrides.parent.absolute() / value) if is_path else value
+            settings[name] = str(_path(overrides.parent.absolute(), value)) if is_path else value
     return cluster_config(settings, None if config_file is None else config_file.parent)
+
+
+def _path(folder: Path, given: object) -> Path:
+    """Return a path that may be relative to `folder`, or begin with ``~``."""
+    return folder / os.path.expanduser(str(given))
 
 
 def _is_missing(path: Path) -> bool:
@@ -103,9 +112,9 @@ def cluster_config(settings: dict[str, Any], base_dir: Path | None = None) -> Cl
     data_dir = given.get("data_dir")
     given["data_dir"] = resolve_data_dir(None if data_dir is None else Path(data_dir))
     if "layout" in given:
-        given["layout"] = (base_dir or Path.cwd()) / given["layout"]
+        given["layout"] = _path(base_dir or Path.cwd(), given["layout"])
     for name in given.keys() & FILE_KEYS:
-        given[name] = str((base_dir or Path.cwd()) / str(given[name]))
+        given[name] = str(_path(base_dir or Path.cwd(), given[name]))
     if "limits" in given:
         given["limits"] = Limits(**given["limits"])
     if "schema" in given:
@@ -137,7 +146,7 @@ def _given_schema(value: Any, base_dir: Path) -> Schema:
     """Return the schema that a table declares, or the JSON file that `value` names."""
     if isinstance(value, dict):
         return _declared(value, "[schema] of the configuration file")
-    return read_schema(value if isinstance(value, InlineJson) else base_dir / str(value))
+    return read_schema(value if isinstance(value, InlineJson) else _path(base_dir, value))
 
 
 def read_schema(path: str | Path | InlineJson) -> Schema:
