@@ -10,6 +10,7 @@ import contextlib
 import os
 import random
 import socket
+import tempfile
 from collections.abc import Iterator
 from functools import partial
 
@@ -46,9 +47,11 @@ class Variant:
         self, stack: contextlib.ExitStack, tenants: list[str], count: int, transport: str = "local"
     ) -> None:
         endpoint = None if transport == "local" else _free_endpoint()
-        cluster = stack.enter_context(Cluster(listen=endpoint, pin=False, durability="normal"))
+        key = endpoint and os.path.join(stack.enter_context(tempfile.TemporaryDirectory()), "site.json")
+        cluster = stack.enter_context(
+            Cluster(listen=endpoint, site_credentials=key, pin=False, durability="normal")
+        )
         owner = stack.enter_context(cluster.client(timeout_s=TIMEOUT_S))
-        key = owner.account_add("bench", roles=["publisher", "subscriber"]) if transport == "curve" else None
         self._client = stack.enter_context(
             cluster.client(endpoint=endpoint, credentials=key, timeout_s=TIMEOUT_S)
         )
@@ -135,8 +138,8 @@ def main(options: Options) -> Iterator[Results]:
     if options.only != "tenants":
         with contextlib.ExitStack() as stack:
             variants = {
-                f"TCP, {one}": Variant(stack, [DEFAULT_TENANT], CURVE_SUBSCRIPTIONS, one)
-                for one in ("open", "curve")
+                name: Variant(stack, [DEFAULT_TENANT], CURVE_SUBSCRIPTIONS, one)
+                for name, one in (("local socket", "local"), ("TCP, curve", "curve"))
             }
             yield compare(Results("CURVE", CURVE_SUBSCRIPTIONS), variants, options.rounds)
 

@@ -9,12 +9,11 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any
 
-from pubsub_cluster.base.errors import CallerError, PubSubError, StartError
+from pubsub_cluster.base.errors import PubSubError, StartError
 from pubsub_cluster.base.flags import flag
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.schema.declarations import nearest
-from pubsub_cluster.protocol.paths import records_endpoint
 from pubsub_cluster.protocol.webhook_policy import AddressPolicy
 from pubsub_cluster.system.cpus import usable_cpu_count
 from pubsub_cluster.system.entry_points import engine_plugin
@@ -23,6 +22,7 @@ from pubsub_cluster.workers.messages import BATCH_DEADLINE_S
 
 TASKS_PER_WORKER_MAX = 2
 WORKERS_MAX = 256
+PORT_MAX = 65_535
 DEFAULT_WORKERS_MAX = 8  # the coordinator's one thread rarely keeps more busy
 # A worker takes about a quarter of this. The rest is for the subscriptions, index builds and routing.
 MEMORY_PER_DEFAULT_WORKER_BYTES = 512 << 20
@@ -123,11 +123,12 @@ class ClusterConfig:
     partitions : int
         Number of index partitions to distribute among the shards.
     listen : str or None
-        Additional client endpoint, ``tcp://host:port``. From the first account on it requires a key. Before
-        that it is open to anyone, and the next port is used for multicast.
+        Additional client endpoint, ``tcp://host:port``. Its clients need an account's key, so the start is
+        refused unless the cluster has had an account or gets `site_credentials`. With `injected_clock`, it
+        starts without one, and serves only the tenants of tests.
     site_credentials : str or None
-        File with a site's credentials. Unless it has working ones, each start gives the account ``site`` new
-        ones and writes them there, before the TCP port opens.
+        File with a site's credentials. If it is missing or outdated, the start gives the account ``site`` new
+        ones and writes them there, before the TCP port opens. A revoked account gets none.
     http : str or None
         Address of the HTTP API and web console, ``host:port``. Port 0 picks a free one.
     http_cert, http_key : str or None
@@ -142,9 +143,9 @@ class ClusterConfig:
         `restore`.
     layout : Path or None
         Layout folder, written by ``pipeline build``, from which to initialise an empty data directory.
-    suspend_queues : bool
-        Suspend all existing queues, with their timers, until ``queue resume``. It is for catching up after a
-        recovery, and applies at each start that has it.
+    suspend_queues : bool or None
+        Suspend all existing queues, with their timers, until ``queue resume``. By default, only the first
+        start on a backup does so. If it is true, each start does; if it is false, none.
     """
 
     data_dir: Path
@@ -183,13 +184,16 @@ class ClusterConfig:
     cors_allow: Sequence[str] = ()
     remembered_max: int = 2_000_000_000
     routing_bytes_max: int = 0
-    suspend_queues: bool = False
+    suspend_queues: bool | None = None
     site_credentials: str | None = None
 
     def __post_init__(self) -> None:
         for name, declared in self.__dataclass_fields__.items():
-            if declared.type == "bool":
-                object.__setattr__(self, name, flag(name, getattr(self, name)))
+            given = getattr(self, name)
+            if declared.type == "bool" or (declared.type == "bool | None" and given not in (None, "")):
+                object.__setattr__(self, name, flag(name, given))
+            elif declared.type == "bool | None":  # an empty environment variable has chosen nothing
+                object.__setattr__(self, name, None)
         if self.shards < 1 or self.replicas < 1 or self.shards * self.replicas > WORKERS_MAX:
             raise StartError(
                 "shards and replicas must be at least 1 and their product within the limit",
@@ -297,7 +301,7 @@ def check_bounds(name: str, value: float, kind: type[PubSubError] = StartError) 
 def http_address(address: str) -> tuple[str, int]:
     """Return the host and port of the setting `http`; a port alone means loopback."""
     found = re.fullmatch(r"(?:http://)?(?:([\w.-]*|\[[\w:.%]+\]):)?(\d{1,5})/?", str(address), re.ASCII)
-    if found is None or int(found[2]) > 65_535:
+    if found is None or int(found[2]) > PORT_MAX:
         raise StartError("invalid HTTP address", seen=address, limit="HOST:PORT, such as 127.0.0.1:8080")
     return (found[1] or "127.0.0.1").strip("[]"), int(found[2])
 
@@ -308,7 +312,7 @@ def _origin(entry: object) -> str:
         return "*"
     pattern = r"([a-z][a-z\d+.-]*)://([\w.-]+|\[[\da-f:]+\])(?::(\d{1,5}))?/?"
     found = re.fullmatch(pattern, str(entry).lower(), re.ASCII)
-    if found is None or int(found[3] or 0) > 65_535:
+    if found is None or int(found[3] or 0) > PORT_MAX:
         raise StartError(
             "invalid origin in `cors_allow`",
             seen=entry,
@@ -322,12 +326,9 @@ def _origin(entry: object) -> str:
 
 
 def _check_listen(endpoint: str) -> None:
-    if not endpoint.startswith("tcp://"):
+    found = re.fullmatch(r"tcp://.+:(\d+)", endpoint, re.ASCII)
+    if found is None or int(found[1]) > PORT_MAX:
         raise StartError("unsupported listen endpoint", seen=endpoint, limit="tcp://host:port")
-    try:
-        records_endpoint(endpoint)
-    except CallerError as error:
-        raise StartError(error.condition, seen=error.seen, limit="tcp://host:port") from None
 
 
 def default_worker_count() -> int:

@@ -30,7 +30,6 @@ from pubsub_cluster.coordinator.runner import Line
 from pubsub_cluster.coordinator.scheduling import instructions as todo
 from pubsub_cluster.coordinator.transport.backend import TUNER
 from pubsub_cluster.coordinator.tuning.tuner_state import RESPAWN_DELAY_S
-from pubsub_cluster.protocol.access import OPEN_TCP_REMEDY, OPEN_TCP_WARNING
 from pubsub_cluster.registry.index_cache import CacheRemovedError
 from pubsub_cluster.shm.segments.owner import unlink_segment
 from pubsub_cluster.system.fault_points import fault_point
@@ -174,8 +173,6 @@ class Coordinator:
         settings = " ".join(f"{name}={value}" for name, value in fields.items())
         log.info("starting: %s", settings, extra=event("starting", **fields))
         log.info("listening on %s", ", ".join(endpoints), extra=event("listening", endpoints=endpoints))
-        if parts.resources.is_tcp_open:
-            log.warning("%s. %s", OPEN_TCP_WARNING, OPEN_TCP_REMEDY, extra=event("open_tcp"))
 
     def serve_once(self) -> None:
         """Wait for something to do, and do it. Publishing and consuming cost no look at other components."""

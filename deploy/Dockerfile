@@ -25,7 +25,7 @@ RUN pip install --no-cache-dir --constraint /src/constraints.txt "/src[http]" \
 
 USER 10001:10001
 VOLUME /volume
-# So that `backup --full NAME` writes to the volume.
+# So that `backup NAME` writes to the volume.
 WORKDIR /volume
 EXPOSE 8080
 HEALTHCHECK --start-period=120s --timeout=30s CMD ["pubsub-cluster", "status", "--check"]

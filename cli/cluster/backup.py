@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.cli.common import (
     EXIT_ERROR,
     cluster_options,
     continues_after_interrupt,
     emit_json,
     json_option,
-    named_endpoint,
     note,
 )
 from pubsub_cluster.cli.output.progress import Progress
@@ -50,62 +50,61 @@ def _named(ctx: click.Context, _: click.Parameter, file: Path) -> Path:
 
 
 @click.command()
-@click.argument("file", type=FILE, callback=_named)
+@click.argument("file", metavar="PATH", type=FILE, callback=_named)
 @click.option(
-    "--full",
-    is_flag=True,
+    "--full/--rules-only",
+    default=True,
     is_eager=True,
-    help="Write a data directory, which also has waiting notifications, alert state and settings.",
+    help="Write a data directory with all stored data, or a file for `restore` [default: full].",
 )
 @click.option(
-    "--no-credentials", is_flag=True, help="Leave out accounts, webhook secrets and webhook header values."
+    "--no-credentials",
+    is_flag=True,
+    help="With --rules-only: leave out accounts and the secrets of webhooks.",
 )
 @cluster_options
 @json_option
 def backup(
     connect: Callable[[], Client], file: Path, full: bool, no_credentials: bool, as_json: bool
 ) -> None:
-    """Write subscriptions, queue definitions and accounts to FILE, or with --full all stored data.
+    """Write all stored data to the directory PATH.
 
-    With --full, FILE becomes a data directory with all that was acknowledged before the backup began. To
-    recover, run `start --suspend-queues --data` on a copy. Without --full, FILE is a file for `restore`, and
-    has no waiting notifications, alert state, durable receivers or tuning settings.
+    PATH becomes a data directory with all that was acknowledged before the backup began. To recover, run
+    `start --data` on a copy. With --rules-only, PATH is a file for `restore`. It has the subscriptions, queue
+    definitions and accounts, but no waiting notifications, alert state, durable receivers or tuning settings.
 
-    The cluster serves meanwhile, and FILE is a path on its machine. A backup has the data and secrets of all
+    The cluster serves meanwhile, and PATH is on its machine. A backup has the data and secrets of all
     tenants, so only its owner can read it. A previous one is replaced only once the new one is complete.
 
     \b
     Example:
-      pubsub-cluster backup --full /var/backups/alerts
-      pubsub-cluster backup /var/backups/subscriptions.packed
+      pubsub-cluster backup /var/backups/alerts
+      pubsub-cluster backup --rules-only /var/backups/subscriptions.packed
     """
     if full and no_credentials:
-        raise click.UsageError(
-            "--full cannot be used with --no-credentials: a cluster that started on it would accept anyone"
-        )
+        raise click.UsageError("--no-credentials needs --rules-only: a full backup has all stored data")
     if not full and os.path.isdir(file):
-        raise click.UsageError(f"{file} is a full backup: give --full to replace it, or choose another path")
+        raise click.UsageError(f"{file} is a full backup: omit --rules-only, or choose another path")
     earlier = _identity(file)
     with connect() as client, continues_after_interrupt("backup"):
         if full:
             found = _full_backup(client, file)
         else:
-            found = client.backup(file, credentials=not no_credentials, timeout_s=WAIT_S_MAX)
-    _print_result(found, "Backed up", file, as_json)
-    given = click.get_current_context().params
-    is_remote = str(named_endpoint(given["data_dir"], given["endpoint"])).startswith("tcp://")
-    if not is_remote and earlier is not None and _identity(file) == earlier:
-        note(
-            f"Warning: the new backup is not visible here: the cluster has its own {file.absolute().parent}, "
-            "which may be deleted when it stops. Choose another folder: see docs/operations/deploy.md."
+            found = client.backup(file, full=False, credentials=not no_credentials, timeout_s=WAIT_S_MAX)
+    if earlier is not None and _identity(file) == earlier:
+        raise StoreError(
+            "the new backup is not visible here",
+            seen=f"the cluster has its own {file.absolute().parent}, which may be deleted when it stops",
+            remedy="Choose another folder: see docs/operations/deploy.md.",
         )
+    _print_result(found, "Backed up", file, as_json)
     if full and not as_json:
         note(
             f"It has {size(found['size_bytes'])}, with {counted(found['queues'], 'queue')} and "
             f"{counted(found['accounts'], 'account')}, and all waiting notifications and alert state."
         )
         _note_omissions(found)
-        note(f"To recover: pubsub-cluster start --data {shlex.quote(found['directory'])} --suspend-queues")
+        note(f"To recover: pubsub-cluster start --data {shlex.quote(found['directory'])}")
         note("That start turns the backup into a live data directory, so keep a copy of it.")
     elif not as_json and "queues" in found:  # a cluster of an earlier release does not report them
         note(f"It also has {counted(found['queues'], 'queue')} and {counted(found['accounts'], 'account')}.")
@@ -124,7 +123,7 @@ def _full_backup(client: Client, directory: Path) -> dict[str, Any]:
             bar.advance(progress["done_bytes"] - done_bytes, progress["stage"])
             done_bytes = progress["done_bytes"]
 
-        return client.backup(directory, full=True, on_progress=show, timeout_s=FULL_WAIT_S_MAX)
+        return client.backup(directory, on_progress=show, timeout_s=FULL_WAIT_S_MAX)
 
 
 @click.command()
@@ -133,7 +132,7 @@ def _full_backup(client: Client, directory: Path) -> dict[str, Any]:
 @cluster_options
 @json_option
 def restore(connect: Callable[[], Client], file: Path, yes: bool, as_json: bool) -> None:
-    """Replace all subscriptions with those in the backup FILE, and add its queues.
+    """Replace all subscriptions with those in a FILE of `backup --rules-only`, and add its queues.
 
     Ids, handles, owners, validity windows and expressions are restored. Subscriptions that are not in the
     backup are removed. Queues that the cluster lacks are added, empty; existing ones keep their settings,

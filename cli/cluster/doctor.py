@@ -20,6 +20,7 @@ from pubsub_cluster.cli.common import EXIT_ERROR, data_option, emit_json, json_o
 )
 @click.option("--workers", type=click.IntRange(1), help="Worker processes, as for `start`.")
 @click.option("--listen", metavar="tcp://HOST:PORT", help="Check this address, as for `start`.")
+@click.option("--site-credentials", metavar="FILE", help="Check this file, as for `start`.")
 @json_option
 def doctor(config_file: Path | None, as_json: bool, **options: Any) -> None:
     """Check that this machine can run a cluster.

@@ -16,7 +16,6 @@ from pubsub_cluster.cli.output.render import (
     table,
     terminal_width,
 )
-from pubsub_cluster.protocol.access import OPEN_TCP_REMEDY, OPEN_TCP_WARNING
 from pubsub_cluster.protocol.health import health
 
 LINES_MAX = 23  # leaves a 24-line terminal one for the prompt
@@ -31,7 +30,7 @@ def headline(status: dict[str, Any]) -> list[str]:
     workers = status["workers"]
     ready = f"{sum(one['ready'] for one in workers)} of {counted(len(workers), 'worker')} ready"
     first = f"{verdict.upper()}  {ready}, up {timedelta(seconds=int(status['uptime_s']))}"
-    notes = [*open_port_warning(status), *envelope_warning(status), *bottleneck_note(status)]
+    notes = [*envelope_warning(status), *bottleneck_note(status)]
     notes += compiling_note(status)
     return [first, *notes, *(f"  ! {printable(problem)}" for problem in problems)]
 
@@ -68,13 +67,6 @@ def envelope_warning(status: dict[str, Any]) -> list[str]:
         f"WARNING  Envelopes were matched unopened in {batches}: {names}.",
         "         Publish with --envelope or ?envelope= set to auto, or to none.",
     ]
-
-
-def open_port_warning(status: dict[str, Any]) -> list[str]:
-    """Return the lines that warn of a TCP port without keys, if there is one."""
-    if status.get("access", {}).get("tcp") != "open":
-        return []
-    return [f"WARNING  {OPEN_TCP_WARNING}.", f"         {OPEN_TCP_REMEDY}"]
 
 
 def summary(status: dict[str, Any]) -> str:

@@ -1,7 +1,4 @@
-"""The files that hold accounts, quotas and the cluster's own CURVE key.
-
-Either file alone shows that keys are required, so losing one does not open the TCP port.
-"""
+"""The files that hold accounts, quotas and the cluster's own CURVE key."""
 
 from __future__ import annotations
 
@@ -21,6 +18,7 @@ from pubsub_cluster.system.fault_points import fault_point
 
 ACCOUNTS_FILE, SERVER_KEY_FILE = "accounts.json", "server.key"
 FORMAT, FORMAT_WITHOUT_CHECKSUM = 2, 1
+SITE_ACCOUNT = "site"
 
 
 class Account(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -34,7 +32,7 @@ class Account(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     expires_at: float | None = None
 
 
-class AccountFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class AccountFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """The contents of `ACCOUNTS_FILE`: accounts by name, quotas by tenant, and a checksum of the key."""
 
     format: int
@@ -42,6 +40,7 @@ class AccountFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     accounts: dict[str, Account]
     quotas: dict[str, dict[str, int]]
     server_key_crc: int | None = None
+    was_site_revoked: bool = False  # then no start adds `SITE_ACCOUNT`
 
 
 class _Version(msgspec.Struct):
@@ -67,11 +66,15 @@ def read_accounts(data_dir: Path) -> AccountFile:
 
 
 def write_accounts(
-    data_dir: Path, accounts: dict[str, Account], quotas: dict[str, dict[str, int]], server_key: bytes | None
+    data_dir: Path,
+    accounts: dict[str, Account],
+    quotas: dict[str, dict[str, int]],
+    server_key: bytes | None,
+    was_site_revoked: bool = False,
 ) -> None:
     """Replace the stored accounts durably, or raise `StoreError`."""
     key_crc = None if server_key is None else zlib.crc32(server_key)
-    contents = AccountFile(FORMAT, server_key is not None, accounts, quotas, key_crc)
+    contents = AccountFile(FORMAT, server_key is not None, accounts, quotas, key_crc, was_site_revoked)
     _write(data_dir / ACCOUNTS_FILE, encode_checked(contents))
 
 
@@ -107,7 +110,7 @@ def _unreadable(path: Path, error: Exception) -> StoreError:
         f"{path} cannot be read",
         seen=str(error),
         remedy=f"Restore it from a copy. Or remove {ACCOUNTS_FILE} and {SERVER_KEY_FILE}, and add the "
-        "accounts again before you start with --listen.",
+        "accounts again.",
     )
 
 

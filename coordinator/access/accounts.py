@@ -18,6 +18,7 @@ from pubsub_cluster.base.errors import CallerError, DuplicateIdError, LimitError
 from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.base.tenants import check_label, qualified
 from pubsub_cluster.coordinator.access.account_file import (
+    SITE_ACCOUNT,
     Account,
     create_server_key,
     read_accounts,
@@ -41,12 +42,14 @@ class Accounts:
         By tenant, the limits that are set.
     server_key : bytes or None
         The cluster's secret key, from the first account on.
+    was_site_revoked : bool
     """
 
     def __init__(self, data_dir: Path) -> None:
         self._data_dir = data_dir
         stored = read_accounts(data_dir)
         self.by_name, self.quotas = stored.accounts, stored.quotas
+        self.was_site_revoked = stored.was_site_revoked
         self.server_key = read_server_key(data_dir, stored)
 
     @property
@@ -124,8 +127,11 @@ class Accounts:
         return {"tenant": tenant, "quotas": dict.fromkeys(QUOTAS) | limits}
 
     def _save(self, accounts: dict[str, Account], quotas: dict[str, dict[str, int]]) -> None:
-        write_accounts(self._data_dir, accounts, quotas, self.server_key)
-        self.by_name, self.quotas = accounts, quotas
+        was_site_revoked = self.was_site_revoked or (
+            SITE_ACCOUNT in self.by_name and SITE_ACCOUNT not in accounts
+        )
+        write_accounts(self._data_dir, accounts, quotas, self.server_key, was_site_revoked)
+        self.by_name, self.quotas, self.was_site_revoked = accounts, quotas, was_site_revoked
 
 
 def is_expired(account: Account, now_s: float) -> bool:

@@ -11,7 +11,7 @@ import time
 from collections.abc import Mapping
 from typing import Any
 
-from pubsub_cluster.base.errors import AuthenticationError, ForbiddenError, PubSubError
+from pubsub_cluster.base.errors import AuthenticationError, PubSubError
 from pubsub_cluster.base.tenants import Scope, check_label
 from pubsub_cluster.coordinator.access.accounts import Accounts, is_expired
 from pubsub_cluster.coordinator.access.audit import AuditLog
@@ -38,9 +38,10 @@ class AccessControl:
         if kind == LOCAL:
             return LOCAL_OWNER._replace(scope=Scope(check_label(value, "tenant"))) if value else LOCAL_OWNER
         if kind == OPEN_TCP:
-            if self.accounts.server_key is not None:
+            is_for_tests = self._has_test_tenants and self.accounts.server_key is None
+            if not (is_for_tests and value.startswith(TEST_TENANT_PREFIX)):
                 return None
-            return Principal(scope=self._test_scope(value)) if value else Principal()
+            return Principal(scope=Scope(check_label(value, "tenant")))
         name = self._names[kind].get(value)
         if name is None or is_expired(account := self.accounts.by_name[name], time.time()):
             return None
@@ -63,6 +64,12 @@ class AccessControl:
             return known[0]
         credential = split_identity(identity)[0]
         who = LOCAL_OWNER if credential == LOCAL else self.principal(credential)
+        if who is None and credential.startswith(OPEN_TCP):
+            raise AuthenticationError(
+                "without a key, this port serves only the tenants of tests",
+                limit=f"names that begin with {TEST_TENANT_PREFIX}",
+                remedy="Use the fixtures `pubsub_client` or `pubsub_options`, or add an account.",
+            )
         if who is None:
             raise AuthenticationError(
                 "the credentials are unknown, revoked or expired",
@@ -93,20 +100,10 @@ class AccessControl:
         return answer
 
     def status(self, listen: str | None) -> dict[str, Any]:
-        """Return the status fields; ``tcp`` is ``off``, ``open`` or ``curve``."""
+        """Return the status fields; ``tcp`` is ``off``, ``curve``, or ``open`` to the tenants of tests."""
         tcp = "off" if listen is None else "open" if self.accounts.server_key is None else "curve"
         counts = {"accounts": len(self._names[KEY]), "denied": self.audit.denied_count}
         return {"tcp": tcp, "listen": listen, **counts}
-
-    def _test_scope(self, tenant: str) -> Scope:
-        if not (self._has_test_tenants and tenant.startswith(TEST_TENANT_PREFIX)):
-            raise ForbiddenError(
-                "over TCP, only the tests of a cluster with an injected clock can name a tenant",
-                seen=tenant,
-                limit=f"names that begin with {TEST_TENANT_PREFIX}",
-                remedy="Give an account's credentials, or start the cluster with `injected_clock = true`.",
-            )
-        return Scope(check_label(tenant, "tenant"))
 
     def _index_accounts(self) -> None:
         self._publishers: dict[bytes, tuple[Principal, float]] = {}  # who may publish, and until when

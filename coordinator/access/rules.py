@@ -10,7 +10,7 @@ from pubsub_cluster.protocol.access import Role
 
 
 class Principal(NamedTuple):
-    """The sender of a request; without `account`, the local owner or a client of an open TCP port."""
+    """The sender of a request; without `account`, the local owner or a test in its own tenant."""
 
     account: str | None = None
     roles: frozenset[Role] = frozenset(Role)
@@ -22,7 +22,7 @@ class Principal(NamedTuple):
         """A description for the log."""
         if self.account is not None:
             return f"account {self.account}"
-        return "the local owner" if self.is_local_owner else "an anonymous TCP client"
+        return "the local owner" if self.is_local_owner else f"a test in the tenant {self.scope.tenant}"
 
     def stored_owner(self, owner: str) -> str:
         """Return an owner's qualified name; raise `ForbiddenError` if it is outside the scope."""
@@ -49,7 +49,7 @@ class Principal(NamedTuple):
     @property
     def may_take_records(self) -> bool:
         """Whether multicast is allowed: a record shows its event and matches to every reader."""
-        return self.account is None and self.scope == DEFAULT_SCOPE
+        return self.is_local_owner and self.scope == DEFAULT_SCOPE
 
 
 LOCAL_OWNER = Principal(is_local_owner=True)
@@ -62,7 +62,6 @@ class Rule(NamedTuple):
     all_owners: bool = False  # not for an account that is bound to one owner
     all_tenants: bool = False  # only for accounts of the default tenant
     is_logged: bool = False
-    is_local: bool = False  # not even on an open TCP port
 
 
 class Permission(NamedTuple):
@@ -79,15 +78,14 @@ READER = Rule(frozenset({Role.SUBSCRIBER, Role.OPERATOR}))
 OPERATOR = Rule(frozenset({Role.OPERATOR}), all_owners=True)
 CLUSTER_VIEW = OPERATOR._replace(all_tenants=True)
 CLUSTER_CHANGE = CLUSTER_VIEW._replace(is_logged=True)
-NO_ACCOUNT = Rule(frozenset(), is_logged=True)
+LOCAL_ONLY = Rule(frozenset(), is_logged=True)
 """For requests that name files, reveal every tenant's subscriptions or end the service."""
-LOCAL_ONLY = NO_ACCOUNT._replace(is_local=True)
 
 
 def authorise(who: Principal, permission: Permission) -> None:
     """Raise `ForbiddenError` unless a sender has a permission."""
     request, rule = permission
-    if who.is_local_owner or (who.account is None and not rule.is_local):
+    if who.is_local_owner:
         return
     if not rule.roles:
         raise ForbiddenError(

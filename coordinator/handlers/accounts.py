@@ -21,7 +21,7 @@ log = logging.getLogger("pubsub_cluster.coordinator")
 
 @dataclass(kw_only=True, eq=False, repr=False)
 class AccountHandler:
-    """Changes accounts and quotas, and closes an open TCP port at the first account."""
+    """Changes accounts and quotas, and closes a test cluster's keyless port at the first account."""
 
     resources: Resources
     access: AccessControl
@@ -31,13 +31,14 @@ class AccountHandler:
     webhooks: WebhookAccounts
     subscription_quotas: SubscriptionQuotas
     publish_quotas: PublishQuotas
+    _is_tcp_open: bool = False
 
     def answer(self, header: dict[str, Any]) -> dict[str, Any]:
         """Carry out the request; errors are those of `Accounts.answer`."""
         try:
             answer = self.access.change(header)
         finally:  # the key may be stored even if the account was not
-            if self.resources.is_tcp_open and self.access.accounts.server_key is not None:
+            if self._is_tcp_open and self.access.accounts.server_key is not None:
                 self._require_keys()
         if header["action"] == "revoke":
             return answer | {"suspended_queues": self.webhooks.suspend_revoked(answer["name"])}
@@ -53,13 +54,11 @@ class AccountHandler:
         """Bind the TCP port if one is configured; raises `StartError`."""
         if (endpoint := self.resources.config.listen) is not None:
             server_key = self.access.accounts.server_key
-            self.resources.is_tcp_open = server_key is None
+            self._is_tcp_open = server_key is None
             self.frontend.listen(endpoint, server_key, self.access.admit_key)
 
     def _require_keys(self) -> None:
         log.info("the TCP port now requires keys; closing its connections")
-        if self.multicast.broadcast is not None:
-            self.multicast.broadcast.close_tcp()
         self.backend.unwatch(self.frontend.sockets)
         try:
             self.listen()

@@ -28,7 +28,7 @@ from pubsub_cluster.protocol.messages import TUNE_ACTIONS, Op
     rules.CLUSTER_CHANGE,
     Effect.COMMAND,
     variant_in="action",
-    variants={"show": rules.CLUSTER_VIEW, "import_statistics": rules.NO_ACCOUNT},
+    variants={"show": rules.CLUSTER_VIEW, "import_statistics": rules.LOCAL_ONLY},
     reading=("show",),
 )
 class Tune(Request[replies.Report], frozen=True):
@@ -90,13 +90,13 @@ class Resize(Request[replies.Done], frozen=True):
         return {}
 
 
-@Declaration(Op.BACKUP, rules.NO_ACCOUNT, Effect.COMMAND)
+@Declaration(Op.BACKUP, rules.LOCAL_ONLY, Effect.COMMAND)
 class Backup(Request[replies.JobStarted], frozen=True):
     """Starts to write a backup."""
 
     path: object
     credentials: object = True
-    full: object = False
+    full: object = True
 
     def handle(self, call: Call) -> replies.JobStarted:
         if type(self.full) is not bool:
@@ -104,12 +104,12 @@ class Backup(Request[replies.JobStarted], frozen=True):
         if self.full and self.credentials is False:
             raise ProtocolError(
                 "a full backup cannot leave out the credentials",
-                remedy="A cluster that started on it would accept anyone. Choose one of the two options.",
+                remedy="Only a backup of the rules can: give --rules-only, or `full=False`.",
             )
         return _start_job(call, path=self.path, credentials=self.credentials, is_full=self.full)
 
 
-@Declaration(Op.RESTORE, rules.NO_ACCOUNT, Effect.COMMAND)
+@Declaration(Op.RESTORE, rules.LOCAL_ONLY, Effect.COMMAND)
 class Restore(Request[replies.JobStarted], frozen=True):
     """Starts to replace the cluster's state by a backup."""
 
@@ -118,11 +118,10 @@ class Restore(Request[replies.JobStarted], frozen=True):
     def handle(self, call: Call) -> replies.JobStarted:
         # Its subscriptions may be outside another engine's language.
         needs_layout_engine(call.parts.config, "cannot restore a backup")
-        # A client of an open TCP port may not add accounts.
-        return _start_job(call, path=self.path, credentials=call.who.is_local_owner)
+        return _start_job(call, path=self.path)
 
 
-@Declaration(Op.VERIFY, rules.NO_ACCOUNT, Effect.COMMAND)
+@Declaration(Op.VERIFY, rules.LOCAL_ONLY, Effect.COMMAND)
 class Verify(Request[replies.JobStarted], frozen=True):
     """Starts to check the stored data."""
 
@@ -132,7 +131,7 @@ class Verify(Request[replies.JobStarted], frozen=True):
         return _start_job(call, sample=self.sample)
 
 
-@Declaration(Op.SCRUB, rules.NO_ACCOUNT, Effect.COMMAND)
+@Declaration(Op.SCRUB, rules.LOCAL_ONLY, Effect.COMMAND)
 class Scrub(Request[replies.JobStarted], frozen=True):
     """Starts to rewrite the files without what has been removed."""
 
@@ -140,7 +139,7 @@ class Scrub(Request[replies.JobStarted], frozen=True):
         return _start_job(call)
 
 
-@Declaration(Op.JOB, rules.NO_ACCOUNT._replace(is_logged=False), Effect.REPEATABLE)
+@Declaration(Op.JOB, rules.LOCAL_ONLY._replace(is_logged=False), Effect.REPEATABLE)
 class Job(Request[replies.JobState], frozen=True):
     """Returns the state of a job."""
 
@@ -164,7 +163,7 @@ class Account(Request[replies.Result[dict[str, Any]]], frozen=True):
         return {"result": answer() if only_reads else call.parts.admin_log.once(_digest(call), answer)}
 
 
-@Declaration(Op.STOP, rules.NO_ACCOUNT, Effect.REPEATABLE)
+@Declaration(Op.STOP, rules.LOCAL_ONLY, Effect.REPEATABLE)
 class Stop(Request[replies.Done], frozen=True):
     """Stops the cluster once its work is finished."""
 

@@ -35,7 +35,7 @@ def take_local_credential(frames: list[Buffer]) -> bytes:
 
 
 def take_open_credential(frames: list[Buffer]) -> bytes:
-    """Return the credential of a message on an open TCP port, and remove a tenant's frame."""
+    """Return the credential of a message on a port without keys, and remove a tenant's frame."""
     first = bytes(frames[0][:_FRAME_SIZE_BYTES_MAX]) if frames else b""
     if not first.startswith(TENANT_FRAME):
         return OPEN_TCP

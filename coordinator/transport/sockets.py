@@ -39,7 +39,7 @@ def bind(socket: zmq.Socket[bytes], endpoints: Sequence[str]) -> None:
             raise StartError(
                 f"an endpoint cannot be bound: {error}",
                 seen=endpoint,
-                remedy="Choose another with --listen: its port and the next one must be free.",
+                remedy="Choose another with --listen.",
             ) from error
 
 

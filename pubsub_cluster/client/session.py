@@ -43,7 +43,7 @@ from pubsub_cluster.client.transport.connection import (
 )
 from pubsub_cluster.client.transport.credentials import NO_LOGIN, Login
 from pubsub_cluster.client.transport.heartbeat import HEARTBEAT_S, HeartbeatMonitor
-from pubsub_cluster.client.transport.multicast_reader import DELIVERY_MODES, reached_from
+from pubsub_cluster.client.transport.multicast_reader import DELIVERY_MODES
 from pubsub_cluster.client.transport.send_order import Place
 from pubsub_cluster.client.transport.sockets import Transport
 from pubsub_cluster.protocol.messages import ACKNOWLEDGED_MAX, MISSED_MAX, UNMATCHED, Buffer, Message, Op
@@ -681,7 +681,7 @@ class Session:
         self.connection.set_listening(listener.listen_fields, True)
         listener.number = None
         if header.get("records") is not None:
-            self._open_records(reached_from(self.endpoint, header["records"]))
+            self._open_records(header["records"])
             listener.number, listener.ordering.has_two_paths = header.get("number"), True
         self._listener_table.renew(self._listeners.values())
         self._note(listener)

@@ -4,8 +4,7 @@ from pubsub_cluster.protocol.paths import (
     client_endpoint,
     default_data_dir,
     ensure_private_dir,
-    records_endpoint,
     socket_path,
 )
 
-__all__ = ["client_endpoint", "default_data_dir", "ensure_private_dir", "records_endpoint", "socket_path"]
+__all__ = ["client_endpoint", "default_data_dir", "ensure_private_dir", "socket_path"]

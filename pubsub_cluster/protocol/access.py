@@ -15,9 +15,7 @@ TOKEN_FRAME = b"TOKEN "
 TENANT_FRAME = b"TENANT "
 """Followed by a tenant's name: the owner acts in that tenant."""
 TEST_TENANT_PREFIX = "pytest-"
-"""With an injected clock, an open TCP port takes the frame of a tenant whose name begins so."""
-OPEN_TCP_WARNING = "the TCP port is open: anyone who reaches it has full access"
-OPEN_TCP_REMEDY = "Require keys with `pubsub-cluster account add`."
+"""With an injected clock, a TCP port without accounts serves the tenants whose names begin so."""
 QUOTAS = {
     "subscriptions": "live subscriptions",
     "bytes": "bytes in the ids, owners, expressions and metadata of live subscriptions",

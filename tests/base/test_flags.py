@@ -11,11 +11,13 @@ from tests.simulation.cluster import SimulatedCluster
 @pytest.mark.filterwarnings("error")
 def test_settings_of_a_cluster(name, tmp_path):
     meanings = {
-        False: [False, 0, None, "", "false", "False", "0", "no", "OFF"],
+        False: [False, 0, "false", "False", "0", "no", "OFF"],
         True: [True, 1, "true", "yes"],
     }
     for meant, values in meanings.items():
         assert all(getattr(Cluster(tmp_path, **{name: one}).config, name) is meant for one in values)
+    unset = None if name == "suspend_queues" else False
+    assert all(getattr(Cluster(tmp_path, **{name: one}).config, name) is unset for one in (None, ""))
 
 
 def test_other_text_stays_true_with_a_warning():

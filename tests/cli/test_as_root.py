@@ -93,7 +93,7 @@ def run_everything_as_root(service):
     lines = [line for line, _, _ in STEPS if not line.startswith(LEFT_OUT) and TYPED not in line]
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("PUBSUB_CLUSTER_CACHE", str(service.home / "empty-cache"))
-        lines = ["backup backup.packed", "login --token", *lines]
+        lines = ["backup --rules-only backup.packed", "login --token", *lines]
         worked = {line for line in lines if output_of(shlex.split(line), "")[0] == 0}
     assert service.run(f"{START} --site-credentials site.json", as_root=True).returncode == 1
     return worked
@@ -110,7 +110,7 @@ def sign_in(link):
 @pytest.mark.cluster
 def test_no_command_of_root_leaves_a_file_of_root(service):
     worked = run_everything_as_root(service)
-    assert {"login", "verify", "scrub", "backup --full full", "account rotate bob", "tune now"} <= worked
+    assert {"login", "verify", "scrub", "backup full", "account rotate bob", "tune now"} <= worked
     assert service.files_of_root() == []
     assert sign_in(run("login").stdout) == sign_in(service.run("login").stdout) == 200
 

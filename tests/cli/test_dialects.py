@@ -123,7 +123,7 @@ def test_cluster_keeps_filters_as_written(tmp_path):
         ]
         Path("listed").write_text(run("list", *data).stdout)
         assert printed("load", "listed", "--replace", *data)[0]["replaced"] == 5
-        client.backup(tmp_path / "backup")
+        client.backup(tmp_path / "backup", full=False)
         client.restore(tmp_path / "backup")
         assert printed("list", *data) == listed
         assert not client.verify()["differences"]

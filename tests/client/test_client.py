@@ -350,7 +350,7 @@ HALF = "\ud800"
         lambda client: client.describe_many([HALF]),
         lambda client: client.listen("ann", durable=HALF),
         lambda client: client.forget("ann", HALF),
-        lambda client: client.backup("/\udcff"),
+        lambda client: client.backup("/\udcff", full=False),
         lambda client: client.tune_set("bm_max", 2**64),
     ],
 )

@@ -47,7 +47,7 @@ def record_alerts() -> None:
             client.queue_put(name, **settings)
         client.publish([reading(1, 10, 9), reading(2, 10, 9)])
         client.queue_ack("open", client.queue_receive("open", max=1, wait_s=60))
-        client.backup(here / "alerts.backup")
+        client.backup(here / "alerts.backup", full=False)
         deadline_s = time.monotonic() + WAIT_S_MAX
         while not any(here.glob(f"alerts/snapshots/{2:020}-*.packed")):  # with both subscriptions
             assert time.monotonic() < deadline_s

@@ -69,7 +69,7 @@ def record_applications() -> None:
         while not any(here.glob("applications/snapshots/*.packed")):  # any has the polygon
             assert time.monotonic() < deadline_s
             time.sleep(0.1)
-        client.backup(here / "applications.backup")
+        client.backup(here / "applications.backup", full=False)
         client.backup(here / "applications.full", full=True)
     _subscribe_area(engine := Engine())
     engine.save("applications.engine")

@@ -65,7 +65,7 @@ def record_queues() -> None:
         if "notify_cleared" in inspect.signature(Client.queue_put).parameters:
             _raise_alarm(cluster)
         with cluster.client(timeout_s=WAIT_S_MAX) as owner:
-            owner.backup(here / "queues.backup")
+            owner.backup(here / "queues.backup", full=False)
     Path("queues.json").write_text(json.dumps({"queues": described, "secret": secret}))
 
 

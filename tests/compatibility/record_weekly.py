@@ -22,5 +22,5 @@ def record_weekly() -> None:
         client.subscribe("price < 10", id="cheap", owner="ann")
         client.queue_put("mail", **WEEKLY)
         client.publish([{"id": id, "price": 5} for id in ("kept", "cheaper", "sold")])
-        client.backup(here / "weekly.backup")
+        client.backup(here / "weekly.backup", full=False)
         client.backup(here / "weekly.full", full=True)

@@ -60,11 +60,13 @@ def test_a_refused_start_changes_no_file(data_dir, refusal, with_snapshot):
     assert contents(data_dir) == before
 
 
-def test_a_start_on_a_busy_port_changes_no_file(data_dir):
+def test_a_start_on_a_busy_port_changes_no_file(data_dir, tmp_path):
     before = contents(data_dir)
     with socket.create_server(("127.0.0.1", 0)) as busy, pytest.raises(StartError, match="bound"):
         listen = f"tcp://127.0.0.1:{busy.getsockname()[1]}"
-        Coordinator(ClusterConfig(data_dir, pin=False, listen=listen)).parts.close()
+        Coordinator(
+            ClusterConfig(data_dir, pin=False, listen=listen, site_credentials=str(tmp_path / "key"))
+        ).parts.close()
     assert contents(data_dir) == before
 
 

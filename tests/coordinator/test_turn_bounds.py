@@ -171,7 +171,7 @@ def samples(cluster, size, is_one_batch, folder):
     yield "schema", client.schema_show
     yield "resize", partial(client.resize, 1, 2)
     yield "verify", partial(client.verify, sample=1)
-    yield "backup", partial(client.backup, path)
+    yield "backup", partial(client.backup, path, full=False)
     yield "job", ask(Op.JOB, job=max(cluster.parts.maintenance.jobs))
     yield "restore", ask(Op.RESTORE, path=f"{path}.missing")  # a real one ends with a restart
     yield "stop", ask(Op.STOP)

@@ -90,6 +90,7 @@ def hourly_clients(backup):
     """Yield a client for each hour of a day with a crash, and a move to a full backup."""
     for data_dir, hours in (None, range(MOVE_HOUR)), (backup, range(MOVE_HOUR, HOURS)):
         with SimulatedCluster(data_dir, has_tuner=False, workers=1, injected_clock=True) as cluster:
+            cluster.client().queue_resume_all()
             client = cluster.client()
             for hour in hours:
                 yield client

@@ -251,6 +251,7 @@ def test_the_site_loses_no_search_listing_or_erasure_in_a_move_to_a_backup(db, t
     with SimulatedCluster(tmp_data_dir / "full", has_tuner=False) as cluster, cluster.client() as client:
         site.rewind(db, began)
         site.relay(db, client)
+        client.queue_resume_all()
         cluster.advance(2)
         told = sorted((one.owner, one.event["id"]) for one in drain(client, "instant"))
     assert told == [("instant/ann", "later"), ("instant/ann", "waiting"), ("instant/bob", "later")]

@@ -34,5 +34,5 @@ def test_a_cluster_starts_replaces_a_worker_and_makes_a_backup(tmp_data_dir, tmp
         os.kill(cluster.started["workers"][0]["pid"], signal.SIGKILL)
         wait_until(lambda: client.status()["counters"]["worker_restarts"] == 1, "the exit is noticed")
         assert client.publish([{"x": 1}, {"x": 2}]).match_count == 1
-        client.backup(tmp_path / "backup")
+        client.backup(tmp_path / "backup", full=False)
         assert (tmp_path / "backup").exists()

@@ -25,6 +25,7 @@ assert pubsub_cluster.__file__.startswith(sys.prefix)
 print(importlib.metadata.version("pubsub-cluster"))
 cluster = pubsub_cluster.Cluster(sys.argv[1], start_timeout_s=300)
 with cluster, cluster.client(timeout_s=300) as client:
+    client.queue_resume_all()  # after a start on the backup
     if is_new := not client.queue_list():
         client.queue_put("daily", key="id", digest_s=86_400)
         client.subscribe("price < 10", owner="ann")

@@ -206,7 +206,7 @@ class Killer:
             elif name in ("accounts.write", "requests.write"):
                 client.temporary_token(1.0)
             elif name.partition(".")[0] in ("keeper", "packed", "backup"):
-                client.backup(self.cluster.data_dir.parent / "nudged.backup", timeout_s=0.0)
+                client.backup(self.cluster.data_dir.parent / "nudged.backup", full=False, timeout_s=0.0)
             elif name.startswith("full."):
                 client.backup(self.cluster.data_dir.parent / "nudged.full", full=True, timeout_s=0.0)
             else:

@@ -496,7 +496,7 @@ class Load:
             while not self.stopping.wait(draw.random() * BACKUP_PAUSE_S_MAX):
                 before, at_s = (self.kills[COORDINATOR], self.kills[MAINTENANCE]), time.monotonic()
                 try:
-                    client.backup(path, timeout_s=PATIENCE_S)
+                    client.backup(path, full=False, timeout_s=PATIENCE_S)
                     self.count("backups")
                 except PubSubError as error:
                     self.count("backups failed")

@@ -29,6 +29,7 @@ import threading
 import time
 from collections import defaultdict
 from collections.abc import Callable
+from dataclasses import replace
 from http.client import HTTPConnection, HTTPException
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -219,6 +220,7 @@ class Run:
         url = stack.enter_context(webhook_server(self.target))
         self.proxy = stack.enter_context(contextlib.closing(Proxy(listen)))
         settings = {"http": self.address, "webhook_allow": ["127.0.0.1/32"], "start_timeout_s": 300.0}
+        settings["site_credentials"] = str(base / "site.json")
         self.cluster = stack.enter_context(Cluster(base / "data", listen=listen, **settings))
         self.client = client = stack.enter_context(self.cluster.client(timeout_s=PATIENCE_S))
         for owner, values in OWNERS.items():
@@ -296,9 +298,12 @@ class Run:
     def restore(self) -> None:
         """Move to an empty directory by a backup, and kill the coordinator during the first attempt."""
         self.drain()  # a backup has no notifications
-        self.client.backup(backup := self.base / "backup")
+        self.client.backup(backup := self.base / "backup", full=False)
         self.cluster.stop()
         shutil.rmtree(self.base / "data")
+        # The accounts come from the backup, so the port must wait for it.
+        usual = self.cluster.config
+        self.cluster.config = replace(usual, listen=None, site_credentials=None)
         self.cluster.start()
         name = f"{self.draw.choice(('before', 'after'))}.{self.draw.choice(RESTORE_POINTS)}"
         (point := self.base / "points" / name).touch()
@@ -314,6 +319,9 @@ class Run:
         if name == "before.restore.exchange":  # after any other, the start completes it
             assert not self.client.queue_list(), "a restore that was not committed added queues"
             self.client.restore(backup)
+        self.cluster.stop()
+        self.cluster.config = usual
+        self.cluster.start()
         self.start_clients()
 
     def drain(self) -> None:

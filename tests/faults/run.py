@@ -152,6 +152,7 @@ def run(
         start_timeout_s=300.0,
         snapshot_after=SNAPSHOT_AFTER,
         listen=listen,
+        site_credentials=str(base / "site.json"),
         http="127.0.0.1:0",
         worker_silence_s=FROZEN_S_MAX,
     )
@@ -278,7 +279,7 @@ def _restore_and_judge(cluster: Cluster, killer: Killer, loads: list[Load], path
     """Restore the current state repeatedly with a kill each time; nothing may change."""
     for _ in range(RESTORES):
         with cluster.client(timeout_s=PATIENCE_S) as client:
-            client.backup(path)
+            client.backup(path, full=False)
         loads[0].counts["restores killed"] += killer.restore(path)
         _judge_the_end(loads)
 

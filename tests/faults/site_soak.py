@@ -257,6 +257,8 @@ class Site:
             shutil.copytree(backup, data_dir)
             shutil.rmtree(backup)
             self._cluster.start()
+            with self._cluster.client(timeout_s=WAIT_S_MAX) as operator:
+                operator.queue_resume_all()
             found = []
             while items := load.queue_receive("numbers", max=PAGE_ITEMS, lease_s=WAIT_S_MAX):
                 found += [(item.owner, item.event["n"]) for item in items]

@@ -116,7 +116,7 @@ def disturb(running: queue_faults.Run, seconds: float, alert_count: int, peaks: 
             elif kind != "coordinator":
                 running.fault(kind)
             if running.draw.random() < 0.25 or not outcome.counts["backups"]:
-                client.backup(backup := running.base / "backup")
+                client.backup(backup := running.base / "backup", full=False)
                 backup.unlink()
                 outcome.counts["backups"] += 1
     finally:

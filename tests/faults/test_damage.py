@@ -43,7 +43,7 @@ def test_verify_and_the_status_count_damage_that_a_start_does_not_read(tmp_data_
         assert "catalogue.sqlite" in found["examples"][0] and "outbox.sqlite" in found["examples"][1]
         wait_until(lambda: client.status()["durable"]["damaged_records"], "the check has run")
         with pytest.raises(StoreError, match="wrong checksum"):
-            client.backup(tmp_data_dir / "backup")
+            client.backup(tmp_data_dir / "backup", full=False)
         wait_until(lambda: not client.status()["durable"]["working_on"], "the next check has run")
         status = client.status()
         assert status["durable"]["damaged"] and status["durable"]["damaged_records"] == 1

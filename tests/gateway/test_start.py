@@ -101,7 +101,7 @@ def test_first_start_serves_over_tls(tmp_data_dir: Path, tmp_path: Path) -> None
                 assert http.get("/v1/status").json()["http"]["url"].startswith("https://")
             for origin in ("https://a.test", "https://b.test"):
                 assert http.get("/healthz", headers={"Origin": origin}).headers["access-control-allow-origin"]
-            assert not (tmp_data_dir / "server.key").exists()  # so --listen would stay open
+            assert not (tmp_data_dir / "server.key").exists()  # a temporary token is no account
             with listening(http, owner="ann") as events:
                 command("stop")
                 assert [event.kind for event in events] == ["ready", "reconnect"]

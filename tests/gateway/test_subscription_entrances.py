@@ -220,7 +220,7 @@ def test_whatever_is_accepted_can_be_matched_explained_verified_and_backed_up(
     assert client.dry_run([EVENT]).ids_of(0) == MATCHING
     with served.client() as operator:
         operator.verify()
-        operator.backup(tmp_path / "backup")
+        operator.backup(tmp_path / "backup", full=False)
     engine = Engine.load(tmp_path / "backup", tenant=tenant)
     assert stored_in(engine) == STORED
     assert engine.match(EVENT) == MATCHING

@@ -300,7 +300,7 @@ def test_alarms_outlast_their_own_backup_but_clear_no_rule_of_another(tmp_path):
         client.queue_put("later", key="k")
         client.subscribe("v > 8", id="a", clear_when="v < 6")
         client.publish([{"k": 1, "v": 9}, {"k": 2, "v": 10}])
-        client.backup(tmp_path / "own")
+        client.backup(tmp_path / "own", full=False)
         client.restore(tmp_path / "own")
         client.publish([{"k": 1, "v": 7}, {"k": 1, "v": 5}])
         client.restore(tmp_path / "other")

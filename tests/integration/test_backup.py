@@ -25,9 +25,9 @@ def test_restore_adds_missing_queues_keeps_others_and_names_what_is_left_out(tmp
             shop.apply("rules", [{"expr": "n > 0"}], queues={"kept": {}, "deleted": {}})
             shop.publish([{"n": 1}])
             with pytest.raises(ForbiddenError):
-                shop.backup(path)
-            assert owner.backup(path)["accounts"] == 1
-            said = run(cluster, "backup", path, "--no-credentials")
+                shop.backup(path, full=False)
+            assert owner.backup(path, full=False)["accounts"] == 1
+            said = run(cluster, "backup", path, "--rules-only", "--no-credentials")
             assert "2 queues and 0 accounts" in said and "Not in the backup: accounts" in said
             shop.queue_delete("deleted")
             said = run(cluster, "restore", path, "--yes")
@@ -45,7 +45,7 @@ def test_a_webhook_restored_without_credentials_resumes_only_with_new_ones(tmp_p
     with Cluster(pin=False) as cluster, cluster.client(timeout_s=WAIT_S_MAX) as client:
         for name, webhook in webhooks.items():
             client.queue_put(name, webhook=webhook)
-        client.backup(tmp_path / "backup", credentials=False)
+        client.backup(tmp_path / "backup", full=False, credentials=False)
         for name in webhooks:
             client.queue_delete(name)
         assert client.restore(tmp_path / "backup")["queues_suspended"] == 3

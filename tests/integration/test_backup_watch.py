@@ -44,7 +44,7 @@ def test_a_failure_shows_until_a_backup_succeeds(cluster, tmp_data_dir):
         client.backup(tmp_data_dir / "unmounted" / "full", full=True)
     cluster.crash()
     cluster.start()
-    client.backup(tmp_data_dir / "rules.packed")
+    client.backup(tmp_data_dir / "rules.packed", full=False)
     status = client.status()
     assert "the last full backup failed" in health(status).problems[0] and "began 2" in summary(status)
     assert "backup_age_seconds 720" in exposition(status) and "last_backup_failed 1" in exposition(status)

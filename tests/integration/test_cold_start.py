@@ -235,7 +235,7 @@ def test_compaction_a_resize_a_crash_and_a_restore_need_no_kernels(finish_compil
 
     with Cluster(limits=Limits(subscriptions_max=200)) as cluster, cluster.client() as client:
         client.subscribe("a = 1", id="kept")
-        client.backup(tmp_path / "backup")
+        client.backup(tmp_path / "backup", full=False)
         client.restore(tmp_path / "backup")
         check()
         client.resize(shards=2)

@@ -7,10 +7,10 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from pubsub_cluster import AsyncClient, AuthenticationError, Client, Cluster, ForbiddenError
+from pubsub_cluster import AsyncClient, AuthenticationError, Client, ForbiddenError
 from pubsub_cluster.client.operations import consuming
 from tests.support.clusters import WAIT_S_MAX, wait_until
-from tests.support.proxy import LOOPBACK, Proxy, free_port
+from tests.support.proxy import Proxy, tcp_cluster
 
 pytestmark = pytest.mark.cluster
 LEASE_S = 2
@@ -18,7 +18,7 @@ LEASE_S = 2
 
 @pytest.fixture
 def cluster():
-    with Cluster(listen=f"tcp://{LOOPBACK}:{free_port()}", pin=False) as cluster, cluster.client() as client:
+    with tcp_cluster(pin=False) as cluster, cluster.client() as client:
         client.subscribe_many({"expr": "n > 0", "owner": owner} for owner in "abc")
         yield cluster
 

@@ -38,7 +38,7 @@ def test_clear_when_is_recovered_whatever_the_limits(tmp_data_dir: Path) -> None
         cluster.kill()
         cluster.start()
         assert client.describe("a", expression=True)["clear_when"] == condition
-        client.backup(backup)
+        client.backup(backup, full=False)
         client.update("a", clear_when=None)
         client.restore(backup)
         assert snapshot_version(client) > 0
@@ -62,7 +62,7 @@ def test_subscriptions_are_recovered_from_snapshot_and_backup(tmp_data_dir: Path
         # A backup is consistent at one version despite concurrent changes.
         churn = threading.Thread(target=_churn, args=(cluster,))
         churn.start()
-        summary = client.backup(backup)
+        summary = client.backup(backup, full=False)
         churn.join(120.0)
         assert summary["subscriptions"] in range(before["subscriptions"], before["subscriptions"] + 201)
         assert backup.stat().st_mode & 0o77 == 0

@@ -114,7 +114,7 @@ def test_newer_connection_takes_over_unacknowledged_notifications(
 def test_restore_keeps_receivers_and_their_backlogs(cluster: SimulatedCluster, client: Client) -> None:
     path = cluster.data_dir / "before.backup"
     client.subscribe("restored = TRUE", owner="restored", id="r1")
-    client.backup(path)
+    client.backup(path, full=False)
     client.listen("restored", durable="a").close()
     client.publish([{"restored": True, "price": 1}])
     client.subscribe("restored = TRUE", owner="restored", id="r2")

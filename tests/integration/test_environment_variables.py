@@ -15,10 +15,10 @@ import pytest
 from pubsub_cluster import AsyncClient, AuthenticationError, CallerError, Client, Cluster, SharedIndex
 from pubsub_cluster.pipeline.running_cluster import RunningCluster
 from pubsub_cluster.protocol.paths import client_endpoint
-from tests.external.servers import free_ports
 from tests.support.clusters import wait_until
 from tests.support.commands import run
 from tests.support.operator_shell import ROOT
+from tests.support.proxy import tcp_cluster
 from tests.support.webhook_server import WebhookServer
 
 pytestmark = pytest.mark.cluster
@@ -34,20 +34,12 @@ def test(pubsub_cluster, pubsub_client):
 """
 
 
-def listening():
-    endpoint = f"tcp://127.0.0.1:{free_ports(1)[0]}"
-    return Cluster(workers=1, pin=False, listen=endpoint), endpoint
-
-
 @pytest.fixture(scope="module")
-def production(tmp_path_factory):
+def production():
     """A cluster with the rule `production`, and the variables that lead to it."""
-    cluster, endpoint = listening()
-    file = tmp_path_factory.mktemp("site") / "site.json"
-    with cluster, cluster.client() as client:
-        file.write_text(json.dumps(client.account_add("site", roles=["publisher", "subscriber"])))
+    with tcp_cluster(workers=1, pin=False) as cluster, cluster.client() as client:
         client.subscribe("price > 1", id="production")
-        yield cluster, {ENDPOINT: endpoint, CREDENTIALS: str(file)}
+        yield cluster, {ENDPOINT: cluster.config.listen, CREDENTIALS: cluster.config.site_credentials}
 
 
 @pytest.fixture(scope="module")
@@ -129,8 +121,8 @@ def test_check_asks_the_endpoint(monkeypatch):
 
 
 def test_stop_ends_the_cluster_at_the_endpoint(monkeypatch, local):
-    cluster, endpoint = listening()
-    monkeypatch.setenv(ENDPOINT, endpoint)
+    cluster = Cluster(workers=1, pin=False)
+    monkeypatch.setenv(ENDPOINT, client_endpoint(cluster.data_dir))
     monkeypatch.delenv(CREDENTIALS)
     with cluster:
         assert run("stop", "--timeout", 120).exit_code == 0

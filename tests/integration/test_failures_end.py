@@ -246,7 +246,7 @@ def test_resent_administration_undoes_nothing_after_a_crash(cluster, tmp_path):
     client.subscribe("n = 1")
     client.account_add("app", roles=["publisher"])
     requests = [
-        resendable(cluster, Op.BACKUP, path=path),
+        resendable(cluster, Op.BACKUP, path=path, full=False),
         resendable(cluster, Op.RESTORE, path=path),
         resendable(cluster, Op.ACCOUNT, action="revoke", name="app"),
         resendable(cluster, Op.TUNE, action="set", name="self_check_rows", value=5),

@@ -77,7 +77,7 @@ def test_a_log_of_another_directory_inherits_no_alarm():
 
 def test_open_alarms_outlast_a_restore_and_a_crash_right_after_it(cluster, tmp_path):
     open_alarms(client := cluster.client())
-    client.backup(tmp_path / "backup")
+    client.backup(tmp_path / "backup", full=False)
     client.restore(tmp_path / "backup")
     cluster.crash()
     cluster.start()

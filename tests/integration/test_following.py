@@ -70,7 +70,7 @@ def test_a_mirror_equals_the_listing(tmp_path):
         churn()
         for cursor in ("", "1.a.", "\ud800", mirrors[1].cursor):
             assert changed_ids(client, cursor)[0] is None
-        client.backup(tmp_path / "backup")
+        client.backup(tmp_path / "backup", full=False)
         client.subscribe_many([{"expr": "n = 1", "owner": "eve"}] * 2_100)
     with Cluster(data_dir=tmp_path / "d") as cluster, cluster.client() as client:
         assert list(map(len, follow())) == [2_100, 0, 0]

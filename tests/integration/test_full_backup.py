@@ -14,7 +14,6 @@ from pubsub_cluster.cli.main import cli
 from pubsub_cluster.coordinator.maintenance import jobs
 from pubsub_cluster.coordinator.maintenance.full_backup import writing
 from pubsub_cluster.coordinator.maintenance.full_backup.progress import write_progress
-from pubsub_cluster.coordinator.requests import DECLARATIONS
 from tests.simulation.cluster import SimulatedCluster
 from tests.support.queue_items import drain
 
@@ -58,11 +57,12 @@ def test_the_host_is_lost_a_moment_after_a_backup(backup, caplog):
         client.queue_put("doors", hold_s=3_600, **DOORS)
         client.publish([{"door": n, "open": True} for n in range(20, 40)])
         drain(client, "instant")
-        summary = client.backup(backup, full=True)
+        summary = client.backup(backup)
         assert (summary["subscriptions"], summary["queues"], summary["warnings"]) == (101, 3, [])
     with simulated(backup) as new:
         assert "starting from a backup of" in caplog.text
         client = new.client()
+        client.queue_resume_all()
         assert len(client.queue_dead_letters("instant")) == 10
         client.publish(LISTINGS)
         assert not drain(client, "instant")
@@ -83,8 +83,9 @@ def test_it_waits_for_the_acknowledgements_to_be_stored(backup, monkeypatch):
         client.publish([{"a": 1}] * 3)
         old.advance(1)
         client.queue_ack("mail", client.queue_receive("mail", max=2))
-        client.backup(backup, full=True)
+        client.backup(backup)
     with simulated(backup) as new:
+        new.client().queue_resume_all()
         assert len(drain(new.client(), "mail")) == 1
 
 
@@ -98,7 +99,7 @@ def test_it_has_the_other_files_and_is_private(backup):
         assert old.run_until(lambda: old.parts.maintenance.snapshot_version)
         umask = os.umask(0)
         try:
-            assert client.backup(backup, full=True)["accounts"] == 1
+            assert client.backup(backup)["accounts"] == 1
         finally:
             os.umask(umask)
         [snapshot] = [one.relative_to(old.data_dir) for one in old.data_dir.glob("snapshots/*")]
@@ -110,7 +111,7 @@ def test_it_has_the_other_files_and_is_private(backup):
 
 
 def test_a_copy_of_it_that_lacks_the_log_does_not_start(cluster, backup):
-    cluster.client().backup(backup, full=True)
+    cluster.client().backup(backup)
     cluster.stop()
     shutil.rmtree(cluster.data_dir)
     shutil.copytree(backup, cluster.data_dir, ignore=lambda *_: ["catalogue.sqlite"])
@@ -128,16 +129,16 @@ def test_an_incomplete_one_does_not_start(cluster):
 
 def test_one_on_which_a_cluster_has_run_is_not_replaced(backup):
     with simulated() as old:
-        old.client().backup(backup, full=True)
+        old.client().backup(backup)
     with simulated(backup):
         pass
     with simulated() as other, pytest.raises(StoreError, match="has run on it"):
-        other.client().backup(backup, full=True)
+        other.client().backup(backup)
 
 
 def test_a_failed_checkpoint_is_a_warning(cluster, backup):
     cluster.parts.maintenance.after_checkpoint = lambda done: done(StoreError("the disk is full"))
-    [warning] = cluster.client().backup(backup, full=True)["warnings"]
+    [warning] = cluster.client().backup(backup)["warnings"]
     assert "will repeat: the disk is full" in warning
 
 
@@ -151,7 +152,7 @@ def test_progress_reaches_the_client(cluster, backup):
         return job
 
     cluster.patch.setattr(jobs, "_spawned", spawned)
-    size_bytes = cluster.client().backup(backup, full=True, on_progress=seen.append)["size_bytes"]
+    size_bytes = cluster.client().backup(backup, on_progress=seen.append)["size_bytes"]
     assert seen[-1] == {"stage": "checking", "done_bytes": size_bytes, "total_bytes": size_bytes}
 
 
@@ -171,32 +172,21 @@ def test_a_request_that_is_resent_after_a_restart_is_not_carried_out_again(clust
 def test_wrong_options_are_refused(cluster, backup):
     client = cluster.client()
     with pytest.raises(ProtocolError, match="cannot leave out the credentials"):
-        client.backup(backup, full=True, credentials=False)
+        client.backup(backup, credentials=False)
     with pytest.raises(ProtocolError, match="must be true or false"):
         client.backup(backup, full="no")
-    assert run(cluster, "backup", "--full", "--no-credentials", backup).exit_code == 2
+    assert run(cluster, "backup", "--no-credentials", backup).exit_code == 2
     assert not backup.exists()
 
 
-def test_an_earlier_release_writes_no_plain_backup_instead(cluster, backup):
-    declared = DECLARATIONS["backup"]
-    now = type(declared).fields.fget
-
-    def fields_of(one):
-        return now(one)._replace(optional=now(one).optional - {"full"})
-
-    with mock.patch.object(type(declared), "fields", property(fields_of)):
-        with pytest.raises(ProtocolError, match="cannot take a full backup"):
-            cluster.client().backup(backup, full=True)
-        assert "full" not in cluster.client().backup(backup)
-
-
 def test_the_commands(cluster, backup):
-    hints = run(cluster, "backup", backup, "--full").stderr
+    hints = run(cluster, "backup", backup).stderr
     assert f"start --data {backup}" in hints and "keep a copy" in hints
     again = run(cluster, "backup", backup, "--full", "--json")
     assert json.loads(again.stdout)["directory"] == str(backup) and not again.stderr
-    assert "give --full" in run(cluster, "backup", backup).stderr
+    assert "omit --rules-only" in run(cluster, "backup", backup, "--rules-only").stderr
+    assert run(cluster, "backup", file := backup.with_name("file"), "--rules-only").exit_code == 0
+    assert "give --rules-only" in run(cluster, "backup", file).stderr and file.is_file()
     refused = run(cluster, "restore", backup)
     assert refused.exit_code == 1 and "a full backup is started, not restored" in refused.stderr
     assert run(cluster, "restore", backup.parent).exit_code == 2

@@ -114,7 +114,7 @@ def test_frozen_maintenance_process_is_replaced_and_its_job_completes(cluster, c
 
     thread = threading.Thread(target=freeze, daemon=True)
     thread.start()
-    client.backup(tmp_path / "backup")
+    client.backup(tmp_path / "backup", full=False)
     assert (tmp_path / "backup").exists() and metric(client, "unresponsive_children_total") == 1
 
 

@@ -1,4 +1,4 @@
-"""Clusters on ordinary hosts: IPv6, busy ports, and the namespaces and limits of a container."""
+"""Clusters on ordinary hosts: IPv6, and the namespaces and limits of a container."""
 
 import json
 import socket
@@ -11,12 +11,13 @@ import psutil
 import pytest
 from click.testing import CliRunner
 
-from pubsub_cluster import Client, Cluster
+from pubsub_cluster import Client
 from pubsub_cluster.base.errors import SegmentError
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.coordinator.delivery.multicast.sender import Multicast
 from pubsub_cluster.system.child_process import child_environment
 from tests.support.clusters import next_generation, wait_until
+from tests.support.proxy import tcp_cluster
 
 CLI = [sys.executable, "-m", "pubsub_cluster.cli"]
 OWN_PIDS = ["unshare", "--pid", "--fork", "--kill-child", "--mount-proc"]
@@ -37,11 +38,9 @@ def assert_notifies(client, owner):
         assert next(iter(inbox)).event == {"to": owner}
 
 
-def occupy_next_port():
-    for _ in range(20):
-        with suppress(OSError), socket.create_server(("::1", 0), family=socket.AF_INET6) as free:
-            port = free.getsockname()[1]
-            return port, socket.create_server(("::1", port + 1), family=socket.AF_INET6)
+def free_ipv6_port():
+    with suppress(OSError), socket.create_server(("::1", 0), family=socket.AF_INET6) as free:
+        return free.getsockname()[1]
     pytest.skip("no IPv6 loopback")
 
 
@@ -52,22 +51,17 @@ def keepalive_sockets(port):
 
 
 @pytest.mark.cluster
-def test_cluster_on_ipv6_starts_with_a_busy_multicast_port(monkeypatch):
-    port, busy = occupy_next_port()
-    endpoint = f"tcp://[::1]:{port}"
-    with busy, Cluster(listen=endpoint, pin=False) as cluster:
-        with Client(endpoint=endpoint, timeout_s=60, notified_by="pubsub") as client:
+def test_cluster_on_ipv6(monkeypatch):
+    endpoint = f"tcp://[::1]:{(port := free_ipv6_port())}"
+    with tcp_cluster(endpoint, pin=False) as cluster:
+        with Client(endpoint=endpoint, credentials=cluster.config.site_credentials, timeout_s=60) as client:
             assert_notifies(client, "ann")
             wait_until(lambda: keepalive_sockets(port) >= 2, "keepalive at both ends", 30)
-            shown = command("status", "--data", cluster.data_dir)
-            assert endpoint in shown and "multicast is unavailable" in shown
-            busy.close()
-            with client.listen("ann"), client.listen("bob"):
-                wait_until(lambda: client.status()["multicast"]["joined"] > 0, "multicast", 30)
+            assert endpoint in command("status", "--data", cluster.data_dir)
         metrics = command("status", "--prometheus", "--data", cluster.data_dir)
         assert "_storage_damaged 0.0" in metrics and "_builds_failed_total 0.0" in metrics
         monkeypatch.setattr("pubsub_cluster.system.process.pid_namespace", lambda: "another host")
-        command("stop", "--endpoint", endpoint)
+        command("stop", "--data", cluster.data_dir)
         assert not psutil.pid_exists(cluster.started["workers"][0]["pid"])
 
 
@@ -111,7 +105,7 @@ def test_cluster_runs_in_a_container(container, tmp_data_dir, tmp_path):
         assert client.status()["multicast"]["unavailable"] is None
         assert int(output(sys.executable, "-c", SWEEP)) > 0, "a neighbour's start keeps the segments"
         next_generation(client)
-        client.backup(tmp_path / "backup")
+        client.backup(tmp_path / "backup", full=False)
     wait_until(lambda: int(output(sys.executable, "-c", SWEEP)) == 0, "a killed cluster is swept")
     with running(start) as cluster, Client(tmp_data_dir, timeout_s=120) as client:
         assert json.loads(cluster.stdout.readline())["ready"]

@@ -65,7 +65,7 @@ def test_cluster_starts_from_a_layout_folder_and_keeps_its_subscriptions(
             assert client.tune_show()["layout"]["subscriptions"] == COUNT
             assert client.subscribe("a = 1", id="new").handle == COUNT + 1
             client.unsubscribe("new")
-            assert client.backup(tmp_path / "backup")["subscriptions"] == COUNT
+            assert client.backup(tmp_path / "backup", full=False)["subscriptions"] == COUNT
         cluster.kill()
         build_folder(tmp_path / "layout", rows(3))  # after another build the cluster keeps its own state
         cluster.start()

@@ -104,7 +104,7 @@ def test_two_tenants_agree_after_changes_a_restart_and_a_restore(tmp_path: Path)
         for tenant, expected in tenants.items():
             expected.change(clients[tenant])
         check(builds=False)
-        first.backup(tmp_path / "backup")
+        first.backup(tmp_path / "backup", full=False)
         cluster.kill()
         cluster.start()
         check(builds=True)  # this time without the removed rows, so all rows have other numbers

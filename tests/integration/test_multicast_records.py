@@ -5,8 +5,6 @@ from __future__ import annotations
 import asyncio
 import itertools
 import multiprocessing
-import random
-import socket
 import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
@@ -28,7 +26,6 @@ OWNERS = 12
 FEW = 6
 """Of whom a record pays all the same."""
 TIMEOUT_S = 120.0
-PORTS = range(20_000, 32_000)
 HELD_FOR_RECORDS_BYTES = QUEUED_MESSAGES_MAX * MESSAGE_SIZE_BYTES_MAX
 
 
@@ -173,30 +170,6 @@ def test_listeners_survive_a_restart(tmp_data_dir: Path) -> None:
             publisher.publish([{"x": 1}], batch_id="second")
             assert [take(one, 1)[0].batch_id for one in listeners] == ["second"] * FEW
             assert publisher.status()["multicast"]["records"] == 1
-
-
-def test_tcp_client_receives_records_on_the_next_port(tmp_data_dir: Path) -> None:
-    endpoint = f"tcp://127.0.0.1:{two_free_ports()}"
-    with Cluster(tmp_data_dir, listen=endpoint, pin=False) as cluster, cluster.client() as publisher:
-        for owner in range(FEW):
-            publisher.subscribe("x > 0", owner=f"o{owner}", id=f"s{owner}")
-        prefer_records(publisher)
-        with Client(endpoint=endpoint, notified_by="pubsub") as subscriber:
-            listeners = [subscriber.listen(f"o{owner}", timeout_s=TIMEOUT_S) for owner in range(FEW)]
-            wait_until(joined(cluster, FEW), listeners[0])
-            publisher.publish([{"x": 1}], batch_id="far")
-            assert [take(one, 1)[0].batch_id for one in listeners] == ["far"] * FEW
-            assert publisher.status()["multicast"]["records"] == 1
-
-
-def two_free_ports() -> int:
-    """Return the first of two consecutive free ports outside the ephemeral range."""
-    for port in random.SystemRandom().sample(PORTS, 20):
-        with socket.socket() as first, socket.socket() as second, suppress(OSError):
-            first.bind(("127.0.0.1", port))
-            second.bind(("127.0.0.1", port + 1))
-            return port
-    raise AssertionError("no two free ports")
 
 
 def listen_and_count(data_dir: str, way: str, owner: str, pipe: Connection) -> None:

@@ -198,7 +198,7 @@ def test_combinations_without_a_meaning_are_refused(client):
 
 
 def test_alerts_of_another_catalogue_silence_nobody(cluster, client, told, tmp_path):
-    cluster.client().backup(tmp_path / "rules")
+    cluster.client().backup(tmp_path / "rules", full=False)
     assert told(90) == [90]
     cluster.client().restore(tmp_path / "rules")
     assert told(90) == []

@@ -19,17 +19,17 @@ from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.messages import Op
 from tests.support.clusters import WAIT_S_MAX, wait_until
 from tests.support.gateways import listening, tenant_client
-from tests.support.proxy import Proxy, free_port
+from tests.support.proxy import Proxy, tcp_cluster
 
 pytestmark = pytest.mark.cluster
 _owners = (f"owner{number}" for number in itertools.count())
 
 
-@pytest.fixture(scope="module", params=["open", "account"])
-def site(request):
-    with Cluster(listen=f"tcp://127.0.0.1:{free_port()}", pin=False) as cluster, cluster.client() as admin:
+@pytest.fixture(scope="module")
+def site():
+    with tcp_cluster(pin=False) as cluster, cluster.client() as admin:
         roles = ["subscriber", "publisher", "operator"]
-        account = admin.account_add("app", roles=roles) if request.param == "account" else None
+        account = admin.account_add("app", roles=roles)
         yield cluster, admin, account
 
 
@@ -166,9 +166,12 @@ def test_a_schema_extension_whose_reply_is_lost_does_not_conflict_with_itself():
     )
     extension = {"action": "add_domain", "definition": {"name": "size", "domain": "integer"}}
     with (
-        Cluster(listen=f"tcp://127.0.0.1:{free_port()}", pin=False, schema=schema) as cluster,
+        tcp_cluster(pin=False, schema=schema) as cluster,
         contextlib.closing(Proxy(cluster.config.listen)) as proxy,
-        Client(endpoint=proxy.endpoint, timeout_s=WAIT_S_MAX) as client,
+        cluster.client() as admin,
+        Client(
+            proxy.endpoint, credentials=admin.account_add("app", roles=["operator"]), timeout_s=WAIT_S_MAX
+        ) as client,
     ):
         request = run(client._session.send(Op.SCHEMA, extension))
         lose_the_reply(client, proxy)
@@ -197,7 +200,7 @@ def test_an_http_stream_reports_a_gap_and_continues_when_the_coordinator_restart
     ):
         assert next(events).kind == "ready"
         client.subscribe("n >= 0", owner="ann")
-        client.backup(tmp_path / "backup")
+        client.backup(tmp_path / "backup", full=False)
         client.restore(tmp_path / "backup")
         assert next(events) == ("gap", None, {"missed": None})
         client.publish([{"n": 1}])
@@ -211,7 +214,7 @@ def test_a_receiver_that_the_cluster_has_lost_starts_again_at_its_first_notifica
         client.publish([{"n": n} for n in range(3)])
         assert len(take(inbox, 3)) == 3
         cluster.stop()
-        for path in tmp_data_dir.glob("outbox*"):
+        for path in *tmp_data_dir.glob("outbox*"), tmp_data_dir / "marks":
             path.unlink()
         cluster.start()
         wait_until(lambda: client.status()["durable_receivers"]["count"], "the receiver is created again")

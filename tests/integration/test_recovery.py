@@ -198,6 +198,7 @@ def test_a_copy_without_its_caches_starts_and_logs_them(cluster, client, backup,
     cluster.start()
     [logged] = [text for text in caplog.messages if "backup's caches" in text]
     assert all(name in logged for name in CACHES)
+    client.queue_resume_all()
     client.publish(events(3, 4))
     assert numbers_of(drain(client, "mail")) == [0, 1, 2, 3]
 
@@ -226,6 +227,7 @@ def test_a_cut_copy_starts_only_on_request(cluster, client, backup):
     ):
         cluster.start()
     (cluster.data_dir / "outbox.sqlite").unlink()
+    (cluster.data_dir / "marks").unlink()
     (cluster.data_dir / "recovering").touch()
     cluster.start()
     assert client.queue_list() == [] and client.subscribe("a = 1").handle > 1_000_000
@@ -236,7 +238,7 @@ def test_only_another_clusters_backup_is_kept(cluster, client, backup, tmp_path,
     client.backup(backup, full=True)
     change(backup)
     recover(cluster, backup)
-    client.backup(tmp_path / "rules.packed")
+    client.backup(tmp_path / "rules.packed", full=False)
     client.restore(tmp_path / "rules.packed")
     assert client.backup(backup, full=True)["warnings"] == [] and os.listdir(backup.parent) == ["backup"]
     change(backup)

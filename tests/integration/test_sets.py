@@ -419,7 +419,7 @@ def test_sets_pauses_and_revisions_survive_restarts_snapshots_and_backups(tmp_da
         next_generation(client)
         before = state(client)
         wait_until(lambda: any(tmp_data_dir.glob("snapshots/*.packed")), "a snapshot")
-        client.backup(tmp_path / "backup")
+        client.backup(tmp_path / "backup", full=False)
     Engine.load(tmp_path / "backup").save(tmp_path / "saved")
     with Cluster(tmp_data_dir, pin=False) as cluster, cluster.client() as client:
         assert state(client) == before

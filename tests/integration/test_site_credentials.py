@@ -1,4 +1,4 @@
-"""``start --site-credentials``: the site can always get in, and nobody else ever can."""
+"""``start --site-credentials``: the site can get in until it is revoked, and nobody else ever can."""
 
 import json
 import os
@@ -7,9 +7,13 @@ import socket
 import stat
 
 import pytest
+from click.testing import CliRunner
 
 from pubsub_cluster import AuthenticationError, Client, Cluster, StartError
-from pubsub_cluster.cli.config_file import command_config
+from pubsub_cluster.cli.config_file import PATH_KEYS, command_config
+from pubsub_cluster.cli.main import cli
+from pubsub_cluster.coordinator.access.account_file import write_accounts
+from pubsub_cluster.coordinator.access.accounts import Accounts
 from pubsub_cluster.system import fault_points
 from tests.support.clusters import WAIT_S_MAX
 from tests.support.proxy import LOOPBACK, free_port
@@ -64,7 +68,6 @@ DAMAGE = {
     "missing": lambda site, client: site.file.unlink(),
     "empty": lambda site, client: site.file.write_text(""),
     "rotated": lambda site, client: client.account_rotate("site"),
-    "revoked": lambda site, client: client.account_revoke("site"),
     **{
         f"wrong {name}": lambda site, client, name=name: site.file.write_text(
             json.dumps(json.loads(site.file.read_text()) | {name: "0" * 40})
@@ -105,7 +108,7 @@ def test_an_operators_account_keeps_its_rights_and_other_contents_are_set_aside(
 def test_the_file_works_after_a_recovery_and_a_restore_from_before_a_rotation(site, tmp_path):
     with site.cluster() as cluster, cluster.client(timeout_s=WAIT_S_MAX) as client:
         client.backup(tmp_path / "full", full=True)
-        client.backup(tmp_path / "backup")
+        client.backup(tmp_path / "backup", full=False)
         site.file.write_text(json.dumps(client.account_rotate("site")))
         client.restore(tmp_path / "backup")
         assert site.check()["account"] == "site"
@@ -142,16 +145,97 @@ def test_a_file_that_cannot_be_written_refuses_the_start_and_keeps_the_old_key(s
         assert site.whoami(credentials)["account"] == "site"
 
 
+def test_a_port_without_an_account_is_refused(site):
+    def check_refusal():
+        with pytest.raises(StartError, match="needs an account"):
+            Cluster(site.data_dir, pin=False, listen=site.endpoint).start()
+        assert CliRunner().invoke(cli, doctor).exit_code == 1
+
+    doctor = ["doctor", "--data", str(site.data_dir), "--listen", site.endpoint]
+    check_refusal()
+    assert CliRunner().invoke(cli, [*doctor, "--site-credentials", str(site.file)]).exit_code == 0
+    with site.cluster():
+        site.check()
+    for name in "accounts.json", "server.key":
+        (site.data_dir / name).unlink()
+    check_refusal()
+    with pytest.raises(StartError, match="not in this data directory"):
+        site.cluster().start()
+
+
+def test_a_revocation_outlasts_a_restart_the_file_and_each_kind_of_backup(site, tmp_path):
+    def check_revoked(data_dir):
+        with site.cluster(data_dir) as cluster, cluster.client() as client:
+            assert client.account_list() == [] and not site.file.exists()
+
+    with site.cluster() as cluster, cluster.client(timeout_s=WAIT_S_MAX) as client:
+        client.account_revoke("site")
+        client.quota("shop", subscriptions=5)  # it writes the accounts again
+        client.backup(tmp_path / "full")
+        client.backup(tmp_path / "rules", full=False)
+        client.restore(tmp_path / "rules")
+        with pytest.raises(AuthenticationError):
+            site.whoami(site.file)
+    with Cluster(tmp_path / "restored", pin=False) as cluster, cluster.client(timeout_s=WAIT_S_MAX) as client:
+        client.restore(tmp_path / "rules")
+    site.file.unlink()
+    for data_dir in site.data_dir, tmp_path / "full", tmp_path / "restored":
+        check_revoked(data_dir)
+    add = ["account", "add", "site", "--role", "publisher", "--data", str(site.data_dir)]
+    assert CliRunner().invoke(cli, add).exit_code == 0
+    with site.cluster():
+        assert site.check()["roles"] == ["publisher"]
+
+
+@pytest.mark.parametrize(("name", "action"), [("site", "revoke"), ("mine", "revoke"), ("mine", "rotate")])
+def test_the_reader_of_an_ended_key_does_not_become_the_site(site, name, action):
+    site.file.parent.mkdir()
+    with Cluster(site.data_dir, pin=False) as cluster, cluster.client() as client:
+        site.file.write_text(json.dumps(client.account_add(name, roles=["publisher"], tenant="shop")))
+        getattr(client, f"account_{action}")(name)
+    stored = Accounts(site.data_dir)  # as in 0.8.0, which kept no record of a revocation
+    write_accounts(site.data_dir, stored.by_name, stored.quotas, stored.server_key, False)
+    before = site.state()
+    with site.cluster():
+        assert site.state() == before
+
+
 def test_a_start_on_the_wrong_directory_loses_no_key(site, tmp_path):
     with site.cluster():
         credentials = site.file.read_text()
-        with pytest.raises(StartError, match="in use"):
-            site.cluster(tmp_path / "wrong").start()
-        assert site.file.read_text() == credentials
-    for name in "wrong", "other":
-        with site.cluster(tmp_path / name):
-            assert site.check()["account"] == "site"
+    for _ in range(2):
+        with pytest.raises(StartError, match="not in this data directory"):
+            site.cluster(tmp_path / "empty").start()
+    with Cluster(tmp_path / "other", pin=False) as cluster, cluster.client() as client:
+        client.account_add("shop", roles=["publisher"])
+    with site.cluster(), pytest.raises(StartError, match="in use"):
+        site.cluster(tmp_path / "other").start()
+    assert site.file.read_text() == credentials
+    with site.cluster(tmp_path / "other"):
+        assert site.check()["account"] == "site"
     assert site.file.with_name("site.json.replaced-1").read_text() == credentials
+
+
+def test_overrides_keep_the_other_limits(tmp_path):
+    (tmp_path / "a.toml").write_text("[limits]\nevents_per_batch_max = 7\nsubscriptions_max = 8")
+    (tmp_path / "b.toml").write_text("[limits]\nsubscriptions_max = 9")
+    limits = command_config(tmp_path / "a.toml", {"data_dir": tmp_path}, tmp_path / "b.toml").limits
+    assert (limits.events_per_batch_max, limits.subscriptions_max) == (7, 9)
+
+
+@pytest.mark.parametrize("place", ["config", "options", "overrides"])
+def test_a_path_may_begin_with_the_home_directory(tmp_path, monkeypatch, place):
+    monkeypatch.setenv("HOME", str(home := tmp_path / "home"))
+    home.mkdir()
+    (home / "schema").write_text('{"attributes": [{"name": "price", "domain": "float"}]}')
+    given = {name: f"~/{name}" for name in PATH_KEYS}
+    (file := tmp_path / "c.toml").write_text("\n".join(f'{name} = "{one}"' for name, one in given.items()))
+    options = {"data_dir": tmp_path, "http": "8080", **(given if place == "options" else {})}
+    config = command_config(
+        file if place == "config" else None, options, file if place == "overrides" else None
+    )
+    assert all(str(getattr(config, name)) == str(home / name) for name in given.keys() - {"schema"})
+    assert "price" in str(config.schema.to_json())
 
 
 def test_overrides_replace_the_size_as_a_whole(tmp_path):

@@ -1,4 +1,4 @@
-"""`start --suspend-queues` holds all queues and their timers while the operator catches up."""
+"""A start on a backup, or with `--suspend-queues`, holds all queues and their timers."""
 
 import os
 import signal
@@ -17,7 +17,7 @@ from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.protocol.queues import QueueAction
 from tests.simulation.cluster import SimulatedCluster
 from tests.support.queue_items import drain
-from tests.support.recovery import start_once_with
+from tests.support.recovery import put_copy_in_place, start_once_with
 from tests.support.webhook_server import WebhookServer
 
 
@@ -45,6 +45,21 @@ def doors(client, name):
 
 def run(*arguments):
     return CliRunner().invoke(cli, list(map(str, arguments)))
+
+
+@pytest.mark.parametrize(("given", "count"), [(None, 2), (False, 0)])
+def test_the_first_start_on_a_backup_suspends_every_tenants_queues(cluster, client, tmp_path, given, count):
+    client.queue_put("mail")
+    cluster.client(tenant="shop").queue_put("mail")
+    client.publish({"door": 1, "open": True})
+    client.backup(tmp_path / "backup")
+    put_copy_in_place(cluster, tmp_path / "backup")
+    start_once_with(cluster, suspend_queues=given)
+    restart(cluster)
+    assert bool(doors(client, "mail")) == (given is False)
+    assert client.queue_resume_all()["count"] == count
+    restart(cluster)
+    assert bool(doors(client, "mail")) == (given is None)
 
 
 def test_no_timer_fires_until_the_queue_is_resumed(cluster, client):
@@ -143,14 +158,14 @@ def test_a_supervised_recovery_posts_only_after_the_resume(tmp_data_dir):
                     client._session.ask(Op.QUEUE, {"action": "suspend", "name": "gone", "error": "410"})
                 )
                 client.backup(backup, full=True)
-            said = start(backup, "--supervise", "--suspend-queues").stderr
+            said = start(backup, "--supervise").stderr
             assert "starting from a backup of 20" in said and "2 queues are suspended" in said
             with Client(backup, timeout_s=60) as client:
                 client.publish({"n": 1})
                 client.erase_owner("ann")
                 assert client.queue_resume_all() == {"count": 2, "still_suspended": 1}
                 assert server.take(1)[0].json["owner"] == "bob"
-                client.backup(tmp_data_dir / "rules.packed")
+                client.backup(tmp_data_dir / "rules.packed", full=False)
                 client.restore(tmp_data_dir / "rules.packed")
                 os.kill(client.status()["pid"], signal.SIGKILL)
                 assert [one["suspended"] for one in client.queue_list()] == [None, "410"]

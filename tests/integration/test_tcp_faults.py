@@ -9,18 +9,18 @@ import socket
 
 import pytest
 
-from pubsub_cluster import AsyncClient, AuthenticationError, Client, Cluster, ReplyTimeoutError
+from pubsub_cluster import AsyncClient, AuthenticationError, Client, ReplyTimeoutError
 from pubsub_cluster.client import session
 from pubsub_cluster.client.transport import tcp_link
 from tests.support.clusters import WAIT_S_MAX, wait_until
-from tests.support.proxy import LOOPBACK, Proxy, free_port
+from tests.support.proxy import LOOPBACK, Proxy, free_port, tcp_cluster
 
 pytestmark = pytest.mark.cluster
 
 
 @pytest.fixture(scope="module")
 def site():
-    with Cluster(listen=f"tcp://{LOOPBACK}:{free_port()}", pin=False) as cluster, cluster.client() as admin:
+    with tcp_cluster(pin=False) as cluster, cluster.client() as admin:
         yield cluster, admin, admin.account_add("app", roles=["subscriber", "publisher"])
 
 

@@ -107,7 +107,7 @@ def test_every_entrance_takes_it_and_it_is_stored(tmp_data_dir):
         headers = {"Authorization": f"Bearer {client.temporary_token()['token']}"}
         assert "Mon 08:00" in httpx.put(url, headers=headers, json={"digest_at": "Sunday"}, timeout=60).text
         httpx.put(url, headers=headers, json={"digest_at": expected["http"]}, timeout=60).raise_for_status()
-        client.backup(backup)
+        client.backup(backup, full=False)
         cluster.kill()
         cluster.start()
         assert times(client) == expected

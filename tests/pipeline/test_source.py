@@ -16,6 +16,7 @@ from pubsub_cluster.base.errors import CallerError, ClusterError, EventError, Li
 from pubsub_cluster.client import Client
 from pubsub_cluster.cluster import Cluster
 from pubsub_cluster.language.schema import Schema
+from tests.support.proxy import tcp_cluster
 
 pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
 
@@ -260,7 +261,7 @@ def test_sink_publishes_events_and_source_reads_notifications(spark: SparkSessio
 def test_an_account_writes_and_reads_over_tcp(spark: SparkSession, tmp_path: Path) -> None:
     register(spark)
     endpoint, file = f"tcp://127.0.0.1:{free_ports(1)[0]}", tmp_path / "account.json"
-    with Cluster(listen=endpoint) as cluster, cluster.client() as owner:
+    with tcp_cluster(endpoint) as cluster, cluster.client() as owner:
         account = owner.account_add("spark", roles=["publisher", "subscriber"], tenant="acme")
         file.write_text(json.dumps(account))
         with Client(endpoint=endpoint, credentials=file, timeout_s=WAIT_S) as client:

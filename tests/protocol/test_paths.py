@@ -99,10 +99,14 @@ def test_each_new_directory_is_synced_into_its_parent(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("mode", [0o2770, 0o750])
 def test_a_directory_that_only_the_users_group_can_enter_is_made_private(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, mode: int
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, mode: int
 ) -> None:
-    (tmp_path / "file").touch()
+    (tmp_path / "index.html").touch()
     tmp_path.chmod(mode)
+    with pytest.raises(StartError, match="chmod 700"):
+        paths.ensure_private_dir(tmp_path)
+    assert stat.S_IMODE(tmp_path.stat().st_mode) == mode, "it is not a cluster's"
+    (tmp_path / "catalogue.sqlite").touch()
     group = tmp_path.stat().st_gid
     monkeypatch.setattr(os, "getgid", lambda: group + 1)
     monkeypatch.setattr(os, "getgroups", list)
@@ -110,3 +114,4 @@ def test_a_directory_that_only_the_users_group_can_enter_is_made_private(
         paths.ensure_private_dir(tmp_path)
     monkeypatch.setattr(os, "getgroups", lambda: [group])
     assert stat.S_IMODE(paths.ensure_private_dir(tmp_path).stat().st_mode) == 0o700
+    assert f"changed the mode of {tmp_path}" in caplog.text

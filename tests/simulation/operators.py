@@ -164,7 +164,7 @@ class Operator(User):
             await self._end_of(header["job"])
             return states != ["done"] or not path.exists()
 
-        await self._resend(Op.BACKUP, {"path": str(path)}, remove, stays_removed)
+        await self._resend(Op.BACKUP, {"path": str(path), "full": False}, remove, stays_removed)
 
     async def _end_of(self, job):
         with contextlib.suppress(ProtocolError):  # a restart has ended it

@@ -204,7 +204,7 @@ def _check_backup(world, client):
         return list(client.subscriptions())
 
     before, path = rules(), world.cluster.data_dir / "backup"
-    client.backup(path)
+    client.backup(path, full=False)
     client.subscribe("v > 0")
     client.restore(path)
     require(rules() == before, "a restore brings back the rules", before)

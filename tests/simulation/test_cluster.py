@@ -89,7 +89,7 @@ def test_tokens_and_tenants(cluster):
 
 def test_jobs_builds_and_resizes(cluster, tmp_path):
     client = alarms(cluster)
-    client.backup(tmp_path / "backup")
+    client.backup(tmp_path / "backup", full=False)
     client.unsubscribe("warm")
     client.restore(tmp_path / "backup")
     client.tune_now()

@@ -82,6 +82,7 @@ def run_seed(seed, trace=None):
         for module in (id_index, interning):
             patch.setattr(module, "hash", _stable_hash, raising=False)
         tiny = limits.shrink(patch, random.Random(f"limits {seed}"))
+        settings["suspend_queues"] = False  # the models expect delivery after a start on a backup too
         with SimulatedCluster(seed=seed, schema=SCHEMA, result_slot_bytes=4_096, **settings) as cluster:
             world = World(
                 cluster, chance, tiny, trace, has_event_time=seed % 2 == 1, has_silence=seed % 4 == 1

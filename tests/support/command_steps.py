@@ -87,7 +87,7 @@ STEPS = [
     ("account revoke bob", "Revoked bob.", {"name": "bob", "revoked": True}),
     ("quota acme --event-rate 50", "subscriptions 10 2 ... event_rate 50", {"usage": {"subscriptions": 2}}),
     ("login", "http://127.0.0.1:.../#login=", {"login": lambda link: "/#login=" in link}),
-    ("backup --full full", "Backed up 957 subscriptions ... 5 queues", {"subscriptions": 957, "full": True}),
+    ("backup full", "Backed up 957 subscriptions ... 5 queues", {"subscriptions": 957, "full": True}),
     ("restore backup.packed --yes", "Restored 956 ... Added 1 queue", {"queues_added": 1, "queues_kept": 4}),
     ("list --set shop", '"id":"cheap"', {"id": "cheap"}),
     ("stop", "Stopped in", {"stopped": True, "pids": {"worker 1": bool}}),

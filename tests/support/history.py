@@ -98,7 +98,7 @@ def history(tmp_data_dir: Path) -> Iterator[History]:
         subscribe(client)
         tune(client)
         deliver(client, server)
-        client.backup(tmp_data_dir / "backup.packed")
+        client.backup(tmp_data_dir / "backup.packed", full=False)
         client.subscribe("delay > 60", id="late", owner="ann")
         wait_until(lambda: client.stats("owner", ["eve"])[0]["matches"] == 1, "the matches are counted")
         yield History(cluster, client, tmp_data_dir / "backup.packed")

@@ -7,6 +7,10 @@ import socket
 import struct
 import threading
 from collections.abc import Iterator
+from dataclasses import replace
+from typing import Any
+
+from pubsub_cluster import Cluster
 
 LOOPBACK = "127.0.0.1"
 _RESET_ON_CLOSE = struct.pack("ii", 1, 0)
@@ -15,6 +19,13 @@ _RESET_ON_CLOSE = struct.pack("ii", 1, 0)
 def free_port() -> int:
     with socket.create_server((LOOPBACK, 0)) as probe:
         return probe.getsockname()[1]
+
+
+def tcp_cluster(listen: str | None = None, **settings: Any) -> Cluster:
+    """Return a cluster with a TCP port, and a key for it in the file `config.site_credentials`."""
+    cluster = Cluster(listen=listen or f"tcp://{LOOPBACK}:{free_port()}", **settings)
+    cluster.config = replace(cluster.config, site_credentials=str(cluster.data_dir / "site.json"))
+    return cluster
 
 
 class Proxy:

@@ -18,5 +18,6 @@ def start_once_with(cluster, **settings):
 
 
 def recover(cluster, backup, **settings):
+    """Start on the backup, with queues that deliver at once."""
     put_copy_in_place(cluster, backup)
-    start_once_with(cluster, **settings)
+    start_once_with(cluster, **{"suspend_queues": False, **settings})

@@ -22,6 +22,7 @@ from pubsub_cluster.system.platforms import IS_MACOS
 from tests.external.servers import free_ports
 from tests.support.clusters import WAIT_S_MAX, next_generation, wait_until
 from tests.support.manual import DOCS, code_blocks
+from tests.support.proxy import tcp_cluster
 from tests.support.systems import IMITATION
 
 pytestmark = [
@@ -47,14 +48,14 @@ import asyncio, sys
 from concurrent.futures import ThreadPoolExecutor
 from pubsub_cluster import AsyncClient, Client
 
-with Client(sys.argv[1], timeout_s=60) as client, ThreadPoolExecutor(4) as threads:
+with Client(sys.argv[1], credentials=sys.argv[2], timeout_s=60) as client, ThreadPoolExecutor(4) as threads:
     client.subscribe("a > 1", id="x", owner="ann")
     with client.listen("ann", timeout_s=60) as inbox:
         list(threads.map(client.publish, [{"a": 2}] * 40))
         assert [list(next(inbox).ids) for _ in range(40)] == [["x"]] * 40
 
 async def main():
-    async with AsyncClient(sys.argv[1], timeout_s=60) as client:
+    async with AsyncClient(sys.argv[1], credentials=sys.argv[2], timeout_s=60) as client:
         assert (await client.publish({"a": 2}, ids=True)).ids == ["x"]
 
 if imitation := sys.modules.get("imitated_macos"):
@@ -160,9 +161,9 @@ def test_engine_and_match(tmp_path):
 
 def test_clients_and_commands_reach_a_cluster_over_tcp():
     endpoint = f"tcp://127.0.0.1:{free_ports(1)[0]}"
-    with Cluster(workers=1, listen=endpoint):
-        python("-c", CLIENTS, endpoint)
-        assert "ann" in command("list", "--endpoint", endpoint)
+    with tcp_cluster(endpoint, workers=1) as cluster:
+        python("-c", CLIENTS, endpoint, key := cluster.config.site_credentials)
+        assert "ann" in command("list", "--endpoint", endpoint, "--credentials", key)
 
 
 @pytest.mark.quick
@@ -283,7 +284,7 @@ def test_swap_resize_shared_index_and_backups(tmp_data_dir):
         client.resize(2, 1, wait=True)
         with SharedIndex(cluster.data_dir) as index:
             assert index.match({"a": 1}) == ["rule-0"]
-        client.backup(tmp_data_dir / "rules")
+        client.backup(tmp_data_dir / "rules", full=False)
         for _ in range(2):  # the second replaces the first
             client.backup(tmp_data_dir / "full", full=True)
         client.unsubscribe("rule-0")

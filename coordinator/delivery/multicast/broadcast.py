@@ -31,7 +31,7 @@ class Broadcast:
 
     Parameters
     ----------
-    endpoints : sequence of str
+    endpoint : str
         Where to bind.
     ring : BroadcastRing
     life : bytes
@@ -45,7 +45,7 @@ class Broadcast:
         Records and socket messages sent since start-up.
     """
 
-    def __init__(self, endpoints: Sequence[str], ring: BroadcastRing, life: bytes) -> None:
+    def __init__(self, endpoint: str, ring: BroadcastRing, life: bytes) -> None:
         self.ring = ring
         self.life = life
         self._context = zmq.Context()
@@ -53,15 +53,13 @@ class Broadcast:
         self.socket.setsockopt(zmq.LINGER, 0)
         self.socket.setsockopt(zmq.SNDHWM, QUEUED_MESSAGES_MAX)
         self.socket.setsockopt(zmq.MAXMSGSIZE, SUBSCRIPTION_SIZE_BYTES_MAX)
-        self._gates: list[ConnectionGate] = []
+        self._gate: ConnectionGate | None = None
         try:
-            for endpoint in endpoints:
-                self._gates.append(bind_gated(self.socket, [endpoint]))
+            self._gate = bind_gated(self.socket, [endpoint])
         except BaseException:
             self.close()
             raise
-        self.endpoint = endpoints[0]
-        self._last_bound = self.socket.getsockopt_string(zmq.LAST_ENDPOINT)
+        self.endpoint = endpoint
         self._whole: set[bytes] = set()  # whole topics with subscribers
         self._due: dict[tuple[int, int], None] = {}  # groups that are to be woken
         self.record_count = 0
@@ -118,17 +116,10 @@ class Broadcast:
         self._publish(mark_topic(self.life), self.ring.position.to_bytes(8, "little"))
         return self.ring.position
 
-    def close_tcp(self) -> None:
-        """Close the TCP port, which was bound last, and disconnect its subscribers."""
-        if self._last_bound.startswith("tcp://"):
-            self._gates.pop().close()
-            self.socket.unbind(self._last_bound)
-            self._last_bound = self.endpoint
-
     def close(self) -> None:
         """Close the socket and remove the ring."""
-        for gate in self._gates:
-            gate.close()
+        if self._gate is not None:
+            self._gate.close()
         self.socket.close(linger=0)
         self._context.term()
         self.ring.close()

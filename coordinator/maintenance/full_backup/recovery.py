@@ -24,6 +24,7 @@ from pubsub_cluster.coordinator.maintenance.full_backup.marker import (
     read_spare_marker,
     remove_markers,
 )
+from pubsub_cluster.coordinator.queues.store.outbox_store import OUTBOX_FILE, check_outbox
 from pubsub_cluster.coordinator.storage.admin_log import ADMIN_LOG_FILE
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE, check_change_log
 from pubsub_cluster.coordinator.storage.reserve import RESERVE_FILE
@@ -96,8 +97,9 @@ def _check_complete(data_dir: Path, marker: Marker | None) -> None:
         if harmless:
             log.warning("Starting without some of the backup's caches: %s.", "; ".join(harmless))
         return
-    if not (data_dir / STORE_FILE).exists():
-        check_change_log(data_dir, "full")  # its error has a further step that is needed to start anyway
+    for name, check in (STORE_FILE, check_change_log), (OUTBOX_FILE, check_outbox):
+        if not (data_dir / name).exists():
+            check(data_dir, "full")  # its error has a further step that is needed to start anyway
     raise StoreError(
         f"the copy of the backup is incomplete: {'; '.join(faults)}",
         seen=str(data_dir),

@@ -107,7 +107,7 @@ def _check_replaceable(path: Path) -> None:
         remedy = "It may have newer data. Choose another path, or remove the directory."
         raise _refusal("a cluster runs on this directory, or has run on it", path, remedy)
     if not is_directory or (marker := read_marker(path)) is None:
-        remedy = "Choose another path, or remove the existing one."
+        remedy = "Choose another path, or remove the existing one. To replace a file, give --rules-only."
         raise _refusal("the path already exists and is not a full backup", path, remedy)
     for found in path.rglob("*"):
         name = str(found.relative_to(path))

@@ -122,22 +122,21 @@ class AdminCalls:
         *,
         credentials: bool = True,
         timeout_s: float = JOB_TIMEOUT_S,
-        full: bool = False,
+        full: bool = True,
         on_progress: Callable[[dict[str, Any]], None] | None = None,
     ) -> dict[str, Any]:
-        """Write subscriptions, queue definitions, accounts and quotas to a file on the cluster's machine.
+        """Write all stored data to a directory on the cluster's machine, on which a cluster can start.
 
-        Only the file's owner can read it. The summary counts ``subscriptions``, ``queues`` and ``accounts``,
-        and lists what is ``not_included``, such as waiting notifications.
+        Only its owner can read it. The summary counts ``subscriptions``, ``queues`` and ``accounts``, and
+        lists what is ``not_included``. That of a full backup adds the ``directory`` and ``warnings``.
 
         Parameters
         ----------
         credentials : bool
-            False leaves out accounts, webhook secrets and the values of webhook headers.
+            False leaves out accounts and the secrets of webhooks. It needs ``full=False``.
         full : bool
-            Write a data directory instead, on which a cluster can start. It also has the waiting
-            notifications, alert state and settings, and always the credentials. The summary adds the
-            ``directory`` and ``warnings``.
+            False writes a file for `restore` instead. It has the subscriptions, queue definitions, accounts
+            and quotas, but no waiting notifications, alert state or settings.
         on_progress : callable, optional
             Called during a full backup with a dict of ``stage``, ``done_bytes`` and ``total_bytes``.
 
@@ -146,28 +145,21 @@ class AdminCalls:
         StoreError
             The backup cannot be written, or the stored data is damaged. A previous one is unchanged.
         ProtocolError
-            `full` was given with ``credentials=False``, or to a cluster before release 0.5.0.
+            ``credentials=False`` was given without ``full=False``.
         ReplyTimeoutError
             The backup is still running.
         """
-        credentials = flag("credentials", credentials)
-        options = {} if credentials else {"credentials": False}
-        fields = {"path": os.path.abspath(path), **options, **({"full": full} if full else {})}
-        try:
-            return await self._job(Op.BACKUP, fields, timeout_s, on_progress)
-        except ProtocolError as error:
-            if not error.condition.endswith("has no field `full`"):
-                raise
-            raise ProtocolError(
-                "this cluster cannot take a full backup",
-                limit="release 0.5.0 or later",
-                remedy="Nothing was written. Upgrade it, or stop it and copy its data directory.",
-            ) from error
+        fields = {
+            "path": os.path.abspath(path),
+            "credentials": flag("credentials", credentials),
+            "full": full,
+        }
+        return await self._job(Op.BACKUP, fields, timeout_s, on_progress)
 
     async def restore(
         self, path: str | os.PathLike[str], *, timeout_s: float = JOB_TIMEOUT_S
     ) -> dict[str, Any]:
-        """Replace all subscriptions with those of a backup, and add the queues that the cluster lacks.
+        """Replace all subscriptions with those of a backup with ``full=False``, and add its missing queues.
 
         Existing queues are kept. Accounts are taken only if the cluster has never had any. The cluster
         restarts; clients wait for it and resend their requests.

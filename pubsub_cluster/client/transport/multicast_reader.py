@@ -24,8 +24,6 @@ from pubsub_cluster.protocol.multicast import (
     wake_topic,
     whole_topic,
 )
-from pubsub_cluster.protocol.paths import records_endpoint
-from pubsub_cluster.protocol.tcp import configure_tcp
 
 MESSAGES_QUEUED_MAX = 1_000
 MESSAGES_PER_TURN_MAX = 1_024
@@ -33,11 +31,6 @@ DELIVERY_MODES = ("auto", "pubsub", "unicast")
 """Values of `notified_by`: the ring where possible and otherwise unicast, PUB/SUB multicast, or unicast."""
 EVENTS, READABLE = int(zmq.EVENTS), int(zmq.POLLIN)
 log = logging.getLogger("pubsub_cluster.client")
-
-
-def reached_from(endpoint: str, facts: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Return the multicast address as seen from `endpoint`; over TCP it is the next port."""
-    return {**facts, "endpoint": records_endpoint(endpoint)} if endpoint.startswith("tcp://") else facts
 
 
 class MulticastReader:
@@ -85,7 +78,6 @@ class MulticastReader:
                 raise ValueError(f"{len(self._life)} bytes")
             if self.takes_messages:
                 self.socket.setsockopt(zmq.SUBSCRIBE, mark_topic(self._life))
-            configure_tcp(self.socket, facts["endpoint"])
             self.socket.connect(facts["endpoint"])
         except (zmq.ZMQError, KeyError, TypeError, ValueError) as error:
             self.close()

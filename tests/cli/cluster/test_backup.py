@@ -9,11 +9,8 @@ from pubsub_cluster.cli.main import cli
 
 
 @pytest.mark.parametrize("has_older", [False, True])
-@pytest.mark.parametrize(
-    ("is_visible", "options", "warns"),
-    [(True, [], False), (False, [], True), (False, ["--endpoint", "tcp://127.0.0.1:7000"], False)],
-)
-def test_an_invisible_backup_gets_a_warning(tmp_path, has_older, is_visible, options, warns):
+@pytest.mark.parametrize("is_visible", [False, True])
+def test_an_invisible_backup_fails(tmp_path, has_older, is_visible):
     file, draft = tmp_path / "backup", tmp_path / "draft"
     if has_older:
         file.touch()
@@ -26,5 +23,5 @@ def test_an_invisible_backup_gets_a_warning(tmp_path, has_older, is_visible, opt
 
     with mock.patch("pubsub_cluster.cli.common.connect_client") as connect:
         connect.return_value.__enter__.return_value.backup = write
-        done = CliRunner().invoke(cli, ["backup", str(file), *options])
-    assert done.exit_code == 0 and ("Warning" in done.stderr) == warns
+        done = CliRunner().invoke(cli, ["backup", str(file), "--rules-only"])
+    assert (done.exit_code, "not visible here" in done.stderr) == ((0, False) if is_visible else (1, True))

@@ -22,6 +22,10 @@ from pubsub_cluster.coordinator.transport.peers import OPEN_TCP, TOKEN
 from pubsub_cluster.protocol.access import new_secrets
 
 
+def serves_tests(data_dir):
+    return AccessControl(Accounts(data_dir), has_test_tenants=True).is_valid(OPEN_TCP + b"pytest-1")
+
+
 def addition(name="ann", **settings):
     return {
         "action": "add",
@@ -48,7 +52,7 @@ def test_commands_work_before_the_first_start_and_store_no_secret(tmp_data_dir):
     assert Accounts(tmp_data_dir).quotas == {"acme": {"event_rate": 5}}
     run("account revoke ann")
     assert run("account list") == []
-    assert not AccessControl(Accounts(tmp_data_dir)).is_valid(OPEN_TCP)
+    assert not serves_tests(tmp_data_dir)
 
 
 def test_resent_account_creation_succeeds_but_a_duplicate_fails(tmp_path):
@@ -81,7 +85,7 @@ def test_a_lost_or_damaged_file_never_opens_the_port(tmp_path, name, contents):
     Accounts(tmp_path).answer(addition())
     (tmp_path / name).unlink() if contents is None else (tmp_path / name).write_bytes(contents)
     if (name, contents) == (ACCOUNTS_FILE, None):
-        assert not AccessControl(Accounts(tmp_path)).is_valid(OPEN_TCP)
+        assert not serves_tests(tmp_path)
     else:
         with pytest.raises(StoreError, match=name):
             Accounts(tmp_path)
@@ -92,7 +96,7 @@ def test_a_temporary_token_survives_a_restart_and_expires(tmp_path, monkeypatch)
     request = addition(public_key=None, expires_at=until_s)
     Accounts(tmp_path).answer(request)
     access, token = AccessControl(Accounts(tmp_path)), TOKEN + request["settings"]["token_hash"].encode()
-    assert access.is_valid(token) and access.is_valid(OPEN_TCP)
+    assert access.is_valid(token) and serves_tests(tmp_path)
     monkeypatch.setattr(time, "time", lambda: until_s)
     assert not access.is_valid(token)
 

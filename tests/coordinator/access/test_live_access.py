@@ -5,12 +5,10 @@ from __future__ import annotations
 import contextlib
 import itertools
 import random
-import socket
 import time
 
 import numpy as np
 import pytest
-from click.testing import CliRunner
 
 from pubsub_cluster import (
     AuthenticationError,
@@ -23,8 +21,6 @@ from pubsub_cluster import (
     UnknownIdError,
 )
 from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE, qualified, tenant_key
-from pubsub_cluster.cli.cluster.doctor_checks import check_access
-from pubsub_cluster.cli.main import cli
 from pubsub_cluster.client import session
 from pubsub_cluster.client.blocking import run
 from pubsub_cluster.coordinator.requests import DECLARATIONS
@@ -33,6 +29,7 @@ from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.protocol.messages import Op
 from tests.external.servers import free_ports
 from tests.support.clusters import next_generation, stopped, wait_until
+from tests.support.proxy import tcp_cluster
 
 pytestmark = pytest.mark.cluster
 
@@ -100,7 +97,7 @@ _numbers = itertools.count()
 
 
 def new_cluster():
-    return Cluster(listen=f"tcp://127.0.0.1:{free_ports(1)[0]}", snapshot_after=50)
+    return tcp_cluster(snapshot_after=50)
 
 
 @pytest.fixture(scope="module")
@@ -414,7 +411,26 @@ def test_publish_quotas_refuse_only_their_tenant(cluster, login, owner):
     assert matched(other, {"x": 1}) == []
 
 
-def test_accounts_secure_an_open_port_and_survive_a_crash_and_a_restore(tmp_path, monkeypatch, capfd):
+def test_the_port_of_a_test_cluster_serves_only_the_tenants_of_tests(monkeypatch):
+    monkeypatch.setattr(session, "SILENCE_S", 1.0)
+    endpoint = f"tcp://127.0.0.1:{free_ports(1)[0]}"
+    with (
+        Cluster(listen=endpoint, injected_clock=True, pin=False) as cluster,
+        cluster.client(timeout_s=TIMEOUT_S) as owner,
+        Client(endpoint, timeout_s=TIMEOUT_S) as stranger,
+        Client(endpoint, tenant="pytest-1", timeout_s=TIMEOUT_S) as test,
+    ):
+        with pytest.raises(AuthenticationError, match="only the tenants of tests"):
+            list(stranger.subscriptions())
+        allowed = permitted(test)
+        made = owner.account_add("ann", tenant="acme", roles=ROLES)
+        with Client(endpoint, credentials=made, timeout_s=TIMEOUT_S) as account:
+            assert permitted(account) == allowed
+        with pytest.raises(AuthenticationError):
+            test.ping()
+
+
+def test_accounts_survive_a_crash_and_a_restore(tmp_path, monkeypatch, capfd):
     monkeypatch.setattr(session, "SILENCE_S", 1.0)
     monkeypatch.setenv("PUBSUB_CLUSTER_LOG_LEVEL", "info")
     with new_cluster() as cluster, contextlib.ExitStack() as stack:
@@ -423,31 +439,12 @@ def test_accounts_secure_an_open_port_and_survive_a_crash_and_a_restore(tmp_path
         def connect(endpoint=None, **options):
             return stack.enter_context(Client(cluster.data_dir, endpoint, 2 * TIMEOUT_S, **options))
 
-        def is_warned():
-            text = CliRunner().invoke(cli, ["status", "--data", str(cluster.data_dir)]).output
-            assert ("WARNING" in text) == (check_access(cluster.config)[0].state == "warning")
-            return "WARNING" in text
-
-        owner, anonymous = connect(), connect(endpoint, notified_by="pubsub")
+        owner = connect()
         assert connect(token=owner.temporary_token()["token"]).whoami()["roles"] == sorted(ROLES)
-        assert is_warned()
         harmless = set(REQUESTS) - {"stop"}
         assert permitted(owner, harmless) == harmless
-        assert permitted(anonymous, harmless) == harmless - {"account", "queue watch", "queue suspend"}
-        anonymous.subscribe("x = 1", id="old")
-        anonymous.listen("default")
-        reader = None
-        if owner.status()["multicast"]["unavailable"] is None:  # the next port is this cluster's
-            address = "127.0.0.1", int(endpoint.rpartition(":")[2]) + 1
-            reader = stack.enter_context(socket.create_connection(address, 20.0))
-            assert reader.recv(1)
-
+        owner.subscribe("x = 1", id="old")
         made = owner.account_add("ann", tenant="acme", roles=ROLES)
-        while reader is not None and reader.recv(100):  # times out unless it is disconnected
-            pass
-        assert not is_warned()
-        with pytest.raises(AuthenticationError):
-            anonymous.ping()
         with pytest.raises(CallerError, match="local socket"):
             connect(endpoint, token=made["token"])
         remote, local = connect(endpoint, credentials=made), connect(token=made["token"])
@@ -455,7 +452,7 @@ def test_accounts_secure_an_open_port_and_survive_a_crash_and_a_restore(tmp_path
         wait_until(lambda: any((cluster.data_dir / "snapshots").glob("*.packed")), "a snapshot")
         local.subscribe("x <= 1", id="late")
         owner.quota("acme", subscriptions=101)
-        owner.backup(tmp_path / "backup")
+        owner.backup(tmp_path / "backup", full=False)
 
         def check():
             assert matched(local, {"x": 1}) == matched(remote, {"x": 1}) == ["n1", "late"]
@@ -482,7 +479,7 @@ def test_accounts_secure_an_open_port_and_survive_a_crash_and_a_restore(tmp_path
     log = capfd.readouterr().err
     assert "the local owner requested account action='revoke' name='ann'" in log
     assert "requested queue discard action='discard' name='mail' owner='bob'" in log
-    assert "denied account to an anonymous TCP client" in log and "denied a connection to 127.0.0.1" in log
+    assert "denied a connection to 127.0.0.1" in log
     assert made["token"] not in log
 
 

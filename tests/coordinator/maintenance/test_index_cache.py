@@ -86,7 +86,7 @@ def test_a_restart_uses_the_stored_layout_unless_it_is_damaged_or_of_a_replaced_
         assert not site.restart()
 
         with cluster.client() as owner:
-            owner.backup(tmp_data_dir / "backup")
+            owner.backup(tmp_data_dir / "backup", full=False)
             owner.restore(tmp_data_dir / "backup")
         cluster.stop()
         path.write_bytes(stored)

@@ -173,13 +173,8 @@ def test_backup_without_credentials_has_none_and_suspends_its_webhooks(old: Path
     answer, hook = restore(new), queues_of(new)["acme", "mail"]
     assert hook.suspended == service_state.NO_SECRET and hook.secret is None
     assert hook.settings.webhook.headers == {"Authorization": ""}
-    assert "anyone can connect" in answer["warnings"][0] and "rotate-secret" in answer["warnings"][1]
+    assert "`account add`" in answer["warnings"][0] and "rotate-secret" in answer["warnings"][1]
     assert answer["queues_suspended"] == 1 and Accounts(new).quotas == accounts.quotas
-
-
-def test_restore_that_may_not_add_accounts_says_so(old: Path, new: Path) -> None:
-    assert "anyone can connect" in restore(new, credentials=False)["warnings"][0]
-    assert (Accounts(new).server_key, Accounts(new).quotas) == (None, {})
 
 
 def test_webhook_with_a_forbidden_address_is_suspended(old: Path, new: Path) -> None:
@@ -226,7 +221,7 @@ def test_start_is_refused_until_the_accounts_can_be_written(old: Path, new: Path
 
 def test_missing_outbox_does_not_give_a_backup_without_queues(old: Path) -> None:
     (old / OUTBOX_FILE).unlink()
-    with pytest.raises(StoreError, match="outbox is missing"):
+    with pytest.raises(StoreError, match=r"outbox .* is missing"):
         back_up(old)
 
 

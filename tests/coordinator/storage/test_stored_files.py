@@ -62,12 +62,21 @@ def test_a_lost_outbox_wal_is_refused_until_it_is_put_back(crashed):
     assert receivers(crashed) == [RECEIVER]
 
 
-@pytest.mark.parametrize(("lost", "durability"), [("-wal", "normal"), ("*", "full")])
-def test_a_tolerated_loss_is_logged_once(crashed, lost, durability, caplog):
-    for path in crashed.glob(OUTBOX_FILE + lost):
-        path.unlink()
-    assert receivers(crashed, durability) == receivers(crashed) == []
+def test_a_tolerated_loss_is_logged_once(crashed, caplog):
+    (crashed / f"{OUTBOX_FILE}-wal").unlink()
+    assert receivers(crashed, "normal") == receivers(crashed) == []
     assert len(caplog.records) == 1
+
+
+@pytest.mark.parametrize("durability", ["full", "normal"])
+def test_a_missing_outbox_is_refused_until_its_loss_is_accepted(crashed, durability):
+    for path in crashed.glob(f"{OUTBOX_FILE}*"):
+        path.unlink()
+    for _ in range(2):
+        with pytest.raises(StoreError, match=r"is missing.*remove .*marks"):
+            receivers(crashed, durability)
+    (crashed / "marks").unlink()
+    assert receivers(crashed, durability) == []
 
 
 def test_a_lost_wal_without_a_watermark_gets_a_warning(crashed, caplog):
@@ -77,10 +86,11 @@ def test_a_lost_wal_without_a_watermark_gets_a_warning(crashed, caplog):
     assert "outbox.sqlite-wal is missing" in caplog.text
 
 
-def test_a_missing_change_log_is_refused_and_not_created(tmp_path, registry):
+@pytest.mark.parametrize("durability", ["full", "normal"])
+def test_a_missing_change_log_is_refused_and_not_created(tmp_path, registry, durability):
     (tmp_path / STORE_FILE).unlink()
     with pytest.raises(StoreError, match="ends before"):
-        ChangeLog(tmp_path, "full")
+        ChangeLog(tmp_path, durability)
     assert not (tmp_path / STORE_FILE).exists()
 
 

@@ -135,7 +135,7 @@ def test_every_command_sent_on_two_connections_has_one_effect_and_one_reply(tmp_
         assert twice(Op.ERASE, owner="eve")["next"] is None
         finish(twice(Op.SCRUB))
         finish(twice(Op.VERIFY))
-        finish(twice(Op.BACKUP, path=str(tmp_path / "backup")))
+        finish(twice(Op.BACKUP, path=str(tmp_path / "backup"), full=False))
         twice(Op.RESTORE, path=str(tmp_path / "backup"))
     assert tried >= COMMANDS
     assert {action for action in ACTIONS if (Op.QUEUE, action) not in tried} == {

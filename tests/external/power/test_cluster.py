@@ -108,7 +108,7 @@ def test_a_clusters_life(root):
         with promises.changing({("scrub pending",): None}):
             client.scrub()
         promises.publish(client, [500], OWNERS[:2])
-        client.backup(root.parent / "rules.packed")
+        client.backup(root.parent / "rules.packed", full=False)
         promises.subscribe(client, "undone")
         with promises.changing({("rule", "undone"): None}):
             client.restore(root.parent / "rules.packed")

@@ -29,7 +29,7 @@ def made(tmp_data_dir: Path) -> Iterator[tuple[Broadcast, zmq.Socket[bytes]]]:
     """A broadcast, and a subscriber to the group of all owners."""
     endpoint = f"ipc://{tmp_data_dir}/r"
     ring = BroadcastRing.create(current_owner(uuid.uuid4().hex[:8]), 8 * MESSAGE_SIZE_BYTES_MAX)
-    broadcast, context = Broadcast([endpoint], ring, LIFE), zmq.Context()
+    broadcast, context = Broadcast(endpoint, ring, LIFE), zmq.Context()
     subscriber: zmq.Socket[bytes] = context.socket(zmq.SUB)
     subscriber.setsockopt(zmq.LINGER, 0)
     subscriber.setsockopt(zmq.RCVHWM, 1)
