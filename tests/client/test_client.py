@@ -54,7 +54,7 @@ def test_metadata_is_kept_unless_an_update_gives_it(cluster: FakeCluster, client
         for metadata in ({"a": number}, {"a": [{"b": (1.5, number)}], "c": None}):
             with pytest.raises(CallerError, match="NaN or an infinity"):
                 client.update("a", "TRUE", metadata=metadata)
-            (refused,) = client.subscribe_many([{"expr": "TRUE", "metadata": metadata}])
+            (refused,) = client.subscribe_many([{"expr": "TRUE", "metadata": metadata}], strict=False)
             assert isinstance(refused, CallerError)
     assert set(cluster.subscriptions) == {"a"}
 
@@ -86,7 +86,8 @@ def test_bad_item_does_not_affect_the_others(cluster: FakeCluster, client: Clien
             None,
             {"id": "g", "expr": "x" * (9 << 20)},
             {"id": "z", "expr": "x > 1"},
-        ]
+        ],
+        strict=False,
     )
     kinds = [type(r) for r in results]
     assert kinds[0] is kinds[-1] is Subscription
@@ -134,7 +135,7 @@ def test_matches_come_as_offsets_and_handles(cluster: FakeCluster, client: Clien
     cluster.script = lambda _, m: (
         matches_frames(m, [[4, 9], [], [2**64 - 1]], refused=refused) if m.op == Op.PUBLISH else None
     )
-    matches = client.publish([{"x": 1}, {"x": float("nan")}, {"x": 3}])
+    matches = client.publish([{"x": 1}, {"x": float("nan")}, {"x": 3}], strict=False)
     assert len(matches) == 3 and matches.match_count == 3
     assert matches[0].tolist() == [4, 9]
     assert [part.tolist() for part in matches] == [[4, 9], [], [2**64 - 1]]
@@ -202,7 +203,7 @@ def test_invalid_batch_is_refused_locally(cluster: FakeCluster, client: Client) 
 def test_an_event_that_cannot_be_encoded_is_refused_with_its_index(
     cluster: FakeCluster, client: Client
 ) -> None:
-    matches = client.publish([{"x": 1}, {"x": object()}, {"x": 1j}])
+    matches = client.publish([{"x": 1}, {"x": object()}, {"x": 1j}], strict=False)
     assert set(matches.refused) == {1, 2}
 
 

@@ -39,7 +39,7 @@ def db():
 def test_the_guide_mails_new_listings_once_across_a_change_of_rate(db, capsys, monkeypatch):
     def offer(id, listed):
         db.execute(
-            "INSERT INTO listings VALUES (?, ?, 'live', 500, ?, 1, 0)", (id, f"Road bike {id}", listed)
+            "INSERT INTO listings VALUES (?, ?, 'live', 500, ?, 1, 0, 0)", (id, f"Road bike {id}", listed)
         )
         guide["relay"]()
 
@@ -47,7 +47,7 @@ def test_the_guide_mails_new_listings_once_across_a_change_of_rate(db, capsys, m
     monkeypatch.setattr("pubsub_cluster.Cluster", lambda: SimulatedCluster(has_tuner=False))
     exec(opening, {})
     db.row_factory, saved = sqlite3.Row, 1_750_000_000
-    db.execute("CREATE TABLE listings (id, title, status, price, listed, version, relayed)")
+    db.execute("CREATE TABLE listings (id, title, status, price, listed, version, relayed, refused)")
     with SimulatedCluster(has_tuner=False) as cluster, cluster.client() as client:
         exec("".join(steps), guide := {"client": client, "db": db})
         guide["subscribe"]("ida", "all", {}, 0)
@@ -66,6 +66,37 @@ def test_the_guide_mails_new_listings_once_across_a_change_of_rate(db, capsys, m
             db.execute("UPDATE listings SET version = version + 1")
             guide["relay"]()
     assert capsys.readouterr().out == "ann ['Road bike']\nann ['Road bike new']\nann ['Road bike waiting']\n"
+
+
+@pytest.mark.parametrize("text_bytes", [2 << 20, 5 << 20])  # too long for a string, and for a batch
+@pytest.mark.parametrize("is_guide", [True, False])
+def test_a_relay_sets_a_refused_row_aside_until_its_next_edit(db, caplog, is_guide, text_bytes):
+    def save(id, text):
+        if not is_guide:
+            return site.save_listing(db, 0, id, {"status": "live", "text": text})
+        edit = "ON CONFLICT DO UPDATE SET text = excluded.text, version = version + 1"
+        return db.execute(f"INSERT INTO listings VALUES (?, ?, 1, 0, 0) {edit}", (id, text))
+
+    def relayed():
+        guide["relay"]() if is_guide else site.relay(db, client)
+        marked = [row[0] for row in db.execute("SELECT id FROM listings WHERE relayed = version ORDER BY id")]
+        return [one.event["id"] for one in drain(client, "q")], marked
+
+    db.row_factory = sqlite3.Row
+    db.executescript(
+        "CREATE TABLE listings (id PRIMARY KEY, text, version, relayed, refused)" if is_guide else site.TABLES
+    )
+    with SimulatedCluster(has_tuner=False) as cluster, cluster.client() as client:
+        [block] = (one for one in blocks_of("saved-searches") if "def relay" in one)
+        exec(block, guide := {"client": client, "db": db})
+        client.queue_put("q")
+        client.subscribe("id > 0", owner="ann")
+        for id, text in (1, ""), (2, "x" * text_bytes), (3, ""):
+            save(id, text)
+        assert relayed() == ([1, 3], [1, 3])
+        assert relayed() == ([], [1, 3]) and caplog.text.count("The listing 2 is refused") == 1
+        save(2, "")
+        assert relayed() == ([2], [1, 2, 3])
 
 
 def test_the_recipes_hold_and_only_a_price_cut_is_mailed_again():

@@ -89,7 +89,7 @@ def target(request, client, interpreted):
 @pytest.mark.parametrize("replace", [False, True])
 def test_subscribe_many(target, replace):
     for _ in range(1 + replace):
-        results = target.subscribe_many(ITEMS.values(), replace=replace)
+        results = target.subscribe_many(ITEMS.values(), replace=replace, strict=False)
         assert [isinstance(one, PubSubError) for one in results] == [name in INVALID for name in ITEMS]
         assert stored_in(target) == STORED
 
@@ -117,7 +117,7 @@ def test_python_values_are_converted_alike(target):
 @pytest.mark.parametrize("null", [{}, {"enabled": None, "valid_until": None}])
 def test_a_read_only_member_cannot_pause_or_end_a_subscription(target, null):
     members = [{"state": "paused"}, {"valid_until_time": "2020-01-01T00:00:00Z"}]
-    results = target.subscribe_many({"expr": "x = 1"} | null | member for member in members)
+    results = target.subscribe_many(({"expr": "x = 1"} | null | member for member in members), strict=False)
     assert [isinstance(one, PubSubError) for one in results] == [True, True]
 
 
@@ -322,7 +322,7 @@ def test_replace_agrees_with_a_dictionary(target):
             | {name: rng.choice(values) for name, values in choices.items() if rng.random() < 0.4}
             for _ in range(rng.randint(1, 5))
         ]
-        for item, result in zip(items, target.subscribe_many(items, replace=True), strict=True):
+        for item, result in zip(items, target.subscribe_many(items, replace=True, strict=False), strict=True):
             owner = model.get(item["id"], {"owner": item.get("owner", "default")})["owner"]
             is_valid = item["expr"] != "x =" and item.get("owner", owner) == owner
             assert isinstance(result, PubSubError) != is_valid, items

@@ -72,7 +72,7 @@ def switch(client, finish_compiling):
 
 
 def outcome(client, batch):
-    found = client.publish(batch, ids=True)
+    found = client.publish(batch, ids=True, strict=False)
     refused = {event_idx: error.to_dict() for event_idx, error in found.refused.items()}
     return found.ids, found.offsets.tolist(), found.handles.tolist(), refused
 
@@ -229,7 +229,7 @@ def test_compaction_a_resize_a_crash_and_a_restore_need_no_kernels(finish_compil
 
     def compact():
         while not client.status()["epochs"]["moves"]:
-            made = client.subscribe_many([{"expr": "a = 2"}] * 50)
+            made = client.subscribe_many([{"expr": "a = 2"}] * 50, strict=False)
             client.unsubscribe_many([one.id for one in made if not isinstance(one, Exception)])
         check()
 

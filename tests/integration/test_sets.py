@@ -376,7 +376,9 @@ def test_a_description_can_be_sent_back(client):
 
 def test_a_conditional_change_needs_the_present_revision(client):
     first = client.subscribe("n = 1", id="a").revision
-    one, other = client.update_many([{"id": "a", "expr": f"n = {n}", "if_revision": first} for n in (2, 3)])
+    one, other = client.update_many(
+        [{"id": "a", "expr": f"n = {n}", "if_revision": first} for n in (2, 3)], strict=False
+    )
     assert isinstance(other, PreconditionError) and described(client, "a")["revision"] == one.revision > first
     with pytest.raises(PreconditionError):
         client.unsubscribe("a", if_revision=first)

@@ -359,8 +359,10 @@ def test_an_account_with_an_owner_is_confined_to_it(login):
     bob = login(ann.whoami()["tenant"], owner="bob")
     ann.subscribe("x = 1", id="a")
     bob.subscribe("x = 1", id="b")
-    results = bob.subscribe_many([{"expr": "x = 1", "owner": "ann"}]) + bob.unsubscribe_many(["a"])
-    results += bob.update_many([{"id": "a", "expr": "x = 2"}]) + bob.describe_many(["a"])
+    results = bob.subscribe_many([{"expr": "x = 1", "owner": "ann"}], strict=False) + bob.unsubscribe_many(
+        ["a"], strict=False
+    )
+    results += bob.update_many([{"id": "a", "expr": "x = 2"}], strict=False) + bob.describe_many(["a"])
     assert [type(one) for one in results] == [ForbiddenError] * 4
     for op, fields in (("listen", {}), ("listen", {"durable": "d"}), ("forget", {"durable": "d"})):
         with pytest.raises(ForbiddenError):
@@ -377,7 +379,7 @@ def test_subscription_quota_counts_existing_subscriptions_and_allows_removals(lo
     tenant, size = client.whoami()["tenant"], len('adefault"x = 10"')
     client.subscribe("x = 10", id="a")
     assert owner.quota(tenant, subscriptions=2)["usage"]["bytes"] == size
-    results = client.subscribe_many([{"id": name, "expr": "x = 10"} for name in "bcd"])
+    results = client.subscribe_many([{"id": name, "expr": "x = 10"} for name in "bcd"], strict=False)
     assert [isinstance(one, QuotaError) for one in results] == [False, True, True]
     client.unsubscribe("b")
     client.subscribe("x = 10", id="c")
