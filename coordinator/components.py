@@ -64,6 +64,7 @@ from pubsub_cluster.coordinator.queues.service import DurableService
 from pubsub_cluster.coordinator.queues.store.catalogue_mark import CatalogueMark
 from pubsub_cluster.coordinator.queues.store.order_migration import forget_misread_times
 from pubsub_cluster.coordinator.queues.store.outbox_store import OutboxStore
+from pubsub_cluster.coordinator.queues.store.queue_migration import migrate_full_queue_policies
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.runner import Runner
 from pubsub_cluster.coordinator.scheduling.instructions import CarryOut
@@ -258,6 +259,7 @@ class Components:
             self.access = AccessControl(Accounts(data_dir), self.config.injected_clock)
             report_restore(self._jobs, summary, self.admin_log)
         self._earlier_mark = outbox.catalogue  # the next commit replaces it
+        migrate_full_queue_policies(outbox, self.access.accounts.by_name)
         if self.config.suspend_queues:
             outbox.add_queues([replace(one, is_catching_up=True) for _, one in outbox.queues() if one])
             outbox.sync()

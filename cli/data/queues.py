@@ -27,6 +27,7 @@ from pubsub_cluster.protocol.queues import (
     RECEIVE_MAX,
     WAIT_S_MAX,
     WEBHOOK_ATTEMPTS_DEFAULT,
+    Webhook,
 )
 
 if TYPE_CHECKING:
@@ -102,7 +103,7 @@ def _print_result(result: Any, text: str, as_json: bool) -> None:
     ),
     click.option(
         "--on-full", type=click.Choice(["refuse", "drop_oldest"]),
-        help="Refuse publications or drop notifications [default: refuse; webhook: drop_oldest].",
+        help="Refuse publications or drop notifications [default: refuse].",
     ),
     click.option("--digest", "digest_s", **SECONDS, help="Hold each owner's notifications this long."),
     click.option(
@@ -128,39 +129,51 @@ def _print_result(result: Any, text: str, as_json: bool) -> None:
         "--dead-letter-status", "dead_letter_statuses", type=int, multiple=True, metavar="STATUS",
         help="Make a dead letter at once if a post gets this status; repeatable.",
     ),
+    click.option(
+        "--reset", "resets", multiple=True, metavar="OPTION",
+        help="Return the setting of this option, such as cooldown, to its default; repeatable.",
+    ),
 )  # fmt: skip
-def put(connect: Callable[[], Client], name: str, as_json: bool, **options: Any) -> None:
-    """Create a queue, or replace all its settings.
+def put(
+    connect: Callable[[], Client], name: str, resets: Sequence[str], as_json: bool, **options: Any
+) -> None:
+    """Create a queue, or change the settings that are given.
 
     By default it takes the notifications of all owners, from now on. An existing queue keeps its
-    notifications, and the settings that you omit return to their defaults.
+    notifications, and the settings that you omit.
 
     \b
     Example:
       pubsub-cluster queue put mail --owner-prefix user: --digest 3600 --include metadata
       pubsub-cluster queue put daily --key listing.id --digest-at 08:00 --time-zone Europe/Berlin
       pubsub-cluster queue put orders --owner billing --webhook https://example.com/hook
+      pubsub-cluster queue put daily --backlog-max 40000000 --reset time-zone
     """
     settings = {key: value for key, value in options.items() if value not in (None, ())}
-    if len(settings.get("key", ())) == 1:  # a cluster of an earlier release takes no list
-        (settings["key"],) = settings["key"]
-    if "webhook_timeout" in settings:
-        settings["timeout_s"] = settings.pop("webhook_timeout")
     if "headers" in settings:
         settings["headers"] = dict(_headers(settings["headers"]))
-    names = ("url", "body", "batch_max", "headers", "timeout_s", "concurrency", "dead_letter_statuses")
-    webhook = {key: settings.pop(key) for key in (*names, "digest_max") if key in settings}
-    if webhook and "url" not in webhook:
-        raise click.UsageError(
-            "--body, --batch-max, --digest-max, --header, --webhook-timeout, --concurrency and "
-            "--dead-letter-status require --webhook."
-        )
+    settings |= dict.fromkeys(_reset_settings(resets, options))
+    if "webhook_timeout" in settings:
+        settings["timeout_s"] = settings.pop("webhook_timeout")
+    if webhook := {key: settings.pop(key) for key in Webhook.__struct_fields__ if key in settings}:
+        settings["webhook"] = None if webhook == {"url": None} else webhook
     with connect() as client:
-        stored = client.queue_put(name, webhook=webhook or None, **settings)
+        stored = client.queue_put(name, **settings)
     verb = "Created" if stored["created"] else "Updated"
     _print_result(stored, f"{verb} the queue {name}.\n{queue_text.settings(stored)}", as_json)
     if stored.get("secret"):
         note(SECRET_NOTE)
+
+
+def _reset_settings(resets: Sequence[str], options: dict[str, Any]) -> Iterator[str]:
+    """Yield the name in `options` of each option that ``--reset`` names."""
+    names = {one.opts[0].lstrip("-"): one.name for one in put.params if one.name in options}
+    for option in resets:
+        if (name := names.get(option.lstrip("-"))) is None:
+            raise click.BadParameter(f"{option!r} is not one of {', '.join(names)}.", param_hint="--reset")
+        if options[name] not in (None, ()):
+            raise click.UsageError(f"Either give --{option.lstrip('-')} or reset it.")
+        yield name
 
 
 def _headers(given: Sequence[str]) -> Iterator[tuple[str, str]]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections import Counter, OrderedDict
 from dataclasses import dataclass, field
+from operator import attrgetter
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -207,7 +208,12 @@ class PublishQuotas:
     def _make_room(self, tenant: str, name: str, limit: int, others: int, personal: int) -> None:
         """Drop from the personal queues, unless the others have reached the quota by themselves."""
         if others >= limit:
-            remedy = "Acknowledge or discard notifications, purge dead letters, remove unused queues"
+            amount = attrgetter("size_bytes" if name == "durable_bytes" else "held_count")
+            largest = max(self._queues.backlog_of(tenant).holders, key=amount)
+            remedy = (
+                f"The largest backlog is that of {largest.title}. "
+                "Acknowledge or discard notifications, purge dead letters, remove unused queues"
+            )
             raise _exceeded(name, others + personal, limit, remedy, retry_after_s=BACKLOG_RETRY_AFTER_S)
         room = max(limit - others, int(limit * PERSONAL_PART_MIN))
         if personal >= room:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 from functools import partial
 
-from msgspec import UNSET
 from msgspec.structs import replace
 
 from pubsub_cluster.base.errors import StoreError
@@ -25,7 +24,6 @@ class WebhookAccounts:
     def __init__(self, accounts: Accounts, durable: DurableService, feed: WebhookFeed) -> None:
         self._accounts, self._durable, self._feed = accounts, durable, feed
         self._unstored: set[Queue] = set()  # changed only in memory so far
-        self._bind_old_queues()  # first, because a guessed account must not make a webhook lose anything
         self._attribute_old_webhooks()
         for queue in durable.outbox.queues:  # `account revoke` also works while the cluster is stopped
             self.suspend_if_revoked(queue)
@@ -103,18 +101,6 @@ class WebhookAccounts:
             return False
         account = self._accounts.by_name.get(defined.url_account)
         return account is None or account.tenant != defined.tenant
-
-    def _bind_old_queues(self) -> None:
-        """Keep a queue of 0.2.0 personal if its only owner has an account, unless another chose its URL."""
-        bound = {name: (one.tenant, one.owner) for name, one in self._accounts.by_name.items() if one.owner}
-        owners = set(bound.values())
-        for queue in list(self._durable.outbox.queues):
-            old = queue.definition
-            if old is None or old.is_bound is not UNSET or (old.tenant, old.sole_owner) not in owners:
-                continue
-            if _url(old) is None or bound.get(old.url_account or NO_ACCOUNT) == (old.tenant, old.sole_owner):
-                self._durable.outbox.redefine(queue, replace(old, is_bound=True))
-                self._unstored.add(queue)  # it stays personal after the account is revoked
 
     def _attribute_old_webhooks(self) -> None:
         """Assume that a webhook without recorded accounts belongs to an account bound to its only owner."""

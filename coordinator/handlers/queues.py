@@ -32,12 +32,18 @@ from pubsub_cluster.coordinator.access.webhook_accounts import WebhookAccounts
 from pubsub_cluster.coordinator.queues import commands
 from pubsub_cluster.coordinator.queues.backlog.queues import (
     NO_SECRET,
+    NO_URL,
     Definition,
     LastCommand,
     Queue,
     unknown_queue,
 )
 from pubsub_cluster.coordinator.queues.backlog.stored import Command
+from pubsub_cluster.coordinator.queues.changed_settings import (
+    check_kept_credentials,
+    gives_webhook_field,
+    with_kept_settings,
+)
 from pubsub_cluster.coordinator.queues.consuming.webhook_feed import WebhookFeed
 from pubsub_cluster.coordinator.queues.figures import describe
 from pubsub_cluster.coordinator.queues.service import DurableService, line_of
@@ -116,7 +122,7 @@ class QueueHandler:
                 )
                 return {"result": result, "tag": _tag(queue)}
             case "check":
-                result = {"change": self._change_by_put(asked, scope)}
+                result = {"change": self._change_by_put(asked, scope, self.accounts.name_of(who))}
             case "list":
                 result = self._list(scope, page.after, now_s)
             case "dead":
@@ -185,12 +191,13 @@ class QueueHandler:
             self._changing.remove(key)
         return True
 
-    def _change_by_put(self, asked: QueueAction, scope: Scope) -> str | None:
+    def _change_by_put(self, asked: QueueAction, scope: Scope, account: str) -> str | None:
         """Validate a ``put``, and return what it would do to the queue."""
-        settings = self._settings(asked, scope)
         if self.durable.outbox.queues.named(scope.tenant, check_label(asked.name, "queue")) is None:
+            self._settings(asked.settings, scope)
             return "added"
-        return None if settings == self.find(asked.name, scope).defined.settings else "changed"
+        before = self.find(asked.name, scope).defined
+        return None if self._changed_settings(before, asked, scope, account) == before.settings else "changed"
 
     def _list(self, scope: Scope, after: int, now_s: float) -> dict[str, Any]:
         queues = self.durable.outbox.queues.of_tenant(scope.tenant)
@@ -333,7 +340,7 @@ class QueueHandler:
                 is_new = after.secret not in (None, before and before.secret)
                 after = replace(after, last_command=LastCommand(digest, time.time(), before is None, is_new))
             is_bound = after.is_bound or (action == "put" and scope.owner is not None)
-            after = replace(after, is_bound=is_bound and after.sole_owner is not None)
+            after = replace(after, is_bound=is_bound and after.sole_owner is not None, is_on_full_chosen=True)
             after = after.following(before, self.durable.outbox.queues.of_tenant(scope.tenant))
             return self.accounts.attributed(before, after, account)
 
@@ -343,7 +350,7 @@ class QueueHandler:
             if scope.owner is not None:
                 outbox, owner = self.durable.outbox, qualified(scope.tenant, scope.owner)
                 outbox.bounds.check_owner_share(outbox.queues, owner, is_named=True)
-            self._create(*key, self._settings(asked, scope), partial(signed, None), respond)
+            self._create(*key, self._settings(asked.settings, scope), partial(signed, None), respond)
         elif action == "delete":
             self._delete(self.find(asked.name, scope), digest, respond)
         else:
@@ -377,8 +384,7 @@ class QueueHandler:
             result["secret"] = queue.defined.secret
         return Reply({"result": result, "tag": _tag(queue)})
 
-    def _settings(self, asked: QueueAction, scope: Scope) -> QueueSettings:
-        given = asked.settings
+    def _settings(self, given: object, scope: Scope, before: Definition | None = None) -> QueueSettings:
         if scope.owner is not None and isinstance(given, dict):
             own = {"owners": [scope.owner], "owner_prefix": None, "on_full": "drop_oldest"}
             for name, value in own.items():
@@ -389,6 +395,8 @@ class QueueHandler:
                         remedy="Omit it, or use an account without --owner.",
                     )
             given = given | own
+        if before is not None and isinstance(given, dict):
+            given = with_kept_settings(before, given)
         settings = read_settings(given)
         for name in settings.owners or filter(None, [settings.owner_prefix]):
             qualified(scope.tenant, check_name(name, what="owner", limits=self.limits, error=CallerError))
@@ -396,12 +404,23 @@ class QueueHandler:
             self.check_webhook(settings.webhook)
         return settings
 
+    def _changed_settings(
+        self, before: Definition, asked: QueueAction, scope: Scope, account: str
+    ) -> QueueSettings:
+        settings = self._settings(asked.settings, scope, before)
+        if settings.webhook is not None:
+            check_kept_credentials(before, settings.webhook, asked.settings, account)
+        return settings
+
     def _redefined(self, before: Definition, asked: QueueAction, scope: Scope, account: str) -> Definition:
         match asked.action:
             case "put":
-                settings = self._settings(asked, scope)
+                settings = self._changed_settings(before, asked, scope, account)
                 sole_owner = before.sole_owner if settings.owners == before.settings.owners else None
-                kept = replace(before, settings=settings, suspended=None, sole_owner=sole_owner)
+                kept = replace(before, settings=settings, sole_owner=sole_owner)
+                # Only a caller who states the URL vouches for it: it may be a revoked account's.
+                if settings.webhook is None or gives_webhook_field(asked.settings, "url"):
+                    kept = replace(kept, suspended=None)
                 forgets = settings.subject != before.settings.subject
                 kept = replace(kept, key_changes=before.key_changes + forgets)
                 kept = kept.safe_to_clear()
@@ -489,10 +508,13 @@ class QueueHandler:
 
 def _check_credentials(definition: Definition, name: object) -> None:
     """Refuse to resume a restored webhook whose every request the target would reject."""
+    if definition.suspended == NO_URL:
+        remedy = "Put the queue again with its whole URL and its headers; that also resumes it."
+        raise CallerError("the webhook was restored without the path of its URL", seen=name, remedy=remedy)
     if definition.suspended != NO_SECRET or (webhook := definition.settings.webhook) is None:
         return
     if not all(webhook.headers.values()):
-        remedy = "Put the queue again with its headers; that also resumes it."
+        remedy = "Put the queue again with its URL and headers; that also resumes it."
         raise CallerError("the webhook was restored without its header values", seen=name, remedy=remedy)
     if definition.secret is None:
         remedy = "Rotate its secret and give the new one to the target, then resume it."

@@ -23,7 +23,7 @@ from pubsub_cluster.coordinator.access.account_file import (
     write_accounts,
     write_server_key,
 )
-from pubsub_cluster.coordinator.queues.backlog.queues import NO_SECRET, Definition
+from pubsub_cluster.coordinator.queues.backlog.queues import NO_SECRET, NO_URL, Definition
 from pubsub_cluster.coordinator.queues.backlog.stored import StoredQueue
 from pubsub_cluster.coordinator.queues.store import outbox_format
 from pubsub_cluster.coordinator.queues.store.outbox_store import (
@@ -56,7 +56,7 @@ class ServiceState(msgspec.Struct, frozen=True):
         Without temporary tokens.
     server_key : bytes or None
     has_credentials : bool
-        If not, it has no accounts, key, webhook secrets or values of webhook headers.
+        If not, it has no accounts, key, webhook secrets, paths of webhook URLs or values of webhook headers.
     needs_accounts : bool
         The cluster required keys on its TCP port.
     receiver_count : int
@@ -107,8 +107,10 @@ def _stored_queues(data_dir: Path) -> StoredQueues:
 def _without_credentials(definition: Definition) -> Definition:
     if (webhook := definition.settings.webhook) is None:
         return definition
-    # The names stay, so that the operator can see which headers to set again.
-    webhook = replace(webhook, headers=dict.fromkeys(webhook.headers, ""))
+    if webhook.url != webhook.origin:
+        definition = replace(definition, suspended=NO_URL)
+    # The host and the headers' names stay, so that the operator can see what to set again.
+    webhook = replace(webhook, url=webhook.origin, headers=dict.fromkeys(webhook.headers, ""))
     settings = replace(definition.settings, webhook=webhook)
     return replace(definition, settings=settings, secret=None, previous_secret=None, previous_until=0.0)
 
@@ -144,7 +146,7 @@ def _left_out(state: ServiceState | None) -> list[str]:
     always = ["waiting notifications and dead letters", "retained events", "tuning settings and statistics"]
     if state is None:
         return ["queues, webhook secrets, accounts and quotas", "durable receivers", *always]
-    credentials = [] if state.has_credentials else ["accounts, webhook secrets and webhook header values"]
+    credentials = [] if state.has_credentials else ["accounts, webhook secrets, URL paths and header values"]
     receivers = [f"durable receivers ({state.receiver_count:,})"] if state.receiver_count else []
     return [*credentials, *receivers, *always, "alert state"]
 
@@ -204,7 +206,9 @@ def install(
     reasons = [one.definition.suspended for one in added if one.definition and one.definition.suspended]
     remedies = {
         NO_SECRET: "have no secret. For each, run `queue rotate-secret` and give the target the new secret; "
-        "then run `queue put` with its headers, or `queue resume` if it has none",
+        "then run `queue put` with its URL and headers, or `queue resume` if it has no headers",
+        NO_URL: "lack the path of their URL. For each, run `queue put` with the whole URL and its headers, "
+        "and give the target the new secret",
         OTHER_ACCOUNT: "were set up by an account that is missing or has changed. Check each URL, then run "
         "`queue resume` or `queue delete`",
         NOT_ALLOWED: "have an address that is not allowed here. Restart with --webhook-allow, then run "
@@ -285,6 +289,8 @@ def _renewed(
     if (webhook := definition.settings.webhook) is None:
         return definition
     # The target would reject every request until the notifications were dead letters, so they wait instead.
+    if definition.suspended == NO_URL:
+        return definition
     if definition.secret is None:
         return replace(definition, suspended=NO_SECRET)
     if definition.url_account and definition.url_account not in accounts:

@@ -8,6 +8,7 @@ from typing import Any
 
 import msgspec
 
+from pubsub_cluster.coordinator.queues.at_risk import at_risk
 from pubsub_cluster.coordinator.queues.backlog.digest_room import is_filling
 from pubsub_cluster.coordinator.queues.backlog.queues import Queue
 from pubsub_cluster.coordinator.queues.deduplication.alert_state import FIGURES
@@ -24,7 +25,8 @@ def describe(
     """Return a queue's settings and figures."""
     consumed, settings = durable.consumers.of(queue), msgspec.structs.asdict(queue.defined.settings)
     if (webhook := settings["webhook"]) is not None:
-        settings["webhook"] = msgspec.structs.asdict(webhook) | {"headers": sorted(webhook.headers)}
+        hidden = {"url": webhook.origin, "headers": sorted(webhook.headers)}
+        settings["webhook"] = msgspec.structs.asdict(webhook) | hidden
     if not with_owners:
         owners = settings.pop("owners")
         settings["owner_count"] = None if owners is None else len(owners)
@@ -69,6 +71,7 @@ def queue_status(durable: DurableService, tenant: str | None, now_s: float) -> d
     # Deleted queues count too: a total that falls would look like a restart to Prometheus.
     totals = [one for name, one in durable.consumers.removed_totals.items() if tenant in (None, name)]
     counts = [*totals, *(one.totals() for one in consumed)]
+    endangered = list(at_risk(durable, chosen))
     return {
         "count": len(queues),
         "suspended": sum(one.defined.suspension is not None for one in queues),
@@ -87,6 +90,8 @@ def queue_status(durable: DurableService, tenant: str | None, now_s: float) -> d
         "oldest_age_s": max(ages, default=None),
         "overdue_s": round(max([0.0, *late]), 3),
         "digests_filling": sum(is_filling(durable.outbox, one) for one in waiting),
+        "at_risk_count": len(endangered),
+        "at_risk": endangered[:SHOWN_MAX],
         "remembered_filling": int(durable.alert_state.is_filling),
         "disk_filling": int(durable.is_disk_filling()),
         "keys_missing": sum(map(durable.alert_state.lacks_keys, queues)),

@@ -41,7 +41,7 @@ class Status(Request[replies.Report], frozen=True):
         if tenant == DEFAULT_TENANT:
             status = parts.status()
             # Health and metrics cover the cluster, although the queues that are listed are the tenant's own.
-            status["all_queues"] = {**status["delivery_queues"], "queues": []}
+            status["all_queues"] = {**status["delivery_queues"], "queues": [], "at_risk": []}
             if not parts.registry.is_all_in(who.scope) or who.account is not None:
                 status["self_check"]["wrong"] = []
         else:

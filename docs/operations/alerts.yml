@@ -32,6 +32,11 @@ groups:
         expr: increase(pubsub_cluster_queues_refused_total[5m]) > 0
         labels: {severity: critical}
         annotations: {summary: "A queue is full and refuses publications; see `pubsub-cluster queue list`."}
+      - alert: PubSubClusterQueueAtRisk
+        expr: pubsub_cluster_queues_at_risk > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "A queue or durable receiver will refuse publishers once it is full; `pubsub-cluster status` names it."}
       - alert: PubSubClusterDigestFilling
         expr: pubsub_cluster_queues_digests_filling > 0
         for: 5m

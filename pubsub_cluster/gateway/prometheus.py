@@ -66,6 +66,7 @@ QUEUE_TOTALS = (
     *(Metric(f"queues_{name}", f"{text}, in all queues", (key,)) for name, text, key in QUEUE_FIGURES),
     Metric("queues_overdue_seconds", "The longest wait, without the hold of a digest", ("overdue_s",)),
     Metric("queues_digests_filling", "Digest queues that are nearly full", ("digests_filling",)),
+    Metric("queues_at_risk", "Queues and durable receivers that will refuse publishers", ("at_risk_count",)),
     Metric(
         "queues_remembered_filling", "1 if the alert state is near remembered_max", ("remembered_filling",)
     ),

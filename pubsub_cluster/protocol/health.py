@@ -45,7 +45,13 @@ FEED_FAULTS = {
     ),
 }
 """For each list of findings in the status: the fault, and the line for one finding."""
-NAMED_ATTRIBUTES_MAX = 8
+RISKS = {
+    "suspended": "is suspended",
+    "failing": "cannot deliver to its webhook",
+    "half_full": "is more than half full",
+}
+"""Why a queue or durable receiver in ``at_risk`` is heading for refusing publishers."""
+NAMED_MAX = 8
 _STORES = {"durable": "change log", "durable_receivers": "outbox"}
 
 
@@ -134,6 +140,10 @@ def _delivery_problems(status: dict[str, Any]) -> Iterator[str]:
         yield catching_up_notice(catching_up)
     if count := totals.get("suspended", 0) - catching_up:
         yield f"{_counted(count, 'webhook is', 'webhooks are')} suspended: {see}"
+    named = status.get("delivery_queues", {}).get("at_risk", [])[:NAMED_MAX]
+    yield from map(_risk_line, named)
+    if (count := totals.get("at_risk_count", 0) - len(named)) > 0:
+        yield f"{_counted(count, 'other queue')} will refuse publishers once full: {see}"
     if (overdue_s := totals.get("overdue_s", 0.0)) > OVERDUE_S:
         yield f"a notification is overdue by {_duration(overdue_s)}: {see}"
     if count := totals.get("digests_filling"):
@@ -157,16 +167,25 @@ def _delivery_problems(status: dict[str, Any]) -> Iterator[str]:
         yield f"the cluster's time is ahead of the system's by {_duration(ahead_s)}: see the log"
 
 
+def _risk_line(one: dict[str, Any]) -> str:
+    name, whose = one["name"], "" if one["tenant"] == DEFAULT_TENANT else f" of tenant {one['tenant']}"
+    if one["owner"] is None:
+        what, remedy = f"queue `{name}`", f"see `pubsub-cluster queue show {name}`"
+    else:
+        what, remedy = f"durable receiver `{name}` of {one['owner']!r}", "start its listener, or `forget` it"
+    return f"the {what}{whose} {RISKS[one['reason']]}, and will refuse publishers once it is full: {remedy}"
+
+
 def _feed_problems(status: dict[str, Any]) -> Iterator[str]:
     for kind, (fault, line) in FEED_FAULTS.items():
         visible = status.get(kind, [])
-        for one in visible[:NAMED_ATTRIBUTES_MAX]:
+        for one in visible[:NAMED_MAX]:
             from pubsub_cluster.language.syntax.text_writer import format_name  # loads NumPy
 
             whose = "" if one["tenant"] == DEFAULT_TENANT else f" of tenant {one['tenant']}"
             name = one["attribute"]
             yield line.format(name=name, written=format_name(name), whose=whose, fault=fault)
-        if count := len(visible[NAMED_ATTRIBUTES_MAX:]):
+        if count := len(visible[NAMED_MAX:]):
             yield f"events have {fault} in {_counted(count, 'more case')}: see `status --json`"
         if (count := status.get(f"{kind}_count", 0) - len(visible)) > 0:
             yield f"other tenants have events with {fault} in {_counted(count, 'case')}: see their status"

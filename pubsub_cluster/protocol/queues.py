@@ -9,6 +9,7 @@ import secrets
 import zoneinfo
 from datetime import timedelta
 from typing import Annotated, Any, Literal, TypeAlias, TypeVar
+from urllib.parse import urlsplit
 
 import msgspec
 from msgspec import Meta
@@ -69,6 +70,12 @@ class Webhook(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         tuple[Annotated[int, Meta(ge=400, le=599)], ...], Meta(max_length=200)
     ] = ()
     digest_max: Annotated[int, Meta(ge=1, le=RECEIVE_MAX)] = RECEIVE_MAX
+
+    @property
+    def origin(self) -> str:
+        """The URL's scheme, host and port. Only these are shown: many services put a secret into the rest."""
+        parts = urlsplit(self.url)
+        return f"{parts.scheme}://{parts.netloc}"
 
 
 class QueueSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -221,21 +228,39 @@ def with_seconds(settings: dict[str, Any]) -> dict[str, Any]:
 
 def check_digest_spelling(given: dict[str, Any]) -> None:
     """Raise a `CallerError` that shows how to write `digest_at`, which that of `read_fields` would not."""
-    if not re.fullmatch(DIGEST_TIME, str(given.get("digest_at", "00:00"))):
+    at = given.get("digest_at")
+    if not re.fullmatch(DIGEST_TIME, "00:00" if at is None else str(at)):
         raise CallerError(
             "`digest_at` is not a time of day, or a weekday and a time",
-            seen=given["digest_at"],
+            seen=at,
             limit=f"HH:MM, optionally after one of {', '.join(WEEKDAYS)}",
             remedy='Write "08:00" for every day, or "Mon 08:00" for every week. In YAML, use quotes.',
         )
 
 
+def whole_settings(given: dict[str, Any]) -> dict[str, Any]:
+    """Return settings with null for each omitted one, so that a ``put`` keeps nothing of the stored ones."""
+    whole = dict.fromkeys(QueueSettings.__struct_fields__) | given
+    if isinstance(whole["webhook"], dict):
+        whole["webhook"] = dict.fromkeys(Webhook.__struct_fields__) | whole["webhook"]
+    return whole
+
+
+def _without_nulls(given: dict[str, Any], kind: type[msgspec.Struct]) -> dict[str, Any]:
+    """A misspelt name stays, so that it is refused instead of resetting nothing."""
+    known = kind.__struct_fields__
+    return {name: value for name, value in given.items() if value is not None or name not in known}
+
+
 def read_settings(given: Any) -> QueueSettings:
-    """Return the settings of a request; null stands for the default. Raises `CallerError`."""
+    """Return a queue's whole settings; null stands for the default. Raises `CallerError`."""
     if isinstance(given, dict):
-        given = {name: value for name, value in with_seconds(given).items() if value is not None}
-        if "webhook" in given:
-            given = {"on_full": "drop_oldest", "attempts_max": WEBHOOK_ATTEMPTS_DEFAULT, **given}
+        given = _without_nulls(with_seconds(given), QueueSettings)
+        if isinstance(given.get("webhook"), dict):
+            given["webhook"] = _without_nulls(given["webhook"], Webhook)
+            if "url" not in given["webhook"]:
+                raise CallerError("the webhook has no `url`", remedy="Give one; the option is --webhook.")
+            given.setdefault("attempts_max", WEBHOOK_ATTEMPTS_DEFAULT)
         if isinstance(given.get("key"), str):
             given["key"] = _read_key(given["key"])
         check_digest_spelling(given)

@@ -1,7 +1,7 @@
 import { consume, type ConsumeOptions, type Handler } from "./consume.js";
 import { PubSubError } from "./errors.js";
 import { segment, type CallOptions, type ChangeOptions, type Transport } from "./transport.js";
-import type { Fields, LeasedItem, QueueItem, QueueSettings, Reply, Schemas } from "./types.js";
+import type { Fields, LeasedItem, QueueItem, Reply, Schemas } from "./types.js";
 
 type Leases = readonly Pick<LeasedItem, "receipt">[];
 type Settling<Request> = Omit<Request, "receipts"> & CallOptions;
@@ -22,8 +22,8 @@ export class Queues {
     this.#transport = transport;
   }
 
-  /** Creates a queue, or replaces all its settings and keeps its notifications. */
-  async put(name: string, settings: QueueSettings = {}, options: ChangeOptions = {}) {
+  /** Creates a queue, or changes the settings that are given. `null` resets one to its default. */
+  async put(name: string, settings: Schemas["QueueChange"] = {}, options: ChangeOptions = {}) {
     return (
       await this.#transport.change<Reply<"put_queue">>("PUT", path(name), { ...options, body: settings })
     ).body;

@@ -26,7 +26,7 @@ def is_filling(outbox: Outbox, queue: Queue) -> bool:
     if not (queue.refuses and queue.defined.settings.is_digest):
         return False
     held, backlog = (queue.held_count, queue.size_bytes, len(queue.shares)), queue.tenant_backlog
-    return _exceeds_limit(outbox, queue, *(WARNING_GROWTH * one for one in held)) or _exceeds_quota(
+    return exceeds_limit(outbox, queue, *(WARNING_GROWTH * one for one in held)) or _exceeds_quota(
         outbox, queue, WARNING_GROWTH * backlog.count, WARNING_GROWTH * backlog.size_bytes
     )
 
@@ -54,10 +54,11 @@ def needs_room(outbox: Outbox, queue: Queue, leaving_count: int, refused: Refuse
         return True
     if now_s - refused.at_s < REFUSED_S:
         count, size_bytes = count + refused.added_count, size_bytes + refused.size_bytes
-    return _exceeds_limit(outbox, queue, count, size_bytes, share_count)
+    return exceeds_limit(outbox, queue, count, size_bytes, share_count)
 
 
-def _exceeds_limit(outbox: Outbox, queue: Queue, count: float, size_bytes: float, share_count: float) -> bool:
+def exceeds_limit(outbox: Outbox, queue: Queue, count: float, size_bytes: float, share_count: float) -> bool:
+    """Return whether a refusing queue would be full after growing by so much."""
     growth = map(math.ceil, (count, size_bytes, share_count))
     return outbox.usage.refusal(outbox.bounds, outbox.queues, queue, *growth) is not None
 

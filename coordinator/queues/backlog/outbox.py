@@ -242,6 +242,8 @@ class Outbox:
         if not receiver.is_bound:
             with self._recounted(receiver):
                 receiver.is_bound = True
+            for share in receiver.shares:
+                self.usage.set_refusing(receiver, share, False)
             self._moved.add(receiver)
 
     @contextmanager
@@ -517,14 +519,12 @@ class Outbox:
         self.overflowing.add(queue)
 
     def _keep_within_bounds(self, queue: Queue) -> None:
+        if queue.refuses or queue in self._redefined:
+            return
         if queue.definition is None:
-            most = self.bounds.notifications_max
             while queue.size_bytes > self.bounds.size_bytes_max and queue.shares.oldest.last < queue.kept:
                 self._give_up(queue, queue.shares.oldest.last + 1)
-        elif queue.refuses or queue in self._redefined:
-            return
-        else:
-            most = queue.definition.settings.backlog_max
+        most = self.bounds.count_max(queue)
         while queue.waiting_count > most:
             self._give_up(queue, queue.head + queue.waiting_count - most)
 

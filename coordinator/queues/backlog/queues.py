@@ -2,7 +2,7 @@
 
 A *named queue* has a `Definition` and leases notifications to any number of consumers (`leases`). A *durable
 receiver* is the special case for one owner and one connection: it is pushed its notifications (`sender`),
-acknowledges them cumulatively, and drops the oldest when it is full.
+and acknowledges them cumulatively.
 """
 
 from __future__ import annotations
@@ -21,8 +21,9 @@ from pubsub_cluster.coordinator.queues.backlog.shares import DEAD, SETTLED, Shar
 from pubsub_cluster.protocol.queues import CATCHING_UP, QueueSettings
 
 NO_ACCOUNT = ""
-"""Recorded as the account of the cluster's owner, and of a client of an open TCP port."""
+"""Recorded as the account of the cluster's owner."""
 NO_SECRET = "restored without its secret and header values; first rotate the secret and set the headers"
+NO_URL = "restored without its secret and the path of its URL; put it again with the whole URL"
 """Why a webhook from a backup without credentials is suspended."""
 MARKED_ORDER = "m"
 """Begins an `order_token` unless 0.4.0 made it, which did not store in which forms the times have come."""
@@ -76,6 +77,8 @@ class Definition(msgspec.Struct, frozen=True):
     is_catching_up : bool
         ``start --suspend-queues`` has suspended it, with its timers. This is apart from `suspended`, because
         a ``put`` must not end it, and its end must not resume a revoked account's webhook.
+    is_on_full_chosen : bool
+        ``drop_oldest`` was asked for. Up to 0.8.0 it was also the default of a webhook (`queue_migration`).
     """
 
     number: int
@@ -97,6 +100,7 @@ class Definition(msgspec.Struct, frozen=True):
     order_token: str = ""
     has_indexed_alarms: bool = False
     is_catching_up: bool = False
+    is_on_full_chosen: bool = False
 
     @property
     def suspension(self) -> str | None:
@@ -214,7 +218,12 @@ class Queue:
     @property
     def refuses(self) -> bool:
         """Whether it refuses publications when it is full, instead of dropping notifications."""
-        return self.definition is not None and self.definition.settings.on_full == "refuse"
+        return not self.is_bound if self.definition is None else self.definition.settings.on_full == "refuse"
+
+    @property
+    def title(self) -> str:
+        """How an error names it. A receiver's owner is left out, because publishers may not know owners."""
+        return f"the {'durable receiver' if self.definition is None else 'queue'} `{self.name}`"
 
     @property
     def filters(self) -> bool:

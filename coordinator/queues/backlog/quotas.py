@@ -37,7 +37,7 @@ class OutboxQuotas(NamedTuple):
     receivers_max, queues_max : int
         Durable receivers and named queues.
     notifications_max, size_bytes_max : int
-        Per receiver; the oldest are dropped first. One publication is kept regardless of size.
+        Per receiver. One publication is kept regardless of size.
     shares_max, all_size_bytes_max : int
         Across all queues.
     remembered_max : int
@@ -67,6 +67,10 @@ class OutboxQuotas(NamedTuple):
             remembered_max=config.remembered_max,
             routing_bytes_max=config.routing_bytes_max or usable_memory_bytes() // 2,
         )
+
+    def count_max(self, queue: Queue) -> int:
+        """Return the number of notifications at which a queue is full."""
+        return self.notifications_max if queue.definition is None else queue.definition.settings.backlog_max
 
     def check_new(self, queues: Queues, queue: Queue) -> None:
         """Raise `LimitError` if there is no room for another queue of this kind."""
@@ -177,20 +181,22 @@ class Usage:
         The queue gets four fifths of the room that other refusing queues leave, so that it cannot block them.
         So does its tenant. Beyond that, only its queues with little backlog go on: they are not the cause.
         """
-        held, most = queue.held_count, queue.defined.settings.backlog_max
+        held, most, is_receiver = queue.held_count, bounds.count_max(queue), queue.definition is None
         if held and held + count > most:
-            return _full(queue, held + count, most, "backlog_max")
+            name = "durable_notifications_max" if is_receiver else "backlog_max"
+            return _full(queue, held + count, most, name)
+        if held and is_receiver and queue.size_bytes + size_bytes > bounds.size_bytes_max:
+            return _full(queue, queue.size_bytes + size_bytes, bounds.size_bytes_max, "durable_bytes_max")
         bytes_max = HELD_PER_FREE_MAX * (bounds.all_size_bytes_max - self.pinned_bytes - size_bytes)
         shares_max = HELD_PER_FREE_MAX * (bounds.shares_max - self.refusing_shares - share_count)
         own = queue.tenant_backlog
-        if own.pinned_bytes > bytes_max or own.refusing_shares >= shares_max:
-            tenant, queue_count = queue.tenant, queues.named_count_of(queue.tenant)
-            if tenant != DEFAULT_TENANT or len(queues.by_tenant()) > 1:
-                parts = LITTLE_BACKLOG_RATIO * queue_count
-                if own.pinned_bytes > bytes_max:
-                    bytes_max = min(bytes_max, own.refusing_bytes // parts)
-                if own.refusing_shares >= shares_max:
-                    shares_max = min(shares_max, 1 + own.refusing_shares // parts)
+        is_beyond_share = own.pinned_bytes > bytes_max or own.refusing_shares >= shares_max
+        if is_beyond_share and (queue.tenant != DEFAULT_TENANT or len(queues.by_tenant()) > 1):
+            parts = LITTLE_BACKLOG_RATIO * len(queues.of_tenant(queue.tenant))
+            if own.pinned_bytes > bytes_max:
+                bytes_max = min(bytes_max, own.refusing_bytes // parts)
+            if own.refusing_shares >= shares_max:
+                shares_max = min(shares_max, 1 + own.refusing_shares // parts)
         if self.pinned_bytes and queue.size_bytes > bytes_max:
             seen = self.pinned_bytes + size_bytes
             return _full(queue, seen, bounds.all_size_bytes_max, "durable_all_bytes_max")
@@ -264,9 +270,17 @@ def _levelled(amounts: list[tuple[_Holder, int]], excess: int) -> Iterator[tuple
 
 
 def _full(queue: Queue, seen: int, limit: int, limit_name: str) -> BusyError:
-    remedy = "Consume its notifications, purge its dead letters, or set its on_full to drop_oldest"
+    if queue.definition is None:
+        remedy = "Start its listener, or remove it with `pubsub-cluster forget` (`status` names its owner)"
+    elif queue.definition.settings.webhook is not None:
+        remedy = (
+            "Repair its webhook's target, then run `pubsub-cluster queue resume` and `queue replay`. If the "
+            "target is gone, run `queue delete`, or set its on_full to drop_oldest"
+        )
+    else:
+        remedy = "Consume its notifications, purge its dead letters, or set its on_full to drop_oldest"
     return BusyError(
-        f"the queue `{queue.name}` is full",
+        f"{queue.title} is full",
         seen=seen,
         limit=limit,
         remedy=f"{remedy}." if limit_name == "shares_max" else f"{remedy}; or raise {limit_name}.",

@@ -293,18 +293,19 @@ class Recorder:
             if (queue := outbox.queues[number]).refuses:
                 count = added - withdrawn.get(number, 0)
                 if is_group:  # its members are tried alone, and only their refusals count
-                    if queue.held_count + added > queue.defined.settings.backlog_max:
+                    if queue.held_count + added > outbox.bounds.count_max(queue):
                         raise BusyError("the group does not fit")  # an empty queue takes any one batch
                     outbox.usage.check_room(outbox.bounds, outbox.queues, queue, added, size_bytes)
                     continue
                 try:
                     outbox.usage.check_room(outbox.bounds, outbox.queues, queue, count, size_bytes)
                 except BusyError:
-                    consumed = self.consumers.of(queue)
-                    consumed.refused += 1
-                    consumed.last_refused = Refused(count, size_bytes, self.turn_s())
-                    if consumed.take_found_empty():  # a digest may now have something for its webhook
-                        self.on_backlog(queue)
+                    if queue.definition is not None:
+                        consumed = self.consumers.of(queue)
+                        consumed.refused += 1
+                        consumed.last_refused = Refused(count, size_bytes, self.turn_s())
+                        if consumed.take_found_empty():  # a digest may now have something for its webhook
+                            self.on_backlog(queue)
                     self.refused[queue.tenant] += 1
                     outbox.overflowing.add(queue)
                     raise

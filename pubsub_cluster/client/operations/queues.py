@@ -14,6 +14,7 @@ from typing import Any, Literal, TypeAlias
 
 import msgspec
 
+from pubsub_cluster.api.changes import KEEP, Keep
 from pubsub_cluster.base.errors import BusyError, CallerError, UnknownQueueError
 from pubsub_cluster.base.user_warnings import PubSubWarning, warn
 from pubsub_cluster.client.queue_items import Alarm, QueueItem, QueueItems, items_of
@@ -45,33 +46,34 @@ class QueueCalls:
         self,
         name: str,
         *,
-        owners: str | Iterable[str] | None = None,
-        owner_prefix: str | None = None,
-        include: Iterable[Literal["metadata", "expr"]] | None = None,
-        attempts_max: int | None = None,
-        on_full: Literal["refuse", "drop_oldest"] | None = None,
-        backlog_max: int | None = None,
-        digest_s: float | timedelta | None = None,
-        webhook: Mapping[str, Any] | None = None,
-        key: str | Sequence[str] | None = None,
-        key_ttl_s: float | timedelta | None = None,
-        cooldown_s: float | timedelta | None = None,
-        digest_at: str | None = None,
-        time_zone: str | None = None,
-        notify_cleared: bool | None = None,
-        repeat: bool | None = None,
-        hold_s: float | timedelta | None = None,
-        order_by: str | None = None,
-        notify_once: bool | None = None,
-        order_ttl_s: float | timedelta | None = None,
-        event_time: bool | None = None,
-        silence_s: float | timedelta | None = None,
-        outage_s: float | timedelta | None = None,
+        owners: str | Iterable[str] | Keep | None = KEEP,
+        owner_prefix: str | Keep | None = KEEP,
+        include: Iterable[Literal["metadata", "expr"]] | Keep | None = KEEP,
+        attempts_max: int | Keep | None = KEEP,
+        on_full: Literal["refuse", "drop_oldest"] | Keep | None = KEEP,
+        backlog_max: int | Keep | None = KEEP,
+        digest_s: float | timedelta | Keep | None = KEEP,
+        webhook: Mapping[str, Any] | Keep | None = KEEP,
+        key: str | Sequence[str] | Keep | None = KEEP,
+        key_ttl_s: float | timedelta | Keep | None = KEEP,
+        cooldown_s: float | timedelta | Keep | None = KEEP,
+        digest_at: str | Keep | None = KEEP,
+        time_zone: str | Keep | None = KEEP,
+        notify_cleared: bool | Keep | None = KEEP,
+        repeat: bool | Keep | None = KEEP,
+        hold_s: float | timedelta | Keep | None = KEEP,
+        order_by: str | Keep | None = KEEP,
+        notify_once: bool | Keep | None = KEEP,
+        order_ttl_s: float | timedelta | Keep | None = KEEP,
+        event_time: bool | Keep | None = KEEP,
+        silence_s: float | timedelta | Keep | None = KEEP,
+        outage_s: float | timedelta | Keep | None = KEEP,
     ) -> dict[str, Any]:
-        """Create a queue, or replace its settings and keep its notifications.
+        """Create a queue, or change the settings that are given.
 
-        Returns its description with ``created``, and with the ``secret`` of a new webhook, which cannot be
-        shown again. Each time is in seconds, or a `timedelta`. `owners` may be a single name.
+        An omitted setting keeps its value, and None resets it to its default. Returns the queue's
+        description with ``created``, and with the ``secret`` of a new webhook, which cannot be shown again.
+        Each time is in seconds, or a `timedelta`. `owners` may be a single name.
 
         Parameters
         ----------
@@ -84,8 +86,7 @@ class QueueCalls:
         attempts_max : int, optional
             Deliveries before a notification becomes a dead letter. The default is 10, or 13 with a webhook.
         on_full : {"refuse", "drop_oldest"}, optional
-            Whether a full queue refuses publications or drops its oldest notifications. By default it
-            refuses, unless it has a webhook.
+            Whether a full queue refuses publications, as by default, or drops its oldest notifications.
         backlog_max : int, optional
             The number of notifications, including dead letters, at which the queue is full. The default is
             10,000,000.
@@ -93,7 +94,7 @@ class QueueCalls:
             Hold an owner's notifications this long from the first, then hand them out together.
         webhook : mapping, optional
             ``url``, and optionally ``body``, ``batch_max``, ``headers``, ``timeout_s``, ``concurrency``,
-            ``dead_letter_statuses`` and ``digest_max``.
+            ``dead_letter_statuses`` and ``digest_max``. Omitted fields keep their values too.
         key : str or sequence of str, optional
             The attributes that identify what an event is about. The queue then notifies only when a
             key starts to match, and its digests have each key once, with its latest event.
@@ -155,7 +156,8 @@ class QueueCalls:
         for field, value in settings.items():
             if isinstance(value, float) and not math.isfinite(value):  # null in JSON
                 raise CallerError(f"`{field}` must be finite", seen=str(value))
-        return await self._queue_request("put", name, settings=settings)
+        given = {field: value for field, value in settings.items() if value is not KEEP}
+        return await self._queue_request("put", name, settings=given)
 
     async def queue_get(self, name: str) -> dict[str, Any]:
         """Return a queue's settings and figures."""

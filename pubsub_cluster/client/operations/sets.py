@@ -26,7 +26,7 @@ from pubsub_cluster.client.operations.preview import PreviewCalls
 from pubsub_cluster.client.operations.queues import wire_settings
 from pubsub_cluster.language.record import DEFAULT_OWNER
 from pubsub_cluster.protocol.messages import Op
-from pubsub_cluster.protocol.queues import OWNERS_MAX
+from pubsub_cluster.protocol.queues import OWNERS_MAX, whole_settings
 from pubsub_cluster.protocol.sets import REPORTED_MAX
 
 ATTEMPTS_MAX = 5
@@ -67,7 +67,8 @@ class SetCalls(PreviewCalls, ConsumeCalls):
         owner : str, optional
             The owner of the rules that do not name one.
         queues : mapping, optional
-            The arguments of `queue_put` by name. They are stored first, and never deleted.
+            The arguments of `queue_put` by name. Omitted ones return to their defaults. The queues are
+            stored first, and never deleted.
         dry_run : bool
             Check everything and change nothing. The plan then has each rule's effect on recent events.
         allow_empty : bool
@@ -115,7 +116,11 @@ class SetCalls(PreviewCalls, ConsumeCalls):
         allow_empty: bool,
         adopt: bool,
     ) -> Plan:
-        queue_changes = await self._queue_changes(queues or {})
+        queues = {
+            name: whole_settings(wire_settings(given)) if isinstance(given, Mapping) else given
+            for name, given in (queues or {}).items()
+        }
+        queue_changes = await self._queue_changes(queues)
         warned: list[dict[str, Any]] = []
         if dry_run or queue_changes:
             plan = await self._apply_rules(definition, True, allow_empty or dry_run, adopt)
@@ -125,7 +130,7 @@ class SetCalls(PreviewCalls, ConsumeCalls):
             warned = [one for one in plan.warnings if one["code"] == OPEN_ALARMS_CODE]
         narrowed = {}
         for change in queue_changes:  # before the rules, so that no match misses its queue
-            settings = wire_settings((queues or {})[change["name"]])  # to compare them with the stored ones
+            settings = dict(queues[change["name"]])
             if change["change"] == "changed" and (
                 wider := _wider_selection(await self._queue_request("get", change["name"]), settings)
             ):  # the old rules match until they are replaced
@@ -156,8 +161,7 @@ class SetCalls(PreviewCalls, ConsumeCalls):
         changes = []
         for name, settings in queues.items():
             try:
-                given = dict(settings) if isinstance(settings, Mapping) else settings
-                if change := (await self._queue_request("check", name, settings=given))["change"]:
+                if change := (await self._queue_request("check", name, settings=settings))["change"]:
                     changes.append({"name": name, "change": change})
             except CallerError as error:
                 error.condition = (

@@ -5,19 +5,34 @@ from __future__ import annotations
 from typing import Annotated, Any, Literal
 
 import msgspec
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 from pubsub_cluster.client import queue_items
 from pubsub_cluster.protocol.queues import (
     DELAY_S_MAX,
     LEASE_S_DEFAULT,
     RECEIPTS_MAX,
+    QueueSettings,
     Receive,
+    Webhook,
 )
 from pubsub_cluster.protocol.replies import Settled
 
 REFERENCE = "#/components/schemas/{name}"
 _TimeText = Annotated[str | None, Meta(description="The same instant in RFC 3339.")]
+
+
+def _change_of(kind: type[Struct], name: str, **other_types: type) -> type[Struct]:
+    """Return a model in which each field of `kind` may be omitted or null."""
+    fields: list[Any] = [
+        (one.name, other_types.get(one.name, one.type) | None | UnsetType, UNSET)
+        for one in msgspec.structs.fields(kind)
+    ]
+    described = {"__doc__": "An omitted field keeps its value, and null resets it to its default."}
+    return msgspec.defstruct(name, fields, namespace=described, forbid_unknown_fields=True)
+
+
+QueueChange = _change_of(QueueSettings, "QueueChange", webhook=_change_of(Webhook, "WebhookChange"))
 
 
 class ReceiveRequest(Receive, frozen=True, forbid_unknown_fields=True):
@@ -76,7 +91,7 @@ class LastError(Struct):
 
 
 class ShownWebhook(Struct):
-    """A webhook's settings, with only the names of its `headers`."""
+    """A webhook's settings, with only the origin of its `url` and the names of its `headers`."""
 
     url: str
     body: Literal["notification", "event"]
@@ -217,7 +232,7 @@ class Secret(Struct):
     secret: str
 
 
-_documented: list[type] = []
+_documented: list[type] = [QueueSettings]  # the body of a set refers to it
 
 
 def documented(

@@ -27,7 +27,6 @@ from pubsub_cluster.protocol.queues import (
     OWNERS_MAX,
     RECEIVE_DEFAULT,
     RECEIVE_MAX,
-    QueueSettings,
     check_digest_spelling,
     read_fields,
 )
@@ -45,7 +44,7 @@ async def list_queues(caller: CurrentCaller) -> Response:
     return json_response({"items": [queue_with_times(one) for one in await caller.client.queue_list()]})
 
 
-@router.put("/{name}", **documented(QueueSettings, models.StoredQueue, (200, 201)))
+@router.put("/{name}", **documented(models.QueueChange, models.StoredQueue, (200, 201)))
 @body_needs(Op.QUEUE, action="put")
 async def put_queue(
     request: Request,
@@ -54,15 +53,13 @@ async def put_queue(
     conditions: Conditions,
     idempotency_key: IdempotencyKey = "",
 ) -> Response:
-    """Create a queue (201), or replace all its settings and keep its notifications (200)."""
+    """Create a queue (201), or change the settings that are given (200)."""
     settings = await _json(request)
-    if isinstance(settings, dict):  # null is the default, but only for a setting that exists
-        names = QueueSettings.__struct_fields__
-        settings = {key: value for key, value in settings.items() if value is not None or key not in names}
+    if isinstance(settings, dict):
         if isinstance(owners := settings.get("owners"), list) and len(owners) <= OWNERS_MAX:
             settings["owners"] = list(map(name_text, owners))
         check_digest_spelling(settings)
-    read_fields(settings, QueueSettings, "queue settings")
+    read_fields(settings, models.QueueChange, "queue settings")
     stored, tag = await caller.client.change_queue(name, "put", conditions, settings=settings)
     return tagged_response(queue_with_times(stored), tag, 201 if stored["created"] else 200)
 

@@ -25,6 +25,7 @@ const SWITCHES = {
   repeat: "Repeat after each cooldown",
   event_time: "Use the events’ own time",
 };
+const HIDDEN = "The URL’s path and the headers’ values are hidden. They are kept unless you edit their field.";
 const INCLUDED = { metadata: "Include metadata", expr: "Include expressions" };
 
 /** Only for `hold_s` does 0 differ from no value. */
@@ -54,21 +55,22 @@ export function queueEditor({ stored, tag, onClose }) {
   const url = element("input", { type: "url", value: stored?.webhook?.url ?? "", placeholder: "None" });
   const hidden = stored?.webhook?.headers ?? [];
   const headers = lines(hidden.map((one) => `${one}: `).join("\n"), "Authorization: Bearer …");
-  const [initialOwners, initialKey, outcome] = [owners.value, keyParts.value, slot()];
+  const outcome = slot();
+
+  // The form cannot show these whole: a name may contain a line break, and credentials are hidden.
+  // So they are sent only if they were edited, and otherwise the cluster keeps them.
+  const initial = new Map([owners, keyParts, url, headers].map((input) => [input, input.value]));
+  const ifEdited = (input, read) => (input.value === initial.get(input) ? undefined : read(input.value));
 
   function settings() {
-    const given = Object.entries(inputs).filter(([, input]) => input.value !== "");
     return {
-      ...Object.fromEntries(
-        given.map(([key, input]) => [key, input.type === "number" ? input.valueAsNumber : input.value]),
-      ),
-      // A name may contain a line break, so a list is read from the form only if it was edited.
-      owners: owners.value === initialOwners ? stored?.owners : namesOf(owners.value),
-      key: keyParts.value === initialKey ? stored?.key : namesOf(keyParts.value),
+      ...Object.fromEntries(Object.entries(inputs).map(([key, input]) => [key, valueOf(input)])),
+      owners: ifEdited(owners, namesOf),
+      key: ifEdited(keyParts, namesOf),
       ...Object.fromEntries(switches.map((box) => [box.value, box.checked])),
       include: included.filter((box) => box.checked).map((box) => box.value),
       on_full: onFull.value || null,
-      webhook: url.value ? { ...stored?.webhook, url: url.value, headers: headersOf(headers.value) } : null,
+      webhook: url.value ? { url: ifEdited(url, String), headers: ifEdited(headers, headersOf) } : null,
     };
   }
 
@@ -97,7 +99,7 @@ export function queueEditor({ stored, tag, onClose }) {
     element("div.fields", row("digest_s", "digest_at", "time_zone")),
     element("div.fields", row("attempts_max", "backlog_max"), field("When full", onFull)),
     element("div.fields", field("Webhook URL", url), field("Webhook headers", headers)),
-    hidden.length > 0 && notice("neutral", "The values of stored headers are not shown. Enter them again."),
+    stored?.webhook && notice("neutral", HIDDEN),
     element(
       "div.row",
       included.map((box) => element("label.row.choice", box, INCLUDED[box.value])),
@@ -113,6 +115,12 @@ export function queueEditor({ stored, tag, onClose }) {
   );
   node.ariaLabel = title;
   return { node, focus: () => (stored ? owners : name).focus() };
+}
+
+/** An empty field resets its setting. */
+function valueOf(input) {
+  if (input.value === "") return null;
+  return input.type === "number" ? input.valueAsNumber : input.value;
 }
 
 function namesOf(text) {

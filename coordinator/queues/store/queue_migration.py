@@ -1,0 +1,53 @@
+"""Decides what a stored queue does when it is full, where an earlier release did not record the choice.
+
+Release 0.2.0 did not store whether a user's own account had put a queue. Up to 0.8.0, a webhook dropped its
+oldest notifications by default, and that default was stored as if someone had chosen it.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Mapping
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from pubsub_cluster.coordinator.access.account_file import Account
+from pubsub_cluster.coordinator.queues.backlog.queues import Definition
+from pubsub_cluster.coordinator.queues.store.outbox_store import OutboxStore
+from pubsub_cluster.system.log_setup import event
+
+log = logging.getLogger("pubsub_cluster.coordinator")
+
+
+def migrate_full_queue_policies(outbox: OutboxStore, accounts: Mapping[str, Account]) -> None:
+    """Mark users' own queues as personal, and make all other webhooks refuse; raises `StoreError`.
+
+    Call this before the queues are loaded, which would drop what exceeds a limit.
+    """
+    bound = {name: (one.tenant, one.owner) for name, one in accounts.items() if one.owner}
+    owners = set(bound.values())
+    changed, refusing = [], []
+    for row, old in outbox.queues():
+        if old is None:
+            continue
+        owner, webhook = (old.tenant, old.sole_owner), old.settings.webhook
+        is_own_target = webhook is None or bound.get(old.url_account or "") == owner
+        if old.is_bound is UNSET and owner in owners and is_own_target:
+            changed.append(replace(old, is_bound=True))  # it stays personal after the account is revoked
+        elif _drops_by_old_default(old):
+            changed.append(replace(old, settings=replace(old.settings, on_full="refuse")))
+            refusing.append((old.tenant, row.name))
+    outbox.add_queues(changed)
+    for tenant, name in refusing:
+        log.warning(
+            "the webhook %s in the tenant %s now refuses publications when it is full; to drop its oldest "
+            "notifications instead, run `pubsub-cluster queue put %s --on-full drop_oldest`",
+            *(name, tenant, name),
+            extra=event("queue_migrated", tenant=tenant, queue=name),
+        )
+
+
+def _drops_by_old_default(stored: Definition) -> bool:
+    drops = stored.settings.webhook is not None and stored.settings.on_full == "drop_oldest"
+    return drops and not stored.is_on_full_chosen and stored.is_bound is not True
