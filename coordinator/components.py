@@ -17,7 +17,7 @@ from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.coordinator.access.accounts import Accounts
 from pubsub_cluster.coordinator.access.control import AccessControl
 from pubsub_cluster.coordinator.access.quotas import PublishQuotas, SubscriptionQuotas
-from pubsub_cluster.coordinator.access.site_credentials import ensure_site_credentials
+from pubsub_cluster.coordinator.access.site_credentials import check_start, ensure_site_credentials
 from pubsub_cluster.coordinator.access.webhook_accounts import WebhookAccounts
 from pubsub_cluster.coordinator.activity.costliest import CostliestSubscriptions
 from pubsub_cluster.coordinator.activity.ledger import Ledger
@@ -141,8 +141,9 @@ class Components:
         resources = self.resources
         self._last_backup = LastBackup(resources.data_dir)
         self._is_recovering = begin_recovery(resources.data_dir, self._last_backup)
-        tried = try_upgrade(resources)  # now: the next steps convert the files
         self.access = AccessControl(Accounts(resources.data_dir), self.config.injected_clock)
+        check_start(self.config, self.access.accounts)
+        tried = try_upgrade(resources)  # now: the next steps convert the files
         self.admin_log = AdminLog(resources.data_dir)
         had_log = (resources.data_dir / STORE_FILE).exists()  # a new one may get a layout folder's changes
         self.store = open_store(self.config, resources.data_dir)
@@ -260,7 +261,8 @@ class Components:
             report_restore(self._jobs, summary, self.admin_log)
         self._earlier_mark = outbox.catalogue  # the next commit replaces it
         migrate_full_queue_policies(outbox, self.access.accounts.by_name)
-        if self.config.suspend_queues:
+        # A backup does not know who has left since, or which alarms have ended.
+        if self._is_recovering if self.config.suspend_queues is None else self.config.suspend_queues:
             outbox.add_queues([replace(one, is_catching_up=True) for _, one in outbox.queues() if one])
             outbox.sync()
         return outbox
@@ -318,7 +320,6 @@ class Components:
             access=self.access,
             frontend=self.frontend,
             backend=self.backend,
-            multicast=self.multicast,
             webhooks=self.queue_handler.accounts,
             subscription_quotas=SubscriptionQuotas(self.access.accounts, self.registry, self.store),
             publish_quotas=PublishQuotas(self.access.accounts, self.durable.outbox),
@@ -406,7 +407,7 @@ class Components:
         if mark.version > self.registry.version:
             log.warning(
                 "the change log ends at version %d, but the outbox has seen version %d: the later changes of "
-                "subscriptions are lost, and so are their alerts. Use `backup --full` for copies",
+                "subscriptions are lost, and so are their alerts. Use `backup` for copies",
                 self.registry.version,
                 mark.version,
             )

@@ -10,7 +10,6 @@ from pubsub_cluster.base.errors import StartError
 from pubsub_cluster.coordinator.access.control import AccessControl
 from pubsub_cluster.coordinator.access.quotas import PublishQuotas, SubscriptionQuotas
 from pubsub_cluster.coordinator.access.webhook_accounts import WebhookAccounts
-from pubsub_cluster.coordinator.delivery.multicast.sender import Multicast
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.transport.backend import Backend
 from pubsub_cluster.coordinator.transport.frontend import Frontend
@@ -27,7 +26,6 @@ class AccountHandler:
     access: AccessControl
     frontend: Frontend
     backend: Backend
-    multicast: Multicast
     webhooks: WebhookAccounts
     subscription_quotas: SubscriptionQuotas
     publish_quotas: PublishQuotas

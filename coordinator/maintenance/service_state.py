@@ -26,16 +26,10 @@ from pubsub_cluster.coordinator.access.account_file import (
 from pubsub_cluster.coordinator.queues.backlog.queues import NO_SECRET, NO_URL, Definition
 from pubsub_cluster.coordinator.queues.backlog.stored import StoredQueue
 from pubsub_cluster.coordinator.queues.store import outbox_format
-from pubsub_cluster.coordinator.queues.store.outbox_store import (
-    OUTBOX_FILE,
-    AddQueue,
-    OutboxStore,
-    check_outbox,
-)
+from pubsub_cluster.coordinator.queues.store.outbox_store import AddQueue, OutboxStore, check_outbox
 from pubsub_cluster.coordinator.storage.sqlite_checks import read_state
 from pubsub_cluster.protocol.queues import Webhook, stored_settings
 from pubsub_cluster.shm.files.packed_file import PackedFile, PackedWriter
-from pubsub_cluster.shm.files.watermarks import read_marks
 from pubsub_cluster.system.fault_points import fault_point
 
 COLUMN = "service"
@@ -58,7 +52,7 @@ class ServiceState(msgspec.Struct, frozen=True):
     has_credentials : bool
         If not, it has no accounts, key, webhook secrets, paths of webhook URLs or values of webhook headers.
     needs_accounts : bool
-        The cluster required keys on its TCP port.
+        The cluster had accounts.
     receiver_count : int
         Durable receivers, which are not included.
     """
@@ -70,6 +64,7 @@ class ServiceState(msgspec.Struct, frozen=True):
     has_credentials: bool
     needs_accounts: bool
     receiver_count: int
+    was_site_revoked: bool = False
 
     def __repr__(self) -> str:
         return "ServiceState()"  # it has secrets
@@ -84,8 +79,9 @@ def collect(data_dir: Path, with_credentials: bool) -> ServiceState:
     key = read_server_key(data_dir, stored)
     queues = [(row.name, replace(one, is_catching_up=False)) for row, one in found if one is not None]
     accounts = {name: one for name, one in stored.accounts.items() if one.expires_at is None}
+    receiver_count = len(found) - len(queues)
     state = ServiceState(
-        queues, accounts, stored.quotas, key, True, key is not None, len(found) - len(queues)
+        queues, accounts, stored.quotas, key, True, key is not None, receiver_count, stored.was_site_revoked
     )
     if with_credentials:
         return state
@@ -94,12 +90,9 @@ def collect(data_dir: Path, with_credentials: bool) -> ServiceState:
 
 
 def _stored_queues(data_dir: Path) -> StoredQueues:
-    if not (data_dir / OUTBOX_FILE).exists():
-        if read_marks(data_dir).outbox_commit:
-            remedy = "Nothing was changed. Put it back, or restart the cluster to continue without queues."
-            raise StoreError("the outbox is missing", seen=str(data_dir / OUTBOX_FILE), remedy=remedy)
+    if not (file := check_outbox(data_dir, "full")).path.exists():
         return []
-    with check_outbox(data_dir, "full").peeking() as connection:
+    with file.peeking() as connection:
         connection.execute("BEGIN")  # the counts and the rows must be of one moment
         return outbox_format.read_queues(connection, read_state(connection, outbox_format.OutboxState))
 
@@ -253,13 +246,14 @@ def _install_accounts(state: ServiceState, data_dir: Path, warnings: list[str]) 
     """Add the quotas of tenants that have none, and the accounts if the cluster has never had any."""
     stored = read_accounts(data_dir)
     key, quotas = read_server_key(data_dir, stored), state.quotas | stored.quotas
+    was_site_revoked = stored.was_site_revoked or state.was_site_revoked
     # `requires_keys` outlasts the last account, so a restore cannot undo a revocation.
     if state.server_key is not None and not stored.requires_keys:
-        write_server_key(data_dir, state.server_key)  # first: this closes the port even after a crash
-        write_accounts(data_dir, stored.accounts | state.accounts, quotas, state.server_key)
+        write_server_key(data_dir, state.server_key)  # first: the accounts cannot be read without it
+        write_accounts(data_dir, stored.accounts | state.accounts, quotas, state.server_key, was_site_revoked)
         return len(state.accounts)
-    if quotas != stored.quotas:
-        write_accounts(data_dir, stored.accounts, quotas, key)
+    if (quotas, was_site_revoked) != (stored.quotas, stored.was_site_revoked):
+        write_accounts(data_dir, stored.accounts, quotas, key, was_site_revoked)
     if skipped := sum(stored.accounts.get(name) != one for name, one in state.accounts.items()):
         warnings.append(
             f"Accounts of the backup that are missing or different here ({skipped:,}) were not restored, "
@@ -267,8 +261,8 @@ def _install_accounts(state: ServiceState, data_dir: Path, warnings: list[str]) 
         )
     if state.needs_accounts and key is None:
         warnings.append(
-            "The cluster of the backup had accounts, and this one has none: with --listen, anyone can "
-            "connect. Add them with `account add`, or restore a backup with credentials, using --data."
+            "The cluster of the backup had accounts, and this one has none. Add them with `account add`, or "
+            "restore a backup with credentials."
         )
     return 0
 
