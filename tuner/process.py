@@ -13,7 +13,7 @@ import logging
 import math
 import os
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -102,6 +102,7 @@ class TunerLoop:
         self._import_error = ""
         self._held = HeldSegments()
         self._feeds, self._turns = FeedChecks(), FeedTurns()
+        self._logged: set[tuple[str, type]] = set()
 
     def run(self) -> int:
         """Handle messages until shutdown."""
@@ -188,11 +189,23 @@ class TunerLoop:
             self._live = LiveTables()  # new statistics need a new choice of tables
         self._tune = tune
 
+    @contextlib.contextmanager
+    def _observing(self, what: str) -> Iterator[None]:
+        """Survive a fault in a look at events. The same events would end every new tuner too."""
+        try:
+            yield
+        except PubSubError as error:
+            log.warning("%s failed: %s", what, error)
+        except Exception as error:
+            if (what, type(error)) not in self._logged:
+                self._logged.add((what, type(error)))
+                log.exception("%s failed; further such failures are not logged", what)
+
     @fault_point("tuner.sample")
     def _sample(self, lent: wire.Sample) -> None:
         event_count, checked_rows, cpu_s = 0, 0, 0.0
         differences: list[wire.Difference] = []
-        try:
+        with self._observing("sampling a batch"):
             header, buffers = self._slab.read(lent.chunk_idx)
             event_count = self._take(header, buffers)
             if lent.check is not None:
@@ -200,8 +213,6 @@ class TunerLoop:
                 with TimeSlice(CHECK_S_MAX), contextlib.suppress(OutOfTime):
                     checked_rows, differences = self._check(Payload(header, list(buffers), {}), lent.check)
                 cpu_s = time.thread_time() - started_s
-        except PubSubError as error:
-            log.warning("batch not sampled: %s", error)
         held_count = self._events.event_count
         taken = lent.chunk_idx, event_count, held_count, checked_rows, differences, cpu_s
         self._send(wire.SampleTaken(*taken, self._feeds.has_doubts))
@@ -210,8 +221,9 @@ class TunerLoop:
         """Add events of a payload to the sample; return how many."""
         if count := self._events.add(header, buffers):
             newest, now_s = list(self._events.newest(CHECKED_EVENTS_MAX)), time.monotonic()
-            self._feeds.observe(newest, now_s)
-            self._turns.observe(newest, now_s)
+            for observer in self._feeds, self._turns:
+                with self._observing(type(observer).__name__):
+                    observer.observe(newest, now_s)
         return count
 
     def _check_feeds(self, request: wire.CheckFeeds) -> None:
@@ -219,7 +231,8 @@ class TunerLoop:
             catalogue = self._catalogues.of(request.catalogue_segment)
         except PubSubError:  # a compaction has replaced it, and the next request names the new one
             return
-        self._send(self._feeds.find(catalogue, request, time.monotonic()))
+        with self._observing("checking the feeds"):
+            self._send(self._feeds.find(catalogue, request, time.monotonic()))
 
     def _sample_reports(self, reports: list[wire.ReaderReport]) -> None:
         event_count = 0
@@ -227,12 +240,10 @@ class TunerLoop:
             if report.events is None:
                 continue
             header, buffers = report.events
-            try:
+            with self._observing("sampling a reader's events"):
                 check_payload(header, buffers, self._limits)
                 tenants = [report.tenant_key], [header["event_count"]]
                 event_count += self._take({**header, TENANTS_FIELD: tenants}, buffers)
-            except PubSubError as error:
-                log.warning("a reader's events were not sampled: %s", error)
         self._send(wire.ReportsTaken(event_count, self._events.event_count, self._feeds.has_doubts))
 
     def _check(self, payload: Payload, check: wire.Check) -> tuple[int, list[wire.Difference]]:

@@ -21,6 +21,7 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from pubsub_cluster.base.arrays import F8, I8
+from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE
 from pubsub_cluster.tuner.statistics.payload_sample import PayloadSample
 
@@ -123,7 +124,9 @@ def _traits_of(tenant: int, values: Mapping[str, tuple[Any, ...]]) -> I8:
         for value in own[:1]:
             # Measurements rarely repeat, but their first digits do.
             is_measured = type(value) is float or (type(value) is int and abs(value) >= 100)
-            traits += _trait(name), _trait(name, f"{value:.1g}" if is_measured else str(value))
+            is_huge = type(value) is int and abs(value) > INT64_MAX  # it may not fit a float
+            shown = "huge" if is_huge else f"{value:.1g}" if is_measured else str(value)
+            traits += _trait(name), _trait(name, shown)
     return np.array(traits, np.int64)
 
 
