@@ -114,7 +114,7 @@ def _run_cluster() -> None:
         client.unsubscribe("removed")
         with client.listen("ann", durable="mailer", by_hand=True):
             client.publish(EVENTS)
-        client.backup(here / "backup")
+        client.backup(here / "backup", full=False)
         catalogues["data"] = catalogue(client)
     Path("catalogues.json").write_text(json.dumps(catalogues))
 

@@ -38,9 +38,10 @@ def endpoint():
 
 
 @pytest.fixture(scope="module")
-def cluster(endpoint):
+def cluster(endpoint, tmp_path_factory):
     limits = Limits(batch_size_bytes_max=1 << 16, matches_per_batch_max=300)
-    with Cluster(listen=endpoint, limits=limits, pin=False) as cluster:
+    site = tmp_path_factory.mktemp("site") / "site.json"
+    with Cluster(listen=endpoint, site_credentials=site, limits=limits, pin=False) as cluster:
         with cluster.client() as client:
             client.subscribe("n > 0", id="positive")
             client.subscribe_many({"id": name, "expr": "many = 1"} for name in MANY)
