@@ -19,7 +19,7 @@ from pubsub_cluster.cli.output.render import counted, printable, table
 if TYPE_CHECKING:
     from pubsub_cluster.api.plans import Plan
     from pubsub_cluster.client import Client
-    from pubsub_cluster.readers import BadLine, Block, Note, ReadOptions
+    from pubsub_cluster.readers import BadLine, Block, ReadOptions
 
 ERRORS_SHOWN_MAX = 20
 IDS_SHOWN_MAX = 50  # of each kind of change
@@ -34,11 +34,7 @@ class RuleFiles:
     rules : list of dict
     queues : dict of str to dict
     bad : list of BadLine
-    without_rules : list of Place
-        The files that declare nothing, although they may once have.
-    doubts : dict of str to str
-    settings : dict of str to list of dict
-        Both as in `SubscriptionReader`.
+    omissions : Omissions
     """
 
     def __init__(
@@ -52,24 +48,13 @@ class RuleFiles:
             paths,
             options,
             on_bad=self.bad.append,
-            on_note=self._note,
+            on_note=print_note,
             dialect=dialect,
             on_queue=self._declare,
         )
         self._entries = list(reader.items(id_prefix=f"{name}/")) if paths else []
         self.rules = [rule for _, _, rule in self._entries]
-        used = reader.other_paths | {block.path for block, _, _ in self._entries}
-        self.without_rules = [place for path, place in reader.rule_files.items() if path not in used]
-        self.doubts, self.settings = reader.doubts, reader.settings
-
-    def _note(self, found: Note) -> None:
-        from pubsub_cluster.readers import BadLine
-        from pubsub_cluster.readers.rules.collections import Incomplete
-
-        if isinstance(found.text, Incomplete):
-            self.bad.append(BadLine(found.path, 0, found.text.error(), found.path))
-        else:
-            print_note(found)
+        self.omissions = reader.omissions
 
     def _declare(self, block: Block, number: int, name: str, settings: dict[str, Any]) -> None:
         from pubsub_cluster.readers import BadLine
@@ -149,8 +134,8 @@ def apply(
     plan = None
     if not files.bad:
         with connect() as client:
-            if files.rules and files.without_rules and not flags["allow_empty"]:
-                _confirm_removals(client, name, files, flags["dry_run"])
+            if flags["dry_run"] and not flags["allow_empty"]:
+                _note_doubt(client, name, files)
             plan = _apply(client, name, files, owner, flags)
     if plan is None:
         _print_errors(files.bad, as_json)
@@ -164,36 +149,13 @@ def apply(
         note(SECRET_NOTE)
 
 
-def _confirm_removals(client: Client, name: str, files: RuleFiles, is_dry_run: bool) -> None:
-    """Ask before rules are removed that may have been in a file that is still there.
-
-    The cluster does not know the file of a rule, and an id does not tell either: ``shop/orders`` may come
-    from ``orders.json``, or from any export of the event bus ``shop``.
-    """
-    kept = {str(rule["id"]) for rule in files.rules}
-    removed = [id for id in client.set_members(name) if id not in kept]
-    if not removed:
-        return
-    paths = (place.path for place in files.without_rules)
-    first, *others = sorted(paths, key=lambda path: path not in files.doubts)
-    subject = f"{first} and {counted(len(others), 'other file')} have" if others else f"{first} has"
-    many = counted(len(removed), "subscription")
-    condition = f"{subject} no rules, and {many} of {name} would be removed, such as {removed[0]}"
-    remedy = "If that is intended, leave the file out of the paths or confirm it with --allow-empty."
-    if first in files.doubts:
-        condition = f"{condition}. {first} was skipped as {files.doubts[first]}"
-        remedy = "If it holds rules, correct it. Otherwise, leave it out of the paths or pass --allow-empty."
-    if is_dry_run:
-        note(printable(f"{condition}. {remedy}"))
-    elif sys.stdin.isatty():
-        click.confirm(printable(f"{condition}. Go on?"), abort=True, err=True)
-    else:
-        raise CallerError(
-            f"nothing was applied, because {condition}",
-            remedy=remedy,
-            removed_count=len(removed),
-            paths=[first, *others],
-        )
+def _note_doubt(client: Client, name: str, files: RuleFiles) -> None:
+    """Say in a dry run what the real one would ask."""
+    if files.rules and files.omissions.without_rules:
+        kept = {str(rule["id"]) for rule in files.rules}
+        removed = [id for id in client.set_members(name) if id not in kept]
+        if doubt := files.omissions.removal_doubt(name, removed):
+            note(printable(f"{doubt.condition}. {doubt.remedy}"))
 
 
 def _apply(
@@ -201,14 +163,18 @@ def _apply(
 ) -> Plan | None:
     """Return the plan, or None after adding the refused rules to `files`."""
     from pubsub_cluster.api.file_items import FileItems
+    from pubsub_cluster.api.plans import NOTHING_APPLIED
 
-    rules = FileItems(files.rules, [], lambda: None, files.settings)
+    rules = FileItems(files.rules, files.omissions)
     try:
         return client.apply(name, rules, owner=owner, queues=files.queues, **flags)
     except CallerError as error:
         if "removed_count" in error.fields and sys.stdin.isatty():
             many = counted(error.fields["removed_count"], "subscription")
-            click.confirm(f"The files have no rules. Remove the {many} of {name}?", abort=True, err=True)
+            question = f"The files have no rules. Remove the {many} of {name}?"
+            if "paths" in error.fields:
+                question = f"{error.condition.removeprefix(NOTHING_APPLIED)}. Go on?"
+            click.confirm(printable(question), abort=True, err=True)
             return _apply(client, name, files, owner, flags | {"allow_empty": True})
         files.refuse(error.fields.get("errors", []))
         if not files.bad:

@@ -92,10 +92,6 @@ def load_items(
             in_flight.append(entry)
             yield _without_set(entry[2])
 
-    def on_other_owner(position: int, text: str) -> None:
-        block, number, _ = entries[position]
-        tally.findings.add(block.path, number, [("owner_kept", text)])
-
     # Reading overlaps with the requests in flight, also across chunks.
     coming = client.subscribe_stream(items(), retained=0, strict=False)
     last_block = None
@@ -103,7 +99,7 @@ def load_items(
         entries = [in_flight.popleft() for _ in results]
         if replace:
             tally.replaced_count += replace_existing(
-                client, [_without_set(item) for _, _, item in entries], results, on_other_owner
+                client, [_without_set(item) for _, _, item in entries], results
             )
         size_bytes = 0
         for (block, number, item), result in zip(entries, results, strict=True):
@@ -221,9 +217,9 @@ def load(
     A "dialect" member overrides --dialect. CloudFormation and SAM templates, `terraform show -json`, Lambda
     filter criteria and the AWS CLI's exports need neither (see docs/guides/dialects.md).
 
-    --replace changes only the members that an item gives, and never the owner; HTTP's replace=true also
-    clears the others. An item without an id gets one from its file's name or its content. Nothing is removed:
-    use `apply` to make the cluster equal to the files.
+    --replace changes only the members that an item gives, and refuses one that names another owner; HTTP's
+    replace=true also clears the others. An item without an id gets one from its file's name or its content.
+    Nothing is removed: use `apply` to make the cluster equal to the files.
 
     With --format sigma, each PATH is a rule file, folder or zip archive. The rule's id becomes the
     subscription id; its title, level and tags become metadata. An unsupported rule is reported with the

@@ -161,9 +161,7 @@ def load_into(
             items = [_item(rule, owner) for rule in rules]
             results = list(client.subscribe_many(items, retained=0, strict=False))
             if replace:
-                replaced_count += replace_existing(
-                    client, items, results, lambda _, text: note(printable(f"Warning: {text}"))
-                )
+                replaced_count += replace_existing(client, items, results)
             refused.update(
                 (rule.id, result)
                 for rule, result in zip(rules, results, strict=True)

@@ -150,10 +150,10 @@ class SetEntries:
         elif not self._fields.adopt:
             remedy = "Choose another id, or take the subscription over with `adopt` (--adopt)."
             raise DuplicateIdError("a subscription outside the set has this id", remedy=remedy)
-        elif not is_same_owner and rule.item.owner is msgspec.UNSET:
+        if not is_same_owner and rule.item.owner is msgspec.UNSET:
             raise DuplicateIdError(
-                "the subscription to adopt has an owner, and the rule names none",
+                "the subscription has an owner, and the rule names none",
                 seen=unqualified(live.owner),
-                remedy="Give the rule an owner.",
+                remedy="Name its owner, in the rule or with `owner` (--owner or --owner-from-id).",
             )
         return is_same_owner

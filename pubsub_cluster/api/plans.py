@@ -27,6 +27,7 @@ from pubsub_cluster.protocol.messages import SUBSCRIBE_ITEM_FIELDS, as_json
 from pubsub_cluster.protocol.sets import APPLY_SIZE_BYTES_MAX, DIGEST_BITS, REPORTED_MAX
 
 ITEMS_PER_BUFFER = 1_000
+NOTHING_APPLIED = "nothing was applied, because "
 _USUAL_KEYS = frozenset({"id", "owner", "expr"})
 _NOT_BUILT = str, dict
 _SHIFT = 64 - DIGEST_BITS
@@ -186,6 +187,11 @@ class Definition:
         removed = [] if is_complete else [id for id in stored if id not in self.digests]
         return Plan(self.name, dry_run, added, changed, removed, len(self.digests) - len(differing))
 
+    def ownerless(self, ids: Iterable[str]) -> list[dict[str, Any]]:
+        """Return those of some rules that were given neither an id nor an owner."""
+        rules = (self.rules[id] for id in ids if id in self._anonymous)
+        return [rule | {"id": None} for rule in rules if rule.get("owner") is None]
+
     def fields(self) -> dict[str, Any]:
         """Return the header fields that describe the set."""
         return {
@@ -230,7 +236,7 @@ def refusal(errors: list[dict[str, Any]], count: int) -> PubSubError:
     others = f" (and {count - 1:,} more)" if count > 1 else ""
     error = error_from_dict(first)
     refused = error_from_dict(
-        first | {"condition": f"nothing was applied, because {rule} is refused{others}: {error.condition}"}
+        first | {"condition": f"{NOTHING_APPLIED}{rule} is refused{others}: {error.condition}"}
     )
     refused.fields.update(errors=errors[:REPORTED_MAX], error_count=count)
     return refused

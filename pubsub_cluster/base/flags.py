@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pubsub_cluster.base.user_warnings import PubSubWarning, warn
+from pubsub_cluster.base.errors import CallerError
 
 _FALSE, _TRUE = ("false", "f", "no", "n", "off", "0", ""), ("true", "t", "yes", "y", "on", "1")
 
@@ -12,6 +12,6 @@ def flag(name: str, given: object) -> bool:
     if not isinstance(given, str):
         return bool(given)
     word = given.strip().lower()
-    if word not in _FALSE + _TRUE:  # released programs may rely on it being true
-        warn(f"`{name}` is {given!r}, which counts as true. Give True or False.", PubSubWarning, False)
-    return word not in _FALSE
+    if word not in _FALSE + _TRUE:
+        raise CallerError(f"`{name}` is neither true nor false", seen=given, remedy="Give True or False.")
+    return word in _TRUE

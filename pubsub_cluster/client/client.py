@@ -67,7 +67,7 @@ def _bulk(method: Callable[Concatenate[Client, P], R]) -> Callable[Concatenate[C
             if isinstance(given, Iterable) and not isinstance(given, Sized):
                 items = self._session.items(iter(given))
                 if isinstance(given, FileItems):
-                    return FileItems(items, given.incomplete, given.include_disabled, given.settings)
+                    return FileItems(items, given.omissions)
                 return items
             return self._session.callback(given) if callable(given) else given
 

@@ -9,7 +9,6 @@ from typing import Any, NamedTuple
 
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.embedded import saving
-from pubsub_cluster.language.dialects.exports import Incomplete
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.pipeline.io.paths import local_path
 from pubsub_cluster.pipeline.storage.files import Location
@@ -64,18 +63,11 @@ def read_files(
 ) -> FileContents:
     """Read the rules at `local`, which is the path of `files` or a copy of it."""
     found = FileContents([], [], [])
-
-    def on_note(note: Note) -> None:
-        if isinstance(note.text, Incomplete):
-            found.bad.append(BadLine(note.path, 0, note.text.error(), note.path))
-        else:
-            found.notes.append(note)
-
     reader = SubscriptionReader(
         local,
         options,
         on_bad=found.bad.append,
-        on_note=on_note,
+        on_note=found.notes.append,
         dialect=files.dialect,
         on_queue=lambda *_: None,  # queues belong to a cluster
         shared_parameters=parameters,

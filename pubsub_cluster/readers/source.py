@@ -156,7 +156,7 @@ class Source:
 
     def note(self, text: str, topic: str | None = None) -> None:
         """Tell the user how the file was read, once per `topic` or text."""
-        if isinstance(text, Incomplete):  # `apply` depends on it, so the limit does not hold
+        if isinstance(text, Incomplete):  # it becomes an error, so the limit does not hold
             self._on_note(Note(self.path, text))
         elif (topic or text) not in self._noted and len(self._noted) <= NOTES_PER_FILE_MAX:
             self._noted.add(topic or text)

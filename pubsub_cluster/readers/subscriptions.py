@@ -5,17 +5,17 @@ from __future__ import annotations
 import io
 import itertools
 import re
-import warnings
+from collections import deque
 from collections.abc import Callable, Generator, Iterator
 from dataclasses import replace
 from functools import partial
 from pathlib import Path, PurePosixPath
 from typing import IO, Any, TypeAlias
 
-from pubsub_cluster.api.file_items import FileItems
-from pubsub_cluster.base.errors import CallerError, EventError, ExpressionError, PubSubError, WindowError
+from pubsub_cluster.api.file_items import FileItems, Omissions
+from pubsub_cluster.base.errors import CallerError, ExpressionError, PubSubError, WindowError, error_from_dict
 from pubsub_cluster.language.dialects import EXPRESSION_KEYS, check_dialect
-from pubsub_cluster.language.dialects.exports import Incomplete, is_export
+from pubsub_cluster.language.dialects.exports import Incomplete
 from pubsub_cluster.language.record import ITEM_KEYS, WINDOW_KEYS, about_clear_when
 from pubsub_cluster.protocol.repeated_keys import repeated_key_gap
 from pubsub_cluster.protocol.subscription_lines import COMMENT_STARTS, content_id, read_item
@@ -28,13 +28,7 @@ from pubsub_cluster.readers.options import ReadOptions
 from pubsub_cluster.readers.reader import Inputs, Reader
 from pubsub_cluster.readers.rules import cdk
 from pubsub_cluster.readers.rules.collections import declares_other_things, items_of
-from pubsub_cluster.readers.rules.enabled_column import (
-    EMPTY_CELLS,
-    is_other_value,
-    odd_cell_error,
-    truth_value,
-    with_enabled_role,
-)
+from pubsub_cluster.readers.rules.enabled_column import EMPTY_CELLS, is_enabled
 from pubsub_cluster.readers.rules.file_kinds import (
     DOCUMENT_SUFFIXES,
     LINES,
@@ -44,7 +38,7 @@ from pubsub_cluster.readers.rules.file_kinds import (
     rule_workbook,
     what_it_holds,
 )
-from pubsub_cluster.readers.rules.gaps import Lost, comment_gap
+from pubsub_cluster.readers.rules.gaps import comment_gap
 from pubsub_cluster.readers.rules.other_files import (
     FORMATS_REMEDY,
     DoubtfulFileError,
@@ -94,22 +88,16 @@ class SubscriptionReader(Reader):
     `dialect` applies to those that name none. `on_queue` takes the block, number, name and settings of each
     record that declares a queue; without it, such a record is skipped with a note. `event_options` are those
     of a command's events, in place of `options`: their date formats and sheet apply if they fit. With
-    `keeps_sets`, an item has the member ``set`` that `list` printed for it. Without `include_disabled`, rules
-    that an AWS export marks as disabled are skipped with a note. `shared_parameters` is for a caller that has
-    one reader for each file, and reports the unused names itself. The other parameters are those of `Reader`.
+    `keeps_sets`, an item has the member ``set`` that `list` printed for it. `shared_parameters` is for a
+    caller that has one reader for each file, and reports the unused names itself. The other parameters are
+    those of `Reader`.
 
-    Whatever part of the input is not understood reaches `on_bad`, or `on_note` as an `Incomplete` text.
+    Whatever part of the input is not understood, or seems to be missing, reaches `on_bad`.
 
     Attributes
     ----------
-    rule_files : dict of str to Place
-        By path, the files so far that may be meant to hold rules, whether or not any were found.
-    other_paths : set of str
-        Those of them that declare something else, such as a queue, a schedule or a bucket.
-    doubts : dict of str to str
-        By path, what each skipped file is that may be a rule file with an error.
-    settings : dict of str to list of dict
-        By path, the lines of each file that was skipped as settings, read as rules.
+    omissions : Omissions
+        Complete once `items` has ended.
     """
 
     def __init__(
@@ -123,20 +111,19 @@ class SubscriptionReader(Reader):
         on_queue: OnQueue | None = None,
         event_options: ReadOptions | None = None,
         keeps_sets: bool = False,
-        include_disabled: bool = True,
         shared_parameters: Parameters | None = None,
     ) -> None:
         if dialect is not None:
             check_dialect(dialect)
         self._dialect, self._on_queue, self._keeps_sets = dialect, on_queue, keeps_sets
-        self._include_disabled = include_disabled
         self._owner: str | None = None
         self._faulty_paths: set[str] = set()
         self._inventory = cdk.Inventory()
-        self.rule_files: dict[str, Place] = {}
-        self.other_paths: set[str] = set()
-        self.doubts: dict[str, str] = {}
-        self.settings: dict[str, list[dict[str, Any]]] = {}
+        self._rule_files: dict[str, Place] = {}  # by path, those that may be meant to hold rules
+        self._used_paths: set[str] = set()  # they declare a rule, or a queue, a bucket or the like
+        self._doubts: dict[str, str] = {}  # by path, what each skipped file is that may be a faulty rule file
+        self._gaps: deque[Note] = deque()
+        self.omissions = Omissions()
         self.last_numbers: dict[str, int] = {}  # of the last record read, by path
         self._is_for_events = event_options is not None
         self._own_parameters = Parameters((event_options or options or ReadOptions()).parameters)
@@ -145,6 +132,7 @@ class SubscriptionReader(Reader):
             options = ReadOptions(date_format=event_options.date_format, sheet=event_options.sheet)
         options = replace(options or ReadOptions(), text_columns=("*",), envelope="none", sns=False)
         super().__init__(inputs, options, on_bad=on_bad, on_note=on_note)
+        self._tell, self._on_note = self._on_note, self._sort_note
 
     def items(
         self, owner: str | None = None, as_it_is: bool = False, id_prefix: str | None = None
@@ -160,19 +148,27 @@ class SubscriptionReader(Reader):
 
     def bad(self, bad: BadLine) -> None:
         """Count and report an unreadable record or file."""
+        self._report_gaps()
         self._faulty_paths.add(bad.path)
+        self._count(bad)
+
+    def _count(self, bad: BadLine) -> None:
+        if self.omissions.error is None:
+            condition = f"{bad.place}: {bad.error.condition}"
+            self.omissions.error = error_from_dict(bad.error.to_dict() | {"condition": condition})
         super().bad(bad)
 
-    def include_disabled(self) -> None:
-        """Yield the disabled rules from here on."""
-        self._include_disabled = True
+    def _sort_note(self, note: Note) -> None:
+        """Hold back a gap: if `on_bad` raised here, the format's reader would take it for its own error."""
+        if isinstance(note.text, Incomplete):
+            self._gaps.append(note)
+        else:
+            self._tell(note)
 
-    def refuse_among_others(self, note: Note) -> None:
-        """Report a note as its file's error if there are other files, whose rules would pass for all."""
-        place = self.rule_files.get(note.path)
-        if len(self._inputs) > 1 or place is None or not place.is_named:
-            error = EventError(note.text.removeprefix("skipped: ").removesuffix("."))
-            self._report(BadLine(Path(note.path).name, 0, error, note.path))
+    def _report_gaps(self) -> None:
+        while self._gaps:
+            path, text = self._gaps.popleft()
+            self._count(BadLine(Path(path).name, 0, Incomplete(text).error(), path))
 
     def _with_ids(self, entries: Iterator[Entry], prefix: str) -> Iterator[Entry]:
         for path, of_file in itertools.groupby(entries, lambda entry: entry[0].path):
@@ -202,7 +198,8 @@ class SubscriptionReader(Reader):
         documents: list[dict[str, Any]] = []
         on_collection = documents.append
         shifts: dict[str, int] = {}
-        for block, is_switch in with_enabled_role(self.blocks(), _TABLES, self._on_note):
+        for block in self.blocks():
+            self._report_gaps()
             is_table, on_skip = block.format in _TABLES, partial(self._note, block.path)
             shift, is_workbook = shifts.get(block.path, 0), block.format == XLSX.name
             if block.format == "json":  # where a forgotten "}, {" joins two rules
@@ -212,11 +209,7 @@ class SubscriptionReader(Reader):
             for number, line in zip(block.numbers, block.lines, strict=True):
                 number += shift
                 try:
-                    record = (
-                        _row_item(line, self._dialect, is_switch, is_workbook, on_options)
-                        if is_table
-                        else line
-                    )
+                    record = _row_item(line, self._dialect, is_workbook, on_options) if is_table else line
                     if self._dates.formats:
                         record = with_iso_bounds(record, self._dates)
                     item = read_item(
@@ -235,8 +228,8 @@ class SubscriptionReader(Reader):
                     self.bad(BadLine(block.file, number, error, block.path))
                     continue
                 if item is not None:
-                    if "enabled" not in item or not self._skip_disabled(block, item, record):
-                        yield block, number, item
+                    self._used_paths.add(block.path)
+                    yield block, number, item
                 elif documents:
                     step = int(
                         block.format != "yaml"
@@ -247,11 +240,14 @@ class SubscriptionReader(Reader):
                 elif line and (gap := comment_gap(line, number)):
                     on_skip(gap)
                 elif (text := line.strip()) and not text.startswith(COMMENT_STARTS):
-                    self.other_paths.add(block.path)
+                    self._used_paths.add(block.path)
             self.last_numbers[block.path] = block.numbers[-1] + shift
         gaps = self._inventory.gaps() if self.options.member is None else ()
         for note in (*gaps, *self._own_parameters.unused_notes()):
             self._on_note(note)
+        self._report_gaps()
+        unused = (path for path in self._rule_files if path not in self._used_paths)
+        self.omissions.without_rules = {path: self._doubts.get(path, "") for path in unused}
 
     def _collection(
         self, block: Block, numbers: Iterator[int], document: dict[str, Any], owner: str | None
@@ -259,7 +255,7 @@ class SubscriptionReader(Reader):
         """Yield the rules of a document, and return the number of its records."""
         on_note, count, has_rules = partial(self._note, block.path), 0, False
         stage = cdk.stage_prefix(block.folder, block.file)
-        if place := self.rule_files.get(block.path):
+        if place := self._rule_files.get(block.path):
             self._inventory.expect_nested(place, document)
         for item, number in zip(items_of(document, owner, on_note, self._parameters), numbers, strict=False):
             count, has_rules = count + 1, has_rules or item is not None
@@ -267,22 +263,12 @@ class SubscriptionReader(Reader):
                 item["id"] = f"{stage}{item['id']}"
             if isinstance(item, CallerError):
                 self.bad(BadLine(block.file, number, item, block.path))
-            elif item is not None and not self._skip_disabled(block, item):
+            elif item is not None:
+                self._used_paths.add(block.path)
                 yield block, number, item
         if not has_rules and declares_other_things(document):
-            self.other_paths.add(block.path)
+            self._used_paths.add(block.path)
         return count
-
-    def _skip_disabled(self, block: Block, item: dict[str, Any], record: bytes | None = None) -> bool:
-        """Return whether to skip a disabled AWS rule, and note it. One of a collection has no `record`."""
-        if self._include_disabled or item.get("enabled") is not False:
-            return False
-        if record is not None and ("expr" in (given := parse_line(record) or {}) or not is_export(given)):
-            return False  # paused in our own format
-        name = item.get("id", "without a name")
-        remedy = "Pass include_disabled=True to read it, or `apply` would remove it instead of pausing it."
-        self._note(block.path, f"skipped the disabled rule {name}. {remedy}")
-        return True
 
     def _note(self, path: str, text: str) -> None:
         self._on_note(Note(path, text))
@@ -313,7 +299,7 @@ class SubscriptionReader(Reader):
     def _is_wanted(self, place: Place) -> bool:
         if not super()._is_wanted(place) or (not place.is_named and cdk.is_asset(place.folder + place.name)):
             return False
-        self.rule_files[place.path] = place
+        self._rule_files[place.path] = place
         self._inventory.add(place)
         return True
 
@@ -327,19 +313,19 @@ class SubscriptionReader(Reader):
         if not place.is_named and cdk.is_asset(place.folder + place.name):
             return
         if isinstance(failure, SettingsError):
-            self.settings[place.path] = [{"owner": self._owner} | rule for rule in failure.rules]
+            self.omissions.settings[place.path] = [{"owner": self._owner} | rule for rule in failure.rules]
         if isinstance(failure, UnsupportedFormatError):
             holds = what_it_holds(place.name, failure)
             if holds is Holds.RULES:
                 failure = failure.error
             elif holds is Holds.NOTHING:
-                self.rule_files.pop(place.path, None)
+                self._rule_files.pop(place.path, None)
             elif isinstance(failure, DoubtfulFileError):
-                self.doubts[place.path] = str(failure)
+                self._doubts[place.path] = str(failure)
             elif holds is Holds.LOST and not place.is_named:
                 self.skipped_count += 1
                 text = f"skipped: this is {failure}, and not what its name says. Replace or remove it."
-                self._note(place.path, Lost(text))
+                self._note(place.path, Incomplete(text))
                 return
         super()._on_failure(place, failure)
 
@@ -361,26 +347,19 @@ def _trial(options: ReadOptions, text: bytes, dialect: str | None) -> Iterator[T
     yield from others
 
 
-def _row_item(
-    line: bytes, dialect: str | None, is_switch: bool, is_workbook: bool, on_options: Callable[[], None]
-) -> bytes:
-    """Convert a table's row to an item. Cells may hold JSON, and further columns become metadata.
-
-    So does the column ``enabled``, unless `is_switch`.
-    """
+def _row_item(line: bytes, dialect: str | None, is_workbook: bool, on_options: Callable[[], None]) -> bytes:
+    """Convert a table's row to an item. Cells may hold JSON, and further columns become metadata."""
     item: dict[str, Any] = {}
     extra = {}
     for name, cell in (parse_line(line) or {}).items():
         key, value = column_key(name), cell.strip() if isinstance(cell, str) else cell
-        if key not in ITEM_KEYS or (key == "enabled" and not is_switch):
+        if key not in ITEM_KEYS:
             extra[name] = value
         elif key == "metadata" and isinstance(value, str) and value.startswith("{"):
             item[key] = parse_line(value.encode())
-        elif key == "enabled" and value is not None:
-            if (is_enabled := truth_value(value)) is not None:
-                item[key] = is_enabled
-            elif is_other_value(value):
-                raise odd_cell_error(value)
+        elif key == "enabled":
+            if (meant := is_enabled(value)) is not None:
+                item[key] = meant
         elif key in WINDOW_KEYS and isinstance(value, str) and value:
             item[key] = bound_of_cell(key, value, is_workbook)
         elif value != "":
@@ -418,35 +397,13 @@ def read_subscriptions(
     owner: str | None = None,
     dialect: str | None = None,
     on_bad: OnBad | None = None,
-    include_disabled: bool = False,
     **options: Any,
 ) -> Iterator[dict[str, Any]]:
     """Yield the subscriptions of files, folders or archives, for `subscribe_many`.
 
     `owner` and `dialect` apply to those that name none. A rule that an AWS export or template marks as
-    disabled is skipped with a warning; with `include_disabled` it is yielded with ``"enabled": False``.
-    `Client.apply` and ``subscribe_many(replace=True)`` always get it, if they are given the result itself.
-    The other arguments are those of `read_events`.
-
-    If one of several files has lost its content, such as an empty JSON file, that is an error. If a file is
-    not whole, such as one page of an export, there is a warning, and `Client.apply` refuses the result.
+    disabled is yielded with ``"enabled": False``. A file that is not whole, such as one page of an export, is
+    an error like an unreadable record. The other arguments are those of `read_events`.
     """
-    incomplete: list[CallerError] = []
-
-    def on_note(note: Note) -> None:
-        if isinstance(note.text, Incomplete):
-            incomplete.append(Incomplete(note).error())
-        warnings.warn(str(note), stacklevel=2)
-        if isinstance(note.text, Lost):
-            reader.refuse_among_others(note)
-
-    reader = SubscriptionReader(
-        inputs,
-        ReadOptions(**options),
-        on_bad=on_bad,
-        on_note=on_note,
-        dialect=dialect,
-        include_disabled=include_disabled,
-    )
-    items = (item for _, _, item in reader.items(owner))
-    return FileItems(items, incomplete, reader.include_disabled, reader.settings)
+    reader = SubscriptionReader(inputs, ReadOptions(**options), on_bad=on_bad, dialect=dialect)
+    return FileItems((item for _, _, item in reader.items(owner)), reader.omissions)

@@ -6,7 +6,7 @@ import warnings
 import pytest
 from click.testing import CliRunner
 
-from pubsub_cluster import Engine, read_subscriptions
+from pubsub_cluster import read_subscriptions
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.gateway.api.documents import subscriptions_of
 from pubsub_cluster.readers import SubscriptionReader
@@ -87,10 +87,9 @@ def states(items):
     return {item["id"]: item.get("enabled", True) for item in items}
 
 
-def test_disabled_rules_are_read_only_on_request(export):
+def test_disabled_rules_are_read_as_paused(export):
     items, notes = read(export)
-    assert states(items) == {"live": True} and "disabled rule off" in notes and "disabled rule odd" in notes
-    assert states(read(export, include_disabled=True)[0]) == {"live": True, "off": False}
+    assert states(items) == {"live": True, "off": False} and "disabled rule odd" in notes
 
 
 def test_the_commands_and_http_get_the_valid_disabled_rules_paused(export):
@@ -114,7 +113,7 @@ def test_a_disabled_copy_does_not_take_the_place_of_a_rule(enabled_at, tmp_path)
     for region in range(3):
         rules = [("shared", region == enabled_at, VALID), (f"own-{region}", True, VALID)]
         (tmp_path / f"{region}.json").write_text(SOURCES["listing"](rules))
-    items, notes = read(tmp_path, include_disabled=True)
+    items, notes = read(tmp_path)
     assert len(items) == 4 and states(items)["shared"] is (enabled_at is not None)
     assert [item["id"] for item in items if item["id"] != "shared"] == ["own-0", "own-1", "own-2"]
     assert notes.count("another rule has its id") == 2
@@ -154,18 +153,3 @@ def test_input_without_the_fields_of_the_rules_fails_only_on_request(tmp_path):
     assert result.stdout == "No rule matched any event.\n" and "no event has any field" in result.stderr
     run(*match, "--require-fields", given='{"status":"ok"}\n', code=1)
     run(*match, "--require-fields", given='{"error_code":0}\n')
-
-
-@pytest.mark.parametrize("other", ["2024-03-01", "Y"])
-@pytest.mark.parametrize("row_count", [1, 6_000])
-def test_another_value_makes_a_column_enabled_without_false_metadata(other, row_count, tmp_path):
-    rows = "".join(f"r{n},n = 1,yes,{'x' * 200}\n" for n in range(row_count))  # the larger has several blocks
-    (tmp_path / "a.csv").write_text(f"id,expr,enabled,note\n{rows}last,n = 1,{other},x\n")
-    (tmp_path / "b.csv").write_text("id,expr,enabled\noff,n = 1,no\nblank,n = 1,\non,n = 1,TRUE\n")
-    (*items, off, blank, on), notes = read(tmp_path)
-    assert [item["metadata"]["enabled"] for item in items] == ["yes"] * row_count + [other]
-    assert not any("enabled" in item for item in items)
-    assert notes.count("pauses no rule") == 1 and f"row {row_count + 2}: '{other}'" in notes
-    engine = Engine()
-    engine.subscribe_many([items[-1], off, blank, on])
-    assert sorted(engine.match({"n": 1})) == ["blank", "last", "on"]

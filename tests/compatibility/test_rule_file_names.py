@@ -40,7 +40,11 @@ PROJECT = {
 @pytest.mark.parametrize("ending", ["ini", "cfg", "toml", "md", "properties"])
 def test_rules_are_read_whatever_their_ending(tmp_path, ending, kind):
     (path := tmp_path / f"alerts.{ending}").write_text(RULES[kind])
-    assert len(list(read_subscriptions(path))) == len(list(read_subscriptions(tmp_path))) == 2
+    bad = []
+    assert (
+        len(list(read_subscriptions(path))) == len(list(read_subscriptions(tmp_path, on_bad=bad.append))) == 2
+    )
+    assert len(bad) == (kind == "equalities" and ending != "md"), "in a folder, these may be settings"
 
 
 @pytest.mark.parametrize("name", ["alerts.py", "requirements.txt", "setup.cfg", "README.md", "package.json"])
@@ -67,11 +71,11 @@ def test_the_other_files_of_a_project_are_skipped(tmp_path, dialect):
         (tmp_path / name).write_text(text)
     (tmp_path / "rule.json").write_text('{"id": "a", "dialect": "sql", "expr": "a > 1"}')
     files = RuleFiles((str(tmp_path),), "s", ReadOptions(), dialect)
-    assert ([rule["id"] for rule in files.rules], files.bad, files.without_rules) == (["a"], [], [])
+    assert ([rule["id"] for rule in files.rules], files.bad, files.omissions.without_rules) == (["a"], [], {})
 
 
-def test_an_empty_json_file_does_not_fail_the_load_of_a_folder(tmp_path):
+def test_an_empty_json_file_fails_the_load_of_a_folder(tmp_path):
     (tmp_path / "empty.json").touch()
     (tmp_path / "rules.txt").write_text("a > 1\n")
     done = CliRunner().invoke(cli, ["load", "--dry-run", str(tmp_path)])
-    assert done.exit_code == 0 and "the file is empty" in done.output
+    assert done.exit_code == 1 and "the file is empty" in done.output

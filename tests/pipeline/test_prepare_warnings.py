@@ -26,21 +26,28 @@ def test_a_build_reports_each_kind_with_its_first_id(spark: Any, tmp_path: Path)
         assert build(rows, tmp_path / "layout").subscriptions == 3
 
 
-def test_the_column_enabled_pauses_only_if_it_has_only_truth_values(spark: Any, tmp_path: Path) -> None:
+def test_the_column_enabled_is_read_alike_from_files_and_frames(spark: Any, tmp_path: Path) -> None:
     import pyarrow as pa
     import pyarrow.parquet as pq
 
+    from pubsub_cluster.pipeline.build.job import standard_rows
     from pubsub_cluster.pipeline.build.subscription_rows import read_subscriptions
     from pubsub_cluster.pipeline.prepare.subscriptions import prepare_subscriptions
 
-    dated, switched, notes = str(tmp_path / "a.parquet"), str(tmp_path / "b.parquet"), list[Any]()
-    for path, cells in ((dated, ["yes", None, "2024-03-01"]), (switched, [" Off", "", "Y"])):
-        pq.write_table(pa.table({"id": ["a", "b", "c"], "expr": ["n = 1"] * 3, "enabled": cells}), path)
-    prepare_subscriptions(spark, [dated], Schema(), str(tmp_path / "out"), on_warning=notes.append)
-    assert pq.read_table(tmp_path / "out" / "subscriptions")["enabled"].to_pylist() == [True] * 3
-    rows = read_subscriptions(spark, [dated, switched], on_note=notes.append).collect()
-    assert [row.enabled for row in rows] == [None, None, None, False, None, True]
-    assert ["pauses no rule" in str(note) for note in notes] == [True, True]
+    path = str(tmp_path / "a.parquet")
+    cells = ["yes", None, "", "Y", "t", "on", " Off", "N", "f", "2024-03-01"]
+    meant = dict(zip("abcdefghi", [True] * 6 + [False] * 3, strict=True))  # the last row is refused
+    pq.write_table(pa.table({"id": list("abcdefghij"), "expr": ["n = 1"] * 10, "enabled": cells}), path)
+    prepare_subscriptions(spark, [path], Schema(), str(tmp_path / "out"))
+    prepared = pq.read_table(tmp_path / "out" / "subscriptions").to_pylist()
+    assert {row["id"]: row["enabled"] for row in prepared} == meant
+    for frame in read_subscriptions(spark, [path]), spark.read.parquet(path):
+        rows = standard_rows(frame).collect()
+        assert {row.id: row.enabled is not False for row in rows if row.error is None} == meant
+    dated = spark.sql("values ('a', 'n = 1', timestamp'2024-03-01') as t(id, expr, enabled)")
+    assert standard_rows(dated).first().error
+    decimal = spark.sql("values ('a', 'n = 1', cast(0 as decimal(38, 10))) as t(id, expr, enabled)")
+    assert standard_rows(decimal).select("enabled", "error").first() == (False, None)
 
 
 def test_an_odd_cell_resumes_no_rule(spark: Any, tmp_path: Path) -> None:

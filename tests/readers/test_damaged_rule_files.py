@@ -142,7 +142,7 @@ def applied(folder: Path, name: str, data: bytes) -> Outcome:
     except CallerError:
         return Outcome([], True)
     rules = [rule for rule in files.rules if rule["expr"] not in ("sound > 1", "first > 1")]
-    return Outcome(rules, bool(files.bad or files.without_rules))
+    return Outcome(rules, bool(files.bad or files.omissions.without_rules))
 
 
 def whole(folder: Path, name: str) -> list[dict[str, Any]]:
@@ -280,8 +280,11 @@ def test_a_skipped_file_is_in_doubt_if_it_has_rules(
     (tmp_path / name).write_text(text)
     (tmp_path / "sound.txt").write_text("sound > 1\n")
     files = RuleFiles((str(tmp_path),), "s", ReadOptions(), None)
-    assert len(files.rules) == 1 and not files.bad and bool(files.without_rules) == (line is not None)
-    assert [doubt.rpartition(" in line ")[2] for doubt in files.doubts.values()] == [str(line)] * bool(line)
+    assert (
+        len(files.rules) == 1 and not files.bad and bool(files.omissions.without_rules) == (line is not None)
+    )
+    doubts = files.omissions.without_rules.values()
+    assert [doubt.rpartition(" in line ")[2] for doubt in doubts] == [str(line)] * bool(line)
 
 
 @pytest.mark.parametrize("has_marker", [True, False])

@@ -9,8 +9,7 @@ from typing import Any
 import pytest
 
 from pubsub_cluster.gateway.api.sets import _items
-from pubsub_cluster.readers import Note, SubscriptionReader
-from pubsub_cluster.readers.rules.collections import Incomplete
+from pubsub_cluster.readers import BadLine, SubscriptionReader
 from tests.support.rule_files import read, resource
 
 A, B = (f"aws_cloudwatch_event_rule.{name}" for name in "ab")
@@ -51,9 +50,9 @@ def change(address: str, action: str, **members: Any) -> list[dict[str, Any]]:
 )
 def test_an_export_that_leaves_rules_out_cannot_be_applied(document: Any, message: str | None) -> None:
     text = json.dumps(document).encode()
-    notes: list[Note] = []
-    list(SubscriptionReader(io.BytesIO(text), on_note=notes.append).items())
-    of_files = [each.text.error() for each in notes if isinstance(each.text, Incomplete)]
+    bad: list[BadLine] = []
+    list(SubscriptionReader(io.BytesIO(text), on_bad=bad.append, on_note=lambda _: None).items())
+    of_files = [each.error for each in bad]
     over_http = [each for each in _items(text, None, []) if isinstance(each, Exception)]
     for errors in (of_files, over_http):
         assert [str(message) in str(each) for each in errors] == ([True] if message else [])
@@ -77,10 +76,10 @@ FUNCTION = '{"Type": "AWS::Serverless::Function", "Properties": {"Events": {"E":
         ('[{"expr": "n = 1", "metadata": {"expr": 1}}]', None),
     ],
 )
-def test_a_repeated_key_that_hides_rules_is_noted(text: str, key: str | None) -> None:
-    notes: list[Note] = []
-    list(SubscriptionReader(io.BytesIO(text.encode()), on_note=notes.append).items())
-    gaps = [each.text for each in notes if isinstance(each.text, Incomplete)]
+def test_a_repeated_key_that_hides_rules_is_an_error(text: str, key: str | None) -> None:
+    bad: list[BadLine] = []
+    list(SubscriptionReader(io.BytesIO(text.encode()), on_bad=bad.append, on_note=lambda _: None).items())
+    gaps = [str(each.error) for each in bad]
     assert [f"{key!r} occurs twice" in each for each in gaps] == ([True] if key else [])
 
 

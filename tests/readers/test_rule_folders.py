@@ -44,19 +44,18 @@ def test_a_file_that_lost_its_content_is_an_error_among_others(folder: Path, nam
         assert {"expr": "sound > 1"} in list(read_subscriptions(given, on_bad=bad.append)) and len(bad) == 1
 
 
-def test_an_empty_file_by_itself_has_no_rules(tmp_path: Path) -> None:
+def test_an_empty_file_by_itself_is_an_error(tmp_path: Path) -> None:
     (tmp_path / "a.yaml").touch()
-    with pytest.warns(UserWarning, match="the file is empty"):
-        assert not list(read_subscriptions(tmp_path / "a.yaml"))
+    with pytest.raises(CallerError, match="the file is empty"):
+        list(read_subscriptions(tmp_path / "a.yaml"))
 
 
 def test_replacing_pauses_a_rule_that_was_disabled(tmp_path: Path) -> None:
     engine, path = Engine(), tmp_path / "aws.json"
     for state, matches in (("ENABLED", ["a"]), ("DISABLED", [])):
         path.write_text(json.dumps({"Name": "a", "State": state, "EventPattern": {"n": [1]}}))
-        engine.subscribe_many(read_subscriptions(path), replace=True)
+        engine.subscribe_many(list(read_subscriptions(path)), replace=True)
         assert engine.match({"n": 1}) == matches
-    assert not list(read_subscriptions(path))
 
 
 @pytest.mark.parametrize("text", SETTINGS)
@@ -64,11 +63,11 @@ def test_replacing_pauses_a_rule_that_was_disabled(tmp_path: Path) -> None:
 def test_settings_are_never_applied_as_rules(folder: Path, ending: str, text: str) -> None:
     (path := folder / f"deploy.{ending}").write_text(text)
     files = applied(folder)
-    assert (len(files.rules), files.bad, files.without_rules) == (1, [], [])
+    assert (len(files.rules), files.bad, files.omissions.without_rules) == (1, [], {})
     assert len(list(read_subscriptions(folder))) == 1
     path = path.rename(path.with_stem("eu"))
     files = applied(folder)
-    assert files.bad or (len(files.rules) == 1 and files.without_rules)
+    assert files.bad or (len(files.rules) == 1 and files.omissions.without_rules)
     assert applied(path).rules
 
 
@@ -99,4 +98,4 @@ def state(*resources: Any) -> dict[str, Any]:
 def test_a_file_with_other_content_was_not_emptied(folder: Path, document: Any, may_be_emptied: bool) -> None:
     (folder / "a.json").write_text(json.dumps(document))
     files = applied(folder)
-    assert (len(files.rules), files.bad, bool(files.without_rules)) == (1, [], may_be_emptied)
+    assert (len(files.rules), files.bad, bool(files.omissions.without_rules)) == (1, [], may_be_emptied)

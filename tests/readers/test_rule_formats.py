@@ -246,7 +246,7 @@ def test_terraform_plan_names_what_is_unknown() -> None:
 
 def test_rule_lists_report_missing_pages_and_long_targets(monkeypatch: pytest.MonkeyPatch) -> None:
     rule = {"Name": "a", "EventPattern": '{"a": [1]}', "Targets": [{"Id": "t", "Input": "x" * 5_000}]}
-    items, _, [incomplete, shortened] = read({"Rules": [rule], "NextToken": "more"})
+    items, [incomplete], [shortened] = read({"Rules": [rule], "NextToken": "more"})
     assert "NextToken" in incomplete and "only their Id and Arn" in shortened
     assert items["a"]["metadata"] == {"Targets": [{"Id": "t"}]}
     monkeypatch.setattr(file_kinds, "LINE_SIZE_BYTES_MAX", 100)  # a longer list is streamed
@@ -312,8 +312,8 @@ def test_damaged_documents_in_a_folder_are_errors(tmp_path: Path) -> None:
     (tmp_path / "empty.json").touch()
     (tmp_path / "none.yaml").write_text("[]")
     (tmp_path / ".gitkeep").touch()
-    items, [commented], notes = read(tmp_path)
-    assert not items and "not valid JSON" in commented and "empty.json: the file is empty" in str(notes)
+    items, [commented, empty], _ = read(tmp_path)
+    assert not items and "not valid JSON" in commented and "the file is empty" in empty
 
 
 @pytest.mark.parametrize(
@@ -341,7 +341,7 @@ def test_only_the_current_templates_of_a_cloud_assembly_are_read(tmp_path: Path)
         items, errors, _ = read(given)
         assert (set(items), errors) == ({"Orders", "Inner", "Test/Orders", "Prod/Orders"}, [])
     (folder / "assembly-Prod" / "Prod.template.json").unlink()
-    assert "Prod.template.json is missing" in str(read(folder).notes)
+    assert "Prod.template.json is missing" in str(read(folder).errors)
     (folder / "manifest.json").write_text('{"version": "36')
     assert "manifest.json cannot be read" in str(read(folder).errors)
 

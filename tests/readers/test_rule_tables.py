@@ -54,21 +54,15 @@ def test_enabled_takes_floats_and_missing_values(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("cells", "is_stopped"),
-    [
-        (["false", "true", "ture"], True),
-        (["ture", "true", "0"], True),
-        (["no", "#N/A"], True),
-        (["2026-01-01", "", "yes"], False),
-    ],
+    "cells", [["false", "true", "ture"], ["ture", "true", "0"], ["no", "#N/A"], ["2026-01-01", "", "yes"]]
 )
-def test_a_false_value_among_other_values_stops_apply(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, cells: list[str], is_stopped: bool
+def test_a_cell_that_is_no_truth_value_stops_apply(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, cells: list[str]
 ) -> None:
     monkeypatch.setattr(source, "CHUNK_SIZE_BYTES", 1)  # a block for each row
     files = files_of(tmp_path / "r.csv", table(cells))
-    assert len(files.rules) == len(cells) - is_stopped
-    assert ["not a truth value" in str(bad.error) for bad in files.bad] == [True] * is_stopped
+    assert len(files.rules) == len(cells) - 1
+    assert ["not a truth value" in str(bad.error) for bad in files.bad] == [True]
 
 
 def test_a_rule_marked_false_is_never_active(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -76,8 +70,4 @@ def test_a_rule_marked_false_is_never_active(tmp_path: Path, monkeypatch: pytest
     for cells in itertools.product(["yes", "no", "tbd", ""], repeat=3):
         rules = files_of(tmp_path / "r.csv", table(list(cells))).rules
         states = {rule["id"]: rule.get("enabled", True) for rule in rules}
-        is_switch = "no" in cells
-        assert states == {
-            f"r{i}": cell != "no" for i, cell in enumerate(cells) if cell != "tbd" or not is_switch
-        }
-        assert any("metadata" in rule for rule in rules) == ("tbd" in cells and not is_switch)
+        assert states == {f"r{i}": cell != "no" for i, cell in enumerate(cells) if cell != "tbd"}

@@ -9,10 +9,11 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from pubsub_cluster.api.file_items import FileItems, keep_disabled
-from pubsub_cluster.api.plans import Definition, Plan, refusal
+from pubsub_cluster.api.file_items import FileItems, Omissions
+from pubsub_cluster.api.plans import NOTHING_APPLIED, Definition, Plan, refusal
 from pubsub_cluster.base.errors import (
     CallerError,
+    DuplicateIdError,
     LimitError,
     PreconditionError,
     PubSubError,
@@ -63,7 +64,7 @@ class SetCalls(PreviewCalls, ConsumeCalls):
         name : str
         rules : iterable of mapping
             As for `subscribe_many`, such as from `read_subscriptions`. A rule without an id gets one from its
-            content. Omitted fields return to their defaults.
+            content. Omitted fields return to their defaults, but a rule that has an owner must name one.
         owner : str, optional
             The owner of the rules that do not name one.
         queues : mapping, optional
@@ -72,7 +73,7 @@ class SetCalls(PreviewCalls, ConsumeCalls):
         dry_run : bool
             Check everything and change nothing. The plan then has each rule's effect on recent events.
         allow_empty : bool
-            Allow `rules` to be empty. By default, removing all of a set's rules is refused.
+            Remove rules although `rules`, or one of the files that it is read from, has none.
         adopt : bool
             Take over subscriptions that have one of the ids and belong to no set.
 
@@ -82,14 +83,25 @@ class SetCalls(PreviewCalls, ConsumeCalls):
             A rule or queue is refused, and nothing has changed. ``fields["errors"]`` lists ``id`` and
             ``error`` of the refused rules.
         """
-        keep_disabled(rules)
+        dry_run, allow_empty = flag("dry_run", dry_run), flag("allow_empty", allow_empty)
         definition = await self._compute(partial(Definition, check_label(name, "set"), rules, owner))
-        if isinstance(rules, FileItems) and rules.incomplete:
-            raise rules.incomplete[0]
-        if isinstance(rules, FileItems) and rules.settings:
-            await self._check_settings(definition, rules.settings, owner)
-        flags = flag("dry_run", dry_run), flag("allow_empty", allow_empty), flag("adopt", adopt)
-        return await self._apply(definition, queues, *flags)
+        if isinstance(rules, FileItems):
+            await self._check_omissions(definition, rules.omissions, owner, allow_empty or dry_run)
+        return await self._apply(definition, queues, dry_run, allow_empty, flag("adopt", adopt))
+
+    async def _check_omissions(
+        self, definition: Definition, omissions: Omissions, owner: str | None, allow_empty: bool
+    ) -> None:
+        """Refuse to remove rules that may be in what was not read."""
+        error = omissions.error
+        if error is None and omissions.without_rules and definition.rules and not allow_empty:
+            removed = (await self._digests(definition.name)).keys() - definition.rules.keys()
+            error = omissions.removal_doubt(definition.name, list(removed))
+        if error is not None:
+            error.condition = NOTHING_APPLIED + error.condition
+            raise error
+        if omissions.settings:
+            await self._check_settings(definition, omissions.settings, owner)
 
     async def _check_settings(
         self, definition: Definition, settings: dict[str, list[dict[str, Any]]], owner: str | None
@@ -190,6 +202,7 @@ class SetCalls(PreviewCalls, ConsumeCalls):
                 remedy="If that is intended, confirm it with `allow_empty` (--allow-empty).",
                 removed_count=len(plan.removed),
             )
+        await self._check_owners(definition, plan)
         size_bytes_max = await self._catalogue.limit("batch_size_bytes_max")
         buffers = await self._compute(partial(definition.buffers, plan, size_bytes_max))
         if definition.errors:
@@ -204,6 +217,20 @@ class SetCalls(PreviewCalls, ConsumeCalls):
         if reply["errors"]:
             raise refusal(reply["errors"], reply["error_count"])
         return replace(plan, warnings=abandoned + reply["warnings"])
+
+    async def _check_owners(self, definition: Definition, plan: Plan) -> None:
+        """Refuse a forgotten `owner`. The cluster cannot see it for rules whose ids come from their owner."""
+        if plan.removed and (added := await self._compute(partial(definition.ownerless, plan.added))):
+            described = await self._catalogue.describe(plan.removed[:REPORTED_MAX], False)
+            owners = Counter(one["owner"] for one in described if not isinstance(one, PubSubError))
+            for owner, _ in owners.most_common(1):
+                earlier = await self._compute(partial(Definition, definition.name, added, owner))
+                if owner != DEFAULT_OWNER and not earlier.rules.keys().isdisjoint(plan.removed):
+                    raise DuplicateIdError(
+                        f"{NOTHING_APPLIED}a subscription has an owner, and its rule names none",
+                        seen=owner,
+                        remedy="Name its owner, in the rule or with `owner`.",
+                    )
 
     async def _alarm_warnings(self, plan: Plan, definition: Definition) -> list[dict[str, Any]]:
         """Warn of what queues forget of rules that are removed, or made anew for another owner."""

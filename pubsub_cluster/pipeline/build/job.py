@@ -30,7 +30,7 @@ from pyspark.errors import PySparkException
 from pyspark.sql import DataFrame, SparkSession, Window
 from pyspark.sql import functions as F
 
-from pubsub_cluster.base.errors import CallerError, ExpressionError, StoreError
+from pubsub_cluster.base.errors import CallerError, StoreError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.base.user_warnings import SubscriptionWarning, warn
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
@@ -45,6 +45,7 @@ from pubsub_cluster.pipeline.build.parts import (
 from pubsub_cluster.pipeline.build.subscription_rows import SPARK_TYPES, standard_table
 from pubsub_cluster.pipeline.build.workspace import RemoteWorkspace, Report, SharedWorkspace, Task, Workspace
 from pubsub_cluster.pipeline.io.bad_files import LEAVE_OUT, bad_file
+from pubsub_cluster.pipeline.io.enabled_column import with_boolean_enabled
 from pubsub_cluster.pipeline.io.records import with_standard_names
 from pubsub_cluster.pipeline.layers import LAYER_FACT
 from pubsub_cluster.pipeline.outputs import check_output, inputs_of
@@ -380,15 +381,8 @@ def standard_rows(subscriptions: DataFrame) -> DataFrame:
             limit=["id", "expr"],
             remedy="Prepare them: pubsub-cluster pipeline prepare",
         )
-    subscriptions = standard_table(subscriptions)
+    subscriptions = with_boolean_enabled(standard_table(subscriptions))
     known = set(subscriptions.columns)
-    if "enabled" in known:  # a plain cast could turn a misspelt "false" into null, which means true
-        enabled = F.expr("try_cast(enabled AS boolean)")
-        is_invalid = enabled.isNull() & F.col("enabled").isNotNull()
-        for name, text in (("error", "`enabled` must be true or false"), ("code", ExpressionError.code)):
-            other = F.col(name) if name in known else F.lit(None)
-            subscriptions = subscriptions.withColumn(name, F.when(is_invalid, text).otherwise(other))
-        subscriptions, known = subscriptions.withColumn("enabled", enabled), known | {"error", "code"}
     wanted = []
     for name, kind in COLUMNS.items():
         column = F.col(name) if name in known else F.lit(None)

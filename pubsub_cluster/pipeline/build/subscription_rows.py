@@ -26,7 +26,7 @@ from pubsub_cluster.language.dialects.exports import RULE_LIST
 from pubsub_cluster.language.record import record_of
 from pubsub_cluster.pipeline.build.fragments import COLUMNS
 from pubsub_cluster.pipeline.io.bad_files import LEAVE_OUT, bad_file
-from pubsub_cluster.pipeline.io.enabled_column import SPARK_BOOLEANS, with_boolean_enabled
+from pubsub_cluster.pipeline.io.enabled_column import with_boolean_enabled
 from pubsub_cluster.pipeline.io.paths import absolute, local_path
 from pubsub_cluster.pipeline.io.records import (
     columns_of,
@@ -108,7 +108,7 @@ def read_subscriptions(
             elif DOCUMENT_NAME.fullmatch(path) or (is_line_file(path) and _has_documents(spark, path)):
                 rows = _documents(spark, path, dialect, on_note, values)
             elif not is_line_file(path):
-                rows = standard_table(_table(spark, path, on_note), dialect)
+                rows = standard_table(_table(spark, path), dialect)
             else:
                 rows = _lines(spark, path, dialect)
             _ = rows.schema  # force analysis, which Spark Connect defers
@@ -191,11 +191,11 @@ def rows_of_files(found: FileContents) -> list[dict[str, Any]]:
     return rows + [row_of_line(msgspec.json.encode(item), path) for path, _, item in found.items]
 
 
-def _table(spark: SparkSession, path: str, on_note: OnNote | None) -> DataFrame:
+def _table(spark: SparkSession, path: str) -> DataFrame:
     # By default Spark takes the columns from one file, and would ignore a window that only the others have.
     stored = spark.read.option("mergeSchema", "true").parquet(escape_existing(path))
     table = with_standard_names(stored.withColumn("file", F.col("_metadata.file_path")))
-    return with_boolean_enabled(table, lambda text: _report(Note(path, text), on_note), SPARK_BOOLEANS)
+    return with_boolean_enabled(table)
 
 
 def _report(note: Note, on_note: OnNote | None) -> None:

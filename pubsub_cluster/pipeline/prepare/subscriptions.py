@@ -512,7 +512,7 @@ def prepare_subscriptions(
         frames, good = read_frames(spark, good)
         if not on_driver:
             good.check_readable()
-        frames = [with_text_enabled(frame, on_warning) for frame in frames]
+        frames = [with_text_enabled(frame) for frame in frames]
         validated = [read_subscriptions(frames, form).mapInArrow(work, _SPARK)] if frames else []
         # Persisted because the result is written to two outputs.
         outcome = reject_duplicates(union_of([*validated, *on_driver]), replace).persist()

@@ -24,7 +24,7 @@ from pubsub_cluster.readers.containers import UnsupportedFormatError
 from pubsub_cluster.readers.formats.csv_rows import dialect_of
 from pubsub_cluster.readers.formats.registry import CSV, JSON, NDJSON, XLSX, Format, refuse_markup
 from pubsub_cluster.readers.formats.workbook import Sheet, read_workbook, sheet_named
-from pubsub_cluster.readers.rules.gaps import Lost, header_gap, watch_last_row, watch_pages
+from pubsub_cluster.readers.rules.gaps import header_gap, watch_last_row, watch_pages
 from pubsub_cluster.readers.rules.other_files import FORMATS_REMEDY, DoubtfulFileError, NoRulesError
 from pubsub_cluster.readers.source import LINE_SIZE_BYTES_MAX, Source, encode_record
 from pubsub_cluster.readers.streams import Stream
@@ -32,7 +32,8 @@ from pubsub_cluster.readers.streams import Stream
 YAML_SUFFIXES = (".yaml", ".yml")
 DOCUMENT_SUFFIXES = (".json", *YAML_SUFFIXES)
 LINES = NDJSON._replace(read=Source.line_blocks)
-BOOLEANS = dict.fromkeys(("true", "yes", "on", "1"), True) | dict.fromkeys(("false", "no", "off", "0"), False)
+BOOLEANS = dict.fromkeys(("true", "t", "yes", "y", "on", "1"), True)
+BOOLEANS |= dict.fromkeys(("false", "f", "no", "n", "off", "0"), False)
 SAMPLE_LINES_MAX = 100
 
 _RULE_SUFFIXES = (
@@ -100,10 +101,10 @@ def rule_format(source: Source, dialect: str | None) -> Format:
         source.wait_for_lines(4)  # a pipe may deliver a document line by line
     head = source.head.lstrip()
     if not head and source.suffix in DOCUMENT_SUFFIXES:
-        source.note(Lost("the file is empty, as after a failed export. Delete it, or write [] in it."))
+        source.note(Incomplete("the file is empty, as after a failed export. Delete it, or write [] in it."))
     has_signature = _PACKED_NAME.fullmatch(source.name) or (head and source.suffix in (".csv", ".tsv"))
     if has_signature and re.fullmatch(rb"[\w.\x80-\xff]*", head):  # PK, PAR1 and id are valid expressions
-        source.note(Lost("the file has only a few bytes, so it seems to be cut off. Replace it."))
+        source.note(Incomplete("the file has only a few bytes, so it seems to be cut off. Replace it."))
     if source.options.records is None and RULE_LIST.match(head) and _is_too_long_for_a_record(source):
         source.options = replace(source.options, records="Rules")
     if source.options.records == "Rules":

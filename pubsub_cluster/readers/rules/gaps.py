@@ -16,12 +16,6 @@ _RUNS_ON = re.compile(rb"(?:\r|\v|\f|\xc2\x85|\xe2\x80[\xa8\xa9])[ \t]*+\S|\0").
 _has_suspect_byte = re.compile(rb"[\r\v\f\x85\xa8\xa9\0]").search  # several times as fast
 
 
-class Lost(Incomplete):
-    """The text of a note that nothing is left of a file's content."""
-
-    __slots__ = ()
-
-
 def comment_gap(line: bytes, number: int) -> Incomplete | None:
     """Return a note if a comment seems to run on into further lines."""
     if _has_suspect_byte(line) and _RUNS_ON(line) and line.lstrip().startswith(COMMENT_STARTS):

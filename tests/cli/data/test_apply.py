@@ -115,7 +115,7 @@ def test_an_incomplete_export_removes_nothing(run, client, tmp_path, text, cause
     for paths in ([tmp_path], tmp_path.iterdir()):
         assert cause in run("apply", *paths, "--name", "s", exit_code=1).stderr
     assert cause in run("apply", tmp_path, "--name", "s", "--allow-empty", exit_code=1).stderr
-    with pytest.warns(UserWarning), pytest.raises(CallerError, match=cause):
+    with pytest.raises(CallerError, match=cause):
         client.apply("s", read_subscriptions(tmp_path))
     assert matching(client, n=1) == ["a"]
 
