@@ -607,7 +607,7 @@ def rotate_secret(connect: Callable[[], Client], name: str, as_json: bool) -> No
     "--all",
     "resumes_all",
     is_flag=True,
-    help="Resume all queues that `start --suspend-queues` has suspended. With --tenant, only that tenant's.",
+    help="Resume all queues that a start has suspended. With --tenant, only that tenant's.",
 )
 @cluster_options
 @json_option

@@ -40,9 +40,9 @@ from pubsub_cluster.coordinator.queues.backlog.queues import (
 )
 from pubsub_cluster.coordinator.queues.backlog.stored import Command
 from pubsub_cluster.coordinator.queues.changed_settings import (
+    changed_settings,
     check_kept_credentials,
     gives_webhook_field,
-    with_kept_settings,
 )
 from pubsub_cluster.coordinator.queues.consuming.webhook_feed import WebhookFeed
 from pubsub_cluster.coordinator.queues.figures import describe
@@ -287,7 +287,7 @@ class QueueHandler:
         self.durable.after_checkpoint(partial(self._respond, identity, message, command.result))
 
     def _resume_all(self, identity: bytes, message: Message, who: Principal, digest: str) -> Steps[None]:
-        """End ``--suspend-queues`` for the sender's queues; for the cluster's owner, in all tenants."""
+        """End a start's suspension of the sender's queues; for the cluster's owner, in all tenants."""
         queues = self.durable.outbox.queues
         chosen = queues if who == LOCAL_OWNER else queues.of_tenant(who.scope.tenant)
         own = [one for one in chosen if is_visible(one, who.scope)]
@@ -395,9 +395,7 @@ class QueueHandler:
                         remedy="Omit it, or use an account without --owner.",
                     )
             given = given | own
-        if before is not None and isinstance(given, dict):
-            given = with_kept_settings(before, given)
-        settings = read_settings(given)
+        settings = read_settings(given) if before is None else changed_settings(before, given)
         for name in settings.owners or filter(None, [settings.owner_prefix]):
             qualified(scope.tenant, check_name(name, what="owner", limits=self.limits, error=CallerError))
         if settings.webhook is not None:

@@ -13,7 +13,7 @@ import msgspec
 
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.coordinator.queues.backlog.queues import NO_ACCOUNT, NO_SECRET, NO_URL, Definition
-from pubsub_cluster.protocol.queues import Webhook
+from pubsub_cluster.protocol.queues import QueueSettings, Webhook, read_settings
 
 ALTERNATIVES = {
     "owners": "owner_prefix",
@@ -22,13 +22,22 @@ ALTERNATIVES = {
     "digest_at": "digest_s",
 }
 """A queue has only one setting of each pair, so giving one replaces the other."""
+KEPT_NOTE = "The queue keeps its other settings; to remove one, give it as null or None, or use --reset."
 
 
-def with_kept_settings(before: Definition, given: dict[str, Any]) -> dict[str, Any]:
-    """Return the settings of a request, completed by the stored ones."""
+def changed_settings(before: Definition, given: object) -> QueueSettings:
+    """Return the settings of a request, completed by the stored ones; raises `CallerError`."""
+    try:
+        return read_settings(_with_kept(before, given) if isinstance(given, dict) else given)
+    except CallerError as error:  # the setting at fault may be a stored one
+        error.remedy = f"{error.remedy or ''} {KEPT_NOTE}".lstrip()
+        raise
+
+
+def _with_kept(before: Definition, given: dict[str, Any]) -> dict[str, Any]:
     kept = msgspec.to_builtins(before.settings)
     for name, alternative in ALTERNATIVES.items():
-        if given.get(name):
+        if given.get(name) not in (None, 0):
             del kept[alternative]
     settings = kept | given
     if kept["webhook"] is not None and isinstance(given.get("webhook"), dict):

@@ -119,7 +119,7 @@ def queue_totals(status: dict[str, Any]) -> dict[str, Any]:
 
 
 def catching_up_notice(count: int) -> str:
-    """Say that ``start --suspend-queues`` still holds some queues."""
+    """Say that some queues are still suspended by a start."""
     return f"{_counted(count, 'queue is', 'queues are')} suspended until `pubsub-cluster queue resume --all`"
 
 

@@ -28,7 +28,7 @@ ERROR_LENGTH_MAX = 200
 KEY_TTL_S_DEFAULT, KEY_TTL_S_MAX = 30 * 86_400.0, 3_660 * 86_400.0
 WEEKDAYS = ("Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun")
 DIGEST_TIME = rf"^(({'|'.join(WEEKDAYS)}) )?([01][0-9]|2[0-3]):[0-5][0-9](:[0-5][0-9])?$"
-CATCHING_UP = "the cluster was started with --suspend-queues"  # a value of `suspended`
+CATCHING_UP = "the cluster was started on a backup, or with --suspend-queues"  # a value of `suspended`
 KEY_PARTS_MAX = 32
 SILENCE_S_MIN = 0.1
 _LAST_SETTING_OF_0_2_0 = "time_zone"  # later fields of `QueueSettings` follow it
@@ -313,9 +313,9 @@ def _check_silence(settings: QueueSettings) -> None:
         )
     for name, is_given, remedy in (
         ("hold_s", settings.hold_s is not None, "Add that time to `silence_s`, or use two queues."),
-        ("event_time", settings.event_time, "Omit it: a silent key has no event to tell the time."),
-        ("repeat", settings.repeat, "Omit it: a reminder takes a match, which ends the silence."),
-        ("notify_once", settings.notify_once, "Omit it: each silence is reported once."),
+        ("event_time", settings.event_time, "Remove it: a silent key has no event to tell the time."),
+        ("repeat", settings.repeat, "Remove it: a reminder takes a match, which ends the silence."),
+        ("notify_once", settings.notify_once, "Remove it: each silence is reported once."),
     ):
         if is_given and settings.silence_s is not None:
             raise CallerError(f"a queue cannot have both `silence_s` and `{name}`", remedy=remedy)
@@ -351,7 +351,7 @@ def _check_alerts(settings: QueueSettings) -> None:
             )
     if settings.event_time and not (settings.hold_s or settings.cooldown_s):
         raise CallerError(
-            "`event_time` has no time to measure", remedy="Set `hold_s` or `cooldown_s`, or omit it."
+            "`event_time` has no time to measure", remedy="Set `hold_s` or `cooldown_s`, or remove it."
         )
     if settings.notify_cleared and settings.webhook is not None and settings.webhook.body == "event":
         raise CallerError(
@@ -366,7 +366,9 @@ def _check_digest_time(settings: QueueSettings) -> None:
     if settings.time_zone == "UTC":
         return
     if settings.digest_at is None:
-        raise CallerError("`time_zone` has no effect without `digest_at`", remedy="Add it, or omit the zone.")
+        raise CallerError(
+            "`time_zone` has no effect without `digest_at`", remedy="Add it, or remove the zone."
+        )
     try:
         zoneinfo.ZoneInfo(settings.time_zone)
     except (zoneinfo.ZoneInfoNotFoundError, ValueError, OSError):

@@ -11,6 +11,7 @@ from record_queues import ALARM_TENANT, EVENTS, FREEZER, RULES, TENANT, start
 from record_release import unpack
 from standardwebhooks import Webhook
 
+from pubsub_cluster.protocol.queues import Webhook as Settings
 from tests.support.webhook_server import WebhookServer
 
 WITH_ALARMS = ["0.3.0", *VERSIONS]
@@ -28,6 +29,9 @@ def stored(version: str, tmp_data_dir: Path) -> Path:
 def assert_defined(client, recorded, names):
     for name, queue in recorded.items():
         now = client.queue_get(name)
+        if queue["webhook"]:  # it dropped by default, and its whole URL was shown
+            origin = Settings(queue["webhook"]["url"]).origin
+            queue = queue | {"on_full": "refuse", "webhook": queue["webhook"] | {"url": origin}}
         assert all(now[one] == queue[one] for one in names if one in queue), (now, queue)
         assert (queue["webhook"] or {}).items() <= (now["webhook"] or {}).items()
     assert client.set_members("offers") == ["cheap", "paused"]
@@ -67,7 +71,7 @@ def test_released_queues_deliver_what_was_waiting(stored, version):
             assert {item.ids for item in items} == {("cheap",)}
             assert name != "plain" or items[0].metadata == [RULES[0]["metadata"]]
 
-        client.queue_put("hook", webhook={"url": target.url, "body": "event"})
+        client.queue_put("hook", webhook={"url": target.url, "body": "event", "headers": None})
         client.queue_resume("hook")
         signed = [Webhook(recorded["secret"]).verify(one.body, one.headers) for one in target.take(3)]
         assert sorted(signed, key=str) == EVENTS

@@ -59,6 +59,16 @@ def test_a_queue_is_created_replaced_listed_and_deleted(http: httpx.Client) -> N
         assert (response.status_code, response.json()["code"]) == (404, "unknown_queue")
 
 
+def test_put_keeps_omitted_settings_and_resets_null_ones(http: httpx.Client) -> None:
+    http.put(QUEUE, json={"owners": ["ann"], "key": "id", "webhook": {"url": HOOK, "batch_max": 5}})
+    stored = http.put(QUEUE, json={"key": None, "webhook": {"timeout_s": 3}}).json()
+    assert (stored["owners"], stored["key"], stored["on_full"]) == (["ann"], None, "refuse")
+    assert [stored["webhook"][name] for name in ("url", "batch_max", "timeout_s")] == [HOOK[:-5], 5, 3]
+    assert http.put(QUEUE, json={"owner": None}).status_code == 422
+    http.put("/v1/sets/s", json={"rules": [{"expr": "a = 1"}], "queues": {"q": {}}}).raise_for_status()
+    assert [http.get(QUEUE).json()[name] for name in ("owners", "webhook")] == [None, None]
+
+
 def test_a_receive_acknowledges_first(http: httpx.Client) -> None:
     prepare(http, "ann")
     publish(http, 1, 2)

@@ -10,7 +10,7 @@ from pubsub_cluster import CallerError
 from pubsub_cluster.coordinator.queues.deduplication import planning, silence, table
 from pubsub_cluster.coordinator.queues.store.state import reading
 from tests.simulation.cluster import SimulatedCluster
-from tests.support.queue_items import drain
+from tests.support.queue_items import drain, put_whole
 
 START_S = 1_700_000_000
 SILENT = {"key": "k", "silence_s": 100, "notify_cleared": True}
@@ -74,9 +74,9 @@ def test_messages_equal_a_model_across_batches_edits_and_crashes(fleet, seed):
     for at, own in enumerate(
         [{}, {"order_by": "t"}, {"cooldown_s": 350 * (seed == 0)}, {"notify_cleared": False}]
     ):
-        fleet.client.queue_put(f"q{at}", **SILENT | own)
+        put_whole(fleet.client, f"q{at}", **SILENT | own)
         models[f"q{at}"] = Model(**SILENT | own)
-    fleet.client.queue_put("q", key="k", hold_s=50, notify_cleared=True)
+    put_whole(fleet.client, "q", key="k", hold_s=50, notify_cleared=True)
     fleet.publish(0, [{"k": key, "t": 0} for key in "abcd"])
     for step in range(50):
         cluster.patch.setattr(planning, "AT_ONCE_KEYS_MAX", draw.choice([-1, 99, 99]))
@@ -171,10 +171,10 @@ def test_a_crash_right_after_a_change_of_the_pause_loses_no_alarm(fleet, lost):
 def test_a_rule_that_was_off_waits_again(fleet, how):
     fleet.told(a=1, b=1)
     fleet.client.update("alive", valid_until="2020-01-01" if how == "expiry" else None)
-    fleet.client.queue_put("q", **SILENT, owners=["bob" if how == "owners" else "ann"])
+    put_whole(fleet.client, "q", **SILENT, owners=["bob" if how == "owners" else "ann"])
     assert fleet.told(100, b=1) + fleet.told(99) == []
     fleet.client.update("alive", valid_until=None)
-    fleet.client.queue_put("q", **SILENT)
+    put_whole(fleet.client, "q", **SILENT)
     assert fleet.told(1) + fleet.told(50, b=1) == [] and fleet.told(50) == ["a"]
 
 
@@ -228,7 +228,7 @@ def test_without_clear_when_no_other_event_ends_the_wait(fleet):
 
 
 def test_a_digest_has_the_keys_that_are_still_silent(fleet):
-    fleet.client.queue_put("q", key="k", silence_s=100, digest_s=50)
+    put_whole(fleet.client, "q", key="k", silence_s=100, digest_s=50)
     assert fleet.told(a=1, b=1) + fleet.told(100) + fleet.told(1, b=1) == []
     fleet.client.update("alive", "v > 1")
     assert fleet.told(60) == ["a"]
@@ -236,11 +236,11 @@ def test_a_digest_has_the_keys_that_are_still_silent(fleet):
 
 def test_a_new_time_applies_at_once_and_a_new_meaning_forgets(fleet):
     assert fleet.told(a=1) + fleet.told(50, b=1) == []
-    fleet.client.queue_put("q", **SILENT | {"silence_s": 50})
+    put_whole(fleet.client, "q", **SILENT | {"silence_s": 50})
     assert fleet.told() == ["a"]
-    fleet.client.queue_put("q", key="k", hold_s=10, notify_cleared=True)
+    put_whole(fleet.client, "q", key="k", hold_s=10, notify_cleared=True)
     assert fleet.told(500, a=-1, c=1) == []
-    fleet.client.queue_put("q", **SILENT)
+    put_whole(fleet.client, "q", **SILENT)
     assert fleet.told(500) == list(fleet.client.queue_active("q")) == []
 
 
@@ -268,8 +268,8 @@ def test_a_watched_key_keeps_its_room_above_the_quota(fleet):
 
 def test_a_match_that_ends_a_silence_is_a_match_for_other_queues(fleet):
     assert fleet.told(a=1) + fleet.told(100) == ["a"]
-    fleet.client.queue_put("plain")
-    fleet.client.queue_put("keyed", key="k", notify_cleared=True)
+    put_whole(fleet.client, "plain")
+    put_whole(fleet.client, "keyed", key="k", notify_cleared=True)
     assert fleet.told(a=1) == ["-a"]
     fleet.cluster.client().scrub()
     fleet.restart()
@@ -288,5 +288,5 @@ def test_combinations_without_a_meaning_are_refused(fleet):
         "key": None,
     }.items():
         with pytest.raises(CallerError, match=f"`silence_s`.* `{name}`"):
-            fleet.client.queue_put("q", **{"key": "k", "silence_s": 5, name: value})
+            put_whole(fleet.client, "q", **{"key": "k", "silence_s": 5, name: value})
     assert fleet.client.queue_get("q")["silence_s"] == 100

@@ -17,7 +17,7 @@ from pubsub_cluster.coordinator.queues.store.outbox_store import OUTBOX_FILE
 from pubsub_cluster.protocol.health import health
 from tests.simulation import limits
 from tests.simulation.cluster import SimulatedCluster
-from tests.support.queue_items import drain
+from tests.support.queue_items import drain, put_whole
 from tests.support.scale import scaled
 
 
@@ -35,7 +35,7 @@ def client(cluster):
 
 
 def put(client, name="q", **settings):
-    client.queue_put(name, **{"key": "room", "notify_cleared": True} | settings)
+    put_whole(client, name, **{"key": "room", "notify_cleared": True} | settings)
 
 
 def read(client, *values, **more):
@@ -196,8 +196,8 @@ def test_a_timer_waits_for_an_end_that_was_accepted_in_time(cluster, client):
         (lambda client: put(client, hold_s=60, key_ttl_s=1), [10]),
         (lambda client: put(client, hold_s=60, owners=["bob"]), []),
         (lambda client: put(client, hold_s=60, key="other"), []),
-        (lambda client: client.queue_put("q", cooldown_s=5), []),
-        (lambda client: client.queue_put("q"), []),
+        (lambda client: put_whole(client, "q", cooldown_s=5), []),
+        (lambda client: put_whole(client, "q"), []),
     ],
 )
 def test_a_pending_alarm_follows_changes(cluster, client, change, expected):

@@ -7,6 +7,7 @@ other tenants, with which it shares the table of pairs, must not notice.
 import contextlib
 
 from pubsub_cluster.base.errors import CallerError, DuplicateIdError, PreconditionError, UnknownIdError
+from pubsub_cluster.protocol.queues import whole_settings
 from tests.simulation.users import PASSING_ERRORS, User
 
 TENANT, QUEUE = "churn", "changing"
@@ -48,9 +49,8 @@ class Churn(User):
                 "hold_s": choice((None, 0, 0.2)),
                 "order_by": choice((None, "n", "v")),
             }
-        await self.calls.queue_put(
-            QUEUE, owners=choice((None, ["o0"])), attempts_max=choice((1, 3)), **settings
-        )
+        settings |= {"owners": choice((None, ["o0"])), "attempts_max": choice((1, 3))}
+        await self.calls.queue_put(QUEUE, **whole_settings(settings))
 
     async def _delete(self):
         await self.calls.queue_delete(QUEUE)

@@ -47,6 +47,14 @@ def stage(outbox: Outbox, batch_id: str, counts: dict[str, int], size_bytes: int
     return outbox.stage(header) if header.shares else None
 
 
+def personal_receiver(outbox: Outbox, owner: str, name: str = "mailer"):
+    """Return a new receiver that drops when it is full."""
+    receiver = outbox.make(owner, name)
+    receiver.is_open = True
+    outbox.mark_bound(receiver)
+    return receiver
+
+
 def keep(service: DurableService, batch_id: str, events: list[bytes], owners=("ann",), fingerprint=0) -> int:
     """Store a notification for each event and owner, one chunk per event; return the record's number."""
     blocks = [
@@ -167,9 +175,11 @@ class OutboxDriver:
         self.until(lambda: self._replies)
         return self._replies.pop()
 
-    def create(self, owner: str) -> None:
+    def create(self, owner: str, is_bound: bool = False) -> None:
         """Create an owner's receiver and leave it disconnected."""
-        assert "error" not in self._reply(self.receivers.listen(b"c", "r", owner, "mailer", None))
+        assert "error" not in self._reply(
+            self.receivers.listen(b"c", "r", owner, "mailer", None, is_bound=is_bound)
+        )
         self.receivers.unlisten(b"c", owner, "mailer")
 
     def create_queue(self, name: str, **settings: Any) -> None:

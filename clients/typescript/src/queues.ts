@@ -23,7 +23,7 @@ export class Queues {
   }
 
   /** Creates a queue, or changes the settings that are given. `null` resets one to its default. */
-  async put(name: string, settings: Schemas["QueueChange"] = {}, options: ChangeOptions = {}) {
+  async put(name: string, settings: Schemas["SettingsChange"] = {}, options: ChangeOptions = {}) {
     return (
       await this.#transport.change<Reply<"put_queue">>("PUT", path(name), { ...options, body: settings })
     ).body;

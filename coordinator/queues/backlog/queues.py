@@ -75,7 +75,7 @@ class Definition(msgspec.Struct, frozen=True):
     has_indexed_alarms : bool
         It has had `notify_cleared` since this release made it, so `alarm_index` has all its open alarms.
     is_catching_up : bool
-        ``start --suspend-queues`` has suspended it, with its timers. This is apart from `suspended`, because
+        A start has suspended it, with its timers. This is apart from `suspended`, because
         a ``put`` must not end it, and its end must not resume a revoked account's webhook.
     is_on_full_chosen : bool
         ``drop_oldest`` was asked for. Up to 0.8.0 it was also the default of a webhook (`queue_migration`).

@@ -242,11 +242,10 @@ class Recorder:
                 self.alert_state.count(change)
                 self.alert_state.origins.pass_over(plan.origins + plan.passed)
             return 0
-        if self.outbox.queues.named_count:
-            withdrawals = change.update.withdrawals if change else ()
-            withdrawn = Counter(one.queue for one in withdrawals) if withdrawals else {}
-            counts = [(one.queue, one.count) for one in header.shares]
-            self._check_room(counts, size_bytes, withdrawn, is_group=bool(routed.members))
+        withdrawals = change.update.withdrawals if change else ()
+        withdrawn = Counter(one.queue for one in withdrawals) if withdrawals else {}
+        counts = [(one.queue, one.count) for one in header.shares]
+        self._check_room(counts, size_bytes, withdrawn, is_group=bool(routed.members))
         if change is not None:
             change.update.nonce = nonce
         number = self._write(header, chunks, change, now_s)

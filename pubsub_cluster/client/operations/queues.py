@@ -365,7 +365,7 @@ class QueueCalls:
     async def queue_resume(self, name: str) -> dict[str, Any]:
         """End a queue's suspension and all retry delays; return the queue's description.
 
-        An account that is bound to an owner cannot end the suspension by ``--suspend-queues``, and gets a
+        An account that is bound to an owner cannot end the suspension by a start, and gets a
         `PubSubWarning`.
         """
         found = await self._queue_request("resume", name)
@@ -378,7 +378,7 @@ class QueueCalls:
         return found
 
     async def queue_resume_all(self) -> dict[str, Any]:
-        """Resume all queues that ``start --suspend-queues`` has suspended, and return their ``count``.
+        """Resume all queues that a start has suspended, and return their ``count``.
 
         For the cluster's own user, that covers all tenants, unless the client has another `tenant` than
         ``default``. Webhooks that are suspended for another reason stay so,

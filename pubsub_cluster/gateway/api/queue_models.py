@@ -32,7 +32,7 @@ def _change_of(kind: type[Struct], name: str, **other_types: type) -> type[Struc
     return msgspec.defstruct(name, fields, namespace=described, forbid_unknown_fields=True)
 
 
-QueueChange = _change_of(QueueSettings, "QueueChange", webhook=_change_of(Webhook, "WebhookChange"))
+SettingsChange = _change_of(QueueSettings, "SettingsChange", webhook=_change_of(Webhook, "WebhookChange"))
 
 
 class ReceiveRequest(Receive, frozen=True, forbid_unknown_fields=True):

@@ -44,7 +44,7 @@ async def list_queues(caller: CurrentCaller) -> Response:
     return json_response({"items": [queue_with_times(one) for one in await caller.client.queue_list()]})
 
 
-@router.put("/{name}", **documented(models.QueueChange, models.StoredQueue, (200, 201)))
+@router.put("/{name}", **documented(models.SettingsChange, models.StoredQueue, (200, 201)))
 @body_needs(Op.QUEUE, action="put")
 async def put_queue(
     request: Request,
@@ -59,7 +59,7 @@ async def put_queue(
         if isinstance(owners := settings.get("owners"), list) and len(owners) <= OWNERS_MAX:
             settings["owners"] = list(map(name_text, owners))
         check_digest_spelling(settings)
-    read_fields(settings, models.QueueChange, "queue settings")
+    read_fields(settings, models.SettingsChange, "queue settings")
     stored, tag = await caller.client.change_queue(name, "put", conditions, settings=settings)
     return tagged_response(queue_with_times(stored), tag, 201 if stored["created"] else 200)
 

@@ -142,7 +142,21 @@ def test_webhook_secret_is_shown_once_and_header_values_are_hidden(client, queue
     assert (
         "HTTP 400, 422" in queue(*hook, "--dead-letter-status", "400", "--dead-letter-status", "422").output
     )
-    assert "require --webhook" in queue("put", "q", "--batch-max", "5", exit_code=2).stderr
+    assert "--webhook" in queue("put", "plain", "--batch-max", "5", exit_code=1).stderr
+
+
+def test_put_keeps_omitted_settings_until_they_are_reset(client, queue):
+    queue("put", "q", "--owner", "nobody", "--cooldown", "5", "--webhook", HOOK, "--header", "X-Key: a")
+    queue("put", "q", "--batch-max", "5", "--webhook-timeout", "3", "--reset", "cooldown")
+    stored = client.queue_get("q")
+    assert (stored["owners"], stored["cooldown_s"]) == (["nobody"], 0)
+    assert [stored["webhook"][name] for name in ("batch_max", "timeout_s", "headers")] == [5, 3, ["X-Key"]]
+    queue("put", "q", "--reset", "header", "--reset", "webhook-timeout")
+    assert client.queue_get("q")["webhook"] == stored["webhook"] | {"headers": [], "timeout_s": 15}
+    queue("put", "q", "--reset", "webhook")
+    assert client.queue_get("q")["webhook"] is None
+    assert "owner, owner-prefix" in queue("put", "q", "--reset", "data", exit_code=2).stderr
+    assert "Either" in queue("put", "q", "--hold", "1", "--reset", "hold", exit_code=2).stderr
 
 
 @pytest.fixture
@@ -160,7 +174,7 @@ def test_notify_once_is_set_and_shown(client, queue):
     assert client.queue_get("q")["notify_once"] and "once for each key" in queue("show", "q").stdout
 
 
-def test_the_clock_of_a_queue_is_set_and_shown(queue):
+def test_the_clock_of_a_queue_is_set_and_shown(client, queue):
     queue("put", "q", "--key", "n", "--order-by", "t", "--hold", "9", "--event-time", "--order-ttl", "3600")
     shown = queue("show", "q").stdout
     assert "t, forgotten after 1:00:00" in shown and "the events' own" in shown

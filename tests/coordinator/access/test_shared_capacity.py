@@ -20,7 +20,7 @@ from pubsub_cluster.protocol.batch import payload_from_dicts
 from pubsub_cluster.workers.retained import messages as wire
 from pubsub_cluster.workers.retained import process
 from pubsub_cluster.workers.retained.store import Batch, RetainedEvents
-from tests.support.outbox_driver import stage
+from tests.support.outbox_driver import personal_receiver, stage
 
 BUSY, QUIET = qualified("busy", "name"), qualified("quiet", "name")
 
@@ -106,8 +106,7 @@ def test_tenant_cannot_use_up_all_listeners(monkeypatch):
 @pytest.mark.parametrize("limit", [{"shares_max": 5}, {"all_size_bytes_max": 50}])
 def test_a_full_outbox_drops_notifications_of_the_largest_backlog(limit):
     outbox = Outbox(OutboxQuotas(**limit))
-    quiet, busy = outbox.make(QUIET, "d"), outbox.make(BUSY, "d")
-    quiet.is_open = busy.is_open = True
+    quiet, busy = personal_receiver(outbox, QUIET), personal_receiver(outbox, BUSY)
     for number, owner in enumerate([QUIET] * 2 + [BUSY] * 10):
         outbox.committed(stage(outbox, str(number), {owner: 1}, 10, 10).number)
     assert [(one.waiting_count, one.dropped) for one in (quiet, busy)] == [(2, 0), (3, 7)]

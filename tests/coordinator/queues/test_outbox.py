@@ -20,7 +20,7 @@ from pubsub_cluster.coordinator.queues.backlog.stored import (
     StoredShare,
 )
 from tests.support.outbox_disk import Disk
-from tests.support.outbox_driver import stage
+from tests.support.outbox_driver import personal_receiver, stage
 from tests.support.scale import scaled
 
 OWNERS, NAMES = ("ann", "bob"), ("a", "b")
@@ -58,7 +58,9 @@ class OutboxMachine(RuleBasedStateMachine):
     def make(self, owner: str, name: str) -> None:
         if self.outbox.queues.find(owner, name) is None:
             receiver = self.outbox.make(owner, name)
-            self.disk.receivers[receiver.number] = StoredQueue(receiver.number, owner, name, 0, 1, 0)
+            self.outbox.mark_bound(receiver)  # so that it drops; the recorder does the refusing
+            stored = StoredQueue(receiver.number, owner, name, 0, 1, 0, is_bound=True)
+            self.disk.receivers[receiver.number] = stored
             self.disk.last_receiver = receiver.number
             receiver.is_open = True
 
@@ -173,7 +175,7 @@ class OutboxMachine(RuleBasedStateMachine):
 
     @invariant()
     def tenant_backlog_is_the_sum_of_its_queues(self) -> None:
-        queues, backlog = self.every(), self.outbox.queues.backlog_of("default")
+        queues, backlog = self.every(), self.outbox.queues.backlog_of("default", is_personal=True)
         assert backlog.count == sum(one.held_count for one in queues)
         assert backlog.size_bytes == sum(one.size_bytes for one in queues)
 
@@ -204,7 +206,7 @@ test_outbox_against_the_model = OutboxMachine.TestCase
 def outbox_with(bounds: OutboxQuotas = BOUNDS, *owners: str) -> Outbox:
     outbox = Outbox(bounds)
     for owner in owners:
-        outbox.make(owner, "a").is_open = True
+        personal_receiver(outbox, owner, "a")
     return outbox
 
 
@@ -319,7 +321,7 @@ def test_newer_connection_gets_all_unacknowledged_notifications() -> None:
 def test_overflow_of_many_queues_needs_no_search_per_queue(monkeypatch):
     outbox, searches = Outbox(OutboxQuotas(shares_max=640)), []
     for number in range(640):
-        outbox.make(f"o{number}", "mailer").is_open = True
+        personal_receiver(outbox, f"o{number}")
     by_tenant = outbox.queues.by_tenant
     monkeypatch.setattr(outbox.queues, "by_tenant", lambda: searches.append(1) or by_tenant())
     for number in range(740):

@@ -96,6 +96,8 @@ def test_a_lost_record_is_counted_once_and_its_sequences_are_not_reused(
 
 def test_a_lost_record_that_overflows_is_not_counted_again(tmp_path: Path) -> None:
     three_batches(tmp_path)
+    with OutboxDriver(tmp_path) as outbox:
+        outbox.create("ann", is_bound=True)
     execute(tmp_path, "DELETE FROM records WHERE number = 2")
     with OutboxDriver(tmp_path, OutboxQuotas(notifications_max=1)) as outbox:
         assert (outbox.status()["waiting"], outbox.status()["dropped"]) == (1, 5)
@@ -125,7 +127,7 @@ def test_dropped_count_never_decreases(tmp_path: Path) -> None:
 
     with OutboxDriver(tmp_path, OutboxQuotas(notifications_max=1)) as outbox:
         for owner in owners:
-            outbox.create(owner)
+            outbox.create(owner, is_bound=True)
         outbox.publish("b1", [1, 2, 3], owners)
         outbox.publish("b2", [4], owners[1:])
         outbox.forget(owners[1])

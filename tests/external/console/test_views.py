@@ -374,9 +374,7 @@ def test_a_queue_is_created_edited_and_deleted(page, visit, client, expect, scre
     page.get_by_label("Key", exact=True).fill("host\ndisk")
     page.get_by_label("Notify when cleared").check()
     page.get_by_label("Repeat after each cooldown").check()
-    page.get_by_role("button", name="Save").click()
-    expect(page.get_by_role("alert")).to_contain_text("X-Key has no value")
-    page.get_by_label("Webhook headers").fill("X-Key: c")
+    screenshot("queue-editor-hidden")
     page.get_by_role("button", name="Save").click()
     expect(page.get_by_text("Saved hook.")).to_be_visible()
     stored |= {
@@ -386,6 +384,18 @@ def test_a_queue_is_created_edited_and_deleted(page, visit, client, expect, scre
         "repeat": True,
     }
     assert client.queue_get("hook") == stored | {"cooldown_s": 60, "consumers": ANY}
+
+    page.get_by_role("button", name="Edit").click()
+    page.get_by_label("Webhook URL").fill("http://127.0.0.1:2/other")
+    page.get_by_label("Cooldown (s)").fill("")
+    page.get_by_label("Repeat after each cooldown").uncheck()
+    page.get_by_role("button", name="Save").click()
+    expect(page.get_by_role("alert")).to_contain_text("not sent to another host")
+    page.get_by_label("Webhook headers").fill("X-Other: c")
+    page.get_by_role("button", name="Save").click()
+    expect(page.get_by_text("Saved hook.")).to_be_visible()
+    stored = client.queue_get("hook")
+    assert (stored["cooldown_s"], stored["webhook"]["headers"]) == (0, ["X-Other"])
 
     page.get_by_role("button", name="Edit").click()
     page.get_by_label("Webhook headers").fill("")
