@@ -540,7 +540,7 @@ class Engine:
         cache: bool = True,
         tenant: str | None = None,
     ) -> Self:
-        """Return a new engine from a file of `save`, or from a cluster's backup.
+        """Return a new engine from a file of `save`, or from a cluster's backup with ``full=False``.
 
         `limits` and `rows_max` default to the saved ones. A saved expression is loaded even if it is larger
         than `limits` allow. Without `cache`, or if the file's cache is damaged or from another release, the

@@ -59,7 +59,12 @@ def test_values_in_events(client, given, plain):
     engine, events = Engine(), [*events_with(given), {Text("in"): {Text("v"): given}}]
     for own in engine, client:
         own.subscribe((attr("v") == plain) | (attr("in.v") == plain), id="rule")
-        batches = [events, iter(events), {Text("v"): [given]}, pd.DataFrame({"v": [given]}, dtype=object)]
+        batches = [
+            events,
+            iter(events),
+            {Text("v"): [given], "n": np.arange(1)},
+            pd.DataFrame({"v": [given]}, dtype=object),
+        ]
         for batch in *batches, {"v": given}:
             assert own.publish(batch, strict=True).counts.all()
         assert all(own.explain("rule", event).matches for event in events)

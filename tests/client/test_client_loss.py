@@ -81,6 +81,8 @@ def test_only_the_first_call_of_an_outage_waits_for_a_new_connection(
     monkeypatch.setattr(client._session, "_wait", lambda *_: pytest.fail("it waits again"))
     client.publish_soon([{"x": 1}])
     client._session.close()  # without waiting for them
+    with pytest.raises(CallerError, match=r"^2 of"):
+        client.close()
 
 
 def test_busy_reply_is_retried(cluster: FakeCluster, client: Client) -> None:

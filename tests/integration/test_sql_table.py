@@ -85,7 +85,7 @@ def test_a_digest_is_due_at_its_injected_time(client, settings):
     client.subscribe("n > 0")
     for day in (0, 1):
         for second, n, expected in ((3_600, 1, []), (10_799, 2, []), (10_800, 0, [2])):
-            client.publish({"id": day, "n": n} if n else {}, at=(86_400 * day + second) * 10**6)
+            client.publish({"id": day, "n": n} if n else [], at=(86_400 * day + second) * 10**6)
             client.queue_ack("q", items := client.queue_receive("q"))
             assert [one.event["n"] for one in items] == expected
 
@@ -93,7 +93,7 @@ def test_a_digest_is_due_at_its_injected_time(client, settings):
 def test_the_clock_advances_although_timers_wait_for_room(client):
     client.queue_put("q", key="n", hold_s=1, backlog_max=1)
     client.subscribe("n > 0")
-    for second, event in enumerate([{"n": 1}, {"n": 2}, {}]):
+    for second, event in enumerate([{"n": 1}, {"n": 2}, []]):
         client.publish(event, at=second * 10**6)
     for n in (1, 2):
         client.queue_ack("q", items := client.queue_receive("q", wait_s=5))

@@ -138,9 +138,10 @@ def test_replace_updates_existing_ids() -> None:
     refusing = load_lines(client, again[:1], [])
     assert (refusing.loaded_count, refusing.refused_count) == (0, 1)
     tally = load_lines(client, again, [], replace=True)
-    assert (tally.loaded_count, tally.replaced_count, tally.refused_count) == (2, 1, 0)
-    assert client.kept["x"] == {"id": "x", "expr": "a = 2", "owner": "ann"}
-    assert tally.findings.counts == {"owner_kept": 1}
+    assert (tally.loaded_count, tally.replaced_count, tally.refused_count) == (1, 0, 1)
+    assert client.kept["x"] == {"id": "x", "expr": "a = 1", "owner": "ann"}
+    tally = load_lines(client, [again[0].replace(b"bob", b"ann")], [], replace=True)
+    assert (tally.replaced_count, client.kept["x"]["expr"]) == (1, "a = 2")
 
 
 def test_later_line_replaces_an_earlier_one(monkeypatch: pytest.MonkeyPatch) -> None:
