@@ -2,7 +2,7 @@
 
 import pytest
 
-from pubsub_cluster import CallerError, Cluster, DuplicateIdError, Engine, PubSubWarning
+from pubsub_cluster import CallerError, Cluster, DuplicateIdError, Engine
 from pubsub_cluster.base.flags import flag
 from tests.simulation.cluster import SimulatedCluster
 
@@ -20,9 +20,9 @@ def test_settings_of_a_cluster(name, tmp_path):
     assert all(getattr(Cluster(tmp_path, **{name: one}).config, name) is unset for one in (None, ""))
 
 
-def test_other_text_stays_true_with_a_warning():
-    with pytest.warns(PubSubWarning, match="`pin` is 'always'"):
-        assert flag("pin", "always")
+def test_other_text_is_refused():
+    with pytest.raises(CallerError, match="`pin` is neither true nor false"):
+        flag("pin", "always")
 
 
 def test_options_of_an_engine():

@@ -28,19 +28,19 @@ def test_guide_examples_give_the_documented_results(monkeypatch):
         exec(code, {})
 
 
-@pytest.mark.filterwarnings("ignore:.*(NextToken|no rules were found)")
+@pytest.mark.filterwarnings("ignore:.*no rules were found")
 def test_exported_rules_load_in_every_json_layout():
     rules = json.loads(RULES.read_text())["Rules"]
     rules[1]["EventBusName"] = "ops"
     for data in (
-        json.dumps({"NextToken": "x", "Rules": rules}).encode(),
+        json.dumps({"NextToken": None, "Rules": rules}).encode(),
         json.dumps({"Rules": rules}, indent=4).replace("\n", "\r\n").encode("utf-16"),
         "\n".join(json.dumps({"Rules": page}, indent=4) for page in ([], rules[:1], rules[1:])).encode(),
         json.dumps(rules, indent=2).encode(),
         "\n".join(map(json.dumps, rules)).encode(),
     ):
         with pytest.warns(UserWarning, match="skipped the"):
-            items = list(read_subscriptions(io.BytesIO(data), include_disabled=True))
+            items = list(read_subscriptions(io.BytesIO(data)))
         states = {item["id"]: item["enabled"] for item in items}
         assert states == {"bulk-cables": True, "ops/instance-down": True, "old-orders": False}
         assert items[0]["expr"]["filter"] == rules[0]["EventPattern"]
@@ -160,11 +160,9 @@ def test_what_a_lambda_filter_implies_causes_no_warning(source):
     assert printed("check", "filter.json", "--events", event, "--strict")[0]["match_count"] == 1
 
 
-def test_replace_warns_of_repeated_ids_and_ignored_owners():
-    Path("rules").write_text(
-        '{"id": "a", "expr": "x = 1"}\n{"id": "a", "expr": "x = 2", "owner": "bob"}\nx = 3\nx = 3'
-    )
+def test_replace_warns_of_repeated_ids():
+    Path("rules").write_text('{"id": "a", "expr": "x = 1"}\n{"id": "a", "expr": "x = 2"}\nx = 3\nx = 3')
     [report] = printed("load", "rules", "--replace", "--dry-run")
     found = sorted((each["line"], each["code"]) for each in report["warnings"])
-    assert found == [(2, "owner_kept"), (2, "repeated_id"), (4, "repeated_id")]
+    assert found == [(2, "repeated_id"), (4, "repeated_id")]
     assert report["replaced"] == 2
