@@ -103,11 +103,11 @@ class ClusterConfig:
     durable_receivers_max : int
         Maximum number of durable receivers across all owners.
     durable_notifications_max, durable_bytes_max : int
-        Limits on the number and total bytes of notifications stored per durable receiver. The oldest are
-        dropped first.
+        Limits on the number and total bytes of notifications stored per durable receiver. A full receiver
+        refuses publications, unless an account with ``--owner`` has used it: then it drops its oldest.
     durable_all_bytes_max : int
-        Maximum bytes stored on disk for all queues and durable receivers. The oldest notifications are
-        dropped first, except from queues that refuse publications instead.
+        Maximum bytes stored on disk for all queues and durable receivers. At this limit, publications are
+        refused. Only those that are set to drop their oldest notifications do that instead.
     queues_max : int
         Maximum number of queues across all tenants.
     remembered_max : int
