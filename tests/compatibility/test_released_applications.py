@@ -37,7 +37,7 @@ def received(client, name, attribute):
 
 @pytest.mark.cluster
 def test_released_full_backup_continues_every_alert(stored):
-    with start(stored / "applications.full") as cluster, cluster.client() as client:
+    with start(stored / "applications.full", suspend_queues=False) as cluster, cluster.client() as client:
         assert_settings(client)
         assert_area(client)
         assert received(client, "once", "id") == [(2, None)]

@@ -15,7 +15,7 @@ pytestmark = pytest.mark.parametrize("version", VERSIONS)
 def test_released_recovery_stays_suspended_until_it_is_resumed(version, folder, tmp_data_dir):
     unpack(version, tmp_data_dir)
     (tmp_data_dir / folder).chmod(0o700)
-    with start(tmp_data_dir / folder) as cluster, cluster.client() as client:
+    with start(tmp_data_dir / folder, suspend_queues=False) as cluster, cluster.client() as client:
         assert QUEUES["fleet"].items() <= client.queue_get("fleet").items()
         assert answers(client, [OFFER | {"id": 3}]) == [["near"]]
         assert not client.queue_receive("mail")

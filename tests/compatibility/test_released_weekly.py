@@ -12,7 +12,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.parametrize("version", VERSIONS)]
 def test_released_weekly_digest_keeps_its_listings_current(version, folder, tmp_data_dir):
     unpack(version, tmp_data_dir)
     (tmp_data_dir / folder).chmod(0o700)
-    with start(tmp_data_dir / folder) as cluster, cluster.client() as client:
+    with start(tmp_data_dir / folder, suspend_queues=False) as cluster, cluster.client() as client:
         assert (WEEKLY | {"backlog": 3}).items() <= client.queue_get("mail").items()
         client.publish([{"id": "cheaper", "price": 4}, {"id": "sold"}])
         client.queue_put("mail", **KEYED, digest_s=0.1)

@@ -337,7 +337,9 @@ def test_tenant_cannot_access_another_tenants_ids_and_handles(login):
             ask(other, "acknowledge", {"number": number, "sequence": 0})
         with pytest.raises(CallerError, match="reserved"):
             other.listen(stored)
-        results = other.subscribe_many([{"expr": "x = 1", key: stored} for key in ("id", "owner")], strict=False)
+        results = other.subscribe_many(
+            [{"expr": "x = 1", key: stored} for key in ("id", "owner")], strict=False
+        )
         results += other.update_many([{"expr": "x = 2", "id": stored}]) + other.unsubscribe_many([stored])
         assert all("reserved" in str(one) for one in results + other.describe_many([stored]))
     first.subscribe("x = 1", id="é" * 512)
