@@ -178,7 +178,6 @@ def test_answer_can_be_counts_only_or_empty(cluster: FakeCluster, client: Client
     [
         [{"x": 1}, {"x": 2}],
         {"x": np.array([1, 2])},
-        {"x": [1, 2]},
         b'{"x": 1}\n{"x": 2}\n',
         '[{"x": 1}, {"x": 2}]',
     ],
@@ -344,7 +343,7 @@ HALF = "\ud800"
         lambda client: client.publish([{}], answer="all"),
         lambda client: client.publish([{}], at=2**64),
         lambda client: client.publish([{}], valid_until=math.nan),
-        lambda client: client.publish({HALF: [1, 2]}),
+        lambda client: client.publish({HALF: np.array([1, 2])}),
         lambda client: client.subscribe("TRUE", retained=2**64),
         lambda client: client.subscribe("TRUE", valid_until=math.nan),
         lambda client: client.unsubscribe(HALF),

@@ -255,7 +255,7 @@ class Load:
 
     def _take(self, client: Client, sent: _Sent, again: bool) -> None:
         try:
-            matches = sent.pending.result()
+            matches = sent.pending.result(strict=False)
         except PoisonBatchError as error:
             self._judge_poison(sent.batch_id, sent.kills_before, error)
             return
@@ -302,7 +302,9 @@ class Load:
         events = [self.events[idx] for idx in sent.events.tolist()]
         kills = self.kills[WORKER]
         try:
-            matches = client.publish(events, ids=True, batch_id=sent.batch_id, valid_until=sent.valid_until)
+            matches = client.publish(
+                events, ids=True, strict=False, batch_id=sent.batch_id, valid_until=sent.valid_until
+            )
         except PoisonBatchError as error:
             self._judge_poison(sent.batch_id, kills, error)
             return

@@ -71,7 +71,7 @@ class FakeClient:
             prices = batch.column("price").to_pylist()
             self.refused = {at: EventError("odd") for at, price in enumerate(prices) if price == 13}
 
-        def result(self) -> FakeClient.Answer:
+        def result(self, strict: bool) -> FakeClient.Answer:
             self.client._check(self.batch)
             self.client.taken[self.batch_id] = self.batch.column("price").to_pylist()
             return self

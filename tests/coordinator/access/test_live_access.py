@@ -340,7 +340,8 @@ def test_tenant_cannot_access_another_tenants_ids_and_handles(login):
         results = other.subscribe_many(
             [{"expr": "x = 1", key: stored} for key in ("id", "owner")], strict=False
         )
-        results += other.update_many([{"expr": "x = 2", "id": stored}]) + other.unsubscribe_many([stored])
+        results += other.update_many([{"expr": "x = 2", "id": stored}], strict=False)
+        results += other.unsubscribe_many([stored], strict=False)
         assert all("reserved" in str(one) for one in results + other.describe_many([stored]))
     first.subscribe("x = 1", id="é" * 512)
     assert matched(first, {"x": 1}) == ["mine", "é" * 512]
