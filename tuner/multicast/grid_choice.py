@@ -120,7 +120,8 @@ class _Estimate:
         self._used = np.zeros(counts.predicates, np.bool_)
         predicate = self._clauses.literal >> 1
         self._used[predicate] = True
-        times = np.bincount(reader.columns.predicate_attribute[predicate], minlength=counts.attributes)
+        attributes = reader.columns.predicate_attribute[predicate]  # negative for ANY ATTRIBUTE
+        times = np.bincount(attributes[attributes >= 0], minlength=counts.attributes)
         common = np.argsort(-times[: counts.attributes], kind="stable")[:ATTRIBUTES_MAX]
         names = [reader.attribute_name(number) for number in common.tolist() if times[number]]
         self.names = [name for name in names if name in sample.attributes]

@@ -205,3 +205,12 @@ def test_no_segment_is_created_without_groups() -> None:
     me = current_owner(CLUSTER)
     assert form_group_map(CatalogueReader.of(writer), request, raw_batch(EVENTS), me)[0] == ""
     assert list_segments(CLUSTER) == []
+
+
+def test_a_rule_on_any_attribute_does_not_prevent_groups() -> None:
+    rules = [f"x > {4 * quarter - 1} AND x <= {4 * quarter + 3}" for quarter in range(4)] * 2
+    writer = owned_catalogue(
+        [(f"o{at}", rule) for at, rule in enumerate([*rules, "ANY ATTRIBUTE CONTAINS 'a'"])]
+    )
+    owners = np.arange(len(rules) + 1, dtype=np.int32)
+    assert build_groups(CatalogueReader.of(writer), writer.counts(), 0, owners, raw_batch(EVENTS)) is not None
