@@ -304,7 +304,8 @@ def test_a_set_that_only_just_fits_is_applied(loop: Loop, monkeypatch: pytest.Mo
 
 
 def test_every_turn_shows_the_old_set_or_the_new_one(loop: Loop) -> None:
-    for rules in (first_rules(), second_rules(), first_rules()):
+    back = {name: (digest, item | {"owner": "default"}) for name, (digest, item) in first_rules().items()}
+    for rules in (first_rules(), second_rules(), back):
         views, announced = [loop.view()], []
         loop.registry.on_change = lambda: announced.append(loop.view())  # noqa: B023
         loop.submit(rules)
