@@ -42,8 +42,8 @@ def migrate_full_queue_policies(outbox: OutboxStore, accounts: Mapping[str, Acco
     for tenant, name in refusing:
         log.warning(
             "the webhook %s in the tenant %s now refuses publications when it is full; to drop its oldest "
-            "notifications instead, run `pubsub-cluster queue put %s --on-full drop_oldest`",
-            *(name, tenant, name),
+            "notifications instead, run `pubsub-cluster queue put %s --tenant %s --on-full drop_oldest`",
+            *(name, tenant, name, tenant),
             extra=event("queue_migrated", tenant=tenant, queue=name),
         )
 

@@ -372,7 +372,7 @@ class QueueCalls:
         if found["suspended"] == CATCHING_UP:
             message = (
                 f"the queue {name!r} is still suspended: an account that is bound to an owner cannot end "
-                "--suspend-queues. Ask an operator to resume it."
+                "the suspension by a start. Ask an operator to resume it."
             )
             warn(message, PubSubWarning, may_raise=False)
         return found
