@@ -260,7 +260,7 @@ class Components:
             self.access = AccessControl(Accounts(data_dir), self.config.injected_clock)
             report_restore(self._jobs, summary, self.admin_log)
         self._earlier_mark = outbox.catalogue  # the next commit replaces it
-        migrate_full_queue_policies(outbox, self.access.accounts.by_name)
+        migrate_full_queue_policies(outbox, self.access.accounts.bound_owners())
         # A backup does not know who has left since, or which alarms have ended.
         if self._is_recovering if self.config.suspend_queues is None else self.config.suspend_queues:
             outbox.add_queues([replace(one, is_catching_up=True) for _, one in outbox.queues() if one])

@@ -57,6 +57,10 @@ class Accounts:
         """The cluster's key, as credentials name it."""
         return None if self.server_key is None else zmq.curve_public(self.server_key).decode()
 
+    def bound_owners(self) -> dict[str, tuple[str, str]]:
+        """Return the tenant and owner of each account that is bound to an owner, by its name."""
+        return {name: (one.tenant, one.owner) for name, one in self.by_name.items() if one.owner}
+
     def answer(self, header: Mapping[str, Any]) -> dict[str, Any]:
         """Carry out an `account` request; on return the change is durable.
 

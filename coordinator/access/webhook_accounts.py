@@ -104,7 +104,7 @@ class WebhookAccounts:
 
     def _attribute_old_webhooks(self) -> None:
         """Assume that a webhook without recorded accounts belongs to an account bound to its only owner."""
-        bound = {(one.tenant, one.owner): name for name, one in self._accounts.by_name.items() if one.owner}
+        bound = {owner: name for name, owner in self._accounts.bound_owners().items()}
         for queue in self._durable.outbox.queues:
             old = queue.definition
             if old is None or old.settings.webhook is None or old.url_account is not None:

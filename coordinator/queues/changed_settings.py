@@ -35,7 +35,7 @@ def changed_settings(before: Definition, given: object) -> QueueSettings:
 
 
 def _with_kept(before: Definition, given: dict[str, Any]) -> dict[str, Any]:
-    kept = msgspec.to_builtins(before.settings)
+    kept: dict[str, Any] = msgspec.to_builtins(before.settings)
     for name, alternative in ALTERNATIVES.items():
         if given.get(name) not in (None, 0):
             del kept[alternative]

@@ -31,7 +31,7 @@ def store_queue(data_dir, changes):
 
 def queues_after_start(data_dir):
     with contextlib.closing(OutboxStore(data_dir, "full")) as store:
-        migrate_full_queue_policies(store, Accounts(data_dir).by_name)
+        migrate_full_queue_policies(store, Accounts(data_dir).bound_owners())
     with OutboxDriver(data_dir) as driver:
         return driver.service.outbox.queues
 

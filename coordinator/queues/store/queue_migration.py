@@ -12,7 +12,6 @@ from collections.abc import Mapping
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from pubsub_cluster.coordinator.access.account_file import Account
 from pubsub_cluster.coordinator.queues.backlog.queues import Definition
 from pubsub_cluster.coordinator.queues.store.outbox_store import OutboxStore
 from pubsub_cluster.system.log_setup import event
@@ -20,12 +19,12 @@ from pubsub_cluster.system.log_setup import event
 log = logging.getLogger("pubsub_cluster.coordinator")
 
 
-def migrate_full_queue_policies(outbox: OutboxStore, accounts: Mapping[str, Account]) -> None:
+def migrate_full_queue_policies(outbox: OutboxStore, bound: Mapping[str, tuple[str, str]]) -> None:
     """Mark users' own queues as personal, and make all other webhooks refuse; raises `StoreError`.
 
-    Call this before the queues are loaded, which would drop what exceeds a limit.
+    `bound` has the tenant and owner of each account with an owner. Call this before the queues are loaded,
+    which would drop what exceeds a limit.
     """
-    bound = {name: (one.tenant, one.owner) for name, one in accounts.items() if one.owner}
     owners = set(bound.values())
     changed, refusing = [], []
     for row, old in outbox.queues():
