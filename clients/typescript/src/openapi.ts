@@ -249,7 +249,7 @@ export interface paths {
         get: operations["get_queue"];
         /**
          * Put Queue
-         * @description Create a queue (201), or replace all its settings and keep its notifications (200).
+         * @description Create a queue (201), or change the settings that are given (200).
          */
         put: operations["put_queue"];
         post?: never;
@@ -2101,6 +2101,34 @@ export interface components {
             size: number;
         };
         /**
+         * SettingsChange
+         * @description An omitted field keeps its value, and null resets it to its default.
+         */
+        SettingsChange: {
+            attempts_max?: number | null;
+            backlog_max?: number | null;
+            cooldown_s?: number | null;
+            digest_at?: string | null;
+            digest_s?: number | null;
+            event_time?: boolean | null;
+            hold_s?: number | null;
+            include?: ("expr" | "metadata")[] | null;
+            key?: string | string[] | null;
+            key_ttl_s?: number | null;
+            notify_cleared?: boolean | null;
+            notify_once?: boolean | null;
+            on_full?: ("drop_oldest" | "refuse") | null;
+            order_by?: string | null;
+            order_ttl_s?: number | null;
+            outage_s?: number | null;
+            owner_prefix?: string | null;
+            owners?: string[] | null;
+            repeat?: boolean | null;
+            silence_s?: number | null;
+            time_zone?: string | null;
+            webhook?: components["schemas"]["WebhookChange"] | null;
+        };
+        /**
          * Settled
          * @description How many receipts came within their lease, and how many did not.
          */
@@ -2110,7 +2138,7 @@ export interface components {
         };
         /**
          * ShownWebhook
-         * @description A webhook's settings, with only the names of its `headers`.
+         * @description A webhook's settings, with only the origin of its `url` and the names of its `headers`.
          */
         ShownWebhook: {
             batch_max: number;
@@ -2656,6 +2684,22 @@ export interface components {
             /** @default 15 */
             timeout_s?: number;
             url: string;
+        };
+        /**
+         * WebhookChange
+         * @description An omitted field keeps its value, and null resets it to its default.
+         */
+        WebhookChange: {
+            batch_max?: number | null;
+            body?: ("event" | "notification") | null;
+            concurrency?: number | null;
+            dead_letter_statuses?: number[] | null;
+            digest_max?: number | null;
+            headers?: {
+                [key: string]: string;
+            } | null;
+            timeout_s?: number | null;
+            url?: string | null;
         };
         /**
          * WorkerStatus
@@ -3262,7 +3306,7 @@ export interface operations {
         };
         requestBody?: {
             content: {
-                "application/json": components["schemas"]["QueueSettings"];
+                "application/json": components["schemas"]["SettingsChange"];
             };
         };
         responses: {
