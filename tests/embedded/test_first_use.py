@@ -9,6 +9,7 @@ import sys
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
@@ -96,6 +97,7 @@ def test_interpreter_and_kernels_give_the_same_answers_and_refusals(
         engine.subscribe(expression)
     events = [*case.events, *data.draw(st.lists(strategies.events(case.schema, refusable=True), max_size=4))]
     columns = {name: [event.get(name) for event in events] for name in strategies.NAMES}
+    columns["position"] = np.arange(len(events))  # an array makes the lists columns
     lines = b'{"a":9223372036854775809,"b":"\\ud800","":1}\n{"a":\n3\n{"d":{"e":1},"d.e":2}\n{"a":1,"a":2}'
     plain = [outcome(engine, batch) for batch in (events, columns, lines)]
     assert engine.rebuild() == 1
