@@ -79,7 +79,7 @@ def test_the_time_limit_is_reported() -> None:
 
 @pytest.mark.parametrize("as_columns", [False, True])
 def test_the_sample_covers_sorted_and_periodic_batches(as_columns: bool) -> None:
-    engine, columns = Engine(), {"n": list(range(4_000)), "s": ["x", None] * 2_000}
+    engine, columns = Engine(), {"n": np.arange(4_000), "s": ["x", None] * 2_000}
     engine.publish(columns if as_columns else [{"n": n, "s": s} for n, s in enumerate(columns["s"])])
     preview = engine.preview("n >= 2000 AND s = 'x'")
     assert preview.event_count == 1_000 and 0.2 < preview.match_rate < 0.3
