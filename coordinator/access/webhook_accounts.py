@@ -49,11 +49,16 @@ class WebhookAccounts:
         return is_new_target or before.sole_owner != after.sole_owner
 
     def attributed(self, before: Definition | None, after: Definition, account: str) -> Definition:
-        """Return a definition that `account` has made or changed, with its two account fields set."""
+        """Return a definition that `account` has made or changed, with its account fields set."""
         if after.settings.webhook is None:
-            return replace(after, url_account=None, secret_account=None)
+            return replace(after, url_account=None, secret_account=None, headers_account=None)
         if before is None or before.secret != after.secret:
             after = replace(after, secret_account=account)
+        stored = before and before.settings.webhook
+        if before is None or stored is None or stored.headers != after.settings.webhook.headers:
+            after = replace(after, headers_account=account)
+        else:  # adopting a webhook does not reveal them
+            after = replace(after, headers_account=before.headers_holder)
         is_adopted = after.suspended is None and self._is_revoked(after)
         if before is None or _url(before) != _url(after) or is_adopted:
             after = replace(after, url_account=account)

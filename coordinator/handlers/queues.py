@@ -426,11 +426,9 @@ class QueueHandler:
                     kept = replace(kept, secret=None, previous_secret=None, previous_until=0.0)
                 elif self.accounts.changes_hands(before, kept, account):
                     kept = replace(kept, previous_secret=None, previous_until=0.0)
-                return (
-                    kept
-                    if settings.webhook is None or kept.secret
-                    else replace(kept, secret=new_webhook_secret())
-                )
+                if settings.webhook is None or kept.secret or kept.suspended in (NO_SECRET, NO_URL):
+                    return kept
+                return replace(kept, secret=new_webhook_secret())
             case "resume" if before.is_catching_up and scope.owner is None:  # a user must not end a recovery
                 return replace(before, is_catching_up=False)
             case "resume":

@@ -66,7 +66,7 @@ def check_kept_credentials(before: Definition, webhook: Webhook, given: object, 
         )
     if not stored.headers or gives_webhook_field(given, "headers"):
         return
-    is_own_target = webhook.origin == stored.origin and account in (NO_ACCOUNT, before.url_account)
+    is_own_target = webhook.origin == stored.origin and account in (NO_ACCOUNT, before.headers_holder)
     if before.suspended in (NO_SECRET, NO_URL) and not all(stored.headers.values()):
         condition = "the webhook was restored without its header values"
     elif webhook.url != stored.url and not is_own_target:

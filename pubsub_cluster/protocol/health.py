@@ -47,8 +47,8 @@ FEED_FAULTS = {
 """For each list of findings in the status: the fault, and the line for one finding."""
 RISKS = {
     "suspended": "is suspended",
-    "failing": "cannot deliver to its webhook",
-    "half_full": "is more than half full",
+    "failing": "cannot deliver",
+    "half_full": "is over half full",
 }
 """Why a queue or durable receiver in ``at_risk`` is heading for refusing publishers."""
 NAMED_MAX = 8
@@ -170,10 +170,10 @@ def _delivery_problems(status: dict[str, Any]) -> Iterator[str]:
 def _risk_line(one: dict[str, Any]) -> str:
     name, whose = one["name"], "" if one["tenant"] == DEFAULT_TENANT else f" of tenant {one['tenant']}"
     if one["owner"] is None:
-        what, remedy = f"queue `{name}`", f"see `pubsub-cluster queue show {name}`"
+        what, remedy = f"queue `{name}`", "see `queue show`"
     else:
-        what, remedy = f"durable receiver `{name}` of {one['owner']!r}", "start its listener, or `forget` it"
-    return f"the {what}{whose} {RISKS[one['reason']]}, and will refuse publishers once it is full: {remedy}"
+        what, remedy = f"receiver `{name}` of {one['owner']!r}", "read or `forget` it"
+    return f"the {what}{whose} {RISKS[one['reason']]}, and refuses publishers when full: {remedy}"
 
 
 def _feed_problems(status: dict[str, Any]) -> Iterator[str]:

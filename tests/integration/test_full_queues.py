@@ -43,6 +43,15 @@ def test_a_full_webhook_refuses_and_names_itself():
         assert "the queue `hook` is full" in str(error) and "Repair its webhook's target" in str(error)
 
 
+def test_a_full_queue_says_that_a_start_has_suspended_it():
+    with running(suspend_queues=True) as cluster:
+        client = cluster.client(timeout_s=2)
+        client.queue_put("mail", backlog_max=2)
+        cluster.stop()
+        cluster.start()
+        assert "queue resume --all" in str(fill(client)[1])
+
+
 def test_a_chosen_drop_oldest_outlasts_a_restart():
     with running() as cluster:
         client = cluster.client()
@@ -62,7 +71,7 @@ def test_a_full_receiver_refuses_until_it_is_read(limit):
         count, error = fill(client)
         assert (count, error.fields["limit_name"]) == (5, *limit)
         assert "the durable receiver `mailer` is full" in str(error) and "ann" not in str(error)
-        assert "the durable receiver `mailer` of 'ann' is more than half full" in problems(client)
+        assert "the receiver `mailer` of 'ann' is over half full" in problems(client)
         cluster.crash()
         cluster.start()
         assert fill(client)[0] == 0
@@ -82,7 +91,7 @@ def test_a_receiver_drops_once_its_owners_own_account_has_used_it():
         for n in range(1, 5):
             client.publish({"n": n})
         assert client.status()["durable_receivers"]["dropped"] == 3
-        assert "will refuse" not in problems(client)
+        assert "refuses publishers" not in problems(client)
 
 
 def test_the_verdict_names_a_half_full_queue_only_to_those_who_may_see_it():
@@ -94,7 +103,7 @@ def test_the_verdict_names_a_half_full_queue_only_to_those_who_may_see_it():
         shop.publish([{"n": n} for n in range(5)])
         assert problems(owner) == ""
         shop.publish({"n": 5})
-        assert "the queue `orders` of tenant shop is more than half full" in problems(owner)
+        assert "the queue `orders` of tenant shop is over half full" in problems(owner)
         assert "1 other queue will refuse" in problems(operator) and "orders" not in str(operator.status())
 
 
@@ -103,7 +112,9 @@ def test_a_quota_names_the_queue_that_fills_it():
         client = cluster.client(timeout_s=2)
         client.queue_put("idle", owners=["bob"])
         client.queue_put("hook", webhook=HOOK)
-        client.quota("default", durable_backlog=3)
+        client.quota("default", durable_backlog=4)
+        client.publish([{"n": n} for n in range(3)])
+        assert "the queue `hook` is over half full" in problems(client) and "idle" not in problems(client)
         assert "largest backlog is that of the queue `hook`" in str(fill(client, QuotaError)[1])
 
 

@@ -103,6 +103,15 @@ def test_only_a_put_with_the_url_resumes_the_webhook_of_a_revoked_account(cluste
     assert client.queue_put("q", webhook={"url": f"{ORIGIN}/ours"})["suspended"] is None
 
 
+def test_resuming_a_webhook_does_not_hand_over_its_headers(cluster, client):
+    account(cluster, "leaver").queue_put("q", webhook=HOOK)
+    client.account_revoke("leaver")
+    (other := account(cluster, "other")).queue_resume("q")
+    other.queue_rotate_secret("q")
+    with pytest.raises(CallerError, match="stored headers are not sent"):
+        other.queue_put("q", webhook={"url": f"{ORIGIN}/mine"})
+
+
 def test_a_personal_queue_stops_dropping_when_it_serves_others(cluster, client):
     assert account(cluster, "ann", owner="ann").queue_put("q")["on_full"] == "drop_oldest"
     assert client.queue_put("q", cooldown_s=5)["on_full"] == "drop_oldest"
@@ -136,5 +145,6 @@ def test_a_backup_without_credentials_lacks_the_path_and_asks_for_it(tmp_path):
         for webhook, problem in ({"url": HOOK["url"]}, "header values"), (HOOK | {"url": ORIGIN}, "its path"):
             with pytest.raises(CallerError, match=problem):
                 client.queue_put("q", webhook=webhook)
+        assert "secret" not in client.queue_put("q", attempts_max=3)
         stored = client.queue_put("q", webhook=HOOK)
         assert stored["secret"] and (stored["suspended"], stored["owners"]) == (None, ["bob"])

@@ -26,7 +26,7 @@ def is_filling(outbox: Outbox, queue: Queue) -> bool:
     if not (queue.refuses and queue.defined.settings.is_digest):
         return False
     held, backlog = (queue.held_count, queue.size_bytes, len(queue.shares)), queue.tenant_backlog
-    return exceeds_limit(outbox, queue, *(WARNING_GROWTH * one for one in held)) or _exceeds_quota(
+    return exceeds_limit(outbox, queue, *(WARNING_GROWTH * one for one in held)) or exceeds_quota(
         outbox, queue, WARNING_GROWTH * backlog.count, WARNING_GROWTH * backlog.size_bytes
     )
 
@@ -50,7 +50,7 @@ def needs_room(outbox: Outbox, queue: Queue, leaving_count: int, refused: Refuse
         staying_count + queue.tenant_backlog.count - queue.held_count,
     )
     tenant_count = EARLY_GROWTH * alike_count - leaving_count
-    if _exceeds_quota(outbox, queue, tenant_count, queue.size_bytes * tenant_count / queue.waiting_count):
+    if exceeds_quota(outbox, queue, tenant_count, queue.size_bytes * tenant_count / queue.waiting_count):
         return True
     if now_s - refused.at_s < REFUSED_S:
         count, size_bytes = count + refused.added_count, size_bytes + refused.size_bytes
@@ -63,7 +63,8 @@ def exceeds_limit(outbox: Outbox, queue: Queue, count: float, size_bytes: float,
     return outbox.usage.refusal(outbox.bounds, outbox.queues, queue, *growth) is not None
 
 
-def _exceeds_quota(outbox: Outbox, queue: Queue, count: float, size_bytes: float) -> bool:
+def exceeds_quota(outbox: Outbox, queue: Queue, count: float, size_bytes: float) -> bool:
+    """Return whether a queue's tenant would be beyond a backlog quota after growing by so much."""
     quotas, backlog = outbox.quotas_of(queue.tenant), queue.tenant_backlog
     count_max, bytes_max = (quotas.get(name) or math.inf for name in ("durable_backlog", "durable_bytes"))
     return backlog.count + count > count_max or backlog.size_bytes + size_bytes > bytes_max

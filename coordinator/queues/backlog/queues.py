@@ -62,6 +62,8 @@ class Definition(msgspec.Struct, frozen=True):
         The only owner that it has ever taken, whose accounts may therefore use it.
     url_account, secret_account : str or None
         Who chose the webhook's URL, and who was shown its secret. None if an earlier release stored them.
+    headers_account : str or None
+        Who gave the webhook's header values. If None, it was `url_account`.
     key_changes : int
         How often `QueueSettings.subject` has changed. What was remembered before must not count again.
     is_bound : bool
@@ -101,11 +103,17 @@ class Definition(msgspec.Struct, frozen=True):
     has_indexed_alarms: bool = False
     is_catching_up: bool = False
     is_on_full_chosen: bool = False
+    headers_account: str | None = None
 
     @property
     def suspension(self) -> str | None:
         """Why the queue hands out nothing."""
         return CATCHING_UP if self.is_catching_up else self.suspended
+
+    @property
+    def headers_holder(self) -> str:
+        """The account that knows the webhook's header values."""
+        return (self.url_account or NO_ACCOUNT) if self.headers_account is None else self.headers_account
 
     def following(self, before: Definition | None, neighbours: Iterable[Queue]) -> Definition:
         """Set the fields that depend on its earlier definition, and on its tenant's queues."""

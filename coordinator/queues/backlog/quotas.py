@@ -272,6 +272,8 @@ def _levelled(amounts: list[tuple[_Holder, int]], excess: int) -> Iterator[tuple
 def _full(queue: Queue, seen: int, limit: int, limit_name: str) -> BusyError:
     if queue.definition is None:
         remedy = "Start its listener, or remove it with `pubsub-cluster forget` (`status` names its owner)"
+    elif queue.definition.is_catching_up:
+        remedy = "A start has suspended it: finish the recovery and run `pubsub-cluster queue resume --all`"
     elif queue.definition.settings.webhook is not None:
         remedy = (
             "Repair its webhook's target, then run `pubsub-cluster queue resume` and `queue replay`. If the "
