@@ -14,6 +14,7 @@ from pubsub_cluster import Cluster
 from pubsub_cluster.base.errors import PreconditionError, StoreError
 from pubsub_cluster.coordinator.maintenance.full_backup.marker import DATABASES, read_marker
 from pubsub_cluster.coordinator.queues.store.renumbering import first_unused
+from pubsub_cluster.coordinator.storage.change_log import STORE_FILE
 from pubsub_cluster.shm.files.checked_json import encode_checked
 from tests.simulation.cluster import SimulatedCluster
 from tests.support.gateways import listening
@@ -216,6 +217,21 @@ def test_a_copy_that_lacks_any_other_file_is_refused_at_every_start(cluster, cli
         for _ in range(2):
             with pytest.raises(StoreError, match=name):
                 cluster.start()
+
+
+@pytest.mark.parametrize("name", ["outbox.sqlite", STORE_FILE])
+def test_the_first_remedy_for_a_missing_database_works(cluster, client, backup, name):
+    client.subscribe("a = 1")
+    client.backup(backup)
+    put_copy_in_place(cluster, backup)
+    (cluster.data_dir / name).unlink()
+    with pytest.raises(
+        StoreError, match=r"remove them and .*/marks, and create the empty file .*/recovering"
+    ):
+        cluster.start()
+    (cluster.data_dir / "marks").unlink()
+    (cluster.data_dir / "recovering").touch()
+    cluster.start()
 
 
 def test_a_cut_copy_starts_only_on_request(cluster, client, backup):

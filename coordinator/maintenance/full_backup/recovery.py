@@ -24,15 +24,14 @@ from pubsub_cluster.coordinator.maintenance.full_backup.marker import (
     read_spare_marker,
     remove_markers,
 )
-from pubsub_cluster.coordinator.queues.store.outbox_store import OUTBOX_FILE, check_outbox
 from pubsub_cluster.coordinator.storage.admin_log import ADMIN_LOG_FILE
-from pubsub_cluster.coordinator.storage.change_log import STORE_FILE, check_change_log
 from pubsub_cluster.coordinator.storage.reserve import RESERVE_FILE
 from pubsub_cluster.coordinator.storage.sqlite_checks import SQLITE_ERRORS
 from pubsub_cluster.protocol.health import recovery_notice
 from pubsub_cluster.protocol.paths import sync_directory
 from pubsub_cluster.registry.index_cache import CACHE_FILE
 from pubsub_cluster.registry.snapshots import SNAPSHOT_DIR
+from pubsub_cluster.shm.files.watermarks import MARKS_FILE
 from pubsub_cluster.system.log_setup import event
 
 RECOVERING_FILE = "recovering"
@@ -97,14 +96,15 @@ def _check_complete(data_dir: Path, marker: Marker | None) -> None:
         if harmless:
             log.warning("Starting without some of the backup's caches: %s.", "; ".join(harmless))
         return
-    for name, check in (STORE_FILE, check_change_log), (OUTBOX_FILE, check_outbox):
-        if not (data_dir / name).exists():
-            check(data_dir, "full")  # its error has a further step that is needed to start anyway
+    # The marks would refuse a database that lacks their commits.
+    loses_database = any(name in found or not (data_dir / name).exists() for name in DATABASES)
+    marks = f" and {data_dir / MARKS_FILE}," if loses_database else ""
     raise StoreError(
         f"the copy of the backup is incomplete: {'; '.join(faults)}",
         seen=str(data_dir),
         remedy="Nothing was changed. Copy the backup again, or take an earlier one. To start anyway and "
-        f"lose what these files hold, remove them and create the empty file {data_dir / RECOVERING_FILE}.",
+        f"lose what these files hold, remove them{marks} and create the empty file "
+        f"{data_dir / RECOVERING_FILE}.",
     )
 
 
