@@ -99,11 +99,28 @@ def test_a_relay_sets_a_refused_row_aside_until_its_next_edit(db, caplog, is_gui
         assert relayed() == ([2], [1, 2, 3])
 
 
+def test_the_relay_of_price_cuts_sets_the_refused_row_aside(db):
+    db.row_factory = sqlite3.Row
+    db.execute("CREATE TABLE listings (id, text, cuts, version, relayed, refused)")
+    rows = [(1, "", 2), (2, "x" * (2 << 20), 0), (3, "", 1), (4, "", 0)]
+    db.executemany("INSERT INTO listings VALUES (?, ?, ?, 1, 0, 0)", rows)
+    [relay] = (one for one in blocks_of("saved-searches") if "def relay" in one)
+    [recipe] = (one for one in RECIPES if "def events_of" in one)
+    with SimulatedCluster(has_tuner=False) as cluster, cluster.client() as client:
+        exec(
+            recipe + relay.replace("map(dict, rows)", "events_of(rows)"),
+            guide := {"client": client, "db": db},
+        )
+        client.subscribe("id > 0")
+        guide["relay"]()
+    assert [row["id"] for row in db.execute("SELECT id FROM listings WHERE refused")] == [2]
+
+
 def test_the_recipes_hold_and_only_a_price_cut_is_mailed_again():
     def mailed(*rows):
         for price, cuts in rows:
             client.publish(
-                recipes["events_of"]({"id": 7, "price": price, "cuts": cuts, "version": next(versions)})
+                recipes["events_of"]([{"id": 7, "price": price, "cuts": cuts, "version": next(versions)}])
             )
         cluster.advance(2)
         return [one.event["price"] for one in drain(client, "q")]
