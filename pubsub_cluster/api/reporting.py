@@ -28,6 +28,30 @@ def error_of_events(matches: Matches, results: Any) -> PubSubError:
     return _error("event", matches.refused[at], at, len(matches.refused), matches.event_count, results)
 
 
+def add_earlier_events(error: Exception, matches: Matches, results: Any) -> None:
+    """Add the outcome of the earlier batches to the error that has ended a call."""
+    _add_earlier(error, error_of_events(matches, results) if matches.refused else None, results)
+
+
+def add_earlier_items(error: Exception, results: list[Any], is_removal: bool = False) -> None:
+    """Add the results of the earlier requests, if any, to the error that has ended a bulk change."""
+    if results:
+        refused = RefusedItems(is_removal)
+        refused.add(results)
+        refused.add_to(error, results)
+
+
+def _add_earlier(error: Exception, refusal: PubSubError | None, results: Any) -> None:
+    if isinstance(error, PubSubError):
+        error.results = results
+        if refusal is not None:
+            error.condition += f" (before that, {refusal.condition})"
+            error.args = (error.condition,)
+            error.fields["refused_count"] = refusal.fields["refused_count"]
+    elif refusal is not None:  # from the caller's iterator or callback
+        error.add_note(f"Before that, {refusal.condition}.")
+
+
 class RefusedItems:
     """Counts the refused items of one bulk change. In a removal, an unknown id does not count."""
 
@@ -43,6 +67,11 @@ class RefusedItems:
                 self._count += 1
                 self._first = self._first or (result, at)
         self._total += len(results)
+
+    def add_to(self, error: Exception, results: list[Any]) -> None:
+        """Add these results, and any refusals, to the error that has ended the change."""
+        refusal = self._first and _error("item", *self._first, self._count, self._total, results)
+        _add_earlier(error, refusal, results)
 
     def raise_error(self, results: list[Any]) -> None:
         """Raise an error with these results, if any item was refused."""

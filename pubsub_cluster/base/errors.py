@@ -35,7 +35,7 @@ class PubSubError(Exception):
     ----------
     results : Matches, list or None
         If a call has refused some events or items and handled the others: what it would have returned with
-        ``strict=False``. Otherwise None.
+        ``strict=False``. If it has failed midway: the results up to there. Otherwise None.
     """
 
     code: ClassVar[str] = "error"

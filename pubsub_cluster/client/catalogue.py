@@ -218,11 +218,16 @@ class CatalogueCalls:
                 yield parts.take_results()
         yield parts.take_results()
 
-    async def remove(self, ids: Iterable[str | dict[str, Any]]) -> list[PubSubError | None]:
-        """Unsubscribe ids, or objects with ``id`` and ``if_revision``; return an error or None for each."""
+    async def remove(
+        self, ids: Iterable[str | dict[str, Any]], results: list[PubSubError | None] | None = None
+    ) -> list[PubSubError | None]:
+        """Unsubscribe ids, or objects with ``id`` and ``if_revision``; return an error or None for each.
+
+        They are appended to `results`, where the caller still has them if a later request fails.
+        """
         encoded = [as_json(id) for id in _listed(ids)]
         items_max = await self._items_max()
-        results: list[PubSubError | None] = []
+        results = [] if results is None else results
         size_bytes_max = await self.limit("batch_size_bytes_max")
         parts = (
             (range(first, stop), _joined(encoded[first:stop]))

@@ -7,7 +7,16 @@ import pickle
 import numpy as np
 import pytest
 
-from pubsub_cluster import CallerError, Engine, EventError, LimitError, PubSubError, UnknownIdError, attr
+from pubsub_cluster import (
+    BusyError,
+    CallerError,
+    Engine,
+    EventError,
+    LimitError,
+    PubSubError,
+    UnknownIdError,
+    attr,
+)
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from tests.simulation.cluster import SimulatedCluster
 from tests.support.queue_items import drain
@@ -71,16 +80,43 @@ def test_an_oversized_event_stops_no_other_of_an_iterator(own):
     assert error.results.counts.tolist() == [1, 0, 1] and error.limit == DEFAULT_LIMITS.batch_size_bytes_max
 
 
-def test_a_batch_that_fails_as_a_whole_has_no_results_but_names_earlier_refusals():
+def test_a_batch_that_fails_as_a_whole_has_the_results_of_those_before_it():
     limits = Limits(events_per_batch_max=2, matches_per_batch_max=3)
     with SimulatedCluster(has_tuner=False, workers=1, limits=limits) as cluster, cluster.client() as client:
         client.subscribe_many(["p > 1"] * 2)
         assert raised(lambda: client.publish([GOOD, GOOD]), LimitError).results is None
         error = raised(lambda: client.publish(iter([BAD, GOOD, GOOD, GOOD])), LimitError)
-        assert error.results is None and error.fields["published_count"] == 2
-        assert list(error.__cause__.results.refused) == [0]
+        assert list(error.results.refused) == [0] and error.fields["published_count"] == 2
+        assert "1 of 2 events were refused" in str(error) and error.fields["refused_count"] == 1
         error = raised(lambda: list(client.publish_stream([[BAD], [GOOD, GOOD]])), LimitError)
-        assert error.results is None and len(error.__cause__.results) == 1
+        assert len(error.results) == 1 and "1 of 1 events were refused" in str(error)
+
+
+@pytest.mark.parametrize("call", ["subscribe_many", "update_many", "unsubscribe_many", "subscribe_stream"])
+def test_a_bulk_change_that_fails_midway_names_earlier_refusals(call, monkeypatch):
+    def second_fails(reply, count):
+        if next(replies):
+            raise BusyError("no room")
+        return [CallerError("bad item")] * count
+
+    replies, limits = itertools.count(), Limits(subscriptions_per_request_max=2)
+    items = [id if call == "unsubscribe_many" else {"id": id, "expr": "p > 1"} for id in "abcd"]
+    with SimulatedCluster(has_tuner=False, workers=1, limits=limits) as cluster, cluster.client() as client:
+        monkeypatch.setattr("pubsub_cluster.client.catalogue.results_of", second_fails)
+        error = raised(lambda: list(getattr(client, call)(items)), BusyError)
+    assert "2 of 2 items were refused; item 0: bad item" in str(error)
+    assert failures(error.results) == ([] if call == "subscribe_stream" else [True, True])
+
+
+def test_a_failing_iterator_hides_no_refusal():
+    def events():
+        yield from [BAD, *[GOOD] * 20_000]
+        raise OSError("the source is gone")
+
+    limits = Limits(events_per_batch_max=1_000)
+    with SimulatedCluster(has_tuner=False, workers=1, limits=limits) as cluster, cluster.client() as client:
+        client.subscribe("p > 1")
+        assert "were refused; event 0" in raised(lambda: client.publish(events()), OSError).__notes__[0]
 
 
 @pytest.mark.parametrize("in_flight", [1, 4, 64])

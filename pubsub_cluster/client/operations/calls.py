@@ -36,7 +36,14 @@ from pubsub_cluster.api.encoding import (
 )
 from pubsub_cluster.api.matches import Matches, matches_from_reply
 from pubsub_cluster.api.plans import joining
-from pubsub_cluster.api.reporting import RefusedItems, error_of_events, report_refused, report_refused_items
+from pubsub_cluster.api.reporting import (
+    RefusedItems,
+    add_earlier_events,
+    add_earlier_items,
+    error_of_events,
+    report_refused,
+    report_refused_items,
+)
 from pubsub_cluster.api.splitting import ATOMIC_TYPES, is_splittable, joined_matches, split_batch
 from pubsub_cluster.api.timestamp_units import UnitCheck
 from pubsub_cluster.base.errors import CallerError, EventError, PubSubError, UnknownQueueError
@@ -234,11 +241,16 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         the first such error is also raised at the end, with empty ``results``.
         """
         refused, strict = RefusedItems(), flag("strict", strict)
-        async with aclosing(self._catalogue.subscribe(map(joining, whole_items(items)), retained)) as found:
-            async for results in found:
-                refused.add(results)
-                for result in results:
-                    yield result
+        coming = self._catalogue.subscribe(map(joining, whole_items(items)), retained)
+        try:
+            async with aclosing(coming) as found:
+                async for results in found:
+                    refused.add(results)
+                    for result in results:
+                        yield result
+        except Exception as error:
+            refused.add_to(error, [])
+            raise
         if strict:
             refused.raise_error([])
 
@@ -315,7 +327,13 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
 
         `strict` is as for `subscribe_many`, but an unknown id raises nothing.
         """
-        return report_refused_items(await self._catalogue.remove(ids), strict, is_removal=True)
+        results: list[PubSubError | None] = []
+        try:
+            await self._catalogue.remove(ids, results)
+        except PubSubError as error:
+            add_earlier_items(error, results, is_removal=True)
+            raise
+        return report_refused_items(results, strict, is_removal=True)
 
     async def unsubscribe_owner(self, owner: str, *, discard: bool = False) -> int:
         """Remove all subscriptions of an owner, a page at a time; return their number.
@@ -457,7 +475,8 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
             One event, or a list or iterator of them (dicts, pydantic models, dataclasses, named tuples); a
             dict of equal-length arrays; a pandas, polars or Arrow frame; or JSON, as lines or one array.
             Frames and iterators of any length are split into batches. If one of those fails, the error's
-            ``fields["published_count"]`` is the number of events before it.
+            ``fields["published_count"]`` is the number of events before it, and its ``results`` has their
+            `Matches`.
         answer : {"handles", "counts", "none"}
             How much detail to return. Owners are always notified.
         ids : bool
@@ -476,7 +495,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         Raises
         ------
         LimitError, BusyError, PoisonBatchError, ReplyTimeoutError
-            The batch as a whole was not matched, and the error's ``results`` is None.
+            A batch as a whole was not matched. The error's ``results`` is None unless others came before it.
         CallerError
             Events were refused; see `strict`.
         """
@@ -603,9 +622,9 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
                         held.append(matches)
                     else:
                         yield matches
-        except PubSubError as error:
+        except Exception as error:
             if held:
-                raise error from error_of_events(held[0], held)
+                add_earlier_events(error, held[0], held)
             raise
         if held:
             raise error_of_events(held[0], held)
@@ -677,11 +696,12 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
                 publication = await self._publication(payload, answer, ids, part_id, at, valid_until)
                 request = await self._session.send(_PUBLISH, publication.fields, publication.buffers)
                 parts.append(_matches(await self._session.wait(_awaited(request)), publication))
-        except PubSubError as error:
-            error.fields["published_count"] = sum(map(len, parts))
-            if any(part.refused for part in parts):  # a caller who continues from there must learn of them
+        except Exception as error:
+            if isinstance(error, PubSubError):
+                error.fields["published_count"] = sum(map(len, parts))
+            if parts:  # a caller who continues from there must learn of their refusals
                 earlier = joined_matches(parts)
-                raise error from error_of_events(earlier, earlier)
+                add_earlier_events(error, earlier, earlier)
             raise
         return joined_matches(parts)
 
@@ -787,10 +807,14 @@ async def _collected(
     parts: AsyncIterable[list[Subscription | PubSubError]], on_progress: Callable[[int], None] | None
 ) -> list[Subscription | PubSubError]:
     results: list[Subscription | PubSubError] = []
-    async for part in parts:
-        results += part
-        if part and on_progress is not None:
-            on_progress(len(results))
+    try:
+        async for part in parts:
+            results += part
+            if part and on_progress is not None:
+                on_progress(len(results))
+    except Exception as error:
+        add_earlier_items(error, results)
+        raise
     return results
 
 
