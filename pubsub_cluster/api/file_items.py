@@ -22,11 +22,14 @@ class Omissions:
         rule file with an error, the text says what it was taken for.
     settings : dict of str to list of dict
         By path, the lines of each file that was skipped as settings, read as rules.
+    is_started : bool
+        An item has been taken, so whoever iterates now misses it.
     """
 
     error: PubSubError | None = None
     without_rules: dict[str, str] = field(default_factory=dict)
     settings: dict[str, list[dict[str, Any]]] = field(default_factory=dict)
+    is_started: bool = False
 
     def removal_doubt(self, name: str, removed: Sequence[str]) -> CallerError | None:
         """Return why these rules of a set may have been in a file that is still there.

@@ -90,7 +90,7 @@ def standard_item(item: Mapping[str, Any], dialect: str | None = None) -> dict[s
         known = item if ITEM_KEYS.issuperset(item) else without_reported(dict(item))
         body = standard_update(known, dialect)
         if body.get("enabled", True) is None:
-            body["enabled"] = True
+            del body["enabled"]  # `load --replace` keeps what an item omits
     for key in NAME_KEYS:
         name = body.get(key, "")
         if type(name) is not str or MARK in name:

@@ -122,3 +122,26 @@ def test_letters_in_the_column_enabled(run, client, tmp_path, on, off):
     (path := tmp_path / "table.csv").write_text(f"id,expr,enabled\non,n = 1,{on}\noff,n = 1,{off}\n")
     run("load", path)
     assert client.publish({"n": 1}, ids=True).ids_of(0) == ["on"]
+
+
+def test_a_null_resumes_no_rule(served, tenant, run, client, tmp_path):
+    client.subscribe("total > 1", id="big", enabled=False)
+    for name, text in (
+        ("rules.yaml", "- id: big\n  expr: total > 2\n  enabled:\n"),
+        ("rules.json", json.dumps(BIG | {"enabled": None})),
+    ):
+        (path := tmp_path / name).write_text(text)
+        run("load", path, "--replace")
+        assert not client.describe("big")["enabled"] and "enabled" not in next(read_subscriptions(path))
+    with tenant_client(served, tenant) as http:
+        http.patch("/v1/subscriptions/big", json={"enabled": None}).raise_for_status()
+    assert not client.describe("big")["enabled"]
+
+
+def test_a_reader_that_was_started_is_not_applied(client, tmp_path):
+    (path := tmp_path / "rules.txt").write_text("a > 1\nb > 1\n")
+    client.apply("shop", read_subscriptions(path))
+    next(iter(rules := read_subscriptions(path)))
+    with pytest.raises(CallerError, match="already been read"):
+        client.apply("shop", rules, allow_empty=True)
+    assert client.sets() == {"shop": 2}

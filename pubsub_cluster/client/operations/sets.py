@@ -84,6 +84,11 @@ class SetCalls(PreviewCalls, ConsumeCalls):
             ``error`` of the refused rules.
         """
         dry_run, allow_empty = flag("dry_run", dry_run), flag("allow_empty", allow_empty)
+        if isinstance(rules, FileItems) and rules.omissions.is_started:
+            raise CallerError(
+                f"{NOTHING_APPLIED}some of the rules have already been read, and would be removed",
+                remedy="Call `read_subscriptions` again.",
+            )
         definition = await self._compute(partial(Definition, check_label(name, "set"), rules, owner))
         if isinstance(rules, FileItems):
             await self._check_omissions(definition, rules.omissions, owner, allow_empty or dry_run)

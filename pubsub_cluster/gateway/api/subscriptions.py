@@ -182,7 +182,7 @@ async def patch_subscription(
     given = {name: value for name, value in patch if name in patch.model_fields_set}
     given |= standard_update({name: given[name] for name in WINDOW_KEYS if name in given})
     if given.get("enabled", True) is None:
-        given["enabled"] = True
+        del given["enabled"]
 
     async def write(found: dict[str, Any]) -> Response:
         fields = item_fields(found["expr"], found.get("clear_when"))
