@@ -124,7 +124,7 @@ def test_a_read_only_member_cannot_pause_or_end_a_subscription(target, null):
 def test_async_client(served, tenant, client):
     async def subscribe():
         async with AsyncClient(served.data_dir, tenant=tenant, timeout_s=60) as other:
-            await other.subscribe_many(ITEMS.values())
+            await other.subscribe_many(ITEMS.values(), strict=False)
             return [id for id in STORED if await other.explain(id, EVENT)]
 
     assert asyncio.run(subscribe()) == MATCHING
@@ -216,7 +216,7 @@ def test_match_reports_each_invalid_rule(rules_file, interpreted):
 def test_whatever_is_accepted_can_be_matched_explained_verified_and_backed_up(
     served, tenant, client, http, tmp_path, interpreted
 ):
-    client.subscribe_many(ITEMS.values())
+    client.subscribe_many(ITEMS.values(), strict=False)
     assert client.dry_run([EVENT]).ids_of(0) == MATCHING
     with served.client() as operator:
         operator.verify()
