@@ -1,19 +1,20 @@
-"""Finds a repeated key in a JSON document of rules. A decoder keeps the last value, so rules would be lost.
+"""Refuses a repeated key in JSON rules. A decoder keeps the last value, which may lose or resume a rule.
 
-Other repeats are left alone: in an EventBridge pattern, for example, the last value counts by definition.
+Repeats within an expression are left alone: in an EventBridge pattern, the last value counts by definition.
 """
 
 from __future__ import annotations
 
 import json
+import re
 from collections import Counter
-from collections.abc import Container, Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any
 
-from pubsub_cluster.language.dialects.exports import Incomplete
+from pubsub_cluster.base.errors import ExpressionError
 
 _LISTS = ("Rules", "EventSourceMappings")
-_KEYS_OF_RULES = frozenset({"Resources", *_LISTS, "Properties", "Events", "expr", "EventPattern", "UUID"})
+_has_escaped_letter = re.compile(rb"\\u00[4-7]").search
 
 
 class _Object(dict[str, Any]):
@@ -22,32 +23,38 @@ class _Object(dict[str, Any]):
         self.pairs = pairs
 
 
-def repeated_key_gap(document: bytes) -> Incomplete | None:
-    """Return a note if a repeated key hides a rule of a template or a list, or joins two rules into one."""
+def refuse_repeated_member(line: bytes, names: Iterable[str]) -> None:
+    """Like `refuse_repeated_key`, for one rule with these members. Few valid lines are parsed again."""
+    for name in names:
+        if line.count(b'"%b"' % name.encode()) > 1:
+            return refuse_repeated_key(line)
+    return refuse_repeated_key(line) if _has_escaped_letter(line) else None
+
+
+def refuse_repeated_key(document: bytes) -> None:
+    """Raise `ExpressionError` if a rule, a list of rules or a template repeats a key."""
     try:
         root = json.loads(document, object_pairs_hook=_Object)
     except (ValueError, RecursionError):
-        return None  # reported when the rules are read
-    if (key := next(_hiding_keys(root), None)) is None:
-        return None
-    return Incomplete(
-        f"the key {key[:80]!r} occurs twice in one object, and only its last value was read. "
-        "Merge the two, or separate them."
-    )
+        return  # reported when the rules are read
+    for key in _repeated_keys(root):
+        raise ExpressionError(
+            f"the key {key[:80]!r} occurs twice in one object", remedy="Merge the two, or separate them."
+        )
 
 
-def _hiding_keys(root: Any) -> Iterator[str]:
-    yield from _repeats(root, _KEYS_OF_RULES)
+def _repeated_keys(root: Any) -> Iterator[str]:
+    yield from _repeats(root)
     for name in _LISTS:
         if isinstance(rules := _member(root, name), list):
             for rule in rules:
-                yield from _repeats(rule, _KEYS_OF_RULES)
+                yield from _repeats(rule)
     if isinstance(resources := _member(root, "Resources"), dict):
         yield from _repeats(resources)
         for resource in resources.values():
             properties = _member(resource, "Properties")
-            yield from _repeats(resource, _KEYS_OF_RULES)
-            yield from _repeats(properties, _KEYS_OF_RULES)
+            yield from _repeats(resource)
+            yield from _repeats(properties)
             yield from _repeats(_member(properties, "Events"))
 
 
@@ -55,8 +62,8 @@ def _member(value: Any, name: str) -> Any:
     return value.get(name) if isinstance(value, dict) else None
 
 
-def _repeats(value: Any, among: Container[str] | None = None) -> list[str]:
+def _repeats(value: Any) -> list[str]:
     if not isinstance(value, _Object) or len(value) == len(value.pairs):
         return []
     counts = Counter(key for key, _ in value.pairs)
-    return [key for key, count in counts.items() if count > 1 and (among is None or key in among)]
+    return [key for key, count in counts.items() if count > 1]

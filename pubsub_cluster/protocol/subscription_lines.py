@@ -18,8 +18,9 @@ from pubsub_cluster.language.dialects import EXPRESSION_KEYS, SQL_DIALECTS, dial
 from pubsub_cluster.language.dialects.exports import Collection, collection_of, exported_item, is_export
 from pubsub_cluster.language.record import ITEM_KEYS, standard_item, without_reported
 from pubsub_cluster.protocol.change_items import ChangeItem
+from pubsub_cluster.protocol.credential_text import has_webhook
 from pubsub_cluster.protocol.disabled_rules import unless_disabled_and_invalid
-from pubsub_cluster.protocol.repeated_keys import repeated_key_gap
+from pubsub_cluster.protocol.repeated_keys import refuse_repeated_key, refuse_repeated_member
 
 COMMENT_STARTS = (b"#", b"--", b"//")
 DIGEST_BYTES = 12
@@ -127,7 +128,9 @@ def _plain_item(line: bytes) -> dict[str, Any] | None:
     except (msgspec.MsgspecError, RecursionError):
         return None
     body = item.body()
-    body["expr"] = orjson.Fragment(bytes(item.expr))
+    body["expr"] = orjson.Fragment(expression := bytes(item.expr))
+    if line.count(b":") - expression.count(b":") > len(body):  # each member has one
+        refuse_repeated_member(line, body)
     if body.get("clear_when") is not None:
         body["clear_when"] = orjson.Fragment(bytes(body["clear_when"]))
     return body
@@ -147,22 +150,30 @@ def _any_item(
     if isinstance(item, str):
         return {"expr": item}
     if not isinstance(item, dict):
-        raise ExpressionError("the line is a list", seen=item, remedy="Write one expression per line.")
+        raise ExpressionError("the line is a list", remedy="Write one expression per line.")
     if isinstance(item.get("queue"), str) and not item.keys() & {"expr", *_EXPRESSION_SYNONYMS}:
+        refuse_repeated_key(line)
         return item
     if "expr" not in item and (kind := collection_of(item)):
         if on_collection is None:
             raise ExpressionError(
                 f"this is {kind}, not one rule", remedy="Save it as a JSON file of its own."
             )
-        if on_skip is not None and kind is not Collection.TERRAFORM and (gap := repeated_key_gap(line)):
-            on_skip(gap)
+        if kind is not Collection.TERRAFORM:
+            refuse_repeated_key(line)
         on_collection(item)
         return None
     if "expr" not in item and is_export(item):
+        refuse_repeated_member(line, item)
         return unless_disabled_and_invalid(exported_item(item, on_skip), on_skip)
     if "expr" not in item and "filter" in item and (dialect_of(item) or (dialect and not _is_pattern(item))):
+        refuse_repeated_member(line, ["filter"])
         item["expr"] = item.pop("filter")
+    elif "expr" not in item and has_webhook(line):  # the errors of an expression would quote it
+        raise ExpressionError(
+            "the record has a webhook, but is not a queue",
+            remedy='Give each queue a record of its own, with its name as text in the member "queue".',
+        )
     elif dialect in ("eventbridge", "sns") and isinstance(item.get("expr", []), list):
         return {"expr": _text(line)}  # a bare pattern, whose fields may have any name
     if "expr" not in item:
@@ -171,6 +182,8 @@ def _any_item(
                 "the subscription has no member `expr`", seen=list(item), remedy='Name its expression "expr".'
             )
         return {"expr": item}
+    if line.count(b":") > len(item):  # each member has one
+        refuse_repeated_member(line, item)
     set_name, item = item.get("set"), without_reported(item)
     unknown = sorted(item.keys() - ITEM_KEYS)
     if unknown:
@@ -191,17 +204,15 @@ def _text(line: bytes) -> str:
     try:
         return line.decode()
     except UnicodeDecodeError as error:
-        raise ExpressionError(
-            f"the line is not UTF-8: {error.reason} at byte {error.start}", seen=repr(line[:40])
-        ) from None
+        raise ExpressionError(f"the line is not UTF-8: {error.reason} at byte {error.start}") from None
 
 
 def _json(line: bytes) -> Any:
     try:
         return msgspec.json.decode(line)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        # The line is not quoted, because it may be part of a webhook.
         raise ExpressionError(
             f"the line is not JSON: {error}",
-            seen=line[:80].decode(errors="replace"),
             remedy="Each line must be one JSON document or one expression in text form.",
         ) from None

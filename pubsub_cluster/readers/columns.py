@@ -49,3 +49,8 @@ def column_names(header: Sequence[str], is_lower: bool) -> list[str]:
 def table_rows_max(names: Sequence[str]) -> int:
     """Return how many rows a table may have, so that it can still be converted to JSON lines at once."""
     return REPEATED_NAMES_LENGTH_MAX // (sum(map(len, names)) + 1) + 1
+
+
+def column_key(name: str) -> str:
+    """Return the member of a rule that a column's name may stand for: ``Valid from`` is ``valid_from``."""
+    return name.lower().replace(" ", "_").replace("-", "_")

@@ -40,6 +40,8 @@ class Source:
         For the date formats of the options.
     is_live : bool
         It comes through a pipe.
+    holds_rules : bool
+        A part that may be missing is then an error, because `apply` would remove or reset it.
     head : bytes
         The first 256 KiB; from a pipe, at least one line.
     stream : Stream
@@ -61,6 +63,7 @@ class Source:
         self.options = options
         self.dates = DateReader(options.date_formats)
         self.is_live = is_live
+        self.holds_rules = False
         self.stream = stream
         self._on_bad, self._on_note = on_bad, on_note
         self._noted: set[str] = set()

@@ -17,9 +17,9 @@ from pubsub_cluster.base.errors import CallerError, ExpressionError, PubSubError
 from pubsub_cluster.language.dialects import EXPRESSION_KEYS, check_dialect
 from pubsub_cluster.language.dialects.exports import Incomplete
 from pubsub_cluster.language.record import ITEM_KEYS, WINDOW_KEYS, about_clear_when
-from pubsub_cluster.protocol.repeated_keys import repeated_key_gap
 from pubsub_cluster.protocol.subscription_lines import COMMENT_STARTS, content_id, read_item
 from pubsub_cluster.readers.blocks import BadLine, Block, Note, OnBad, OnNote, parse_line
+from pubsub_cluster.readers.columns import column_key
 from pubsub_cluster.readers.containers import Place, UnsupportedFormatError
 from pubsub_cluster.readers.fields import FieldReader
 from pubsub_cluster.readers.formats.columnar import read_arrow
@@ -33,7 +33,6 @@ from pubsub_cluster.readers.rules.file_kinds import (
     DOCUMENT_SUFFIXES,
     LINES,
     Holds,
-    column_key,
     rule_format,
     rule_workbook,
     what_it_holds,
@@ -202,10 +201,6 @@ class SubscriptionReader(Reader):
             self._report_gaps()
             is_table, on_skip = block.format in _TABLES, partial(self._note, block.path)
             shift, is_workbook = shifts.get(block.path, 0), block.format == XLSX.name
-            if block.format == "json":  # where a forgotten "}, {" joins two rules
-                for line in block.lines:
-                    if line.count(b'"expr"') > 1 and (gap := repeated_key_gap(line)):
-                        on_skip(gap)
             for number, line in zip(block.numbers, block.lines, strict=True):
                 number += shift
                 try:
@@ -274,6 +269,7 @@ class SubscriptionReader(Reader):
         self._on_note(Note(path, text))
 
     def _format(self, source: Source) -> Format:
+        source.holds_rules = True
         chosen = super()._format(source)
         if chosen.read is read_arrow:
             return chosen._replace(read=partial(read_arrow, validates=True))
@@ -406,4 +402,10 @@ def read_subscriptions(
     an error like an unreadable record. The other arguments are those of `read_events`.
     """
     reader = SubscriptionReader(inputs, ReadOptions(**options), on_bad=on_bad, dialect=dialect)
-    return FileItems((item for _, _, item in reader.items(owner)), reader.omissions)
+
+    def items() -> Iterator[dict[str, Any]]:
+        reader.omissions.is_started = True
+        for _, _, item in reader.items(owner):
+            yield item
+
+    return FileItems(items(), reader.omissions)

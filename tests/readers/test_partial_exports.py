@@ -67,11 +67,11 @@ FUNCTION = '{"Type": "AWS::Serverless::Function", "Properties": {"Events": {"E":
     ("text", "key"),
     [
         (f'{{"Rules": [{RULE}], "Rules": []}}', "Rules"),
-        (f'{{"Rules": [{RULE[:-1]}, {RULE[1:]}]}}', "EventPattern"),
+        (f'{{"Rules": [{RULE[:-1]}, {RULE[1:]}]}}', "Name"),
         (f'{{"Resources": {{"A": {RESOURCE}}}, "Resources": {{"B": {RESOURCE}}}}}', "Resources"),
         (f'{{"Resources": {{"A": {RESOURCE}, "A": {RESOURCE}}}}}', "A"),
         (f'{{"Resources": {{"A": {FUNCTION}}}}}', "E"),
-        ('[{"id": "a", "expr": "n = 1", "id": "b", "expr": "n = 2"}]', "expr"),
+        ('[{"id": "a", "expr": "n = 1", "id": "b", "expr": "n = 2"}]', "id"),
         (f'{{"Resources": {{"A": {RESOURCE}, "B": {RESOURCE}}}}}', None),
         ('[{"expr": "n = 1", "metadata": {"expr": 1}}]', None),
     ],

@@ -7,10 +7,11 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Generator, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
 from typing import TypeVar
 
 from pubsub_cluster.base.errors import EventError
+from pubsub_cluster.protocol.credential_text import excerpt
 from pubsub_cluster.readers.source import LINE_SIZE_BYTES_MAX, too_long
 
 _T = TypeVar("_T")
@@ -22,10 +23,18 @@ _scan = json.JSONDecoder(parse_int=len, parse_float=len).raw_decode
 
 
 class JsonCursor:
-    """A position in chunks of UTF-8. Its generators yield None before each read, which may block."""
+    """A position in chunks of UTF-8. Its generators yield None before each read, which may block.
 
-    def __init__(self, chunks: Iterator[bytes], errors: str = "strict") -> None:
-        self._chunks, self._errors = chunks, errors
+    `on_other` takes the name and the JSON of each member beside the path to the records.
+    """
+
+    def __init__(
+        self,
+        chunks: Iterator[bytes],
+        errors: str = "strict",
+        on_other: Callable[[str, str], None] | None = None,
+    ) -> None:
+        self._chunks, self._errors, self._on_other = chunks, errors, on_other
         self._text = ""
         self._position = 0
         self._first_line = 1
@@ -57,7 +66,7 @@ class JsonCursor:
         elif first == "{":
             yield from self._members(path)
         else:
-            yield _no_records(path, (yield from self._value())[:80])
+            yield _no_records(path, excerpt((yield from self._value())))
 
     def _members(self, path: Sequence[str]) -> Iterator[str | EventError | None]:
         others: list[str] = []
@@ -74,7 +83,9 @@ class JsonCursor:
                 yield from self._records(path[len(parts) :])
             else:
                 others = [*others[:19], key]
-                yield from self._value()
+                value = yield from self._value()
+                if self._on_other is not None:
+                    self._on_other(key, value)
             has_more = (yield from self._expect(",}")) == ","
         if not is_found:
             yield _no_records(path, others)
@@ -132,7 +143,7 @@ class JsonCursor:
         line = self._first_line + self._text.count("\n", 0, position)
         return EventError(
             f"the file is not valid JSON at line {line}: {reason[0].lower()}{reason[1:]}",
-            seen=self._text[position : position + 40] or "the end of the file",
+            seen=excerpt(self._text, position, 40) if position < len(self._text) else "the end of the file",
             remedy="JSON allows no comments, single quotes or trailing commas. Nothing after this was read.",
         )
 

@@ -12,6 +12,7 @@ from pubsub_cluster.language.documents import repair_json
 from pubsub_cluster.readers.blocks import Block
 from pubsub_cluster.readers.envelopes.table import may_hold
 from pubsub_cluster.readers.formats.json_cursor import JsonCursor
+from pubsub_cluster.readers.rules.gaps import page_gap
 from pubsub_cluster.readers.source import LINE_SIZE_BYTES_MAX, Source
 
 WRAPPER_SIZE_BYTES_MAX = 4096
@@ -75,8 +76,13 @@ def _documents(source: Source, path: list[str]) -> Iterator[Block]:
             yield source.block(range(number, number + len(lines)), lines, has_line_numbers=False)
             lines, number = [], number + len(lines)
 
+    def note_page(name: str, value: str) -> None:
+        if gap := page_gap(name, json.loads(value, parse_int=len)):
+            source.note(gap)
+
+    cursor = JsonCursor(source.stream.chunks(), on_other=note_page if source.holds_rules else None)
     try:
-        for record in JsonCursor(source.stream.chunks()).records(path):
+        for record in cursor.records(path):
             if record is None:
                 yield from flush()
             elif isinstance(record, EventError):

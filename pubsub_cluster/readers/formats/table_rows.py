@@ -8,8 +8,9 @@ from collections.abc import Iterator, Sequence
 from typing import Any, TypeAlias
 
 from pubsub_cluster.base.errors import EventError
+from pubsub_cluster.language.record import ITEM_KEYS
 from pubsub_cluster.readers.blocks import Block
-from pubsub_cluster.readers.columns import check_columns, column_names
+from pubsub_cluster.readers.columns import check_columns, column_key, column_names
 from pubsub_cluster.readers.csv_dialect import CsvDialect
 from pubsub_cluster.readers.formats.csv_cells import CellReader, Kind
 from pubsub_cluster.readers.names import other_case_note
@@ -60,6 +61,9 @@ class TableRows:
         self._source = source
         self._dialect = dialect
         self._unnamed = [i for i, name in enumerate(dialect.columns) if i and not name]
+        # Exports leave out empty last cells, but a row that was cut must not resume or give away its rule.
+        own = (i for i, name in enumerate(dialect.columns, 1) if column_key(name) in ITEM_KEYS)
+        self._width_min = max(own, default=0) if source.holds_rules else 0
 
     def fits(self, cells: Sequence[str], line: int) -> bool:
         """Return whether a row is an event."""
@@ -76,6 +80,13 @@ class TableRows:
             return False
         if len(names) > 1 and tuple(cells) == names:
             self._source.note(f"line {line} repeats the header and was skipped.", topic="repeated header")
+            return False
+        if len(cells) < self._width_min:
+            error = EventError(
+                f"the row ends before the column {names[self._width_min - 1]}",
+                remedy=f"Add the missing cells. An empty one needs its {self._dialect.separator!r} too.",
+            )
+            self._source.bad(line, error)
             return False
         if len(cells) < len(names):
             self._source.note(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from itertools import starmap
 from typing import Any
 
 from pubsub_cluster.base.errors import CallerError
@@ -10,6 +11,7 @@ from pubsub_cluster.language.dialects.exports import Collection, Incomplete, col
 from pubsub_cluster.protocol.disabled_rules import unless_disabled_and_invalid
 from pubsub_cluster.protocol.subscription_lines import read_item
 from pubsub_cluster.readers.rules.cloudformation import has_other_resources, template_items
+from pubsub_cluster.readers.rules.gaps import page_gap
 from pubsub_cluster.readers.rules.parameters import Parameters
 from pubsub_cluster.readers.rules.terraform import has_resources, terraform_items
 from pubsub_cluster.readers.source import encode_record
@@ -32,10 +34,8 @@ def items_of(
         found = terraform_items(document, on_note)
     else:
         found = iter(document["Rules" if kind is Collection.RULES else "EventSourceMappings"])
-        for token in ("NextToken", "NextMarker"):
-            if document.get(token):
-                remedy = "Export it without a page limit, or give the other pages too and delete that member."
-                on_note(Incomplete(f"the list has a {token}, so more rules exist. {remedy}"))
+        for gap in filter(None, starmap(page_gap, document.items())):
+            on_note(gap)
     for each in found:
         is_empty = False
         try:

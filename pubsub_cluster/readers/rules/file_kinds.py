@@ -12,19 +12,21 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from itertools import islice
+from itertools import islice, starmap
 from typing import Any
 
 from pubsub_cluster.base.errors import CallerError, EventError
 from pubsub_cluster.language.dialects.exports import RULE_LIST, Collection, Incomplete, collection_of
 from pubsub_cluster.language.record import ITEM_KEYS
 from pubsub_cluster.language.syntax.text_form import parse_text
+from pubsub_cluster.protocol.credential_text import excerpt
 from pubsub_cluster.protocol.subscription_lines import COMMENT_STARTS
+from pubsub_cluster.readers.columns import column_key
 from pubsub_cluster.readers.containers import UnsupportedFormatError
 from pubsub_cluster.readers.formats.csv_rows import dialect_of
 from pubsub_cluster.readers.formats.registry import CSV, JSON, NDJSON, XLSX, Format, refuse_markup
 from pubsub_cluster.readers.formats.workbook import Sheet, read_workbook, sheet_named
-from pubsub_cluster.readers.rules.gaps import header_gap, watch_last_row, watch_pages
+from pubsub_cluster.readers.rules.gaps import header_gap, page_gap, watch_last_row
 from pubsub_cluster.readers.rules.other_files import FORMATS_REMEDY, DoubtfulFileError, NoRulesError
 from pubsub_cluster.readers.source import LINE_SIZE_BYTES_MAX, Source, encode_record
 from pubsub_cluster.readers.streams import Stream
@@ -66,11 +68,6 @@ class Holds(enum.Enum):
     RULES = "rules, like a damaged JSON file: it is an error"
 
 
-def column_key(name: str) -> str:
-    """Return the member of an item that a column's name may stand for: ``Valid from`` is ``valid_from``."""
-    return name.lower().replace(" ", "_").replace("-", "_")
-
-
 def what_it_holds(name: str, failure: UnsupportedFormatError) -> Holds:
     """Judge a file of a folder or archive that has an unsupported format."""
     if isinstance(failure, NoRulesError):
@@ -107,8 +104,6 @@ def rule_format(source: Source, dialect: str | None) -> Format:
         source.note(Incomplete("the file has only a few bytes, so it seems to be cut off. Replace it."))
     if source.options.records is None and RULE_LIST.match(head) and _is_too_long_for_a_record(source):
         source.options = replace(source.options, records="Rules")
-    if source.options.records == "Rules":
-        source.stream = Stream(watch_pages(source, source.stream.chunks()))
     if source.options.records is None and (
         dialect or not _WRAPPER.match(head) or re.match(rb'\{\s*"[A-Z]', head)
     ):
@@ -270,10 +265,12 @@ def _yaml_records(source: Source) -> Iterator[tuple[int, bytes]]:
         try:
             if tag and not (isinstance(document, dict) and collection_of(document) is Collection.TEMPLATE):
                 remedy = "Only templates have tags. Quote text that starts with !, or write NOT for it."
-                raise EventError("the YAML has an unknown tag", seen=tag, remedy=remedy)
+                raise EventError("the YAML has an unknown tag", remedy=remedy)
             for part in path:
                 if not isinstance(document, dict) or part not in document:
                     raise EventError(f"the document has no member {part!r}", remedy="Check --records.")
+                for gap in filter(None, starmap(page_gap, document.items())):
+                    source.note(gap)
                 document = document[part]
             for record in document if path and isinstance(document, list) else [document]:
                 yield line, _yaml_item(record)
@@ -288,7 +285,7 @@ def _yaml_item(record: Any) -> bytes:
         remedy = "Write a mapping with `expr`."
         raise EventError(
             "the YAML value is not a rule",
-            seen=encode_record(record)[:80].decode(errors="replace"),
+            seen=excerpt(encode_record(record).decode(errors="replace")),
             remedy=remedy,
         )
     if isinstance(record, dict) and isinstance(enabled := record.get("enabled"), str):

@@ -10,7 +10,7 @@ from pubsub_cluster.protocol.subscription_lines import COMMENT_STARTS
 from pubsub_cluster.readers.source import Source
 
 _EDGE_BYTES = 1 << 16
-_NEXT_TOKEN = rb'"NextToken"\s*:\s*"[^"]+"\s*'
+_NEXT_PAGE = re.compile(r"(@odata\.)?next_?(page_?)?(token|marker|cursor|link)?", re.IGNORECASE)
 # Text after a carriage return, another of Unicode's line ends, or a zero byte, in UTF-8.
 _RUNS_ON = re.compile(rb"(?:\r|\v|\f|\xc2\x85|\xe2\x80[\xa8\xa9])[ \t]*+\S|\0").search
 _has_suspect_byte = re.compile(rb"[\r\v\f\x85\xa8\xa9\0]").search  # several times as fast
@@ -36,15 +36,14 @@ def header_gap(lines: Sequence[str]) -> Incomplete | None:
     return None
 
 
-def watch_pages(source: Source, chunks: Iterator[bytes]) -> Iterator[bytes]:
-    """Pass on an exported list that is read rule by rule, and note if it is only one page."""
-    tail = b""
-    for chunk in chunks:
-        tail = (tail + chunk)[-_EDGE_BYTES:]
-        yield chunk
-    if re.match(rb"\s*\{\s*" + _NEXT_TOKEN, source.head) or re.search(_NEXT_TOKEN + rb"\}\s*\Z", tail):
-        remedy = "Export it without a page limit."
-        source.note(Incomplete(f"the list has a NextToken, so more rules exist. {remedy}"))
+def page_gap(name: str, value: object) -> Incomplete | None:
+    """Return a note if a member beside a list of rules points to a further page."""
+    if _NEXT_PAGE.fullmatch(name) and value not in (None, "") and value is not False:
+        return Incomplete(
+            f"the list has a {name} member, so more rules exist. Export it without a page limit, or give the "
+            "other pages too and delete that member."
+        )
+    return None
 
 
 def watch_last_row(source: Source, chunks: Iterator[bytes], separator: str, width: int) -> Iterator[bytes]:

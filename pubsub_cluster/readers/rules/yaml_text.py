@@ -2,6 +2,8 @@
 
 Values are built from the parser's events. PyYAML's own loaders follow YAML 1.1, where ``NO`` is false and
 ``012`` is 10, keep the last of duplicate keys, and have no limit on depth or on what aliases expand to.
+
+Errors quote no value, alias or tag, because it may be a webhook's header value.
 """
 
 from __future__ import annotations
@@ -45,8 +47,9 @@ def yaml_records(stream: Stream, on_note: Callable[[str], None]) -> Iterator[tup
         yield from _Builder(yaml.parse(io.BufferedReader(stream), loader), on_note).records()
     except yaml.MarkedYAMLError as error:
         line = f" at line {error.problem_mark.line + 1}" if error.problem_mark else ""
+        problem = re.sub(r" '!.+'", "", str(error.problem))
         raise EventError(
-            f"the file is not valid YAML{line}: {error.problem}",
+            f"the file is not valid YAML{line}: {problem}",
             remedy="Check the indentation, and quote text with special characters. The rest was not read.",
         ) from None
     except yaml.YAMLError as error:
@@ -59,6 +62,7 @@ class _Builder:
         self._anchors: dict[str, tuple[Any, int, str | None]] = {}  # value, size and tag
         self._size = self._size_max = 0
         self._tag: str | None = None
+        self._is_in_webhook = False
 
     def records(self) -> Iterator[tuple[int, Any, str | None]]:
         for event in self._events:
@@ -80,7 +84,8 @@ class _Builder:
             raise _error(event, "the YAML is nested too deeply", limit=DEPTH_MAX)
         if isinstance(event, yaml.AliasEvent):
             if event.anchor not in self._anchors:
-                raise _error(event, "the alias has no complete anchor before it", seen=f"*{event.anchor}")
+                remedy = "Quote text that starts with *."
+                raise _error(event, "the alias has no complete anchor before it", remedy=remedy)
             value, size, tag = self._anchors[event.anchor]
             self._tag = self._tag or tag
             self._grow(event, size)
@@ -89,7 +94,8 @@ class _Builder:
         if isinstance(event, yaml.ScalarEvent):
             self._grow(event, _VALUE_SIZE + len(event.value))
             value = _scalar(event)
-            if type(value) is float and event.tag is None and _TEXT_IN_YAML_1_1.fullmatch(event.value):
+            is_float = type(value) is float and event.tag is None
+            if is_float and not self._is_in_webhook and _TEXT_IN_YAML_1_1.fullmatch(event.value):
                 assert event.start_mark is not None
                 self._on_note(
                     f"line {event.start_mark.line + 1}: {event.value} was read as the number {value!r}, but "
@@ -119,7 +125,10 @@ class _Builder:
             self._grow(key, _VALUE_SIZE + len(key.value))
             if key.anchor is not None or key.tag is not None:
                 self._value(key, depth)
+            outer = self._is_in_webhook
+            self._is_in_webhook = outer or key.value == "webhook"
             value = self._value(next(self._events), depth)
+            self._is_in_webhook = outer
             if key.value == "<<" and not key.style:
                 for other in value if isinstance(value, list) else [value]:
                     if not isinstance(other, dict):
@@ -152,7 +161,7 @@ def _scalar(event: Any) -> Any:
     if _DECIMAL.fullmatch(text) and math.isfinite(number := float(text)):
         return number
     if is_typed:
-        raise _error(event, "the value does not fit its tag", seen=text)
+        raise _error(event, "the value does not fit its tag")
     return text
 
 
