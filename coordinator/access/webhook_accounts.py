@@ -54,8 +54,7 @@ class WebhookAccounts:
             return replace(after, url_account=None, secret_account=None, headers_account=None)
         if before is None or before.secret != after.secret:
             after = replace(after, secret_account=account)
-        stored = before and before.settings.webhook
-        if before is None or stored is None or stored.headers != after.settings.webhook.headers:
+        if before is None or _headers(before) != _headers(after):
             after = replace(after, headers_account=account)
         else:  # adopting a webhook does not reveal them
             after = replace(after, headers_account=before.headers_holder)
@@ -116,6 +115,10 @@ class WebhookAccounts:
                 continue
             if (name := bound.get((old.tenant, old.sole_owner or ""))) is not None:
                 queue.definition = replace(old, url_account=name, secret_account=old.secret_account or name)
+
+
+def _headers(definition: Definition) -> dict[str, str] | None:
+    return None if definition.settings.webhook is None else definition.settings.webhook.headers
 
 
 def _url(definition: Definition) -> str | None:

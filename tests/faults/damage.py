@@ -106,7 +106,7 @@ def build(root: Path) -> list[Path]:
                 snapshot_of(registry, log, data_dir)
         log.keep_schema(SCHEMA)
         for owner in (*OWNERS, "gone"):
-            outbox.create(owner)
+            outbox.create(owner, is_bound=True)  # so that the stored state has dropped notifications
         for number in range(20):
             events = [{"x": number, "pad": "p" * (6_000 if number % 8 == 7 else 150)}, {"x": -number}]
             outbox.publish(f"b{number}", events, ("ann", "gone") if number % 2 else (*OWNERS, "gone"))

@@ -20,7 +20,7 @@ from tests.simulation.cluster import SimulatedCluster
 from tests.support.alarm_messages import told
 from tests.support.clusters import next_generation
 from tests.support.deduplication_model import DeduplicationModel, message_of
-from tests.support.queue_items import drain
+from tests.support.queue_items import drain, put_whole
 
 QUEUES = {
     f"q{number}": key | cooldown | {"notify_cleared": notifies} | digest
@@ -112,7 +112,7 @@ def test_all_settings_agree_with_the_model_across_kills_resends_and_edits():
 
     with SimulatedCluster(injected_clock=True) as cluster, cluster.client() as client:
         for name, settings in QUEUES.items():
-            client.queue_put(name, **settings)
+            put_whole(client, name, **settings)
         for step in range(60):
             edit(client, rules, draw, step)
             if kills := step % 20 == 9:
@@ -159,7 +159,7 @@ def test_one_event_clears_one_rule_and_matches_another(client):
     client.subscribe("v < 0", id="cold")
     assert client.publish([{"k": 1, "v": 9}, {"k": 1, "v": -1}]).match_count == 2
     assert client.queue_waiting("q")[1].metadata == [{"to": "ann"}]
-    client.queue_put("q", key="k")
+    put_whole(client, "q", key="k")
     assert told(client) == [("matched", "warm", 9), ("cleared", "warm", -1), ("matched", "cold", -1)]
     assert told(client, "plain") == [(None, "warm", 9), (None, "cold", -1)]
 
@@ -189,7 +189,7 @@ def test_a_recovery_while_a_rule_is_off_does_not_hide_the_next_failure(client, c
     cluster.crash()
     cluster.start()
     client.update("a", enabled=True, valid_until=None)
-    client.queue_put("q", key="k", notify_cleared=True)
+    put_whole(client, "q", key="k", notify_cleared=True)
     client.publish([{"k": k, "v": 100 + k} for k in (1, 7, 25)] * 2)
     assert [v for *_, v in told(client)] == [9, 9, 9, 101] + [107] * (clear_when != "v < 6")
     assert len(list(client.queue_active("q"))) == 3
@@ -337,7 +337,7 @@ def test_the_verdict_says_while_most_matches_lack_the_key(client, cluster):
     client.subscribe("v > 8")
     client.publish([{"k": k, "j": 0, "v": 9} for k in range(4)])
     assert len(drain(client, "q")) == 4 and is_said()
-    client.queue_put("q", key=["k", "j"])
+    put_whole(client, "q", key=["k", "j"])
     assert not is_said()
     client.publish([{"k": 1, "j": 0, "v": 9}] * 9_000 + [{"v": 9}])
     assert not is_said()

@@ -143,7 +143,7 @@ def test_batches_that_are_matched_together_share_a_record_and_are_recognised_alo
 
 @pytest.mark.long
 def test_a_group_that_does_not_fit_fills_the_queue_as_its_batches_would(cluster, client):
-    client.queue_put("q", key="id", backlog_max=10)
+    client.queue_put("q", key="id", key_ttl_s=None, backlog_max=10)
     pending = submit_together(cluster, client, [listings(n, n + 1) for n in range(20)])
     assert all(one.result().counts.sum() == RULES for one in pending[:10])
     with pytest.raises(BusyError, match="is full"):

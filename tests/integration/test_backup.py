@@ -40,7 +40,7 @@ def test_restore_adds_missing_queues_keeps_others_and_names_what_is_left_out(tmp
 
 @pytest.mark.cluster
 def test_a_webhook_restored_without_credentials_resumes_only_with_new_ones(tmp_path):
-    plain = {"url": "https://shop.invalid/"}
+    plain = {"url": "https://shop.invalid"}  # without a path, so the backup has it whole
     webhooks = {"plain": plain, "headers": plain | {"headers": {"Authorization": "hush"}}, "put": plain}
     with Cluster(pin=False) as cluster, cluster.client(timeout_s=WAIT_S_MAX) as client:
         for name, webhook in webhooks.items():

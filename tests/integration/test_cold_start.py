@@ -11,6 +11,7 @@ from concurrent.futures import FIRST_COMPLETED, ThreadPoolExecutor, wait
 from contextlib import ExitStack
 from random import Random
 
+import numpy as np
 import psutil
 import pytest
 from hypothesis import HealthCheck, given, settings
@@ -123,7 +124,7 @@ def test_answers_and_refusals_are_the_same_before_and_after_the_switch(finish_co
     rules, events = mixed_rules(random), mixed_events(random, 10)
     odd = [computed.event(random, is_odd=True) for _ in range(30)]
     lines = b'{"a":9223372036854775809,"b":"\\ud800","":1}\n{"a":\n3\n{"d":{"e":1},"d.e":2}\n{"a":1,"a":2}'
-    batches = [events, events[:1], odd, lines, {"a": [1, 2.5, None], "b": ["x", "y", "z"]}]
+    batches = [events, events[:1], odd, lines, {"a": [1, 2.5, None], "b": np.array(["x", "y", "z"])}]
     with Cluster(shards=2) as cluster, cluster.client() as first, cluster.client(tenant="other") as second:
         first.subscribe_many([{"id": name, "expr": text} for name, text in rules.items()])
         first.subscribe("NOT z = 1", enabled=False)

@@ -45,7 +45,8 @@ def subscribe_leaver(client):
     rules = [f"n >= 0 OR {MARK}_name = '{MARK} {n}'" for n in range(3)]
     rules += [search(f"{MARK} lawyer", fields=["t"]), f"{MARK} >"]
     fields = {"owner": LEAVER, "metadata": {"note": MARK * 700}, "clear_when": f"t = '{MARK}'"}
-    client.subscribe_many({"id": f"{MARK}-{at}", "expr": one, **fields} for at, one in enumerate(rules))
+    items = [{"id": f"{MARK}-{at}", "expr": one, **fields} for at, one in enumerate(rules)]
+    client.subscribe_many(items, strict=False)
 
 
 @pytest.fixture

@@ -12,7 +12,7 @@ from pubsub_cluster import Attribute, CallerError, Schema
 from pubsub_cluster.coordinator.queues.deduplication import planning, table
 from pubsub_cluster.protocol.health import health
 from tests.simulation.cluster import SimulatedCluster
-from tests.support.queue_items import drain
+from tests.support.queue_items import drain, put_whole
 
 START_S, NOW_S, HOUR = 1_600_000_000, 1_700_000_000, 3_600
 ORDERED = {"key": "room", "order_by": "time", "notify_cleared": True}
@@ -127,7 +127,7 @@ def test_an_event_without_a_time_counts_at_its_arrival_and_in_the_verdict(rooms,
     rooms.client.queue_put("q", **TIMED, hold_s=60)
     assert rooms.told((time, 9)) + rooms.told((time, 10), after_s=59) == []
     assert rooms.told((time, 11), after_s=1) == [11] and rooms.has_problem("usable order_by")
-    rooms.client.queue_put("q", key="room", order_by="v")
+    put_whole(rooms.client, "q", key="room", order_by="v")
     assert not rooms.has_problem("usable order_by")
 
 
@@ -136,7 +136,7 @@ def test_a_pending_alarm_survives_a_change_of_the_setting(rooms):
     assert rooms.told((NOW_S, 9)) == []
     rooms.client.queue_put("q", **TIMED, hold_s=60)
     assert rooms.told((NOW_S + 1, 10)) + rooms.told(after_s=90) == []
-    rooms.client.queue_put("q", **ORDERED, hold_s=60)
+    put_whole(rooms.client, "q", **ORDERED, hold_s=60)
     assert rooms.told((NOW_S + 2, 11)) + rooms.told(after_s=1) == [11]
 
 

@@ -120,12 +120,12 @@ def test_frozen_maintenance_process_is_replaced_and_its_job_completes(cluster, c
 
 def test_dropped_notifications_degrade_the_verdict(cluster, client, log):
     client.subscribe("n >= 0", owner="ann")
-    client.listen("ann", durable="mailer").close()
+    client.queue_put("mail", backlog_max=5, on_full="drop_oldest")
     assert health(client.status()) == ("healthy", []) and metric(client, "health") == 0
     for n in range(8):
         client.publish([{"n": n}])
     assert "durable notifications dropped in the last minute: 3" in problems(client)
-    client.forget("ann", "mailer")
+    client.queue_delete("mail")
     assert metric(client, "durable_dropped_total") == 3 and metric(client, "health") == 1
     logged(log, "durable notifications dropped: ")
     with cluster.client(notified_by="unicast") as slow:

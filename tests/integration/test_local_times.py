@@ -10,7 +10,7 @@ from pubsub_cluster.coordinator.queues.deduplication import lateness
 from pubsub_cluster.coordinator.queues.store import catalogue_mark
 from pubsub_cluster.language.timestamps import datetime_us
 from tests.simulation.cluster import SimulatedCluster
-from tests.support.queue_items import drain
+from tests.support.queue_items import drain, put_whole
 
 
 def cluster_in(zone):
@@ -51,7 +51,7 @@ def test_the_repeated_hour_counts_in_the_order_of_arrival(separator, arrival_day
 def test_a_later_upload_reports_an_alarm_within_the_repeated_hour():
     with cluster_in("Europe/Berlin") as cluster:
         client = watching(cluster)
-        client.queue_put("q", key="room", order_by="time", event_time=True, hold_s=1_200)
+        put_whole(client, "q", key="room", order_by="time", event_time=True, hold_s=1_200)
         readings = [("01:55", 12), ("02:00", 12), ("02:55", 4), ("02:05", 12), ("02:25", 12), ("02:30", 4)]
         told = [
             time

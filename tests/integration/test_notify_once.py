@@ -7,7 +7,7 @@ import pytest
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.coordinator.queues.deduplication import planning, table
 from tests.simulation.cluster import SimulatedCluster
-from tests.support.queue_items import drain
+from tests.support.queue_items import drain, put_whole
 
 pytestmark = pytest.mark.long
 
@@ -95,10 +95,10 @@ def test_an_existing_queue_keeps_its_reports_and_cooldowns(cluster, client, told
     client.queue_put("q", key="id", cooldown_s=86_400)
     assert told(90) + told(80, 200, id=2) == [90, 80]
     client.update("cheap", "price < 110")
-    client.queue_put("q", **ONCE)
+    put_whole(client, "q", **ONCE)
     cluster.advance(1_500)  # for a pass of expiry
     assert told(91, 200, 92) + told(81, 200, 82, id=2) == []
-    client.queue_put("q", key="id")
+    put_whole(client, "q", key="id")
     assert told(93, 200, 94) == [94]
 
 
@@ -158,7 +158,7 @@ def test_an_edit_is_remembered_when_the_setting_is_removed(client, told):
     assert told(90) == [90]
     client.update("cheap", "price < 110")
     assert told(80) == []
-    client.queue_put("q", key="id")
+    put_whole(client, "q", key="id")
     assert told(70) == []
 
 

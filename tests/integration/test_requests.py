@@ -54,7 +54,7 @@ def test_all_answer_formats_agree(client: Client) -> None:
     events = [{"form": "a"}, {"form": "b"}, {"form": "c"}]
     for batch in (
         events,
-        {"form": ["a", "b", "c"]},
+        {"form": np.array(["a", "b", "c"], object)},
         {"form": np.array(["a", "b", "c"])},
         b'{"form":"a"}\n{"form":"b"}\n{"form":"c"}\n',
         orjson.dumps(events),

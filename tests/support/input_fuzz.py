@@ -91,8 +91,8 @@ def _messages() -> list[bytes]:
     batches: list[Any] = [
         [{"a": 1, "b": ["x", 2.5]}, {"c": {"d": None}}],
         b'{"a": 1}\n{"b": "x"}',
-        {"a": [1.5, None], "b": ["x", "yz"], "c": [[1], [2, 3]], "d": [True, False]},
-        {"b": ["x", "yz"]},
+        {"a": [1.5, None], "b": ["x", "yz"], "c": [[1], [2, 3]], "d": np.array([True, False])},
+        {"b": np.array(["x", "yz"])},
         dict.fromkeys("abc", np.arange(3)),
     ]
     names = {"publisher": "p", "batch_id": "b"}

@@ -171,9 +171,9 @@ def test_backup_without_credentials_has_none_and_suspends_its_webhooks(old: Path
     assert "webhook secrets" in back_up(old, credentials=False)["not_included"][0]
     assert not any(text.encode() in (old.parent / "backup").read_bytes() for text in hidden)
     answer, hook = restore(new), queues_of(new)["acme", "mail"]
-    assert hook.suspended == service_state.NO_SECRET and hook.secret is None
+    assert hook.suspended == service_state.NO_URL and hook.secret is None
     assert hook.settings.webhook.headers == {"Authorization": ""}
-    assert "`account add`" in answer["warnings"][0] and "rotate-secret" in answer["warnings"][1]
+    assert "`account add`" in answer["warnings"][0] and "whole URL" in answer["warnings"][1]
     assert answer["queues_suspended"] == 1 and Accounts(new).quotas == accounts.quotas
 
 

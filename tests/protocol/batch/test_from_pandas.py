@@ -53,7 +53,7 @@ def events_of(batch: Any) -> tuple[list[dict[str, Any]], set[int], str]:
 )
 def test_gaps_are_missing_and_numbers_stay_exact(values: list[Any], dtype: str) -> None:
     series: Any = pd.Series(values, dtype=dtype)
-    expected = events_of({"x": values})
+    expected = events_of({"x": np.array(values, object)})
     assert not expected[1]
     for column in (series, series.array, series[::-1][::-1], pd.Index(series)):
         assert events_of({"x": column}) == expected
@@ -64,7 +64,7 @@ def test_gaps_are_missing_and_numbers_stay_exact(values: list[Any], dtype: str) 
 def test_missing_markers_are_accepted_in_any_column(missing: Any) -> None:
     found = [{"x": ("a",)}, {}]
     objects = np.array(["a", missing], dtype=object)
-    for column in (["a", missing], objects, pd.Series(["a", missing], dtype="object")):
+    for column in (objects, pd.Series(["a", missing], dtype="object")):
         assert events_of({"x": column})[:2] == (found, set())
     assert events_of([{"x": "a"}, {"x": missing}])[:2] == (found, set())
     assert events_of([{"x": ["a", missing]}])[:2] == (found[:1], set())
@@ -94,7 +94,8 @@ def test_undeclared_time_columns_are_microseconds_and_text() -> None:
 def test_dataframe_is_encoded_like_its_columns() -> None:
     columns = {"n": pd.Series([WIDE, None], dtype="Int64"), "s": pd.Series(["a", None], dtype="object")}
     frame = pd.DataFrame(columns).set_axis([7, 8])
-    assert events_of(frame) == events_of(columns) == events_of({"n": [WIDE, None], "s": ["a", None]})
+    plain = {"n": [WIDE, None], "s": np.array(["a", None], object)}
+    assert events_of(frame) == events_of(columns) == events_of(plain)
     assert events_of(frame[:0])[0] == events_of(pd.DataFrame())[0] == []
     for names in (["a", 1], [("a", "b"), "c"]):
         with pytest.raises(CallerError, match="not a string"):
