@@ -24,6 +24,7 @@ from pubsub_cluster.readers.containers import Place, UnsupportedFormatError
 from pubsub_cluster.readers.fields import FieldReader
 from pubsub_cluster.readers.formats.columnar import read_arrow
 from pubsub_cluster.readers.formats.registry import XLSX, Format
+from pubsub_cluster.readers.gaps import comment_gap
 from pubsub_cluster.readers.options import ReadOptions
 from pubsub_cluster.readers.reader import Inputs, Reader
 from pubsub_cluster.readers.rules import cdk
@@ -37,7 +38,6 @@ from pubsub_cluster.readers.rules.file_kinds import (
     rule_workbook,
     what_it_holds,
 )
-from pubsub_cluster.readers.rules.gaps import comment_gap
 from pubsub_cluster.readers.rules.other_files import (
     FORMATS_REMEDY,
     DoubtfulFileError,

@@ -12,7 +12,7 @@ from pubsub_cluster.language.documents import repair_json
 from pubsub_cluster.readers.blocks import Block
 from pubsub_cluster.readers.envelopes.table import may_hold
 from pubsub_cluster.readers.formats.json_cursor import JsonCursor
-from pubsub_cluster.readers.rules.gaps import page_gap
+from pubsub_cluster.readers.gaps import page_gap
 from pubsub_cluster.readers.source import LINE_SIZE_BYTES_MAX, Source
 
 WRAPPER_SIZE_BYTES_MAX = 4096

@@ -10,8 +10,8 @@ from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.language.dialects.exports import Collection, Incomplete, collection_of
 from pubsub_cluster.protocol.disabled_rules import unless_disabled_and_invalid
 from pubsub_cluster.protocol.subscription_lines import read_item
+from pubsub_cluster.readers.gaps import page_gap
 from pubsub_cluster.readers.rules.cloudformation import has_other_resources, template_items
-from pubsub_cluster.readers.rules.gaps import page_gap
 from pubsub_cluster.readers.rules.parameters import Parameters
 from pubsub_cluster.readers.rules.terraform import has_resources, terraform_items
 from pubsub_cluster.readers.source import encode_record

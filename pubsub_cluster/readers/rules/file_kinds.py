@@ -26,7 +26,7 @@ from pubsub_cluster.readers.containers import UnsupportedFormatError
 from pubsub_cluster.readers.formats.csv_rows import dialect_of
 from pubsub_cluster.readers.formats.registry import CSV, JSON, NDJSON, XLSX, Format, refuse_markup
 from pubsub_cluster.readers.formats.workbook import Sheet, read_workbook, sheet_named
-from pubsub_cluster.readers.rules.gaps import header_gap, page_gap, watch_last_row
+from pubsub_cluster.readers.gaps import header_gap, page_gap, watch_last_row
 from pubsub_cluster.readers.rules.other_files import FORMATS_REMEDY, DoubtfulFileError, NoRulesError
 from pubsub_cluster.readers.source import LINE_SIZE_BYTES_MAX, Source, encode_record
 from pubsub_cluster.readers.streams import Stream
