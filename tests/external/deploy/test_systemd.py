@@ -111,5 +111,5 @@ def test_root_leaves_nothing_that_the_service_cannot_use(service):
 
 
 def test_the_backup_before_an_upgrade_has_a_place(service):
-    command = recipe("backups/before-upgrade", "operations/upgrade.md").strip().removeprefix("pubsub-cluster")
+    command = recipe("backup --full", "operations/upgrade.md").strip().removeprefix("pubsub-cluster")
     service.run(f"{AS_SERVICE} {command}; test -s {BACKUPS}/before-upgrade/backup.json")
