@@ -21,7 +21,7 @@ class Document(NamedTuple):
     where : str
         File, member within an archive, number of the document where a file has several.
     body : object
-        As a YAML 1.1 reader has it; None with a problem.
+        As `scalars.RuleLoader` has it; None with a problem.
     problem : str
         Why it cannot be read; else empty.
     """
@@ -89,11 +89,12 @@ def _archive(path: Path) -> Iterator[Document]:
 def _documents(where: str, data: bytes) -> Iterator[Document]:
     """Yield a file's documents, stopping at the first error."""
     import yaml
-    from sigma.rule.base import SigmaYAMLLoader
+
+    from pubsub_cluster.sigma_rules.scalars import RuleLoader
 
     number, body = 0, None
     try:
-        for number, body in enumerate(yaml.load_all(data, Loader=SigmaYAMLLoader), start=1):
+        for number, body in enumerate(yaml.load_all(data, Loader=RuleLoader), start=1):
             if body is not None:
                 yield Document(where if number == 1 else f"{where} (document {number})", body)
     except (yaml.YAMLError, UnicodeDecodeError, ValueError) as error:

@@ -1,4 +1,4 @@
-"""Sigma modifiers that pySigma or the expression language do not handle directly."""
+"""Sigma modifiers that the expression language does not handle directly."""
 
 from __future__ import annotations
 
@@ -22,29 +22,6 @@ _TEXT_TESTS: dict[str, Callable[[str, str], bool]] = {
     "endswith": str.endswith,
     "contains": operator.contains,
 }
-
-
-def respelt(section: Any) -> Any:
-    """Return a ``detection`` or ``filter`` section with its modifiers as pySigma needs them.
-
-    It knows ``utf16le`` only as ``wide``, and loses ``cased`` unless that comes after ``windash``.
-    """
-    if isinstance(section, list):
-        return [respelt(item) for item in section]
-    if not isinstance(section, dict):
-        return section
-    found = {_respelt_key(key): respelt(value) for key, value in section.items()}
-    if len(found) < len(section):
-        raise ExpressionError("a field is tested twice with the same modifiers", seen=list(section))
-    return found
-
-
-def _respelt_key(key: Any) -> Any:
-    if not isinstance(key, str) or "|" not in key:
-        return key
-    field, *modifiers = key.split("|")
-    modifiers.sort(key=lambda name: name == "cased")
-    return "|".join([field, *("wide" if name == "utf16le" else name for name in modifiers)])
 
 
 def time_part_pattern(part: str, comparison: str, number: float) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -17,7 +18,12 @@ from sigma.rule.logsource import EmptyLogSource
 
 from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.sigma_rules.expressions import PARSER_POLICY, check_condition
-from pubsub_cluster.sigma_rules.modifiers import respelt
+from pubsub_cluster.sigma_rules.scalars import Unquoted
+
+_WITHOUT_TEXT = frozenset(
+    ["exists", "lt", "lte", "gt", "gte", "year", "month", "week", "day", "hour", "minute"]
+)
+_ANCHORS = {"startswith": "Begin the pattern with ^ instead.", "endswith": "End the pattern with $ instead."}
 
 
 @dataclass(slots=True)
@@ -28,6 +34,11 @@ class Filter:
     parsed: SigmaFilter
     references: frozenset[str]
     is_used: bool = False
+
+    @property
+    def excludes(self) -> bool:
+        """Whether its condition has a ``not``. Without one, it selects the events that its rules keep."""
+        return any(re.search(r"\bnot\b", text) for text in self.parsed.filter.condition)
 
     def apply(self, rule: SigmaRule, rule_id: str) -> None:
         """Add the filter's condition to a rule if it is meant for that rule."""
@@ -76,4 +87,46 @@ def read_pipelines(paths: Sequence[Path]) -> ProcessingPipeline:
 
 def _prepared(body: dict[str, Any], section: str) -> dict[str, Any]:
     check_alias_expansion(body)
-    return {**body, section: respelt(body[section])} if section in body else body
+    return {**body, section: _respelt(body[section])} if section in body else body
+
+
+def _respelt(section: Any, modifiers: Sequence[str] = ()) -> Any:
+    """Return a ``detection`` or ``filter`` section with its modifiers and values as pySigma needs them."""
+    if isinstance(section, Unquoted):
+        readings = _readings(section, modifiers)
+        return readings if readings[1:] else readings[0]
+    if isinstance(section, list):
+        return [
+            one
+            for item in section
+            for one in (_readings(item, modifiers) if isinstance(item, Unquoted) else [_respelt(item)])
+        ]
+    if not isinstance(section, dict):
+        return section
+    found = {_respelt_key(key): _respelt(value, str(key).split("|")[1:]) for key, value in section.items()}
+    if len(found) < len(section):
+        raise ExpressionError("a field is tested twice with the same modifiers", seen=list(section))
+    return found
+
+
+def _readings(value: Unquoted, modifiers: Sequence[str]) -> list[Any]:
+    """Return the alternatives that a value stands for: its text, its number or Boolean, or both."""
+    if not _WITHOUT_TEXT.isdisjoint(modifiers):
+        return [value.meaning]
+    if not {"all", "neq"}.issuperset(modifiers):
+        return [str(value)]
+    if str(value.meaning).lower() == value.lower():  # a number or a Boolean also matches its usual text
+        return [value.meaning]
+    return [str(value)] if "all" in modifiers else [str(value), value.meaning]
+
+
+def _respelt_key(key: Any) -> Any:
+    """pySigma knows ``utf16le`` only as ``wide``, and loses ``cased`` unless that comes after ``windash``."""
+    if not isinstance(key, str) or "|" not in key:
+        return key
+    field, *modifiers = key.split("|")
+    for name, remedy in _ANCHORS.items():
+        if name in modifiers and "re" in modifiers:  # pySigma would let it match anywhere
+            raise ExpressionError(f"`re` cannot be combined with `{name}`", seen=key, remedy=remedy)
+    modifiers.sort(key=lambda name: name == "cased")
+    return "|".join([field, *("wide" if name == "utf16le" else name for name in modifiers)])

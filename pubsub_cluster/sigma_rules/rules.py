@@ -103,7 +103,7 @@ class RuleSet:
     not_applicable : tuple of Unloaded
         Good rules whose log source the table does not have.
     warnings : tuple of str
-        Metadata outside the specification, and filters that apply to no rule.
+        Metadata outside the specification, and filters that apply to no rule or have no ``not``.
     """
 
     rules: tuple[Rule, ...]
@@ -216,7 +216,12 @@ class _RuleLoader:
         """Keep a filter for the rules that are read later, or raise."""
         from pubsub_cluster.sigma_rules.parsing import parse_filter
 
-        self.filters.append(parse_filter(body, document.where))
+        self.filters.append(found := parse_filter(body, document.where))
+        if not found.excludes:
+            self.warnings.append(
+                f"{document.where}: the filter's rules report only the events that it selects. "
+                "To leave those out instead, put `not` before its condition"
+            )
 
     def take_rule(self, document: Document, body: dict[str, Any]) -> None:
         """Read a rule whole, or raise."""

@@ -10,7 +10,15 @@ import pytest
 pytest.importorskip("sigma.rule", reason="pySigma is not installed")
 
 from pubsub_cluster.language.expression import And, Atom, Operator
-from tests.support.sigma_cases import body_of, importer_matches, loaded, refusal
+from tests.support.sigma_cases import (
+    RULE_ID,
+    body_of,
+    importer_matches,
+    load_text,
+    loaded,
+    refusal,
+    rule_text,
+)
 from tests.support.sigma_oracle import Oracle
 
 
@@ -42,7 +50,6 @@ CASES: dict[str, tuple[str, list[dict[str, Any]], list[dict[str, Any]]]] = {
     "negative number": (one("a: -5"), [{"a": -5}, {"a": "-5"}], [{"a": 5}]),
     "fraction": (one("a: 2.5"), [{"a": 2.5}, {"a": "2.5"}], [{"a": "2.50"}, {"a": 2}]),
     "number of leading zeros": (one("a: 00000429"), [{"a": "00000429"}], [{"a": 429}, {"a": "429"}]),
-    "octal number": (one("a: 00000427"), [{"a": 279}], [{"a": "00000427"}]),
     "true": (one("a: true"), [{"a": True}, {"a": "True"}, {"a": "true"}], [{"a": 1}, {"a": False}, {}]),
     "null": (one("a: null"), [{}, {"a": None}, {"a": []}, {"a": [None]}], [{"a": ""}, {"a": 0}]),
     "list": (one("a: [x, 3, null, '']"), [{"a": "X"}, {"a": "3"}, {}, {"a": ""}], [{"a": "y"}]),
@@ -152,12 +159,12 @@ CASES: dict[str, tuple[str, list[dict[str, Any]], list[dict[str, Any]]]] = {
     # Networks, comparisons, presence
     "cidr": (
         one("a|cidr: 10.1.0.0/16"),
-        [{"a": "10.1.2.3"}, {"a": ["-", "10.1.0.0"]}],
+        [{"a": "10.1.2.3"}, {"a": "::ffff:10.1.2.3"}, {"a": ["-", "10.1.0.0"]}],
         [
             {"a": "10.2.0.1"},
             {"a": "-"},
             {"a": ""},
-            {"a": "::ffff:10.1.2.3"},
+            {"a": "::ffff:10.2.2.3"},
             {"a": "host"},
             {"a": 167837955},
             {},
@@ -286,6 +293,37 @@ def test_importer_and_oracle_give_the_expected_result(name: str, tmp_path: Path)
             assert importer_matches(rule, event) is expected, f"the importer on {event}: {rule.expression}"
 
 
+@pytest.mark.parametrize(
+    ("test", "found", "missed"),
+    [
+        ("a: 0x100", ["0x100", "0X100", 256], ["0x1000", 100]),
+        ("a: [0755, 1.10, 7]", ["0755", 493, "1.10", 1.1, 7], ["755"]),
+        ("a: NO", ["NO", "no", False], ["yes", True]),
+        ("a: 2021-01-01", ["2021-01-01"], ["2021-01-02"]),
+        ("a: 12:30", ["12:30"], ["12:31"]),
+        ("a|contains: 0x100", ["is 0x1001"], ["256"]),
+        ("a|contains|all: [off, 445]", ["445 is off"], ["445 is false", "off"]),
+        ("a|all: [0x1, 2]", [["0x1", 2]], [["0x1"], [2]]),
+        ("a|cased: Yes", ["Yes"], ["yes"]),
+        ("a|neq: 0x100", ["0x200"], ["0x100", 256]),
+        ("a|gt: 0x100", [257], [256]),
+        ("a|exists: yes", ["x"], [None]),
+        ("- 0x100", ["mask 0x100"], ["mask 0x200"]),
+    ],
+)
+def test_unquoted_values_match_as_written(test: str, found: Any, missed: Any, tmp_path: Path) -> None:
+    rule = loaded(one(test), tmp_path)
+    assert [value for value in found + missed if importer_matches(rule, {"a": value})] == found
+
+
+@pytest.mark.parametrize(("condition", "warning_count"), [("users", 1), ("not users", 0)])
+def test_filter_without_not_gets_a_warning(condition: str, warning_count: int, tmp_path: Path) -> None:
+    tuning = f"filter: {{rules: [{RULE_ID}], users: {{User: svc}}, condition: {condition}}}"
+    text = f"{rule_text(one('a: 1'))}\n---\ntitle: Services\nlogsource: {{product: windows}}\n{tuning}"
+    warnings = load_text(text, tmp_path).warnings
+    assert len(warnings) == warning_count and all("rule.yml" in one and "`not`" in one for one in warnings)
+
+
 SYSMON = "Microsoft-Windows-Sysmon/Operational"
 SOURCES: dict[str, tuple[list[dict[str, Any]], list[dict[str, Any]]]] = {
     "": ([{}, {"Channel": "x"}], []),
@@ -356,7 +394,8 @@ BY_PYSIGMA = "the parser refuses it: "  # what follows is pySigma's wording
         (one("a|lt: x"), BY_PYSIGMA),
         (one("a: 9007199254740993"), "too large"),
         (one("a|windash: '-a -b -c -d'"), "three dash"),
-        (one("a: 2021-01-01"), BY_PYSIGMA),
+        (one("a|re|startswith: 'x.y'"), "Begin the pattern with ^"),
+        (one("a|re|i|endswith: 'x.y'"), "End the pattern with $"),
         (one("a: .inf"), BY_PYSIGMA),
         ("sel:\n    '|startswith': x\ncondition: sel", "cannot use `startswith`"),
         ("sel:\n    - {a: 1}\n    - '|all': [x, null]\ncondition: sel", "needs a field"),

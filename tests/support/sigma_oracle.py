@@ -208,7 +208,9 @@ class Oracle:
             return re.search(raw_pattern(value), text, flags) is not None
         if isinstance(value, types.SigmaCIDRExpression):
             try:
-                return ipaddress.ip_address(text) in value.network
+                address = ipaddress.ip_address(text)
+                mapped = getattr(address, "ipv4_mapped", None) or address
+                return address in value.network or mapped in value.network
             except ValueError:
                 return False
         if isinstance(value, types.SigmaCompareExpression):
