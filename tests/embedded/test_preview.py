@@ -29,7 +29,6 @@ EVENT = {
         ("EXISTS user", "is an object"),
         ("city = 'K\u00f6ln'", "normalisation"),
         ("fee = 19.99", "32-bit"),
-        ("ip IN_NETWORK '10.0.0.0/8'", "IPv4-mapped"),
         ("when > '2026-01-01'", "Declare its unit"),
     ],
 )

@@ -17,6 +17,7 @@ import numpy.typing as npt
 from pubsub_cluster.base.arrays import I4
 
 _KEY_TYPE = "S22"
+_IPV4_MAPPED = bytes(10) + b"\xff\xff"
 
 
 class Networks(NamedTuple):
@@ -54,7 +55,13 @@ class Networks(NamedTuple):
         version, address = _address(text.decode())
         if not version:
             return []
-        key, bits = _key(group, version, address), []
+        bits = self._bits_at(_key(group, version, address))
+        if address.startswith(_IPV4_MAPPED):
+            bits += self._bits_at(_key(group, 4, address[len(_IPV4_MAPPED) :]))
+        return bits
+
+    def _bits_at(self, key: bytes) -> list[int]:
+        bits = []
         at = int(self.first.searchsorted(key, "right")) - 1
         while at >= 0:
             if key <= self.last.item(at):

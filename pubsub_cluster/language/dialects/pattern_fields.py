@@ -20,6 +20,7 @@ from pubsub_cluster.language.expression import (
     Is,
     Not,
     Operator,
+    Or,
     Presence,
     Quantified,
     renamed,
@@ -52,11 +53,26 @@ class Field:
 
     def present(self, name: str) -> Expression:
         """Return the condition that some value of the field is allowed."""
-        options: list[Expression] = [renamed(atom, name) for atom in self.accepted]
+        options: list[Expression] = [renamed(atom, name) for atom in self.accepted if not is_ipv4_test(atom)]
+        if networks := list(filter(is_ipv4_test, self.accepted)):
+            options.append(_in_ipv4_networks(name, networks))
         options += [Quantified((name,), And((Not(each), _IS_SCALAR))) for each in self.excluded]
         if self.may_be_null:
             options.append(Is((name,), Presence.JSON_NULL))
         return any_of(options)
+
+
+def is_ipv4_test(atom: Atom) -> bool:
+    """Return whether an atom is a ``cidr`` that needs `_in_ipv4_networks`."""
+    return atom.operator is Operator.IN_NETWORK and ":" not in str(atom.value)
+
+
+def _in_ipv4_networks(name: str, networks: list[Atom]) -> Expression:
+    """To AWS, ``::ffff:10.0.0.1`` is in none. Values are tested one by one only if some value has a colon."""
+    inside, one_inside = (any_of(renamed(atom, each) for atom in networks) for each in (name, ELEMENT))
+    has_colon, one_has_colon = (Atom(each, Operator.CONTAINS, ":") for each in (name, ELEMENT))
+    exact = Quantified((name,), And((one_inside, Not(one_has_colon))))
+    return And((inside, Or((Not(has_colon), And((has_colon, exact))))))
 
 
 def absent(name: str) -> Expression:

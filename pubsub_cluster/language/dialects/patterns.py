@@ -14,7 +14,7 @@ from typing import Any, TypeAlias
 
 from pubsub_cluster.base.budget import spend_expansion
 from pubsub_cluster.base.limits import Limits, check_depth, check_limit
-from pubsub_cluster.language.dialects.pattern_fields import OPERATORS, Field, absent, read_field
+from pubsub_cluster.language.dialects.pattern_fields import OPERATORS, Field, absent, is_ipv4_test, read_field
 from pubsub_cluster.language.dialects.pattern_json import InvalidPart, Place, decode_pattern
 from pubsub_cluster.language.dialects.trees import all_of, any_of
 from pubsub_cluster.language.expression import ELEMENT, Atom, Expression, Quantified
@@ -54,7 +54,7 @@ def lone_atom(text: str, limits: Limits) -> Atom | None:
     except InvalidPart:
         return None
     is_lone = len(field.accepted) == 1 and not field.may_be_null and not field.may_be_absent
-    return field.accepted[0] if is_lone else None
+    return field.accepted[0] if is_lone and not is_ipv4_test(field.accepted[0]) else None
 
 
 def factored(options: list[list[Expression]]) -> Expression:

@@ -91,13 +91,7 @@ def value_finding(
         return Finding("type_mismatch", message + number_advice(atom, seen, scope))
     if (finding := date_finding(atom, seen)) is not None:
         return finding
-    if atom.operator is Operator.IN_NETWORK and ":" not in str(atom.value):
-        if any(type(one) is str and one.lower().startswith("::ffff:") for one in values):
-            advice = (
-                'which no IPv4 network contains. Also test the mapped network, like "::ffff:10.0.0.0/104".'
-            )
-            return Finding("mapped_address", f"{name} holds an IPv4-mapped IPv6 address, {advice}")
-    elif atom.operator in (Operator.EQ, Operator.IN) and atom.other is None:
+    if atom.operator in (Operator.EQ, Operator.IN) and atom.other is None:
         for constant in islice(constants, _COMPARED_MAX):
             for value in islice(values, _COMPARED_MAX):
                 if (cause := _difference(value, constant, atom)) and value not in constants:

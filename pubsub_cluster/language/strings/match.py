@@ -223,8 +223,8 @@ def compile_matches(pattern: str, ignore_case: bool = False) -> TextTest:
 def compile_in_network(network_text: str) -> TextTest:
     """Return the test that a text is an IP address inside a CIDR network.
 
-    Host bits in the network are ignored. An IPv4-mapped IPv6 address is an IPv6 address; any text that is no
-    address is outside.
+    Host bits in the network are ignored. An IPv4-mapped IPv6 address is also its IPv4 address; any text that
+    is no address is outside.
 
     Raises
     ------
@@ -248,6 +248,8 @@ def compile_in_network(network_text: str) -> TextTest:
             address = ipaddress.ip_address(text)
         except ValueError:
             return False
+        if version == 4 and isinstance(address, ipaddress.IPv6Address):
+            address = address.ipv4_mapped or address
         return address.version == version and int(address) >> host_bits == prefix
 
     return inside
