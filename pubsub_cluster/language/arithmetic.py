@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import math
 import operator
+import sys
 from bisect import bisect_left
 from collections.abc import Callable, Sequence
+from decimal import Decimal
+from fractions import Fraction
 from typing import Any
 
 from pubsub_cluster.language.expression import Operator
-from pubsub_cluster.language.values import Value, is_wide, nearest_float, number_key, number_of_key
+from pubsub_cluster.language.values import Value, is_wide
 
 COMPARE: dict[Operator, Callable[[Any, Any], bool]] = {
     Operator.EQ: operator.eq,
@@ -21,13 +24,14 @@ COMPARE: dict[Operator, Callable[[Any, Any], bool]] = {
 }
 KIND_OF: dict[type, str] = {bool: "boolean", int: "number", float: "number", str: "text"}
 """By exact type. Python compares int with float exactly, and text by code points."""
-_ON_FLOATS: dict[str, Callable[[Any, Any], float]] = {
+_ON_FRACTIONS: dict[str, Callable[[Fraction, Fraction], Fraction]] = {
     "+": operator.add,
     "-": operator.sub,
     "*": operator.mul,
     "/": operator.truediv,
-    "%": math.fmod,
+    "%": lambda left, right: left - math.trunc(left / right) * right,
 }
+_LARGEST = int(sys.float_info.max)
 
 
 def values_compare(comparison: Operator, left: Value, right: Value) -> bool:
@@ -63,21 +67,25 @@ def _intersect(ones: list[Any], others: list[Any]) -> bool:
     return any(others[bisect_left(others, one, hi=len(others) - 1)] == one for one in ones)
 
 
-def calculate(sign: str, left: float, right: float) -> float | None:
-    """Return the result of an arithmetic operator, or None if it has none."""
-    left, right = _operand(left), _operand(right)
-    if math.isinf(left) or math.isinf(right) or (sign in "/%" and right == 0):
+def as_written(number: float) -> Fraction | None:
+    """Return the exact value that a number stands for in arithmetic, or None if it is not finite.
+
+    A double is the shortest decimal that gives it, unless it is a whole number within 64 bits.
+    """
+    if abs(number) > _LARGEST:
         return None
-    if isinstance(left, int) and isinstance(right, int) and sign != "/":
-        exact = (
-            abs(left) % abs(right) * (-1 if left < 0 else 1) if sign == "%" else _ON_FLOATS[sign](left, right)
-        )
-        if not is_wide(exact):
-            return exact
-    result = _ON_FLOATS[sign](float(left), float(right))
-    return result if math.isfinite(result) else None
+    is_whole = isinstance(number, int) or (number.is_integer() and not is_wide(int(number)))
+    return Fraction(int(number)) if is_whole else Fraction(Decimal(repr(number)))
 
 
-def _operand(number: float) -> float:
-    """Return a whole number within 64 bits as an integer, and any other as a double."""
-    return number_of_key(*number_key(nearest_float(int(number)) if is_wide(number) else number))
+def calculate(sign: str, left: Fraction | None, right: Fraction | None) -> Fraction | None:
+    """Return the exact result of an arithmetic operator, or None if it has none."""
+    if left is None or right is None or (sign in "/%" and not right):
+        return None
+    result = _ON_FRACTIONS[sign](left, right)
+    return None if abs(result) > _LARGEST else result
+
+
+def rounded(exact: Fraction) -> float:
+    """Return a term's value: a whole number within 64 bits as it is, and otherwise the nearest double."""
+    return exact.numerator if exact.denominator == 1 and not is_wide(exact.numerator) else float(exact)

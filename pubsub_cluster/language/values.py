@@ -52,7 +52,30 @@ def python_scalar(value: np.generic) -> object:
     if value.dtype.kind in "Mm" and type(value.item()) is int:
         plain = value.astype(f"{value.dtype.kind}8[us]").item() if "ns" in value.dtype.name else 0
         return value if type(plain) is int else plain
-    return value.item()
+    return float(str(value)) if value.dtype.kind == "f" and value.itemsize < 8 else value.item()
+
+
+def as_doubles(array: npt.NDArray[Any]) -> npt.NDArray[np.float64]:
+    """Return floats as doubles. A narrower one means its shortest decimal, so that 23.1 stays 23.1.
+
+    Writing and parsing each value would take several times as long as matching its event.
+    """
+    doubles = array.astype(np.float64)
+    if array.itemsize >= 8:
+        return doubles
+    values, doubles = array.reshape(-1), np.ascontiguousarray(doubles)
+    flat, sizes = doubles.reshape(-1), np.abs(values.astype(np.float64))
+    is_usual = (sizes >= 1e-4) & (sizes < 1e6) if array.itemsize == 4 else np.zeros(len(values), np.bool_)
+    at = np.flatnonzero(is_usual)
+    scale = 10.0 ** (5 - np.floor(np.log10(sizes[at])))  # six digits find each decimal that has no more
+    while len(at):
+        decimals = np.rint(flat[at] * scale) / scale
+        is_found = decimals.astype(np.float32) == values[at]
+        flat[at[is_found]] = decimals[is_found]
+        at, scale = at[~is_found], scale[~is_found] * 10
+    is_other = ~is_usual & np.isfinite(sizes) & (sizes != 0)
+    flat[is_other] = values[is_other].astype(str).astype(np.float64)
+    return doubles.reshape(array.shape)
 
 
 def base_value(value: Any) -> Any:

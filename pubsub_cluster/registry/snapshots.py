@@ -24,7 +24,6 @@ from pubsub_cluster.shm.catalogue import CatalogueCounts
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue
 from pubsub_cluster.shm.catalogue.store import CatalogueColumns
 from pubsub_cluster.shm.files.details import Details
-from pubsub_cluster.shm.files.outdated import has_outdated_phrases
 from pubsub_cluster.shm.files.packed_file import PART_SUFFIX, PackedFile, PackedWriter, opened
 from pubsub_cluster.shm.segments.column_plan import layout_version
 from pubsub_cluster.system.fault_points import fault_point
@@ -184,10 +183,8 @@ def _read(file: PackedFile) -> Snapshot:
             limit=layout_version("catalogue"),
             path=str(file.path),
         )
-    if has_outdated_phrases(file):
-        raise StoreError(
-            "the snapshot has phrases that an earlier version read differently", path=str(file.path)
-        )
+    if file.is_outdated:
+        raise StoreError("the snapshot has rules that an earlier version compiled", path=str(file.path))
     names = [name for name in CatalogueColumns._fields if name != "removed_version"]
     catalogue = PackedCatalogue(
         CatalogueCounts(*facts["counts"]), {name: file.column(name) for name in names}

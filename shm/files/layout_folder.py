@@ -33,7 +33,6 @@ from pubsub_cluster.shm.catalogue.store import CatalogueColumns, CatalogueCounts
 from pubsub_cluster.shm.files.change_groups import Change, read_groups, write_groups
 from pubsub_cluster.shm.files.details import Details
 from pubsub_cluster.shm.files.holds import remove_unless_held
-from pubsub_cluster.shm.files.outdated import has_outdated_phrases
 from pubsub_cluster.shm.files.packed_file import (
     CONTENT_VERSIONS,
     PackedFile,
@@ -49,10 +48,6 @@ FOLDER_FORMAT = 1
 PART_KIND, CHANGES_KIND = "layout", "changes"
 CURRENT_FILE, MANIFEST_FILE = "current.json", "manifest.json"
 GENERATIONS_KEPT = 3
-_TREE_VERSION, _WITHOUT_TREE_VERSION = 2_275_185_018, 1_455_972_216
-"""Layout versions that differ only in the columns of an optional tree."""
-_EARLIER_VERSIONS, _COMPUTED_VERSION = (_TREE_VERSION, _WITHOUT_TREE_VERSION), 4_008_426_260
-"""The latter adds the column ``computed``, which is empty for the others."""
 _OPTIONAL = "prepared"
 """This column is a cache, which other releases ignore. So it is no part of the format."""
 _CATALOGUE, _LAYOUT = "catalogue.", "layout."
@@ -213,8 +208,6 @@ def catalogue_in(file: PackedFile, counts: list[int]) -> PackedCatalogue:
 def layout_in(file: PackedFile) -> LayoutView:
     """Return the layout of `add_part`, mapped; raises `StoreError`."""
     absent = set() if file.has_column(_LAYOUT + _OPTIONAL) else {_OPTIONAL}
-    if file.facts.get("versions", [0, 0])[1] in _EARLIER_VERSIONS:
-        absent.add("computed")
     return empty_layout()._replace(**_columns(file, _LAYOUT, set(LayoutView._fields) - absent))
 
 
@@ -231,9 +224,7 @@ def map_part(path: Path) -> MappedPart:
         return MappedPart(CatalogueReader.over(recompile_part(generation, path)), None)
     with opened(path, PART_KIND) as file:
         packed = catalogue_in(file, file.facts["counts"])
-        has_tree = file.facts["versions"][1] == _TREE_VERSION and len(file.column(_LAYOUT + "tree_first")) > 0
-        layout = None if has_tree else layout_in(file)
-        return MappedPart(CatalogueReader.over(packed), layout)
+        return MappedPart(CatalogueReader.over(packed), layout_in(file))
 
 
 def write_changes(path: Path, groups: Iterable[list[Change]], handle: U8, details: Details) -> ChangesInfo:
@@ -281,12 +272,8 @@ def part_attributes(path: Path) -> list[str]:
 
 def is_current(path: Path) -> bool:
     """Return whether this release can map a part as it is; raises `StoreError`."""
-    catalogue, layout = part_versions()
     with opened(path, PART_KIND) as file:
-        usable = [[catalogue, layout]]
-        if layout == _COMPUTED_VERSION:  # what `layout_in` converts the earlier ones to
-            usable += [[catalogue, earlier] for earlier in _EARLIER_VERSIONS]
-        return file.facts["versions"] in usable and not has_outdated_phrases(file, _CATALOGUE)
+        return file.facts["versions"] == list(part_versions()) and not file.is_outdated
 
 
 def changes_of_part(generation: LayoutGeneration, path: Path) -> list[Path]:

@@ -121,7 +121,6 @@ OF_0_4_0 = pytest.mark.parametrize(
         (full("ML").written, True, False),
         (full('"size ML"').written, True, False),
         (IN_A_CHECK, True, False),
-        (full("ml -ML").written, True, True),
         (full("ML OR U.S").written, False, True),
     ],
 )

@@ -150,6 +150,12 @@ def test_killed_worker_does_not_change_the_result(spark: SparkSession, place: Pa
     assert pairs(result) == naive_pairs() and os.path.exists(mark)
 
 
+def test_decimals_and_floats_meet_their_thresholds(spark: SparkSession) -> None:
+    frame = spark.sql("SELECT 1 event_id, 1.65 price, 12 quantity, 4.7F rating, array(23.1F) readings")
+    rules = ["price * quantity = 19.80", "rating = 4.7", "readings = 23.1"]
+    assert match(frame, [{"expr": one} for one in rules]).count() == len(rules)
+
+
 def test_invalid_input_is_refused_early(spark: SparkSession, place: Path) -> None:
     frame = spark.read.parquet(str(place / "events"))
     with pytest.raises(CallerError, match="event id column is missing"):

@@ -193,6 +193,7 @@ class Checker:
             registers=op.Values._make(
                 np.zeros(op.REGISTERS_MAX, dtype) for dtype in ("i1", "i8", "f8", "i8")
             ),
+            precision=op.Precision._make(np.zeros((3, op.REGISTERS_MAX))),
             latitude=np.full(3, np.nan),
             pattern=np.empty(_SCRATCH_BYTES, np.uint8),
             text=np.empty(_SCRATCH_BYTES, np.uint8),

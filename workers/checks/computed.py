@@ -125,12 +125,17 @@ class ComputedAttributes:
         candidates.verdict.fill(op.ASKED)
         values: tuple[np.ndarray, ...] = offsets, attribute, candidates.verdict, *candidates[4:]
         run = Run(candidates, rows, offsets, outline, self.meter)
-        if not self._checker.run_parts(batch, run, self._term_count, until_s) and self._term_count:
-            values = self._with_exact_terms(batch, first, *values)
+        is_decided = self._checker.run_parts(batch, run, self._term_count, until_s) or not self._term_count
+        out, has_labels = self._labelled(entries, values)
+        if is_decided and has_labels:
+            return out
+        return self._labelled(entries, self._with_exact_terms(batch, first, *values))[0]
+
+    def _labelled(self, entries: _Entries, values: tuple[np.ndarray, ...]) -> tuple[_Entries, bool]:
+        """Return `entries` with the labels of some values, and the result of `add_computed`."""
         size = entries[0].item(-1) - entries[0].item(0) + len(values[1])
-        out = np.empty(event_count + 1, np.int64), np.empty(size, np.int32), np.empty(size, np.int32)
-        _add_computed.call(entries, values, self._numbers, out)
-        return out
+        out = np.empty(len(entries[0]), np.int64), np.empty(size, np.int32), np.empty(size, np.int32)
+        return out, _add_computed.call(entries, values, self._numbers, out)
 
     def _tiled(self, event_count: int) -> tuple[op.Candidates, I8, I8, I4]:
         """Return every selected item as a candidate of every event, with rows, offsets and attributes."""

@@ -8,7 +8,6 @@ Further ones name the attributes that only the check reads, so that nobody prune
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from operator import attrgetter
@@ -60,7 +59,6 @@ _ANY_ATTRIBUTE = Predicate(
 _RANGE, _BOOLEAN, _NUMBER, _TEXT = PredicateKind.RANGE, ValueKind.BOOLEAN, ValueKind.NUMBER, ValueKind.TEXT
 _KINDS = {bool: _BOOLEAN, bytes: _TEXT}
 _operator_of = attrgetter("text_operator")
-_SPLIT_PHRASE = re.compile(rb',"contains words",true,')
 
 
 def with_check(form: NormalForm, check: Expression) -> NormalForm:
@@ -141,11 +139,6 @@ def expression_of_shape(carrier: Predicate, next_constant: Callable[[], Any]) ->
     assert isinstance(shape, bytes)
     expression: Expression = _filled(msgspec.json.decode(shape), next_constant)
     return expression
-
-
-def has_split_phrase(shape: bytes) -> bool:
-    """Return whether a shape is of a release that stored phrases already split, at other word boundaries."""
-    return _SPLIT_PHRASE.search(shape) is not None
 
 
 def _carrier(role: str, name: str, constants: tuple[tuple[ValueKind, CanonicalConstant], ...]) -> Predicate:

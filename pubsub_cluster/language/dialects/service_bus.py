@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from fractions import Fraction
 from typing import Any, Final
 
 from pubsub_cluster.base.budget import spend_expansion
 from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.base.limits import Limits
-from pubsub_cluster.language.arithmetic import calculate
 from pubsub_cluster.language.dialects import sql_logic as logic
 from pubsub_cluster.language.dialects.sql import SelectorParser
 from pubsub_cluster.language.dialects.sql_logic import Operand, Truth
@@ -91,6 +91,7 @@ def _comparison(sign: str, left: Operand, right: Operand) -> Truth:
     """Return a comparison that is unknown for values of different types."""
     if sign == "<>":
         return ~_comparison("=", left, right)
+    left, right = logic.folded(left), logic.folded(right)
     truth = logic.comparison(sign, left, right)
     kinds = {type(left), type(right)}
     if Reference in kinds and kinds <= {Reference, str, int, float, bool}:
@@ -116,10 +117,6 @@ def _integer_tests(*operands: Any) -> list[Expression]:
 
 def _quotient(dividend: Any, divisor: Any) -> Operand:
     """Return the quotient of two integers, rounded toward zero."""
-    if (
-        type(dividend) is int
-        and type(divisor) is int
-        and (rest := calculate("%", dividend, divisor)) is not None
-    ):
-        return (dividend - int(rest)) // divisor
+    if type(dividend) is int and type(divisor) is int and divisor:
+        return int(Fraction(dividend, divisor))
     return Arithmetic("/", Arithmetic("-", dividend, Arithmetic("%", dividend, divisor)), divisor)

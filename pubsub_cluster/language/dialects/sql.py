@@ -146,6 +146,7 @@ class SelectorParser:
             while self._accept(","):
                 members.append(self._value())
             self._expect(")", "a comma or )")
+            members = list(map(logic.folded, members))
             # In a selector, `city IN (Rome)` is more likely a mistake than a comparison of properties.
             if isinstance(left, Reference) and (self.is_jms or logic.is_plain_list(members)):
                 found = self._apply(token, logic.membership, left, members)

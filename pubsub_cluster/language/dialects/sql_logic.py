@@ -8,11 +8,12 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from dataclasses import dataclass
+from fractions import Fraction
 from typing import Any, Final, TypeAlias
 
 from pubsub_cluster.base.budget import QUICK_COST_MAX, spend_expansion
 from pubsub_cluster.base.errors import ExpressionError
-from pubsub_cluster.language.arithmetic import KIND_OF, calculate, values_compare
+from pubsub_cluster.language.arithmetic import KIND_OF, as_written, calculate, rounded, values_compare
 from pubsub_cluster.language.dialects.trees import FALSE, TRUE, all_of, any_of, like
 from pubsub_cluster.language.expression import (
     And,
@@ -82,6 +83,7 @@ def comparison(sign: str, left: Operand, right: Operand) -> Truth:
     """Return ``= <> < <= > >=``. Values of different types are unequal and have no order."""
     if sign == "<>":
         return ~comparison("=", left, right)
+    left, right = folded(left), folded(right)
     kinds = {type(left), type(right)}
     if sign != "=" and kinds & {bool, Truth}:
         raise ExpressionError("booleans have no order")
@@ -109,6 +111,7 @@ def compare(sign: str, left: Any, right: Any) -> Expression:
 
 def between(value: Operand, lo: Any, hi: Any, negated: bool, compared: Compare = comparison) -> Truth:
     """Return BETWEEN or NOT BETWEEN. JMS defines each by two comparisons."""
+    lo, hi = folded(lo), folded(hi)
     if negated:
         return disjunction([compared("<", value, lo), compared(">", value, hi)])
     if isinstance(value, Reference) and {type(lo), type(hi)} <= {int, float, str}:
@@ -164,8 +167,22 @@ def arithmetic(sign: str, left: Any, right: Any) -> Operand:
         return _joined(left, right)
     if not kinds <= {int, float, Reference, Arithmetic}:
         raise ExpressionError("arithmetic takes numbers")
-    folded = calculate(sign, left, right) if kinds <= {int, float} else None
-    return Arithmetic(sign, left, right) if folded is None else folded
+    exact = calculate(sign, as_written(left), as_written(right)) if kinds <= {int, float} else None
+    if exact is None or as_written(value := rounded(exact)) != exact:  # only a whole term is rounded
+        return Arithmetic(sign, left, right)
+    return value
+
+
+def folded(operand: Any) -> Any:
+    """Return the value of one side of a comparison if it has only constants, such as ``10 / 3``."""
+    exact = _constant_value(operand) if isinstance(operand, Arithmetic) else None
+    return operand if exact is None else rounded(exact)
+
+
+def _constant_value(term: Any) -> Fraction | None:
+    if isinstance(term, Arithmetic):
+        return calculate(term.operator, _constant_value(term.left), _constant_value(term.right))
+    return None if isinstance(term, Reference) else as_written(term)
 
 
 def _joined(left: Operand, right: Operand) -> Operand:

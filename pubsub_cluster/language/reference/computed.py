@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from fractions import Fraction
 from typing import assert_never
 
 from pubsub_cluster.base.deadline import CHECK_STEP, check_deadline
 from pubsub_cluster.language.areas import POSITION_SIZE_BYTES, is_inside
-from pubsub_cluster.language.arithmetic import calculate, some_pair_compares
+from pubsub_cluster.language.arithmetic import as_written, calculate, rounded, some_pair_compares
 from pubsub_cluster.language.event_tree import Node, flattened, members_at, values_at
 from pubsub_cluster.language.expression import (
     Arithmetic,
@@ -66,13 +67,22 @@ def _is(presence: Presence, members: list[Node]) -> bool:
 def term_values(term: Term, root: Node, scope: str | None) -> list[Value]:
     """Return the values of a term on an event or element."""
     if isinstance(term, Arithmetic):
-        left, right = _number(term.left, root, scope), _number(term.right, root, scope)
-        result = None if left is None or right is None else calculate(term.operator, left, right)
-        return [] if result is None else [result]
+        return [] if (result := _exact(term, root, scope)) is None else [rounded(result)]
     if not isinstance(term, Reference):
         return [term]
     values = values_at(root, term.path, scope)
     return [number for number in map(as_number, values) if number is not None] if term.as_number else values
+
+
+def _exact(term: Term, root: Node, scope: str | None) -> Fraction | None:
+    """Return the value of an operand, before any rounding."""
+    if not isinstance(term, Arithmetic):
+        return None if (number := _number(term, root, scope)) is None else as_written(number)
+    left, right = _exact(term.left, root, scope), _exact(term.right, root, scope)
+    if left and right:  # a long product has ever more digits
+        bits = max(left.denominator.bit_length(), right.denominator.bit_length())
+        check_deadline(CHECK_STEP, _VALUE_S * (1 + bits / 1_000) ** 2)
+    return calculate(term.operator, left, right)
 
 
 def _number(term: Term, root: Node, scope: str | None) -> float | None:

@@ -27,7 +27,7 @@ from pubsub_cluster.pipeline.matching.result_rows import ID_COLUMN as ID_COLUMN
 _OWN = "_own"
 # Other types stay as they are, so that `protocol.batch` alone decides what they mean.
 _PACKED_AS = {
-    "byte": "int", "short": "int", "integer": "int", "long": "long", "float": "double", "double": "double",
+    "byte": "int", "short": "int", "integer": "int", "long": "long", "float": "float", "double": "double",
     "boolean": "boolean", "string": "string",
 }  # fmt: skip
 _JSON_OPTIONS = {"timeZone": "UTC", "timestampFormat": "yyyy-MM-dd'T'HH:mm:ss.SSSSSSXXX"}

@@ -92,7 +92,9 @@ def checked(
         return CheckedColumn(F.when(fits, raw.cast("long")), messages.outside)
     if isinstance(kind, T.DecimalType) and domain is DomainKind.FLOAT and kind.precision - kind.scale > 15:
         return CheckedColumn(raw, messages.outside)  # a double would not hold all its whole values
-    if isinstance(kind, T.FloatType | T.DoubleType | T.DecimalType):
+    if isinstance(kind, T.FloatType):  # by way of its decimal, so that 23.1 stays 23.1
+        return _of_double(raw.cast("string").cast("double"), domain, messages)
+    if isinstance(kind, T.DoubleType | T.DecimalType):
         return _of_double(raw.cast("double"), domain, messages)
     return None
 

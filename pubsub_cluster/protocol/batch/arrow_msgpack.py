@@ -15,7 +15,7 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from pubsub_cluster.protocol.batch.arrow_values import json_values
+from pubsub_cluster.protocol.batch.arrow_values import doubles_of, json_values
 
 # MessagePack's tag for each width of the number that follows it.
 _INTEGER = {">i1": 0xD0, ">i2": 0xD1, ">i4": 0xD2, ">i8": 0xD3, ">u8": 0xCF}
@@ -45,8 +45,8 @@ def _encoded(array: pa.Array) -> pa.Array:
         return _joined(_narrowest(sizes, _STRING), array.cast(pa.large_binary()))
     if pa.types.is_integer(kind):
         encoded = _narrowest(array.fill_null(0).to_numpy(), _INTEGER)
-    elif pa.types.is_float32(kind) or pa.types.is_float64(kind):
-        encoded = _tagged(array.fill_null(0).to_numpy(), ">f8", _DOUBLE)
+    elif pa.types.is_floating(kind):
+        encoded = _tagged(doubles_of(array), ">f8", _DOUBLE)
     elif pa.types.is_struct(kind):
         encoded = _structs(array)
     elif pa.types.is_list(kind) or pa.types.is_large_list(kind):

@@ -13,6 +13,8 @@ from typing import Any
 
 import numpy as np
 
+from pubsub_cluster.base.arrays import F8
+from pubsub_cluster.language.values import as_doubles
 from pubsub_cluster.protocol.batch.datetimes import iso_texts, time_kind, timestamps_of
 
 
@@ -35,9 +37,19 @@ def json_values(array: Any) -> list[Any]:
         values = _split(json_values(array.flatten()), array.value_lengths().fill_null(0).to_pylist())
     elif types.is_timestamp(kind) or types.is_date(kind):
         values = _times(array)
+    elif types.is_floating(kind):
+        values = doubles_of(array).tolist()
     else:
         return _scalars(array)
     return _with_nulls(values, array)
+
+
+def doubles_of(array: Any) -> F8:
+    """Return an array of floats of any width as doubles; a null becomes 0."""
+    doubles = as_doubles(array.to_numpy(zero_copy_only=False))
+    if array.null_count:
+        doubles[array.is_null().to_numpy(zero_copy_only=False)] = 0
+    return doubles
 
 
 def _structs(array: Any) -> list[dict[str, Any]]:

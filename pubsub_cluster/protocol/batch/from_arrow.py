@@ -15,7 +15,7 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.base.errors import CallerError, EventError
-from pubsub_cluster.protocol.batch.arrow_values import json_values
+from pubsub_cluster.protocol.batch.arrow_values import doubles_of, json_values
 from pubsub_cluster.protocol.batch.text_columns import Utf8Values
 
 _VIEWS = ("string_view", "binary_view")
@@ -108,9 +108,9 @@ def values_of_arrow(
         doubles = array.cast(arrow.string()).cast(arrow.float64()).fill_null(0).to_numpy()
         if (np.abs(doubles) < _EXACT_DOUBLE_MAX).all():
             return doubles.astype(np.int64) if kind.scale <= 0 else doubles, valid
-    if types.is_boolean(kind) or types.is_integer(kind) or types.is_floating(kind):
-        if types.is_float16(kind):
-            array = array.cast(arrow.float32())
+    if types.is_floating(kind):
+        return doubles_of(array), valid
+    if types.is_boolean(kind) or types.is_integer(kind):
         filled = array if valid is None else array.fill_null(False if types.is_boolean(kind) else 0)
         return filled.to_numpy(zero_copy_only=False), valid
     if types.is_timestamp(kind) or types.is_date(kind):

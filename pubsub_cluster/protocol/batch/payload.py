@@ -32,7 +32,7 @@ from pubsub_cluster.base.errors import CallerError, EventError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.documents import decode_json, packable, repair_text, split_json_array
 from pubsub_cluster.language.events import flatten_event
-from pubsub_cluster.language.values import base_value, encode_texts
+from pubsub_cluster.language.values import as_doubles, base_value, encode_texts
 from pubsub_cluster.protocol.batch.datetimes import time_kind, timestamps_of
 from pubsub_cluster.protocol.batch.from_arrow import columns_of_arrow, is_arrow, values_of_arrow
 from pubsub_cluster.protocol.batch.from_pandas import (
@@ -327,7 +327,7 @@ class _Column(NamedTuple):
                 seen=str(array.dtype),
                 limit="booleans, integers, floats, datetime64, timedelta64, text and objects",
             )
-        return cls(array, valid)
+        return cls(as_doubles(array) if array.dtype.kind == "f" and array.itemsize < 8 else array, valid)
 
     def encoded(self) -> tuple[str, bool, list[Buffer]] | None:
         """Return type, whether there is a mask, and buffers; None when only rows can carry the values."""

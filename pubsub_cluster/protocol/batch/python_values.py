@@ -15,7 +15,7 @@ from typing import Any
 import numpy as np
 
 from pubsub_cluster.language.timestamps import base_time
-from pubsub_cluster.language.values import base_value, python_scalar
+from pubsub_cluster.language.values import as_doubles, base_value, python_scalar
 from pubsub_cluster.protocol.batch.from_pandas import is_missing, is_pandas
 
 
@@ -27,7 +27,9 @@ def plain_value(value: Any) -> Any:
     if is_scalar and not isinstance(scalar := python_scalar(value), np.generic):
         return scalar
     if isinstance(value, np.ndarray):
-        return list(value.flat) if value.dtype.kind in "Mm" else value.tolist()
+        if value.dtype.kind in "Mm":
+            return list(value.flat)
+        return (as_doubles(value) if value.dtype.kind == "f" else value).tolist()
     if is_missing(value):
         return None
     if isinstance(value, date | time | timedelta):

@@ -11,7 +11,7 @@ import pyarrow.compute as pc
 
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
-from pubsub_cluster.protocol.batch.arrow_values import json_values
+from pubsub_cluster.protocol.batch.arrow_values import doubles_of, json_values
 from pubsub_cluster.readers.partitions import partition_of, partition_types, partition_value
 from pubsub_cluster.readers.source import encode_record
 
@@ -108,8 +108,8 @@ def _column(array: Any) -> Any:
     kind = array.type
     if pa.types.is_null(kind) or str(kind) == "string_view":
         return array.cast(pa.large_string())
-    if pa.types.is_floating(kind):
-        return array.cast(pa.float64())
+    if pa.types.is_floating(kind) and kind.bit_width < 64:
+        return pa.array(doubles_of(array), mask=array.is_null().to_numpy(zero_copy_only=False))
     if pa.types.is_timestamp(kind):
         if kind.unit == "ns":
             array = pc.floor_temporal(array.cast(pa.timestamp("ns")), unit="microsecond")

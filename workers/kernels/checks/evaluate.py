@@ -7,6 +7,12 @@ from pubsub_cluster.workers.kernels._jit import kernel, leaf, routine
 from pubsub_cluster.workers.kernels.catalogue import ConstantSource
 from pubsub_cluster.workers.kernels.checks import instructions as op
 from pubsub_cluster.workers.kernels.checks.areas import area_verdict
+from pubsub_cluster.workers.kernels.checks.arithmetic import (
+    calculate,
+    forget_precision,
+    is_too_close,
+    value_verdict,
+)
 from pubsub_cluster.workers.kernels.checks.elements import ENTRIES_MIN, chain_length, first_link, next_element
 from pubsub_cluster.workers.kernels.checks.instructions import (
     ASKED,
@@ -25,7 +31,7 @@ from pubsub_cluster.workers.kernels.checks.instructions import (
     Scratch,
     Screens,
 )
-from pubsub_cluster.workers.kernels.checks.numbers import as_double, calculate, cast_text, is_within
+from pubsub_cluster.workers.kernels.checks.numbers import as_double, cast_text, is_within
 from pubsub_cluster.workers.kernels.checks.pairs import compare_pairs
 from pubsub_cluster.workers.kernels.checks.questions import text_verdict
 from pubsub_cluster.workers.kernels.checks.rows import PROGRAM_BITS
@@ -107,6 +113,7 @@ def _load(step: I4, start: int, stop: int, outline: Outline, scratch: Scratch) -
         return FAILS
     kind, registers.whole[to], registers.part[to], registers.stop[to] = value_at(outline.values, found)
     registers.kind[to] = kind
+    forget_precision(scratch.precision, to)
     if kind == KIND_TEXT and mode == op.AS_NUMBER:
         return cast_text(registers, to, outline.data, scratch.text)
     return HOLDS if kind == KIND_NUMBER or mode == op.AS_VALUE else FAILS
@@ -179,13 +186,16 @@ def _on_registers(step: I4, at: int, outline: Outline, constants: ConstantSource
             whole[at],
             part[at],
         )
+        forget_precision(scratch.precision, first)
         return HOLDS
     if operation == op.CALCULATE:
-        return calculate(int64(step[op.SECOND]), registers, first)
+        return calculate(int64(step[op.SECOND]), registers, scratch.precision, first)
     left, right = value_at(registers, int64(0)), value_at(registers, int64(1))
     if operation == op.COMPARE:
         if left[0] == KIND_BOOLEAN and first != op.EQUAL and first != op.LESS | op.GREATER:
             return FAILS
+        if is_too_close(registers, scratch.precision):
+            return UNDECIDED
         return HOLDS if order_of(left, outline.data, right, outline.data) & first else FAILS
     circle = (
         as_double(whole[at], part[at]),
@@ -345,6 +355,7 @@ def run_checks(
             verdict[at], steps = _run(code, check, steps_max, outline, constants, asking, scratch)
             if verdict[at] == op.VALUE:
                 whole[at], part[at] = scratch.registers.whole[0], scratch.registers.part[0]
+                verdict[at] = value_verdict(scratch.registers, scratch.precision)
             else:
                 memo[slot, 0], memo[slot, 1], memo[slot, 2] = stamp, key, verdict[at]
             meter.totals[op.TEST_COUNT] += 1

@@ -28,6 +28,9 @@ ASKED = -5
 """Not evaluated yet, or waiting for Python's answer to a question (see `questions`)."""
 VALUE = -6
 """The program was a term, and register 0 has its value."""
+NEAR_VALUE = -7
+"""The same, but the value is known only to within `NEAR_RATIO` of itself."""
+NEAR_RATIO = 2.0**-30
 UNFINISHED = -1
 
 # Operations, with the meaning of FIRST and SECOND. The tests hold if some entry passes.
@@ -84,6 +87,14 @@ class Values(NamedTuple):
     whole: I8
     part: F8
     stop: I8
+
+
+class Precision(NamedTuple):
+    """What `arithmetic` knows of each register besides its rounded value."""
+
+    numerator: F8
+    denominator: F8  # 0 for an operand, and for a result that is not exact
+    error: F8  # 0 for an operand, and for an exact result
 
 
 class Candidates(NamedTuple):
@@ -146,6 +157,7 @@ class Scratch(NamedTuple):
 
     scopes: I8  # [DEPTH_MAX, 4]: START, STOP, CURSOR and LINK
     registers: Values
+    precision: Precision
     latitude: F8  # the last one, its cosine and its sine
     pattern: U1
     text: U1

@@ -1,22 +1,15 @@
-"""Arithmetic, casts and distances on registers, as `language.reference.computed` defines them."""
+"""Casts and distances on registers, as `language.reference.computed` defines them."""
 
 from __future__ import annotations
 
 import math
 
-import numpy as np
-
 from pubsub_cluster.base.arrays import F8, U1
 from pubsub_cluster.language.geometry import EARTH_RADIUS_M, TOLERANCE_M
 from pubsub_cluster.workers.kernels._jit import leaf, routine
 from pubsub_cluster.workers.kernels.checks.instructions import (
-    ADD,
-    DIVIDE,
     FAILS,
     HOLDS,
-    MULTIPLY,
-    REMAINDER,
-    SUBTRACT,
     UNDECIDED,
     Values,
 )
@@ -24,7 +17,6 @@ from pubsub_cluster.workers.kernels.parsing import json, tokens
 from pubsub_cluster.workers.kernels.parsing.entries import KIND_NUMBER, key_of_double
 from pubsub_cluster.workers.kernels.scalars import float64, int64
 
-_SAFE_INTEGER = 9e18  # below it, a rounded result proves that the exact one fits 64 bits
 _RADIANS = math.pi / 180
 _SMALL_ANGLE = 0.02  # 127 km; up to it, the planar formula errs by less than half of `_DOUBT`
 _DOUBT = 0.001
@@ -35,35 +27,6 @@ _NINE = ord("9")
 def as_double(whole: int, part: float) -> float:
     """Return the double nearest to the number of a key."""
     return float(part if abs(part) >= 1 else float64(whole) + part)
-
-
-@leaf
-def calculate(operator: int, registers: Values, at: int) -> int:
-    """Replace a register by its combination with the next one; return a verdict."""
-    whole, part = registers.whole, registers.part
-    left, right = as_double(whole[at], part[at]), as_double(whole[at + 1], part[at + 1])
-    if math.isinf(left) or math.isinf(right) or (operator >= DIVIDE and right == 0):
-        return FAILS
-    if operator == ADD:
-        result = left + right
-    elif operator == SUBTRACT:
-        result = left - right
-    elif operator == MULTIPLY:
-        result = left * right
-    else:
-        result = left / right if operator == DIVIDE else np.fmod(left, right)
-    if operator == DIVIDE or part[at] != 0 or part[at + 1] != 0:
-        whole[at], part[at] = key_of_double(result)
-        return FAILS if math.isinf(result) else HOLDS
-    if max(abs(left), abs(right), abs(result)) > _SAFE_INTEGER:
-        return UNDECIDED
-    if operator == REMAINDER:
-        whole[at] = abs(whole[at]) % abs(whole[at + 1]) * (-1 if left < 0 else 1)
-    elif operator == MULTIPLY:
-        whole[at] *= whole[at + 1]
-    else:
-        whole[at] += whole[at + 1] if operator == ADD else -whole[at + 1]
-    return HOLDS
 
 
 @routine

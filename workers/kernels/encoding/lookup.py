@@ -132,8 +132,16 @@ def number_label(numbers: NumberLookup, attribute: int, whole: int, part: float)
             at = (at + 1) & mask
             found = numbers.number_slot[table + at]
         return int64(FIRST_NUMBER_LABEL)
-    lo = first
-    hi = stop
+    lo = _first_not_below(numbers, first, stop, whole, part)
+    label = int64(FIRST_NUMBER_LABEL + 2 * (lo - first))
+    if lo < stop and numbers.number_whole[lo] == whole and numbers.number_part[lo] == part:
+        label += 1
+    return label
+
+
+@leaf
+def _first_not_below(numbers: NumberLookup, first: int, stop: int, whole: int, part: float) -> int:
+    lo, hi = int64(first), int64(stop)
     while lo < hi:
         mid = (lo + hi) >> 1
         constant = numbers.number_whole[mid]
@@ -141,10 +149,17 @@ def number_label(numbers: NumberLookup, attribute: int, whole: int, part: float)
             lo = mid + 1
         else:
             hi = mid
-    label = int64(FIRST_NUMBER_LABEL + 2 * (lo - first))
-    if lo < stop and numbers.number_whole[lo] == whole and numbers.number_part[lo] == part:
-        label += 1
-    return label
+    return lo
+
+
+@leaf
+def has_constant_within(
+    numbers: NumberLookup, attribute: int, lo: tuple[int, float], hi: tuple[int, float]
+) -> bool:
+    """Return whether an attribute has a constant in a closed range of number keys."""
+    stop = numbers.number_first[attribute + 1]
+    at = _first_not_below(numbers, numbers.number_first[attribute], stop, lo[0], lo[1])
+    return at < stop and (numbers.number_whole[at], numbers.number_part[at]) <= hi
 
 
 @leaf
