@@ -6,7 +6,7 @@ import re
 from itertools import pairwise
 
 from pubsub_cluster.language.strings.accents import unaccented
-from pubsub_cluster.language.strings.words import APOSTROPHES, HYPHENS, NUMBER_SEPARATORS
+from pubsub_cluster.language.strings.words import APOSTROPHES, HYPHENS, NUMBER_SEPARATORS, POINTS
 
 LEGAL_SIGNS = "©®℗℠™"
 """They are left out, so that "LEGO® Star Wars" has the phrase "LEGO Star Wars"."""
@@ -46,9 +46,11 @@ _PLAIN_DIGITS = str.maketrans(_SMALL_DIGITS, "0123456789" * 2)
 _DIGITS_AFTER_LETTER = re.compile(rf"(?<=[^\W\d{_SMALL_DIGITS}])[{_SMALL_DIGITS}]+")  # 10² is not 102
 
 _HYPHEN = re.compile(f"[{HYPHENS}]")
-_HYPHEN_OR_DIGIT = re.compile(rf"[\d{HYPHENS}]")
+_HYPHEN_OR_DIGIT = re.compile(rf"[\d{HYPHENS}]|.[{POINTS}]")
 _HYPHEN_AT_DIGIT = rf"(?<=\d)[{HYPHENS}]|[{HYPHENS}](?=\d)"  # 1-2 is not 12
 _LETTER = rf"[^\W\d{_SMALL_DIGITS}]"
+_INNER_POINT = re.compile(rf"(?<=\D)[{POINTS}]|[{POINTS}](?=\D)")
+_POINT_IN_NAME = re.compile(rf"(?<={_LETTER}{{2}})[{POINTS}](?={_LETTER}{{2,}}+(?!\d))")  # "U.S." is not "us"
 _LETTER_OR_MARK = rf"[^\s\d{_SMALL_DIGITS}{APOSTROPHES}{NUMBER_SEPARATORS}]"  # within a joined word
 _LETTER_AT_DIGIT = re.compile(rf"(?<=\d)(?={_LETTER})|(?<={_LETTER_OR_MARK})(?=\d)")
 # Letters and digits must alternate three times, which they do not in an account or a part number.
@@ -63,7 +65,7 @@ _ID_OR_CUT = re.compile(rf"[{HYPHENS}]?{_HEX_ID}[{HYPHENS}]?|{_HYPHEN_AT_DIGIT}|
 
 def at_hyphens(word: str) -> list[str]:
     """Return the words of a compound."""
-    return _HYPHEN.split(word)
+    return _HYPHEN.split(_INNER_POINT.sub("-", word))
 
 
 def may_regroup(word: str) -> bool:
@@ -76,10 +78,12 @@ def regrouped(word: str) -> tuple[list[str], list[str], list[str]]:
 
     "Wi-Fi-Router6" gives ``["WiFiRouter", "6"]``, ``["WiFi", "Router", "6"]``, ``["Wi", "FiRouter", "6"]``.
     A UUID or a long hexadecimal id is split only at its hyphens: its runs of digits mean nothing.
+    The point of a name such as "Node.js" counts as a hyphen.
     """
+    word = _INNER_POINT.sub(" ", _POINT_IN_NAME.sub("-", word))
     closed, odd, even = list[str](), list[str](), list[str]()
     for run in _ID_OR_CUT.sub(_cut, word).split():
-        pieces = at_hyphens(run)
+        pieces = _HYPHEN.split(run)
         closed.append("".join(pieces))
         if len(pieces) <= 2:  # a single hyphen is closed in all three, so that most words need only one
             odd.append(closed[-1])

@@ -6,7 +6,7 @@ two that were not adjacent.
 
 With stems or without accents, words are *joined*: "women's" and "2.5" are one word each, as in Unicode's
 rules for word boundaries (UAX #29). Without these modifiers they are two. For ``matches words``,
-*compounds* such as "Wi-Fi" are joined too.
+*compounds* such as "Wi-Fi" and "Node.js" are joined too.
 """
 
 from __future__ import annotations
@@ -65,8 +65,10 @@ def _loose_joiners(between_letters: str, between_digits: str = NUMBER_SEPARATORS
     )
 
 
-_LOOSE_JOINERS, _LOOSE_IN_COMPOUNDS = _loose_joiners(APOSTROPHES), _loose_joiners(APOSTROPHES + HYPHENS)
-_LOOSE_BESIDE_POINTS = _loose_joiners(APOSTROPHES + HYPHENS, re.sub(f"[{POINTS}]", "", NUMBER_SEPARATORS))
+_COMMAS = re.sub(f"[{POINTS}]", "", NUMBER_SEPARATORS)
+_LOOSE_JOINERS = _loose_joiners(APOSTROPHES)
+_LOOSE_IN_COMPOUNDS = _loose_joiners(POINTS + APOSTROPHES + HYPHENS, _COMMAS)
+_LOOSE_BESIDE_POINTS = _loose_joiners(APOSTROPHES + HYPHENS, _COMMAS)
 
 
 def class_of(code_point: int) -> int:

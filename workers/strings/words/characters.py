@@ -78,7 +78,7 @@ def classes_for(joins: bool, compounds: bool, points: bool) -> U2:
     table[list(map(ord, NUMBER_SEPARATORS))] = kernels.NUMBER_SEPARATOR
     if compounds:
         table[list(map(ord, PATTERN_SIGNS))] = SEPARATOR
-        table[list(map(ord, HYPHENS))] = kernels.APOSTROPHE  # they join in the same places
+        table[list(map(ord, HYPHENS + POINTS))] = kernels.APOSTROPHE  # they join in the same places
         table[list(map(ord, KATAKANA + MIDDLE_DOTS))] |= kernels.IN_NAME
     if points:
         table[list(map(ord, POINTS))] = SINGLE
