@@ -27,8 +27,7 @@ Fields = dict[str, Any]
 
 def rule_of(form: Fields) -> Any:
     """Return the rule of a search form. Blank fields restrict nothing."""
-    options: Fields = {"stemmed": "english", "syntax": "full", "exact_quotes": True, "match_case": False}
-    rule = search(form.get("q", ""), fields=["title", "text"], **options) & (attr("status") == "live")
+    rule = search(form.get("q", ""), fields=["title", "text"], stemmed="english") & (attr("status") == "live")
     if form.get("price_max") not in (None, ""):
         rule &= attr("price").as_number() <= float(form["price_max"])
     if form.get("categories"):

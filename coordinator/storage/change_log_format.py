@@ -30,8 +30,8 @@ from pubsub_cluster.coordinator.storage.sqlite_checks import (
 )
 from pubsub_cluster.shm.files.change_groups import NO_CHANGES
 
-STORE_FORMAT = "6"
-CHECKSUMMED_FORMATS = ("4", "5", STORE_FORMAT)  # they have the same tables; each adds fields to a change
+STORE_FORMAT = "7"
+CHECKSUMMED_FORMATS = ("4", "5", "6", STORE_FORMAT)  # they have the same tables; only their groups differ
 READABLE_FORMATS = ("1", "2", "3", *CHECKSUMMED_FORMATS)
 TABLES = {
     "meta": META_TABLE,

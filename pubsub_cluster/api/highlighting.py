@@ -184,7 +184,9 @@ class _Caches:
         given = msgspec.json.decode(data)
         # The length of a short search bounds the work, so it needs no tree to check against the limits.
         if self is _DEFAULT and len(data) <= KEPT_EXPRESSION_BYTES_MAX and _is_search(given):
-            return search_marker(read_search(given["filter"]))
+            search = read_search(given["filter"])
+            if not search.may_need_point:
+                return search_marker(search)
         return marker_of(expression_from_any(given, self.limits, self.schema), self.schema)
 
     def document(self, event: Any) -> Document:

@@ -16,7 +16,7 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import I4, I8, U1, U4, U8
-from pubsub_cluster.shm.files.change_groups import Change, recovery_condition
+from pubsub_cluster.shm.files.change_groups import Change, checksummed_expressions, recovery_condition
 from pubsub_cluster.shm.files.layout_folder import PART_KIND
 from pubsub_cluster.shm.files.packed_file import opened
 
@@ -88,7 +88,7 @@ def directory_columns(groups: Iterable[list[Change]], handles: U8) -> dict[str, 
     for group in groups:
         given.extend([one.handle for one in group])
         names.extend([name_of(one.subscription_id) for one in group])
-        checksums.extend([zlib.crc32(one.expression or b"") for one in group])
+        checksums.extend(map(zlib.crc32, checksummed_expressions(group)))
         owners.extend([zlib.crc32(one.owner.encode()) for one in group])
         statuses.extend(map(status_of, group))
         recoveries.extend(map(recovery_of, group))

@@ -8,7 +8,7 @@ from zlib import crc32
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, U4
-from pubsub_cluster.shm.files.change_groups import Change, text_size_bytes
+from pubsub_cluster.shm.files.change_groups import Change, checksummed_expressions, text_size_bytes
 from pubsub_cluster.system.memory import untouched_zeros
 
 
@@ -30,7 +30,8 @@ class RowSummaries:
     def put(self, rows: slice | I4, changes: Sequence[Change]) -> None:
         """Take the changes that made some rows."""
         self.checksum[rows] = [
-            crc32(one.expression or b"", crc32(one.subscription_id.encode())) or 1 for one in changes
+            crc32(expression, crc32(one.subscription_id.encode())) or 1
+            for one, expression in zip(changes, checksummed_expressions(changes), strict=True)
         ]
         self.size_bytes[rows] = list(map(text_size_bytes, changes))
 

@@ -1,6 +1,7 @@
-"""The stored format of catalogue changes: groups encoded as MessagePack.
+"""The stored format of catalogue changes: groups encoded as MessagePack, after one byte that marks them.
 
-A group is a row of the change log, or a column of a packed file in a backup or layout folder.
+A group is a row of the change log, or a column of a packed file in a backup or layout folder. Up to 0.8.0,
+groups had no mark. Those stay as they are, and their searches are migrated whenever they are decoded.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ import msgspec
 import numpy as np
 
 from pubsub_cluster.base.errors import StoreError
+from pubsub_cluster.language.dialects.stored_searches import may_have_search, unstated, with_old_defaults
 from pubsub_cluster.language.subscription import Form
 from pubsub_cluster.shm.catalogue import NewRows
 from pubsub_cluster.shm.files.packed_file import PackedFile, PackedWriter
@@ -27,6 +29,8 @@ GROUP_CHANGES = 1_000
 EDITED = 0  # equals no digest, so the next apply restores the subscription
 SEARCHED_MAX = 32  # for more changes of one group, decoding all is faster than searching for each
 _GROUP = "changes-"
+_MARK = b"\xc1"
+"""Begins each group whose searches have today's defaults. MessagePack never uses this byte."""
 RECOVERY_SEPARATOR = b"\0"  # JSON never has it
 
 
@@ -84,6 +88,11 @@ def column_of(changes: Sequence[Change], field: str) -> list[Any]:
     return list(map(attrgetter(field), changes))
 
 
+def checksummed_expressions(changes: Sequence[Change]) -> list[bytes]:
+    """Return the expressions in the spelling from which an alert's checksum of its rule is computed."""
+    return unstated([one.expression or b"" for one in changes])
+
+
 def new_rows(changes: Sequence[Change], forms: Sequence[Form]) -> NewRows:
     """Return the catalogue rows of changes that each add one."""
     column = partial(column_of, changes)
@@ -93,11 +102,18 @@ def new_rows(changes: Sequence[Change], forms: Sequence[Form]) -> NewRows:
     )  # fmt: skip
 
 
-encode_changes = msgspec.msgpack.Encoder().encode
-NO_CHANGES = encode_changes([])
+_encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(list[Change]).decode
 _decode_one = msgspec.msgpack.Decoder(Change).decode
 _split = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
+
+
+def encode_changes(changes: Sequence[Change]) -> bytes:
+    """Encode a group of changes."""
+    return _MARK + _encode(changes)
+
+
+NO_CHANGES = encode_changes([])
 
 
 def decode_changes(body: bytes, path: Path, versions: Sequence[int] | None = None) -> list[Change]:
@@ -108,17 +124,30 @@ def decode_changes(body: bytes, path: Path, versions: Sequence[int] | None = Non
     StoreError
         The group is damaged.
     """
+    is_marked = body.startswith(_MARK)
+    packed = memoryview(body)[is_marked:]
     try:
-        return _decode(body) if versions is None else _picked(body, versions)
+        changes = _decode(packed) if versions is None else _picked(packed, versions)
     except (ValueError, msgspec.MsgspecError) as error:
         raise StoreError(
             "a group of changes cannot be read",
             seen=f"{error} ({path})",
             remedy="The file is damaged: restore it from a backup.",
         ) from error
+    return changes if is_marked or not may_have_search(body) else list(map(_migrated, changes))
 
 
-def _picked(body: bytes, versions: Sequence[int]) -> list[Change]:
+def _migrated(change: Change) -> Change:
+    """Keep the meaning of a change's searches. Its set's definition now means something else."""
+    stored = change.expression, change.clear_when
+    expression, clear_when = (one and with_old_defaults(one) for one in stored)
+    if (expression, clear_when) == stored:
+        return change
+    member = change.member and (change.member[0], EDITED)
+    return msgspec.structs.replace(change, expression=expression, clear_when=clear_when, member=member)
+
+
+def _picked(body: memoryview, versions: Sequence[int]) -> list[Change]:
     wanted = set(versions)
     if len(versions) <= SEARCHED_MAX:
         parts = _split(body)
@@ -132,13 +161,17 @@ def _picked(body: bytes, versions: Sequence[int]) -> list[Change]:
 def write_groups(file: PackedWriter, groups: Iterable[list[Change]]) -> None:
     """Append groups of changes to a packed file."""
     for number, changes in enumerate(groups):
-        file.has_clear_when |= any(column_of(changes, "clear_when"))
         file.add(f"{_GROUP}{number}", np.frombuffer(encode_changes(changes), np.uint8))
 
 
 def group_names(file: PackedFile) -> list[str]:
     """Return the names of the columns that hold groups, in order."""
     return [f"{_GROUP}{number}" for number in range(sum(name.startswith(_GROUP) for name in file.names()))]
+
+
+def has_old_groups(file: PackedFile) -> bool:
+    """Return whether a packed file has groups of 0.8.0 or earlier."""
+    return any(file.column(name)[0] != _MARK[0] for name in group_names(file)[:1])
 
 
 def check_groups(file: PackedFile) -> None:

@@ -19,7 +19,8 @@ import numpy as np
 
 from pubsub_cluster.base.split_dict import SplitDict
 from pubsub_cluster.base.tenants import MARK, prefix_of, tenant_of, unqualified
-from pubsub_cluster.shm.files.change_groups import Change
+from pubsub_cluster.language.dialects.stored_searches import with_old_defaults
+from pubsub_cluster.shm.files.change_groups import Change, has_old_groups
 from pubsub_cluster.shm.files.packed_file import PackedFile, PackedWriter
 
 SHARED_MAX, SHARED_SIZE_BYTES_MAX = 16_384, 4 << 20
@@ -228,6 +229,8 @@ class Details:
                 details._add_members(key, Members(SplitDict(one.digests), one.checksum))
         if "clear_when" in file.names():
             stored = msgspec.msgpack.decode(file.column("clear_when").data, type=dict[bytes, list[str]])
+            is_old = bool(stored) and has_old_groups(file)
             for condition, names in stored.items():
-                details.clear_when.add_new(zip(names, repeat(details._shared(condition))))
+                current = with_old_defaults(condition) if is_old else condition
+                details.clear_when.add_new(zip(names, repeat(details._shared(current))))
         return details

@@ -71,7 +71,9 @@ def generated_searches() -> Iterator[Suite]:
         yield Suite(f"generated {language}", _rules(draw, language, partial(draw.sample, words, 3)), events)
     rules = [
         {"dialect": "search", "filter": {"text": shape.format(word), "stemmed": "english", **syntax}}
-        for word, shape, syntax in product(WORDS["lookalikes"], ["{}", "-{}"], [{}, {"syntax": "full"}])
+        for word, shape, syntax in product(
+            WORDS["lookalikes"], ["{}", "-{}"], [{"syntax": "simple"}, {"syntax": "full"}]
+        )
     ]
     yield Suite("lookalikes", rules, [{"text": word} for word in WORDS["lookalikes"]])
 
@@ -114,7 +116,7 @@ def _rules(draw: Random, language: str, three_words: Callable[[], list[str]]) ->
 
 
 def _search(draw: Random, text: str, language: str, is_full: bool) -> dict[str, Any]:
-    options: dict[str, Any] = {"syntax": "full"} if is_full else {}  # 0.2.0 refuses the key
+    options: dict[str, Any] = {"syntax": "full" if is_full else "simple", "exact_quotes": False}
     if draw.random() < 0.9:
         options["fields"] = ["title", "text"]
     if draw.random() < 0.5 and language not in WITHOUT_STEMMER:

@@ -71,7 +71,9 @@ def ask():
 def ours(language, texts, listings):
     engine, found = Engine(), [[] for _ in texts]
     for at, text in enumerate(texts):
-        engine.subscribe(search(text, FIELDS, stemmed=None if language == "simple" else language), id=str(at))
+        engine.subscribe(
+            search(text, FIELDS, None if language == "simple" else language, syntax="simple"), id=str(at)
+        )
     engine.rebuild()
     for number, listing in enumerate(listings):
         for id in engine.match(listing):

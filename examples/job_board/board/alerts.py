@@ -67,7 +67,7 @@ def relay_search(client: Client, id: int) -> None:
     if (one := Search.objects.filter(pk=id).first()) is None:
         client.unsubscribe_many([id])
         return
-    rule = search(one.words, fields=["title", "text"], stemmed="english", syntax="full", exact_quotes=True)
+    rule = search(one.words, fields=["title", "text"], stemmed="english")
     rule &= attr("listed") >= one.saved.timestamp()
     if one.salary_min:
         rule &= attr("salary") >= one.salary_min

@@ -263,7 +263,7 @@ def _cut_json(obj: Any, is_constant: bool, skeleton: list[Any], given: list[Any]
 def _cut_search(search: Search, skeleton: list[Any], given: list[Any], room: int) -> int:
     fields = search.fields or ("",)
     room -= len(search.text) * len(fields) + len("".join(fields)) + len(search.stemmed or "")
-    if room < 0:
+    if room < 0 or search.may_need_point:
         raise Unsuited
     if search.syntax == "full" or search.may_be_exact:
         query = _cut_query(query_of(search), given)
@@ -274,7 +274,7 @@ def _cut_search(search: Search, skeleton: list[Any], given: list[Any], room: int
         are_excluded, phrases, _ = zip(*group, strict=True)
         signs.append(are_excluded)
         given += phrases
-    skeleton += Search, (tuple(signs), search.fields, search.stemmed, search.ignore_accents)
+    skeleton += Search, (tuple(signs), search.fields, search.stemmed, search.ignore_accents, search.syntax)
     return room
 
 

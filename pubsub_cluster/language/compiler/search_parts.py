@@ -81,12 +81,14 @@ class SearchParts:
             elif token == "OR":
                 outline, closing = outline.removesuffix(DERIVED) + OR + DERIVED, END
             else:
-                term = Words(token.strip('"'), None, search.exact_quotes and token[0] == '"')
+                term = Words(token.strip('"'), None, search.has_exact_quotes and token[0] == '"')
                 numbers.append(self._number(term))
                 outline, closing = outline + DERIVED + closing, ""
         return Part(outline, numbers)
 
     def _parsed(self, search: Search) -> Part:
+        if search.may_need_point:
+            raise Declined
         part = self._of_query(query_of(search), {})
         return Part(part.outline + SYNTAX, part.numbers)
 

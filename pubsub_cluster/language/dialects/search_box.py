@@ -1,7 +1,8 @@
 """Translates what someone has typed into a search box: ``road bike -kids "carbon frame" red OR blue``.
 
 Every text has a meaning. Where the meaning is in doubt, as with an unclosed quote, the search finds more
-rather than less. The simple syntax is read here, and the full one in `search_query`.
+rather than less. The full syntax is read in `search_query`. The simple one, which stored searches may have,
+is read here.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ import msgspec
 from pubsub_cluster.base.budget import spend_spellings
 from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.base.limits import Limits, check_limit
-from pubsub_cluster.language.dialects.search_forms import with_abbreviations, with_capitals
+from pubsub_cluster.language.dialects.search_forms import with_abbreviations, with_capitals, with_points
 from pubsub_cluster.language.dialects.search_query import Group, Query, Words, parse_query
 from pubsub_cluster.language.dialects.search_tokens import (
     CURRENCIES,
@@ -35,6 +36,7 @@ RESPELT_TERMS_MAX = 4_000
 """Abbreviations stay as typed if a search would get more terms, which bounds the work for one."""
 
 _MAY_ABBREVIATE = re.compile(r"[A-Z]{2}|\.[A-Za-z]")
+_MAY_LEAD = re.compile(r"(?<![A-Za-z0-9])\.[A-Za-z]")
 _NEGATIVE_NUMBER = rf"[{MINUS}][{CURRENCIES}]?\.?[\d¼-¾]"  # as in "sleeping bag (-10°C)"
 # A quote opens a phrase only at the start of a term, so the one in `27" monitor` does not.
 _BRACKETS = rf"\+?[)\]}}]*+[(\[{{\uff08]++(?!{_NEGATIVE_NUMBER})(?=[{MINUS}]|\+?[{QUOTES}])"
@@ -58,14 +60,29 @@ class Search(msgspec.Struct, forbid_unknown_fields=True):
     fields: Annotated[tuple[str, ...], msgspec.Meta(min_length=1)] | None = None
     stemmed: str | None = None
     ignore_accents: bool = True
-    syntax: Literal["simple", "full"] = "simple"
-    exact_quotes: bool = False
-    match_case: bool = True
+    syntax: Literal["simple", "full"] = "full"
+    exact_quotes: bool | None = None
+    match_case: bool | None = None
+
+    @property
+    def has_exact_quotes(self) -> bool:
+        """`exact_quotes`, or its default."""
+        return self.syntax == "full" if self.exact_quotes is None else self.exact_quotes
+
+    @property
+    def has_capitals(self) -> bool:
+        """`match_case`, or its default."""
+        return self.syntax == "simple" if self.match_case is None else self.match_case
+
+    @property
+    def may_need_point(self) -> bool:
+        """Whether a term may be a substring, which only the general compiler and marker can handle."""
+        return "." in self.text and self.syntax == "full" and _MAY_LEAD.search(self.text) is not None
 
     @property
     def may_be_exact(self) -> bool:
         """Whether `exact_quotes` can make a difference."""
-        return self.exact_quotes and _QUOTE.search(self.text) is not None
+        return self.has_exact_quotes and _QUOTE.search(self.text) is not None
 
 
 def read_search(given: Any) -> Search:
@@ -122,8 +139,10 @@ def query_of(search: Search) -> Query:
 
 def _typed_query(search: Search) -> Query:
     if search.syntax == "full":
-        return parse_query(search.text, search.fields or (), search.exact_quotes)[0]
-    return Group("AND", tuple([_either(group) for group in term_groups(search.text, search.exact_quotes)]))
+        return parse_query(search.text, search.fields or (), search.has_exact_quotes)[0]
+    return Group(
+        "AND", tuple([_either(group) for group in term_groups(search.text, search.has_exact_quotes)])
+    )
 
 
 def _respelt(query: Query, search: Search) -> Query:
@@ -131,7 +150,8 @@ def _respelt(query: Query, search: Search) -> Query:
     if search.syntax == "full" and _MAY_ABBREVIATE.search(search.text):
         wider = with_abbreviations(query)
         query = wider if _atom_count(wider, len(search.fields or "*")) <= RESPELT_TERMS_MAX else query
-    return with_capitals(query) if search.match_case and search.may_be_exact else query
+    query = with_capitals(query) if search.has_capitals and search.may_be_exact else query
+    return with_points(query) if search.may_need_point else query
 
 
 def _either(terms: Iterable[Term]) -> Query:
@@ -162,6 +182,8 @@ def _fields_of(search: Search) -> list[str | None]:
 
 def predicate_of(words: Words, search: Search) -> WordPredicate:
     """Return how a search looks for one of its terms."""
+    if words.is_substring:
+        return Operator.CONTAINS, words.pattern, True, search.ignore_accents, None
     operator = Operator.WORD_PATTERN if search.syntax == "full" else Operator.WORDS
     stemmed = None if words.is_exact else search.stemmed
     return operator, words.pattern, not words.keeps_case, search.ignore_accents, stemmed

@@ -1,4 +1,4 @@
-"""Rewrites a query where capitals matter.
+"""Rewrites a query where capitals or points matter.
 
 A predicate ignores the case of all its words or of none. So a phrase in which one word needs capitals becomes
 two conditions: the phrase in any case, and that word in capitals.
@@ -22,6 +22,7 @@ MIXED_MAX = 3
 """Later abbreviations of a phrase are respelt only together with all others of their form."""
 _BETWEEN_WORDS = re.compile(rf"[\s/_\u2013\u2014{HYPHENS}]")
 _POSSESSIVE = re.compile(r"['\u2019]s$")
+_AFTER_POINT = re.compile(r"(?<![^\s_/])\.[A-Za-z][A-Za-z0-9]*+")
 _PROXIMITY = re.compile(r" ~\d+$")
 
 
@@ -38,6 +39,22 @@ def with_capitals(query: Query) -> Query:
     words = [_POSSESSIVE.sub("", word) for word in _BETWEEN_WORDS.split(query.pattern)]
     needed = [word for word in words if word.isupper() and sum(map(str.isupper, word)) > 1]
     return group_of("AND", [query, *[side_condition(_cased(word, query.field)) for word in needed]])
+
+
+def with_points(query: Query) -> Query:
+    """Let a word that is typed with a leading point need it: ``.NET`` does not find "net salary"."""
+    if isinstance(query, Group):
+        return Group(query.operator, tuple(map(with_points, query.operands)))
+    if not _PROXIMITY.search(query.pattern):
+        points = [Words(one, query.field, is_substring=True) for one in _AFTER_POINT.findall(query.pattern)]
+        return group_of("AND", [query, *map(side_condition, points)])
+    terms = [[query._replace(pattern=one) for one in term.split("|")] for term in query.pattern.split()]
+    stricter = [
+        group_of("OR", map(with_points, term))
+        for term in terms
+        if any(_AFTER_POINT.search(one.pattern) for one in term)
+    ]
+    return group_of("AND", [query, *map(side_condition, stricter)])
 
 
 def with_abbreviations(query: Query, is_excluded: bool = False) -> Query:

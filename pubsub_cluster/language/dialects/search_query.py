@@ -37,6 +37,7 @@ class Words(NamedTuple):
     field: str | None = None
     is_exact: bool = False  # not stemmed
     keeps_case: bool = False
+    is_substring: bool = False
 
 
 class Group(NamedTuple):

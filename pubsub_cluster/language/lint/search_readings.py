@@ -21,10 +21,7 @@ _RANGE = re.compile(
     r"(?<!\w)(?:\w++:? ?(?:[<>]=?|[=≤≥]) ?[-$€£]?\d++|\d++\.\.(?!\.)\d*+)|:\.\.\d++"
     r"|[\[{][\d.*-]++ (?i:to) [\d.*-]++[\]}]"
 )
-_LOWER_CASE = {
-    "full": re.compile(r"(?<=[\s)])[Aa]nd(?=[\s(])|(?<![^\s(])[Nn]ot(?=[\s(])"),
-    "simple": re.compile(r"(?<!\S)[Nn]ot(?=\s)"),
-}
+_LOWER_CASE = re.compile(r"(?<=[\s)])[Aa]nd(?=[\s(])|(?<![^\s(])[Nn]ot(?=[\s(])")
 _OUTSIDE_PHRASES = {
     # After a digit it means inches, and within a Hebrew word an abbreviation.
     re.compile(rf"(?<!\w)[{QUOTES}]\w*+|(?<!\w)\w++(?<!\d)[{QUOTES}](?!\w)"): "has a quote without a partner",
@@ -65,11 +62,10 @@ def _of_structure(search: Search, query: Query, doubts: Doubts) -> Iterator[tupl
     if any(isinstance(one, Group) and one.operator == "NOT" for one in choices):
         yield "OR", "makes the exclusion beside it one of the alternatives, so it does not always apply"
     tokens = [one for one in tokens_of(search.text, search.fields or (), {}) if one.kind != "field"]
-    has_or = choices or search.syntax == "full"
-    if has_or and (found := _WORDS_AROUND_OR.search("".join(map(_letter, tokens)))):
-        marks = "brackets or quotes" if search.syntax == "full" else "quotes"
+    if found := _WORDS_AROUND_OR.search("".join(map(_letter, tokens))):
         typed = " ".join(one.text for one in tokens[found.start() : found.end()])
-        yield typed, f"offers a choice only between the words next to OR. Put longer alternatives in {marks}"
+        remedy = "Put longer alternatives in brackets or quotes"
+        yield typed, f"offers a choice only between the words next to OR. {remedy}"
     for node in nodes:
         if isinstance(node, Words) and node.field and _NUMBER.fullmatch(node.pattern):
             if Doubt.OPERATOR not in doubts and not _RANGE.search(
@@ -81,9 +77,8 @@ def _of_structure(search: Search, query: Query, doubts: Doubts) -> Iterator[tupl
 
 def _of_signs(search: Search, doubts: Doubts) -> Iterator[tuple[str, str]]:
     outside = PHRASE.sub("\0", _OPERATOR_AT_QUOTE.sub(r"\g<0> ", search.text))
-    if found := _LOWER_CASE[search.syntax].search(outside):
-        remedy = "An operator needs capitals" if search.syntax == "full" else "A minus excludes a word"
-        yield found[0], f"is searched for as a word. {remedy}"
+    if found := _LOWER_CASE.search(outside):
+        yield found[0], "is searched for as a word. An operator needs capitals"
     if Doubt.OPERATOR not in doubts and (found := _RANGE.search(outside)):
         yield found[0], "is searched for as text, and compares no numbers"
     for text, effects in (outside, _OUTSIDE_PHRASES), (search.text, _ANYWHERE):

@@ -520,16 +520,16 @@ def search(
     fields: Iterable[str] | None = None,
     stemmed: str | None = None,
     ignore_accents: bool = True,
-    syntax: Literal["simple", "full"] = "simple",
-    exact_quotes: bool = False,
-    match_case: bool = True,
+    syntax: Literal["simple", "full"] | None = None,
+    exact_quotes: bool | None = None,
+    match_case: bool | None = None,
 ) -> Condition:
     """The condition for what someone has typed into a search box: ``road bike -kids "carbon frame"``.
 
     Each word must occur in one of `fields`, or without them in any attribute. The stored rule has the text.
-    With ``syntax="full"`` it may also have AND, NOT, brackets, ``word*``, ``"a b"~3`` and ``field:word``.
-    With `exact_quotes`, quoted words are not stemmed. Those in capitals then need capitals, unless
-    `match_case` is false.
+    It may also have AND, NOT, brackets, ``word*``, ``"a b"~3`` and ``field:word``, unless `syntax` is
+    ``"simple"``. Quoted words are not stemmed, unless `exact_quotes` is false. With `match_case`, those in
+    capitals need capitals.
     """
     options = stemmed, ignore_accents, syntax, exact_quotes, match_case
     if type(text) is str and type(fields) is list and len(text) * len(fields) <= _SAFE_SEARCH_SIZE:
@@ -552,14 +552,18 @@ def _empty_search(*given: Any) -> Any:
 
 def _checked_search(text: str, fields: Iterable[str] | None, options: tuple[Any, ...]) -> Condition:
     stemmed, ignore_accents, syntax, exact_quotes, match_case = options
-    given = {
+    given: dict[str, Any] = {
+        # With these values first, `stored_searches.unstated` finds them, so stating them repeats no alert.
+        **({"syntax": syntax} if syntax == "simple" else {}),
+        **({"exact_quotes": False} if exact_quotes is False else {}),
+        **({"match_case": True} if match_case is True else {}),
         "text": encodable(text) if isinstance(text, str) else text,
         "fields": fields if fields is None or isinstance(fields, str) else list(fields),
         "stemmed": stemmed,
         "ignore_accents": ignore_accents,
-        "syntax": None if syntax == "simple" else syntax,  # earlier releases refuse the member
-        "exact_quotes": None if exact_quotes is False else exact_quotes,
-        "match_case": None if match_case is True else match_case,
+        "syntax": syntax,
+        "exact_quotes": exact_quotes,
+        "match_case": match_case,
     }
     written = {"dialect": "search", "filter": {key: one for key, one in given.items() if one is not None}}
     typed = read_search(written["filter"])

@@ -38,7 +38,7 @@ from pubsub_cluster.shm.files.layout_folder import (
 )
 
 VERSION_FACT, LAYERS_FACT = "source_version", "layers"
-READING = 2
+READING = 3
 """Raise it when an unchanged source comes to mean other rules, so that resumed streams build them again."""
 REPLACED_KEPT_S = 3_600
 _SHOWN_MAX = 5

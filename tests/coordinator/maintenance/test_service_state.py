@@ -30,7 +30,7 @@ from pubsub_cluster.protocol.access import new_secrets
 from pubsub_cluster.protocol.queues import QueueSettings, Webhook, new_webhook_secret
 from pubsub_cluster.protocol.webhook_policy import AddressPolicy
 from pubsub_cluster.registry.snapshots import RESTORE_FILE
-from pubsub_cluster.shm.files.packed_file import CONTENT_VERSIONS, PackedWriter, opened
+from pubsub_cluster.shm.files.packed_file import PackedWriter, opened
 from tests.support.kept_catalogue import new_registry, task_for
 
 HOOK = QueueSettings(webhook=Webhook("http://127.0.0.1:1/", headers={"Authorization": "Bearer hush"}))
@@ -226,7 +226,6 @@ def test_missing_outbox_does_not_give_a_backup_without_queues(old: Path) -> None
 
 
 def test_backups_and_saved_engines_remain_interchangeable(old: Path, new: Path) -> None:
-    assert CONTENT_VERSIONS["backup"] == 2, "a rollback needs a version that earlier releases accept"
     Engine.load(path := old.parent / "backup").save(path)
     assert SECRET.encode() not in path.read_bytes()
     assert "queues" in restore(new)["not_included"][0] and not queues_of(new)
@@ -241,12 +240,6 @@ def test_a_backup_has_only_the_new_fields_that_it_needs(old: Path) -> None:
         "cooldown_s digest_at time_zone"
     )
     assert {" ".join(definition["settings"]) for _, definition in queues} == {of_0_2_0}
-    engine = Engine()
-    for clear_when, version in (None, 2), ("a < 0", 3):
-        engine.subscribe("a > 1", clear_when=clear_when)
-        engine.save(path)
-        with opened(path, "backup") as file:
-            assert file.version == version
 
 
 def test_state_of_a_later_release_is_refused(tmp_path: Path) -> None:

@@ -173,14 +173,14 @@ def test_a_search_is_listed_edited_and_explained_as_typed(page, visit, client, e
     event = {"n": 1, "title": "Subsidy ends", "text": text}
     visit("Subscriptions")
     rows = page.locator("tbody tr")
-    expect(rows.first).to_contain_text("Search in title, text · english stems · full syntax")
+    expect(rows.first).to_contain_text("Search in title, text · english stems")
     expect(rows.nth(1)).to_contain_text("search “coal” OR search “solar”")
     page.get_by_role("button", name="bank").click()
     expect(page.get_by_label("Expression")).to_have_value(typed)
     screenshot("search-editor")
     page.get_by_label("Exact accents").check()
     page.get_by_role("button", name="Save").click()
-    expect(rows.first).to_contain_text(re.compile(f"n < {BIG}.*full syntax · exact accents"))
+    expect(rows.first).to_contain_text(re.compile(f"n < {BIG}.*english stems · exact accents"))
     page.get_by_label("Filter by owner").fill("ann")
     expect(rows).to_have_count(1)
 

@@ -58,8 +58,8 @@ def finds(rule, event):
         ("🚲", "a 🚲", "bike"),
     ],
 )
-def test_what_a_text_finds(text, found, missed):
-    rule = search(text, fields=["title"])
+def test_what_a_text_finds_in_the_simple_syntax(text, found, missed):
+    rule = search(text, fields=["title"], syntax="simple")
     assert finds(rule, {"title": found}) and not finds(rule, {"title": missed, "other": found})
 
 

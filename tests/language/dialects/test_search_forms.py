@@ -76,7 +76,7 @@ def test_the_simple_syntax_closes_up_every_contraction():
         ("U.S.", ["US", "u.s.", "US-led", "the US's"], ["us", "Us"]),
         ("u.k. AI", ["A.I. in the UK"], []),
         ("us OR AT OR UK*", [], ["U.S.", "a T-shirt", "U.K."]),
-        ('"U.S. elections"', ["US election"], ["give us elections", "elections in the US"]),
+        ('"U.S. elections"', ["US elections"], ["give us elections", "elections in the US"]),
         ('"US elect*"', ["U.S. elections"], ["U.S. and elections"]),
         ("(US OR UK) W/1 trade", ["trade with U.K."], ["trade is not with U.K."]),
         ("U.S. W/1 trade", ["trade with US"], ["trade with us"]),
@@ -125,7 +125,7 @@ def test_abbreviations_do_not_take_a_search_over_the_limits():
     ],
 )
 def test_exact_quotes(typed, found, missed, syntax):
-    check(typed, found, missed, syntax=syntax, exact_quotes=True)
+    check(typed, found, missed, syntax=syntax, exact_quotes=True, match_case=True)
 
 
 @pytest.mark.parametrize(
@@ -139,12 +139,12 @@ def test_exact_quotes(typed, found, missed, syntax):
     ],
 )
 def test_exact_quotes_with_operators(typed, found, missed):
-    check(typed, found, missed, exact_quotes=True)
+    check(typed, found, missed, match_case=True)
 
 
-def test_exact_quotes_are_stored_only_if_asked_for():
+def test_exact_quotes_are_stored_only_if_given():
     assert search("a").written["filter"] == {"text": "a", "ignore_accents": True}
-    check('"Marketing" "WHO"', ["who markets"], [])
+    check('"Marketing" "WHO"', ["who markets"], [], exact_quotes=False)
     with pytest.raises(ExpressionError, match="exact_quotes"):
         search("a", exact_quotes="no")
 
@@ -155,6 +155,7 @@ def test_templates_keep_the_forms_apart():
     parts = ["US", "U.S.", '"US"', '"US aid"', '-"WHO aid"', "aid", '"aid"', '"UN aid"~1', "OR", "W/1"]
     for _ in range(200):
         options = {"syntax": draw.choice(["simple", "full"]), "exact_quotes": draw.random() < 0.7}
+        options["match_case"] = True
         rule = search(
             " ".join(draw.choices(parts, k=3)), ["a", "b"], draw.choice([None, "english"]), **options
         )

@@ -1,4 +1,4 @@
-"""The full syntax of a search, and the warnings of both syntaxes."""
+"""The full syntax of a search, and its warnings."""
 
 import json
 import re
@@ -36,12 +36,12 @@ SIGNS = [
 
 
 def finds(text, event, stemmed=None):
-    rule = search(text, FIELDS, stemmed, syntax="full")
+    rule = search(text, FIELDS, stemmed)
     return compile_expression(rule.expression)({name: [value] for name, value in event.items()})
 
 
-def messages(text, syntax):
-    made = Engine().subscribe(search(text, FIELDS, syntax=syntax) & (attr("live") == 1))
+def messages(text):
+    made = Engine().subscribe(search(text, FIELDS) & (attr("live") == 1))
     return [one.message for one in made.warnings if one.code == "search_syntax"]
 
 
@@ -99,7 +99,7 @@ def messages(text, syntax):
 def test_what_a_text_finds(text, found, missed, stemmed):
     assert finds(text, {"title": found}, stemmed)
     assert not finds(text, {"title": missed, "other": found}, stemmed)
-    assert messages(text, "full") == []
+    assert messages(text) == []
 
 
 def test_only_the_given_fields_can_be_chosen():
@@ -129,29 +129,12 @@ def test_only_the_given_fields_can_be_chosen():
     ],
 )
 def test_what_is_not_supported_gets_a_warning(text, found, cited):
-    (message,) = messages(text, "full")
+    (message,) = messages(text)
     assert message.startswith(f"`{cited}` ") and finds(text, {"text": found})
 
 
-def test_the_simple_syntax_warns_of_what_it_does_not_read():
-    for text in (
-        "a AND b",
-        "a NOT b",
-        "a | b",
-        "a -(b c)",
-        "pharma*",
-        '"a b"~3',
-        "a W/3 b",
-        "title:a",
-        "a !b",
-    ):
-        assert len(messages(text, "simple")) == 1, text
-    for text in ("a and b", 'a OR b -"c AND (d)"', "120*60", "10:30", "401(k)", "http://a.b", "NOTE: new!"):
-        assert messages(text, "simple") == [], text
-
-
 def test_a_warning_fails_nothing(tmp_path):
-    rule = search("a AND b", FIELDS)
+    rule = search("a AND", FIELDS)
     (tmp_path / "rules.ndjson").write_text(json.dumps({"id": "a", "expr": rule.written}))
     result = CliRunner().invoke(cli, ["check", "--strict", str(tmp_path / "rules.ndjson")])
     assert result.exit_code == 0 and "search_syntax" in result.output
@@ -160,7 +143,7 @@ def test_a_warning_fails_nothing(tmp_path):
         assert Engine().subscribe(rule).warnings
 
 
-def test_only_the_full_syntax_is_named_in_a_rule():
+def test_the_syntax_is_named_in_a_rule_only_if_it_was_given():
     assert "syntax" not in search("a").written["filter"]
     with pytest.raises(ExpressionError, match="full"):
         search("a", syntax="lucene")

@@ -6,7 +6,7 @@ from pubsub_cluster import Engine, search
 
 pytestmark = pytest.mark.filterwarnings("ignore::pubsub_cluster.SubscriptionWarning")
 
-IN_BOTH = {
+READINGS = {
     "data engineer OR web developer": "data AND (engineer OR web) AND developer",
     "iphone 14 or iphone 15": "iphone AND (14 OR iphone) AND 15",
     "stroke OR heart attack OR angina": "(stroke OR heart) AND (attack OR angina)",
@@ -21,8 +21,6 @@ IN_BOTH = {
     "lease /s breach": "lease AND /s AND breach",
     "東京 \uff2f\uff32 大阪": "東京 AND \uff2f\uff32 AND 大阪",
     "bike price<500": "bike AND price<500",
-}
-IN_FULL = {
     "(java or kotlin) and android": '(java OR kotlin) AND "and" AND android',
     "developer - (senior OR lead)": "developer AND (senior OR lead)",
     '"chief * officer"': '"chief officer"',
@@ -33,25 +31,22 @@ IN_FULL = {
 }
 
 
-def messages(typed, syntax):
-    made = Engine().subscribe(search(typed, ["title", "price"], syntax=syntax, exact_quotes=True))
+def messages(typed):
+    made = Engine().subscribe(search(typed, ["title", "price"]))
     return [one.message for one in made.warnings if one.code == "search_syntax"]
 
 
-@pytest.mark.parametrize(("syntax", "readings"), [("simple", IN_BOTH), ("full", IN_BOTH | IN_FULL)])
-def test_a_warning_shows_the_reading(syntax, readings):
-    for typed, reading in readings.items():
-        assert [one.partition(" read as ")[2] for one in messages(typed, syntax)] == [f"`{reading}`."], typed
+def test_a_warning_shows_the_reading():
+    for typed, reading in READINGS.items():
+        assert [one.partition(" read as ")[2] for one in messages(typed)] == [f"`{reading}`."], typed
 
 
-@pytest.mark.parametrize("syntax", ["simple", "full"])
-def test_a_text_without_a_word_gets_a_warning(syntax):
+def test_a_text_without_a_word_gets_a_warning():
     for typed in "/", "???", "€", '""', "-", "…":
-        assert messages(typed, syntax) == [f"`{typed}` has no word to search for, so it finds everything."]
+        assert messages(typed) == [f"`{typed}` has no word to search for, so it finds everything."]
 
 
-@pytest.mark.parametrize("syntax", ["simple", "full"])
-def test_clear_searches_get_none(syntax):
+def test_clear_searches_get_none():
     for typed in (
         "",
         " ",
@@ -62,4 +57,4 @@ def test_clear_searches_get_none(syntax):
         "🚲",
         "a - b",
     ):
-        assert messages(typed, syntax) == [], typed
+        assert messages(typed) == [], typed

@@ -271,7 +271,7 @@ def test_numba_is_not_needed():
     ],
 )
 def test_capitals_narrow_a_phrase_without_marks_of_their_own(typed, marked):
-    rule = search(typed, ["t"], "english", syntax="full", exact_quotes=True)
+    rule = search(typed, ["t"], "english", match_case=True)
     event = {"t": marked.replace("[", "").replace("]", "")}
     shown = excerpt(event, highlight(rule, event), "t", tag="b")
     assert shown.replace("<b>", "[").replace("</b>", "]") == marked

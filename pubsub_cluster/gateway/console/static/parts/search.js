@@ -5,11 +5,15 @@ import { drawings } from "./areas.js";
 
 /** The setting, its label and its default, and its other value. */
 const SWITCHES = [
-  ["syntax", "Full syntax", "simple", "full"],
-  ["exact_quotes", "Exact quotes", false, true],
-  ["match_case", "Any case in quotes", true, false],
+  ["syntax", "Simple syntax", "full", "simple"],
+  ["exact_quotes", "Stems in quotes", true, false],
+  ["match_case", "Capitals in quotes", false, true],
   ["ignore_accents", "Exact accents", true, false],
 ];
+
+/** The simple syntax has other defaults for quotes. */
+const inEffect = (settings) =>
+  settings.syntax === "simple" ? { exact_quotes: false, match_case: true, ...settings } : settings;
 
 export function expressionSummary(expression) {
   const outlines = drawings(expression.outlines);
@@ -39,6 +43,7 @@ export function searchSettings(stored, areas, onChange) {
       ...properties,
       oninput: ({ target }) => {
         settings[name] = read(target);
+        showSwitches();
         onChange();
       },
     });
@@ -52,13 +57,13 @@ export function searchSettings(stored, areas, onChange) {
     { value: settings.stemmed ?? "", placeholder: "None, or english, …" },
     ({ value }) => value.trim() || undefined,
   );
-  const switches = SWITCHES.map(([name, title, off, on]) =>
-    element(
-      "label.row.choice",
-      input(name, { type: "checkbox", checked: settings[name] === on }, (box) => (box.checked ? on : off)),
-      title,
-    ),
+  const boxes = SWITCHES.map(([name, , off, on]) =>
+    input(name, { type: "checkbox" }, (box) => (box.checked ? on : off)),
   );
+  const showSwitches = () =>
+    SWITCHES.forEach(([name, , , on], at) => (boxes[at].checked = inEffect(settings)[name] === on));
+  showSwitches();
+  const switches = SWITCHES.map(([, title], at) => element("label.row.choice", boxes[at], title));
   const filter = element("textarea", {
     value: areas.fold(stored?.filter ?? ""),
     rows: stored?.filter ? 4 : 1,
