@@ -15,7 +15,12 @@ ALERT_OPTIONS = (
         multiple=True,
         help="Notify only when a key starts to match. Repeat it for a key of several attributes.",
     ),
-    click.option("--key-ttl", "key_ttl_s", **SECONDS, help="Forget unseen keys [default: 30 days]."),
+    click.option(
+        "--key-ttl",
+        "key_ttl_s",
+        **SECONDS,
+        help="Forget unseen keys [default: 30 days, but not open alarms].",
+    ),
     click.option(
         "--cooldown", "cooldown_s", **SECONDS, help="Notify once per subscription and key in this time."
     ),

@@ -12,6 +12,7 @@ from pubsub_cluster.base.deadline import Watch, check_deadline
 from pubsub_cluster.base.errors import LimitError
 from pubsub_cluster.base.limits import Limits, for_stored_rules
 from pubsub_cluster.language.documents import decode_json
+from pubsub_cluster.language.expression import And
 from pubsub_cluster.language.reference.naive import Test, compile_expression
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.batch.decode import exact_values
@@ -24,16 +25,24 @@ _STEP = "\ud800"  # followed by the condition's number; no pattern has a lone su
 
 
 def compile_condition(condition: bytes, schema: Schema, limits: Limits) -> Test:
-    """Return the test of a condition as it is stored, or of a `recovery_condition`."""
+    """Return the test of a condition as it is stored, of an `encoded_ending` or of a `recovery_condition`."""
     # Most workers never need the parsers.
+    from pubsub_cluster.language.compiler.normalise import normalise
+    from pubsub_cluster.language.gaps import DERIVED, decoded_ending, ending_of
     from pubsub_cluster.language.syntax.json_form import expression_from_any
 
-    if RECOVERY_SEPARATOR in condition:
-        parts = filter(None, condition.split(RECOVERY_SEPARATOR))
-        matches, *others = (compile_condition(one, schema, limits) for one in parts)
-        return lambda event: all(holds(event) for holds in others) and not matches(event)
-    tree = expression_from_any(decode_json(condition), for_stored_rules(limits), schema)
-    return compile_expression(tree, schema)
+    if condition.startswith(DERIVED):
+        return compile_expression(decoded_ending(condition))
+    expression, is_recovery, clear_when = condition.partition(RECOVERY_SEPARATOR)
+    tree = expression_from_any(decode_json(expression), limits := for_stored_rules(limits), schema)
+    holds = compile_expression(tree, schema)
+    if not is_recovery:
+        return holds
+    if clear_when:
+        ends = compile_condition(clear_when, schema, limits)
+    else:
+        ends = compile_expression(ending_of(normalise(tree, schema, limits)) or And(()))
+    return lambda event: ends(event) and not holds(event)
 
 
 class ClearTester:

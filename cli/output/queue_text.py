@@ -11,7 +11,7 @@ import msgspec
 
 from pubsub_cluster.cli.output.render import counted, fields, number, size, table, terminal_width
 from pubsub_cluster.cli.output.timestamps import format_timestamp
-from pubsub_cluster.protocol.queues import RECEIVE_MAX
+from pubsub_cluster.protocol.queues import KEY_TTL_S_DEFAULT, RECEIVE_MAX
 
 if TYPE_CHECKING:
     from pubsub_cluster.client import Alarm, QueueItem
@@ -126,7 +126,9 @@ def _settings(queue: dict[str, Any]) -> dict[str, Any]:
         shown["digest"] = f"{days} at {time_of_day} {queue['time_zone']}"
     if key := queue.get("key"):
         names = " + ".join(queue.get("key_parts", [key]))
-        shown["key"] = f"{names}, forgotten after {_span(queue['key_ttl_s'])}"
+        shown["key"] = f"{names}, forgotten after {_span(queue['key_ttl_s'] or KEY_TTL_S_DEFAULT)}"
+        if queue.get("notify_cleared") and queue["key_ttl_s"] is None:
+            shown["key"] += " unless an alarm is open"
     if queue.get("cooldown_s"):
         shown["cooldown"] = f"{number(queue['cooldown_s'])} s{', then repeat' if queue.get('repeat') else ''}"
     if (hold_s := queue.get("hold_s")) is not None:

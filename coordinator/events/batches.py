@@ -201,10 +201,6 @@ class BatchService:
                 self._notify_live(batch, publication, batch.matches(*span))
         return record
 
-    def take_warning(self, tenant: str) -> str | None:
-        """Return what the queues have to tell the publisher whose batch they have just taken."""
-        return self._durable.alert_state.warnings.pop(tenant, None)
-
     def flush(self) -> None:
         """Send the multicast records that `notify` has collected."""
         self._delivery.multicast.flush()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import copy
 import time
 import weakref
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from itertools import pairwise
 
 import msgspec
@@ -22,6 +22,9 @@ from pubsub_cluster.coordinator.scheduling.instructions import CarryOut
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
 from pubsub_cluster.coordinator.scheduling.worker_pool import Work
 from pubsub_cluster.coordinator.steps import Steps
+from pubsub_cluster.language.events import FlatEvent
+from pubsub_cluster.language.gaps import encoded_ending
+from pubsub_cluster.protocol.batch.decode import exact_values
 from pubsub_cluster.protocol.batch.payload import Payload
 from pubsub_cluster.protocol.batch.slicing import take_payload
 from pubsub_cluster.protocol.pushes import split_text
@@ -29,6 +32,7 @@ from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.buffers.results import matches_of
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.catalogue.handle_rows import HandleRows
+from pubsub_cluster.shm.catalogue.readings import Readings
 from pubsub_cluster.shm.catalogue.rows import is_removed, is_visible
 from pubsub_cluster.shm.files.change_groups import RECOVERY_SEPARATOR, Change, recovery_condition
 from pubsub_cluster.system.memory import untouched_zeros
@@ -37,17 +41,19 @@ from pubsub_cluster.workers.messages import CONDITION_FIELD, ClearTests, Sharing
 # These keep a usual task within a worker's time slice. A byte of a new condition costs as much as some tests.
 TASK_EVENTS, TASK_SIZE_BYTES, TASK_TESTS, TESTS_PER_BYTE = 512, 256 << 10, 10_000, 4
 KNOWN_CONDITIONS_MAX = 1 << 17
-LOOKED_UP_ROWS = 8_192  # in one step
+LOOKED_UP_ROWS, DERIVED_ROWS = 8_192, 128  # in one step
 
 
 class RowConditions:
     """The `clear_when` of the catalogue rows that decisions have asked about.
 
     Any change of a subscription gives it a new row, so an entry never becomes wrong. Rows with the same
-    tenant and condition share a *number*, which is 0 until the row is looked up.
+    tenant and condition share a *number*, which is 0 until the row is looked up. With `with_gaps`, a rule
+    without a `clear_when` has its `encoded_ending`, which takes far longer to find.
     """
 
-    def __init__(self, row_count: int) -> None:
+    def __init__(self, row_count: int, with_gaps: bool) -> None:
+        self.with_gaps = with_gaps
         self.numbers = untouched_zeros(row_count, np.int32)
         self.entries: list[tuple[str | None, bytes | None]] = [(None, None)]  # no tenant if it is paused
         self._number_of: dict[tuple[str | None, bytes | None], int] = {}
@@ -76,13 +82,14 @@ class ClearWhenService:
         self.changes_of, self.texts_of, self.deadline_s = changes_of, texts_of, deadline_s
         self.running: dict[int, bytes | PubSubError | None] = {}
         self.indexes: weakref.WeakKeyDictionary[CatalogueReader, HandleRows] = weakref.WeakKeyDictionary()
-        self._known: weakref.WeakKeyDictionary[CatalogueReader, RowConditions] = weakref.WeakKeyDictionary()
+        self.readings = weakref.WeakKeyDictionary[CatalogueReader, Readings]()
+        self._known = weakref.WeakKeyDictionary[CatalogueReader, dict[bool, RowConditions]]()
 
-    def known(self, catalogue: CatalogueReader) -> RowConditions:
+    def known(self, catalogue: CatalogueReader, with_gaps: bool) -> RowConditions:
         """Return what earlier publications have found in a catalogue; the caller adds to it."""
-        found = self._known.get(catalogue)
+        found = (both := self._known.setdefault(catalogue, {})).get(with_gaps)
         if found is None or len(found.entries) > KNOWN_CONDITIONS_MAX:
-            found = self._known[catalogue] = RowConditions(len(catalogue.columns.handle))
+            found = both[with_gaps] = RowConditions(len(catalogue.columns.handle), with_gaps)
         return found
 
     def run(self, tests: ClearTests, publisher: str, now_us: int) -> Steps[I4]:
@@ -123,12 +130,28 @@ class PublishedConditions(msgspec.Struct):
         """Whether any subscription may have a `clear_when`."""
         return self.service.registry.details.has_had_conditions
 
-    def of(self, handles: U4) -> Steps[tuple[I4, list[bytes | None]]]:
-        """Return the row and the `clear_when` of each handle; `NO_ROW` and None if it could not match."""
+    def may_have_gaps(self, handles: U4, events: I8) -> bool:
+        """See `Conditions`."""
+        rows, readings = (
+            self._last_rows(handles),
+            self.service.readings.setdefault(self.catalogue, Readings()),
+        )
+        return readings.may_lack(self.catalogue, rows[rows != NO_ROW], self._values(events))
+
+    def are_bare(self, events: I8, names: Collection[str]) -> list[bool]:
+        """See `Conditions`."""
+        return [all(name in names for name in values) for values in self._values(events)]
+
+    def _values(self, events: I8) -> Iterator[FlatEvent]:
+        (header, buffers, _), registry = take_payload(self.events, events), self.service.registry
+        yield from exact_values(header, buffers, range(len(events)), registry.schema, registry.limits)
+
+    def of(self, handles: U4, with_gaps: bool = False) -> Steps[tuple[I4, list[bytes | None]]]:
+        """See `Conditions`."""
         rows, tenant, known = (
             self._last_rows(handles),
             tenant_of(self.publisher),
-            self.service.known(self.catalogue),
+            self.service.known(self.catalogue, with_gaps),
         )
         numbers = yield from self._numbers(known, rows)
         entries = [known.entries[number] for number in numbers.tolist()]
@@ -137,9 +160,9 @@ class PublishedConditions(msgspec.Struct):
         self.rows = dict(zip(conditions, rows.tolist(), strict=True))
         return rows, conditions
 
-    def most_common(self, handles: U4, known_rows: I4) -> Steps[tuple[bytes | None, I4]]:
+    def most_common(self, handles: U4, known_rows: I4, with_gaps: bool) -> Steps[tuple[bytes | None, I4]]:
         """See `Conditions`."""
-        rows, known = known_rows.copy(), self.service.known(self.catalogue)
+        rows, known = known_rows.copy(), self.service.known(self.catalogue, with_gaps)
         if len(unknown := ((rows == NO_ROW) | (rows >= self.counts.rows)).nonzero()[0]):
             rows[unknown] = self._last_rows(handles[unknown])
         numbers = yield from self._numbers(known, rows)
@@ -177,20 +200,18 @@ class PublishedConditions(msgspec.Struct):
         """Return the number of each row, or 0 if the publication does not see the row."""
         is_visible = self._is_visible(rows)
         new = distinct(rows[is_visible & (known.numbers[rows] == 0)])
-        for first in range(0, len(new), LOOKED_UP_ROWS):
+        step = DERIVED_ROWS if known.with_gaps else LOOKED_UP_ROWS
+        for first in range(0, len(new), step):
             if first:
                 yield None
-            some = new[first : first + LOOKED_UP_ROWS]
-            offsets, text = self.catalogue.subscription_ids(some)
-            names = split_text(offsets.tolist(), text)
-            details = zip(names, (yield from self._details(some, names)), strict=True)
-            known.add(
-                some,
-                [
-                    (tenant_of(name) if is_enabled else None, condition)
-                    for name, (is_enabled, condition) in details
-                ],
-            )
+            offsets, text = self.catalogue.subscription_ids(some := new[first : first + step])
+            names, entries = split_text(offsets.tolist(), text), []
+            details = yield from self._details(some, names)
+            for row, name, (is_enabled, condition) in zip(some.tolist(), names, details, strict=True):
+                if condition is None and known.with_gaps:
+                    condition = encoded_ending(self.catalogue.normal_form(row))
+                entries.append((tenant_of(name) if is_enabled else None, condition))
+            known.add(some, entries)
         numbers: I4 = known.numbers[rows] * is_visible
         return numbers
 

@@ -11,7 +11,7 @@ import msgspec
 import numpy as np
 
 from pubsub_cluster.alerts.attributes import values_of
-from pubsub_cluster.alerts.keys import event_keys
+from pubsub_cluster.alerts.keys import Spelling, event_keys
 from pubsub_cluster.alerts.ordering import Positions, positions_of
 from pubsub_cluster.base.arrays import U8
 from pubsub_cluster.coordinator.steps import Result, Steps
@@ -34,16 +34,18 @@ class BatchKeys(msgspec.Struct):
     header: Mapping[str, Any]
     buffers: Sequence[Buffer]
     refused: Collection[int]
-    known: dict[Key, U8] = {}
+    known: dict[tuple[Key, Spelling], U8] = {}
 
-    def __call__(self, key: Key) -> Steps[U8]:
+    def __call__(self, key: Key, spelling: Spelling = Spelling.AS_INTEGER) -> Steps[U8]:
         """Return the hashes, which must not be changed."""
-        if (keys := self.known.get(key)) is None:
+        if (keys := self.known.get((key, spelling))) is None:
             names = (key,) if isinstance(key, str) else key
-            parts = yield from self._read(names, len(names), functools.partial(event_keys, key=key))
+            parts = yield from self._read(
+                names, len(names), functools.partial(event_keys, key=key, spelling=spelling)
+            )
             keys = np.concatenate(parts)
             if len(self.known) * len(keys) <= KEPT_HASHES_MAX:
-                self.known[key] = keys
+                self.known[key, spelling] = keys
         return keys
 
     def positions(self, name: str, now_us: int, zone: tzinfo, for_event_time: bool) -> Steps[Positions]:

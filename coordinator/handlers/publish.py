@@ -70,10 +70,9 @@ class _Delivery(NamedTuple):
         """Return its tenant, or None if it notifies nobody."""
         return None if self.publication.is_repeat or self.reply.error is not None else self.publication.tenant
 
-    def succeed(self, record: int, warning: str | None) -> None:
+    def succeed(self, record: int) -> None:
         """Reply, once the record is committed if there is one."""
-        reply = _with_field(self.reply, b"warning", warning)
-        self.end(msgspec.structs.replace(reply, waits_for=record) if record else reply)
+        self.end(msgspec.structs.replace(self.reply, waits_for=record) if record else self.reply)
 
 
 @dataclass(kw_only=True, eq=False, repr=False)
@@ -340,7 +339,7 @@ class PublishHandler:
         """Count, store, notify and reply. A small publication takes one step, and `kept` sends its reply."""
         steps = self.batches.notify(batch, delivery.publication, delivery.span)
         record = yield from self._in_order(batch, [delivery.publication], steps)
-        delivery.succeed(record, self.batches.take_warning(delivery.publication.tenant))
+        delivery.succeed(record)
 
     def _deliver_group(self, batch: OpenBatch, line: Line, deliveries: list[_Delivery]) -> Steps[None]:
         """Deliver publications together or else one by one, so that none is refused for another."""
@@ -353,7 +352,7 @@ class PublishHandler:
             reported(error, line)
         for one in deliveries:
             if not isinstance(record, Unfit):
-                one.succeed(record, self.batches.take_warning(line.tenant))
+                one.succeed(record)
                 continue
             try:
                 yield from self._deliver(batch, one)

@@ -121,13 +121,14 @@ def state_in(file: PackedFile) -> ServiceState | None:
     if COLUMN not in file.names():
         return None
     try:
-        return msgspec.msgpack.decode(file.column(COLUMN).tobytes(), type=ServiceState)
+        state = msgspec.msgpack.decode(file.column(COLUMN).tobytes(), type=ServiceState)
     except msgspec.DecodeError as error:  # its checksum is right, so it is not damaged
         raise StoreError(
             "the backup has queues or accounts in an unknown format",
             seen=f"{error} ({file.path})",
             remedy="Nothing was changed. Restore it with the version of pubsub-cluster that wrote it.",
         ) from None
+    return replace(state, queues=[(name, definition.migrated()) for name, definition in state.queues])
 
 
 def summary(state: ServiceState) -> dict[str, Any]:

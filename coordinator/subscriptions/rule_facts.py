@@ -14,7 +14,7 @@ from typing import NamedTuple
 import numpy as np
 
 from pubsub_cluster.alerts.columns import Mask
-from pubsub_cluster.alerts.keys import event_keys
+from pubsub_cluster.alerts.keys import Spelling, event_keys
 from pubsub_cluster.base.arrays import I4, U4, U8
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.tenants import qualified, tenant_of, unqualified
@@ -218,9 +218,9 @@ class RuleFacts:
         return failing
 
     def keys(self, events: Sequence[bytes], key: Key) -> U8:
-        """Return the hashes of the keys of stored events."""
+        """Return the hashes of the keys of stored events, in every `Spelling`."""
         header, buffers, _ = payload_from_documents("json", list(events))
-        return event_keys(header, buffers, (), key)
+        return np.concatenate([event_keys(header, buffers, (), key, one) for one in Spelling])
 
 
 def _warn(tenant: str, cause: str) -> None:

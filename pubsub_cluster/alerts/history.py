@@ -1,8 +1,8 @@
 """Lists what a batch does to each alert, in the order of the events.
 
 An alert sees all events of its key. Matching has only said which of them match its rule. What the others mean
-depends on the rule's `clear_when`, and on whether it is paused. So a run of such misses becomes a `Question`,
-which the caller answers before the decision.
+depends on the rule's `clear_when` or their gaps, and on whether it is paused. So a run of such misses becomes
+a `Question`, which the caller answers before the decision.
 
 Take the rule ``celsius > 8`` with ``clear_when celsius < 6``, and the readings 9, 7, 5, 4 and 9. Its history
 is a match, a question about 7, 5 and 4, and another match. The answer is that 5 clears.
@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections import Counter, defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
 import numpy as np
@@ -29,7 +29,7 @@ TESTED_PER_KEY_MAX = 1_000
 
 
 class Matches(NamedTuple):
-    """Matches, each for one queue. Those of one subscription and queue are in the order of their events.
+    """Matches, each for one queue. Those of one subscription and queue are in the order in which they count.
 
     `event` is an index into `Batch.keys`, and `rule` is as in `Alerts`.
     """
@@ -56,12 +56,14 @@ class Batch(NamedTuple):
         The stored alerts of these keys, and those under the `own_keys` of the matches without a key.
     notification_states : int64[known]
         The `NotificationState` of each.
-    has_conditions : bool
-        Whether any rule may have a `clear_when`.
+    may_ignore : callable
+        Given the keys and rules of some alerts, returns whether any may outlast a miss.
     late : mapping of int to bool[events]
         By queue, the events that its `order_by` ignores.
     times_us : mapping of int to int64[events]
         By queue, when each event counts if the queue has `event_time`.
+    places : mapping of int to int64[events]
+        By queue, the order in which the events count, if its `order_by` has sorted them.
     """
 
     keys: U8
@@ -70,9 +72,10 @@ class Batch(NamedTuple):
     notification_states: I8
     policies: Policies
     now: Now
-    has_conditions: bool = False
+    may_ignore: Callable[[U8, U8], bool] = lambda *_: False
     late: Mapping[int, Mask] = {}
     times_us: Mapping[int, I8] = {}
+    places: Mapping[int, I8] = {}
 
     def alert_keys(self) -> U8:
         """Return the key under which each match's alert is stored."""
@@ -153,17 +156,19 @@ def histories_of(batch: Batch) -> tuple[list[History], list[Question]]:
     for event, key in enumerate(batch.keys.tolist() if histories else ()):
         if key in events_by_key:
             events_by_key[key].append(event)
-    on_time: dict[tuple[int, int], list[int]] = {}
+    counting: dict[tuple[int, int], list[int]] = {}
     event_of_match = batch.matches.event.tolist()
     for history in histories:
         events = events_by_key[history.key]
-        if history.queue in batch.late:
-            name, is_late = (history.key, history.queue), batch.late[history.queue]
-            if name not in on_time:
-                on_time[name] = [event for event in events if not is_late[event]]
-            events = on_time[name]
-        asks = batch.has_conditions or history.policy.minds_pauses
-        _add_events(history, events, event_of_match, questions if asks else [])
+        is_late, places = batch.late.get(history.queue), batch.places.get(history.queue)
+        place_of = None if places is None else places.item
+        if is_late is not None or places is not None:
+            if (name := (history.key, history.queue)) not in counting:
+                counting[name] = sorted(
+                    [one for one in events if is_late is None or not is_late[one]], key=place_of
+                )
+            events = counting[name]
+        _add_events(history, events, place_of, event_of_match, questions)
     return histories, questions
 
 
@@ -204,7 +209,11 @@ def _alerts_of(batch: Batch) -> list[History]:
 
 
 def _add_events(
-    history: History, events: list[int], event_of_match: list[int], questions: list[Question]
+    history: History,
+    events: list[int],
+    place_of: Callable[[int], int] | None,
+    event_of_match: list[int],
+    questions: list[Question],
 ) -> None:
     """Go through the events of an alert's key. There are none if its matches have no key."""
     if len(history.matches) == len(events) > 2 and not history.policy.has_event_time:
@@ -213,7 +222,7 @@ def _add_events(
     start = 0
     for match in history.matches:
         event = event_of_match[match]
-        stop = bisect_left(events, event, start)
+        stop = bisect_left(events, place_of(event) if place_of else event, start, key=place_of)
         if start < stop:
             _add_misses(history, events, start, stop, questions)
         if not start and history.rule != history.new_rule:

@@ -20,7 +20,7 @@ import numpy as np
 from pubsub_cluster.alerts.attributes import name_of, path_of
 from pubsub_cluster.alerts.columns import Mask
 from pubsub_cluster.base.arrays import I8, U8
-from pubsub_cluster.base.grouping import distinct
+from pubsub_cluster.base.grouping import distinct, mixed
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
 from pubsub_cluster.language.timestamps import EPOCH, UNIT_NS, datetime_us, local_timestamp_us
@@ -195,6 +195,24 @@ def times_us(scale: U8, rank: I8, attribute: str, schema: Schema, now_us: int) -
         part_us = np.rint(part[is_time] * (10**6 / unit)).astype(np.int64)
         found[at[is_time]] = whole[is_time].astype(np.int64) * 10**6 + part_us
     return found
+
+
+def sorted_places(keys: U8, scale: U8, rank: I8, usable: I8) -> I8 | None:
+    """Return each event's place once those of a key count oldest first; None if all keep theirs.
+
+    Only `usable` events swap places, and only with those that they can be compared with.
+    """
+    if len(distinct(keys[usable])) == len(usable):
+        return None
+    scale, rank = scale[usable], rank[usable]
+    seconds = times_s(scale, rank)
+    series = mixed(keys[usable] + scale * (seconds == NO_RANK))
+    arrived, wanted = series.argsort(kind="stable"), np.lexsort((rank, scale, seconds, series))
+    if np.array_equal(arrived, wanted):
+        return None
+    places = np.arange(len(keys))
+    places[usable[wanted]] = usable[arrived]
+    return places
 
 
 def find_late_across(key_idx: I8, seconds: I8, newest_s: I8) -> Mask:

@@ -14,7 +14,6 @@ An alert is *normal*, *pending* (it matches, but must wait) or *reported*. With 
 
 from __future__ import annotations
 
-import math
 from enum import IntEnum, auto
 from typing import Any, NamedTuple, assert_never
 
@@ -67,9 +66,9 @@ class Happening(IntEnum):
     """One thing that happens to an alert. A *miss* is an event of its key that does not match its rule."""
 
     MATCH = auto()
-    MISS = auto()  # and the rule has no `clear_when`
+    MISS = auto()  # and the rule has no `clear_when`, nor the event a gap
     MISS_THAT_CLEARS = auto()  # it satisfies `clear_when`
-    MISS_IN_BETWEEN = auto()  # it satisfies neither the rule nor `clear_when`
+    MISS_IN_BETWEEN = auto()  # it satisfies neither the rule nor `clear_when`, or has a gap
     MISS_AFTER_EDIT = auto()  # precedes one of those three if the expression has changed
     EDIT = auto()  # precedes the first match of a changed expression
     PAUSED = auto()  # an event came while the rule was paused, expired or left out by the queue
@@ -93,8 +92,9 @@ class Policy(Struct, frozen=True, cache_hash=True):
 
     has_key: bool = False
     ttl_s: int = -SECONDS_MAX
+    keeps_alarms: bool = False  # an open one outlasts `ttl_s`
     cooldown_us: int = 0
-    holds: bool = False  # it has `hold_s`, which may be 0, or `silence_s`
+    holds: bool = False  # see `QueueSettings.holds`
     hold_us: int = 0
     listens: bool = False  # it has `silence_s`
     is_digest: bool = False  # not with `notify_cleared`, whose digests list every change
@@ -109,7 +109,8 @@ class Policy(Struct, frozen=True, cache_hash=True):
         """Return the policy of a queue."""
         return cls(
             has_key=settings.key is not None,
-            ttl_s=math.ceil(settings.key_ttl_s),
+            ttl_s=settings.ttl_s,
+            keeps_alarms=settings.notify_cleared and settings.key_ttl_s is None,
             cooldown_us=round(settings.cooldown_s * 1e6),
             holds=settings.holds,
             hold_us=round((settings.hold_s or settings.silence_s or 0) * 1e6),
@@ -409,7 +410,7 @@ def is_legal(stored: Stored, has_notification: bool, has_note: bool) -> bool:
 
 def is_matching(policy: Policy, stored: Stored, now: Now) -> bool:
     """Return whether an alert is pending or reported, and its key has not expired."""
-    if stored.alarm in TIMED and policy.has_key:
+    if (stored.alarm in TIMED and policy.has_key) or (stored.alarm == Alarm.OPEN and policy.keeps_alarms):
         return True
     seen_s = stored.seen_s or _last_seen_s(policy, stored)
     return seen_s > 0 and seen_s + policy.ttl_s >= seconds_of(now.at_us)

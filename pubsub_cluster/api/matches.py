@@ -17,7 +17,6 @@ import numpy as np
 from numpy.typing import NDArray
 
 from pubsub_cluster.base.errors import ProtocolError, PubSubError, error_from_dict
-from pubsub_cluster.base.user_warnings import EventValueWarning, warn
 from pubsub_cluster.protocol.messages import Answer, Buffer, Message
 
 SPLIT_IDS_MIN = 64  # fewer are faster to decode one by one
@@ -134,8 +133,6 @@ def matches_from_reply(
     ProtocolError
         Buffers are missing or have another size than the header says.
     """
-    if warning := message.header.get("warning"):
-        warn(warning, EventValueWarning, may_raise=False)  # the batch has counted
     try:
         header = msgspec.convert(message.header, _ReplyHeader)
     except msgspec.ValidationError as error:

@@ -37,7 +37,6 @@ class PartFacts(NamedTuple):
     tests_any_attribute: bool
     has_directory: bool
     has_conditions: bool
-    has_recoveries: bool
 
 
 class Layers(NamedTuple):
@@ -71,12 +70,6 @@ class Layers(NamedTuple):
     def has_conditions(self) -> bool:
         """Whether any rule, which may be outdated, has a `clear_when`."""
         return any(one.has_conditions for one in self.part_facts())
-
-    def tests_events(self, notifies_cleared: bool) -> bool:
-        """Return whether a keyed stream may have to test an event against a condition."""
-        return any(
-            one.has_conditions or (notifies_cleared and one.has_recoveries) for one in self.part_facts()
-        )
 
     def part_facts(self) -> list[PartFacts]:
         """Return the facts of all parts. They are read once, because that takes longer for more rules."""
@@ -121,7 +114,4 @@ def is_live(
 def _facts_of(path: Path, *_version: object) -> PartFacts:
     attributes, directory = frozenset(part_attributes(path)), map_directory(path)
     has_conditions = directory is not None and bool((directory.status >= 0).any())
-    has_recoveries = directory is not None and bool((directory.recovery >= 0).any())
-    return PartFacts(
-        attributes, part_tests_any_attribute(path), directory is not None, has_conditions, has_recoveries
-    )
+    return PartFacts(attributes, part_tests_any_attribute(path), directory is not None, has_conditions)

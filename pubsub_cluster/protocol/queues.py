@@ -92,7 +92,7 @@ class QueueSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     key: _KeyPart | Annotated[tuple[_KeyPart, ...], Meta(min_length=1, max_length=KEY_PARTS_MAX)] | None = (
         None
     )
-    key_ttl_s: Annotated[float, Meta(ge=1, le=KEY_TTL_S_MAX)] = KEY_TTL_S_DEFAULT
+    key_ttl_s: Annotated[float, Meta(ge=1, le=KEY_TTL_S_MAX)] | None = None
     cooldown_s: Annotated[float, Meta(ge=0, le=KEY_TTL_S_MAX)] = 0.0
     digest_at: Annotated[str, Meta(pattern=DIGEST_TIME, max_length=12)] | None = None
     time_zone: Annotated[str, Meta(max_length=100)] = "UTC"
@@ -108,8 +108,14 @@ class QueueSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     @property
     def holds(self) -> bool:
-        """Whether its alarms can be pending."""
-        return self.hold_s is not None or self.silence_s is not None
+        """Whether its alarms can be pending. After a clearing, a cooldown must not swallow the next alarm."""
+        outlasts_cooldown = self.notify_cleared and self.cooldown_s > 0 and not self.event_time
+        return self.hold_s is not None or self.silence_s is not None or outlasts_cooldown
+
+    @property
+    def ttl_s(self) -> int:
+        """How long a key without events is remembered. Only an explicit `key_ttl_s` ends an open alarm."""
+        return math.ceil(self.key_ttl_s or KEY_TTL_S_DEFAULT)
 
     @property
     def subject(self) -> tuple[object, ...]:
@@ -129,7 +135,7 @@ class QueueSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     @property
     def newest_ttl_s(self) -> int:
         """How long a key's newest value of `order_by` is kept."""
-        return math.ceil(self.order_ttl_s or self.key_ttl_s)
+        return math.ceil(self.order_ttl_s or self.ttl_s)
 
     @property
     def filters(self) -> bool:
@@ -212,6 +218,8 @@ def read_fields(given: Any, kind: type[_Fields], what: str) -> _Fields:
     except msgspec.ValidationError as error:
         fields = ", ".join(kind.__struct_fields__)
         reason = str(error).replace("`$.", "`")
+        # A mistyped line may hold a webhook's URL.
+        reason = re.sub(r"(unknown field `[\w-]*)[^\w`-][^`]*", r"\1…", reason)
         raise CallerError(f"invalid {what}", seen=reason, remedy=f"The fields are: {fields}.") from None
 
 

@@ -145,7 +145,6 @@ class Published(TypedDict):
     version: int
     match_count: int
     refused: dict[str, Any]
-    warning: NotRequired[str]
     beat: NotRequired[list[float]]
 
 

@@ -32,6 +32,7 @@ QUEUES = {
             [{}, {"digest_s": 1e-6}],
         )
     )
+    if not (cooldown and notifies)  # these have timers, as with `hold_s=0`
 }
 
 
@@ -56,14 +57,14 @@ class Rule:
     enabled: bool = True
 
     def ends(self, event):
-        return event.get("v", 0) <= self.above and (self.below is None or event.get("v", 9) < self.below)
+        return event.get("v", 9) <= self.above and (self.below is None or event["v"] < self.below)
 
 
 def edit(client, rules, draw, step):
     name, choice = draw.choice([*rules, f"r{step}"][:5]), draw.random()
     if name not in rules or choice < 0.15:
         rule = rules[name] = Rule(step, draw.randrange(1, 8), draw.choice([None, 1, 3, 6]))
-        text, clear_when = f"v > {rule.above} AND v != {100 + step}", rule.below and f"v < {rule.below}"
+        text, clear_when = f"v > {rule.above} AND v < {100 + step}", rule.below and f"v < {rule.below}"
         client.subscribe(text, id=name, owner=name, clear_when=clear_when, replace=True)
     elif choice < 0.2:
         client.unsubscribe(name)

@@ -1,12 +1,11 @@
 """Mistakes that would silence alarms get a warning."""
 
 import itertools
-import warnings
 
 import pytest
 from click.testing import CliRunner
 
-from pubsub_cluster import Engine, read_events, read_subscriptions
+from pubsub_cluster import Engine, read_subscriptions
 from pubsub_cluster.cli.rules.check import check
 from tests.simulation.cluster import SimulatedCluster
 
@@ -60,16 +59,6 @@ def test_apply_names_the_open_alarms_that_it_leaves_uncleared(client):
             ("moved", "open_alarms"),
             ("removed", "open_alarms"),
         ]
-
-
-def test_a_key_whose_type_changes_is_warned_of_once(client, tmp_path):
-    client.queue_put("q", key="room")
-    client.subscribe("t > 8")
-    with warnings.catch_warnings(record=True, action="always") as found:
-        for other in ("102", "007", "102"):
-            (path := tmp_path / "day.csv").write_text(f"room,t\n101,9\n{other},4\n")
-            client.publish(list(read_events(path)))
-    assert ["'room'" in str(one.message) for one in found] == [True]
 
 
 @pytest.mark.parametrize("row", ["bike,english", '"{""text"": ""bike""}",'])

@@ -84,7 +84,9 @@ def test_the_messages_do_not_depend_on_batches_delays_or_restarts(rooms, sizes):
         cluster.patch.setattr(planning, "AT_ONCE_KEYS_MAX", draw.choice([-1, 99, 99]))
         cluster.patch.setattr(table, "CROWDED_SIZE_BYTES", draw.choice([1, 10**6]))
         late = [batch[0] | {"time": START_S - 1, "v": draw.choice([4, 9])}] * draw.randrange(2)
-        rooms.publish(batch + late, draw.choice([0, 1, 5 * HOUR]))
+        rooms.publish(batch, draw.choice([0, 1, 5 * HOUR]))
+        for one in late:
+            rooms.publish([one])
         cluster.advance(0.3)  # alerts expire meanwhile
         if draw.random() < 0.02 * len(batch):
             cluster.crash()
@@ -113,9 +115,8 @@ def local(time_s):
 )
 def test_each_form_of_time_is_measured(rooms, name, start_s, spell):
     rooms.client.queue_put("q", **TIMED | {"order_by": name}, hold_s=60)
-    assert (
-        rooms.told((spell(start_s), 9), (spell(start_s + 59), 10), (spell(start_s + 1), 4), name=name) == []
-    )
+    assert rooms.told((spell(start_s + 59), 10), (spell(start_s), 9), name=name) == []
+    assert rooms.told((spell(start_s + 1), 4), name=name) == []
     assert rooms.told(after_s=90) == list(rooms.client.queue_active("q")) == []
     assert rooms.client.queue_get("q")["pending_bytes"] == 0
     assert rooms.told((spell(start_s + 60), 11), name=name) == [11]

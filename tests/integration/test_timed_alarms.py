@@ -76,6 +76,14 @@ class Model:
                 alert.state, alert.told_s = "reported", now_s
                 self.messages[name].append((alert.event, "matched"))
 
+    def in_order(self, events):
+        """The events of a room that have a time swap places."""
+        if not self.settings["order_by"]:
+            return events
+        timed = sorted([one for one in events if one["t"] is not None], key=lambda one: one["t"])
+        by_room = {room: iter([one for one in timed if one["room"] == room]) for room in range(5)}
+        return [one if one["t"] is None else next(by_room[one["room"]]) for one in events]
+
     def take(self, event, thresholds, now_s):
         if self.settings["order_by"] and event["t"] is not None:
             if event["t"] < self.newest.get(event["room"], -math.inf):
@@ -83,12 +91,9 @@ class Model:
             self.newest[event["room"]] = event["t"]
         for above in thresholds:
             alert = self.alerts[name := (event["room"], str(above))]
-            may_begin = (
-                self.settings["hold_s"] is not None or now_s >= alert.told_s + self.settings["cooldown_s"]
-            )
             if event["v"] > above:
                 alert.event = event["n"]
-                if alert.state == "normal" and may_begin:
+                if alert.state == "normal":
                     alert.state, alert.since_s = "pending", now_s
             elif event["v"] < above - 1:
                 if alert.state == "reported":
@@ -126,7 +131,7 @@ def test_messages_and_open_alarms_equal_the_model(seed, monkeypatch):
             client.publish(events, at=now_s * 10**6)
             for model in models.values():
                 model.run_timers(now_s)
-                for event in events:
+                for event in model.in_order(events):
                     model.take(event, thresholds, now_s)
             if turn == seed + 5:
                 cluster.crash()

@@ -1,9 +1,11 @@
 """The checkpoint of a keyed stream through moves, other sources of rules, erasures and age."""
 
+import json
 import math
 import random
 import shutil
 import warnings
+from types import SimpleNamespace
 
 import pyarrow.parquet as pq
 import pytest
@@ -11,11 +13,13 @@ import pytest
 pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
 
 from pubsub_cluster import Cluster, search
+from pubsub_cluster.alerts.keys import Spelling
 from pubsub_cluster.base.user_warnings import PubSubWarning
 from pubsub_cluster.pipeline import RunningCluster
-from pubsub_cluster.pipeline.keyed import state
+from pubsub_cluster.pipeline.keyed import job, state
 from pubsub_cluster.pipeline.keyed.records import VALUE
 from pubsub_cluster.pipeline.rules import following, generations, layer_store
+from pubsub_cluster.pipeline.storage.files import store_json
 from pubsub_cluster.pipeline.stream import QueryFailed
 from pubsub_cluster.pipeline.streaming.records import read_batch
 from tests.pipeline.keyed_site import KEYED, WARM, Site
@@ -25,6 +29,17 @@ from tests.pipeline.keyed_site import KEYED, WARM, Site
 def cluster():
     with Cluster(shards=1, replicas=1, pin=False) as running:
         yield running
+
+
+def test_a_checkpoint_that_hashed_digits_as_text_keeps_its_alarms(spark, tmp_path, monkeypatch):
+    site = Site(spark, tmp_path, **KEYED)
+    with monkeypatch.context() as patch:  # as 0.8.0
+        patch.setattr(job, "Spelling", SimpleNamespace(AS_INTEGER=Spelling.AS_WRITTEN))
+        assert site.told(**{"7": 9, "8": 9}) == ["7", "8"]
+    [record] = site.checkpoint.glob(f"*/{state.STATE_DIR}/0.json")
+    store_json(record, {"runs": json.loads(record.read_text())["runs"]})
+    assert site.told(**{"7": 9}) == []
+    assert site.told(**{"8": 4}) == ["-8"]
 
 
 def test_alerts_follow_the_rules_to_other_sources_and_a_moved_checkpoint(spark, cluster, tmp_path):

@@ -73,7 +73,7 @@ class Tasks:
         [selection], table = select_layers(self.spark, rules, [(0,)]), pa.Table.from_pylist(events)
         payload = payload_of(table if len(events) % 2 else events)
         found, piece = engine_of(selection).match(payload, at_us), Events(payload, table["event_id"].chunk(0))
-        describe = EventRows(self.settings, at_us, rules.tests_events(self.settings.notify_cleared))
+        describe = EventRows(self.settings, at_us)
         columns = describe(piece, found, np.arange(len(events)))
         rows = pa.table(columns | {LANE: lanes or [0] * len(events)}).to_pylist()
         buckets = self.values.keys() & {row[BUCKET] for row in rows}
@@ -97,6 +97,8 @@ def test_tasks_equal_a_keyed_queue(spark, cluster, tmp_path, monkeypatch, seed):
     settings = {"key": "room", "order_by": "time" if seed % 2 else None, "notify_cleared": seed % 4 != 2}
     settings |= {"cooldown_s": 25 * (seed % 3), "repeat": seed % 3 == 1, "key_ttl_s": 45}
     settings |= FURTHER.get(seed % 8, {})
+    if settings["cooldown_s"] and not settings.get("event_time"):
+        settings["notify_cleared"] = False  # the queue would use a timer
     address, tasks = RunningCluster(cluster.data_dir, tenant=f"t{seed}"), Tasks(spark, **settings)
     follower = FollowedSource(address, waits_for_merges=True)
     with address.client() as client:
@@ -113,6 +115,14 @@ def test_tasks_equal_a_keyed_queue(spark, cluster, tmp_path, monkeypatch, seed):
 
 def readings(*values, first=0, room=1):
     return [{"event_id": n, "room": room, "celsius": one} for n, one in enumerate(values, first)]
+
+
+def test_a_gap_or_a_quiet_month_ends_no_alarm_and_a_key_may_change_its_type(spark):
+    tasks = Tasks(spark, key="room", notify_cleared=True)
+    rules = layers_of(open_rules([{"id": "warm", "owner": "duty", "expr": "celsius > 8"}], spark))
+    tasks.run(rules, readings(9, None, 10, None), DAY_US)
+    tasks.run(rules, readings(None, 4, first=4, room="1"), 40 * DAY_US)
+    assert [(int(row["event_id"]), row["state"]) for row in tasks.rows] == [(0, "matched"), (5, "cleared")]
 
 
 def test_state_is_level_once_keys_expire(spark, monkeypatch):

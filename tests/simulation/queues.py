@@ -196,7 +196,7 @@ class QueueLedger:
 
     def certain_count(self):
         """Return how many notifications the queue holds at least."""
-        if self.model is not None and self.is_digest:
+        if self.is_digest:
             return 0
         return sum(not (one.received or one.is_deleted or one.may_be_dropped) for one in self.stored.values())
 
@@ -218,7 +218,7 @@ class QueueLedger:
         one = self.stored.get(item.sequence)
         require(one is not None, "only committed notifications are shown", self, item)
         is_same = (item.owner, item.event, item.state == "cleared") == (one.owner, one.event, one.is_cleared)
-        may_lack = self.is_digest and self.model is not None
+        may_lack = self.is_digest
         has_rules = set(item.handles) <= set(one.handles) if may_lack else item.handles == one.handles
         require(is_same and has_rules, "notifications arrive as stored", self, item, one)
         if item.expr is not None:
@@ -300,7 +300,7 @@ class QueueLedger:
 
     def _is_left_out(self, one, handle):
         """Return whether a receive may have taken a removed or edited rule out of a keyed digest."""
-        if not (self.is_digest and self.model):
+        if not self.is_digest:
             return False
         is_removed = None in self._catalogue.since(one.version, handle)
         return is_removed or (self.replaces and self._is_stale(one, handle))

@@ -119,7 +119,7 @@ class Sensors(User):
     def _on_commit(self, batch_id, rows_by_queue):
         readings, sent_s = self._batches.get(batch_id, ((), None))
         in_time = []
-        for reading in readings:
+        for reading in sorted(readings, key=lambda one: one["n"]):
             if reading["n"] >= self._newest.get(reading["room"], -1):
                 self._newest[reading["room"]] = reading["n"]
                 in_time.append(reading)

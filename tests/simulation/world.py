@@ -51,7 +51,7 @@ QUEUES = (
     {"key": "room", "notify_cleared": True},
     {"key": "room", "cooldown_s": 0.4},
     {"key": "room", "cooldown_s": 0.4, "repeat": True},
-    {"key": "room", "cooldown_s": 0.4, "notify_cleared": True},
+    {"key": "room", "digest_at": "09:00", "notify_cleared": True},
     {"key": "room", "digest_s": 0.4},
     {"key": "room", "digest_s": 0.2, "cooldown_s": 0.6},
     {"key": "room", "digest_at": "09:00"},

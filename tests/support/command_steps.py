@@ -39,7 +39,7 @@ STEPS = [
     ("queue list", "mail 4 ... hook 0 ... daily 6", [{"name": "hook", "dead_letters": 1}]),
     ("queue show mail", f"dead letters 2 ... mailbox full{SHOWN}", {"backlog": 4, "owners": [BOB]}),
     ("queue show hook", "3 delivered, 2 acknowledged, 1 failed", {"last_error": {"message": "HTTP 422"}}),
-    ("queue show alarms", "room, forgotten after 30 days notifies", {"remembered": 1}),
+    ("queue show alarms", "after 30 days unless an alarm is open notifies", {"remembered": 1}),
     ("queue active alarms", f'eve hot "attic{MARKUP}', {"id": "hot", "key": f"attic{ODD}"}),
     ("queue dead mail", f"2 bob{SHOWN} ... mailbox full{SHOWN}", [{"sequence": 2, "owner": BOB}]),
     ("queue waiting daily --owner ann", '5 ann ... {"price":103', [{"sequence": 5, "event": {"price": 103}}]),

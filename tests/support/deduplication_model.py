@@ -35,7 +35,7 @@ class DeduplicationModel:
         self,
         key=None,
         cooldown_s=0,
-        key_ttl_s=30 * 86_400,
+        key_ttl_s=None,
         digest_s=0,
         repeat=False,
         notify_cleared=False,
@@ -44,7 +44,7 @@ class DeduplicationModel:
         self.names = [key] if isinstance(key, str) else key or []
         self.cooldown_s, self.ttl_s, self.repeats, self.notifies = (
             cooldown_s,
-            key_ttl_s,
+            key_ttl_s or (math.inf if notify_cleared else 30 * 86_400),
             repeat,
             notify_cleared,
         )

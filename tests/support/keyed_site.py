@@ -25,8 +25,8 @@ QUEUES = {
     "repeating": {"key": ("k", "j"), "cooldown_s": 5, "repeat": True},
     "repeating-digest": {"key": "k", "digest_s": 1e-3, "cooldown_s": 4, "repeat": True},
     "clearing": {"key": "k", "notify_cleared": True, "key_ttl_s": 20},
-    "cooled-clearing": {"key": "j", "notify_cleared": True, "cooldown_s": 5, "owner_prefix": "a"},
-    "everything": {"key": "k", "notify_cleared": True, "cooldown_s": 5, "repeat": True, "digest_s": 1e-3},
+    "other-clearing": {"key": "j", "notify_cleared": True, "key_ttl_s": 999, "owner_prefix": "a"},
+    "clearing-digest": {"key": "k", "notify_cleared": True, "key_ttl_s": 999, "digest_s": 1e-3},
 }
 
 
@@ -39,12 +39,15 @@ class Conditions:
     def __init__(self, events):
         self.events, self.exist = events, any("stays" in one for one in events)
 
-    def of(self, handles):
+    def may_have_gaps(self, *_):
+        return False
+
+    def of(self, handles, _=False):
         yield from ()
         rows = handles.astype(np.int32) - 1
         return rows, [b"%d" % row if row >= 4 and self.exist else None for row in rows]
 
-    def most_common(self, handles, _):
+    def most_common(self, handles, *_):
         rows, conditions = yield from self.of(handles)
         return conditions[0], np.where(rows == rows[0], rows, -1)
 

@@ -18,7 +18,7 @@ import msgspec
 from pubsub_cluster.base.errors import UnknownQueueError
 from pubsub_cluster.base.tenants import prefix_of, tenant_of
 from pubsub_cluster.coordinator.queues.backlog.shares import DEAD, SETTLED, Share, ShareLog
-from pubsub_cluster.protocol.queues import CATCHING_UP, QueueSettings
+from pubsub_cluster.protocol.queues import CATCHING_UP, KEY_TTL_S_DEFAULT, QueueSettings
 
 NO_ACCOUNT = ""
 """Recorded as the account of the cluster's owner."""
@@ -81,6 +81,10 @@ class Definition(msgspec.Struct, frozen=True):
         a ``put`` must not end it, and its end must not resume a revoked account's webhook.
     is_on_full_chosen : bool
         ``drop_oldest`` was asked for. Up to 0.8.0 it was also the default of a webhook (`queue_migration`).
+    is_key_ttl_chosen : bool
+        Any `key_ttl_s` was asked for. Up to 0.8.0 the default was stored as if it had been.
+    has_split_keys : bool
+        It may have state from 0.8.0 or earlier, which hashed 7 and "7" apart; see `Spelling`.
     """
 
     number: int
@@ -104,6 +108,14 @@ class Definition(msgspec.Struct, frozen=True):
     is_catching_up: bool = False
     is_on_full_chosen: bool = False
     headers_account: str | None = None
+    is_key_ttl_chosen: bool = False
+    has_split_keys: bool = True
+
+    def migrated(self) -> Definition:
+        """Return what a stored definition means today."""
+        if self.is_key_ttl_chosen or self.settings.key_ttl_s != KEY_TTL_S_DEFAULT:
+            return self
+        return msgspec.structs.replace(self, settings=msgspec.structs.replace(self.settings, key_ttl_s=None))
 
     @property
     def suspension(self) -> str | None:
@@ -118,12 +130,19 @@ class Definition(msgspec.Struct, frozen=True):
     def following(self, before: Definition | None, neighbours: Iterable[Queue]) -> Definition:
         """Set the fields that depend on its earlier definition, and on its tenant's queues."""
         settings, token = self.settings, ""
+        others = list(filter(None, [before, *[one.definition for one in neighbours]])) if settings.key else []
         if settings.order_by is not None:
-            others = filter(None, [before, *[one.definition for one in neighbours]])
             alike = (one for one in others if one.settings.order == settings.order)
             token = next((one.order_token for one in alike), None) or MARKED_ORDER + secrets.token_hex(8)
         is_indexed = settings.notify_cleared and (before is None or before.has_indexed_alarms)
-        return msgspec.structs.replace(self, order_token=token, has_indexed_alarms=is_indexed)
+        return msgspec.structs.replace(
+            self,
+            order_token=token,
+            has_indexed_alarms=is_indexed,
+            is_key_ttl_chosen=True,
+            # Queues with the same key share their hashes.
+            has_split_keys=any(one.has_split_keys and one.settings.key == settings.key for one in others),
+        )
 
     def safe_to_clear(self) -> Definition:
         """Forget foreign alerts if the queue goes by their handles alone, which may now be others'."""

@@ -16,6 +16,7 @@ import numpy as np
 
 from pubsub_cluster.alerts.columns import Alerts, Mask, counts_by_queue, joined
 from pubsub_cluster.alerts.decision import Decision
+from pubsub_cluster.alerts.keys import OLD_SPELLINGS
 from pubsub_cluster.alerts.packing import Packs, pack
 from pubsub_cluster.alerts.transitions import Now
 from pubsub_cluster.base.arrays import I4, I8, U4, U8
@@ -28,7 +29,6 @@ from pubsub_cluster.coordinator.queues.backlog.stored import StoredShare
 from pubsub_cluster.coordinator.queues.deduplication.digested import StaleAlerts, Successors, digest_changes
 from pubsub_cluster.coordinator.queues.deduplication.held_back import find_held_back
 from pubsub_cluster.coordinator.queues.deduplication.judging import Judge
-from pubsub_cluster.coordinator.queues.deduplication.key_types import check_key_types
 from pubsub_cluster.coordinator.queues.deduplication.known_rows import KnownRows
 from pubsub_cluster.coordinator.queues.deduplication.lateness import Lateness, find_lateness
 from pubsub_cluster.coordinator.queues.deduplication.newest import NewestRanks
@@ -110,8 +110,6 @@ class AlertState:
         A keyed queue's latest matches: about `RECENT_MATCHES` ``offered``, and those ``without_key``.
     withdrawn_nonces : list of int
         Of the publications whose withdrawals are carried out, but still stored.
-    warnings : dict of str to str
-        By tenant, for the reply to the publication that is being delivered.
     quotas_of : callable
         Returns a tenant's quotas.
     """
@@ -137,7 +135,6 @@ class AlertState:
         self.recent: defaultdict[int, Counter[str]] = defaultdict(Counter)
         self._order_health: dict[int, tuple[object, OrderHealth]] = {}
         self.withdrawn_nonces: list[int] = []
-        self.warnings: dict[str, str] = {}
         self._staged: dict[int, tuple[Change, Callable[[], None]]] = {}  # by record; see `Origins.stage`
         self._last_staged: dict[str, int] = {}  # the record, by tenant
         self._staged_counts, self._staged_added = Counter[int](), Counter[int]()  # the sums of their alerts
@@ -152,9 +149,7 @@ class AlertState:
         """The present settings of the open queues."""
         if self._revision != self._queues.filter_revision:
             queues = list(self._queues.filtering())
-            self._policies = QueuePolicies(
-                [one for one in queues if one.is_open], self.table.totals(), self._policies
-            )
+            self._policies = QueuePolicies([one for one in queues if one.is_open], self.table.totals())
             self._revision = self._queues.filter_revision if len(self._policies) == len(queues) else -1
         return self._policies
 
@@ -260,10 +255,13 @@ class AlertState:
         """Return `Alerts.key` for each event."""
         if source.key is None:
             return np.zeros(len(matched.matches.offsets) - 1, np.uint64)
-        keys = yield from matched.keys_of(source.key)
-        if warning := check_key_types(source, keys, matched):
-            self.warnings[tenant_of(matched.publisher)] = warning
-        return source.salted(keys)
+        keys = source.salted((yield from matched.keys_of(source.key)))
+        # Stored hashes cannot be converted, so a key stays under its old one for as long as it has alerts.
+        for spelling in OLD_SPELLINGS if source.has_split_keys else ():
+            old = source.salted((yield from matched.keys_of(source.key, spelling)))
+            if len(others := distinct(old[old != keys])):
+                keys = np.where(np.isin(old, others[(yield from self.table.have_alerts(others))]), old, keys)
+        return keys
 
     def change_of(
         self, plan: DeduplicationPlan, shares: Sequence[StoredShare], offsets: I8, now_s: float

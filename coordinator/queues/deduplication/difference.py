@@ -7,7 +7,7 @@ An alert is *steady* if a match would change nothing, as for a threshold that is
 *inert* if a miss would change nothing, as for one that only cools down.
 
 A tick without a price matches nothing, and so would send all alerts of its key to the decision. If most of
-them share a `clear_when`, one test shows that they *ignore* it.
+them share a `clear_when`, as plain thresholds do, one test shows that they *ignore* it.
 """
 
 from __future__ import annotations
@@ -30,6 +30,7 @@ from pubsub_cluster.coordinator.queues.deduplication.judging import Judge
 from pubsub_cluster.coordinator.queues.routing.endings import NEVER, NO_ROW
 from pubsub_cluster.coordinator.queues.routing.intake import Matched
 from pubsub_cluster.coordinator.steps import Steps
+from pubsub_cluster.language.gaps import DERIVED
 
 STEP_MATCHES = 1 << 20
 STORM_MATCHES_MIN, STORM_EVENTS_MAX = 64, 1 << 15
@@ -105,8 +106,7 @@ def find_difference(
     comparison = _Comparison(judge, alert_state, matches, stored)
     left = {} if is_late is None else dict.fromkeys(is_late.nonzero()[0].tolist(), matches.rows[:0])
     crowded = _crowded_keys(judge, alert_state, matches, keys, stored, is_late)
-    if judge.endings.conditions.exist:
-        crowded = yield from _without_ignored_events(judge, stored, crowded, comparison)
+    crowded = yield from _without_ignored_events(judge, stored, crowded, comparison)
     for key in crowded:
         for rest, (_, events) in zip((yield from comparison.compare(key)), key.lists, strict=True):
             for event in events:  # it may have several keys
@@ -245,16 +245,21 @@ def _without_ignored_events(
     places = [np.arange(crowded[at].alerts.start, crowded[at].alerts.stop) for at in chosen]
     every, conditions = np.concatenate(places), judge.endings.conditions
     handles = (stored.rules[every] >> _HALF).astype(np.uint32)
+    events = np.array([event for at in chosen for event in empty[at]])
+    if not ((with_gaps := conditions.may_have_gaps(handles, events)) or conditions.exist):
+        return crowded
     condition, rows = yield from conditions.most_common(
-        handles, np.concatenate([crowded[at].rows for at in chosen])
+        handles, np.concatenate([crowded[at].rows for at in chosen]), with_gaps
     )
     every, rows = every[rows != NO_ROW], rows[rows != NO_ROW]
     if condition is None or SHARED_RATIO_MAX * len(rows) < len(handles):
         return crowded
     has_condition = np.zeros(len(stored.rules), np.bool_)
-    has_condition[every] = judge.takers.takes(stored.shared.queue.repeat(stored.counts)[every], rows)
+    queues = stored.shared.queue.repeat(stored.counts)[every]
+    has_condition[every] = judge.takers.takes(queues, rows)
+    if condition.startswith(DERIVED):  # a bare key ends these too
+        has_condition[every] &= ~judge.policies.column("is_digest")[judge.policies.slots(queues)]
     bounds = np.cumsum([0, *[len(empty[at]) for at in chosen]])
-    events = np.array([event for at in chosen for event in empty[at]])
     ends = yield from conditions.first_satisfying([condition] * len(chosen), events, bounds[:-1], bounds[1:])
     for at, own, end in zip(chosen, places, ends.tolist(), strict=True):
         if end == NEVER:

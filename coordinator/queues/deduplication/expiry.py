@@ -18,11 +18,12 @@ from functools import partial
 import numpy as np
 
 from pubsub_cluster.alerts.columns import Alerts, Mask
-from pubsub_cluster.alerts.transitions import IN_DIGEST, matters
+from pubsub_cluster.alerts.transitions import IN_DIGEST, Alarm, matters, seconds_of
 from pubsub_cluster.base.arrays import U4
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.coordinator.queues.deduplication.alert_state import AlertState
 from pubsub_cluster.coordinator.queues.deduplication.kept_updates import without_updates
+from pubsub_cluster.coordinator.queues.deduplication.notes import decode_note
 from pubsub_cluster.coordinator.queues.store.state.jobs import Read
 from pubsub_cluster.coordinator.runner import Line, Runner
 from pubsub_cluster.coordinator.steps import Condition, Steps
@@ -109,6 +110,11 @@ class Expiry:
     def _is_needed(self, is_removed: RemovedTest, alerts: Alerts) -> Mask:
         policies, now = self._alert_state.policies, self._alert_state.now()
         is_needed = policies.select(matters, alerts, now)
+        # No event reaches the open alarms from before a change of the key, so they must expire after all.
+        is_old = alerts.seen + policies.column("ttl_s")[policies.slots(alerts.queue)] < seconds_of(now.at_us)
+        for at in np.flatnonzero(is_needed & is_old & (alerts.alarm == Alarm.OPEN)).tolist():
+            note, defined = decode_note(alerts.note[at]), policies.definitions[alerts.queue.item(at)]
+            is_needed[at] = note is not None and note.key_changes == defined.key_changes
         linked = np.flatnonzero(~is_needed & (alerts.sequence > 0))
         is_needed[linked] = np.isin(self._alert_state.notification_states(alerts.take(linked)), IN_DIGEST)
         # A digest does not need these alerts: it looks for removed subscriptions when it is leased.

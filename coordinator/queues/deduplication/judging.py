@@ -1,17 +1,19 @@
 """Makes the decision for some events of a publication.
 
-`pubsub_cluster.alerts` does no I/O. So this module answers its questions about `clear_when` and pauses, for
-which it may wait for a worker. Afterwards it adds the events that pending alerts must keep.
+`pubsub_cluster.alerts` does no I/O. So this module answers its questions about `clear_when`, gaps and
+pauses, for which it may wait for a worker. Afterwards it adds the events that pending alerts must keep.
 """
 
 from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable
+from functools import partial
 from typing import NamedTuple
 
 import numpy as np
 
+from pubsub_cluster.alerts.attributes import name_of, path_of
 from pubsub_cluster.alerts.columns import Alerts, Mask, counts_by_queue, handle_of
 from pubsub_cluster.alerts.copying import Copies
 from pubsub_cluster.alerts.decision import NO_MATCH, Decision, decide, report_early
@@ -19,6 +21,7 @@ from pubsub_cluster.alerts.history import Batch, Matches, Question, answer_pause
 from pubsub_cluster.alerts.transitions import Now
 from pubsub_cluster.base.arrays import I4, I8, U8
 from pubsub_cluster.base.errors import LimitError, PubSubError
+from pubsub_cluster.base.grouping import distinct, is_among
 from pubsub_cluster.coordinator.queues.deduplication.lateness import Lateness
 from pubsub_cluster.coordinator.queues.deduplication.notes import NoteSource, add_notes
 from pubsub_cluster.coordinator.queues.deduplication.pending_room import PendingRoom
@@ -27,6 +30,7 @@ from pubsub_cluster.coordinator.queues.routing.endings import NO_ROW, Endings
 from pubsub_cluster.coordinator.queues.routing.intake import Reports
 from pubsub_cluster.coordinator.queues.routing.takers import Takers
 from pubsub_cluster.coordinator.steps import Steps
+from pubsub_cluster.language.gaps import DERIVED
 
 STEP_ALERTS = 2_048  # with more, other tenants get a turn between the stages
 
@@ -58,10 +62,17 @@ class Judge(NamedTuple):
             late |= dict.fromkeys(order.queues, is_late[events])
         for order, own_us in self.lateness.times:
             times_us |= dict.fromkeys(order.queues, own_us[events])
-        states, has_conditions = self.notification_states(known), self.endings.conditions.exist
+        places = {queue: own[events] for order, own in self.lateness.places for queue in order.queues}
+        states, may_ignore = self.notification_states(known), partial(self._may_ignore, keys, events)
         return Copies(
-            Batch(keys, matches, known, states, self.policies, self.now, has_conditions, late, times_us)
+            Batch(keys, matches, known, states, self.policies, self.now, may_ignore, late, times_us, places)
         )
+
+    def _may_ignore(self, keys: U8, events: I8, own_keys: U8, rules: U8) -> bool:
+        if (conditions := self.endings.conditions).exist:
+            return True
+        handles = distinct(rules >> np.uint64(32)).astype(np.uint32)
+        return conditions.may_have_gaps(handles, distinct(events[is_among(keys, distinct(own_keys))]))
 
     def decide(self, copies: Copies, events: I8) -> Steps[tuple[Decision, Reports | None]]:
         """Return the decision, and its clearings if it has any."""
@@ -79,21 +90,41 @@ class Judge(NamedTuple):
             return decision, None
         handles, queues, cleared = np.array(sorted(decision.cleared)).T
         rows, _ = yield from self.endings.conditions.of(handles.astype(np.uint32))
+        places = self.lateness.places_of(queues, events[cleared])
         return decision, Reports(
-            events[cleared], rows, queues.astype(np.uint32), np.ones(len(rows), np.bool_)
+            events[cleared], rows, queues.astype(np.uint32), np.ones(len(rows), np.bool_), places
         )
 
     def _answer(self, questions: list[Question], events: I8) -> Steps[None]:
         handles = np.array([handle_of(one.history.rule) for one in questions], np.uint32)
         queues = np.array([one.history.queue for one in questions], np.uint32)
-        rows, conditions = yield from self.endings.conditions.of(handles)
+        runs = {(id(one.key_events), one.start, one.stop): one for one in questions}.values()
+        misses = distinct(events[[event for one in runs for event in one.key_events[one.start : one.stop]]])
+        with_gaps = self.endings.conditions.may_have_gaps(handles, misses)
+        if not (
+            with_gaps
+            or self.endings.conditions.exist
+            or any(one.history.policy.minds_pauses for one in questions)
+        ):
+            return
+        rows, conditions = yield from self.endings.conditions.of(handles, with_gaps)
         is_active = rows != NO_ROW
         is_active[is_active] = self.takers.takes(queues[is_active], rows[is_active])
         active = is_active.nonzero()[0].tolist()
 
-        tests = [(questions[at], condition) for at in active if (condition := conditions[at])]
-        offsets = yield from self.endings.first_satisfying(tests, events)
-        for (question, _), offset in zip(tests, offsets, strict=True):
+        tests = [
+            (questions[at], condition)
+            for at in active
+            if (condition := conditions[at])
+            and not (questions[at].history.policy.listens and condition.startswith(DERIVED))
+        ]
+        offsets, bare = (yield from self.endings.first_satisfying(tests, events)), dict[int, set[int]]()
+        for (question, condition), offset in zip(tests, offsets, strict=True):
+            if offset < 0 and question.history.policy.is_digest and condition.startswith(DERIVED):
+                if (queue := question.history.queue) not in bare:
+                    bare[queue] = self._bare_keys(queue, misses)
+                own = enumerate(question.key_events[question.start : question.stop])
+                offset = next((at for at, event in own if events.item(event) in bare[queue]), offset)
             question.answer_clear_when(offset)
         listening = [at for at in active if questions[at].history.policy.listens]
         for at, rule in zip(listening, self.identities(rows[listening]).tolist(), strict=True):
@@ -103,6 +134,13 @@ class Judge(NamedTuple):
             yield from self._answer_paused(
                 [questions[at] for at in (~is_active).nonzero()[0].tolist()], events
             )
+
+    def _bare_keys(self, queue: int, events: I8) -> set[int]:
+        """Return the events that have only a queue's key and order. They say that a listing is gone."""
+        settings = self.policies.definitions[queue].settings
+        key = settings.key if isinstance(settings.key, tuple) else (settings.key,)
+        names = {name for one in (*key, settings.order_by) if one for name in (one, name_of(path_of(one)))}
+        return set(events[self.endings.conditions.are_bare(events, names)].tolist())
 
     def _answer_paused(self, questions: list[Question], events: I8) -> Steps[None]:
         """A rule may have been paused because it is too slow, so its test must not get a batch refused."""

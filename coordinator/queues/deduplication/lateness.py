@@ -1,6 +1,9 @@
 """Finds a publication's late events, and hides them from the queues that have `order_by`.
 
-An event is *late* if its key has had a newer one. Its *rank* is its value of `order_by` as an integer, and is
+An event is *late* if its key has had a newer one in an earlier batch. Within a batch, the events of a key
+swap *places* so that they count oldest first.
+
+An event's *rank* is its value of `order_by` as an integer, and is
 compared only within a *scale*, such as ISO text or epoch seconds. Queues with the same settings share an
 *order*, which is the newest rank of each key.
 """
@@ -15,6 +18,7 @@ from typing import NamedTuple
 import numpy as np
 
 from pubsub_cluster.alerts.columns import NO_KEY, Mask
+from pubsub_cluster.alerts.keys import OLD_SPELLINGS
 from pubsub_cluster.alerts.ordering import (
     NO_RANK,
     NO_SCALE,
@@ -23,12 +27,13 @@ from pubsub_cluster.alerts.ordering import (
     find_late,
     find_late_across,
     repeats_hours,
+    sorted_places,
     times_s,
     times_us,
     zone_of,
 )
 from pubsub_cluster.alerts.transitions import SECONDS_MAX, seconds_of
-from pubsub_cluster.base.arrays import I8, U8
+from pubsub_cluster.base.arrays import I8, U4, U8
 from pubsub_cluster.base.grouping import distinct, distinct_with_indices, mixed
 from pubsub_cluster.base.limits import INT64_MIN
 from pubsub_cluster.base.tenants import tenant_of
@@ -57,12 +62,22 @@ class Lateness(NamedTuple):
         A figure's name, a queue and a count.
     times : sequence of (Order, int64[events])
         Each order that has a queue with `event_time`, and when each event counts.
+    places : sequence of (Order, int64[events])
+        Each order for which the publication is not sorted, and the place of each event.
     """
 
     late: Sequence[tuple[Order, Mask]] = ()
     ranks: bytes = b""
     figures: Sequence[tuple[str, int, int]] = ()
     times: Sequence[tuple[Order, I8]] = ()
+    places: Sequence[tuple[Order, I8]] = ()
+
+    def places_of(self, queue: U4, event: I8) -> I8:
+        """Return the place of each of some events for a queue."""
+        found = event
+        for order, places in self.places:
+            found = np.where(np.isin(queue, order.queues), places[event], found)
+        return found
 
     def counts(self, salt: U8, event: I8) -> Mask:
         """Return which matches count, given the `Order.salt` of each one's queue, and its event."""
@@ -84,7 +99,7 @@ def find_lateness(
     `held_back` is `find_held_back`, with its last three arguments left open.
     """
     late, ranks, figures = [], list[bytes](), list[tuple[str, int, int]]()
-    times: list[tuple[Order, I8]] = []
+    times, places = list[tuple[Order, I8]](), list[tuple[Order, I8]]()
     for order in policies.orders.get(tenant_of(matched.publisher), {}).values():
         assert matched.positions_of is not None
         if ranks:
@@ -95,6 +110,10 @@ def find_lateness(
         zone = zone_of(order.attribute, matched.schema)
         scale, rank = yield from matched.positions_of(order.attribute, present_us, zone, False)
         usable = ((keys != NO_KEY) & (scale != NO_SCALE)).nonzero()[0]
+        member = matched.members_of(np.arange(len(keys))).astype(np.uint64)  # each is sorted by itself
+        if (own_places := sorted_places(mixed(keys + member), scale, rank, usable)) is not None:
+            places.append((order, own_places))
+            usable = usable[own_places[usable].argsort()]
         keyed_count, ordered_count, timed_count = int(np.count_nonzero(keys)), len(usable), 0
         settings = [policies.definitions[queue].settings for queue in order.queues]
         if has_event_time := any(one.event_time for one in settings):
@@ -111,6 +130,12 @@ def find_lateness(
             usable = usable[~is_late[usable]]
         names, series = distinct_with_indices(_names(order, keys[usable], scale[usable]))
         before = yield from newest.find(names, seconds_of(now_us))
+        for spelling in OLD_SPELLINGS if order.has_split_keys else ():
+            old = (yield from matched.keys_of(order.key, spelling))[usable]
+            if len(at := (old != keys[usable]).nonzero()[0]):
+                old_names, name_idx = distinct_with_indices(_names(order, old[at], scale[usable[at]]))
+                stored = yield from newest.find(old_names, seconds_of(now_us))
+                np.maximum.at(before, series[at], stored[name_idx])
         has_counted = np.zeros(len(names), np.bool_)
         is_late[usable], after = find_late(series, rank[usable], before)
         has_counted[series[~is_late[usable]]] = True
@@ -134,7 +159,7 @@ def find_lateness(
             usable_count, stuck_count = ordered_count, late_count - resent_count
             if own_settings.event_time:
                 if still_count:
-                    held = distinct(series[usable.searchsorted((yield from held_back(queue, keys, still)))])
+                    held = distinct(series[np.isin(usable, (yield from held_back(queue, keys, still)))])
                     if standstills.share(names[held], after[held], present_us):
                         standstills.held_at_us[queue] = present_us
                 usable_count = timed_count
@@ -142,7 +167,7 @@ def find_lateness(
             figures += _figures(queue, keyed_count, keyed_count - usable_count, late_count, stuck_count)
         if late_count:
             late.append((order, is_late))
-    return Lateness(late, b"".join(ranks), figures, times)
+    return Lateness(late, b"".join(ranks), figures, times, places)
 
 
 def _figures(

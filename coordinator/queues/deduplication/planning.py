@@ -159,7 +159,7 @@ def _build(judge: Judge, given: _Input, decision: Decision, cleared: Reports | N
     changed_keys = distinct(decision.after.key)
     unchanged, kept = given.known.unchanged(changed_keys, decision.replaced)
     return DeduplicationPlan(
-        reports=_reports(decision, given.routed, cleared),
+        reports=_reports(judge, decision, given.routed, cleared),
         decision=decision,
         unchanged=unchanged,
         changed_keys=changed_keys,
@@ -215,6 +215,9 @@ def _route(judge: Judge, matches: Merged) -> _Routed:
         counts &= judge.lateness.counts(policies.order[slots], event)
     if not counts.all():
         match, queue, slots, event = match[counts], queue[counts], slots[counts], event[counts]
+    if judge.lateness.places:
+        order = judge.lateness.places_of(queue, event).argsort(kind="stable")
+        match, queue, slots, event = match[order], queue[order], slots[order], event[order]
     rows, has_one_key = matches.rows[match], len(policies.sources[judge.tenant]) == 1
     key_idx = event if has_one_key else event + policies.source[slots] * event_count
     return _Routed(Matches(key_idx, judge.identities(rows), queue), event, rows)
@@ -233,11 +236,11 @@ def _with_matched_keys(
     return keys
 
 
-def _reports(decision: Decision, routed: _Routed, cleared: Reports | None) -> Reports:
+def _reports(judge: Judge, decision: Decision, routed: _Routed, cleared: Reports | None) -> Reports:
     told = decision.is_notified.nonzero()[0]
-    reports = Reports(
-        routed.event[told], routed.rows[told], routed.matches.queue[told], np.zeros(len(told), np.bool_)
-    )
+    event, queue = routed.event[told], routed.matches.queue[told]
+    places = judge.lateness.places_of(queue, event)
+    reports = Reports(event, routed.rows[told], queue, np.zeros(len(told), np.bool_), places)
     if cleared is None:
         return reports
     return Reports._make(np.append(getattr(reports, one), getattr(cleared, one)) for one in Reports._fields)

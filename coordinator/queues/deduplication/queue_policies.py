@@ -25,7 +25,7 @@ class KeySource(NamedTuple):
     salt: np.uint64
     mask: np.uint64
     queues: list[int]
-    types: set[tuple[str, bool]]  # see `key_types`
+    has_split_keys: bool  # see `Definition`
 
     def salted(self, keys: U8) -> U8:
         """Return `Alerts.key` for the hashes of events' keys."""
@@ -41,6 +41,7 @@ class Order(NamedTuple):
     queues: list[int]
     forms: set[int]  # the scales in which it has had times; empty until `lateness` has read that
     is_marked: bool  # see `MARKED_ORDER`
+    has_split_keys: bool
     overlaps: Overlaps
     standstills: Standstills
 
@@ -51,8 +52,7 @@ class QueuePolicies(Policies):
     `orders` has those of each tenant by their salts, and `order` has each slot's salt, or 0.
     """
 
-    def __init__(self, queues: Iterable[Queue], totals: Totals, before: QueuePolicies | None = None) -> None:
-        types = {one.salt: one.types for own in before.sources.values() for one in own} if before else {}
+    def __init__(self, queues: Iterable[Queue], totals: Totals) -> None:
         ordered = sorted(queues, key=lambda queue: queue.number)
         super().__init__(
             {one.number: Policy.of(one.defined.settings, one.defined.is_catching_up) for one in ordered}
@@ -63,6 +63,7 @@ class QueuePolicies(Policies):
         self.listening_tenants = {one.tenant for one in ordered if one.defined.settings.silence_s}
         self.orders: dict[str, dict[int, Order]] = {}
         self.order = np.zeros(len(ordered) + 1, np.uint64)
+        split = {(one.tenant, one.defined.settings.key) for one in ordered if one.defined.has_split_keys}
         indexes: dict[tuple[str, Key | None, int], int] = {}
         for slot, queue in enumerate(ordered):
             own = self.sources.setdefault(queue.tenant, [])
@@ -71,7 +72,7 @@ class QueuePolicies(Policies):
             if at == len(own):
                 mask = totals.mask_of(queue.tenant)
                 named = np.uint64(stable_hash(*name))
-                own.append(KeySource(name[1], named, np.uint64(mask), [], types.get(named, set())))
+                own.append(KeySource(name[1], named, np.uint64(mask), [], name[:2] in split))
             own[at].queues.append(queue.number)
             if (settings := queue.defined.settings).key is not None and settings.order_by is not None:
                 self.order[slot] = salt = stable_hash(totals.secret, queue.tenant, queue.defined.order_token)
@@ -83,6 +84,7 @@ class QueuePolicies(Policies):
                     [],
                     set(),
                     is_marked,
+                    name[:2] in split,
                     Overlaps(),
                     Standstills(),
                 )

@@ -74,9 +74,7 @@ def rehearse(
     late = {number for order, _ in judge.lateness.late for number in order.queues}
     verdicts = dict.fromkeys(late, Verdict("late"))
     for source in policies.sources[judge.tenant]:
-        keys = np.zeros(1, np.uint64)
-        if source.key is not None:
-            keys = source.salted((yield from matched.keys_of(source.key)))
+        keys = yield from alert_state.keys_by(source, matched)
         numbers = np.array([one for one in source.queues if one not in late], np.uint32)
         stored_under = own_keys(rule.repeat(len(numbers)), numbers) if keys[0] == NO_KEY else keys
         known = yield from _alerts_of(alert_state, distinct(stored_under), rule)

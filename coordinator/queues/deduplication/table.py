@@ -141,6 +141,14 @@ class AlertTable:
                 missing.append(key)
         return known, missing
 
+    def have_alerts(self, keys: U8) -> Steps[Mask]:
+        """Return which of some distinct keys have alerts, without reading these."""
+        known, missing = self._look_up(keys[self._filter.may_have(keys)].tolist())
+        unread = np.array(missing, np.uint64)
+        stored = unread[(yield from self.count_bounds(unread)) > 0]
+        cached = np.array([key for key, values in known.items() if values], np.uint64)
+        return np.isin(keys, np.append(stored, cached))
+
     def count_bounds(self, keys: U8) -> Steps[I8]:
         """Return a close upper bound of each key's committed alerts."""
         sizes = np.zeros(len(keys), np.int64)

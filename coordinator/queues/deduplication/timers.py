@@ -224,7 +224,9 @@ class Timers:
         decision = report_due(pending, is_told, policies, now)
         source = NoteSource(matched.events_json, matched.version, matched.matched_at)
         add_notes(decision, event[is_told], source, policies)
-        reports = Reports(event[is_told], rows[is_told], pending.queue[is_told], ~decision.is_notified)
+        reports = Reports(
+            event[is_told], rows[is_told], pending.queue[is_told], ~decision.is_notified, event[is_told]
+        )
         unchanged = joined([unchanged_of(alerts, keys := distinct(alerts.key), due), postponed])
         plan = DeduplicationPlan(reports, decision, unchanged, keys, [], [], reports.queue, NO_ALERTS.queue)
         return matched, plan._replace(rows=page.numbers)

@@ -1,4 +1,4 @@
-"""Finds the events that end matches, where `clear_when` or `notify_cleared` makes that a question.
+"""Finds the events that end matches, where `clear_when`, a gap or `notify_cleared` makes that a question.
 
 Only a key that matches can stop matching. So `clear_when` is tested on few events, and which ones is known
 only after matching: a decision that lacks a test waits for a worker.
@@ -6,7 +6,7 @@ only after matching: a decision that lacks a test waits for a worker.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Protocol
 
 import numpy as np
@@ -25,10 +25,19 @@ class Conditions(Protocol):
     def exist(self) -> bool:
         """Whether any subscription may have a `clear_when`."""
 
-    def of(self, handles: U4) -> Steps[tuple[I4, list[bytes | None]]]:
-        """Return the row and the `clear_when` of each handle; `NO_ROW` and None if it could not match."""
+    def may_have_gaps(self, handles: U4, events: I8) -> bool:
+        """Return False if some events have a usable value for every threshold of some handles."""
 
-    def most_common(self, handles: U4, known_rows: I4) -> Steps[tuple[bytes | None, I4]]:
+    def are_bare(self, events: I8, names: Collection[str]) -> list[bool]:
+        """Return which of some events have no value besides those of these attributes."""
+
+    def of(self, handles: U4, with_gaps: bool = False) -> Steps[tuple[I4, list[bytes | None]]]:
+        """Return the row and the `clear_when` of each handle; `NO_ROW` and None if it could not match.
+
+        With `with_gaps`, a rule that has none gets its `encoded_ending`.
+        """
+
+    def most_common(self, handles: U4, known_rows: I4, with_gaps: bool) -> Steps[tuple[bytes | None, I4]]:
         """Return the `clear_when` that most of some handles share, and their rows; `NO_ROW` for the others.
 
         `known_rows` saves a search. It has a row that each handle has had, or `NO_ROW`.

@@ -33,7 +33,6 @@ from pubsub_cluster.coordinator.queues.routing.takers import Takers
 from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.protocol.pushes import split_text
-from pubsub_cluster.protocol.queues import Key
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
 RECORD_SIZE_BYTES_MAX = 256 << 20  # an event for a million owners with UUID names and ids takes a third
@@ -51,7 +50,7 @@ RuleTexts = Callable[[CatalogueReader, I4, bool], Iterable[tuple[bytes | None, b
 """Yields the metadata and the expression of catalogue rows, and None at the end of a step of reading."""
 
 
-def _no_keys(_: Key) -> Steps[U8]:
+def _no_keys(*_: object) -> Steps[U8]:
     yield from ()
     return np.zeros(0, np.uint64)
 
@@ -81,7 +80,7 @@ class Matched(NamedTuple):
     version : int
         Of the catalogue.
     keys_of : callable
-        Returns a hash of each event's key, or 0.
+        Returns a hash of each event's key, or 0; see `BatchKeys`.
     size_bytes : int
         Of all events, as they were published.
     members : sequence of Member
@@ -99,7 +98,7 @@ class Matched(NamedTuple):
     owner_count: int
     events_json: Callable[[list[int]], list[bytes]]
     version: int = 0
-    keys_of: Callable[[Key], Steps[U8]] = _no_keys
+    keys_of: Callable[..., Steps[U8]] = _no_keys
     size_bytes: int = 0
     endings: Endings | None = None
     members: Sequence[Member] = ()
@@ -112,7 +111,7 @@ class Matched(NamedTuple):
 
     def first_events(self) -> I8:
         """Return the first event of each member."""
-        return np.array([one.first_event for one in self.members])
+        return np.array([one.first_event for one in self.members], np.int64)
 
     def members_of(self, events: I8) -> I8:
         """Return the index of each event's member."""
@@ -120,12 +119,16 @@ class Matched(NamedTuple):
 
 
 class Reports(NamedTuple):
-    """What the queues that deduplicate get. Of one event and state, handles ascend."""
+    """What the queues that deduplicate get. Of one event and state, handles ascend.
+
+    A queue gets them in the order of `place`, which is `event` unless `order_by` has sorted the publication.
+    """
 
     event: I8
     row: I4
     queue: U4
     is_cleared: npt.NDArray[np.bool_]
+    place: I8
 
 
 class Routed(NamedTuple):
@@ -242,7 +245,9 @@ class QueueIntake:
                 chosen, route = plain[route > 0], route[route > 0]
         plain_size = len(chosen)
         is_one_queue = reports is not None and not plain_size and is_uniform(reports.queue)
-        is_cleared = None
+        is_cleared, places = None, None
+        if reports is not None and (reports.place != reports.event).any():
+            places = np.append(matches.events_of(chosen), reports.place)
         if reports is not None and reports.is_cleared.any():
             is_cleared = np.append(np.zeros(plain_size, np.bool_), reports.is_cleared)
         if reports is not None and is_one_queue:  # it has all rows, as a queue that takes every match does
@@ -264,12 +269,13 @@ class QueueIntake:
         key = (event << 32) + owner
         if is_cleared is not None:  # an event's clearings precede its matches, in a notification of their own
             key = 2 * key - is_cleared
+        turn = key if places is None else places * len(key) + np.unique(key, return_inverse=True)[1]
         if reports is None:
-            order = key.argsort(kind="stable")  # so that handles stay ascending
+            order = turn.argsort(kind="stable")  # so that handles stay ascending
             first = run_starts(key[order])
         else:
             queue_of = np.append(np.zeros(plain_size, np.uint32), reports.queue)  # 0 for the shared rows
-            order = np.lexsort((queue_of, key))
+            order = np.lexsort((queue_of, turn))
             first = run_starts(key[order], queue_of[order])
         event, offsets, rows = event[order[first]], with_end(first, len(rows)), rows[order]
 
@@ -307,6 +313,8 @@ class QueueIntake:
         skip_bytes = len(prefix_of(tenant))
         built = build_rows(event, owner[order[first]], offsets, rows, catalogue, skip_bytes)
         origins = [(unqualified(one[0]), one[1], matched.matched_at) for one in matched.publications()]
+        # Within a chunk, events must ascend.
+        sections = member if places is None else member + (np.diff(indices, prepend=0) < 0).cumsum()
         chunks = [
             Chunk(
                 *origins[member.item(events.start)],
@@ -314,7 +322,7 @@ class QueueIntake:
                 *cut_rows(*built, own),
                 version=matched.version,
             )
-            for events, own in _chunks(starts, counts, event_bytes, totals, member)
+            for events, own in _chunks(starts, counts, event_bytes, totals, sections)
         ]
         if is_cleared is not None:
             handles = catalogue.columns.handle.take(rows)

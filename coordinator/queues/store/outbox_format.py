@@ -272,7 +272,9 @@ def read_queues(
     connection: sqlite3.Connection, state: OutboxState
 ) -> list[tuple[StoredQueue, Definition | None]]:
     """Return all queues; raise `DamagedError` if any is damaged or missing."""
-    definitions = dict(_scan(connection, "definitions", _DEFINITIONS))
+    definitions = {
+        number: one and one.migrated() for number, one in _scan(connection, "definitions", _DEFINITIONS)
+    }
     found = [queue for _, queue in _scan(connection, "receivers", _QUEUES)]
     defined = [(queue, definitions.get(queue.number)) for queue in found if queue is not None]
     intact = [

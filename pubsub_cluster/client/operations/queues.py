@@ -99,7 +99,8 @@ class QueueCalls:
             The attributes that identify what an event is about. The queue then notifies only when a
             key starts to match, and its digests have each key once, with its latest event.
         key_ttl_s : float, optional
-            Forget a key that has not been seen for this long. The default is 30 days.
+            Forget a key that has not been seen for this long. By default that is 30 days, but an open alarm
+            of a queue with `notify_cleared` is kept until it is cleared.
         cooldown_s : float, optional
             At most one notification per subscription in this time, and per key if there is one.
         digest_at, time_zone : str, optional
@@ -111,9 +112,10 @@ class QueueCalls:
             With a cooldown, report a key again at its first match after each cooldown.
         hold_s : float, optional
             With `key`, report a key once it has matched for this long and any cooldown has ended, without
-            a further event. With 0, only the cooldown holds it back.
+            a further event. With 0, only the cooldown holds it back; `notify_cleared` implies that.
         order_by : str, optional
-            With a key, a time or version attribute. An event older than its key's newest changes nothing.
+            With a key, a time or version attribute. A key's events in one batch count in this order, and one
+            that is older than an earlier batch's changes nothing.
         notify_once : bool, optional
             With `key`, report a key once for each subscription, even if the subscription is edited or the key
             stops matching and matches again. The key is forgotten once it has had no event for `key_ttl_s`.

@@ -118,7 +118,7 @@ class QueueSummary(Struct, kw_only=True):
     time_zone: str
     key: Annotated[str | None, Meta(description="Several parts are shown as the text of a JSON list.")]
     key_parts: list[str]
-    key_ttl_s: float
+    key_ttl_s: float | None
     cooldown_s: float
     repeat: bool
     notify_cleared: bool

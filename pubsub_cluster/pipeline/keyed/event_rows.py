@@ -13,7 +13,7 @@ import pyarrow as pa
 
 from pubsub_cluster.alerts.attributes import values_of
 from pubsub_cluster.alerts.columns import NO_KEY
-from pubsub_cluster.alerts.keys import event_keys
+from pubsub_cluster.alerts.keys import Spelling, event_keys
 from pubsub_cluster.alerts.ordering import positions_of, repeats_hours
 from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.base.grouping import mixed
@@ -39,7 +39,7 @@ BUCKET, HASH, SCALE, RANK, TIME_RANK = NUMBERS = (
 )
 """An event without a key needs no state, and has a negative bucket. The last is for `event_time`."""
 MATCHES, DOCUMENT, HEADER = BYTES = "__psc_matches", "__psc_document", "__psc_header"
-"""The last two make a payload of the event. They are null unless some rule has a condition."""
+"""The last two make a payload of the event."""
 LANE, PLACE = "__psc_lane", "__psc_place"
 """The partition of the source, if that has an order, and the event's place in it."""
 MATCH = np.dtype([("part", "<i4"), ("row", "<i4")])
@@ -51,8 +51,8 @@ class EventRows:
 
     settings: QueueSettings
     at_us: int
-    has_conditions: bool
     zone: tzinfo = UTC  # of `order_by`
+    spelling: Spelling = Spelling.AS_INTEGER
 
     def __call__(self, events: Events, found: BatchMatches, valid: I8) -> dict[str, pa.Array]:
         """Return the columns of the valid events."""
@@ -60,7 +60,7 @@ class EventRows:
         assert key is not None
         payload = events.payload if len(valid) == len(events.ids) else take_payload(events.payload, valid)
         batch, names = (payload.header, payload.buffers, ()), [key] if isinstance(key, str) else list(key)
-        hashes = event_keys(*batch, key)
+        hashes = event_keys(*batch, key, self.spelling)
         has_key = hashes != NO_KEY
         hashes = mixed(hashes ^ np.uint64(name_of("\0".join(names)))) * has_key
         matches = np.empty(len(found.row), MATCH)
@@ -85,7 +85,7 @@ class EventRows:
                         values_of(*batch, order_by), self.at_us, self.zone, for_event_time=True
                     )
                 columns[TIME_RANK] = pa.array(rank)
-        return columns | _as_documents(payload) if self.has_conditions else columns
+        return columns | _as_documents(payload)
 
 
 def _texts(parts: list[list[Any]]) -> list[str]:

@@ -19,6 +19,7 @@ from pyspark.sql import DataFrame, Observation, SparkSession
 from pyspark.sql import functions as F
 from pyspark.sql import types as T
 
+from pubsub_cluster.alerts.keys import Spelling
 from pubsub_cluster.alerts.ordering import zone_of
 from pubsub_cluster.base.errors import CallerError, StoreError
 from pubsub_cluster.pipeline.io.positions import column_named
@@ -95,8 +96,8 @@ class KeyedAlerts:
     ) -> tuple[DataFrame, list[str], int]:
         """Return the tallied result, notes, and the state's size. `options` are for `match_input`."""
         _configure(spark := events.feeds[0].frame.sparkSession)
-        state, runs = State(spark, checkpoint), self._runs(spark, checkpoint, record, rules)
-        kept = runs[: kept_count(runs, record.at_us - self.settings.key_ttl_s * 10**6 / 2)]
+        runs = self._runs(spark, state := State(spark, checkpoint), checkpoint, record, rules)
+        kept = runs[: kept_count(runs, record.at_us - self.settings.ttl_s * 10**6 / 2)]
         [selection] = select_layers(spark, rules, self.check(spark, rules))
         fields = [one for one in shape.result_type(events, rules) if one.name not in (LANE, PLACE)]
         details, stored_type = _stored_types(fields, shape)
@@ -111,7 +112,12 @@ class KeyedAlerts:
             tuple(one.batch_id for one in runs if one.origin == rules.origin) if rules.origin else None,
             options.get("left_out", ()),
         )
-        matched, taken_over = self._matched(events, rules, shape, record.at_us, options), runs[len(kept) :]
+        # A hash also says where its state is stored, so the spelling stays for as long as there is any.
+        spelling = Spelling.AS_WRITTEN if state.has_split_keys else Spelling.AS_INTEGER
+        matched, taken_over = (
+            self._matched(events, rules, shape, record.at_us, spelling, options),
+            runs[len(kept) :],
+        )
         with ExitStack() as cleanup:
             values = [state.read(taken_over)] if taken_over else []
             if kept:
@@ -136,9 +142,9 @@ class KeyedAlerts:
         remove(State(spark, checkpoint).table(batch_id, "alerts"))
 
     def _runs(
-        self, spark: SparkSession, checkpoint: Location, record: BatchRecord, rules: Layers
+        self, spark: SparkSession, state: State, checkpoint: Location, record: BatchRecord, rules: Layers
     ) -> list[Run]:
-        state, last = State(spark, checkpoint), record.batch_id - 1
+        last = record.batch_id - 1
         recorded, before = state.recorded(), read_batch(checkpoint, last)
         if before is not None and before.state_bytes is not None:
             if last not in recorded:
@@ -155,16 +161,18 @@ class KeyedAlerts:
         return UTC if self.settings.order_by is None else zone_of(self.settings.order_by, rules.schema)
 
     def _matched(
-        self, events: EventInput, rules: Layers, shape: Shape, at_us: int, options: dict[str, Any]
+        self,
+        events: EventInput,
+        rules: Layers,
+        shape: Shape,
+        at_us: int,
+        spelling: Spelling,
+        options: dict[str, Any],
     ) -> DataFrame:
         of_alerts = {STATE_COLUMN, SEQUENCE_COLUMN, *shape.detail_columns}
         fields = [one for one in shape.result_type(events, rules) if one.name not in of_alerts]
         kind = T.StructType([*fields, *_fields(T.LongType(), *NUMBERS), *_fields(T.BinaryType(), *BYTES)])
-        zone = self._zone(rules)
-        described = (
-            kind,
-            EventRows(self.settings, at_us, rules.tests_events(self.settings.notify_cleared), zone),
-        )
+        described = kind, EventRows(self.settings, at_us, self._zone(rules), spelling)
         matched = match_input(events, rules, at_us=at_us, described=described, **options)
         if self.order is Order.OF_OFFSETS:
             return matched

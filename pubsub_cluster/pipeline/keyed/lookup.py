@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from typing import NamedTuple
 
 import msgspec
@@ -16,11 +16,13 @@ from pubsub_cluster.alerts.transitions import Now
 from pubsub_cluster.base.arrays import I4, I8, U4, U8
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.events import FlatEvent
+from pubsub_cluster.language.gaps import encoded_ending
 from pubsub_cluster.pipeline.directory import NO_ROW, REMOVED, UNCONDITIONAL, Directory
 from pubsub_cluster.pipeline.keyed.event_rows import DOCUMENT, HEADER
 from pubsub_cluster.pipeline.matching.engine import PartsEngine
 from pubsub_cluster.protocol.batch.decode import exact_values
 from pubsub_cluster.protocol.batch.payload import payload_from_documents
+from pubsub_cluster.shm.catalogue.readings import Readings
 from pubsub_cluster.shm.catalogue.rows import is_visible
 from pubsub_cluster.workers.clear_when import compile_condition
 
@@ -46,6 +48,10 @@ class Lookup:
     def __init__(self, engine: PartsEngine, limits: Limits, at_us: int, left_out: Collection[int]) -> None:
         self.engine, self._at_us, self._left_out = engine, at_us, list(left_out)
         self._directories: list[Directory] = [one.directory for one in engine.parts if one.directory]
+        self._readings = [Readings() for _ in engine.parts]
+        self._ending = functools.lru_cache(CONDITIONS_KEPT)(
+            lambda part, row: encoded_ending(engine.parts[part].catalogue.normal_form(row))
+        )
         self._compiled = functools.lru_cache(CONDITIONS_KEPT)(
             functools.partial(compile_condition, schema=engine.schema, limits=limits)
         )
@@ -76,8 +82,8 @@ class Lookup:
         found.is_active[(found.status < UNCONDITIONAL) | is_left_out] = False
         return found
 
-    def answer(self, questions: list[Question], rules: Found, events: pa.RecordBatch, now: Now) -> None:
-        """Answer the questions of a decision, whose handles are indices into `rules`."""
+    def values_of(self, events: pa.RecordBatch) -> Callable[[int], FlatEvent]:
+        """Return a function that decodes one of some events."""
 
         @functools.lru_cache(CONDITIONS_KEPT)
         def values(event: int) -> FlatEvent:
@@ -85,24 +91,48 @@ class Lookup:
             payload = payload_from_documents(header["format"], [events[DOCUMENT][event].as_py()])
             return next(exact_values(payload.header | header, payload.buffers, [0], self.engine.schema))
 
-        offsets: dict[tuple[int, ...], int] = {}
+        return values
 
-        def first_satisfying(question: Question, condition: int) -> int:
-            part, own = rules.part.item(handle_of(question.history.rule)), question.key_events
-            name = part, condition, own[question.start], question.stop
-            if name not in offsets:
-                holds = self._compiled(self._directories[part].condition(condition))
+    def may_have_gaps(
+        self, rules: Found, chosen: I8, values: Callable[[int], FlatEvent], events: list[int]
+    ) -> bool:
+        """Return False if some events have a usable value for every threshold of the chosen rules."""
+        return any(
+            readings.may_lack(part.catalogue, rules.row[own], map(values, events))
+            for number, (part, readings) in enumerate(zip(self.engine.parts, self._readings, strict=True))
+            if len(own := chosen[(rules.part[chosen] == number) & rules.is_active[chosen]])
+        )
+
+    def answer(
+        self, questions: list[Question], rules: Found, values: Callable[[int], FlatEvent], now: Now
+    ) -> None:
+        """Answer the questions of a decision, whose handles are indices into `rules`."""
+        offsets: dict[tuple[bytes, int, int], int] = {}
+
+        def first_satisfying(question: Question, condition: bytes) -> int:
+            own = question.key_events
+            if (name := (condition, own[question.start], question.stop)) not in offsets:
+                holds = self._compiled(condition)
                 found = (at for at in range(question.start, question.stop) if holds(values(own[at])))
                 offsets[name] = next(found, -1) - question.start
             return offsets[name]
 
+        asked = np.unique(np.array([handle_of(one.history.rule) for one in questions], np.int64))
+        runs = {(one.key_events[one.start], one.stop): one for one in questions}.values()
+        misses = sorted({event for one in runs for event in one.key_events[one.start : one.stop]})
+        with_gaps = self.may_have_gaps(rules, asked[rules.status[asked] == UNCONDITIONAL], values, misses)
         paused = []
         for question in sorted(questions, key=lambda one: one.key_events[one.start]):  # to decode events once
-            rule = handle_of(question.history.rule)
+            part = rules.part.item(rule := handle_of(question.history.rule))
             if not rules.is_active[rule]:
                 paused.append(question)
-            elif (condition := rules.status.item(rule)) >= 0:
-                question.answer_clear_when(first_satisfying(question, condition))
+            elif (number := rules.status.item(rule)) >= 0:
+                question.answer_clear_when(
+                    first_satisfying(question, self._directories[part].condition(number))
+                )
+            elif with_gaps and (ending := self._ending(part, rules.row.item(rule))):
+                question.answer_clear_when(first_satisfying(question, ending))
         for question in answer_paused(paused, now):
-            if (condition := rules.recovery.item(handle_of(question.history.rule))) >= 0:
-                question.answer_paused(has_recovered=first_satisfying(question, condition) >= 0)
+            if (number := rules.recovery.item(rule := handle_of(question.history.rule))) >= 0:
+                recovery = self._directories[rules.part.item(rule)].condition(number)
+                question.answer_paused(has_recovered=first_satisfying(question, recovery) >= 0)

@@ -9,7 +9,14 @@ import numpy as np
 import pyarrow as pa
 
 from pubsub_cluster.alerts.columns import NO_KEY
-from pubsub_cluster.alerts.ordering import NO_RANK, NO_SCALE, find_late, find_late_across, times_s
+from pubsub_cluster.alerts.ordering import (
+    NO_RANK,
+    NO_SCALE,
+    find_late,
+    find_late_across,
+    sorted_places,
+    times_s,
+)
 from pubsub_cluster.base.arrays import I8, U8
 from pubsub_cluster.base.grouping import mixed
 from pubsub_cluster.pipeline.keyed.event_rows import HASH, LANE, RANK, SCALE
@@ -28,7 +35,8 @@ def in_order(
 ) -> tuple[I8, Records, Records]:
     """Return the events that count, by key; the records of `newest` that stay; and its new ones.
 
-    A key's events come sorted by `LANE` and `PLACE`. Unless they are from one lane, `order_by` sorts them.
+    A key's events come sorted by `LANE` and `PLACE`. Only if they are from one lane do those that `order_by`
+    cannot compare keep their places.
     """
     keys, lane = events[HASH].to_numpy().view(np.uint64), events[LANE].fill_null(0).to_numpy()
     _, first, key_idx = np.unique(keys, return_index=True, return_inverse=True)
@@ -46,7 +54,16 @@ def in_order(
     is_other_form = is_time & (scale != form[key_idx])
     by_time = np.where(np.isin(key_idx, key_idx[is_other_form]), seconds, NO_RANK)
     columns = rank, scale, by_time, scale == NO_SCALE
-    order = np.lexsort((*[column * is_spread for column in columns], key_idx))
+    places = sorted_places(
+        keys, scale.astype(np.uint64), rank, np.flatnonzero(has_key & (scale != NO_SCALE) & ~is_spread)
+    )
+    order = np.lexsort(
+        (
+            np.arange(len(keys)) if places is None else places,
+            *[column * is_spread for column in columns],
+            key_idx,
+        )
+    )
     usable = order[(has_key & (scale != NO_SCALE))[order]]
     figures["without_order"] += int(has_key.sum()) - len(usable)
     is_late, stored = np.zeros(len(keys), np.bool_), newest[newest["checksum"] == checksum]

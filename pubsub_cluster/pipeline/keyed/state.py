@@ -63,6 +63,13 @@ class Run(NamedTuple):
     size_bytes: int
 
 
+class _Record(msgspec.Struct):
+    """The runs after a micro-batch. Those that 0.8.0 began have keys hashed `Spelling.AS_WRITTEN`."""
+
+    runs: list[Run]
+    has_split_keys: bool = True
+
+
 def kept_count(runs: Sequence[Run], stale_before_us: float) -> int:
     """Return how many of the oldest runs the next micro-batch leaves as they are."""
     for at, run in enumerate(runs[:RUNS_MAX]):
@@ -78,6 +85,7 @@ class State:
 
     def __init__(self, spark: SparkSession, checkpoint: Location) -> None:
         self._spark, self.folder = spark, checkpoint / RECORDS_DIR / STATE_DIR
+        self.has_split_keys = True  # until `begin` has read that
 
     def table(self, batch_id: int, kind: str = "state") -> Location:
         """Return where a micro-batch's run is, or its ``alerts``."""
@@ -96,7 +104,8 @@ class State:
         """
         earlier = sorted(one for one in self.recorded() if one < batch_id)[-EARLIER_STATES:]
         last = earlier.pop() if earlier else batch_id - 1
-        runs = self._runs_after(last)
+        runs = (record := self._record_after(last)).runs
+        self.has_split_keys = record.has_split_keys and bool(runs)
         for run in runs if checks_files else ():
             if table_size_bytes(self.table(run.batch_id)) != run.size_bytes:
                 raise incomplete(self.table(run.batch_id))
@@ -104,17 +113,17 @@ class State:
         used = _names_of(last, runs)
         for one in earlier:
             with suppress(StoreError):  # a damaged spare must not stop the stream
-                used |= _names_of(one, self._runs_after(one))
+                used |= _names_of(one, self._record_after(one).runs)
         for name in names_in(self.folder):
             if name not in used and not name.startswith("."):
                 remove(self.folder / name)
         return runs
 
-    def _runs_after(self, batch_id: int) -> list[Run]:
+    def _record_after(self, batch_id: int) -> _Record:
         path = self.folder / f"{batch_id}.json"
         try:
-            return msgspec.convert(load_json(path), dict[str, list[Run]])["runs"]
-        except (FileNotFoundError, ValueError, KeyError, msgspec.ValidationError):
+            return msgspec.convert(load_json(path), _Record)
+        except (FileNotFoundError, ValueError, msgspec.ValidationError):
             raise incomplete(path) from None
 
     def _sync(self, batch_id: int) -> None:
@@ -124,7 +133,11 @@ class State:
         """Record the runs after a micro-batch, and return their size."""
         self._sync(batch_id)
         runs = [*kept, Run(batch_id, at_us, origin, table_size_bytes(self.table(batch_id)))]
-        store_json(self.folder / f"{batch_id}.json", {"runs": [list(one) for one in runs if one.size_bytes]})
+        record = {
+            "runs": [list(one) for one in runs if one.size_bytes],
+            "has_split_keys": self.has_split_keys,
+        }
+        store_json(self.folder / f"{batch_id}.json", record)
         return sum(one.size_bytes for one in runs)
 
     def read(self, runs: Sequence[Run]) -> DataFrame:

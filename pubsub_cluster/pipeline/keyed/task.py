@@ -9,6 +9,7 @@ from functools import cached_property
 
 import numpy as np
 import pyarrow as pa
+from msgspec.structs import replace
 
 from pubsub_cluster.alerts.at_rest import at_rest
 from pubsub_cluster.alerts.columns import NO_KEY, Alerts, Mask
@@ -84,7 +85,8 @@ class Decider:
 
     @cached_property
     def _policies(self) -> Policies:
-        return Policies({_QUEUE: Policy.of(self.settings)})
+        # A stream has no timers, so it takes a match to report what a cooldown has held back.
+        return Policies({_QUEUE: replace(Policy.of(self.settings), holds=self.settings.hold_s is not None)})
 
     @cached_property
     def _lookup(self) -> Lookup:
@@ -161,6 +163,14 @@ class Decider:
             event, match_rule = event[is_left := ~np.isin(match_rule, rule[rests])], match_rule[is_left]
         resting, known = known[rests], known[~rests]
         identities = match_rule.astype(np.uint64) << _HALF | rules.checksum[match_rule]
+        values = lookup.values_of(events)
+
+        def may_ignore(own_keys: U8, own_rules: U8) -> bool:
+            chosen, own = distinct(own_rules >> _HALF).astype(np.int64), np.isin(keys, own_keys).nonzero()[0]
+            return bool((rules.status[chosen] >= 0).any()) or lookup.may_have_gaps(
+                rules, chosen, values, own.tolist()
+            )
+
         batch = Batch(
             keys=keys,
             matches=Matches(event, identities, np.full(len(event), _QUEUE, np.uint32)),
@@ -168,12 +178,12 @@ class Decider:
             notification_states=np.zeros(len(known), np.int64),
             policies=self._policies,
             now=self._now,
-            has_conditions=bool((rules.status >= 0).any()),
+            may_ignore=may_ignore,
             times_us={_QUEUE: self._times_us(events, figures)} if self.settings.event_time else {},
         )
         copies = Copies(batch)
         histories, questions = histories_of(copies.models)
-        lookup.answer(questions, rules, events, self._now)
+        lookup.answer(questions, rules, values, self._now)
         decision = copies.expand(decide(copies.models, histories))
 
         cleared_rule, _, cleared_event = np.array(decision.cleared, np.int64).reshape(-1, 3).T

@@ -13,7 +13,24 @@ from pubsub_cluster.language.reference.naive import compile_expression
 from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.protocol.batch import payload_from_columns, payload_from_dicts, payload_from_json
 
-VALUES = [7, -1, 0, 2**63 - 1, 2**70, 1.5, True, False, "7", "", "\0", "é" * 4, "12345678", "x" * 300]
+VALUES = [
+    7,
+    -1,
+    0,
+    2**63 - 1,
+    2**70,
+    1.5,
+    True,
+    False,
+    "07",
+    "-0",
+    "7.0",
+    "",
+    "\0",
+    "é" * 4,
+    "12345678",
+    "x" * 300,
+]
 
 
 def keys(payload, name="k", refused=()):
@@ -35,6 +52,14 @@ def test_equal_values_have_one_hash_and_others_differ():
         assert keys(payload_from_columns({"k": [value, None, value]})) == [known[at], 0, known[at]]
     assert len(set(known.values()) - {0}) == len(VALUES)
     assert keys(payload_from_dicts([{"k": one} for one in [*VALUES, 7.0]])) == [*known.values(), known[0]]
+
+
+def test_an_integer_has_the_hash_of_its_text():
+    numbers = [7, -1, 0, 2**63 - 1, 2**70]
+    texts = list(map(str, numbers))
+    wanted = keys(payload_from_dicts([{"k": one} for one in numbers]))
+    assert keys(payload_from_dicts([{"k": one} for one in [*texts, 7]])) == [*wanted, wanted[0]]
+    assert keys(payload_from_columns({"k": texts})) == wanted
 
 
 @pytest.mark.parametrize("name", ["a.b.c", 'say "hi".b.c'])

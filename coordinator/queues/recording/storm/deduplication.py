@@ -29,6 +29,7 @@ from pubsub_cluster.coordinator.queues.backlog.stored import StoredShare
 from pubsub_cluster.coordinator.queues.deduplication.alert_state import AlertState, added_counts
 from pubsub_cluster.coordinator.queues.deduplication.difference import difference_of_storm
 from pubsub_cluster.coordinator.queues.deduplication.digested import Departures, Digested, digest_changes
+from pubsub_cluster.coordinator.queues.deduplication.lateness import Lateness
 from pubsub_cluster.coordinator.queues.recording.storm.buckets import (
     Bucket,
     Buckets,
@@ -106,6 +107,7 @@ class StormDeduplication:
         self._match, self._queue = array("i"), array("I")
         self._cleared_event, self._cleared_row = array("i"), array("i")
         self._left_out = NO_ALERTS.key  # see `Difference.left_out`
+        self._lateness = Lateness()
         self._parts: deque[_Part] = deque()
         self._figures: Counter[tuple[str, int]] = Counter()
         self._added: Counter[int] = Counter()  # new alerts by queue
@@ -124,7 +126,8 @@ class StormDeduplication:
         row[~is_cleared], cleared = matches.rows[match[~is_cleared]], ~match[is_cleared]
         event[is_cleared] = np.frombuffer(self._cleared_event, np.int32)[cleared]
         row[is_cleared] = np.frombuffer(self._cleared_row, np.int32)[cleared]
-        return Reports(event, row, np.frombuffer(self._queue, np.uint32)[indices], is_cleared)
+        queue = np.frombuffer(self._queue, np.uint32)[indices]
+        return Reports(event, row, queue, is_cleared, self._lateness.places_of(queue, event))
 
     def decide(self) -> Steps[None]:
         """Find the reports."""
@@ -136,7 +139,7 @@ class StormDeduplication:
         first_states = partial(_first_states, self._alert_state, self._states)
         self._judge = judge._replace(notification_states=first_states)
         self._figures.update({one[:2]: one[2] for one in judge.lateness.figures})
-        self.ranks = judge.lateness.ranks
+        self._lateness, self.ranks = judge.lateness, judge.lateness.ranks
         yield from self._leave_out_unchanged()
         routed_counts = yield from queue_counts_by_event(self._matched, self._intake, filters=True)
         # Suppressed matches take no memory, but their number must have a limit too.
@@ -207,6 +210,11 @@ class StormDeduplication:
                 policies.order[slots], matched.matches.events_of(chosen)[at]
             )
         at, queue = at[is_own], queue[is_own]
+        if self._lateness.places:
+            order = self._lateness.places_of(queue, matched.matches.events_of(chosen)[at]).argsort(
+                kind="stable"
+            )
+            at, queue = at[order], queue[order]
         event = events.searchsorted(matched.matches.events_of(chosen))[at]
         matches = Matches(event, alert_state.identities(matched.catalogue, rows[at]), queue)
         alerts = yield from known.of(bucket.part, keys, matches)

@@ -91,7 +91,7 @@ class StormRecord:
         plain_offsets = matches.offsets * places.any()
         weights = lengths_of(plain_offsets) + places // PLACES_PER_MATCH
         for some in buckets.ranges(len(dedup)):
-            np.add.at(weights, dedup.take(some).event, 1)
+            np.add.at(weights, dedup.take(some).place, 1)
             yield None
         weights += (weights > 0) * (1 + matched.size_bytes // EVENT_BYTES_PER_MATCH // len(weights))
         step = buckets.STEP_MATCHES
@@ -105,7 +105,11 @@ class StormRecord:
         def bucket_of(event: I8, rows: I4) -> I8:
             return made.of(event, owners.take(rows))
 
-        of_reports = yield from sorted_into(len(dedup), lambda at: bucket_of(*dedup.take(at)[:2]))
+        def bucket_of_reports(at: I8) -> I8:
+            reports = dedup.take(at)
+            return bucket_of(reports.place, reports.row)
+
+        of_reports = yield from sorted_into(len(dedup), bucket_of_reports)
         of_plain = None
         if made.splits_items:
             of_plain = yield from sorted_into(

@@ -181,7 +181,10 @@ function factsOf(queue) {
     Digests: queue.digest_at
       ? `${digestTime(queue.digest_at, "Daily ", "Every ")} ${queue.time_zone}`
       : queue.digest_s > 0 && `After ${duration(queue.digest_s)}`,
-    Key: queue.key && `${queue.key_parts.join(" + ")}, forgotten after ${duration(queue.key_ttl_s)}`,
+    Key:
+      queue.key &&
+      `${queue.key_parts.join(" + ")}, forgotten after ${duration(queue.key_ttl_s ?? 30 * 86_400)}` +
+        (queue.notify_cleared && queue.key_ttl_s === null ? " unless an alarm is open" : ""),
     Cooldown: queue.cooldown_s > 0 && duration(queue.cooldown_s) + (queue.repeat ? ", then repeat" : ""),
     "Reports silence after": queue.silence_s && duration(queue.silence_s),
     "Assumes an outage after": queue.outage_s && duration(queue.outage_s),

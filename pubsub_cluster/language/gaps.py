@@ -1,0 +1,186 @@
+"""Derives the ``clear_when`` of a rule that has none, so that a gap in the events ends no alert.
+
+A *threshold* is an order comparison, an area or a circle. Its *reading* is the condition that an event has a
+usable value for it. An event without that has a *gap*, and ends an alert only if the rule fails whichever way
+the threshold would have gone. So ``kind = 'room' AND celsius > 8`` is ended by any number in ``celsius`` that
+does not match, and by any other ``kind``.
+
+All expressions here are schema-free, over canonical values, as those of `denormalise`.
+"""
+
+from __future__ import annotations
+
+import base64
+import math
+from collections.abc import Iterator
+
+import msgspec
+
+from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE
+from pubsub_cluster.language.checks.storage import expression_of_shape, has_check, shape_and_constants
+from pubsub_cluster.language.compiler.denormalise import expression_of
+from pubsub_cluster.language.expression import (
+    And,
+    Arithmetic,
+    Atom,
+    Comparison,
+    Expression,
+    Inside,
+    Is,
+    Not,
+    Operator,
+    Or,
+    Presence,
+    Quantified,
+    Reference,
+    Spatial,
+    Term,
+    Within,
+    full_name,
+    paths_of,
+    with_full_names,
+)
+from pubsub_cluster.language.geometry import coordinate_paths
+from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind
+
+DERIVED = b"="  # begins an encoded ending; JSON never does
+_ORDERS = frozenset({Operator.LT, Operator.LE, Operator.GT, Operator.GE, Operator.BETWEEN})
+_FALSE = Or(())
+
+
+def ending_of(form: NormalForm) -> Expression | None:
+    """Return which of the events that do not match a rule end its alerts; None if all do."""
+    rule = _without(expression_of(form), {(TENANT_ATTRIBUTE, Operator.EQ)})  # events do not have it
+    if has_check(form):
+        assert isinstance(rule, And)
+        indexed, check = rule.children
+        rule = And((_without(indexed, set(_implied(check, None))), _unboxed(check)))
+    if not (readings := readings_of(rule)):
+        return None
+    # With one reading, the thresholds' constants do not matter, so many rules share the result.
+    return _any([And(readings), _fails(rule, False, readings[0] if len(readings) == 1 else None)])
+
+
+def encoded_ending(form: NormalForm) -> bytes | None:
+    """Return `ending_of` as a condition for a worker."""
+    if (ending := ending_of(form)) is None:
+        return None
+    return DERIVED + base64.b64encode(msgspec.msgpack.encode(shape_and_constants(ending)))
+
+
+def decoded_ending(condition: bytes) -> Expression:
+    """Undo `encoded_ending`."""
+    shape, constants = msgspec.msgpack.decode(base64.b64decode(condition.removeprefix(DERIVED)))
+    carrier = Predicate(PredicateKind.RANGE, None, constants=((ValueKind.TEXT, shape),))
+    return expression_of_shape(carrier, iter(constants).__next__)
+
+
+def readings_of(node: Expression, negated: bool = False) -> tuple[Expression, ...]:
+    """Return the distinct readings of an expression. A negated threshold has none: a gap satisfies it."""
+    if isinstance(node, Not):
+        return readings_of(node.child, not negated)
+    if isinstance(node, And | Or):
+        return tuple(dict.fromkeys([one for child in node.children for one in readings_of(child, negated)]))
+    reading = None if negated else _reading(node)
+    return () if reading is None else (reading,)
+
+
+def has_kind(name: str | None, is_text: bool) -> Atom:
+    """Return the reading of an attribute's thresholds on text, or on numbers."""
+    return Atom(name, Operator.GE, "" if is_text else -math.inf)
+
+
+def _reading(node: Expression) -> Expression | None:
+    match node:
+        case Atom(name, operator, other=str(other)) if operator in _ORDERS:
+            return Or((Atom(name, Operator.LT, other=other), Atom(name, Operator.GE, other=other)))
+        case Atom(name, operator, value) if operator in _ORDERS and value not in ("", -math.inf):
+            return has_kind(name, isinstance(node.lo if value is None else value, str))
+        case Comparison(operator, Reference() as left, Reference() as right) if operator in _ORDERS:
+            return Or((Comparison(Operator.LT, left, right), Comparison(Operator.GE, left, right)))
+        case Comparison(operator, left, right) if operator in _ORDERS and right != -math.inf:
+            operands = dict.fromkeys([*_references(left), *_references(right)])
+            return And(tuple(Comparison(Operator.GE, one, -math.inf) for one in operands))
+        case Quantified(path, condition) if inner := readings_of(condition):
+            return And((*_is_there(node), Quantified(path, And(inner), every=True)))
+    if isinstance(node, Spatial):
+        points = [tuple(map(Reference, paths, node.as_numbers)) for paths in coordinate_paths(node)]
+        return Or(tuple(_is_position(*point) for point in points))
+    return None
+
+
+def _is_position(latitude: Reference, longitude: Reference) -> Expression:
+    """Trackers send 0, 0 or a point off the globe while they have no fix."""
+    bounds = [
+        Comparison(operator, one, sign * limit)
+        for one, limit in ((latitude, 90), (longitude, 180))
+        for operator, sign in ((Operator.GE, -1), (Operator.LE, 1))
+    ]
+    return And((*bounds, Or((Comparison(Operator.NE, latitude, 0), Comparison(Operator.NE, longitude, 0)))))
+
+
+def _is_there(node: Quantified) -> tuple[Expression, ...]:
+    return Is(node.path, Presence.PRESENT), Not(Is(node.path, Presence.JSON_NULL))
+
+
+def _references(term: Term) -> list[Reference]:
+    if isinstance(term, Arithmetic):
+        return _references(term.left) + _references(term.right)
+    return [term] if isinstance(term, Reference) else []
+
+
+def _fails(node: Expression, negated: bool, lacking: Expression | None) -> Expression:
+    """Return the condition that a node is false despite any gaps, for an event that lacks one reading."""
+    if isinstance(node, Not):
+        return _fails(node.child, not negated, lacking)
+    if isinstance(node, And | Or):
+        children = [_fails(child, negated, lacking) for child in node.children]
+        if isinstance(node, And) is not negated:
+            return _any(children)
+        return _FALSE if _FALSE in children else And(tuple(children))
+    if negated or (reading := _reading(node)) is None:
+        return node if negated else Not(node)
+    if isinstance(node, Quantified):
+        inner = Quantified(node.path, _fails(node.condition, False, None), not node.every)
+        return And((*_is_there(node), inner))
+    return _FALSE if reading == lacking else And((reading, Not(node)))
+
+
+def _any(children: list[Expression]) -> Expression:
+    return Or(tuple(one for one in children if one != _FALSE))
+
+
+def _implied(node: Expression, scope: str | None) -> Iterator[tuple[str | None, Operator]]:
+    """Yield the atoms by which a check's thresholds are indexed. A gap fails these, which says nothing."""
+    if isinstance(node, Not):
+        yield from _implied(node.child, scope)
+    elif isinstance(node, And | Or):
+        for child in node.children:
+            yield from _implied(child, scope)
+    elif isinstance(node, Quantified):
+        yield from _implied(node.condition, full_name(node.path, scope))
+    elif isinstance(node, Atom):
+        if scope is not None and _reading(node) is not None:
+            yield from ((with_full_names(node, scope).attribute, operator) for operator in _ORDERS)
+    elif isinstance(node, Comparison | Spatial) and _reading(node) is not None:
+        yield from ((full_name(path, scope), Operator.EXISTS) for path in paths_of(node))
+        for paths in coordinate_paths(node):
+            yield from ((full_name(path, scope), Operator.BETWEEN) for path in paths)
+
+
+def _unboxed(node: Expression) -> Expression:
+    """Remove the box that `split` adds to a place whose coordinates may be text. 0, 0 would fail it."""
+    match node:
+        case And((Within() | Inside() as place, _, _)) if any(place.as_numbers):
+            return place
+        case And(children) | Or(children):
+            return type(node)(tuple(map(_unboxed, children)))
+        case Quantified(path, condition, every):
+            return Quantified(path, _unboxed(condition), every)
+    return node
+
+
+def _without(node: Expression, atoms: set[tuple[str | None, Operator]]) -> Expression:
+    if isinstance(node, And | Or):
+        return type(node)(tuple(_without(child, atoms) for child in node.children))
+    return And(()) if isinstance(node, Atom) and (node.attribute, node.operator) in atoms else node

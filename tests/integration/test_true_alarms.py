@@ -1,0 +1,289 @@
+"""Under default settings, a gap ends no alarm, and the last message about an alarm is true."""
+
+import random
+
+import msgspec
+import numpy as np
+import pytest
+
+from pubsub_cluster import attr, point
+from pubsub_cluster.alerts import copying
+from pubsub_cluster.alerts.keys import Spelling
+from pubsub_cluster.coordinator.events.clear_when import ClearWhenService
+from pubsub_cluster.coordinator.events.event_keys import BatchKeys
+from pubsub_cluster.coordinator.queues.backlog.queues import Definition
+from pubsub_cluster.coordinator.queues.deduplication import planning, table
+from pubsub_cluster.coordinator.queues.recording.storm import buckets
+from tests.docs.alert_site import DAY, HOUR, MINUTE, START_S
+from tests.simulation.cluster import SimulatedCluster
+from tests.support.queue_items import drain
+
+ALARM = ["matched", "cleared"]
+YARD = {"type": "Polygon", "coordinates": [[[13.3, 52.5], [13.5, 52.5], [13.4, 52.6]]]}
+IN_YARD, PARKED = point(attr("lat"), attr("lon")).inside(YARD), {"lat": 52.55, "lon": 13.4}
+
+
+class Site:
+    def __init__(self, cluster):
+        self.cluster, self.client, self.now = cluster, cluster.client(tenant="plant"), START_S
+        self.send()
+
+    def send(self, *events, after=0):
+        self.now += after
+        if not events:  # an empty batch is never a storm
+            self.cluster.patch.setattr(planning, "AT_ONCE_KEYS_MAX", 99)
+        self.client.publish([{"k": 1} | one for one in events], at=self.now * 10**6)
+
+    def states(self, queue="q"):
+        return [one.state for one in drain(self.client, queue)]
+
+    def restart(self):
+        self.cluster.stop()
+        self.cluster.start()
+        self.send()
+
+    def vary(self, draw):
+        """Take the paths of storms, crowded keys and copied decisions at random."""
+        self.cluster.patch.setattr(planning, "AT_ONCE_KEYS_MAX", draw.choice([-1, 99, 99]))
+        self.cluster.patch.setattr(table, "CROWDED_SIZE_BYTES", draw.choice([1, 10**6]))
+        self.cluster.patch.setattr(copying, "COPIED_MIN", draw.choice([1, 256]))
+        self.cluster.patch.setattr(buckets, "STEP_MATCHES", draw.choice([16, 4_096]))
+
+
+def _key_of(message):
+    return message[0]["k"]
+
+
+@pytest.fixture
+def site():
+    with SimulatedCluster(has_tuner=False, workers=1, injected_clock=True) as cluster:
+        yield Site(cluster)
+
+
+# A rule, a match, events that change nothing, and events that end the match.
+GAPS = [
+    ("t > 8", {"t": 9}, [{}, {"battery": 80}, {"t": None}, {"t": "N/A"}, {"t": True}], [{"t": 8}]),
+    ("t BETWEEN 1 AND 5", {"t": 2}, [{"t": []}], [{"t": 0}, {"t": 6}]),
+    ("NUMBER(t) > 8", {"t": "9"}, [{}, {"t": "N/A"}], [{"t": "7"}]),
+    ("(old - t) / old >= 0.2", {"old": 9, "t": 1}, [{"t": 9}, {"old": 9}], [{"old": 9, "t": 9}]),
+    ("t > top", {"t": 9, "top": 8}, [{"t": 1}], [{"t": 1, "top": 8}]),
+    ("name >= 'm'", {"name": "x"}, [{}, {"name": 1}], [{"name": "a"}]),
+    ("at > '2025-01-01T10:00:00Z'", {"at": "2025-01-02T10:00:00Z"}, [{}], [{"at": "2024-01-01T10:00:00Z"}]),
+    ("t > 8 AND h > 80", {"t": 9, "h": 90}, [{"t": 9}, {"h": 90}], [{"t": 4}, {"t": 9, "h": 1}]),
+    ("t > 8 OR h > 80", {"t": 9}, [{"t": 4}], [{"t": 4, "h": 1}]),
+    ("s = 'live' AND t < 9", {"s": "live", "t": 1}, [{"s": "live"}], [{"s": "sold"}, {"t": 1}]),
+    ("t < 9 AND NOT gone = true", {"t": 1}, [{"gone": False}], [{"gone": True}]),
+    (
+        "ANY d (used > 90)",
+        {"d": [{"used": 95}]},
+        [{}, {"d": [{"used": 1}, {"x": 1}]}],
+        [{"d": []}, {"d": [{"used": 1}]}],
+    ),
+    (
+        IN_YARD,
+        PARKED,
+        [{}, {"lat": 52.55}, {"lat": 0, "lon": 0}, {"lat": 91, "lon": 181}],
+        [{"lat": 1, "lon": 0}],
+    ),
+    ("t = 7", {"t": 7}, [], [{}]),
+    ("EXISTS NUMBER(t)", {"t": 7}, [], [{"t": "N/A"}]),
+    ("NOT t > 8", {}, [], [{"t": 9}]),
+]
+
+
+def test_only_an_event_that_decides_a_rule_ends_its_alarm(site):
+    site.client.queue_put("q", key="k", notify_cleared=True)
+    for rule, match, gaps, ends in GAPS:
+        site.client.subscribe(rule, id="it")
+        for end in ends:
+            site.send(match)
+            for gap in gaps:
+                site.send(gap)
+            assert site.states() == ["matched"], rule
+            site.send(*gaps, end)
+            assert [one.event for one in drain(site.client, "q")] == [{"k": 1} | end], rule
+        site.client.unsubscribe("it")
+
+
+def test_events_without_a_gap_need_no_worker(site):
+    site.cluster.patch.delattr(ClearWhenService, "run")
+    site.client.queue_put("q", key="k", notify_cleared=True)
+    site.client.subscribe_many(
+        [{"expr": f"s = 'a' AND on = true AND {one} > 8"} for one in ("t", "NUMBER(t)")]
+    )
+    for t in 9, 1:
+        site.send({"s": "a", "on": True, "t": t})
+    assert site.states() == ALARM
+
+
+def test_explain_agrees_and_a_gap_in_a_pause_is_no_recovery(site):
+    site.client.queue_put("q", key="k", notify_cleared=True)
+    site.client.subscribe("t > 8", id="it")
+    site.send({"t": 9})
+    outcomes = [site.client.explain("it", {"k": "1"} | one).queues["q"].outcome for one in ({}, {"t": 1})]
+    assert outcomes == ["no_match", "cleared"]
+    site.client.update("it", enabled=False)
+    site.send({"battery": 80})
+    site.client.update("it", enabled=True)
+    site.send({"t": 9})
+    site.client.update("it", clear_when="TRUE")
+    site.send({})
+    assert site.states() == ALARM
+
+
+def test_a_reading_does_not_retire_a_watched_device(site):
+    site.client.queue_put("q", key="k", silence_s=60, notify_cleared=True)
+    site.client.subscribe("t > 8")
+    site.send({"t": 9}, {}, {"t": 1})
+    site.send(after=HOUR)
+    assert site.states() == ["matched"]
+
+
+@pytest.mark.parametrize("is_crowded", [False, True])
+def test_only_a_bare_key_takes_a_listing_out_of_a_digest(site, is_crowded):
+    site.cluster.patch.setattr(table, "CROWDED_SIZE_BYTES", 1 if is_crowded else 10**6)
+    site.client.queue_put("q", key="k", order_by="v", digest_s=HOUR)
+    site.client.subscribe("price < 100")
+    site.send(*[{"k": k, "v": 1, "price": 80} for k in (1, 2, 3)])
+    site.send({"k": 1}, {"k": 2, "v": 2}, {"k": 3, "v": 2, "views": 5})
+    site.send(after=DAY)
+    assert [one.event["k"] for one in drain(site.client, "q")] == [3]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("rule", "recipe"),
+    [("k = {k} AND NUMBER(v) > {n}", "EXISTS NUMBER(v)"), ("v < {n}", "v >= -INF")],
+    ids=["prices", "sensors"],
+)
+def test_a_plain_rule_sends_what_one_with_clear_when_does(site, rule, recipe):
+    draw, recipes = random.Random(rule), site.cluster.client(tenant="other")
+    kinds = [{}, {"notify_cleared": True}, {"notify_cleared": True, "hold_s": 90}, {"cooldown_s": 200}]
+    for client, clear_when in (site.client, None), (recipes, recipe):
+        for at, settings in enumerate(kinds):
+            client.queue_put(f"q{at}", key="k", **settings)
+        for n in range(12):
+            client.subscribe(rule.format(k=n % 2, n=n), id=f"r{n}", clear_when=clear_when)
+    for step in range(40):
+        site.vary(draw)
+        values = [None, None, "N/A", "5", *range(12)] if step % 2 else [None, "N/A"]
+        events = [{"k": draw.randrange(2), "v": draw.choice(values)} for _ in range(draw.choice([1, 2, 6]))]
+        site.send(*events, after=MINUTE)
+        recipes.publish(events, at=site.now * 10**6)
+        if step == 20:
+            site.restart()
+    for name in (f"q{at}" for at in range(len(kinds))):
+        plain, wanted = (
+            [(one.event, one.ids, one.state) for one in drain(own, name)] for own in (site.client, recipes)
+        )
+        assert sorted(plain, key=_key_of) == sorted(wanted, key=_key_of) != []  # timers go by hashes
+
+
+def test_only_an_explicit_lifetime_ends_an_open_alarm(site):
+    site.client.queue_put("q", key="k")
+    site.client.queue_put("q", notify_cleared=True)
+    site.client.queue_put("brief", key="k", notify_cleared=True, key_ttl_s=30 * DAY)
+    site.client.queue_put("rekeyed", key="k", notify_cleared=True)
+    site.client.subscribe("open = true")
+    site.send({"open": True})
+    site.client.queue_put("rekeyed", key="other")
+    site.restart()
+    site.send(after=32 * DAY)
+    site.cluster.advance(5)
+    assert [site.client.queue_get(name)["remembered"] for name in ("q", "brief", "rekeyed")] == [1, 0, 0]
+    assert len(list(site.client.queue_active("q"))) == 1
+    site.send({"open": False})
+    assert (site.states(), site.states("brief")) == (ALARM, ["matched"])
+
+
+@pytest.mark.parametrize(("days", "meant"), [(30, None), (31, 31 * DAY)])
+def test_a_stored_lifetime_of_30_days_is_the_default(days, meant):
+    stored = {"number": 1, "tenant": "t", "token": "", "settings": {"key": "k", "key_ttl_s": days * DAY}}
+    assert msgspec.convert(stored, Definition).migrated().settings.key_ttl_s == meant
+
+
+def test_a_door_that_opens_again_in_a_cooldown_is_reported_after_it(site):
+    site.client.queue_put("q", key="k", notify_cleared=True, cooldown_s=600)
+    site.client.subscribe("open = true")
+    for is_open in True, False, True:
+        site.send({"open": is_open}, after=MINUTE)
+    assert site.states() == ALARM
+    site.restart()
+    site.send(after=HOUR)
+    assert site.states() == ["matched"]
+
+
+@pytest.mark.long
+def test_an_upload_counts_as_if_it_were_sorted(site):
+    draw, tidy = random.Random(7), site.cluster.client(tenant="other")
+    timed = {"event_time": True, "hold_s": 120, "notify_cleared": True}
+    kinds = {"q": {"notify_cleared": True}, "timed": timed, "news": {}, "digest": {"digest_s": 1}}
+    for client in site.client, tidy:
+        for name, settings in kinds.items():
+            client.queue_put(name, key="k", order_by="time", **settings)
+        for n in range(6):
+            client.subscribe(f"v > {n}", id=f"r{n}", owner=f"o{n % 2}")
+    site.client.queue_put("all", owners=["o0"])
+    site.client.queue_put("arrival", key="k", notify_cleared=True)
+
+    def told(client, name):
+        found = [(one.owner, one.event["k"], one.event, one.ids, one.state) for one in drain(client, name)]
+        return sorted(found, key=lambda one: one[:2])
+
+    for _ in range(12):
+        site.vary(draw)
+        values = [None, *range(8)]
+        events = [
+            {"k": draw.randrange(3), "time": site.now + 60 * n, "v": draw.choice(values)} for n in range(30)
+        ]
+        site.send(*(shuffled := draw.sample(events, len(events))), after=HOUR)
+        tidy.publish(events, at=site.now * 10**6)
+        site.send(after=5)
+        for name in kinds:
+            assert told(site.client, name) == told(tidy, name), name
+        assert [one.event for one in drain(site.client, "all")] == [one for one in shuffled if one["v"]]
+        arrived = drain(site.client, "arrival")
+        assert all(one.event == shuffled[one.event_index] for one in arrived)
+        assert not (np.diff([one.event_index for one in arrived]) < 0).any()
+    assert site.client.queue_get("q")["late"] == 0
+
+
+def test_no_digest_mails_a_removed_search(site):
+    site.client.queue_put("q", digest_s=HOUR)
+    for name in "kept", "edited", "removed":
+        site.client.subscribe("s = 'live'", id=name, owner=name)
+    site.send({"s": "live"})
+    site.client.update("edited", "s = 'new'")
+    site.client.unsubscribe("removed")
+    site.restart()
+    site.send(after=DAY)
+    assert sorted(one.owner for one in drain(site.client, "q")) == ["edited", "kept"]
+
+
+@pytest.mark.parametrize("key", ["k", ["k", "j"]])
+@pytest.mark.parametrize(("first", "later"), [(7, "7"), ("7", 7), ("7", "7")])
+@pytest.mark.parametrize("is_old", [False, True])
+def test_an_integer_and_its_text_are_one_key(site, monkeypatch, key, first, later, is_old):
+    site.client.subscribe("t > 8")
+    with monkeypatch.context() as patch:
+        if is_old:  # store the queue and its state as 0.8.0 did
+            hashes, following = BatchKeys.__call__, Definition.following
+            patch.setattr(
+                BatchKeys, "__call__", lambda own, key, _=None: hashes(own, key, Spelling.AS_WRITTEN)
+            )
+            patch.setattr(
+                Definition,
+                "following",
+                lambda *a: msgspec.structs.replace(following(*a), has_split_keys=True),
+            )
+        site.client.queue_put("q", key=key, order_by="v", notify_cleared=True)
+        site.send({"k": first, "j": "a", "v": 5, "t": 9})
+    site.restart()
+    site.client.queue_put("q", include=["metadata"])
+    for v, t in (1, 1), (6, 9), (7, 1), (8, 9):
+        site.send({"k": later, "j": "a", "v": v, "t": t})
+    assert [(one.event["v"], one.state) for one in drain(site.client, "q")] == [
+        (5, "matched"),
+        (7, "cleared"),
+        (8, "matched"),
+    ]
