@@ -23,19 +23,18 @@ TEXTS = {
 
 def create_queues(client: Client) -> None:
     """Report half an hour of warmth by the readings' clock, and three hours of silence by the cluster's."""
-    alarms: dict[str, Any] = {"notify_cleared": True, "key_ttl_s": 365 * 24 * HOUR_S}
     clock: dict[str, Any] = {"order_by": "time", "event_time": True, "order_ttl_s": 6 * HOUR_S}
-    client.queue_put("warm", key="room", owners=["duty"], hold_s=1_800, **clock, **alarms)
+    client.queue_put("warm", key="room", owners=["duty"], hold_s=1_800, notify_cleared=True, **clock)
 
     # If all uploads stop, `outage_s` holds back the rooms' alarms, and "feed" sends one for the whole site.
-    silence: dict[str, Any] = {"owners": ["repairs"], "silence_s": 3 * HOUR_S, **alarms}
+    silence: dict[str, Any] = {"owners": ["repairs"], "silence_s": 3 * HOUR_S, "notify_cleared": True}
     client.queue_put("silent", key="room", outage_s=1.5 * HOUR_S, **silence)
     client.queue_put("feed", key="site", **silence)
     client.subscribe(IS_PLAUSIBLE, clear_when="retired = true", id="alive", owner="repairs", replace=True)
 
 
 def set_limit(client: Client, celsius: float) -> None:
-    """Create or edit the rule. Neither noise, an error code nor a battery report ends its alarm."""
+    """Create or edit the rule. Its alarm ends two degrees below the limit, and not by an error code."""
     is_warm, is_cold = IS_PLAUSIBLE & (celsius < READING), IS_PLAUSIBLE & (celsius - 2 > READING)
     client.subscribe(is_warm, clear_when=is_cold, id="warm", owner="duty", replace=True)
 

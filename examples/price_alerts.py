@@ -13,7 +13,7 @@ from pubsub_cluster import Client, Cluster, attr
 def create_queue(client: Client, **delivery: Any) -> None:
     """Report a crossing at most hourly, by the ticks' own times."""
     hourly: dict[str, Any] = {"cooldown_s": 3_600, "order_by": "time", "event_time": True, **delivery}
-    client.queue_put("prices", key="symbol", owner_prefix="prices/", key_ttl_s=365 * 86_400, **hourly)
+    client.queue_put("prices", key="symbol", owner_prefix="prices/", **hourly)
 
 
 def save_alert(client: Client, user: str, symbol: str, side: str, price: float) -> None:
@@ -21,7 +21,7 @@ def save_alert(client: Client, user: str, symbol: str, side: str, price: float) 
     quote = attr("price").as_number()  # also reads text, such as "101.50"
     rule = (attr("symbol") == symbol) & {"above": quote > price, "below": quote < price}[side]
     id, owner = f"{user}/{side}/{symbol}", f"prices/{user}"
-    client.subscribe(rule, clear_when=quote.exists(), id=id, owner=owner, replace=True)
+    client.subscribe(rule, id=id, owner=owner, replace=True)
 
 
 def ticks() -> list[dict[str, Any]]:

@@ -41,7 +41,7 @@ def test_text_zero_and_negative_numbers_are_prices(site):
 
 
 def test_a_rare_price_is_reported_once(site):
-    assert reported_prices(site, [{"price": 120}, {"price": 121}], apart=WINTER) == [120]
+    assert reported_prices(site, [{"price": 120}, {"price": 121}], apart=29 * DAY) == [120]
 
 
 def test_a_van_leaves_its_geofence_only_with_a_position(site):
