@@ -26,7 +26,7 @@ class PlainPrices:
         self.alerts[user] = SimpleNamespace(symbol=symbol, side=side, price=price, is_told=False, told_at=0)
 
     def publish(self, ticks):
-        for tick in ticks:
+        for tick in sorted(ticks, key=lambda one: one["time"]):
             symbol, at, price = tick["symbol"], tick["time"], tick["price"]
             if at < self.newest.get(symbol, 0):
                 continue
@@ -55,10 +55,11 @@ class PlainRooms:
             if self.hours >= hour + 3 and room not in self.silent:
                 self.silent.add(room)
                 self.tell(last, "was last heard")
+        readings = [one for one in readings if "celsius" in one]
         for one in readings:
-            if "celsius" in one:
-                self.hear(one)
-                self.judge(one)
+            self.hear(one)
+        for one in sorted(readings, key=lambda one: one["time"]):
+            self.judge(one)
 
     def hear(self, reading):
         self.heard[room := reading["room"]] = self.hours, reading

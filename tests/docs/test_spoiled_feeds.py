@@ -12,7 +12,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.docs.alert_site import DAY, HOUR, START_S, WINTER, example, new_site
+from tests.docs.alert_site import DAY, HOUR, START_S, example, new_site
 from tests.support.queue_items import drain
 
 prices, rooms, market = map(example, ["price_alerts", "cold_rooms", "marketplace"])
@@ -20,7 +20,7 @@ HOURS = 24
 seeds = pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=pytest.mark.long) for n in range(1, 4))])
 
 
-def spoiled(history, seed, key, value, pause_s=WINTER, resends_within_s=math.inf):
+def spoiled(history, seed, key, value, pause_s=25 * DAY, resends_within_s=math.inf):
     """Yield the uploads with useless events, text and overlaps, an outage and a long pause.
 
     No reading is lost: the upload after the outage has the delayed ones.
@@ -134,11 +134,11 @@ def test_saved_searches(seed):
     draw = Random(seed)
     clean = hourly(lambda _: [{"id": draw.randrange(10), "price": draw.randrange(100)}], step_s=1_800)
     told = mails(clean)
-    assert mails(spoiled(clean, seed, "id", "price", pause_s=25 * DAY)) == told
+    assert mails(spoiled(clean, seed, "id", "price")) == told
     assert {rate for rate, _, _ in told} == set(market.RATES)
 
 
-def test_the_exceptions_that_the_saved_search_guide_names():
+def test_the_special_cases_that_the_saved_search_guide_names():
     bike, mail = {"id": 1, "price": 40}, ("instant", 1, 40)
     assert mails([(0, [bike]), (45 * DAY, [bike])]).count(mail) == 2
-    assert mails([(0, [bike]), (HOUR, [{"id": 1}])]) == [mail]
+    assert mails([(0, [bike]), (HOUR, [{"id": 1}])]) == [("daily", 1, 40), mail]
