@@ -1206,7 +1206,7 @@ export interface components {
             /** @description Several parts are shown as the text of a JSON list. */
             key: string | null;
             key_parts: string[];
-            key_ttl_s: number;
+            key_ttl_s: number | null;
             last_error: components["schemas"]["LastError"] | null;
             /**
              * @description Events that `order_by` has ignored.
@@ -1678,7 +1678,7 @@ export interface components {
             /** @description Several parts are shown as the text of a JSON list. */
             key: string | null;
             key_parts: string[];
-            key_ttl_s: number;
+            key_ttl_s: number | null;
             last_error: components["schemas"]["LastError"] | null;
             /**
              * @description Events that `order_by` has ignored.
@@ -1846,8 +1846,8 @@ export interface components {
             include?: ("expr" | "metadata")[];
             /** @default null */
             key?: string | string[] | null;
-            /** @default 2592000 */
-            key_ttl_s?: number;
+            /** @default null */
+            key_ttl_s?: number | null;
             /** @default false */
             notify_cleared?: boolean;
             /** @default false */
@@ -2222,7 +2222,7 @@ export interface components {
             /** @description Several parts are shown as the text of a JSON list. */
             key: string | null;
             key_parts: string[];
-            key_ttl_s: number;
+            key_ttl_s: number | null;
             last_error: components["schemas"]["LastError"] | null;
             /**
              * @description Events that `order_by` has ignored.
