@@ -76,6 +76,8 @@ def values_of_pandas(given: Any) -> tuple[Any, npt.NDArray[np.bool_] | None]:
     valid = ~missing if missing.any() else None
     if isinstance(kind, np.dtype) and kind.kind == "f":
         return given.to_numpy(), valid
+    if getattr(kind, "subtype", None) in (np.float16, np.float32):  # as objects, they would be widened
+        return given.to_numpy(kind.subtype), valid
     if hasattr(kind, "categories"):
         return _of_categories(getattr(given, "array", given)), valid
     if hasattr(kind, "tz"):

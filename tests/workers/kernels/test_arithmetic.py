@@ -162,6 +162,7 @@ FLOATS = pa.array([4.7, None], pa.float32())
         [{"rating": RATINGS[:1]}, {}],
         pd.DataFrame({"rating": RATINGS}),
         pd.DataFrame({"rating": pd.array([4.7, None], "Float32")}),
+        pd.DataFrame({"rating": pd.arrays.SparseArray(RATINGS)}),
         pl.DataFrame({"rating": RATINGS}),
         pa.table({"rating": FLOATS}),
         pa.table({"rating": pa.array([[4.7], []], pa.list_(pa.float32()))}),
