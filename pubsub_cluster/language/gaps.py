@@ -24,12 +24,14 @@ from pubsub_cluster.language.expression import (
     Arithmetic,
     Atom,
     Comparison,
+    Computed,
     Expression,
     Inside,
     Is,
     Not,
     Operator,
     Or,
+    Path,
     Presence,
     Quantified,
     Reference,
@@ -58,7 +60,7 @@ def ending_of(form: NormalForm) -> Expression | None:
     if not (readings := readings_of(rule)):
         return None
     # With one reading, the thresholds' constants do not matter, so many rules share the result.
-    return _any([And(readings), _fails(rule, False, readings[0] if len(readings) == 1 else None)])
+    return _any([And(readings), _fails(rule, readings[0] if len(readings) == 1 else None)])
 
 
 def encoded_ending(form: NormalForm) -> bytes | None:
@@ -75,14 +77,20 @@ def decoded_ending(condition: bytes) -> Expression:
     return expression_of_shape(carrier, iter(constants).__next__)
 
 
-def readings_of(node: Expression, negated: bool = False) -> tuple[Expression, ...]:
-    """Return the distinct readings of an expression. A negated threshold has none: a gap satisfies it."""
+def readings_of(node: Expression) -> tuple[Expression, ...]:
+    """Return the distinct readings of an expression."""
+    return tuple(dict.fromkeys([reading for _, reading in _thresholds(node)]))
+
+
+def _thresholds(node: Expression) -> Iterator[tuple[Atom | Computed, Expression]]:
+    """Yield each threshold with its reading. ``NOT BETWEEN`` is a negated one beside ``EXISTS``."""
     if isinstance(node, Not):
-        return readings_of(node.child, not negated)
-    if isinstance(node, And | Or):
-        return tuple(dict.fromkeys([one for child in node.children for one in readings_of(child, negated)]))
-    reading = None if negated else _reading(node)
-    return () if reading is None else (reading,)
+        yield from _thresholds(node.child)
+    elif isinstance(node, And | Or):
+        for child in node.children:
+            yield from _thresholds(child)
+    elif (reading := _reading(node)) is not None:
+        yield node, reading
 
 
 def has_kind(name: str | None, is_text: bool) -> Atom:
@@ -100,7 +108,9 @@ def _reading(node: Expression) -> Expression | None:
             return Or((Comparison(Operator.LT, left, right), Comparison(Operator.GE, left, right)))
         case Comparison(operator, left, right) if operator in _ORDERS and right != -math.inf:
             operands = dict.fromkeys([*_references(left), *_references(right)])
-            return And(tuple(Comparison(Operator.GE, one, -math.inf) for one in operands))
+            tests = [Comparison(Operator.GE, one, -math.inf) for one in operands]
+            tests += [Comparison(Operator.NE, one, 0) for one in _divisors(left) + _divisors(right)]
+            return And(tuple(tests))
         case Quantified(path, condition) if inner := readings_of(condition):
             return And((*_is_there(node), Quantified(path, And(inner), every=True)))
     if isinstance(node, Spatial):
@@ -129,21 +139,40 @@ def _references(term: Term) -> list[Reference]:
     return [term] if isinstance(term, Reference) else []
 
 
-def _fails(node: Expression, negated: bool, lacking: Expression | None) -> Expression:
-    """Return the condition that a node is false despite any gaps, for an event that lacks one reading."""
-    if isinstance(node, Not):
-        return _fails(node.child, not negated, lacking)
-    if isinstance(node, And | Or):
-        children = [_fails(child, negated, lacking) for child in node.children]
-        if isinstance(node, And) is not negated:
-            return _any(children)
-        return _FALSE if _FALSE in children else And(tuple(children))
-    if negated or (reading := _reading(node)) is None:
-        return node if negated else Not(node)
-    if isinstance(node, Quantified):
-        inner = Quantified(node.path, _fails(node.condition, False, None), not node.every)
-        return And((*_is_there(node), inner))
-    return _FALSE if reading == lacking else And((reading, Not(node)))
+def _divisors(term: Term) -> list[Term]:
+    """Return the divisors that depend on the event."""
+    if not isinstance(term, Arithmetic):
+        return []
+    own = [term.right] if term.operator in "/%" and _references(term.right) else []
+    return _divisors(term.left) + _divisors(term.right) + own
+
+
+def _fails(rule: Expression, lacking: Expression | None = None) -> Expression:
+    """Return the condition that a rule is false despite any gaps, for an event that lacks one reading."""
+    readings: dict[Path, dict[Expression, None]] = {}
+    for threshold, reading in _thresholds(rule):
+        for path in paths_of(threshold):
+            readings.setdefault(path, {})[reading] = None
+
+    def fails(node: Expression, negated: bool) -> Expression:
+        if isinstance(node, Not):
+            return fails(node.child, not negated)
+        if isinstance(node, And | Or):
+            children = [fails(child, negated) for child in node.children]
+            if isinstance(node, And) is not negated:
+                return _any(children)
+            return _FALSE if _FALSE in children else And(tuple(children))
+        if (own := _reading(node)) is not None and isinstance(node, Quantified):
+            inner = Quantified(node.path, _fails(node.condition), not node.every)
+            return node if negated else And((*_is_there(node), inner))
+        # Another test of a threshold's attribute, as in ``n > 8 AND n != 85``, has the same gaps.
+        needed = [own] if own else [one for path in paths_of(node) for one in readings.get(path, ())]
+        is_false = node if negated else Not(node)
+        if not needed:
+            return is_false
+        return _FALSE if set(needed) == {lacking} else And((_any(needed), is_false))
+
+    return fails(rule, False)
 
 
 def _any(children: list[Expression]) -> Expression:
@@ -161,7 +190,7 @@ def _implied(node: Expression, scope: str | None) -> Iterator[tuple[str | None, 
         yield from _implied(node.condition, full_name(node.path, scope))
     elif isinstance(node, Atom):
         if scope is not None and _reading(node) is not None:
-            yield from ((with_full_names(node, scope).attribute, operator) for operator in _ORDERS)
+            yield from ((with_full_names(node, scope).attribute, operator) for operator in Operator)
     elif isinstance(node, Comparison | Spatial) and _reading(node) is not None:
         yield from ((full_name(path, scope), Operator.EXISTS) for path in paths_of(node))
         for paths in coordinate_paths(node):

@@ -11,7 +11,7 @@ from pubsub_cluster.base.arrays import I4, expand_slices
 from pubsub_cluster.base.grouping import distinct
 from pubsub_cluster.language.checks.storage import SHAPE, expression_of_shape
 from pubsub_cluster.language.compiler.denormalise import atom_of
-from pubsub_cluster.language.expression import Expression
+from pubsub_cluster.language.expression import Expression, Or
 from pubsub_cluster.language.gaps import has_kind, readings_of
 from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.reference.naive import Test, Values, compile_expression
@@ -40,15 +40,15 @@ class Readings:
         counts = columns.literal_start[first_clauses(columns, rows + 1)] - start
         literals = columns.literal[expand_slices(start, counts)]
         literals = distinct(literals[literals >= 0])  # a program's operators are negative
-        numbers, is_plain = literals >> 1, literals & 1 == 0
+        numbers = literals >> 1
         kind = columns.predicate_kind[numbers]
         is_equality = (
             (columns.predicate_flags[numbers] & _ENDS == _ENDS)
             & (columns.predicate_lo_whole[numbers] == columns.predicate_hi_whole[numbers])
             & (columns.predicate_lo_part[numbers] == columns.predicate_hi_part[numbers])
         )
-        is_range = is_plain & (kind == _RANGE) & ~is_equality
-        is_own = (is_plain & (kind == _COMPARE)) | (columns.predicate_operator[numbers] == _SHAPE)
+        is_range = (kind == _RANGE) & ~is_equality
+        is_own = (kind == _COMPARE) | (columns.predicate_operator[numbers] == _SHAPE)
         shared = (
             columns.predicate_attribute[numbers].astype(np.int64) << 8 | columns.predicate_value_kind[numbers]
         )
@@ -70,7 +70,9 @@ class Readings:
 
 def _readings(predicate: Predicate) -> tuple[Expression, ...]:
     if predicate.text_operator == SHAPE:
-        return readings_of(expression_of_shape(predicate, lambda: 0))
+        readings = readings_of(expression_of_shape(predicate, lambda: 0))
+        # A shape has no constants, so only the rule can tell whether a divisor such as ``n - 1`` is 0.
+        return readings if readings == readings_of(expression_of_shape(predicate, lambda: 1)) else (Or(()),)
     if predicate.kind is PredicateKind.RANGE:
         return (has_kind(predicate.attribute, predicate.value_kind is ValueKind.TEXT),)
     return readings_of(atom_of(predicate))

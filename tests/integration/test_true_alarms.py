@@ -85,6 +85,23 @@ GAPS = [
         [{}, {"lat": 52.55}, {"lat": 0, "lon": 0}, {"lat": 91, "lon": 181}],
         [{"lat": 1, "lon": 0}],
     ),
+    ("t NOT BETWEEN 2 AND 8", {"t": 9}, [{}, {"t": None}], [{"t": 5}]),
+    ("t > 8 AND t != 85", {"t": 9}, [{}, {"t": "N/A"}], [{"t": 85}]),
+    (
+        "t > 8 AND t NOT IN (85, 127) AND s = 'a'",
+        {"t": 9, "s": "a"},
+        [{"s": "a"}],
+        [{"t": 127, "s": "a"}, {}],
+    ),
+    ("EXISTS t AND t > 8", {"t": 9}, [{}], [{"t": 1}]),
+    ("t IS NOT NULL AND t > 8", {"t": 9}, [{}, {"t": None}], [{"t": 1}]),
+    ("EXISTS NUMBER(t) AND NUMBER(t) > 8", {"t": "9"}, [{}, {"t": "N/A"}], [{"t": "1"}]),
+    ("t > 8 AND t != 85 AND h > 1", {"t": 9, "h": 2}, [{"h": 2}], [{"t": 85}]),
+    ("ANY d (t > 8 AND t != 85)", {"d": [{"t": 9}]}, [{}, {"d": [{"x": 1}]}], [{"d": [{"t": 85}]}]),
+    ({"dialect": "sql", "filter": "NOT (t <= 8)"}, {"t": 9}, [{}], [{"t": 8}]),
+    ({"dialect": "sql", "filter": "NOT (t + 1 <= 8)"}, {"t": 9}, [{}], [{"t": 7}]),
+    ("t / h > 2", {"t": 9, "h": 1}, [{"t": 9, "h": 0}], [{"t": 0, "h": 1}]),
+    ("t / (h - 1) > 2", {"t": 9, "h": 2}, [{"t": 9, "h": 1}], [{"t": 9, "h": 0}]),
     ("t = 7", {"t": 7}, [], [{}]),
     ("EXISTS NUMBER(t)", {"t": 7}, [], [{"t": "N/A"}]),
     ("NOT t > 8", {}, [], [{"t": 9}]),
@@ -109,7 +126,7 @@ def test_events_without_a_gap_need_no_worker(site):
     site.cluster.patch.delattr(ClearWhenService, "run")
     site.client.queue_put("q", key="k", notify_cleared=True)
     site.client.subscribe_many(
-        [{"expr": f"s = 'a' AND on = true AND {one} > 8"} for one in ("t", "NUMBER(t)")]
+        [{"expr": f"s = 'a' AND on = true AND {one} > 8"} for one in ("t", "NUMBER(t)", "t * t / t / 1")]
     )
     for t in 9, 1:
         site.send({"s": "a", "on": True, "t": t})
