@@ -14,7 +14,7 @@ from typing import NamedTuple
 import numpy as np
 
 from pubsub_cluster.alerts.columns import Mask
-from pubsub_cluster.alerts.keys import Spelling, event_keys
+from pubsub_cluster.alerts.keys import event_keys, parts_to_hash, spellings_of
 from pubsub_cluster.base.arrays import I4, U4, U8
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.tenants import qualified, tenant_of, unqualified
@@ -220,7 +220,8 @@ class RuleFacts:
     def keys(self, events: Sequence[bytes], key: Key) -> U8:
         """Return the hashes of the keys of stored events, in every `Spelling`."""
         header, buffers, _ = payload_from_documents("json", list(events))
-        return np.concatenate([event_keys(header, buffers, (), key, one) for one in Spelling])
+        parts = [[event_keys(header, buffers, (), *one) for one in part] for part in parts_to_hash(key)]
+        return np.concatenate(spellings_of(parts))
 
 
 def _warn(tenant: str, cause: str) -> None:

@@ -7,6 +7,7 @@ same key, but not "07". A date or time is its ISO text. The hashes are stored, s
 from __future__ import annotations
 
 import functools
+import itertools
 import re
 from collections.abc import Collection, Mapping, Sequence
 from datetime import datetime
@@ -29,6 +30,7 @@ from pubsub_cluster.protocol.queues import Key
 
 _INTEGER, _TEXT, _OTHER = map(np.uint64, (0x243F6A8885A308D3, 0x13198A2E03707344, 0xA4093822299F31D0))
 _WORD_MASKS = np.array([(1 << 8 * size) - 1 for size in range(9)], np.uint64)
+MIXED_PARTS_MAX = 6  # each part doubles the ways in which a stored key may mix numbers and text
 _DECIMAL = re.compile(rb"0|-?[1-9][0-9]{0,63}")
 
 
@@ -40,7 +42,18 @@ class Spelling(Enum):
     AS_TEXT = auto()
 
 
-OLD_SPELLINGS = Spelling.AS_WRITTEN, Spelling.AS_TEXT
+def parts_to_hash(key: Key) -> list[list[tuple[Key, Spelling]]]:
+    """Return the attributes and spellings whose hashes `spellings_of` takes."""
+    names = (key,) if isinstance(key, str) else key
+    if len(names) > MIXED_PARTS_MAX:
+        return [[(key, one) for one in Spelling]]
+    return [[(name, Spelling.AS_INTEGER), (name, Spelling.AS_TEXT)] for name in names]
+
+
+def spellings_of(parts: Sequence[Sequence[U8]]) -> list[U8]:
+    """Return each hash under which some keys may be stored, the present one first."""
+    choices = [[first, *[one for one in others if (one != first).any()]] for first, *others in parts]
+    return [functools.reduce(_joined, chosen) for chosen in itertools.product(*choices)]
 
 
 def event_keys(

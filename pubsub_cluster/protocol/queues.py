@@ -138,6 +138,11 @@ class QueueSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         return math.ceil(self.order_ttl_s or self.ttl_s)
 
     @property
+    def alarms_keep_newest(self) -> bool:
+        """Whether a key's newest value outlasts `newest_ttl_s` while the key has an alarm."""
+        return self.notify_cleared and self.key_ttl_s is None and self.order_ttl_s is None
+
+    @property
     def filters(self) -> bool:
         """Whether it deduplicates its matches."""
         return self.key is not None or self.cooldown_s > 0

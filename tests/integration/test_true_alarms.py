@@ -1,5 +1,6 @@
 """Under default settings, a gap ends no alarm, and the last message about an alarm is true."""
 
+import contextlib
 import random
 
 import msgspec
@@ -213,6 +214,26 @@ def test_only_an_explicit_lifetime_ends_an_open_alarm(site):
     assert (site.states(), site.states("brief")) == (ALARM, ["matched"])
 
 
+@pytest.mark.parametrize("path", ["small", "storm", "crowded"])
+def test_a_key_keeps_its_newest_value_for_as_long_as_its_alarm(site, path):
+    def send(v, *readings, after=0):
+        site.cluster.patch.setattr(planning, "AT_ONCE_KEYS_MAX", -1 if path == "storm" else 99)
+        site.send(*[{"k": k, "v": v, "t": t} for k, t in readings], after=after)
+
+    site.cluster.patch.setattr(table, "CROWDED_SIZE_BYTES", 1 if path == "crowded" else 10**6)
+    site.client.queue_put("q", key="k", order_by="v", notify_cleared=True)
+    site.client.queue_put("brief", key="k", order_by="v", notify_cleared=True, order_ttl_s=DAY)
+    site.client.subscribe("t > 8")
+    send(5, ("opened", 9), ("steady", 9), ("gap", 9), ("cleared", 9), ("normal", 1))
+    send(6, ("steady", 9), ("gap", None), ("cleared", 1))
+    assert site.states() == site.states("brief") == ["matched"] * 4 + ["cleared"]
+    site.restart()
+    send(1, ("opened", 1), ("steady", 1), ("gap", 1), ("normal", 9), after=41 * DAY)
+    assert (site.states(), site.states("brief")) == (["matched"], ["cleared"] * 3 + ["matched"])
+    send(1, ("cleared", 9))
+    assert site.states() == ["matched"]
+
+
 @pytest.mark.parametrize(("days", "meant"), [(30, None), (31, 31 * DAY)])
 def test_a_stored_lifetime_of_30_days_is_the_default(days, meant):
     stored = {"number": 1, "tenant": "t", "token": "", "settings": {"key": "k", "key_ttl_s": days * DAY}}
@@ -277,22 +298,61 @@ def test_no_digest_mails_a_removed_search(site):
     assert sorted(one.owner for one in drain(site.client, "q")) == ["edited", "kept"]
 
 
+@contextlib.contextmanager
+def as_in_0_8():
+    """Store queues and their state with the hashes of that release."""
+    hashes, following = BatchKeys.__call__, Definition.following
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(BatchKeys, "__call__", lambda own, key, _=None: hashes(own, key, Spelling.AS_WRITTEN))
+        patch.setattr(
+            Definition, "following", lambda *a: msgspec.structs.replace(following(*a), has_split_keys=True)
+        )
+        yield
+
+
+@pytest.mark.parametrize("is_storm", [False, True])
+def test_the_next_event_settles_what_was_stored_under_both_spellings(site, is_storm):
+    kinds = {"q": {}, "held": {"hold_s": 600}, "silent": {"silence_s": 900}}
+    with as_in_0_8():
+        for name, settings in kinds.items():
+            site.client.queue_put(name, key="k", owners=[name], notify_cleared=True, **settings)
+            site.client.subscribe("alive = true" if name == "silent" else "t > 8", owner=name)
+        site.client.queue_put("digest", key="k", owners=["q"], digest_s=HOUR)
+        site.send(*[{"k": k, "t": 9, "alive": True} for k in (7, "7")], {"k": 8, "t": 9}, {"k": "8", "t": 9})
+    assert site.states() == ["matched"] * 4
+    site.restart()
+    for _ in range(14):
+        site.cluster.patch.setattr(planning, "AT_ONCE_KEYS_MAX", -1 if is_storm else 99)
+        site.send({"k": 7, "t": 1, "alive": True}, {"k": 8, "t": 10}, after=5 * MINUTE)
+    site.restart()
+    assert (site.states(), site.states("silent")) == (["cleared"], [])
+    assert len(list(site.client.queue_active("q"))) == site.client.queue_get("q")["remembered"] == 1
+    site.send(after=DAY)
+    for name in "held", "digest":
+        assert [one.event for one in drain(site.client, name)] == [{"k": 8, "t": 10}], name
+
+
+@pytest.mark.parametrize("later", [(12, 2), ("12", "2"), (12, "2")])
+def test_a_stored_key_may_mix_numbers_and_digits(site, later):
+    site.client.subscribe("t > 8")
+    with as_in_0_8():
+        site.client.queue_put("q", key=["k", "j"], order_by="v", notify_cleared=True)
+        site.send({"k": "12", "j": 2, "v": 5, "t": 9})
+    site.restart()
+    for v in 4, 6:
+        site.send({"k": later[0], "j": later[1], "v": v, "t": 1})
+    assert [(one.event["v"], one.state) for one in drain(site.client, "q")] == [
+        (5, "matched"),
+        (6, "cleared"),
+    ]
+
+
 @pytest.mark.parametrize("key", ["k", ["k", "j"]])
 @pytest.mark.parametrize(("first", "later"), [(7, "7"), ("7", 7), ("7", "7")])
 @pytest.mark.parametrize("is_old", [False, True])
-def test_an_integer_and_its_text_are_one_key(site, monkeypatch, key, first, later, is_old):
+def test_an_integer_and_its_text_are_one_key(site, key, first, later, is_old):
     site.client.subscribe("t > 8")
-    with monkeypatch.context() as patch:
-        if is_old:  # store the queue and its state as 0.8.0 did
-            hashes, following = BatchKeys.__call__, Definition.following
-            patch.setattr(
-                BatchKeys, "__call__", lambda own, key, _=None: hashes(own, key, Spelling.AS_WRITTEN)
-            )
-            patch.setattr(
-                Definition,
-                "following",
-                lambda *a: msgspec.structs.replace(following(*a), has_split_keys=True),
-            )
+    with as_in_0_8() if is_old else contextlib.nullcontext():
         site.client.queue_put("q", key=key, order_by="v", notify_cleared=True)
         site.send({"k": first, "j": "a", "v": 5, "t": 9})
     site.restart()

@@ -125,6 +125,14 @@ def test_a_gap_or_a_quiet_month_ends_no_alarm_and_a_key_may_change_its_type(spar
     assert [(int(row["event_id"]), row["state"]) for row in tasks.rows] == [(0, "matched"), (5, "cleared")]
 
 
+def test_an_open_alarm_keeps_the_newest_value_of_its_key(spark):
+    tasks = Tasks(spark, key="room", order_by="event_id", notify_cleared=True)
+    rules = layers_of(open_rules([{"id": "warm", "owner": "duty", "expr": "celsius > 8"}], spark))
+    tasks.run(rules, readings(9, first=5) + readings(4, first=6, room=2), DAY_US)
+    tasks.run(rules, readings(4, first=1) + readings(9, first=2, room=2), 42 * DAY_US)
+    assert [(int(row["event_id"]), row["state"]) for row in tasks.rows] == [(5, "matched"), (2, "matched")]
+
+
 def test_state_is_level_once_keys_expire(spark, monkeypatch):
     monkeypatch.setattr(records, "BUCKET_BITS", 1)
     tasks, rules = (

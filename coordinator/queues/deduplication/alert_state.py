@@ -14,9 +14,8 @@ from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.alerts.columns import Alerts, Mask, counts_by_queue, joined
+from pubsub_cluster.alerts.columns import NO_ALERTS, Alerts, Mask, counts_by_queue, joined
 from pubsub_cluster.alerts.decision import Decision
-from pubsub_cluster.alerts.keys import OLD_SPELLINGS
 from pubsub_cluster.alerts.packing import Packs, pack
 from pubsub_cluster.alerts.transitions import Now
 from pubsub_cluster.base.arrays import I4, I8, U4, U8
@@ -38,6 +37,7 @@ from pubsub_cluster.coordinator.queues.deduplication.origins import Origins, ori
 from pubsub_cluster.coordinator.queues.deduplication.pending_room import PendingRoom
 from pubsub_cluster.coordinator.queues.deduplication.queue_policies import KeySource, QueuePolicies
 from pubsub_cluster.coordinator.queues.deduplication.running_clock import RunningClock
+from pubsub_cluster.coordinator.queues.deduplication.split_keys import JOINED_ALERTS_MAX, joining, spelt_keys
 from pubsub_cluster.coordinator.queues.deduplication.table import AlertTable
 from pubsub_cluster.coordinator.queues.routing.intake import Matched, Reports
 from pubsub_cluster.coordinator.queues.routing.takers import Takers
@@ -205,7 +205,9 @@ class AlertState:
         """Do `judge` for some queues, at any time."""
         identities = partial(self.identities, matched.catalogue)
         held_back = partial(find_held_back, self.table, policies, identities, matched, now.at_us)
-        lateness = yield from find_lateness(matched, policies, self.newest, now.at_us, held_back)
+        lateness = yield from find_lateness(
+            matched, policies, self.newest, now.at_us, held_back, self.keys_by
+        )
         tenant = tenant_of(matched.publisher)
         assert matched.endings is not None
         return Judge(
@@ -221,6 +223,7 @@ class AlertState:
             within_limit=partial(self._fitting, added=added),
             identities=identities,
             on_unheard=self.on_unheard,
+            alarmed=[],
         )
 
     def pending_bytes(self, tenant: str) -> int:
@@ -256,12 +259,35 @@ class AlertState:
         if source.key is None:
             return np.zeros(len(matched.matches.offsets) - 1, np.uint64)
         keys = source.salted((yield from matched.keys_of(source.key)))
-        # Stored hashes cannot be converted, so a key stays under its old one for as long as it has alerts.
-        for spelling in OLD_SPELLINGS if source.has_split_keys else ():
-            old = source.salted((yield from matched.keys_of(source.key, spelling)))
-            if len(others := distinct(old[old != keys])):
-                keys = np.where(np.isin(old, others[(yield from self.table.have_alerts(others))]), old, keys)
+        if source.has_split_keys:  # a key stays under its old hash for as long as it has alerts
+            for old in map(source.salted, (yield from spelt_keys(matched, source.key))[1:]):
+                keys = np.where((yield from self._have_alerts(old, old != keys)), old, keys)
         return keys
+
+    def _have_alerts(self, keys: U8, is_asked: Mask) -> Steps[Mask]:
+        asked = distinct(keys[is_asked])
+        found: Mask = is_asked & np.isin(keys, asked[(yield from self.table.have_alerts(asked))])
+        return found
+
+    def split_keys(self, matched: Matched) -> Steps[list[tuple[int, int]]]:
+        """Pair each further hash under which an event's key has alerts with that of `keys_by`."""
+        moves: dict[int, int] = {}
+        for source in self.policies.sources.get(tenant_of(matched.publisher), ()):
+            if source.has_split_keys and source.key is not None:
+                keys = yield from self.keys_by(source, matched)
+                present, *older = map(source.salted, (yield from spelt_keys(matched, source.key)))
+                for other in present, *older:
+                    at = yield from self._have_alerts(other, (keys != present) & (keys != other))
+                    moves.update(zip(other[at].tolist(), keys[at].tolist(), strict=True))
+        return list(moves.items())
+
+    def plan_joining(self, moves: Sequence[tuple[int, int]]) -> Steps[DeduplicationPlan | None]:
+        """Return the plan that gives some `split_keys` one hash each; None if they have too many alerts."""
+        keys, none = distinct(np.array(moves, np.uint64).ravel()), NO_ALERTS.queue
+        if (found := (yield from self.table.find(keys, JOINED_ALERTS_MAX))) is None:
+            return None
+        decision = joining(alerts := found.whole(), self.notification_states(alerts), moves)
+        return DeduplicationPlan(None, decision, NO_ALERTS, keys, [], [], none, none)
 
     def change_of(
         self, plan: DeduplicationPlan, shares: Sequence[StoredShare], offsets: I8, now_s: float

@@ -112,6 +112,9 @@ def find_difference(
             for event in events:  # it may have several keys
                 left[event] = rest[np.isin(rest, left[event])] if event in left else rest
     places = comparison.is_left.nonzero()[0]
+    if judge.lateness.lasting:  # any alert that the decision does not see may be an alarm
+        has_unseen = lengths_of(stored.pack_bounds) > lengths_of(places.searchsorted(stored.pack_bounds))
+        judge.alarmed.append(np.array(stored.packs.keys, np.uint64)[has_unseen])
     figures = [(name, *one) for one in (+comparison.counts).items() for name in ("offered", "suppressed")]
     return Difference(_replaced(matches, left), stored.take(places), places, stored, figures)
 

@@ -18,7 +18,7 @@ from pubsub_cluster.alerts.columns import Alerts, Mask, counts_by_queue, handle_
 from pubsub_cluster.alerts.copying import Copies
 from pubsub_cluster.alerts.decision import NO_MATCH, Decision, decide, report_early
 from pubsub_cluster.alerts.history import Batch, Matches, Question, answer_paused, histories_of
-from pubsub_cluster.alerts.transitions import Now
+from pubsub_cluster.alerts.transitions import Alarm, Now
 from pubsub_cluster.base.arrays import I4, I8, U8
 from pubsub_cluster.base.errors import LimitError, PubSubError
 from pubsub_cluster.base.grouping import distinct, is_among
@@ -53,6 +53,7 @@ class Judge(NamedTuple):
     within_limit: Callable[[Decision], Mask]
     identities: Callable[[I4], U8]  # returns `Alerts.rule` for catalogue rows
     on_unheard: Callable[[int, int], None]  # see `Silence.note_unheard`
+    alarmed: list[U8]  # gathers the keys that are left with an alarm, for `Lateness.final_ranks`
 
     def prepare(self, known: Alerts, keys: U8, events: I8, matches: Matches) -> Copies:
         """Return the input of `decide`; for the arguments, see `Batch`."""
@@ -86,6 +87,10 @@ class Judge(NamedTuple):
         yield from pauses
         if np.count_nonzero(decision.after.alarm) or np.count_nonzero(decision.before.alarm):
             self._keep_events(decision, events[copies.batch.matches.event])
+        if self.lateness.lasting:
+            known = copies.batch.known
+            self.alarmed.append(np.delete(known.key * _is_alarm(known), decision.replaced))
+            self.alarmed.append(decision.after.key[_is_alarm(decision.after)])
         if not decision.cleared:
             return decision, None
         handles, queues, cleared = np.array(sorted(decision.cleared)).T
@@ -183,3 +188,9 @@ class Judge(NamedTuple):
         if is_early.any():
             report_early(decision, is_early, self.policies, self.now)
             self.room.early_counts.update(dict(counts_by_queue(decision.after.queue[is_early])))
+
+
+def _is_alarm(alerts: Alerts) -> Mask:
+    """A pending alarm counts, because a timer may open it without a further event."""
+    found: Mask = alerts.is_pending() | (alerts.alarm == Alarm.OPEN.value)
+    return found

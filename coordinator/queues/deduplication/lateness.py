@@ -18,7 +18,6 @@ from typing import NamedTuple
 import numpy as np
 
 from pubsub_cluster.alerts.columns import NO_KEY, Mask
-from pubsub_cluster.alerts.keys import OLD_SPELLINGS
 from pubsub_cluster.alerts.ordering import (
     NO_RANK,
     NO_SCALE,
@@ -43,7 +42,8 @@ from pubsub_cluster.coordinator.queues.deduplication.order_health import (
     STILL_RANKS,
     UNORDERED_LEAD,
 )
-from pubsub_cluster.coordinator.queues.deduplication.queue_policies import Order, QueuePolicies
+from pubsub_cluster.coordinator.queues.deduplication.queue_policies import KeySource, Order, QueuePolicies
+from pubsub_cluster.coordinator.queues.deduplication.split_keys import spelt_keys
 from pubsub_cluster.coordinator.queues.routing.intake import Matched
 from pubsub_cluster.coordinator.queues.store.state.newest_rows import entries_of
 from pubsub_cluster.coordinator.steps import Steps
@@ -64,6 +64,8 @@ class Lateness(NamedTuple):
         Each order that has a queue with `event_time`, and when each event counts.
     places : sequence of (Order, int64[events])
         Each order for which the publication is not sorted, and the place of each event.
+    lasting : sequence of (uint64[n], int64[n], int64[n])
+        The `Alerts.key`, name and rank of each of `ranks` that an alarm would keep.
     """
 
     late: Sequence[tuple[Order, Mask]] = ()
@@ -71,6 +73,15 @@ class Lateness(NamedTuple):
     figures: Sequence[tuple[str, int, int]] = ()
     times: Sequence[tuple[Order, I8]] = ()
     places: Sequence[tuple[Order, I8]] = ()
+    lasting: Sequence[tuple[U8, I8, I8]] = ()
+
+    def final_ranks(self, alarmed: Sequence[U8]) -> bytes:
+        """Return `ranks`, in which those of some keys do not expire. A key's next event replaces them."""
+        entries = [self.ranks]
+        for keys, names, ranks in self.lasting if alarmed else ():
+            is_kept = np.isin(keys, np.concatenate(alarmed))
+            entries.append(entries_of(names[is_kept], ranks[is_kept], SECONDS_MAX))
+        return b"".join(entries)
 
     def places_of(self, queue: U4, event: I8) -> I8:
         """Return the place of each of some events for a queue."""
@@ -93,6 +104,7 @@ def find_lateness(
     newest: NewestRanks,
     now_us: int,
     held_back: Callable[[int, U8, I8], Steps[I8]],
+    keys_by: Callable[[KeySource, Matched], Steps[U8]],
 ) -> Steps[Lateness]:
     """Compare a publication's events with the newest of their keys; raises `StoreError`.
 
@@ -100,7 +112,8 @@ def find_lateness(
     """
     late, ranks, figures = [], list[bytes](), list[tuple[str, int, int]]()
     times, places = list[tuple[Order, I8]](), list[tuple[Order, I8]]()
-    for order in policies.orders.get(tenant_of(matched.publisher), {}).values():
+    lasting, tenant = list[tuple[U8, I8, I8]](), tenant_of(matched.publisher)
+    for order in policies.orders.get(tenant, {}).values():
         assert matched.positions_of is not None
         if ranks:
             yield None
@@ -130,8 +143,8 @@ def find_lateness(
             usable = usable[~is_late[usable]]
         names, series = distinct_with_indices(_names(order, keys[usable], scale[usable]))
         before = yield from newest.find(names, seconds_of(now_us))
-        for spelling in OLD_SPELLINGS if order.has_split_keys else ():
-            old = (yield from matched.keys_of(order.key, spelling))[usable]
+        for spelt in (yield from spelt_keys(matched, order.key))[1:] if order.has_split_keys else ():
+            old = spelt[usable]
             if len(at := (old != keys[usable]).nonzero()[0]):
                 old_names, name_idx = distinct_with_indices(_names(order, old[at], scale[usable[at]]))
                 stored = yield from newest.find(old_names, seconds_of(now_us))
@@ -142,9 +155,17 @@ def find_lateness(
         ttl_s = max(one.newest_ttl_s for one in settings)
         until_s = min(seconds_of(now_us) + ttl_s, SECONDS_MAX)
         ranks.append(entries_of(names[has_counted], after[has_counted], until_s))
+        keeping = {queue for queue, one in zip(order.queues, settings, strict=True) if one.alarms_keep_newest}
+        for source in policies.sources[tenant] if keeping else ():
+            if not keeping.isdisjoint(source.queues):
+                alert_keys = np.zeros(len(names), np.uint64)
+                alert_keys[series] = (yield from keys_by(source, matched))[usable]
+                lasting.append((alert_keys[has_counted], names[has_counted], after[has_counted]))
         if forms and has_counted.any():
             marks = _form_names(order, sorted(order.forms))
-            ranks[-1] += entries_of(marks, np.zeros(len(marks), np.int64), until_s)
+            ranks[-1] += entries_of(
+                marks, np.zeros(len(marks), np.int64), SECONDS_MAX if keeping else until_s
+            )
         late_count = int(np.count_nonzero(is_late))
         resent_count = 0
         if late_count or order.overlaps:
@@ -167,7 +188,7 @@ def find_lateness(
             figures += _figures(queue, keyed_count, keyed_count - usable_count, late_count, stuck_count)
         if late_count:
             late.append((order, is_late))
-    return Lateness(late, b"".join(ranks), figures, times, places)
+    return Lateness(late, b"".join(ranks), figures, times, places, lasting)
 
 
 def _figures(

@@ -167,7 +167,7 @@ def _build(judge: Judge, given: _Input, decision: Decision, cleared: Reports | N
         passed=[],
         offered=given.routed.matches.queue,
         without_key=given.without_key,
-        lateness=judge.lateness,
+        lateness=judge.lateness._replace(ranks=judge.lateness.final_ranks(judge.alarmed)),
         room=judge.room,
         kept=kept,
         figures=given.known.difference.figures,

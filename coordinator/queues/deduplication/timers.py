@@ -136,7 +136,7 @@ class Timers:
         if tenant in self._due(now := self.alert_state.now(matched.matched_at)):
             for source in self.alert_state.policies.sources.get(tenant, ()):
                 if source.key is not None:
-                    keys = source.salted((yield from matched.keys_of(source.key)))
+                    keys = yield from self.alert_state.keys_by(source, matched)
                     yield from self.report_keys(tenant, distinct(keys), now)
 
     def report_keys(self, tenant: str, keys: U8, now: Now) -> Steps[None]:

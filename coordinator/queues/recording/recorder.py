@@ -28,6 +28,7 @@ from pubsub_cluster.coordinator.queues.consuming.consumers import Consumers
 from pubsub_cluster.coordinator.queues.consuming.sender import DurableSender
 from pubsub_cluster.coordinator.queues.deduplication.alert_state import AlertState, Change, DeduplicationPlan
 from pubsub_cluster.coordinator.queues.deduplication.planning import Unfit, plan_publication
+from pubsub_cluster.coordinator.queues.deduplication.split_keys import JOINED_KEYS
 from pubsub_cluster.coordinator.queues.deduplication.timers import Timers
 from pubsub_cluster.coordinator.queues.recording.storm.budget import Budget
 from pubsub_cluster.coordinator.queues.recording.storm.deduplication import StormDeduplication
@@ -180,9 +181,22 @@ class Recorder:
             self.outbox.not_stored(self.outbox.queues[share.queue], share.count)
         return number
 
+    def _join_split_keys(self, matched: Matched) -> Steps[None]:
+        """Give each of a publication's keys one hash, in records of their own; see `split_keys`."""
+        if self.alert_state.is_empty:
+            return
+        moves = yield from self.alert_state.split_keys(matched)
+        for first in range(0, len(moves), JOINED_KEYS):
+            yield self.earlier_have_ended()  # what it builds on must not be taken back
+            if plan := (yield from self.alert_state.plan_joining(moves[first : first + JOINED_KEYS])):
+                assert self.timers.rules is not None
+                empty = self.timers.rules.publication(tenant_of(matched.publisher), [], matched.matched_at)
+                yield from self.keep_planned(empty, Routed([], []), plan)
+
     def _build_small(self, matched: Matched) -> Steps[tuple[Routed, DeduplicationPlan | None] | Unfit]:
         """Decide and build a publication as a whole, which changes nothing."""
         alert_state, intake = self.alert_state, self.intake
+        yield from self._join_split_keys(matched)
         yield from self.timers.follow_injected(matched)
         if is_storm(intake.takers(matched, filters=False), matched.matches.rows, PLACES_PER_MATCH):
             return Unfit.STORM

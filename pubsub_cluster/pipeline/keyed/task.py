@@ -226,6 +226,9 @@ class Decider:
         )
         at = np.flatnonzero(records["name"] != NEWEST)
         is_live[at] = self._policies.select(matters, self._alerts(records[at], np.zeros_like(at)), self._now)
+        if self.settings.alarms_keep_newest and not is_live.all():
+            alarmed = records["key"][at[is_live[at] & (records["seen"][at] > 0)]]
+            is_live |= (records["name"] == NEWEST) & np.isin(records["key"], alarmed)
         return is_live
 
     def _times_us(self, events: pa.RecordBatch, figures: Counter[str]) -> I8:

@@ -139,7 +139,7 @@ class StormDeduplication:
         first_states = partial(_first_states, self._alert_state, self._states)
         self._judge = judge._replace(notification_states=first_states)
         self._figures.update({one[:2]: one[2] for one in judge.lateness.figures})
-        self._lateness, self.ranks = judge.lateness, judge.lateness.ranks
+        self._lateness = judge.lateness
         yield from self._leave_out_unchanged()
         routed_counts = yield from queue_counts_by_event(self._matched, self._intake, filters=True)
         # Suppressed matches take no memory, but their number must have a limit too.
@@ -149,6 +149,7 @@ class StormDeduplication:
             yield None
             yield from self._decide_by(source_idx, keys, routed_counts)
         self._figures.update({one[:2]: one[2] for one in judge.room.figures})
+        self.ranks = judge.lateness.final_ranks(judge.alarmed)
 
     def _leave_out_unchanged(self) -> Steps[None]:
         difference = yield from difference_of_storm(self._judge, self._alert_state, self._matched)
