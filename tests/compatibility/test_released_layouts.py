@@ -31,8 +31,8 @@ def folder(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
     return tmp_path / str(request.param)
 
 
-def test_only_a_layout_with_a_tree_needs_a_new_index(folder: Path) -> None:
-    assert (map_part(open_folder(folder).paths[0]).layout is None) == (folder.name == "tree")
+def test_a_released_layout_needs_a_new_index(folder: Path) -> None:
+    assert map_part(open_folder(folder).paths[0]).layout is None
 
 
 def test_pipeline_matches_with_a_released_layout(folder: Path) -> None:

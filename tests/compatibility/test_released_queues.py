@@ -29,6 +29,8 @@ def stored(version: str, tmp_data_dir: Path) -> Path:
 def assert_defined(client, recorded, names):
     for name, queue in recorded.items():
         now = client.queue_get(name)
+        if queue.get("key_ttl_s") == 30 * 86_400:  # the default, which is now shown as unset
+            queue = queue | {"key_ttl_s": None}
         if queue["webhook"]:  # it dropped by default, and its whole URL was shown
             origin = Settings(queue["webhook"]["url"]).origin
             queue = queue | {"on_full": "refuse", "webhook": queue["webhook"] | {"url": origin}}

@@ -115,7 +115,7 @@ def test_a_copy_of_it_that_lacks_the_log_does_not_start(cluster, backup):
     cluster.stop()
     shutil.rmtree(cluster.data_dir)
     shutil.copytree(backup, cluster.data_dir, ignore=lambda *_: ["catalogue.sqlite"])
-    with pytest.raises(StoreError, match="ends before the last acknowledged change"):
+    with pytest.raises(StoreError, match=r"incomplete: catalogue\.sqlite is missing"):
         cluster.start()
 
 

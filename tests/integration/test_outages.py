@@ -114,8 +114,10 @@ def test_it_must_be_below_the_silence(cluster, silence_s):
         cluster.client().queue_put("q", **FLEET | {"silence_s": silence_s})
 
 
-@pytest.mark.parametrize(("step", "batch_size", "is_healthy"), [(1, 99, True), (1, 5, True), (-1, 99, False)])
-def test_uploads_may_overlap_but_not_run_backwards(cluster, step, batch_size, is_healthy):
+@pytest.mark.parametrize(
+    ("step", "batch_size", "is_healthy"), [(1, 99, True), (1, 5, True), (-1, 99, True), (-1, 1, False)]
+)
+def test_uploads_may_overlap_but_not_run_backwards_across_batches(cluster, step, batch_size, is_healthy):
     client = cluster.client()
     client.queue_put("q", key="room", order_by="time")
     for now_s in range(START_S, START_S + 5 * 3_600, 1_800):

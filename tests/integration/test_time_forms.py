@@ -23,25 +23,29 @@ FORMS = [
 ]
 
 
-def history(seed, now_s):
+def history(seed, now_s, sorts_batches=True):
     """Return batches of readings, and those that are not older than an earlier one of their door."""
     draw, batches, counted, newest = random.Random(seed), [], [], {}
+    times = {}
     for n in range(40):
         door, at_s = draw.randrange(3), now_s - 7_200 + 60 * n - draw.choice((0, 0, 200, 3_600))
         if not batches or draw.random() < 0.5:
             batches.append([])
         batches[-1].append({"n": n, "door": door, "time": draw.choice(FORMS[: 2 + seed])(at_s)})
-        if at_s >= newest.get(door, 0):
-            newest[door] = at_s
-            counted.append(n)
-    return batches, counted
+        times[n] = at_s
+    for batch in batches:
+        for one in sorted(batch, key=lambda one: times[one["n"]]) if sorts_batches else batch:
+            if times[one["n"]] >= newest.get(one["door"], 0):
+                newest[one["door"]] = times[one["n"]]
+                counted.append(one["n"])
+    return batches, sorted(counted)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 def test_a_cluster_ignores_an_older_time_in_another_form(seed):
     with SimulatedCluster(seed=seed, has_tuner=False, workers=1) as cluster:
-        client, (batches, counted) = cluster.client(), history(seed, int(time.time()))
+        client, (batches, counted) = cluster.client(), history(seed, int(time.time()), sorts_batches=False)
         client.queue_put("q", key="door", order_by="time", cooldown_s=1e-6, repeat=True)
         client.subscribe("n >= 0")
         found = []

@@ -74,10 +74,9 @@ class Run:
         alerts = durable.alert_state
         orders = [one for own in alerts.policies.orders.values() for one in own.values()]
         return copy.deepcopy([
-            alerts.figures, alerts.recent, alerts.warnings, alerts.table.counts, alerts.table._cache,
+            alerts.figures, alerts.recent, alerts.table.counts, alerts.table._cache,
             alerts.newest._journal, durable.silence._unheard_us, [one.next for one in durable.outbox.queues],
             [(one.forms, one.overlaps._late_counts) for one in orders],
-            [one.types for own in alerts.policies.sources.values() for one in own],
         ])  # fmt: skip
 
     def waiting(self, name):

@@ -183,7 +183,8 @@ def test_the_clock_of_a_queue_is_set_and_shown(client, queue):
 def test_open_alarms_are_listed(client, queue):
     queue("put", "q", "--key", "n", "--hold", "0", "--order-by", "v", "--notify-cleared")
     assert "No alarm is open" in queue("active", "q").stderr
-    client.publish([{"n": 1, "v": 2}, {"n": 1, "v": 1}, {"n": 2}])
+    client.publish({"n": 1, "v": 2})
+    client.publish([{"n": 1, "v": 1}, {"n": 2}])
     shown = " ".join(queue("show", "q").stdout.split())
     assert "until the cooldown ends" in shown and "1 late, 1 without order" in shown
     assert {row.split()[-1] for row in queue("active", "q").stdout.splitlines()[2:]} == {"1", "2"}
