@@ -58,6 +58,14 @@ def test_a_stored_webhook_refuses_unless_it_is_personal(tmp_path, caplog, change
     assert caplog.text.count("the webhook q in the tenant default now refuses") == refuses
 
 
+def test_a_stored_digest_keeps_only_what_was_waiting_from_being_retested(tmp_path):
+    store_queue(tmp_path, {"settings": {"owners": ["ann"], "digest_s": 60}})
+    assert [queue.defined.moved_through for queue in queues_after_start(tmp_path)] == [3]
+    with OutboxDriver(tmp_path) as driver:
+        driver.publish("later", [4])
+    assert [queue.defined.moved_through for queue in queues_after_start(tmp_path)] == [3]
+
+
 @pytest.mark.parametrize(
     ("changes", "account", "is_personal"),
     [

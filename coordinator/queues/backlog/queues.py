@@ -25,6 +25,8 @@ NO_ACCOUNT = ""
 NO_SECRET = "restored without its secret and header values; first rotate the secret and set the headers"
 NO_URL = "restored without its secret and the path of its URL; put it again with the whole URL"
 """Why a webhook from a backup without credentials is suspended."""
+ALL_WAITING = -1
+"""As `moved_through`, until the start has read the queue's records and so knows its last sequence."""
 MARKED_ORDER = "m"
 """Begins an `order_token` unless 0.4.0 made it, which did not store in which forms the times have come."""
 _Key = TypeVar("_Key")
@@ -70,6 +72,7 @@ class Definition(msgspec.Struct, frozen=True):
         An account that is bound to `sole_owner` has made or changed it. Unset if 0.2.0 or earlier stored it.
     moved_through : int
         The last sequence from before the outbox was moved to another change log, whose handles differ.
+        Notifications up to it are not retested; `queue_migration` uses that too.
     has_foreign_pairs : bool
         It may remember alerts from another change log.
     order_token : str

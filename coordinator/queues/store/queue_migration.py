@@ -1,7 +1,8 @@
 """Decides what a stored queue does when it is full, where an earlier release did not record the choice.
 
 Release 0.2.0 did not store whether a user's own account had put a queue. Up to 0.8.0, a webhook dropped its
-oldest notifications by default, and that default was stored as if someone had chosen it.
+oldest notifications by default, and that default was stored as if someone had chosen it. A digest without
+a key also delivered the matches of removed subscriptions then, and an upgrade takes nothing out of a queue.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from collections.abc import Mapping
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from pubsub_cluster.coordinator.queues.backlog.queues import Definition
+from pubsub_cluster.coordinator.queues.backlog.queues import ALL_WAITING, Definition
 from pubsub_cluster.coordinator.queues.store.outbox_store import OutboxStore
 from pubsub_cluster.system.log_setup import event
 
@@ -32,11 +33,16 @@ def migrate_full_queue_policies(outbox: OutboxStore, bound: Mapping[str, tuple[s
             continue
         owner, webhook = (old.tenant, old.sole_owner), old.settings.webhook
         is_own_target = webhook is None or bound.get(old.url_account or "") == owner
+        new = replace(old, is_on_full_chosen=True)
+        if not old.is_on_full_chosen and old.settings.key is None and old.settings.is_digest:
+            new = replace(new, moved_through=ALL_WAITING)
         if old.is_bound is UNSET and owner in owners and is_own_target:
-            changed.append(replace(old, is_bound=True))  # it stays personal after the account is revoked
+            new = replace(new, is_bound=True)  # it stays personal after the account is revoked
         elif _drops_by_old_default(old):
-            changed.append(replace(old, settings=replace(old.settings, on_full="refuse")))
+            new = replace(new, settings=replace(old.settings, on_full="refuse"))
             refusing.append((old.tenant, row.name))
+        if new != old:
+            changed.append(new)
     outbox.add_queues(changed)
     for tenant, name in refusing:
         log.warning(
