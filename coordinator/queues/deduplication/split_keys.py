@@ -45,7 +45,7 @@ def joining(alerts: Alerts, states: I8, moves: Sequence[tuple[int, int]]) -> Dec
     names = hash_of(alerts.key, alerts.queue, alerts.handles())
     kept = best_first[np.unique(names[best_first], return_index=True)[1]]
     after = Alerts.padded(alerts.key, alerts.rule, alerts.queue)
-    for column, stored in zip(after[3:], alerts[3:], strict=True):
-        column[kept] = stored[kept]
+    for name in Alerts._fields[3:]:
+        getattr(after, name)[kept] = getattr(alerts, name)[kept]
     before = alerts._replace(sequence=alerts.sequence * np.isin(states, IN_DIGEST))
     return NO_DECISION._replace(before=before, after=after, digested=np.full(alerts.size, NO_MATCH))
