@@ -23,7 +23,7 @@ class Omissions:
     settings : dict of str to list of dict
         By path, the lines of each file that was skipped as settings, read as rules.
     is_started : bool
-        An item has been taken, so whoever iterates now misses it.
+        Iteration has begun, so a second reader would not get the first items.
     """
 
     error: PubSubError | None = None
