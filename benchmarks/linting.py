@@ -24,7 +24,7 @@ WORKLOADS = {
     "conjunctions": "city = 'c{}' AND rooms = {} AND price < {}",
     "two-sided ranges": "city = 'c{}' AND price > {} AND price < 100{}",
     "disjunctions": "city = 'c{}' AND (rooms = {} OR price < {})",
-    "a warning each": "city LIKE 'c{}%' AND rooms = {} AND price < {}",
+    "a warning each": "city{} > now AND rooms = {} AND price < {}",
 }
 
 

@@ -60,6 +60,9 @@ def list_(
     set and enabled. Unset fields are omitted. An unknown id is reported on standard error, with --json also
     as an object with "id" and "error", and the exit code is 1.
 
+    A stored rule that would now be refused as a mistake is printed in a spelling that confirms its meaning,
+    with a note on standard error.
+
     Concurrent changes may or may not appear. Use `backup` for a consistent snapshot.
 
     \b
@@ -70,8 +73,11 @@ def list_(
     """
     if expired and ids:
         raise click.UsageError("--expired cannot be combined with ids.")
+    from pubsub_cluster.cli.data.stored_mistakes import Confirmer  # imports NumPy
+
     is_complete = True
     with connect() as client:
+        confirmer = Confirmer(client)
         asked: Iterable[str] = ids
         if not ids and set_name is not None and not expired:
             asked = client.set_members(set_name)
@@ -82,7 +88,7 @@ def list_(
             for name, description in found:
                 if not isinstance(description, PubSubError):
                     if owner in (None, description["owner"]) and set_name in (None, description["set"]):
-                        lines.append(line_of(description))
+                        lines.append(line_of(confirmer.confirmed(description)))
                 elif ids or not isinstance(
                     description, UnknownIdError
                 ):  # else it was removed since it was listed

@@ -145,19 +145,17 @@ class SetChange:
                 self.ahead.append(Ahead([item for _, item in part.put], self._registry.staging.schema))
             return
         digest, item = self._decoded[0]
-        body = item.body()
+        body, staging = item.body(), self._registry.staging
         try:
             if not isinstance(item.id, str):
                 raise ExpressionError("a subscription in a set needs a text as its id", seen=body.get("id"))
-            compiled = self._registry.staging.compile(body)
+            compiled = staging.compile(body)
             record = record_of(body, self._registry.limits)
-            found = self._registry.linter.check(*compiled, record.valid_from, record.valid_until)
+            name = qualified(self._tenant, item.id)
+            found = staging.findings_of(name, *compiled, record.valid_from, record.valid_until)
             if record.clear_when is not None:
                 owner = qualified(self._tenant, record.owner)
-                found = [
-                    *found,
-                    *self._registry.staging.check_condition(record.clear_when, owner, compiled.form),
-                ]
+                found = [*found, *staging.check_condition(name, record.clear_when, owner, compiled.form)]
             for code, message in found:
                 self._warning_counts[code] += 1
                 if self._warning_counts[code] <= REPORTED_MAX:

@@ -13,6 +13,7 @@ from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.detection.detector import Answer
 from pubsub_cluster.detection.event_form import Event
 from pubsub_cluster.detection.rules import RuleBook
+from pubsub_cluster.language.lint.written import confirm
 from pubsub_cluster.language.syntax.json_form import expression_to_json
 
 if TYPE_CHECKING:
@@ -33,10 +34,11 @@ class EngineMatcher:
     def __init__(self, engine: Engine, book: RuleBook) -> None:
         self._engine = engine
         self._position: dict[int, int] = {}
-        position = 0
+        position, tags_times = 0, bool(book.schema.attributes)
         while position < len(book.rules):
             try:
-                made = engine.subscribe(expression_to_json(book.expressions[position]))
+                # The linter has seen each rule as it was written.
+                made = engine.subscribe(confirm(expression_to_json(book.expressions[position]), tags_times))
             except PubSubError as error:
                 book.without(position, error)
                 continue

@@ -38,7 +38,7 @@ STEPS_PER_S = 2_000_000
 class Candidate:
     """A subscription under test, and its counts so far. Raises `CallerError` if it is invalid.
 
-    `expression` is the text or JSON form, encoded as JSON.
+    `expression` is the text or JSON form, encoded as JSON. `is_stored` is as in `Linter.check`.
     """
 
     def __init__(
@@ -47,9 +47,10 @@ class Candidate:
         schema: Schema,
         limits: Limits,
         window: tuple[int | None, int | None] = (None, None),
+        is_stored: bool = False,
     ) -> None:
         self.form = compile_within_budget(expression, schema, limits)
-        self.findings = Linter(schema).check(self.form, expression, *window)
+        self.findings = Linter(schema).check(self.form, expression, *window, is_stored)
         self.tree = tree = expression_from_any(decoded(expression), limits)
         self.names = names_in(tree)
         self.operands = tree.children[:CONDITIONS_MAX] if isinstance(tree, And | Or) else ()

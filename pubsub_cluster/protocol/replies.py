@@ -41,6 +41,7 @@ class Greeting(TypedDict):
     compiling: bool
     working: bool
     losses: int
+    injected_clock: bool
 
 
 class Pong(TypedDict, total=False):

@@ -7,8 +7,9 @@ same one, and pay for it once.
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import NamedTuple
 
-from pubsub_cluster.base.errors import CallerError
+from pubsub_cluster.base.errors import CallerError, ExpressionError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.base.recent_cache import RecentCache
 from pubsub_cluster.base.tenants import MARK
@@ -26,14 +27,18 @@ KEPT_MAX, KEPT_SIZE_BYTES_MAX = 4_096, 4 << 20
 _NEVER = Finding(NEVER.code, "no event can satisfy it, so a match never ends.")
 
 
+class _Checked(NamedTuple):
+    findings: tuple[Finding, ...]
+    form: NormalForm
+    mistake: ExpressionError | None  # only a stored condition may have one
+
+
 class ClearConditions:
     """Remembers the latest conditions that are valid under a linter's schema. Not thread-safe."""
 
     def __init__(self, linter: Linter) -> None:
         self._linter = linter
-        self._valid: RecentCache[tuple[tuple[Finding, ...], NormalForm]] = RecentCache(
-            KEPT_MAX, KEPT_SIZE_BYTES_MAX
-        )
+        self._valid: RecentCache[_Checked] = RecentCache(KEPT_MAX, KEPT_SIZE_BYTES_MAX)
 
     def check(
         self,
@@ -41,18 +46,24 @@ class ClearConditions:
         form_of: Callable[[bytes], Form],
         owner: str = DEFAULT_OWNER,
         rule: Form | None = None,
+        is_stored: bool = False,
     ) -> tuple[Finding, ...]:
-        """Return the warnings for a condition; `form_of` compiles a new one, and raises `CallerError`."""
+        """Return the warnings for a condition; `form_of` compiles a new one.
+
+        Raises `CallerError` as `form_of` and `Linter.check` do.
+        """
         if condition is None:
             return ()
-        found, form = self._alone(condition, form_of, owner)
+        found, form, mistake = self._alone(condition, form_of, owner)
+        if mistake is not None and not is_stored:
+            raise about_clear_when(
+                ExpressionError(mistake.condition, remedy=mistake.remedy, **mistake.fields)
+            )
         if rule is not None and implies(form, unnumbered(rule)):
             found += (Finding(IMPLIES_RULE.code, IN_CLEAR_WHEN + IMPLIES_RULE.message),)
         return found
 
-    def _alone(
-        self, condition: bytes, form_of: Callable[[bytes], Form], owner: str
-    ) -> tuple[tuple[Finding, ...], NormalForm]:
+    def _alone(self, condition: bytes, form_of: Callable[[bytes], Form], owner: str) -> _Checked:
         key = condition, owner.startswith(MARK)
         if (known := self._valid.get(key)) is not None:
             return known
@@ -61,13 +72,16 @@ class ClearConditions:
             owned_form(form, owner)  # refuses the attribute that is reserved in a named tenant
         except CallerError as error:
             raise about_clear_when(error) from None
-        linted = [_NEVER if one == NEVER else one for one in self._linter.check(form, condition)]
+        mistake = None
+        try:
+            linted = [_NEVER if one == NEVER else one for one in self._linter.check(form, condition)]
+        except ExpressionError as error:
+            linted, mistake = [], error.detached()
         linted += [READ_AS_WORDS] * is_read_as_words(condition)
         found = tuple([Finding(code, IN_CLEAR_WHEN + text) for code, text in linted if code != COST_CODE])
         # The last one stays whatever its size, so that its answer does not compile it again.
-        self._valid.add(
-            None, key, known := (found, unnumbered(form)), min(len(condition), KEPT_SIZE_BYTES_MAX)
-        )
+        known = _Checked(found, unnumbered(form), mistake)
+        self._valid.add(None, key, known, min(len(condition), KEPT_SIZE_BYTES_MAX))
         return known
 
 

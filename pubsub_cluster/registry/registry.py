@@ -262,7 +262,7 @@ class Registry:
         answer: Answer = {"ok": True, "id": change.subscription_id, "handle": change.handle}
         if change.expression is not None:
             answer = self.staging.answer_of(
-                change, self.staging.expressions.stored_form_of(change.expression)
+                change, self.staging.expressions.stored_form_of(change.expression), is_stored=True
             )
             answer["revision"] = change.version
         return answer
@@ -582,7 +582,7 @@ class Registry:
             try:
                 form = owned_form(form_of(change.expression or b""), change.owner)
                 if change.clear_when is not None:
-                    self.staging.conditions.check(change.clear_when, form_of)
+                    self.staging.conditions.check(change.clear_when, form_of, is_stored=True)
                 waiting.append(change)
                 forms.append(form if change.enabled else PAUSED)
                 if len(waiting) == REPLAY_GROUP:

@@ -21,6 +21,7 @@ from msgspec.structs import replace
 
 from pubsub_cluster.base.budget import Budget, NotQuick, QuickBudget
 from pubsub_cluster.base.errors import (
+    CallerError,
     DuplicateIdError,
     ExpressionError,
     LimitError,
@@ -36,6 +37,7 @@ from pubsub_cluster.language.checks.storage import has_check
 from pubsub_cluster.language.compiler.vocabulary import NumberedForm
 from pubsub_cluster.language.lint.findings import SET_CODE, Finding, findings_to_json
 from pubsub_cluster.language.lint.linter import Linter
+from pubsub_cluster.language.lint.mistakes import is_mistake
 from pubsub_cluster.language.lint.rules import NEVER
 from pubsub_cluster.language.names import check_name
 from pubsub_cluster.language.predicate import NormalForm
@@ -52,6 +54,7 @@ from pubsub_cluster.language.subscription import (
     ExpressionReader,
     Form,
     compile_within_budget,
+    decoded,
     owned_form,
 )
 from pubsub_cluster.protocol.change_items import ChangeItem
@@ -108,6 +111,11 @@ def _stored(error: Exception) -> Exception:
 
 def _clause_count(form: Form) -> int:
     return len((form.arrangement if isinstance(form, NumberedForm) else form).clauses or ())
+
+
+def _is_same(expression: bytes, stored: bytes | None) -> bool:
+    """Return whether two encoded expressions differ at most in the spacing and order of JSON."""
+    return stored is not None and (expression == stored or decoded(expression) == decoded(stored))
 
 
 def body_of(item: Any, keys: frozenset[str]) -> dict[str, Any]:
@@ -278,26 +286,50 @@ class Staging:
         self.linter.clock_us = before.clock_us
         self.conditions = ClearConditions(self.linter)
 
-    def answer_of(self, change: Change, form: Form) -> Answer:
-        """Return the result of a subscribe or update."""
+    def answer_of(self, change: Change, form: Form, is_stored: bool = False) -> Answer:
+        """Return the result of a subscribe or update that is not staged yet, or else `is_stored`.
+
+        Raises what `findings_of` does.
+        """
         answer = {
             "ok": True,
             "id": change.subscription_id,
             "handle": change.handle,
             "clauses": _clause_count(form),
         }
-        found = self.linter.check(form, change.expression or b"", change.valid_from, change.valid_until)
+        expression, start, end = change.expression or b"", change.valid_from, change.valid_until
+        if is_stored:
+            found = self.linter.check(form, expression, start, end, is_stored=True)
+        else:
+            found = self.findings_of(change.subscription_id, form, expression, start, end)
         answer["never"] = NEVER in found
         if change.clear_when is not None:
             found = [
                 *found,
                 *self.conditions.check(
-                    change.clear_when, self.expressions.stored_form_of, change.owner, form
+                    change.clear_when, self.expressions.stored_form_of, change.owner, form, is_stored=True
                 ),
             ]
         if found:
             answer["warnings"] = findings_to_json(found)
         return answer
+
+    def findings_of(
+        self, name: str, form: Form, expression: bytes, valid_from: int | None, valid_until: int | None
+    ) -> Sequence[Finding]:
+        """Return the warnings; raise for a mistake, unless the subscription `name` has it already."""
+        try:
+            return self.linter.check(form, expression, valid_from, valid_until)
+        except CallerError:
+            if (live := self.find(name)) is None:
+                raise
+        if not _is_same(expression, self._expression(name)):
+            self.linter.check(form, expression)
+        self.linter.check_window(
+            None if valid_from == live.valid_from else valid_from,
+            None if valid_until == live.valid_until else valid_until,
+        )
+        return self.linter.check(form, expression, valid_from, valid_until, is_stored=True)
 
     def subscribe_many(self, items: Sequence[Any]) -> list[tuple[Change, Answer] | Exception]:
         """Stage new subscriptions, each as `subscribe` does.
@@ -453,7 +485,7 @@ class Staging:
         try:
             answers = self._answers_of(changes, forms, is_default)
         except Exception:
-            return []  # one by one, an internal error fails only its item
+            return []  # one by one, a mistake or an internal error fails only its item
         refusals = self._drop_refused(changes)
         forms = list(filter(None, plain.owned[part]))
         del forms[len(changes) :], answers[len(changes) :]
@@ -530,7 +562,7 @@ class Staging:
         name = self._new_id(record.id, handle, record.owner)
         form, expression = compiled or self.compile(body)
         if compiled is None and record.clear_when is not None:
-            self.check_condition(record.clear_when, record.owner)
+            self.check_condition(name, record.clear_when, record.owner)
         return _change_of(self.next_version, SUBSCRIBE, handle, name, expression, record, member), form
 
     def first_change(
@@ -610,7 +642,7 @@ class Staging:
             body = {"expr": msgspec.Raw(self._expression(name))}
         form, expression = compiled or self.compile(body)
         if compiled is None and record.clear_when is not None:
-            self.check_condition(record.clear_when, record.owner)
+            self.check_condition(name, record.clear_when, record.owner)
         if "join" in body:
             member = _member_of(body["join"])
             if live.member is not None and live.member[0] != member[0]:
@@ -634,6 +666,7 @@ class Staging:
 
     def _stage_row(self, change: Change, form: Form, is_linted: bool) -> Answer:
         stored = owned_form(form, change.owner)  # also of a paused one, so that resuming it cannot fail
+        answer = {} if is_linted else self.answer_of(change, form)
         if not change.enabled:
             stored = PAUSED
         reserved = changes_bound([change], [stored])
@@ -644,7 +677,7 @@ class Staging:
             self.reserved = CatalogueCounts(*map(sub, self.reserved, reserved))
             raise
         self._reservations.append((change.version, reserved))
-        return {} if is_linted else self.answer_of(change, form)
+        return answer
 
     def _stage(self, change: Change, form: Form | None) -> None:
         if self.guard is not None:
@@ -721,11 +754,24 @@ class Staging:
         form = self.expressions.supported(self.pace.compile(expression, self.schema, self.limits))
         return Compiled(form, expression)
 
-    def check_condition(self, condition: bytes, owner: str, rule: Form | None = None) -> Sequence[Finding]:
-        """Validate a ``clear_when`` and return its warnings; raises what `compile` does."""
-        return self.conditions.check(
-            condition, lambda one: self.compile({"expr": msgspec.Raw(one)}).form, owner, rule
-        )
+    def check_condition(
+        self, name: str, condition: bytes, owner: str, rule: Form | None = None
+    ) -> Sequence[Finding]:
+        """Validate a ``clear_when`` and return its warnings; raises what `compile` and `findings_of` do."""
+
+        def form_of(one: bytes) -> Form:
+            return self.compile({"expr": msgspec.Raw(one)}).form
+
+        try:
+            return self.conditions.check(condition, form_of, owner, rule)
+        except CallerError as error:
+            if (
+                not is_mistake(error)
+                or not (live := self.find(name))
+                or not _is_same(condition, live.clear_when)
+            ):
+                raise
+        return self.conditions.check(condition, form_of, owner, rule, is_stored=True)
 
     def _quick_form(self, given: Any, expression: bytes) -> Form:
         reader = self.expressions

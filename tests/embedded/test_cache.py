@@ -21,7 +21,7 @@ RULES = [
     't CONTAINS WORDS "runs {1}" STEMMED "english"',
     "ANY c (@ > {0} AND @ < {1})",
     't BETWEEN "é{0}" AND "é{1}x"',
-    "a = b",
+    "a = `b`",
 ]
 
 

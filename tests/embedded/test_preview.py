@@ -22,7 +22,7 @@ EVENT = {
     [
         ("pirce > 100", "Did you mean `price`"),
         ("age = 30", "Did you mean `user.age`"),
-        ("price > '100'", "holds the number 120"),
+        ("price > STRING '100'", "holds the number 120"),
         ("zip = 10115", "holds the string"),
         ("active = 'true'", "holds the boolean"),
         ("ANY user (age = '30')", "`user.age` holds the number"),

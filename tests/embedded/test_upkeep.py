@@ -168,7 +168,7 @@ def test_threads_get_their_own_answers(background, request, monkeypatch) -> None
 @pytest.mark.usefixtures("interpreted")
 def test_a_large_event_goes_to_the_index() -> None:
     engine = Engine()
-    engine.subscribe("a = b", id="s")
+    engine.subscribe("a = `b`", id="s")
     for size, generation in ((10, 0), (3_000, 1)):
         assert engine.match({"a": list(range(size)), "b": list(range(0, -size, -1))}) == ["s"]
         assert engine.generation == generation

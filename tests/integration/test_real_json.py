@@ -14,7 +14,7 @@ pytestmark = pytest.mark.cluster
 
 RULES = [
     "k = 1",
-    "x = y",
+    "x = `y`",
     "x < y",
     "x = 18446744073709551616.0",
     "x != 18446744073709551616.0",

@@ -10,27 +10,17 @@ import pytest
 from pubsub_cluster import Attribute, Engine, Schema, SubscriptionWarning, attr
 from pubsub_cluster.language.lint.findings import COST_CODE
 from pubsub_cluster.language.lint.linter import lint
-from tests.support.manual import before, section
+from tests.support.manual import section
 
-GUIDE = before("guides/checking", "What rules cost") + section("guides/checking", "Reference: warnings")
+GUIDE = section("guides/checking", "Reference: warnings")
 SCHEMA = Schema((Attribute("seen", "timestamp"), Attribute("labels", "string")))
 MISTAKES = [
     *re.findall(r"(?m)^\| `(\w+)` \| `([^`]+)` \|", GUIDE),
-    *[("sql_wildcard", text) for text in ("a LIKE 'B_rlin'", "a NOT LIKE 'shop.%'", "ALL x (a LIKE 'b%')")],
-    *[("bare_word", f"a != {word}") for word in ("None", "$200", "budget-10", "CURRENT_TIMESTAMP")],
-    ("bare_word", "ANY items (sku = abc)"),
-    ("interval_as_list", "city in ['Amster]dam', 'Paris']"),
+    *[("bare_word", text) for text in ("a > now", "src_ip = dst_ip", "user.id != ownerId")],
     *[
         ("stray_word", text)
-        for text in ("Alerts", "bike or car", "(a = 'b' || c) AND d > 1", "ANY x (a = 'b' OR c)")
+        for text in ("alerts", "bike or car", "(a = 'b' || c) AND d > 1", "ANY x (a = 'b' OR c)")
     ],
-    ("path_escape", r"ALL x (a = 'C:\temp')"),
-    ("number_as_string", "ALL x (a > '10')"),
-    ("odd_name", "ALL x (a: = 1)"),
-    ("repeated_scope", "ANY tags (tags = 'a')"),
-    ("odd_name", "$.price > 100"),
-    ("timestamp_as_string", "ts < '2026-03-05 12:00:00'"),
-    ("timestamp_unit", "seen > 1767225600"),
     ("contradiction", "city = 'a' AND city = 'b'"),
     ("contradiction", "a >= 1 AND a < 1 AND (b = 1 OR c = 1)"),
 ]
@@ -59,9 +49,9 @@ def test_each_mistake_gets_its_finding(code: str | None, text: str) -> None:
 
 def test_a_bulk_call_warns_once_per_kind_at_the_caller() -> None:
     conditions = [
-        attr("a").like("x%"),
-        attr("a").like("y%"),
-        attr("a") > "1",
+        (attr("a") > 2) & (attr("a") < 1),
+        (attr("b") > 2) & (attr("b") < 1),
+        attr("a").is_in([]),
         (attr("a") == attr("b")) & (attr("c") == 1),
     ]
     with pytest.warns(SubscriptionWarning) as caught:
@@ -69,23 +59,26 @@ def test_a_bulk_call_warns_once_per_kind_at_the_caller() -> None:
     assert [each.filename for each in caught] == [__file__] * 2
 
 
+def test_a_past_window_gets_a_warning_unless_the_clock_is_injected() -> None:
+    with pytest.warns(SubscriptionWarning, match="expired"):
+        Engine().subscribe("a = 1", valid_until="2001-01-01")
+    assert not Engine(injected_clock=True).subscribe("a = 1", valid_until="2001-01-01").warnings
+
+
+@pytest.mark.parametrize("around", ["{}", "a = 1 AND {}", "{} OR a = 1", "ALL x ({})"])
 @pytest.mark.parametrize(
-    ("window", "text"),
+    ("test", "count"),
     [
-        ({"valid_until": 1893456000}, "1970.*microseconds"),
-        ({"valid_from": 1893456000_000}, "1970"),
-        ({"valid_from": 1893456000 * 10**9}, "years away"),
-        ({"valid_until": "2001-01-01"}, "expired"),
+        *[(test, 1) for test in (r"'\bcafé\b'", r"'\b(café|tea)\b'", r"'(?i)\b(?:oil|énergi)'")],
+        *[(test, 0) for test in (r"'\bcafés\b'", r"'\bcafé\b' IGNORE ACCENTS", r"r'é\\b'")],
     ],
 )
-def test_valid_windows_give_no_warning(window: dict[str, Any], text: str) -> None:
-    with pytest.warns(SubscriptionWarning, match=text):
-        Engine().subscribe("a = 1", **window)
-    assert not Engine(injected_clock=True).subscribe("a = 1", **window).warnings
+def test_a_word_boundary_at_a_letter_outside_ascii_gets_a_warning(test: str, count: int, around: str) -> None:
+    assert [one.code for one in lint(around.format(f"t MATCHES {test}"))] == ["ascii_boundary"] * count
 
 
 def test_messages_escape_control_characters() -> None:
-    (finding,) = lint("`\x1b[2J` = b")
+    (finding,) = lint("`\x1b[2J` > b")
     assert finding.message.isprintable()
 
 

@@ -73,6 +73,6 @@ def test_the_warning_is_shown_once_per_call_and_never_raised() -> None:
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("error")
         Engine().subscribe_many({"expr": f"a != {number}"} for number in range(100))
-        with pytest.raises(SubscriptionWarning, match="sql_wildcard"):
-            Engine().subscribe("a LIKE 'bike%'")
+        with pytest.raises(SubscriptionWarning, match="contradiction"):
+            Engine().subscribe("a > 2 AND a < 1")
     assert [(one.category, one.filename) for one in caught] == [(SubscriptionWarning, __file__)]

@@ -7,13 +7,13 @@ from typing import Any
 
 import pytest
 
-from pubsub_cluster import Schema, SubscriptionWarning
+from pubsub_cluster import CallerError, Schema, SubscriptionWarning
 
 
 def test_each_kind_is_reported_with_its_first_line(spark: Any, tmp_path: Path) -> None:
     from pubsub_cluster.pipeline.prepare.subscriptions import prepare_subscriptions
 
-    (rules := tmp_path / "rules.ndjson").write_text("a = 1\ncity = Berlin\ncity = Paris\n")
+    (rules := tmp_path / "rules.ndjson").write_text("a = 1\ncity > Berlin\ncity > Paris\n")
     with pytest.warns(SubscriptionWarning, match=r"rules.ndjson:2: .*Berlin.*\(2 in all\) \[bare_word\]"):
         assert prepare_subscriptions(spark, [str(rules)], Schema(), str(tmp_path / "out")).written == 3
 
@@ -21,9 +21,26 @@ def test_each_kind_is_reported_with_its_first_line(spark: Any, tmp_path: Path) -
 def test_a_build_reports_each_kind_with_its_first_id(spark: Any, tmp_path: Path) -> None:
     from pubsub_cluster.pipeline.build.job import build
 
-    rows = spark.sql("values ('a', 'k = 1'), ('c', 'city = Paris'), ('b', 'city = Berlin') as t(id, expr)")
+    rows = spark.sql("values ('a', 'k = 1'), ('c', 'city > Paris'), ('b', 'city > Berlin') as t(id, expr)")
     with pytest.warns(SubscriptionWarning, match=r"'b': .*Berlin.*\(2 in all\) \[bare_word\]"):
         assert build(rows, tmp_path / "layout").subscriptions == 3
+
+
+def test_a_mistyped_rule_is_refused_and_a_confirmed_one_is_built(spark: Any, tmp_path: Path) -> None:
+    from pubsub_cluster.pipeline.build.job import build
+    from pubsub_cluster.pipeline.prepare.subscriptions import prepare_subscriptions
+
+    (rules := tmp_path / "rules.ndjson").write_text("city = Berlin\nprice > STRING '100'\n`$.a` = 1\n")
+    assert prepare_subscriptions(spark, [str(rules)], Schema(), str(tmp_path / "out")).written == 2
+    prepared = spark.read.parquet(str(tmp_path / "out" / "subscriptions"))
+    assert build(prepared, tmp_path / "layout", strict=True).subscriptions == 2
+    rows = spark.sql("values ('a', 'k = 1'), ('b', 'city = Berlin') as t(id, expr)")
+    with pytest.raises(CallerError, match="Berlin"):
+        build(rows, tmp_path / "layout", strict=True)
+    assert (
+        build(rows.selectExpr("*", "ascii(id) as handle"), tmp_path / "layout", strict=True).subscriptions
+        == 2
+    )
 
 
 def test_the_column_enabled_is_read_alike_from_files_and_frames(spark: Any, tmp_path: Path) -> None:

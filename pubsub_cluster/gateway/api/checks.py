@@ -88,7 +88,7 @@ async def explain(request: Request, caller: CurrentCaller, body: ExplainRequest)
         }
     async with evaluation_turn(request):
         schema, limits, _ = await caller.client.sample()
-        about |= await asyncio.to_thread(_explained, written, body.event, schema, limits)
+        about |= await asyncio.to_thread(_explained, written, body.event, schema, limits, body.id is not None)
     if body.id is not None:
         with contextlib.suppress(LimitError):  # too large to send, but its conditions can be shown
             if queues := await caller.client.explain_queues(body.id, body.event, holds=about["holds"]):
@@ -112,10 +112,12 @@ async def evaluation_turn(request: Request) -> AsyncIterator[None]:
         lock.release()
 
 
-def _explained(written: Any, event: dict[str, Any], schema: Schema, limits: Limits) -> dict[str, Any]:
+def _explained(
+    written: Any, event: dict[str, Any], schema: Schema, limits: Limits, is_stored: bool
+) -> dict[str, Any]:
     from pubsub_cluster.preview.run import STEPS_PER_S, Candidate  # slow: loads the tuner's cost model
 
-    candidate = Candidate(expression_json(written), schema, limits)
+    candidate = Candidate(expression_json(written), schema, limits, is_stored=is_stored)
     payload = payload_from_dicts([event])
     [values] = flat_events(payload, schema, limits)
     if isinstance(values, EventError):

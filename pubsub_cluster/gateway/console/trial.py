@@ -151,7 +151,10 @@ class Trial:
             return [expression_from_any(item["expr"], self.limits) for item in items]
         from pubsub_cluster.preview.run import STEPS_PER_S, Candidate  # slow: loads the tuner's cost model
 
-        candidates = [Candidate(expression_json(item["expr"]), self.schema, self.limits) for item in items]
+        candidates = [
+            Candidate(expression_json(item["expr"]), self.schema, self.limits, is_stored=True)
+            for item in items
+        ]
         steps = sum(candidate.steps(longest) for candidate in candidates)
         remedy = "Shorten the event's lists, or use `pubsub-cluster explain`."
         check_limit(

@@ -26,6 +26,7 @@ from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.compiler.arrangement import AND, ATOM, END, NOT, OR
 from pubsub_cluster.language.compiler.canonical import Literal, canonical_literal
 from pubsub_cluster.language.expression import And, Atom, Constant, Expression, Modifiers, Not, Operator, Or
+from pubsub_cluster.language.lint.written import number_mistake
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.language.syntax.text_lexer import BARE_NAME, NUMBER, WORD_END, number_of, unquoted
@@ -70,6 +71,7 @@ _CONNECTIVES: Final = rf"(?:[\s()]|{_keyword('and', 'or')}|{_keyword('not')}(?!\
 _pieces: Final = re.compile(rf"({_CONNECTIVES})({_UNGROUPED})|(.+)", re.VERBOSE | re.DOTALL).findall
 _parts: Final = re.compile(_PREDICATE, re.VERBOSE | re.DOTALL).fullmatch
 _values: Final = re.compile(_VALUE, re.DOTALL).findall
+_is_doubtful: Final = re.compile(r"\A0|,(?:\s*0|\d{3})").search
 _OPERATORS: Final = {operator.value: operator for operator in Operator} | {"<>": Operator.NE}
 
 
@@ -126,6 +128,10 @@ class TextCutter:
         if lo:
             return Atom(attribute, Operator.BETWEEN, lo=_constant(lo), hi=_constant(hi))
         operator = _OPERATORS[" ".join((test or member or leading or trailing).lower().split())]
+        if (
+            _is_doubtful(values) if values else value and value[0] == "0" and value.isdigit()
+        ) and number_mistake(spelling):
+            return None  # the linter reads the text only of rules that take the general path
         constants = _members(values) if operator in WITH_LIST else _constant(value) if value else None
         if modifiers:
             return Atom(attribute, operator, constants, **_modifiers(modifiers))

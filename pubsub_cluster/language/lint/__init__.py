@@ -1,5 +1,5 @@
-"""Warnings about subscriptions that are valid but probably do not mean what their author intended.
+"""Refuses rules that cannot mean what was typed, and warns about those that probably do not.
 
-Start with `linter`; `rules` has the checks of meaning, `unindexed` finds slow conditions, and `findings` has
-the result type.
+Start with `linter`. `rules` checks compiled predicates, `mistakes` their strings, and `written` the source.
+`unindexed` finds slow conditions, and `findings` has the type of a warning.
 """

@@ -20,17 +20,12 @@ ADVICE_CODES = frozenset(
         EXCHANGED_CODE,
         UNREAD_CODE,
         COST_CODE,
-        "ascii_boundary",
         CLEAR_CODE,
         SET_CODE,
-        "field_value",
-        "network_as_string",
-        "open_repeat",
-        "pattern_path",
         "search_syntax",
     }
 )
-"""These never make a call or a command fail, so that rules which passed an earlier release still pass."""
+"""These never make a call or a command fail, because the rule may well be right."""
 
 
 class Finding(NamedTuple):
@@ -39,7 +34,7 @@ class Finding(NamedTuple):
     Attributes
     ----------
     code : str
-        A stable name for the kind of mistake, such as ``sql_wildcard``.
+        A stable name for the kind of mistake, such as ``empty_range``.
     message : str
         The cause and the remedy.
     """

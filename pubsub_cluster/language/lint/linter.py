@@ -1,15 +1,17 @@
-"""Runs the checks of `rules` on a compiled subscription."""
+"""Runs the checks of `rules` on a compiled subscription: raises for a `Mistake`, and returns the warnings."""
 
 from __future__ import annotations
 
+import re
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import lru_cache
 from itertools import count, filterfalse, islice
 from typing import Any, TypeAlias, cast
 
 import msgspec
 
+from pubsub_cluster.base.errors import CallerError, WindowError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.areas import is_area
 from pubsub_cluster.language.checks.storage import (
@@ -21,21 +23,22 @@ from pubsub_cluster.language.checks.storage import (
 )
 from pubsub_cluster.language.compiler.canonical import canonical_literal
 from pubsub_cluster.language.compiler.normalise import never, normalise
-from pubsub_cluster.language.compiler.parts import SPELLING_SIZE_MAX
-from pubsub_cluster.language.compiler.vocabulary import NumberedForm, Vocabulary
+from pubsub_cluster.language.compiler.vocabulary import NumberedForm, Vocabulary, unnumbered
 from pubsub_cluster.language.dialects import SQL_DIALECTS, filters_in
 from pubsub_cluster.language.expression import (
     TEXT_OPERATORS,
     WORD_OPERATORS,
     And,
     Atom,
+    full_name,
     predicates_of,
     with_constants,
     with_full_names,
 )
-from pubsub_cluster.language.lint import rules, unindexed
+from pubsub_cluster.language.lint import rules, unindexed, written
 from pubsub_cluster.language.lint.areas import area_findings
 from pubsub_cluster.language.lint.findings import ADVICE_CODES, COST_CODE, Finding
+from pubsub_cluster.language.lint.mistakes import Mistake, is_mistake
 from pubsub_cluster.language.lint.searches import search_findings
 from pubsub_cluster.language.lint.selectors import MAY_DIFFER, dialect_findings
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind
@@ -58,7 +61,10 @@ _Subject: TypeAlias = str | bytes | int | None
 
 Any other predicate has its own number. None stands for one that is suspect, or not checked yet.
 """
+_Found: TypeAlias = Iterator[Finding | Mistake | None]
 _RANGE, _NUMBER = PredicateKind.RANGE, ValueKind.NUMBER
+# Each begins with a plain character, which makes the search several times as fast as one for either.
+_has_padding, _has_group = re.compile(rb"0(?<![\d.]0)\d\d").search, re.compile(rb",(?<=\d,)\d{3}").search
 
 
 def _system_clock_us() -> int:
@@ -83,7 +89,7 @@ class Linter:
         # By predicate number in the vocabulary:
         self._subjects: list[_Subject] = []
         self._span: Callable[[int], rules.Span | None]
-        self._findings: dict[int, Finding] = {}
+        self._suspects: set[int] = set()  # those with a finding about a constant
         self._weak: set[int] = set()  # those that may give the index nothing
         self._clean_names: set[str | None] = set()  # attributes whose ranges of numbers have no finding
         self._clean: set[Predicate] = set()
@@ -91,21 +97,49 @@ class Linter:
         self._outline = lru_cache(OUTLINES_MAX)(_outline)
 
     def check(
-        self, form: Form, expression: bytes, valid_from: int | None = None, valid_until: int | None = None
+        self,
+        form: Form,
+        expression: bytes,
+        valid_from: int | None = None,
+        valid_until: int | None = None,
+        is_stored: bool = False,
     ) -> Sequence[Finding]:
-        """Return the findings for a subscription; `expression` is its text or JSON form, encoded as JSON."""
+        """Return the warnings for a subscription; `expression` is its text or JSON form, encoded as JSON.
+
+        Raises
+        ------
+        ExpressionError, WindowError
+            It cannot mean what was typed. A subscription that `is_stored` stays valid.
+        """
+        try:
+            found = self._of_expression(form, expression)
+        except CallerError as error:
+            if not is_stored or not is_mistake(error):
+                raise
+            found = [rules.NEVER] * never(unnumbered(form))
+        if (valid_from is not None or valid_until is not None) and self.real_clock:
+            if not is_stored:
+                self.check_window(valid_from, valid_until)
+            if valid_until is not None and valid_until <= self.clock_us():
+                return [*found, rules.EXPIRED]
+        return found
+
+    def check_window(self, valid_from: int | None, valid_until: int | None) -> None:
+        """Raise `WindowError` for a new bound in the wrong unit."""
+        if self.real_clock and (mistake := rules.window_mistake(valid_from, valid_until)):
+            raise mistake.error(WindowError)
+
+    def _of_expression(self, form: Form, expression: bytes) -> Sequence[Finding]:
         found: Sequence[Finding] = ()
         if isinstance(form, NumberedForm):
             found = self._of_numbered(form, expression)
             if form.arrangement.has_syntax:
                 found = _with_searches(found, expression)
         elif self._clean_forms.get(expression) is not form:
-            found = _with_cost(_first(self._of_normal_form(form, expression)), form, expression)
+            found = _with_cost(_first(self._of_normal_form(form, expression), expression), form, expression)
             found = _with_searches(found, expression)
             if not found:
                 self.note_clean(form, expression)
-        if (valid_from is not None or valid_until is not None) and self.real_clock:
-            return [*found, *rules.window_findings(valid_from, valid_until, self.clock_us())]
         return found
 
     def note_clean(self, form: NormalForm, expression: bytes) -> None:
@@ -141,7 +175,7 @@ class Linter:
 
     def _follow(self, vocabulary: Vocabulary) -> None:
         if vocabulary is not self._vocabulary:
-            self._vocabulary, self._subjects, self._findings = vocabulary, [], {}
+            self._vocabulary, self._subjects, self._suspects = vocabulary, [], set()
             self._weak, self._clean_names = set(), set()
             predicates, schema = vocabulary.predicates, self.schema
             self._span = lru_cache(SPANS_MAX)(lambda number: rules.span_of(predicates[number], schema))
@@ -151,7 +185,7 @@ class Linter:
         """Check the predicates that are new here, and return the subjects of all."""
         subjects = self._subjects
         for number in form.numbers:
-            if subjects[number] is None and number not in self._findings:
+            if subjects[number] is None and number not in self._suspects:
                 predicate = form.vocabulary.predicates[number]
                 is_numeric = predicate.kind is _RANGE and predicate.value_kind is _NUMBER
                 if is_numeric and predicate.attribute in self._clean_names:
@@ -159,8 +193,8 @@ class Linter:
                     continue
                 if not unindexed.is_key(predicate):
                     self._weak.add(number)
-                if finding := rules.constant_finding(predicate, self.schema):
-                    self._findings[number] = finding
+                if rules.constant_findings(predicate, self.schema):
+                    self._suspects.add(number)
                 elif rules.has_doubtful_name(predicate):
                     continue
                 elif predicate.text_operator in WORD_OPERATORS:
@@ -179,10 +213,10 @@ class Linter:
         subjects = self._checked_subjects(form)
         has_repeats = len(subjects) < len(numbers)
         found: Sequence[Finding] = ()
-        if None in subjects and self._is_simple_conjunction(form, expression):
-            found = _first(self._of_conjunction(form, expression))
+        if None in subjects and self._is_simple_conjunction(form):
+            found = _first(self._of_conjunction(form, expression), expression)
         elif None in subjects or (has_repeats and arrangement.has_negation and bytes in map(type, subjects)):
-            found = _first(self._of_normal_form(form.normal_form(), expression))
+            found = _first(self._of_normal_form(form.normal_form(), expression), expression)
         elif has_repeats and form.carrier is None:
             found = self._contradictions(form)
         if arrangement.always_at >= 0 and numbers[arrangement.always_at] not in self._weak:
@@ -192,11 +226,9 @@ class Linter:
                 return _with_cost(found, form.normal_form(), expression)
         return found
 
-    def _is_simple_conjunction(self, form: NumberedForm, expression: bytes) -> bool:
-        """Such a rule's warnings follow its atoms, and those of others are by kind, as in all releases."""
-        if not form.arrangement.is_plain or b" OR " in expression:
-            return False
-        if _is_text(expression) and max(map(len, decoded(expression).split(" AND "))) > SPELLING_SIZE_MAX:
+    def _is_simple_conjunction(self, form: NumberedForm) -> bool:
+        """Return whether the rule is just its predicates, so that its normal form need not be made."""
+        if not form.arrangement.is_plain:
             return False
         names = {form.vocabulary.predicates[number].attribute for number in form.numbers}
         return not self.schema.has_unique or len(names) == len(form.numbers)
@@ -210,9 +242,7 @@ class Linter:
         return [finding] if finding else ()
 
     def _is_suspect(self, predicate: Predicate) -> bool:
-        return (
-            rules.has_doubtful_name(predicate) or rules.constant_finding(predicate, self.schema) is not None
-        )
+        return rules.has_doubtful_name(predicate) or bool(rules.constant_findings(predicate, self.schema))
 
     def _has_suspect(self, predicates: Sequence[Predicate], expression: bytes) -> bool:
         for predicate in filterfalse(self._clean.__contains__, predicates):
@@ -224,22 +254,21 @@ class Linter:
                 self._clean.add(predicate)
         return False
 
-    def _of_conjunction(self, form: NumberedForm, expression: bytes) -> Iterator[Finding | None]:
+    def _of_conjunction(self, form: NumberedForm, expression: bytes) -> _Found:
         for number in form.numbers:
-            predicate, finding = form.vocabulary.predicates[number], self._findings.get(number)
-            if finding and not (finding.code in ADVICE_CODES and rules.has_doubtful_name(predicate)):
-                yield finding
-            elif self._subjects[number] is None:
-                yield from self._of_predicates([predicate], expression)
+            if self._subjects[number] is None:
+                yield from self._of_predicates([form.vocabulary.predicates[number]], expression)
         yield rules.contradiction(map(self._span, form.numbers))
 
-    def _of_normal_form(self, form: NormalForm, expression: bytes) -> Iterator[Finding | None]:
+    def _of_normal_form(self, form: NormalForm, expression: bytes) -> _Found:
         predicates = form.predicates[:PREDICATES_MAX]
         if never(form):
             yield rules.NEVER
         if _is_text(expression):
             if b"[" in expression or b"between" in expression.lower():
                 yield from rules.interval_findings(decoded(expression))
+            if _has_padding(expression) or _has_group(expression):
+                yield written.number_mistake(decoded(expression))
             if any(one.value_kind is ValueKind.BOOLEAN for one in predicates):
                 yield from rules.stray_word_findings(decoded(expression), self.schema)
         may_differ = (
@@ -270,7 +299,7 @@ class Linter:
                 return
         yield finding
 
-    def _of_check(self, form: NormalForm, expression: bytes) -> Iterator[Finding | None]:
+    def _of_check(self, form: NormalForm, expression: bytes) -> _Found:
         carriers = {one.text_operator: one for one in form.predicates}
         atoms, may_repeat_scope = self._outline(carriers[SHAPE])
         constants = constants_of(carriers[CONSTANTS])
@@ -278,15 +307,25 @@ class Linter:
         if atoms and (suspects := list(filter(self._is_suspect, _element_predicates(atoms, constants)))):
             yield from self._of_predicates(suspects, expression)
         if may_repeat_scope and _is_text(expression):
-            yield from rules.scope_findings(check_of(form) or And(()), decoded(expression))
+            yield from rules.scope_mistakes(check_of(form) or And(()), decoded(expression))
+        elif may_repeat_scope:
+            yield from self._of_json_names(expression)
+
+    def _of_json_names(self, expression: bytes) -> _Found:
+        for node, scope in written.native_predicates(decoded(expression)):
+            mistake = written.json_name_mistake(node, scope)
+            if mistake and self.schema.get(full_name((node["attr"],), scope)) is None:
+                yield mistake
 
     def _is_harmless(self, atom: Atom, constants: list[Any]) -> bool:
         """Return whether an atom of an outline is one of the usual ones that need not be compiled again."""
         return type(atom.value) is int and rules.is_harmless(atom, constants[atom.value], self.schema)
 
-    def _of_predicates(self, suspects: list[Predicate], expression: bytes) -> Iterator[Finding | None]:
+    def _of_predicates(self, suspects: list[Predicate], expression: bytes) -> _Found:
         suspects = [each for one in suspects for each in one.by_attribute()]
-        yield from (rules.constant_finding(one, self.schema) for one in suspects)
+        yield from (each for one in suspects for each in rules.constant_findings(one, self.schema))
+        if expression[:1] == b"{" and b'"$.' in expression:
+            yield from self._of_json_names(expression)
         if _is_text(expression) and (doubtful := list(filter(rules.has_doubtful_name, suspects))):
             text = decoded(expression)
             yield from (rules.name_finding(one, text, self.schema) for one in doubtful[:NAMES_CHECKED_MAX])
@@ -296,10 +335,10 @@ class Linter:
                     yield from (rules.selector_finding(one, given["filter"], self.schema) for one in suspects)
 
 
-def lint(written: Any, schema: Schema = EMPTY_SCHEMA, limits: Limits = DEFAULT_LIMITS) -> Sequence[Finding]:
-    """Return the likely mistakes of a text or JSON expression; raises `CallerError` if it is invalid."""
-    form = normalise(expression_from_any(written, limits), schema, limits)
-    return [one for one in Linter(schema).check(form, msgspec.json.encode(written)) if one.code != COST_CODE]
+def lint(given: Any, schema: Schema = EMPTY_SCHEMA, limits: Limits = DEFAULT_LIMITS) -> Sequence[Finding]:
+    """Return the warnings for a new text or JSON expression; raises `CallerError` if it is refused."""
+    form = normalise(expression_from_any(given, limits), schema, limits)
+    return [one for one in Linter(schema).check(form, msgspec.json.encode(given)) if one.code != COST_CODE]
 
 
 def _with_cost(found: Sequence[Finding], form: NormalForm, expression: bytes) -> Sequence[Finding]:
@@ -336,7 +375,7 @@ def _outline(shape: Predicate) -> tuple[list[Atom], bool]:
         # A check stores case-insensitive equalities as patterns, which are not the author's.
         if scope is not None and isinstance(node, Atom) and not node.ignore_case
     ]
-    return atoms, any(rules.scope_findings(check, ""))
+    return atoms, any(rules.scope_mistakes(check, ""))
 
 
 def _element_predicates(outline: list[Atom], constants: list[Any]) -> Iterator[Predicate]:
@@ -376,13 +415,19 @@ def _is_text(expression: bytes) -> bool:
     return expression[:1] == b'"' and len(expression) <= TEXT_BYTES_MAX
 
 
-def _first(findings: Iterable[Finding | None]) -> list[Finding]:
-    """Return the findings to report; advice never takes the place of one that fails a strict check."""
+def _first(findings: _Found, expression: bytes) -> list[Finding]:
+    """Raise for a mistake, or return the warnings; advice never displaces one that fails a strict check."""
     found: list[Finding] = []
     advice: list[Finding] = []
+    constants = None
     for finding in filter(None, findings):
-        (advice if finding.code in ADVICE_CODES else found).append(finding)
-        if len(found) == FINDINGS_MAX:
-            break
+        if isinstance(finding, Finding):
+            (advice if finding.code in ADVICE_CODES else found).append(finding)
+        elif finding.constant is None:
+            raise finding.error()
+        elif len(expression) <= TEXT_BYTES_MAX:
+            constants = written.plain_constants(decoded(expression)) if constants is None else constants
+            if finding.constant in constants:
+                raise finding.error()
     found += advice
     return found and list(dict.fromkeys(found))[:FINDINGS_MAX]

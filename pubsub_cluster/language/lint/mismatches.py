@@ -26,7 +26,7 @@ from pubsub_cluster.language.expression import (
 )
 from pubsub_cluster.language.geometry import coordinate_paths
 from pubsub_cluster.language.lint.findings import UNREAD_CODE, Finding, cited
-from pubsub_cluster.language.lint.rules import MISREAD_EPOCH_US
+from pubsub_cluster.language.lint.mistakes import MISREAD_EPOCH_US
 from pubsub_cluster.language.numeric_text import is_numeric_text, is_unreadable_text
 from pubsub_cluster.language.schema import DomainKind, Schema
 from pubsub_cluster.language.strings.match import comparable, compile_operator

@@ -7,102 +7,82 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import Any, Final, TypeAlias
 
-from pubsub_cluster.language.expression import Atom, Expression, Operator, paths_of, predicates_of
-from pubsub_cluster.language.lint import habits
+from pubsub_cluster.language.expression import Atom, Expression, Operator, Quantified, paths_of, predicates_of
+from pubsub_cluster.language.lint import written
 from pubsub_cluster.language.lint.findings import Finding, cited
+from pubsub_cluster.language.lint.mistakes import (
+    MISREAD_EPOCH_US,
+    STRING_LENGTH_MAX,
+    YEAR_US,
+    Mistake,
+    string_mistake,
+    without_escapes,
+)
+from pubsub_cluster.language.lint.written import QUOTED, is_odd
 from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.schema import DomainKind, Schema
 
 Span: TypeAlias = tuple[tuple[str | None, Any], tuple[Any, bool], tuple[Any, bool]]
 """Attribute and kind, start and end. True after a value means just above it."""
 
-YEAR_US: Final = 365 * 86_400 * 10**6
-MISREAD_EPOCH_US: Final = range(10**8, YEAR_US)
-"""Where present-day seconds and milliseconds land when they are read as microseconds."""
 NEVER: Final = Finding("never", "this subscription can never match any event.")
+EXPIRED: Final = Finding("expired", "valid_until is in the past, so this subscription has expired.")
 
-_MEMBERS_MAX, _STRING_BYTES_MAX = 16, 512  # of a list, and of a constant
+_MEMBERS_MAX = 16  # of a list
 _RANGE, _TEXT = PredicateKind.RANGE, ValueKind.TEXT
-_ESCAPED: Final = re.compile(r"\\.", re.DOTALL)
-_CONTROL: Final = re.compile(rb"[\a-\r]")
-_PATH: Final = re.compile(rb"\A\*?[A-Za-z]:[\a-\r\\]|\A\\|[\a-\r][\w-]{1,64}\.[a-z]{2,4}\Z")
-_MISORDERED: Final = re.compile(
-    rb"(?P<timestamp>\d{4}-\d\d-\d\d[Tt ]\d\d:\d\d.*)"
-    rb"|(?P<date>\d\d?/\d\d?/(?:\d\d){1,2}|\d\d?[-.]\d\d?[-.](?:19|20)\d\d)"
-    rb"|(?P<version>(?:v\d+|\d+\.\d+)(?:\.\d+)+(?:[-+].*)?)"
-    rb"|(?P<number>-?(?:0|[1-9]\d*)(?:\.\d+)?)"
+_LETTER: Final = r"[^\W\d\0-\x7f]"
+# With an ASCII word on its other side, \b belongs to that word.
+_BOUNDARY: Final = re.compile(
+    rf"(?<![A-Za-z0-9])\\b(?:(?:\((?:\?i?:)?)++(?:[^()]*\|)?)?\[?({_LETTER})"
+    rf"|({_LETTER})\]?[+*?]?(?:(?:\|[^()]*+)?\)++)?\\b(?![A-Za-z0-9])"
 )
-_RELATIVE_TIME: Final = re.compile(
-    rb"(?:now(?:\(\))?|today|yesterday|tomorrow)(?:\s*[-+]\s*(?:interval\s+)?p?t?\d.*|/[a-z]+)?"
-    rb"|-\d+\s?(?:[smhdw]|min)(?:@\w+)?|\d+\s?[a-z]+ ago",
-    re.IGNORECASE,
-)
-_ORDER_ADVICE: Final = {
-    "timestamp": "so offsets, fractions and separators can give the wrong order. Declare it as a timestamp.",
-    "date": "so the year counts last. Write dates like 2026-01-31, here and in the events.",
-    "version": 'so "2.10.0" is below "2.9.0". Compare its parts as numbers, or use an ordered enumeration.',
-    "number": 'so no number matches and "9" is above "10". Remove the quotes to compare numbers.',
-}
-_QUOTED: Final = "|".join(rf"\br{q}[^{q}]*+{q}|{q}(?:[^{q}\\]|\\.)*+{q}" for q in "\"'`")
+_ENDS_CONDITION: Final = re.compile(r"\s*+(?:\Z|[)|&])|\s++(?i:AND|OR)\b")
+_UNQUOTED_VALUE: Final = re.compile(r"-?(?!0\d)[0-9]{1,18}(?:\.[0-9]{1,18})?|(?i:true|false)")
+_IN_BACKQUOTES: Final = "If it is right, put it in backquotes."
 # `|(?!)`: before Python 3.11.5 a possessive group keeps the position of its last, failed repetition.
 _NUMBER: Final = r"-?\d++(?:\.\d++|(?!))?+(?:e[+-]?\d++|(?!))?+"
-# Strings are matched too, so that nothing is found inside one.
 _INTERVALS: Final = re.compile(
-    rf"{_QUOTED}|(?P<closed>(?<![\w.$@:-])IN\s*+\[(?:{_QUOTED}|[^][)\"'`]|(?!))*+\])"
+    rf"{QUOTED}|(?P<closed>(?<![\w.$@:-])IN\s*+\[(?:{QUOTED}|[^][)\"'`]|(?!))*+\])"
     rf"|\bBETWEEN\s++(?P<lo>{_NUMBER})\s++AND\s++(?P<hi>{_NUMBER})",
     re.IGNORECASE | re.DOTALL,
 )
 _WORD: Final = r"[^\W\d][\w.-]*+"
 _LONE_WORD: Final = re.compile(rf"\s*+({_WORD})(?:\s++OR\s++{_WORD}|(?!))*+\s*+", re.IGNORECASE)
 _WORD_AFTER_STRING: Final = re.compile(
-    rf"(?:{_QUOTED})(?:(?<!`)(?:\s*+IGNORE\s++(?:CASE|ACCENTS)){{0,2}}\s*+(?:OR\s|\|\|)\s*+({_WORD})"
+    rf"(?:{QUOTED})(?:(?<!`)(?:\s*+IGNORE\s++(?:CASE|ACCENTS)){{0,2}}\s*+(?:OR\s|\|\|)\s*+({_WORD})"
     r"(?=\s*+(?:\Z|[)|&]|(?:AND|OR)\b)))?",
     re.IGNORECASE | re.DOTALL,
 )
 _FLAG_NAME: Final = re.compile(r"(?:\A|[._])(?i:is|has|can|was)[_A-Z]|\A(?i:true|false)\Z")
 
 
-def constant_finding(predicate: Predicate, schema: Schema) -> Finding | None:
+def constant_findings(predicate: Predicate, schema: Schema) -> list[Finding | Mistake]:
     """Check the constants of one predicate."""
     name, lo, hi = predicate.attribute, predicate.lo, predicate.hi
-    if predicate.kind is _RANGE and predicate.value_kind is not _TEXT:
-        return _epoch_unit(predicate, schema) if schema.attributes else None
-    advice = None  # it must not hide a finding that fails a strict check
-    for text in (
-        (lo, hi) if predicate.kind is _RANGE else [one for _, one in predicate.constants[:_MEMBERS_MAX]]
-    ):
-        if type(text) is not bytes or len(text) > _STRING_BYTES_MAX:
-            continue
-        if lo == hi and text.isalnum() and predicate.text_operator != "like":
+    tests: Iterable[tuple[str, Any]]
+    if predicate.kind is not _RANGE:
+        operator = predicate.text_operator or "in"
+        tests = [(operator, one) for _, one in predicate.constants[:_MEMBERS_MAX]]
+    elif predicate.value_kind is not _TEXT:
+        return _epoch_units(predicate, schema) if schema.attributes else []
+    elif lo == hi or _is_prefix(predicate):
+        tests = (("=" if lo == hi else "prefix", lo),)
+    else:
+        tests = (">" if predicate.lo_open else ">=", lo), ("<" if predicate.hi_open else "<=", hi)
+    found: list[Finding | Mistake] = []
+    for operator, text in tests:
+        if type(text) is not bytes or (text.isalnum() and operator[0] not in "<>"):
             continue  # most words and names
-        if _CONTROL.search(text) and _PATH.search(text) and predicate.text_operator != "matches":
-            return Finding(
-                "path_escape",
-                f"{_string(text)} looks like a path, but a backslash became a control character such as a "
-                "tab. Double the backslashes, or use a raw string: r'C:\\temp'.",
-            )
-        if advice is None and habits.SIGNS.search(text):
-            advice = habits.string_finding(predicate, text.decode(errors="replace"))
-        if predicate.text_operator == "like":
-            return _sql_wildcard(text.decode(), name is not None) or advice
-        if lo == hi or _is_prefix(predicate):
-            continue
-        if _RELATIVE_TIME.fullmatch(text):
-            return Finding(
-                "relative_time",
-                f"{cited(name)} is compared with {_string(text)} as a string; there is no current time. "
-                "Write a timestamp, or publish the age as a number.",
-            )
-        if found := _MISORDERED.fullmatch(text):
-            kind = str(found.lastgroup)
-            if kind == "version" or schema.get(name or "") is None:
-                start = f"{cited(name)} is compared with {_string(text)} as a string"
-                return Finding(f"{kind}_as_string", f"{start}, {_ORDER_ADVICE[kind]}")
-    return advice
+        text = text.decode(errors="replace")
+        if mistake := string_mistake(name, operator, text, schema.get(name or "") is not None):
+            found.append(mistake)
+        if operator == "matches" and not text.isascii() and len(text) <= STRING_LENGTH_MAX:
+            found += _ascii_boundary(text, predicate.ignore_accents)
+    return found
 
 
 def is_harmless(atom: Atom, constant: object, schema: Schema) -> bool:
-    """Return True if the atom's test of one constant surely has no `constant_finding` or doubtful name."""
+    """Return True if the atom's test of one constant surely has no `constant_findings` or doubtful name."""
     if has_doubtful_name(atom) or (constant is True and ":" in (atom.attribute or "")):
         return False
     if isinstance(constant, str):
@@ -112,18 +92,14 @@ def is_harmless(atom: Atom, constant: object, schema: Schema) -> bool:
 
 def has_doubtful_name(predicate: Predicate | Atom) -> bool:
     """Return whether `name_finding` may find something."""
-    if predicate.other is not None or _is_odd(predicate.attribute or ""):
+    if predicate.other is not None or is_odd(predicate.attribute or ""):
         return True
     if predicate.lo is True and ":" in (predicate.attribute or ""):
         return True
-    return type(predicate) is Predicate and any(map(_is_odd, predicate.also_in))
+    return type(predicate) is Predicate and any(map(is_odd, predicate.also_in))
 
 
-def _is_odd(name: str) -> bool:
-    return name[-1:] == ":" or name[:2] == "$."
-
-
-def name_finding(predicate: Predicate, text: str, schema: Schema) -> Finding | None:
+def name_finding(predicate: Predicate, text: str, schema: Schema) -> Finding | Mistake | None:
     """Check a doubtful name in the text form; backquotes or a declaration confirm it."""
     name = predicate.other or predicate.attribute or ""
     if schema.get(name) is not None:
@@ -132,15 +108,16 @@ def name_finding(predicate: Predicate, text: str, schema: Schema) -> Finding | N
         name = name.rpartition(".")[2]
     if f"{name}`" in text or name not in text:
         return None
-    if predicate.other is None and not _is_odd(predicate.attribute or ""):
-        return habits.field_value_finding(name, text) if ":" in name else None
-    confirm = "Put it in backquotes if it is right."
     if predicate.other is None:
-        plain = cited(name.removeprefix("$.").removesuffix(":"))
-        return Finding("odd_name", f"{cited(name)} is read as one name. Did you mean {plain}? {confirm}")
+        if is_odd(predicate.attribute or ""):
+            return written.odd_name(name, _IN_BACKQUOTES)
+        return _field_value(name, text) if ":" in name else None
     start = f"{cited(predicate.attribute)[1:-1]} is compared with the attribute {cited(name)[1:-1]}"
-    advice = f"{_instead_of(name)}. If you mean the attribute, put it in backquotes."
-    return Finding("bare_word", f"{start}; {advice}")
+    instead, to_confirm = _instead_of(name), "If you mean the attribute, put it in backquotes."
+    # Names that end alike, such as src_ip and dst_ip, are most likely two attributes.
+    if predicate.text_operator in ("=", "!=") and _last_part(name) != _last_part(predicate.attribute or ""):
+        return Mistake("bare_word", start, f"{instead[0].upper()}{instead[1:]}. {to_confirm}")
+    return Finding("bare_word", f"{start}; {instead}. {to_confirm}")
 
 
 def selector_finding(predicate: Predicate, selector: str, schema: Schema) -> Finding | None:
@@ -155,7 +132,7 @@ def selector_finding(predicate: Predicate, selector: str, schema: Schema) -> Fin
     )
 
 
-def stray_word_findings(text: str, schema: Schema) -> Iterator[Finding]:
+def stray_word_findings(text: str, schema: Schema) -> Iterator[Finding | Mistake]:
     """Check for a bare Boolean where a heading, a keyword or one more value is more likely."""
     lone = _LONE_WORD.fullmatch(text)
     for word in [lone[1]] if lone else filter(None, _WORD_AFTER_STRING.findall(text)):
@@ -165,32 +142,36 @@ def stray_word_findings(text: str, schema: Schema) -> Iterator[Finding]:
                 if lone
                 else f"For one more value write IN (..., {_string(word.encode())})."
             )
-            yield Finding(
-                "stray_word",
-                f"{cited(word)} alone tests a Boolean attribute. {advice} Add = TRUE if it is right.",
+            start, advice = (
+                f"{cited(word)} alone tests a Boolean attribute",
+                f"{advice} Add = TRUE if it is right.",
+            )
+            # `cancelled OR diverted` is an ordinary rule, but a capitalised word is rarely a flag.
+            is_value = word.isalpha() and word.istitle()
+            yield (
+                Mistake("stray_word", start, advice)
+                if is_value
+                else Finding("stray_word", f"{start}. {advice}")
             )
 
 
-def scope_findings(check: Expression, text: str) -> Iterator[Finding]:
+def scope_mistakes(check: Expression, text: str) -> Iterator[Mistake | None]:
     """Check for an array's own name inside its ANY or ALL; backquotes confirm it."""
     for predicate, scope in predicates_of(check):
+        if isinstance(predicate, Quantified):
+            continue  # the children of a tree's node have children too
         for name in (str(path[0]) for path in paths_of(predicate)) if scope else ():
-            if f"{name}.".startswith(f"{scope}.") and f"`{name}`" not in text and f"].{name}" not in text:
-                meant = cited(name[len(str(scope)) + 1 :] or "@")[1:-1]
-                yield Finding(
-                    "repeated_scope",
-                    f"inside ANY and ALL, {cited(name)} means {cited(f'{scope}.{name}')}. "
-                    f"Write {meant}, or use backquotes if it is right.",
-                )
+            if f"`{name}`" not in text and f"].{name}" not in text:
+                yield written.repeated_scope(name, scope, _IN_BACKQUOTES)
 
 
-def interval_findings(text: str) -> Iterator[Finding]:
+def interval_findings(text: str) -> Iterator[Finding | Mistake]:
     """Check intervals as they are written; compiling loses their brackets, and drops empty ones."""
     for found in _INTERVALS.finditer(text):
         if found["closed"]:
-            yield Finding(
+            yield Mistake(
                 "interval_as_list",
-                f"{cited(found[0])} is an interval and matches everything between its ends. "
+                f"{cited(found[0])} is an interval and matches everything between its ends",
                 "Write IN (a, b) for a list, or BETWEEN a AND b for a range.",
             )
         elif found["lo"] and float(found["lo"]) > float(found["hi"]):
@@ -222,42 +203,65 @@ def contradiction(spans: Iterable[Span | None]) -> Finding | None:
     return None
 
 
-def window_findings(valid_from: int | None, valid_until: int | None, now_us: int) -> Iterator[Finding]:
-    """Check a validity window against the system's clock."""
-    unit = "A number counts microseconds since the epoch; a datetime or RFC 3339 text also works."
-    if valid_until is not None and 0 <= valid_until < YEAR_US:
-        yield Finding("validity_unit", f"valid_until {valid_until} ended in 1970. {unit}")
-    elif valid_until is not None and valid_until <= now_us:
-        yield Finding("expired", "valid_until is in the past, so this subscription has expired.")
-    if valid_from is not None and valid_from in MISREAD_EPOCH_US:
-        yield Finding("validity_unit", f"valid_from {valid_from} is in 1970. {unit}")
+def window_mistake(valid_from: int | None, valid_until: int | None) -> Mistake | None:
+    """Check the unit of a validity window that follows the system's clock."""
+    if valid_until is not None and valid_until in MISREAD_EPOCH_US:
+        condition, to_confirm = f"valid_until {valid_until} ended in 1970", "To end it at once, write 0."
+    elif valid_from is not None and valid_from in MISREAD_EPOCH_US:
+        condition, to_confirm = f"valid_from {valid_from} is in 1970", "To start at once, omit it."
     elif valid_from is not None and valid_from > 10_000 * YEAR_US:
-        yield Finding("validity_unit", f"valid_from {valid_from} is thousands of years away. {unit}")
-
-
-def _sql_wildcard(pattern: str, is_named: bool) -> Finding | None:
-    signs = set(_ESCAPED.sub("", pattern))
-    if signs & {"*", "?"} or not ("%" in signs or ("_" in signs and is_named)):
+        condition = f"valid_from {valid_from} is thousands of years away"
+        to_confirm = "To keep it from starting, omit it and set enabled to false."
+    else:
         return None
-    meant = pattern.replace("%", "*") if "%" in signs else pattern.replace("_", "?")
-    return Finding(
-        "sql_wildcard",
-        f"% and _ are plain characters in LIKE; the wildcards are * and ?. Write LIKE "
-        f"{_string(meant.encode())}, or use = for the exact string.",
-    )
+    unit = "A number counts microseconds since the epoch; a datetime or RFC 3339 text also works."
+    return Mistake("validity_unit", condition, f"{unit} {to_confirm}")
 
 
-def _epoch_unit(predicate: Predicate, schema: Schema) -> Finding | None:
+def _epoch_units(predicate: Predicate, schema: Schema) -> list[Finding | Mistake]:
     declared = schema.get(predicate.attribute or "")
     if declared is None or declared.domain is not DomainKind.TIMESTAMP or declared.unit is not None:
-        return None
-    if not any(type(end) is int and end in MISREAD_EPOCH_US for end in (predicate.lo, predicate.hi)):
-        return None
-    return Finding(
-        "timestamp_unit",
-        f"{cited(declared.name)} is compared with a time in 1970: its numbers count microseconds. "
-        'Declare its unit, "s" or "ms", in the schema.',
+        return []
+    condition = (
+        f"{cited(declared.name)} is compared with a time in 1970, because its numbers count microseconds"
     )
+    remedy = 'Declare its unit, "s" or "ms", in the schema. If it is right, write the time as RFC 3339 text.'
+    return [
+        Mistake("timestamp_unit", condition, remedy, number)
+        for end, inward in ((predicate.lo, 1), (predicate.hi, -1))
+        if type(end) is int and end in MISREAD_EPOCH_US
+        for number in (end, end - inward)  # compiling has closed an open end
+    ]
+
+
+def _field_value(name: str, text: str) -> Mistake | None:
+    if not any(_ENDS_CONDITION.match(rest) for rest in text.split(name)[1:]):
+        return None
+    field, _, value = name.partition(":")
+    constant = value if _UNQUOTED_VALUE.fullmatch(value) else cited(value, '"')
+    return Mistake(
+        "field_value",
+        f"{cited(name)} is read as the name of a Boolean attribute",
+        f"Write {cited(field)[1:-1]} = {constant}, or use CONTAINS WORDS for a word in a text. "
+        "Add = TRUE if it is right.",
+    )
+
+
+def _ascii_boundary(pattern: str, ignore_accents: bool) -> Iterator[Finding]:
+    from pubsub_cluster.language.strings.accents import unaccented  # clients must not load RE2
+
+    plain = without_escapes(pattern)
+    if r"\b" in plain and (found := _BOUNDARY.search(unaccented(plain) if ignore_accents else plain)):
+        yield Finding(
+            "ascii_boundary",
+            rf"\b knows only ASCII letters, so it finds no word's edge at {cited(found[1] or found[2])}. "
+            r"Use CONTAINS WORDS, or write (?:^|\PL) before the word and (?:\PL|$) after it.",
+        )
+
+
+def _last_part(name: str) -> str:
+    """Return the last word of a name such as ``user.id`` or ``srcPort``, in lower case."""
+    return re.split(r"[._-]|(?<=[a-z])(?=[A-Z])", name)[-1].lower()
 
 
 def _instead_of(word: str) -> str:

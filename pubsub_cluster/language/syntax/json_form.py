@@ -22,6 +22,7 @@ Shapes::
 A constant may be tagged where JSON cannot carry it, or carries it at a risk: ``{"$float": "-Infinity"}``,
 ``{"$int": "9007199254740993"}``, ``{"$str": [["ab", 3]]}`` (repeated pieces), and in place of a list
 ``{"$seq": {"from": 0, "count": 3, "step": 2}}``. Writing uses `$float` for infinities and no other tag.
+``{"$str": "100"}`` confirms a string that the linter would take for a mistake.
 
 An atom with one untagged constant takes a fast path. Everything else takes the general path, which produces
 the error messages.
@@ -244,6 +245,8 @@ class _Reader:
             if atom.other is None:
                 return at_path(path, atom)
             return compare(atom.operator, Reference(path), Reference((atom.other,)), **_modifiers(obj))
+        elif type(obj.get("attr")) is list:
+            return self.atom({**obj, "attr": self.path(obj["attr"])[0]})
         else:
             return self.atom(obj)
         check_computed(node, self.limits, depth)
@@ -377,8 +380,8 @@ class _Reader:
                     "a number is too large for a float", seen=body, remedy="Write Infinity if you mean it."
                 )
             return checked_constant(number, self.limits)
-        if "$str" in value and type(body) is list:
-            return checked_constant(self.pieces(body), self.limits)
+        if "$str" in value and type(body) in (str, list):
+            return checked_constant(body if type(body) is str else self.pieces(body), self.limits)
         raise ExpressionError(
             "an object is not a constant",
             seen=value,

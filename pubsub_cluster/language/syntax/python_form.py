@@ -48,6 +48,7 @@ from pubsub_cluster.language.expression import (
     Within,
     at_path,
 )
+from pubsub_cluster.language.lint.written import confirm
 from pubsub_cluster.language.syntax.comparisons import compare, number_exists, term_test
 from pubsub_cluster.language.syntax.geojson import read_area
 from pubsub_cluster.language.syntax.json_form import expression_from_any, expression_to_json
@@ -578,7 +579,8 @@ def to_json(obj: Any) -> dict[str, Any]:
     tree = to_expression(obj)
     if isinstance(obj, Condition) and obj.written:
         return copy.deepcopy(obj.written)  # its parts belong to other conditions too
-    return expression_to_json(tree)
+    # A bare tree comes from a program, such as the translation of Sigma, so nothing in it is mistyped.
+    return confirm(expression_to_json(tree)) if obj is tree else expression_to_json(tree)
 
 
 def to_expression(obj: Any, limits: Limits = DEFAULT_LIMITS) -> Expression:

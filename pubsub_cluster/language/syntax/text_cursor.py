@@ -53,7 +53,7 @@ class Cursor:
         return tuple(constants)
 
     def constant(self) -> Constant:
-        if self.sees_date() or (self.sees_sign("+") and self.peek(1).kind is TokenKind.NUMBER):
+        if self.sees_typed_string() or (self.sees_sign("+") and self.peek(1).kind is TokenKind.NUMBER):
             self.cursor += 1
         token = self.peek()
         if token.kind is TokenKind.STRING or token.kind is TokenKind.NUMBER:
@@ -123,8 +123,10 @@ class Cursor:
         token = self.peek(ahead)
         return token.kind is TokenKind.SIGN and token.value == sign
 
-    def sees_date(self) -> bool:
-        return self.peek().keyword in ("DATE", "TIMESTAMP") and self.peek(1).kind is TokenKind.STRING
+    def sees_typed_string(self) -> bool:
+        return (
+            self.peek().keyword in ("DATE", "TIMESTAMP", "STRING") and self.peek(1).kind is TokenKind.STRING
+        )
 
     def sees_name(self, ahead: int = 0) -> bool:
         token = self.peek(ahead)

@@ -97,6 +97,8 @@ def tokens_of(text: str) -> list[Token]:
         group = str(found.lastgroup)
         start = found.start(group)
         keyword = tokens[-1].keyword if tokens else None
+        if keyword == "STRING" and len(tokens) > 1:  # the operator decides which escapes are valid
+            keyword = tokens[-2].keyword
         tokens.append(_token(text, group, found[group], start, keyword))
         position = found.end()
         if not len(tokens) % 1_024:

@@ -65,7 +65,7 @@ class TermParser(Cursor):
     def factor(self) -> Any:
         if self.sees_conversion():
             return self.reference()
-        if self.sees_name() and not self.sees_date():
+        if self.sees_name() and not self.sees_typed_string():
             before = self.peek(-1)
             return Reference(self.path(on_right=before.kind is TokenKind.SIGN and before.value[-1] in "=<>"))
         if not self.sees_sign("(") and not self.sees_sign("-"):

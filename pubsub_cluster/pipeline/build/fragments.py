@@ -141,8 +141,10 @@ class FragmentWriter:
         has_handles: bool = False,
         fragment_rows: int = FRAGMENT_ROWS,
         is_delta: bool = False,
+        is_stored: bool = False,
     ) -> None:
         self._folder = folder
+        self._is_stored = is_stored or has_handles  # as in `Linter.check`; only a catalogue gives handles
         self._limits = limits
         self._has_handles = has_handles
         self._is_delta = is_delta
@@ -257,8 +259,11 @@ class FragmentWriter:
         form = self._read.form_of(expression)
         if clear_when and not clear_when.isspace():
             record.clear_when = self._stored(clear_when)[0]
-            findings += self._conditions.check(record.clear_when, self._read.form_of)
-        for code, message in (*findings, *self._linter.check(form, expression, valid_from, valid_until)):
+            findings += self._conditions.check(
+                record.clear_when, self._read.form_of, is_stored=self._is_stored
+            )
+        findings += self._linter.check(form, expression, valid_from, valid_until, self._is_stored)
+        for code, message in findings:
             self._findings.setdefault(code, [name, message, 0])[2] += 1
         self._last_id = name
         if record.metadata is not None:

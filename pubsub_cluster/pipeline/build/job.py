@@ -75,10 +75,11 @@ PART_SHARE_OF_MEMORY = 0.25
 
 
 class LayerOptions(NamedTuple):
-    """How a stream builds one of its layers; for `is_delta`, see `FragmentWriter`."""
+    """How a stream builds one of its layers; for `is_delta` and `is_stored`, see `FragmentWriter`."""
 
     is_delta: bool = False
     task_count_max: int | None = None
+    is_stored: bool = False
 
 
 def build(
@@ -161,13 +162,14 @@ def build(
             [] if events is None else workspace.map_partitions(events.drop(EVENT_ID), tasks.sample_events)
         )
         tell("reading subscriptions")
-        is_delta, task_count_max = _layer or LayerOptions()
+        is_delta, task_count_max, is_stored = _layer or LayerOptions()
         work = partial(
             tasks.write_fragments,
             schema=schema.to_json(),
             limits=limits,
             has_handles=has_handles,
             is_delta=is_delta,
+            is_stored=is_stored,
         )
         with _sorted_by_id(rows, parts, part_bytes, task_count_max) as by_id:
             written = workspace.map_partitions(by_id, work)
@@ -219,6 +221,7 @@ def build_on_driver(
     facts: dict[str, Any] | None = None,
     strict: bool = True,
     is_delta: bool = False,
+    is_stored: bool = False,
 ) -> tuple[LayoutGeneration, list[str]]:
     """Like `build`, in this process and as one part; also return the warnings."""
     has_handles = any("handle" in row for row in rules.rows)
@@ -227,7 +230,9 @@ def build_on_driver(
     with _undone_on_error(target), writing_into(target) as folder:
         work = folder / WORK_DIR
         work.mkdir()
-        writer = FragmentWriter(work, rules.schema, rules.limits, has_handles, is_delta=is_delta)
+        writer = FragmentWriter(
+            work, rules.schema, rules.limits, has_handles, is_delta=is_delta, is_stored=is_stored
+        )
         fragments = [*writer.add(pa.RecordBatch.from_pylist(rows, REFUSED_SCHEMA)), *writer.finish()]
         refused = fragments.pop() if fragments and fragments[-1].kind == REFUSED_DIR else None
         if refused and (strict or not (fragments or is_delta)):

@@ -37,10 +37,18 @@ def sample_events(folder: Path, batches: Batches) -> Iterator[Report]:
 
 
 def write_fragments(
-    folder: Path, batches: Batches, schema: dict[str, Any], limits: Limits, has_handles: bool, is_delta: bool
+    folder: Path,
+    batches: Batches,
+    schema: dict[str, Any],
+    limits: Limits,
+    has_handles: bool,
+    is_delta: bool,
+    is_stored: bool,
 ) -> Iterator[Report]:
     """Validate and pack a partition's subscriptions."""
-    writer = FragmentWriter(folder, Schema.from_json(schema), limits, has_handles, is_delta=is_delta)
+    writer = FragmentWriter(
+        folder, Schema.from_json(schema), limits, has_handles, is_delta=is_delta, is_stored=is_stored
+    )
     for batch in batches:
         yield from map(WrittenFile._asdict, writer.add(batch))
     yield from map(WrittenFile._asdict, writer.finish())

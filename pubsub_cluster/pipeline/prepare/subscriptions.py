@@ -22,6 +22,7 @@ from pubsub_cluster.base.user_warnings import SubscriptionWarning, warn
 from pubsub_cluster.language.dialects import dialect_of, filters_in, in_dialect
 from pubsub_cluster.language.expression import Expression
 from pubsub_cluster.language.lint.linter import Linter
+from pubsub_cluster.language.lint.written import confirm
 from pubsub_cluster.language.record import (
     OPTIONAL_KEYS,
     WINDOW_KEYS,
@@ -106,6 +107,10 @@ class PreparedSubscriptions(NamedTuple):
     bad_files: tuple[BadFile, ...]
 
 
+def _may_confirm(written: bytes) -> bool:
+    return b'{"$' in written or b'"attr":[' in written or b"`" in written or b"string" in written.lower()
+
+
 class SubscriptionPreparer:
     """Validates and normalises subscriptions against a schema and limits.
 
@@ -154,6 +159,8 @@ class SubscriptionPreparer:
         record = record_of(item if item.get("id") is not None else item | {"id": place}, self._limits)
         written = msgspec.json.encode(item["expr"])
         stored, form = self._compiled(item["expr"], written)
+        if _may_confirm(written):  # rewriting has lost the confirmations, and `build` needs them
+            stored = msgspec.json.encode(confirm(msgspec.json.decode(stored), bool(self._schema.attributes)))
         row = columns_of(record) | {"expr": stored.decode()}
         found = list(self._linter.check(form, written, record.valid_from, record.valid_until))
         if dialect_of(item["expr"]) == "search" and isinstance(typed := item["expr"]["filter"], str):

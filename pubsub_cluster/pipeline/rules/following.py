@@ -227,7 +227,15 @@ class FollowedSource:
                     self._is_shared = True
             return self._is_shared
 
-        return LayerStore(spark, stored.folder, form, is_shared, not self.skips_invalid, findings=notes)
+        return LayerStore(
+            spark,
+            stored.folder,
+            form,
+            is_shared,
+            not self.skips_invalid,
+            findings=notes,
+            is_stored=stored.allow_mistakes(),
+        )
 
 
 Follower = FollowedLayout | FollowedSource

@@ -67,10 +67,19 @@ class Generations:
         self.root, self.folder = checkpoint / RECORDS_DIR / "rules", checkpoint / RECORDS_DIR / "layers"
         self._opened: dict[str, _Opened] = {}
         self._oldest = 0
+        self._allow_mistakes: bool | None = None
 
     def exist(self) -> bool:
         """Return whether any rules have been stored."""
         return (self.root / CURRENT_FILE).is_file()
+
+    def allow_mistakes(self) -> bool:
+        """Return whether the stream began before mistyped rules were refused, and so may depend on some."""
+        if self._allow_mistakes is None:
+            self._allow_mistakes = self.exist() and open_generation(self.root).facts.get(
+                "allow_mistakes", True
+            )
+        return self._allow_mistakes
 
     def contents(self) -> Contents:
         """Return those of the active generation; none if changes cannot be added to it."""
@@ -95,6 +104,7 @@ class Generations:
             VERSION_FACT: f"{READING}-{contents.version}",
             LAYERS_FACT: list(map(list, contents.layers)),
             "has_handles": form.has_handles,
+            "allow_mistakes": self.allow_mistakes(),
             "origin": contents.origin,
             "based_at_s": contents.based_at_s,
             "added_at_s": time.time(),

@@ -68,6 +68,7 @@ class LayerStore:
     """Makes layers in `folder`, and collects the warnings about their rules in `findings`.
 
     With `strict`, an invalid rule raises `CallerError`. The caller deletes the layers that it does not use.
+    `is_stored` is as in `Linter.check`.
     """
 
     spark: SparkSession
@@ -77,6 +78,7 @@ class LayerStore:
     strict: bool = False
     task_count_max: int | None = None
     findings: list[str] = dataclasses.field(default_factory=list)
+    is_stored: bool = False
 
     def updated(self, layers: Sequence[Layer], found: Reading, fixed_count: int) -> list[Layer]:
         """Return the layers after a reading. Changes leave the first `fixed_count` as they are."""
@@ -162,7 +164,7 @@ class LayerStore:
             for row in () if has_handles else rows:
                 del row["handle"]
             self.findings += build_on_driver(
-                Rules(rows, schema, limits), root, {LAYER_FACT: True}, self.strict, is_delta
+                Rules(rows, schema, limits), root, {LAYER_FACT: True}, self.strict, is_delta, self.is_stored
             )[1]
         else:
             build(
@@ -172,7 +174,7 @@ class LayerStore:
                 limits=limits,
                 strict=self.strict,
                 on_warning=self.findings.append,
-                _layer=LayerOptions(is_delta, self.task_count_max),
+                _layer=LayerOptions(is_delta, self.task_count_max, self.is_stored),
             )
         return layer
 

@@ -12,7 +12,7 @@ import pytest
 
 from pubsub_cluster import attr, point, search
 from pubsub_cluster.api.changes import expression_json
-from pubsub_cluster.base.errors import PubSubError
+from pubsub_cluster.base.errors import ExpressionError, PubSubError
 from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE, qualified
 from pubsub_cluster.language.compiler import vocabulary
 from pubsub_cluster.language.compiler.normalise import normalise
@@ -38,19 +38,23 @@ def test_forms_warnings_and_errors_are_those_of_the_general_compiler(setting):
     def general(data):
         return normalise(expression_from_any(decoded(data), limits, schema), schema, limits)
 
+    def linted(form, data):
+        try:
+            return list(linter.check(form, data))
+        except ExpressionError:
+            return ["refused"]
+
     for _ in range(60):
         for data in spellings(built_rule(rng), rng):
             assert outcome(partial(reader.form_of, data)) == outcome(partial(general, data)), data
             if isinstance(form := reader.known.read(data), NumberedForm):
                 expected = general(data)
-                findings = linter.check(expected, data)
+                findings, found = linted(expected, data), linted(form, data)
                 assert linter.doubtful([form]) or not findings, data
-                found = list(linter.check(form, data))
-                if form.arrangement.is_plain:  # it gets one warning a predicate, in their order
-                    assert set(found) <= set(findings) and bool(found) == bool(findings), data
-                    assert {one.code for one in set(findings) - set(found)} <= {"odd_name"}, data
-                else:
-                    assert found == list(findings), data
+                # A plain conjunction gets its warnings in the order of its predicates.
+                assert (
+                    sorted(found) == sorted(findings) if form.arrangement.is_plain else found == findings
+                ), data
                 assert unnumbered(owned_form(form, OWNER)) == owned_form(expected, OWNER), data
 
 
@@ -133,18 +137,6 @@ def test_searches_that_skip_the_parser_mean_the_same_and_miss_no_warning(syntax)
         data, expected = expression_json(rule), normalise(rule.expression)
         assert unnumbered(form := reader.form_of(data)) == expected, text
         assert list(linter.check(form, data)) == list(linter.check(expected, data)), text
-
-
-@pytest.mark.parametrize("last", ["k = ' OR '", f"z = '{'x' * 270}'"], ids=["or", "long"])
-def test_unusual_conjunctions_keep_their_released_warnings(last):
-    for first, codes in (
-        ("$.p", ["path_escape", "odd_name"]),
-        ("s = live AND q", ["path_escape", "bare_word"]),
-    ):
-        expression = msgspec.json.encode(rf"{first} = 'C:\temp' AND {last}")
-        assert [
-            one.code for one in Linter().check(ExpressionReader().form_of(expression), expression)
-        ] == codes
 
 
 def test_editing_exported_json_changes_no_condition():

@@ -60,7 +60,8 @@ def test_similar_circles_share_their_ranges():
 
 
 def test_every_field_is_checked():
-    assert [one.code for one in lint("a CONTAINS WORDS 'x' OR b: CONTAINS WORDS 'x'")] == ["odd_name"]
+    with pytest.raises(ExpressionError, match="one name"):
+        lint("a CONTAINS WORDS 'x' OR b: CONTAINS WORDS 'x'")
     with pytest.raises(ExpressionError, match="reserved"):
         restricted(normalise(search("x", ["\0", TENANT_ATTRIBUTE]).expression), "acme")
 

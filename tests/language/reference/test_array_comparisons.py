@@ -24,7 +24,7 @@ SIZE = 2_000
 EVENT = {"a": list(range(SIZE)), "b": list(range(SIZE, 2 * SIZE)), "c": [1] * SIZE}
 MISSES = [
     "a > b",
-    "a = b IGNORE CASE",
+    "a = `b` IGNORE CASE",
     "NUMBER(a) = NUMBER(b)",
     "NUMBER(c) != c",
     "NUMBER(a) > b",

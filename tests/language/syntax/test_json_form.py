@@ -132,7 +132,7 @@ def test_json_is_parsed_to_the_expected_tree(obj: Any, expected: Expression) -> 
         (atom({"$float": "inf"}), "not a constant"),
         (atom({"$float": " 1"}), "not a constant"),
         (atom({"$float": 1.5}), "not a constant"),
-        (atom({"$str": "x"}), "not a constant"),
+        (atom({"$str": 1}), "not a constant"),
         (atom({"$str": [["a", -1]]}), "piece"),
         (atom({"$str": [["a", True]]}), "piece"),
         (atom({"$seq": {"from": 0, "count": 2, "step": 1}}), "not a constant"),

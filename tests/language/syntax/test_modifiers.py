@@ -67,9 +67,10 @@ def test_explain_names_the_missing_modifier(expression, value, hint):
 
 
 @pytest.mark.parametrize("constant", ["now-15m", "NOW", "now() - 1h", "now/d", "today", "-24h", "2 days ago"])
-def test_an_order_comparison_with_a_relative_time_gets_a_warning(constant):
+def test_an_order_comparison_with_a_relative_time_is_refused(constant):
     for written in ('ts < "{}"', 'a = 1 OR ts >= "{}"', 'ALL a (ts > "{}")'):
-        assert [each.code for each in lint(written.format(constant))] == ["relative_time"]
+        with pytest.raises(ExpressionError, match="no current time"):
+            lint(written.format(constant))
     assert not lint(f'ts = "{constant}" OR ts PREFIX "{constant}" OR ts < "nowhere"')
 
 

@@ -1,0 +1,196 @@
+"""Finds strings that cannot mean what was typed, such as ``LIKE '%bike%'``.
+
+A new rule with such a mistake is refused, so each test is narrow, and each message names a spelling that
+confirms the literal meaning. The writers of expressions use this module too, so it is cheap to import.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+from typing import Final, NamedTuple
+
+from pubsub_cluster.base.errors import CallerError, ExpressionError
+from pubsub_cluster.language.lint.findings import cited
+
+YEAR_US: Final = 365 * 86_400 * 10**6
+MISREAD_EPOCH_US: Final = range(10**8, YEAR_US)
+"""Where present-day seconds and milliseconds land when they are read as microseconds."""
+_ORDERING: Final = frozenset({"<", "<=", ">", ">=", "between"})
+STRING_LENGTH_MAX: Final = 512
+
+_SHOWN_LENGTH_MAX = 120
+_DIGIT_RANGE: Final = frozenset({(">=", "0"), ("<", "9"), ("<=", "9")})  # bounds of a first character
+_ESCAPED: Final = re.compile(r"\\.", re.DOTALL)
+_CONTROL: Final = re.compile(r"[\a-\r]")
+_PATH: Final = re.compile(r"\A\*?[A-Za-z]:[\a-\r\\]\S|\A\\|\A[^ ]+[\a-\r][\w-]{1,64}\.[a-z]{2,4}\Z")
+# The two for paths read a pattern whose doubled backslashes have been replaced.
+_GLOB_PATH: Final = re.compile(r"\\[^\W_]|\A[A-Za-z]:\\")
+_REGEX_PATH: Final = re.compile(
+    r"(?<![\w\\])[A-Za-z]:(?:\\(?![xsb])[A-Za-z]|[\t\n\r])[a-z]{2}"
+    r"|\\(?i:windows|system32|syswow64|appdata|desktop|documents|downloads)\b"
+)
+_SEPARATOR: Final = re.compile(r"\\\\|\\(?=[A-Za-z]{2}|\.[*+])")
+_AS_TYPED: Final = str.maketrans({"\t": r"\t", "\n": r"\n", "\r": r"\r"})
+_REGEX_ESCAPE: Final = re.compile(r"\\Q.*?(?:\\E|\Z)|\\.", re.DOTALL)
+_OPEN_REPEAT: Final = re.compile(r"\[\^?\]?[^]]*\]|\{,(\d{1,4})\}")
+_HOLDS_NETWORKS: Final = re.compile(r"(?i:cidr|subnet|network|prefix|range|route|block)[^.]*\Z")
+_HOLDS_CODES: Final = re.compile(r"(?i:zip|postal|plz|code|sku|isbn|gtin|phone)[^.]*\Z")
+_MISORDERED: Final = re.compile(
+    r"(?:19|20)\d\d\.?(?:0[1-9]|1[0-2])\.?[0-3]\d(?:\d{4,6})?"  # with the year first, a date sorts rightly
+    r"|(?P<date>\d\d?/\d\d?/(?:\d\d){1,2}|\d\d?[-.]\d\d?[-.](?:19|20)\d\d)"
+    r"|(?P<version>(?:v\d+|\d+\.\d+)(?:\.\d+)+(?:[-+].*)?)"
+    r"|(?P<number>-?(?:0|[1-9]\d*)(?:\.\d+)?)",
+    re.ASCII,
+)
+_RELATIVE_TIME: Final = re.compile(
+    r"(?:now(?:\(\))?|today|yesterday|tomorrow)(?:\s*[-+]\s*(?:interval\s+)?p?t?\d.*|/[a-z]+)?"
+    r"|-\d+\s?(?:[smhdw]|min)(?:@\w+)?|\d+\s?[a-z]+ ago",
+    re.IGNORECASE,
+)
+_WRONG_ORDERS: Final = {
+    "date": ("so the year counts last", "Write dates like 2026-01-31, here and in the events."),
+    "version": (
+        'so "2.10.0" is below "2.9.0"',
+        "Compare its parts as numbers, or declare an ordered enumeration.",
+    ),
+    "number": ('so no number matches and "9" is above "10"', "Remove the quotes to compare numbers."),
+}
+
+
+class Mistake(NamedTuple):
+    """A reason to refuse a new rule.
+
+    Attributes
+    ----------
+    kind : str
+        A stable name, such as ``sql_wildcard``.
+    condition, remedy : str
+        As in an error.
+    constant : str, int or None
+        The one at fault. It counts only if the rule's author wrote it, natively and without confirming it.
+    """
+
+    kind: str
+    condition: str
+    remedy: str
+    constant: str | int | None = None
+
+    def error(self, of_class: type[CallerError] = ExpressionError) -> CallerError:
+        """Return the error to raise."""
+        return of_class(self.condition, remedy=self.remedy, mistake=self.kind)
+
+
+def is_mistake(error: CallerError) -> bool:
+    """Return whether an error is that of a `Mistake`, which a stored rule may have."""
+    return "mistake" in error.fields
+
+
+def string_mistake(name: str | None, operator: str, text: str, is_declared: bool = False) -> Mistake | None:
+    """Check one string constant; `operator` is as in the JSON form."""
+    if len(text) > STRING_LENGTH_MAX:
+        return None
+    if operator == "matches":
+        return _regex_path(text) or _open_repeat(text)
+    if not text.isprintable() and _CONTROL.search(text) and _PATH.search(text):
+        return Mistake(
+            "path_escape",
+            f"{_string(text)} looks like a path, but a backslash became a control character such as a tab",
+            rf"Double the backslashes, or use a raw string: r'C:\temp'. {_to_confirm(text)}",
+            text,
+        )
+    if operator == "like":
+        return _sql_wildcard(text) or _glob_path(text)
+    if operator in _ORDERING and (operator, text) not in _DIGIT_RANGE:
+        return _wrong_order(name, text, is_declared)
+    return _network(name, text) if "/" in text and operator in ("=", "!=", "in", "not in") else None
+
+
+def without_escapes(regex: str) -> str:
+    r"""Return a regular expression with a placeholder for each escape except ``\b``."""
+    return _REGEX_ESCAPE.sub(lambda escape: escape[0] if escape[0] == r"\b" else "_", regex)
+
+
+def _sql_wildcard(pattern: str) -> Mistake | None:
+    # `_` is no sign of SQL, because names such as order_created are far more common.
+    if "%" not in pattern or set(_ESCAPED.sub("", pattern)) & set("%*?") != {"%"}:
+        return None
+    return Mistake(
+        "sql_wildcard",
+        "% is a plain character in LIKE, whose wildcards are * and ?",
+        f"Write LIKE {_string(pattern.replace('%', '*'))}. {_to_confirm(pattern)}",
+        pattern,
+    )
+
+
+def _glob_path(pattern: str) -> Mistake | None:
+    if "\\" not in pattern or not _GLOB_PATH.search(pattern.replace("\\\\", "/")):
+        return None
+    # Two backslashes at the start begin a network path. Elsewhere they are one, correctly escaped.
+    return _pattern_path("LIKE", pattern, re.sub(r"\A\\|(?<=\A\\)\\|\\\\?", r"\\\\", pattern))
+
+
+def _regex_path(pattern: str) -> Mistake | None:
+    if not _REGEX_PATH.search(pattern.replace("\\\\", "/")):
+        return None
+    return _pattern_path("MATCHES", pattern, _SEPARATOR.sub(r"\\\\", pattern.translate(_AS_TYPED)))
+
+
+def _pattern_path(operator: str, pattern: str, meant: str) -> Mistake:
+    if len(meant) > _SHOWN_LENGTH_MAX or "'" in meant or not meant.isprintable():
+        meant = r"C:\\Users\\..."
+    return Mistake(
+        "pattern_path",
+        f"in {operator}, a single backslash is an escape, and does not match the backslash of a path",
+        f"Double it in a raw string: {operator} r'{meant}'. {_to_confirm(pattern)}",
+        pattern,
+    )
+
+
+def _open_repeat(pattern: str) -> Mistake | None:
+    counts = _OPEN_REPEAT.findall(without_escapes(pattern)) if "{," in pattern else ()
+    if (count := next(filter(None, counts), None)) is None:
+        return None
+    remedy = f"Write {{0,{count}}}. {_to_confirm(pattern)}"
+    return Mistake("open_repeat", f"in MATCHES, {{,{count}}} is plain text", remedy, pattern)
+
+
+def _wrong_order(name: str | None, text: str, is_declared: bool) -> Mistake | None:
+    if _RELATIVE_TIME.fullmatch(text):
+        code, effect = "relative_time", "because there is no current time"
+        remedy = "Write a timestamp, or publish the age as a number."
+    else:
+        kind = found.lastgroup if (found := _MISORDERED.fullmatch(text)) else None
+        if kind is None or (is_declared and kind != "version"):
+            return None
+        if kind == "number" and _HOLDS_CODES.search(name or ""):
+            return None
+        code, (effect, remedy) = f"{kind}_as_string", _WRONG_ORDERS[kind]
+    condition = f"{cited(name)} is compared with {_string(text)} as a string, {effect}"
+    return Mistake(code, condition, f"{remedy} {_to_confirm(text)}", text)
+
+
+def _network(name: str | None, text: str) -> Mistake | None:
+    if name is None or not (":" in text or text[0].isdigit()):
+        return None
+    try:
+        network = ipaddress.ip_network(text)
+    except ValueError:
+        return None
+    if not network.prefixlen or _HOLDS_NETWORKS.search(name):  # as in audits of firewall rules
+        return None
+    return Mistake(
+        "network_as_string",
+        f"{cited(name)} is compared with {_string(text)} as a string, which no address equals",
+        f"Write IN_NETWORK {_string(text)}, and join several with OR. To exclude them, put NOT (...) around "
+        f"that. {_to_confirm(text)}",
+        text,
+    )
+
+
+def _to_confirm(text: str) -> str:
+    return f'If it is right, write STRING {_string(text)}, or in JSON {{"$str": {_string(text)}}}.'
+
+
+def _string(text: str) -> str:
+    return cited(text, '"')

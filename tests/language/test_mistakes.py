@@ -1,0 +1,210 @@
+"""A new rule that cannot mean what was typed is refused, unless it is confirmed; a stored one stays valid."""
+
+from __future__ import annotations
+
+import re
+import time
+
+import pytest
+
+from pubsub_cluster import Attribute, Engine, ExpressionError, Schema, WindowError, attr
+from pubsub_cluster.language.compiler.normalise import normalise
+from pubsub_cluster.language.lint.linter import lint
+from pubsub_cluster.language.lint.written import confirm
+from pubsub_cluster.language.syntax.json_form import expression_from_any, expression_to_json
+from pubsub_cluster.language.syntax.text_form import format_text, parse_text
+from tests.support.manual import section
+from tests.support.stored_mistakes import accepting_mistakes
+
+pytestmark = pytest.mark.filterwarnings("ignore::pubsub_cluster.SubscriptionWarning")
+
+SCHEMA = Schema((Attribute("seen", "timestamp"), Attribute("label", "string")))
+_CODE = r"(?:`` (.+?) ``|`([^`]+)`)"
+DOCUMENTED = [
+    (kind, *map("".join, zip(cells[::2], cells[1::2], strict=True)))
+    for kind, *cells in re.findall(
+        rf"(?m)^\| `(\w+)` \| {_CODE} \| {_CODE} \| {_CODE} \|$",
+        section("guides/checking", "Refused mistakes"),
+    )
+]
+REMEDIES = {
+    "t LIKE 'shop.%'": 'LIKE "shop.*"',
+    "t NOT LIKE '%a'": 'LIKE "*a"',
+    "t in ['Amster]dam', 'Paris']": "IN (a, b)",
+    "t != None": "IS NULL",
+    "t = $200": "leave out the $",
+    "t = budget-10": "spaces around the -",
+    "t = 'b' || Paris": 'IN (..., "Paris")',
+    "NOT code:404": "code = 404",
+    r"t LIKE r'C:\Users\*\app.exe'": r"r'C:\\Users\\*\\app.exe'",
+    r"t LIKE 'C:\\Users\\*'": r"r'C:\\Users\\*'",
+    r"t LIKE r'\\host\share*'": r"r'\\\\host\\share*'",
+    r"t MATCHES 'C:\\Windows\\System32'": r"r'C:\\Windows\\System32'",
+    r"t MATCHES 'C:\temp\.*\.exe'": r"r'C:\\temp\\.*\.exe'",
+    "t MATCHES 'disk.{,20}full'": "{0,20}",
+    "ip NOT IN ('::1', 'fe80::/10')": 'IN_NETWORK "fe80::/10"',
+    "t BETWEEN STRING '10' AND '90'": 'STRING "90"',
+    "t IN (1,500, 2,500)": "IN (1500, 2500)",
+    "t NOT IN (10,000)": "IN (10000)",
+    "t IN (10115, 01067)": '"01067"',
+    "t != 007": "write 7",
+}
+SOUND = [
+    "t LIKE 'order_created'", "t LIKE '*100%'", r"t LIKE r'100\%'", "t = '5%'", "t = label", "t > u",
+    "t IN [1, 3)", "t = 'b IN [1, 3]'", "cancelled OR diverted", "t = 'b' OR MultiAZ", "`a:` = 1",
+    "aws:secure = TRUE", "`aws:secure`", "dc:title = 'a'", r"t LIKE r'C:\\Users\\*'", r"t LIKE r'5\**'",
+    r"t MATCHES r'C:\\Windows\\\w+'", r"t MATCHES 'Q:\swhat'", r"t MATCHES 'a\{,2}[{,2}]'", r"t = 'one\ntwo'",
+    r"t CONTAINS 'see also\nexample.com'", "source = '0.0.0.0/0'", "cidr IN ('10.0.0.0/8', 'a')",
+    "t CONTAINS '10.0.0.0/8'", "t PREFIX '10'", "t > '2026-01-31'", "t >= '20260131'", "t < '2026.01.31'",
+    "t < '2026-03-05 12:00:00'", "zip BETWEEN '10000' AND '19999'", "t IN (200,201, 404,500)", "t = 0.001",
+    "t IN (22, 80,443)", "t IN (80,443, 8080)", "t IN (1,500)", "t IN (100,200,300)", "t IN ('1,000', '007')",
+    "t = 09", "t >= 0900", "t = 'x = 007'", "t IN (1.005, 1e-005)", "ANY c (ANY c (t = 1))", "string = 'a'",
+    r"t MATCHES STRING '\d{,2}'", "src_ip = dst_ip", "day = '1/2'", "t BETWEEN '0' AND '9'",
+]  # fmt: skip
+AROUND = ["{}", "a = 1 AND {}", "{} OR a = 1", "ALL x ({})"]
+
+
+def mistake_of(call, *arguments, **options):
+    with pytest.raises((ExpressionError, WindowError)) as refused:
+        call(*arguments, **options)
+    return refused.value.fields["mistake"]
+
+
+def form_of(written):
+    return normalise(expression_from_any(written))
+
+
+def test_the_guide_has_an_example_of_each_mistake():
+    assert len(DOCUMENTED) == 17
+
+
+@pytest.mark.parametrize(
+    ("kind", "typed", "meant", "literal"), DOCUMENTED, ids=[one[0] for one in DOCUMENTED]
+)
+def test_a_mistake_is_refused_and_both_other_spellings_are_accepted(kind, typed, meant, literal):
+    engine = Engine()
+    engine.subscribe(meant, id="a")
+    engine.subscribe(literal, clear_when=literal)
+    assert form_of(literal) == form_of(typed)
+    for _ in range(2):  # the second time, the caches know it
+        assert mistake_of(engine.subscribe, typed) == mistake_of(engine.update, "a", typed) == kind
+        assert mistake_of(engine.subscribe, "a = 1", clear_when=typed) == kind
+        assert mistake_of(engine.update, "a", clear_when=typed) == kind
+        assert mistake_of(engine.preview, typed, [{"a": 1}]) == kind
+    results = engine.subscribe_many(
+        [{"id": str(n), "expr": one} for n, one in enumerate([meant, typed] * 2)], strict=False
+    )
+    assert [isinstance(one, ExpressionError) for one in results] == [False, True] * 2
+    assert len(engine) == 4 and engine.describe("a", expression=True)["expr"] == meant
+
+
+@pytest.mark.parametrize(
+    "typed", [*(one[1] for one in DOCUMENTED), *REMEDIES, "$.a > 1", "ANY x (x.a + 1 > 2)"]
+)
+def test_what_the_writers_make_of_a_mistake_is_accepted(typed):
+    tree, engine = parse_text(typed), Engine()
+    for written in (format_text(tree), confirm(expression_to_json(tree)), tree):
+        assert form_of(engine.describe(engine.subscribe(written).id, expression=True)["expr"]) == normalise(
+            tree
+        )
+
+
+@pytest.mark.parametrize("around", AROUND)
+def test_the_error_names_the_spelling_that_works(around):
+    engine = Engine()
+    for typed, spelling in REMEDIES.items():
+        for error in engine.subscribe_many([{"expr": around.format(typed)}] * 3, strict=False):
+            assert spelling in getattr(error, "remedy", ""), typed
+
+
+@pytest.mark.parametrize("around", AROUND)
+def test_ordinary_rules_are_accepted(around):
+    engine = Engine(Schema((Attribute("label", "string"), Attribute("x.label", "string"))))
+    engine.subscribe_many([{"expr": around.format(one)} for one in SOUND])
+    assert len(engine) == len(SOUND)
+
+
+@pytest.mark.parametrize(
+    ("kind", "condition"),
+    [
+        ("sql_wildcard", attr("t").like("%bike%")),
+        ("number_as_string", (attr("a") == 1) & (attr("price") > "100")),
+        ("path_escape", attr("path") == "C:\temp"),
+        ("network_as_string", ~attr("ip").is_in(["10.0.0.0/8", "::1"])),
+        ("repeated_scope", attr("items").any(attr("items.qty") > 5)),
+        ("odd_name", attr("$.price") > 100),
+        ("timestamp_unit", attr("seen") > 1767225600),
+    ],
+)
+def test_the_python_and_json_forms_are_refused_too(kind, condition):
+    engine, written = Engine(SCHEMA), expression_to_json(condition.expression)
+    assert mistake_of(engine.subscribe, condition) == mistake_of(engine.subscribe, written) == kind
+    engine.subscribe(confirm(written, tags_times=True))
+    assert form_of(written) == normalise(condition.expression)
+
+
+def test_a_time_in_1970_is_confirmed_as_text():
+    engine = Engine(SCHEMA)
+    for operator in (">", ">=", "<", "="):
+        assert mistake_of(engine.subscribe, f"seen {operator} 1767225600") == "timestamp_unit"
+    engine.subscribe("seen > '1970-01-01T00:29:27.2256Z' AND label > '100'", id="a")
+    times = "1970-01-01T00:29:27Z", "1970-01-01T00:29:28Z"
+    assert [engine.match({"seen": one, "label": "2"}) for one in times] == [[], ["a"]]
+
+
+def test_a_dialect_is_not_refused_but_a_native_part_beside_it_is():
+    sql = {"dialect": "sql", "filter": "price > '100' AND city = Berlin AND zip = 01067"}
+    pattern = {"dialect": "eventbridge", "filter": {"ip": ["10.0.0.0/8"], "$.a": [1]}}
+    assert [one.code for one in lint(sql)] == ["bare_word"] and not lint(pattern)
+    assert mistake_of(lint, {"and": [sql, {"attr": "t", "op": "like", "value": "a%"}]}) == "sql_wildcard"
+
+
+def test_warnings_hide_no_mistake():
+    assert (
+        mistake_of(lint, " AND ".join(f"a > b{n}" for n in range(6)) + " AND c > '1'") == "number_as_string"
+    )
+
+
+@pytest.mark.parametrize(
+    ("typed", "literal", "matches"),
+    [
+        ({"valid_until": int(time.time()) + 3600}, {"valid_until": 0}, False),
+        ({"valid_from": 1893456000_000}, {}, True),
+        ({"valid_from": 1893456000 * 10**9}, {"enabled": False}, False),
+    ],
+    ids=["seconds", "milliseconds", "nanoseconds"],
+)
+def test_a_window_in_the_wrong_unit_is_refused(typed, literal, matches):
+    engine = Engine()
+    engine.subscribe("a = 1", id="a", **literal)
+    assert bool(engine.match({"a": 1})) == matches
+    with pytest.raises(WindowError, match="microseconds"):
+        engine.subscribe("a = 1", **typed)
+    assert mistake_of(engine.update, "a", **typed) == "validity_unit"
+    assert Engine(injected_clock=True).subscribe("a = 1", **typed).id
+
+
+def test_a_stored_mistake_loads_and_can_be_edited_but_not_copied(tmp_path):
+    old = {"expr": "city = Berlin", "clear_when": "price > '100'", "valid_from": 1767225600}
+    with accepting_mistakes():
+        before = Engine()
+        before.subscribe_many([{"id": "a", **old}])
+        before.save(tmp_path / "rules")
+    engine = Engine.load(tmp_path / "rules")
+    engine.update("a", enabled=False, metadata={"n": 1})
+    engine.update("a", enabled=True, valid_until="2100-01-01")
+    engine.subscribe_many([{"id": "a", **old}], replace=True)
+    assert engine.match({"city": "x", "Berlin": "x"}) == ["a"]
+    assert mistake_of(engine.update, "a", "city = Paris") == "bare_word"
+    assert mistake_of(engine.update, "a", clear_when="price > '200'") == "number_as_string"
+    assert mistake_of(engine.update, "a", valid_from=1767225601) == "validity_unit"
+    assert mistake_of(engine.subscribe, "a = 1", clear_when=old["clear_when"]) == "number_as_string"
+    assert mistake_of(engine.subscribe, old["expr"]) == "bare_word"
+
+
+def test_the_error_for_a_path_in_like_advises_a_pattern_that_matches():
+    engine = Engine()
+    with pytest.raises(ExpressionError) as refused:
+        engine.subscribe(r"t LIKE 'C:\Users\*'")
+    engine.subscribe("t LIKE " + re.search("r'[^']+'", refused.value.remedy)[0])
+    assert engine.match({"t": r"C:\Users\ann"})
