@@ -26,7 +26,6 @@ from pubsub_cluster.coordinator.maintenance.process import main as run_task
 from pubsub_cluster.coordinator.maintenance.process import table
 from pubsub_cluster.coordinator.maintenance.task import MaintenanceTask
 from pubsub_cluster.coordinator.storage.log_compaction import groups, live_changes
-from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.expression import And, Atom, Expression, Not, Operator, Or
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.reference.naive import NaiveMatcher
@@ -144,27 +143,22 @@ class _Verification:
             (
                 "expression",
                 True,
-                _comparable(reader.normal_form(row)) in map(_comparable, self._forms(change)),
+                _comparable(reader.normal_form(row)) == _comparable(self._form(change)),
             ),
         ):
             if stored != held:
                 self.report(f"{change.subscription_id}: the {what} in the catalogue differs from the store")
 
-    def _forms(self, change: Change) -> Iterator[NormalForm]:
-        """Yield what the catalogue may hold of a subscription: an earlier release may have compiled it."""
+    def _form(self, change: Change) -> NormalForm:
+        """Return what the catalogue should hold of a subscription."""
         if not change.enabled:
-            yield PAUSED
-            return
-        tenant = tenant_of(change.owner)
+            return PAUSED
         written = msgspec.json.decode(change.expression or b"")
         try:
             form = self._expressions.normalised(written)
         except CallerError:  # as in `stored_form_of`
             form = ExpressionReader(self._schema, for_stored_rules(self._limits)).normalised(written)
-        yield restricted(form, tenant)
-        yield restricted(
-            normalise(self._expression(change), self._schema, self._limits, is_compact=False), tenant
-        )
+        return restricted(form, tenant_of(change.owner))
 
     def compare_answers(self, changes: list[Change]) -> None:
         """Compare the engine with the naive matcher on events built from the sample."""

@@ -24,7 +24,7 @@ from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.expression import Expression, has_computed
 from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries, RawBatch
+from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries, RawBatch, instant_entries
 
 UNNAMED = -1.0
 """A text that no subscription names."""
@@ -114,6 +114,11 @@ class Dimensions:
             ends = zip(texts.start.tolist(), texts.end.tolist(), strict=True)
             found = np.array([known.get(data[start:end], UNNAMED) for start, end in ends], np.float64)
             self._write((name, ValueKind.TEXT), texts.event, found, values)
+            if (name, ValueKind.TIME) in self._dimension:
+                times = instant_entries(RawBatch(len(values), {name: entries}, {}), name).numbers
+                assert times is not None
+                needs_fallback[times.event[~_is_double(times.whole) | (times.whole == self._absent)]] = True
+                self._write((name, ValueKind.TIME), times.event, times.whole.astype(np.float64), values)
             count += np.bincount(texts.event, minlength=len(values))
         if booleans is not None:
             self._write((name, ValueKind.BOOLEAN), booleans.event, booleans.value.astype(np.float64), values)
@@ -187,7 +192,7 @@ def _reason_against_constants(predicate: Predicate) -> str | None:
     constants = [value for _, value in predicate.constants]
     if predicate.kind is PredicateKind.RANGE:
         constants = [value for value in (predicate.lo, predicate.hi) if value is not None]
-        is_listed = predicate.value_kind is not ValueKind.NUMBER
+        is_listed = predicate.value_kind not in (ValueKind.NUMBER, ValueKind.TIME)
         if is_listed and (predicate.lo is None or not is_point(predicate)):
             return "strings are encoded without an order"
     for value in constants:

@@ -12,6 +12,7 @@ from fractions import Fraction
 from typing import Any
 
 from pubsub_cluster.language.expression import Operator
+from pubsub_cluster.language.instants import instant_of
 from pubsub_cluster.language.values import Value, is_wide
 
 COMPARE: dict[Operator, Callable[[Any, Any], bool]] = {
@@ -42,7 +43,24 @@ def values_compare(comparison: Operator, left: Value, right: Value) -> bool:
     return COMPARE[comparison](left, right)
 
 
-def some_pair_compares(comparison: Operator, left: Sequence[Value], right: Sequence[Value]) -> bool:
+def some_pair_compares(
+    comparison: Operator, left: Sequence[Value], right: Sequence[Value], as_text: bool
+) -> bool:
+    """Return whether a value of each side compares so. Unless `as_text`, two times compare as instants."""
+    if as_text or not (left_instants := _instants(left)) or not (right_instants := _instants(right)):
+        return _some_pair(comparison, left, right)
+    return (
+        _some_pair(comparison, list(left_instants.values()), list(right_instants.values()))
+        or _some_pair(comparison, [value for value in left if value not in left_instants], right)
+        or _some_pair(comparison, left, [value for value in right if value not in right_instants])
+    )
+
+
+def _instants(values: Sequence[Value]) -> dict[Value, int]:
+    return {value: instant for value in values if (instant := instant_of(value)) is not None}
+
+
+def _some_pair(comparison: Operator, left: Sequence[Value], right: Sequence[Value]) -> bool:
     """Return whether `values_compare` holds for a value of each side, without trying every pair."""
     if len(left) <= 1 or len(right) <= 1:
         return any(values_compare(comparison, one, other) for one in left for other in right)

@@ -13,7 +13,7 @@ import enum
 from collections.abc import Iterator
 from dataclasses import dataclass, field, fields, replace
 from operator import attrgetter
-from typing import Any, TypeAlias, TypedDict, assert_never, cast
+from typing import Any, Literal, TypeAlias, TypedDict, assert_never, cast
 
 Constant: TypeAlias = bool | int | float | str
 
@@ -104,6 +104,9 @@ class Atom:
         Compare text without accents; for the operators that can ignore case.
     stemmed : str or None
         For `WORD_OPERATORS`: the language whose stems are compared, regardless of case.
+    compares : "text", "time" or None
+        Only in compiled expressions, which are read without their schema. With "text", strings are not read
+        as times. With "time" they are, and the constants are instants (`language.instants`).
     """
 
     attribute: str | None
@@ -117,6 +120,7 @@ class Atom:
     other: str | None = None
     ignore_accents: bool = False
     stemmed: str | None = None
+    compares: Literal["text", "time"] | None = field(default=None, repr=False)
 
 
 _test_of = attrgetter(*[field.name for field in fields(Atom)][1:])
@@ -205,11 +209,12 @@ Term: TypeAlias = int | float | Reference | Arithmetic
 
 @dataclass(frozen=True, slots=True)
 class Comparison:
-    """One of `COMPARISONS` on two terms."""
+    """One of `COMPARISONS` on two terms; `compares` is as in `Atom`."""
 
     operator: Operator
     left: Term
     right: Term
+    compares: Literal["text"] | None = field(default=None, repr=False)
 
 
 def _restore_place(place: Any, state: list[Any]) -> None:

@@ -93,9 +93,10 @@ def _thresholds(node: Expression) -> Iterator[tuple[Atom | Computed, Expression]
         yield node, reading
 
 
-def has_kind(name: str | None, is_text: bool) -> Atom:
-    """Return the reading of an attribute's thresholds on text, or on numbers."""
-    return Atom(name, Operator.GE, "" if is_text else -math.inf)
+def has_kind(name: str | None, kind: ValueKind | None) -> Atom:
+    """Return the reading of an attribute's thresholds on texts, times or numbers."""
+    least = "" if kind is ValueKind.TEXT else -math.inf
+    return Atom(name, Operator.GE, least, compares="time" if kind is ValueKind.TIME else None)
 
 
 def _reading(node: Expression) -> Expression | None:
@@ -103,7 +104,9 @@ def _reading(node: Expression) -> Expression | None:
         case Atom(name, operator, other=str(other)) if operator in _ORDERS:
             return Or((Atom(name, Operator.LT, other=other), Atom(name, Operator.GE, other=other)))
         case Atom(name, operator, value) if operator in _ORDERS and value not in ("", -math.inf):
-            return has_kind(name, isinstance(node.lo if value is None else value, str))
+            if isinstance(node.lo if value is None else value, str):
+                return has_kind(name, ValueKind.TEXT)
+            return has_kind(name, ValueKind.TIME if node.compares == "time" else ValueKind.NUMBER)
         case Comparison(operator, Reference() as left, Reference() as right) if operator in _ORDERS:
             return Or((Comparison(Operator.LT, left, right), Comparison(Operator.GE, left, right)))
         case Comparison(operator, left, right) if operator in _ORDERS and right != -math.inf:

@@ -7,7 +7,8 @@ dictionary can intern them.
 Value kinds and constants
     number: Python int or float, compared exactly; timestamps are int microseconds, enumerated values
     their rank, hierarchical values their pre-order number. text: UTF-8 bytes (byte order is code point
-    order). boolean: False and True.
+    order). boolean: False and True. time: int microseconds, which a text has if it is an ISO date or time
+    (`language.instants`).
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ class ValueKind(enum.IntEnum):
     BOOLEAN = 1
     NUMBER = 2
     TEXT = 3
+    TIME = 4
 
 
 class PredicateKind(enum.IntEnum):
@@ -46,7 +48,7 @@ class Predicate(NamedTuple):
     attribute : str or None
         None: any attribute (kind TEXT only).
     value_kind : ValueKind or None
-        For RANGE and EXCEPT.
+        For RANGE and EXCEPT. For COMPARE, TEXT if strings are not read as times.
     lo, hi : CanonicalConstant or None
         For RANGE; None is unbounded within the value kind.
     lo_open, hi_open : bool
@@ -81,6 +83,12 @@ class Predicate(NamedTuple):
     ignore_accents: bool = False
     stemmed: str | None = None
     also_in: tuple[str, ...] = ()
+
+    @property
+    def is_on_times(self) -> bool:
+        """Whether it tests the instants of an attribute's texts. A set has only such members, or none."""
+        kind = self.constants[0][0] if self.kind is PredicateKind.SET and self.constants else self.value_kind
+        return kind is ValueKind.TIME
 
     def by_attribute(self) -> list[Predicate]:
         """Return predicates without `also_in`, of which one must hold."""

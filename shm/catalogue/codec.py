@@ -1,6 +1,9 @@
 """Encodes canonical predicates as catalogue columns and decodes them.
 
 A round trip gives an equal predicate; integral numbers are decoded as int.
+
+A predicate on times is stored as one on the numbers of the hidden attribute (`language.instants`), so the
+index and the kernels need no kind for it. Its second attribute is the one that events have.
 """
 
 from __future__ import annotations
@@ -8,8 +11,11 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from typing import Any, TypeAlias
 
-from pubsub_cluster.base.arrays import I8, expand_slices
+import numpy as np
+
+from pubsub_cluster.base.arrays import I4, I8, expand_slices
 from pubsub_cluster.language.checks.storage import CARRIERS
+from pubsub_cluster.language.instants import TIME_PREFIX
 from pubsub_cluster.language.predicate import CanonicalConstant, Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.values import number_key, number_of_key
 from pubsub_cluster.shm.catalogue.store import CatalogueColumns
@@ -60,6 +66,7 @@ _NUMBER, _TEXT = int(ValueKind.NUMBER), int(ValueKind.TEXT)
 _PREDICATE_KINDS = {int(kind): kind for kind in PredicateKind}
 _VALUE_KINDS = {int(kind): kind for kind in ValueKind}
 _RANGE_KINDS = PredicateKind.RANGE, PredicateKind.EXCEPT
+_TIME, _COMPARE = ValueKind.TIME, PredicateKind.COMPARE
 
 
 class Heap:
@@ -124,6 +131,8 @@ def encode_predicates(
             stemmed,
             also_in,
         ) = predicate
+        if value_kind is _TIME or (members and members[0][0] is _TIME):
+            name, other, value_kind = f"{TIME_PREFIX}{name}", name, value_kind and ValueKind.NUMBER
         lo_key = hi_key = _NO_END
         flags = FLAG_IGNORE_CASE if folded else 0
         if lo is not None:
@@ -198,15 +207,19 @@ def decode_predicate(
     if flags & FLAG_STEMMED:
         count -= 1
         stemmed = _text(columns, first + count).decode()
+    constants = [decode_constant(columns, idx) for idx in range(first, first + count)] if count else []
+    if other is not None and kind is not _COMPARE:
+        attribute, other, value_kind = other, None, _TIME
+        constants = [(_TIME, instant) for _, instant in constants]
     return Predicate(
         kind,
         attribute,
-        value_kind if kind in _RANGE_KINDS else None,
+        value_kind if kind in _RANGE_KINDS or (kind is _COMPARE and value_kind is ValueKind.TEXT) else None,
         lo,
         hi,
         bool(flags & FLAG_LO_OPEN),
         bool(flags & FLAG_HI_OPEN),
-        tuple([decode_constant(columns, idx) for idx in range(first, first + count)]) if count else (),
+        tuple(constants),
         TEXT_OPERATOR_NAMES[int(columns.predicate_operator[predicate_idx])],
         bool(flags & FLAG_IGNORE_CASE),
         other,
@@ -247,6 +260,13 @@ def attribute_name(columns: CatalogueColumns, attribute_idx: int) -> str:
     """Return an attribute's name."""
     start = int(columns.attribute_name_start[attribute_idx])
     return columns.heap[start : start + int(columns.attribute_name_size[attribute_idx])].tobytes().decode()
+
+
+def event_attributes(columns: CatalogueColumns, predicates: I4 | I8) -> I4:
+    """Return the attribute that each predicate reads in an event: not the hidden one, for those on times."""
+    other = columns.predicate_other[predicates]
+    is_on_times = (other >= 0) & (columns.predicate_kind[predicates] != _COMPARE)
+    return np.where(is_on_times, other, columns.predicate_attribute[predicates])
 
 
 def further_attributes(columns: CatalogueColumns, predicates: I8) -> tuple[I8, I8]:

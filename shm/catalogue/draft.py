@@ -13,7 +13,8 @@ from msgspec.structs import replace
 
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.language.compiler.vocabulary import UNNUMBERED, Form, NumberedForm, Vocabulary
-from pubsub_cluster.language.predicate import NormalForm, Predicate
+from pubsub_cluster.language.instants import TIME_PREFIX
+from pubsub_cluster.language.predicate import NormalForm, Predicate, ValueKind
 from pubsub_cluster.language.values import encode_texts
 from pubsub_cluster.shm.catalogue.bulk import RowColumns, numbered_literals
 from pubsub_cluster.shm.catalogue.codec import (
@@ -31,6 +32,8 @@ Slices: TypeAlias = list[tuple[npt.NDArray[Any], int, npt.NDArray[Any]]]
 _Table: TypeAlias = tuple[Sequence[str], int, Sequence[Record]]  # columns, first item, a record per item
 _numbers_of, _carrier_of = attrgetter("numbers"), attrgetter("carrier")
 _is_plain = attrgetter("arrangement.is_plain")
+
+_TIME = ValueKind.TIME
 
 
 class NumberedRows(NamedTuple):
@@ -115,11 +118,13 @@ def forms_capacity(forms: Sequence[NormalForm]) -> CatalogueCounts:
         predicate_count += len(predicates)
         clause_count += 1 if clauses is None else len(clauses)
         literal_count += len(program) if clauses is None else sum(map(len, clauses))
-        for _, name, _, lo, hi, _, _, constants, _, _, other, _, stemmed, also_in in predicates:
+        for _, name, kind, lo, hi, _, _, constants, _, _, other, _, stemmed, also_in in predicates:
             if name is not None:
                 names.append(name)
             if other is not None:
                 names.append(other)
+            elif kind is _TIME or (constants and constants[0][0] is _TIME):
+                names.append(f"{TIME_PREFIX}{name}")
             if also_in:
                 names += also_in
                 value_count += len(also_in)

@@ -13,7 +13,7 @@ from pubsub_cluster.language.checks.storage import SHAPE, expression_of_shape
 from pubsub_cluster.language.compiler.denormalise import atom_of
 from pubsub_cluster.language.expression import Expression, Or
 from pubsub_cluster.language.gaps import has_kind, readings_of
-from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
+from pubsub_cluster.language.predicate import Predicate, PredicateKind
 from pubsub_cluster.language.reference.naive import Test, Values, compile_expression
 from pubsub_cluster.shm.catalogue.codec import FLAG_HAS_HI, FLAG_HAS_LO, TEXT_OPERATOR_NAMES
 from pubsub_cluster.shm.catalogue.reader import CatalogueReader
@@ -74,5 +74,5 @@ def _readings(predicate: Predicate) -> tuple[Expression, ...]:
         # A shape has no constants, so only the rule can tell whether a divisor such as ``n - 1`` is 0.
         return readings if readings == readings_of(expression_of_shape(predicate, lambda: 1)) else (Or(()),)
     if predicate.kind is PredicateKind.RANGE:
-        return (has_kind(predicate.attribute, predicate.value_kind is ValueKind.TEXT),)
+        return (has_kind(predicate.attribute, predicate.value_kind),)
     return readings_of(atom_of(predicate))

@@ -129,7 +129,13 @@ _CATALOGUE = (
         ),
         ("predicate_kind", "i1", "predicates", "", "language.predicate.PredicateKind"),
         ("predicate_attribute", "i4", "predicates", "attribute", "-1: any attribute"),
-        ("predicate_other", "i4", "predicates", "attribute", "second attribute of COMPARE, else -1"),
+        (
+            "predicate_other",
+            "i4",
+            "predicates",
+            "attribute",
+            "of COMPARE, or the source of instants; else -1",
+        ),
         ("predicate_value_kind", "i1", "predicates", "", "language.predicate.ValueKind; 0: none"),
         (
             "predicate_flags",

@@ -117,6 +117,15 @@ def test_matchers_pass_the_vectors_that_they_support(name: str) -> None:
     assert passed >= (60 if name == "naive" else 20), passed
 
 
+@pytest.mark.parametrize("name", [name for name in NAMES if "duckdb" not in name])
+def test_matchers_compare_times_as_instants(name: str) -> None:
+    adapter = MatcherAdapter(make_matcher(name))
+    for sign in ("=", ">"):
+        adapter.subscribe(sign, {"attr": "t", "op": sign, "value": "2026-03-05T10:00:00Z"}, None, None)
+    times = ["2026-03-05T11:00+01:00", "2026-03-05T10:00:00.000001", "9999-01-01T00:00:00.000001", "soon"]
+    assert adapter.publish([{"t": one} for one in times], None) == [["="], [">"], [">"], []]
+
+
 class Trial:
     """A scenario for matchers: build with some expressions, insert the others, delete some.
 

@@ -19,6 +19,7 @@ from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.shm.files.layout_folder import map_part
 from tests.pipeline.folders import write_folder
+from tests.support import times
 from tests.support.mixed_catalogue import assert_has_every_method, mixed_events, mixed_rules, naive_matches
 
 pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
@@ -154,6 +155,21 @@ def test_decimals_and_floats_meet_their_thresholds(spark: SparkSession) -> None:
     frame = spark.sql("SELECT 1 event_id, 1.65 price, 12 quantity, 4.7F rating, array(23.1F) readings")
     rules = ["price * quantity = 19.80", "rating = 4.7", "readings = 23.1"]
     assert match(frame, [{"expr": one} for one in rules]).count() == len(rules)
+
+
+@pytest.mark.filterwarnings("ignore")
+def test_times_agree_with_the_naive_matcher(spark: SparkSession) -> None:
+    items, events, expected = times.workload(3, is_flat=True)
+    rows = [(at, one["a"], one["b"], one["n"]) for at, one in enumerate(events)]
+    frame = spark.createDataFrame(rows, "event_id long, a string, b string, n long")
+    found = pairs(match(frame, items))
+    assert found == [(at, id) for at, ids in enumerate(expected) for id in ids]
+
+
+def test_time_columns_are_compared_as_instants(spark: SparkSession) -> None:
+    frame = spark.sql("SELECT 1 event_id, TIMESTAMP '2026-03-05 10:00:00.5Z' ts, DATE '2026-03-05' day")
+    rules = ["ts > '2026-03-05T11:00+01:00'", "ts < TIMESTAMP '2026-03-05 10:00:01'", "day < `ts`"]
+    assert matches(match(frame, [{"expr": one} for one in rules])).count() == len(rules)
 
 
 def test_invalid_input_is_refused_early(spark: SparkSession, place: Path) -> None:

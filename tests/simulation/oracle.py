@@ -30,6 +30,7 @@ from pubsub_cluster.coordinator.queues.store.outbox_store import (
 )
 from pubsub_cluster.coordinator.queues.store.state.jobs import EndStorm, Trim, Update
 from pubsub_cluster.language.gaps import has_kind
+from pubsub_cluster.language.predicate import ValueKind
 from pubsub_cluster.language.reference import naive
 from pubsub_cluster.protocol.multipart import parse_replies
 from pubsub_cluster.shm.files.change_groups import decode_changes
@@ -173,7 +174,7 @@ class Oracle(logging.Handler):
 
             test = atom_test(*arguments)
             # The coordinator may look whether an event has a number, which no rule can make slow.
-            return test if arguments[0] == has_kind("v", is_text=False) else watched
+            return test if arguments[0] == has_kind("v", ValueKind.NUMBER) else watched
 
         self._cluster.patch.setattr(naive, "_atom_test", watched_atom_test)
 

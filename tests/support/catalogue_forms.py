@@ -22,13 +22,15 @@ numbers = st.one_of(
 )
 texts = st.one_of(st.sampled_from([b"", b"a"]), st.text(max_size=4).map(str.encode))
 constants = {ValueKind.BOOLEAN: st.booleans(), ValueKind.NUMBER: numbers, ValueKind.TEXT: texts}
-tagged = st.sampled_from(list(ValueKind)).flatmap(lambda kind: st.tuples(st.just(kind), constants[kind]))
+tagged = st.sampled_from(list(constants)).flatmap(lambda kind: st.tuples(st.just(kind), constants[kind]))
+instants = st.integers(-(2**58), 2**58)
 
 
 @st.composite
 def ranges(draw: st.DrawFn) -> Predicate:
     kind = draw(st.sampled_from(list(ValueKind)))
-    lo, hi = draw(st.none() | constants[kind]), draw(st.none() | constants[kind])
+    end = st.none() | constants.get(kind, instants)
+    lo, hi = draw(end), draw(end)
     if draw(st.booleans()):
         hi = lo
     return Predicate(PredicateKind.RANGE, draw(names), kind, lo, hi, draw(st.booleans()), draw(st.booleans()))
@@ -39,7 +41,7 @@ def lists(draw: st.DrawFn) -> Predicate:
     members = tuple(draw(st.lists(tagged, max_size=5)))
     if draw(st.booleans()):
         return Predicate(PredicateKind.SET, draw(names), constants=members)
-    kind = draw(st.sampled_from(list(ValueKind)))
+    kind = draw(st.sampled_from(list(constants)))
     return Predicate(PredicateKind.EXCEPT, draw(names), kind, constants=members)
 
 

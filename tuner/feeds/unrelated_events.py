@@ -15,6 +15,7 @@ import numpy as np
 from pubsub_cluster.base.arrays import I4
 from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE
 from pubsub_cluster.language.reference.normal_form import form_holds
+from pubsub_cluster.shm.catalogue.codec import event_attributes
 from pubsub_cluster.shm.catalogue.rows import check_carriers
 from pubsub_cluster.tuner.feeds.rules import DECODED_ROWS_MAX, KEPT_S, STEPS_MAX, Rules
 
@@ -97,7 +98,7 @@ class UnrelatedEvents:
             for tenant, row in zip(keys.tolist(), needless[first].tolist(), strict=True):
                 self._named.setdefault(tenant, {})[ANY_ATTRIBUTE] = row
             rows, predicates = rules.predicates_of(rows)
-            attributes = rules.catalogue.columns.predicate_attribute[predicates]
+            attributes = event_attributes(rules.catalogue.columns, predicates)
             is_named = attributes != rules.attributes.get(TENANT_ATTRIBUTE, rules.counts.attributes)
             rows, attributes = rows[is_named], attributes[is_named]
             keys, tenant_idx = np.unique(rules.tenants.of(rows), return_inverse=True)

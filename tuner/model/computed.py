@@ -38,7 +38,7 @@ from pubsub_cluster.language.expression import (
     paths_of,
 )
 from pubsub_cluster.shm.catalogue import CatalogueReader
-from pubsub_cluster.shm.catalogue.codec import decode_constant
+from pubsub_cluster.shm.catalogue.codec import decode_constant, event_attributes
 from pubsub_cluster.shm.catalogue.rows import check_carriers
 from pubsub_cluster.tuner.model.build_input import BuildInput
 from pubsub_cluster.tuner.model.candidates import row_chances
@@ -199,7 +199,7 @@ def _copies(
 ) -> list[tuple[I8, I4]]:
     """Return, for each alternative, the clauses that may have come from it and their literals for it."""
     found = gather(source, clauses)
-    attribute = catalogue.columns.predicate_attribute[found.literal >> 1]
+    attribute = event_attributes(catalogue.columns, found.literal >> 1)
     number = {catalogue.attribute_name(each): each for each in np.unique(attribute[attribute >= 0]).tolist()}
     options: list[tuple[Bools, I4]] = []
     is_unchanged = np.zeros(len(clauses), bool)

@@ -21,7 +21,14 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import F8, I4, I8
-from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries, NumberEntries, RawBatch, TextEntries
+from pubsub_cluster.language.instants import TIME_PREFIX
+from pubsub_cluster.protocol.batch.raw_batch import (
+    AttributeEntries,
+    NumberEntries,
+    RawBatch,
+    TextEntries,
+    instant_entries,
+)
 from pubsub_cluster.shm.index.code_space import (
     FALSE_LABEL,
     FIRST_NUMBER_LABEL,
@@ -143,7 +150,8 @@ class EventSample:
         Batches are concatenated first: each lookup costs time proportional to the number of constants, even
         for a single event.
         """
-        return label_statistics(spaces, attribute_names, join_batches(self._batches, attribute_names))
+        names = {name.removeprefix(TIME_PREFIX): None for name in attribute_names}
+        return label_statistics(spaces, attribute_names, join_batches(self._batches, names))
 
 
 def count_sampled_texts(batches: Iterable[RawBatch], name: str | None) -> Counter[bytes]:
@@ -185,8 +193,10 @@ def label_statistics(
     labels = np.zeros((kept, spaces.attribute_count), np.int32)
     for attribute, name in enumerate(attribute_names):
         first, stop = spaces.label_start[attribute : attribute + 2].tolist()
-        mine = None if counted is None else counted.get(name, NO_VALUES)
-        entries = events.attributes.get(name)
+        source = name.removeprefix(TIME_PREFIX)
+        mine = None if counted is None else counted.get(source, NO_VALUES)
+        is_exact = mine is not None and mine.is_exact and source == name  # counted texts are only hashes
+        entries = events.attributes.get(name) if source == name else instant_entries(events, name)
         if entries is not None:
             event, found = encode_entries(spaces, attribute, entries)
             held = event < kept
@@ -194,12 +204,12 @@ def label_statistics(
             if mine is None:
                 present[attribute] += len(np.unique(event))
                 mass[attribute] = len(found)
-            if mine is None or not mine.is_exact:
+            if not is_exact:
                 times[first:stop] += np.bincount(found, minlength=stop - first)
         if mine is not None:
             present[attribute] += mine.totals.present
             mass[attribute] = mine.totals.values
-            if mine.is_exact:
+            if is_exact:
                 values, often = mine.distinct_values()
                 _, found = encode_entries(spaces, attribute, values)
                 times[first:stop] += np.bincount(found, often, stop - first)

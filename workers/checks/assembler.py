@@ -95,7 +95,7 @@ def _keys_of(node: Expression) -> list[Atom]:
         return [key for child in node.children for key in _keys_of(child)][:KEYS_MAX]
     if not isinstance(node, Atom) or node.operator is not Operator.EQ or node.attribute is None:
         return []
-    return [] if node.other is not None or _needs_python(node) else [node]
+    return [] if node.other is not None or node.compares == "time" or _needs_python(node) else [node]
 
 
 class Assembler:
@@ -158,7 +158,9 @@ class Assembler:
                 number = self._reader.want(full_name(path, place.scope), with_structure=True)
                 return self._enter(loops, self._emit(op.TEST_KIND, inner, number, first=_KINDS[presence]))
             case Comparison(operator, left, right):
-                last = self._emit(op.COMPARE, place, first=_ORDERS[operator])
+                last = self._emit(
+                    op.COMPARE, place, first=_ORDERS[operator], second=op.AS_TEXT if node.compares else 0
+                )
                 return self._operands(left, right, 0, op.AS_VALUE, place.then(last))
             case Within() | Inside():
                 test, constant = (
@@ -181,7 +183,9 @@ class Assembler:
         name = self._reader.want(full_name((atom.attribute,), place.scope))
         if atom.other is not None:
             other = self._reader.want(full_name((atom.other,), place.scope))
-            mode = op.comparison_mode(operator.value, atom.ignore_case, atom.ignore_accents)
+            mode = op.comparison_mode(
+                operator.value, atom.ignore_case, atom.ignore_accents, atom.compares == "text"
+            )
             return self._emit(op.TEST_PAIRS, place, name, first=other, second=mode)
         if _needs_python(atom):
             first = constant[0] if isinstance(constant, tuple) else constant
@@ -191,15 +195,21 @@ class Assembler:
             return instruction
         if operator is Operator.EXISTS:
             return self._emit(op.TEST_KIND, place, name, first=_SCALARS)
+        reading = op.ON_INSTANTS if atom.compares == "time" else 0
         if operator in _ORDERS:
-            return self._emit(op.TEST_ORDER, place, name, constant, _ORDERS[operator])
+            return self._emit(op.TEST_ORDER, place, name, constant, _ORDERS[operator], reading)
         if operator is Operator.BETWEEN:
             above = _ORDERS[Operator.GT if atom.lo_open else Operator.GE]
             below = _ORDERS[Operator.LT if atom.hi_open else Operator.LE]
-            return self._emit(op.TEST_ORDER, place, name, atom.lo, above, below)
+            return self._emit(op.TEST_ORDER, place, name, atom.lo, above, below | reading)
         if isinstance(constant, tuple):
             return self._emit(
-                op.TEST_MEMBER, place, name, constant[0], len(constant), operator is Operator.NOT_IN
+                op.TEST_MEMBER,
+                place,
+                name,
+                constant[0],
+                len(constant),
+                (operator is Operator.NOT_IN) | reading,
             )
         assert operator in (Operator.LIKE, Operator.WORDS)
         self.uses_words |= operator is Operator.WORDS

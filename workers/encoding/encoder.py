@@ -12,8 +12,9 @@ from typing import NamedTuple
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8, U1
+from pubsub_cluster.language.instants import TIME_PREFIX
 from pubsub_cluster.language.values import nearest_float
-from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries, RawBatch
+from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries, RawBatch, TextEntries, instant_entries
 from pubsub_cluster.shm.index.code_space import FIRST_NUMBER_LABEL, CodeSpaces
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.system.cpu_caches import second_level_bytes
@@ -24,6 +25,7 @@ from pubsub_cluster.workers.events.flat_batch import FlatBatch
 from pubsub_cluster.workers.kernels._jit import FixedSignature
 from pubsub_cluster.workers.kernels.encoding import columns, encode
 from pubsub_cluster.workers.kernels.inputs import kernel_input
+from pubsub_cluster.workers.kernels.parsing.instants import read_instants
 from pubsub_cluster.workers.kernels.parsing.names import Trie
 from pubsub_cluster.workers.kernels.tables import EventTables
 from pubsub_cluster.workers.strings.bits import TextBits
@@ -95,6 +97,7 @@ class Encoder:
     ) -> None:
         self._names = list(attribute_names)
         self._attribute_of = {name: attribute for attribute, name in enumerate(self._names)}
+        self._hidden = [name for name in self._names if name.startswith(TIME_PREFIX)]
         self._text_bits = text_bits
         self.lookup = build_lookup(spaces, test) if tables is None else lookup_of(spaces, tables)
         self._trie: Trie | None = None
@@ -181,7 +184,10 @@ class Encoder:
 
     def _encode_raw(self, raw: RawBatch, bits: tuple[I8, I4]) -> EncodedBatch:
         known = self._attribute_of
-        found = sorted((known[name], raw.attributes[name]) for name in raw.attributes if name in known)
+        given = raw.attributes | {
+            name: instant_entries(raw, name, instants_of_texts) for name in self._hidden
+        }
+        found = sorted((known[name], entries) for name, entries in given.items() if name in known)
         capacity = sum(len(kind.event) for _, entries in found for kind in entries if kind is not None)
         out = (np.empty(capacity, np.int32), np.empty(capacity, np.int32))
         segments: list[tuple[int, int, int]] = []
@@ -247,9 +253,11 @@ class _DenseRows:
 
     def __init__(self, plan: ColumnPlan, attribute_of: Mapping[str, int]) -> None:
         self.plan = plan
-        known = sorted((attribute_of[name], at) for at, name in enumerate(plan.names) if name in attribute_of)
+        known = sorted(
+            (attribute_of[name], one) for name, one in plan.readings().items() if name in attribute_of
+        )
         self.attributes: I4 = frozen(np.array([attribute for attribute, _ in known], np.int32))
-        self.picked = PickedColumns(plan, [at for _, at in known], self.attributes.tolist())
+        self.picked = PickedColumns([place for _, place in known], self.attributes.tolist())
         self._full: tuple[I8, I4] = (np.zeros(0, np.int64), np.zeros(0, np.int32))
         self._buffer = (np.empty(0, np.int32), np.empty(0, np.int32))
 
@@ -280,6 +288,14 @@ class _RowBuffers:
         self.event_count, self.entry_count = event_count, entry_count
         labels = frozen(self.entry_start), frozen(self.entries[0]), frozen(self.entries[1])
         self.encoded = EncodedBatch(event_count, *labels, frozen(np.zeros(event_count + 1, np.int64)), _NONE)
+
+
+def instants_of_texts(texts: TextEntries) -> I8:
+    """Return the instant of each text, or `NO_INSTANT`."""
+    instants = np.empty(len(texts.event), np.int64)
+    bounds = kernel_input(texts.start, np.int64), kernel_input(texts.end, np.int64)
+    read_instants(*bounds, kernel_input(texts.data, np.uint8), instants)
+    return instants
 
 
 def _correct_rounding(label: I4, wide: Mapping[int, int]) -> None:

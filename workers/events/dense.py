@@ -15,6 +15,7 @@ import numpy as np
 from pubsub_cluster.base.arrays import I8, U1
 from pubsub_cluster.base.errors import ProtocolError
 from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.language.instants import TIME_PREFIX
 from pubsub_cluster.language.schema import DomainKind, Schema
 from pubsub_cluster.protocol.batch.payload import Buffer
 from pubsub_cluster.protocol.batch.raw_batch import TextEntries
@@ -76,6 +77,15 @@ class ColumnPlan:
             self.places.append(_ColumnBuffers(kind, item, valid, self._add(item, 0), offsets))
         self._known: tuple[int, Sequence[int]] = (-1, [])
 
+    def readings(self) -> dict[str, _ColumnBuffers]:
+        """Return the columns by name, and the texts again under the names of their instants."""
+        columns = list(zip(self.names, self.places, strict=True))
+        found = {name: place for name, place in columns if not name.startswith(TIME_PREFIX)}
+        for name, place in columns:
+            if place.kind == kernels.TEXTS:
+                found[TIME_PREFIX + name] = place._replace(kind=kernels.INSTANTS)
+        return found
+
     def _add(self, per_event: int, more: int) -> int:
         self._size_of.append((per_event, more))
         return len(self._size_of) - 1
@@ -134,9 +144,7 @@ class PickedColumns:
 
     Parameters
     ----------
-    plan : ColumnPlan
-    picked : sequence of int
-        Numbers of columns.
+    places : sequence of ColumnBuffers
     attributes : sequence of int
         The attribute of each.
 
@@ -146,9 +154,8 @@ class PickedColumns:
         Whether one of them may lack values.
     """
 
-    def __init__(self, plan: ColumnPlan, picked: Sequence[int], attributes: Sequence[int]) -> None:
-        places = [plan.places[at] for at in picked]
-        self.has_gaps = any(place.valid != kernels.NO_BUFFER for place in places)
+    def __init__(self, places: Sequence[_ColumnBuffers], attributes: Sequence[int]) -> None:
+        self.has_gaps = any(one.valid != kernels.NO_BUFFER or one.kind == kernels.INSTANTS for one in places)
         self._places = list(zip(places, attributes, strict=True))
         self._buffers = sorted({buffer for place in places for buffer in place[2:]} - {kernels.NO_BUFFER})
         self._known: dict[tuple[int, ...], I8] = {}
@@ -288,4 +295,4 @@ class ColumnReader:
 
 def _floats_of(plan: ColumnPlan) -> PickedColumns | None:
     picked = [at for at, place in enumerate(plan.places) if place.kind == kernels.DOUBLES]
-    return PickedColumns(plan, picked, picked) if picked else None
+    return PickedColumns([plan.places[at] for at in picked], picked) if picked else None

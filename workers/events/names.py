@@ -13,6 +13,7 @@ import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.language.instants import TIME_PREFIX
 from pubsub_cluster.language.schema import DomainKind, Schema
 from pubsub_cluster.language.values import encode_texts
 from pubsub_cluster.shm.index.layout import frozen
@@ -23,6 +24,8 @@ from pubsub_cluster.workers.kernels.parsing.scan import (
     PADDING_BYTES,
     STRINGS,
     STRUCTURE,
+    TIMES,
+    TIMES_SHIFT,
     UNIQUE,
     WANTED,
 )
@@ -73,6 +76,9 @@ class NameTable:
         """Make the scanner emit these attributes, or give them other `flags`; known ones keep theirs."""
         flags = WANTED | self._default_flags if flags is None else flags
         new = {name: flags for name in names if name not in self._flags}
+        for hidden in [name for name in new if name.startswith(TIME_PREFIX)]:
+            source = hidden.removeprefix(TIME_PREFIX)
+            new[hidden], new[source] = FORBIDDEN, self._flags.get(source, flags) | TIMES
         self._write_flags(new)
         self._flags.update(new)  # last, so that a call that failed can be repeated
 
@@ -138,7 +144,13 @@ class NameTable:
     def _write_flags(self, flags: dict[str, int]) -> None:
         before = self.count
         numbers = self.numbers_of(list(flags))
-        self.trie.node[numbers, kernels.FLAGS] = list(flags.values())
+        timed = [name for name in flags if flags[name] & TIMES]
+        hidden = dict(
+            zip(timed, self.numbers_of([TIME_PREFIX + name for name in timed]).tolist(), strict=True)
+        )
+        self.trie.node[numbers, kernels.FLAGS] = [
+            own | hidden.get(name, 0) << TIMES_SHIFT for name, own in flags.items()
+        ]
         self._wanted_nodes += self.count - before
 
 

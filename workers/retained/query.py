@@ -12,6 +12,7 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import I4, I8
+from pubsub_cluster.language.instants import instant_of
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.reference.normal_form import predicate_holds
 from pubsub_cluster.language.strings.match import compile_text
@@ -128,6 +129,10 @@ def _value_test(predicate: Predicate, kind: ValueKind) -> Callable[[Any], bool] 
     if predicate.kind is PredicateKind.TEXT:
         matches = compile_text(predicate)
         return (lambda value: matches(value.decode())) if kind is ValueKind.TEXT else None
+    if predicate.is_on_times and kind is ValueKind.TEXT:
+        test = _value_test(predicate, ValueKind.TIME)
+        assert test is not None
+        return lambda value: (instant := instant_of(value.decode())) is not None and test(instant)
     members = {constant for of, constant in predicate.constants if of is kind}
     if predicate.kind is PredicateKind.SET:
         return members.__contains__ if members else None

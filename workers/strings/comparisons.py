@@ -41,7 +41,9 @@ class Comparisons:
         comparisons = []
         for one in self._predicates:
             names = [str(one.attribute), str(one.other)]
-            mode = op.comparison_mode(one.text_operator, one.ignore_case, one.ignore_accents)
+            mode = op.comparison_mode(
+                one.text_operator, one.ignore_case, one.ignore_accents, one.value_kind is not None
+            )
             comparisons.append(
                 [*(self._numbers.setdefault(name, len(self._numbers)) for name in names), mode]
             )

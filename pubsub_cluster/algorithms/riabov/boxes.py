@@ -69,13 +69,13 @@ def _sides(predicate: Predicate, space: Dimensions) -> list[Side]:
     if predicate.kind is PredicateKind.SET:
         return [_point(name, kind, value, space) for kind, value in predicate.constants]
     assert predicate.value_kind is not None
-    if predicate.value_kind is not ValueKind.NUMBER:
+    if predicate.value_kind not in (ValueKind.NUMBER, ValueKind.TIME):
         return [_point(name, predicate.value_kind, predicate.lo, space)]
     lo = -math.inf if predicate.lo is None else float(predicate.lo)
     hi = math.inf if predicate.hi is None else float(predicate.hi)
     lo = math.nextafter(lo, math.inf) if predicate.lo_open else lo
     hi = math.nextafter(hi, -math.inf) if predicate.hi_open else hi
-    return [(space.of(name, ValueKind.NUMBER), max(lo, LEAST), hi)]
+    return [(space.of(name, predicate.value_kind), max(lo, LEAST), hi)]
 
 
 def _point(name: str, kind: ValueKind, value: Any, space: Dimensions) -> Side:

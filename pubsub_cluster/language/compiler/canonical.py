@@ -20,6 +20,7 @@ from typing import Any, Final, NamedTuple
 from pubsub_cluster.base.errors import DomainError, ExpressionError
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.language.expression import COMPARISONS, TEXT_OPERATORS, Atom, Operator
+from pubsub_cluster.language.instants import has_time, on_instants
 from pubsub_cluster.language.predicate import CanonicalConstant, Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
 from pubsub_cluster.language.strings.match import compile_operator
@@ -28,6 +29,7 @@ from pubsub_cluster.language.syntax.wellformed import WITH_ORDER, checked_consta
 
 NUMBER: Final = ValueKind.NUMBER
 TEXT: Final = ValueKind.TEXT
+TIME: Final = ValueKind.TIME
 BOOLEAN: Final = ValueKind.BOOLEAN
 RANGE: Final = PredicateKind.RANGE
 
@@ -81,6 +83,7 @@ def canonical_literal(atom: Atom, schema: Schema) -> Literal | None:
         declared and the schema is closed.
     ExpressionError
         A pattern does not compile, a network does not parse, a boolean is compared by order.
+    MixedList
     """
     name = atom.attribute
     if name is None:
@@ -88,10 +91,12 @@ def canonical_literal(atom: Atom, schema: Schema) -> Literal | None:
     attribute = schema.resolve(name)
     if atom.other is not None:
         _check_comparable(atom, attribute, schema.resolve(atom.other))
+        is_text = atom.compares == "text" or schema.has_string(name, atom.other)
         return Literal(
             Predicate(
                 PredicateKind.COMPARE,
                 name,
+                TEXT if is_text else None,
                 text_operator=atom.operator.value,
                 ignore_case=atom.ignore_case,
                 ignore_accents=atom.ignore_accents,
@@ -102,7 +107,16 @@ def canonical_literal(atom: Atom, schema: Schema) -> Literal | None:
         if attribute is not None and attribute.domain is not DomainKind.STRING:
             raise _unsuited(atom, attribute, "is for strings")
         return _text_literal(name, atom)
-    return _MEANINGS[atom.operator](name, atom, attribute)
+    if attribute is None and atom.compares is None and has_time(atom) and atom.operator is not Operator.UNDER:
+        atom = on_instants(atom) or atom
+    literal = _MEANINGS[atom.operator](name, atom, attribute)
+    return Literal(_on_times(literal.predicate)) if atom.compares == "time" and literal else literal
+
+
+def _on_times(numeric: Predicate) -> Predicate:
+    """Return a predicate whose numbers are instants."""
+    instants = tuple([(TIME, instant) for _, instant in numeric.constants])
+    return Predicate(numeric.kind, numeric.attribute, numeric.value_kind and TIME, *numeric[3:7], instants)
 
 
 # -- constants ----------------------------------------------------------------------------------------------

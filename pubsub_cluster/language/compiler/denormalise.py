@@ -7,10 +7,12 @@ take expressions, such as those in `algorithms`, load a catalogue.
 from __future__ import annotations
 
 import math
+from dataclasses import replace
 from typing import Any
 
 from pubsub_cluster.language.checks.storage import CARRIERS, check_of
 from pubsub_cluster.language.expression import And, Atom, Expression, Modifiers, Not, Operator, Or
+from pubsub_cluster.language.instants import has_time
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind
 
 
@@ -52,6 +54,14 @@ def _all(children: list[Expression]) -> Expression:
 
 def atom_of(predicate: Predicate) -> Atom:
     """Return a predicate on one attribute as an atom over canonical values."""
+    atom = _atom(predicate)
+    if predicate.is_on_times:
+        return replace(atom, compares="time")
+    is_text = predicate.value_kind is ValueKind.TEXT if atom.other else has_time(atom)
+    return replace(atom, compares="text") if is_text and predicate.kind is not PredicateKind.TEXT else atom
+
+
+def _atom(predicate: Predicate) -> Atom:
     name = predicate.attribute
     match predicate.kind:
         case PredicateKind.EXISTS:

@@ -66,7 +66,8 @@ _SCALAR: Final = (
 )
 _MEMBER: Final = rf"{_STRING}|{NUMBER}"
 _LIST: Final = rf"(?:(?<=[Ii][Nn] )|(?<=[Ii][Nn]))\(\s*(?:{_MEMBER})(?:\s*,\s*(?:{_MEMBER}))*\s*\)"
-_KEPT: Final = rf"(?i:stemmed)\s*(?:{_STRING})|/?[\w.$@:][\w.$@:-]*|`[^`]*`|\[[0-9]+\]|[\s),=<>*+]+|."
+_READ_BY_PARSER: Final = rf"""(?i:stemmed)\s*(?:{_STRING})|(?i:timestamp)\s*["'][0-9-]{{10}}["']"""
+_KEPT: Final = rf"{_READ_BY_PARSER}|/?[\w.$@:][\w.$@:-]*|`[^`]*`|\[[0-9]+\]|[\s),=<>*+]+|."
 # A list is one constant, whatever its length. After arithmetic, each member becomes a comparison instead.
 _CUTS: Final = [
     re.compile(rf"((?:{_KEPT})*?)({constant}|\Z)", re.DOTALL).findall

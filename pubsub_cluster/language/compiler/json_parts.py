@@ -46,6 +46,7 @@ class _PlainAtom(msgspec.Struct, forbid_unknown_fields=True, gc=False):
     other: ClassVar[None] = None
     ignore_case: ClassVar[bool] = False
     ignore_accents: ClassVar[bool] = False
+    compares: ClassVar[None] = None
 
 
 class _Circle(msgspec.Struct, forbid_unknown_fields=True, gc=False):

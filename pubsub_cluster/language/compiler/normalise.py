@@ -36,7 +36,8 @@ from pubsub_cluster.language.compiler.split import (
     necessary_condition,
 )
 from pubsub_cluster.language.expression import WORD_OPERATORS, And, Atom, Computed, Expression, Not, Or
-from pubsub_cluster.language.geometry import bounding_box, shared_box
+from pubsub_cluster.language.geometry import shared_box
+from pubsub_cluster.language.instants import MixedList, with_lists_split
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 
@@ -65,11 +66,7 @@ _Clauses: TypeAlias = tuple[tuple[int, ...], ...]
 
 
 def normalise(
-    expression: Expression,
-    schema: Schema = EMPTY_SCHEMA,
-    limits: Limits = DEFAULT_LIMITS,
-    *,
-    is_compact: bool = True,
+    expression: Expression, schema: Schema = EMPTY_SCHEMA, limits: Limits = DEFAULT_LIMITS
 ) -> NormalForm:
     """Return the normal form of a well-formed expression.
 
@@ -80,9 +77,6 @@ def normalise(
     schema : Schema
     limits : Limits
         `clauses_max` and `nesting_depth_max` apply.
-    is_compact : bool
-        False gives the form that releases up to 0.2.0 stored: a predicate for each attribute of a phrase,
-        the smallest box around a circle, and no necessary condition for ``IS NULL``.
 
     Returns
     -------
@@ -98,8 +92,13 @@ def normalise(
     LimitError
         Nested too deep.
     """
-    predicates = Predicates(schema, limits, expression, is_compact)
-    form = predicates.normal_form(predicates.node(expression, False, 0))
+    predicates = Predicates(schema, limits, expression)
+    try:
+        root = predicates.node(expression, False, 0)
+    except MixedList:
+        predicates = Predicates(schema, limits, split := with_lists_split(expression))
+        root = predicates.node(split, False, -1)  # the lists have become a level of their own
+    form = predicates.normal_form(root)
     return form if predicates.check is None or form.clauses == () else with_check(form, predicates.check)
 
 
@@ -147,12 +146,10 @@ class Predicates:
     `root`.
     """
 
-    __slots__ = ("check", "found", "is_compact", "limits", "literal_of", "root", "schema")
+    __slots__ = ("check", "found", "limits", "literal_of", "root", "schema")
 
-    def __init__(
-        self, schema: Schema, limits: Limits, root: Expression | None = None, is_compact: bool = True
-    ) -> None:
-        self.root, self.is_compact = root, is_compact
+    def __init__(self, schema: Schema, limits: Limits, root: Expression | None = None) -> None:
+        self.root = root
         self.literal_of: Callable[[Atom], Literal | None] = lambda atom: canonical_literal(atom, schema)
         self.check: Expression | None = None
         self.schema = schema
@@ -167,7 +164,7 @@ class Predicates:
             if expression.typed is not None:  # its levels were checked as typed
                 depth = -SEARCH_LEVELS_MAX
             check_depth(depth + 1, self.limits)
-            if type(expression) is Or and self.is_compact:
+            if type(expression) is Or:
                 children = self.alternatives(expression.children, negated, depth + 1)
             else:
                 children = [self.node(child, negated, depth + 1) for child in expression.children]
@@ -184,12 +181,8 @@ class Predicates:
         if self.check is None:
             assert self.root is not None
             self.check = check_for(self.root, self.schema)
-            if self.is_compact:
-                self.limits = expansion_limits(self.root, self.limits)
-        box_of = shared_box if self.is_compact else bounding_box
-        necessary = necessary_condition(
-            expression, self.schema, negated, box_of, with_absence=self.is_compact
-        )
+            self.limits = expansion_limits(self.root, self.limits)
+        necessary = necessary_condition(expression, self.schema, negated, shared_box)
         return self.node(necessary, False, -ADDED_LEVELS)
 
     def code(self, literal: Literal | None, negated: bool) -> int:

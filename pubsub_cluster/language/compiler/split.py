@@ -64,14 +64,12 @@ def check_for(expression: Expression, schema: Schema) -> Expression:
     return undecided(expression, schema, of_atom, shared_box)
 
 
-def necessary_condition(
-    expression: Expression, schema: Schema, negated: bool, box_of: _BoxOf, with_absence: bool = True
-) -> Expression:
+def necessary_condition(expression: Expression, schema: Schema, negated: bool, box_of: _BoxOf) -> Expression:
     """Return the necessary condition of a computed predicate, or of its negation.
 
-    With `with_absence`, an attribute that must be null or missing is required to have no value.
+    An attribute that must be null or missing is required to have no value.
     """
-    if with_absence and negated and isinstance(expression, Is) and expression.presence in _OF_EVERY_VALUE:
+    if negated and isinstance(expression, Is) and expression.presence in _OF_EVERY_VALUE:
         name = full_name(expression.path)
         has_position = any(isinstance(step, int) for step in expression.path)
         if not has_position and (not schema.closed or schema.get(name) is not None):
@@ -176,6 +174,8 @@ def _canonical(
         return Quantified(node.path, condition, node.every)
     if isinstance(node, Spatial) and any(node.as_numbers):
         return _with_thresholds(node, box_of(node))
+    if isinstance(node, Comparison) and schema.has_string(*[full_name(one, scope) for one in paths_of(node)]):
+        return replace(node, compares="text")
     return node
 
 
@@ -194,7 +194,9 @@ def checked_atom(atom: Atom, literal: Literal | None) -> Expression:
     """Return an atom, given its meaning, in a form that needs no schema and only the kernel's operators."""
     if literal is None:
         return _FALSE
-    if atom.other is not None or (atom.ignore_accents and atom.value != ()):
+    if atom.other is not None:
+        return replace(atom, compares="text") if literal.predicate.value_kind else atom
+    if atom.ignore_accents and atom.value != ():
         return atom
     if atom.operator in TEXT_OPERATORS or (atom.ignore_case and atom.value != ()):
         return _text_test(atom)

@@ -25,6 +25,7 @@ from pubsub_cluster.language.expression import (
     Quantified,
     renamed,
 )
+from pubsub_cluster.language.instants import is_time
 
 _TEXT_OPERATORS: Final = ("prefix", "suffix", "equals-ignore-case", "wildcard")
 OPERATORS: Final = (*_TEXT_OPERATORS, "anything-but", "numeric", "cidr", "exists", "exactly")
@@ -102,7 +103,7 @@ def read_field(items: list[Any], size: int, place: Place, name: str = ELEMENT) -
         else:
             values.append(item if isinstance(item, str | bool) else _number(item, at))
     if values:
-        found.accepted.insert(0, _one_of(name, values))
+        found.accepted[:0] = _one_of(name, values)
     return found
 
 
@@ -136,6 +137,8 @@ def _operator(members: tuple[tuple[str, Any], ...], place: Place, known: tuple[s
 def _text_test(attribute: str, name: str, text: Any, place: Place) -> Atom:
     if not isinstance(text, str):
         raise InvalidPart(place, "expected a string")
+    if name in ("wildcard", "exactly") and is_time(text):
+        return _one_of(attribute, [text])[0]
     if name == "wildcard":
         if not _WILDCARD.fullmatch(text):
             advice = "Two * cannot be adjacent, and a backslash escapes only * or another backslash."
@@ -165,7 +168,7 @@ def _excluded(operand: Any, place: Place) -> Expression:
         if type(value) not in (str, int, float) or (values and isinstance(values[0], str) != is_text):
             raise InvalidPart(at, "anything-but takes either strings or numbers")
         values.append(value if is_text else _number(value, at))
-    return _one_of(ELEMENT, values)
+    return any_of(_one_of(ELEMENT, values))
 
 
 def _numeric(attribute: str, operand: Any, place: Place) -> Atom:
@@ -195,10 +198,13 @@ def _one_or_more(operand: Any, place: Place) -> list[tuple[Any, Place]]:
     return [(each, (*place, index)) for index, each in enumerate(operand)]
 
 
-def _one_of(attribute: str, values: list[Any]) -> Atom:
-    if len(values) == 1:
-        return Atom(attribute, Operator.EQ, values[0])
-    return Atom(attribute, Operator.IN, tuple(values))
+def _one_of(attribute: str, values: list[Any]) -> list[Atom]:
+    """Return alternatives for some values. AWS compares a time as text, so it needs LIKE and not ``=``."""
+    times = [Atom(attribute, Operator.LIKE, value) for value in values if is_time(value)]
+    others = [value for value in values if not is_time(value)] if times else values
+    if len(others) == 1:
+        return [Atom(attribute, Operator.EQ, others[0]), *times]
+    return [Atom(attribute, Operator.IN, tuple(others)), *times] if others else times
 
 
 def _is_network(text: str) -> bool:

@@ -36,7 +36,7 @@ def computed_holds(node: Is | Comparison | Spatial, root: Node, scope: str | Non
     if isinstance(node, Comparison):
         left, right = term_values(node.left, root, scope), term_values(node.right, root, scope)
         check_deadline(CHECK_STEP, _VALUE_S * (len(left) + len(right)))
-        return some_pair_compares(node.operator, left, right)
+        return some_pair_compares(node.operator, left, right, node.compares == "text")
     assert_never(node)
 
 

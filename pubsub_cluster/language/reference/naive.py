@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import operator as python_operator
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, NoReturn, TypeAlias
 
 from pubsub_cluster.base.errors import DomainError, DuplicateIdError, UnknownIdError, WindowError
@@ -25,14 +25,17 @@ from pubsub_cluster.language.expression import (
     WORD_OPERATORS,
     And,
     Atom,
+    Comparison,
     Computed,
     Expression,
     Operator,
     Or,
     Quantified,
     full_name,
+    paths_of,
     with_full_names,
 )
+from pubsub_cluster.language.instants import has_time, instant_of
 from pubsub_cluster.language.reference.computed import computed_holds
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Attribute, DomainKind, Schema
 from pubsub_cluster.language.strings.match import comparable, compile_operator
@@ -73,7 +76,12 @@ def compile_expression(
         check_domains(expression, schema, scope)
         if isinstance(expression, Quantified):
             return _quantified_test(expression, schema, scope)
-        return lambda values: computed_holds(expression, tree_of(values), scope)
+        node = expression
+        if isinstance(node, Comparison) and schema.has_string(
+            *[full_name(one, scope) for one in paths_of(node)]
+        ):
+            node = replace(node, compares="text")
+        return lambda values: computed_holds(node, tree_of(values), scope)
     if isinstance(expression, And):
         return all_of([compile_expression(child, schema, scope) for child in expression.children])
     if isinstance(expression, Or):
@@ -132,6 +140,10 @@ def _atom_test(atom: Atom, schema: Schema) -> Test:
         return _some(name, _text_test(atom))
     if (atom.operator in _ORDERED or atom.operator is Operator.BETWEEN) and declared is not None:
         _check_order(atom, declared)
+    if atom.compares == "time":
+        return _some(name, _on_instant(_constant_test(atom, None)))
+    if declared is None and atom.compares is None and has_time(atom):
+        return _some(name, _time_test(atom))
     return _some(name, _constant_test(atom, declared))
 
 
@@ -168,6 +180,26 @@ def _constant_test(atom: Atom, declared: Attribute | None) -> ValueTest:
     if atom.operator in _ORDERED and kind == "boolean":
         return lambda value: False
     return lambda value: KIND_OF[type(value)] == kind and compare(value, constant)
+
+
+def _time_test(atom: Atom) -> ValueTest:
+    """Return the test of one value against constants of which at least one is a time."""
+    if atom.operator is Operator.BETWEEN:
+        lo, hi = instant_of(atom.lo), instant_of(atom.hi)
+        if lo is None or hi is None:
+            return _constant_test(atom, None)
+        return _on_instant(_between(lo, hi, atom.lo_open, atom.hi_open))
+    if not isinstance(atom.value, tuple):
+        return _on_instant(_constant_test(replace(atom, value=instant_of(atom.value)), None))
+    instants: list[Value] = [instant for one in atom.value if (instant := instant_of(one)) is not None]
+    others: list[Value] = [one for one in atom.value if instant_of(one) is None]
+    test, combine = (_in, any) if atom.operator is Operator.IN else (_not_in, all)
+    tests = _on_instant(test(instants)), test(others)
+    return lambda value: combine(one(value) for one in tests)
+
+
+def _on_instant(instant_test: ValueTest) -> ValueTest:
+    return lambda value: (instant := instant_of(value)) is not None and instant_test(instant)
 
 
 def _between(lo: Value, hi: Value, lo_open: bool, hi_open: bool) -> ValueTest:
@@ -249,12 +281,15 @@ def _under_test(atom: Atom, declared: Attribute | None) -> ValueTest:
 def _comparison_of_attributes(atom: Atom, left_name: str, right_name: str, schema: Schema) -> Test:
     _check_comparable(atom, schema.resolve(left_name), schema.resolve(right_name))
     prepare = _preparation(atom)
+    as_text = prepare is not str or atom.compares == "text" or schema.has_string(left_name, right_name)
 
     def side(values: Values, name: str) -> Sequence[Value]:
         found = values.get(name, ())
         return found if prepare is str else [prepare(one) if isinstance(one, str) else one for one in found]
 
-    return lambda values: some_pair_compares(atom.operator, side(values, left_name), side(values, right_name))
+    return lambda values: some_pair_compares(
+        atom.operator, side(values, left_name), side(values, right_name), as_text
+    )
 
 
 # -- what a schema refuses ----------------------------------------------------------------------------------

@@ -13,6 +13,7 @@ from typing import Any
 from pubsub_cluster.language.arithmetic import some_pair_compares
 from pubsub_cluster.language.checks.storage import check_of
 from pubsub_cluster.language.expression import Operator
+from pubsub_cluster.language.instants import instant_of
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.reference.naive import compile_expression
 from pubsub_cluster.language.strings.match import comparable, compile_text
@@ -38,7 +39,8 @@ def predicate_holds(predicate: Predicate, values: Values) -> bool:
                 tuple(comparable(one, *ignored) if isinstance(one, str) else one for one in side)
                 for side in sides
             ]
-        return some_pair_compares(Operator(predicate.text_operator), *sides)
+        as_text = any(ignored) or predicate.value_kind is ValueKind.TEXT
+        return some_pair_compares(Operator(predicate.text_operator), sides[0], sides[1], as_text)
     return any(_value_holds(predicate, value) for value in _candidates(predicate, values))
 
 
@@ -94,7 +96,9 @@ def _candidates(predicate: Predicate, values: Values) -> Iterator[Any]:
 
 
 def _value_holds(predicate: Predicate, value: Any) -> bool:
-    kind, constant = typed(value)
+    kind, constant = (ValueKind.TIME, instant_of(value)) if predicate.is_on_times else typed(value)
+    if constant is None:
+        return False
     if predicate.kind is PredicateKind.EXISTS:
         return True
     if predicate.kind is PredicateKind.SET:

@@ -118,6 +118,10 @@ class Schema:
         """Return the declaration of `name`, or None."""
         return self._by_name.get(name)
 
+    def has_string(self, *names: str) -> bool:
+        """Return whether one of some attributes is declared as a string, and so is never read as a time."""
+        return any((one := self.get(name)) is not None and one.domain is DomainKind.STRING for name in names)
+
     def has_members(self, name: str) -> bool:
         """Return whether `name` is an object with declared attributes below it."""
         prefix = f"{name}."

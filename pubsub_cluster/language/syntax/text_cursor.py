@@ -13,6 +13,7 @@ from pubsub_cluster.language.expression import (
     Path,
     full_name,
 )
+from pubsub_cluster.language.instants import instant_of, is_time
 from pubsub_cluster.language.positions import error_at
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.syntax.text_hints import hint, text_instead
@@ -53,6 +54,9 @@ class Cursor:
         return tuple(constants)
 
     def constant(self) -> Constant:
+        if self.sees_word("TIMESTAMP") and self.sees_typed_string() and _is_date(self.peek(1).value):
+            self.cursor += 2
+            return f"{self.peek(-1).value}T00:00:00"  # a date alone would be compared as text
         if self.sees_typed_string() or (self.sees_sign("+") and self.peek(1).kind is TokenKind.NUMBER):
             self.cursor += 1
         token = self.peek()
@@ -160,3 +164,7 @@ class Cursor:
         seen = None if token.kind is TokenKind.END else token.value
         advice = hint(self.tokens, self.cursor) or advice
         return error_at(self.text, token.position, condition, seen=seen, advice=advice)
+
+
+def _is_date(text: str) -> bool:
+    return instant_of(text) is not None and not is_time(text)

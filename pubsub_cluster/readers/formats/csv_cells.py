@@ -41,7 +41,6 @@ _GUARD = re.compile(r"""="(?P<text>[^"]*)"|'(?P<digits>\d+)|'(?P<signed>[-+=@].*
 _CODE = re.compile(r"0\d+|\+\d{8,}")  # postal codes and telephone numbers
 _CODE_WIDTH_MIN = 4  # 05 among 10 and 12 is a month or an amount
 _QUANTITY = re.compile(r"[-+]?([$€£¥] ?-?\d[\d.,]*|\d[\d.,]*(\s?[%$€£¥]|\s[^\d\s]{1,4}|-))|\(\d[\d.,]*\)")
-_UNSORTABLE_TIME = re.compile(r"\d{4}-\d\d-\d\d( \d\d:[-+\d:.Z]+|T[\d:.]+[-+][\d:]+)")
 _DATE_NAME = re.compile(r"(?i)(\b|_)(date|day|datum|timestamp)(\b|_)")
 DAY_NUMBER = re.compile(r"[345]\d{4}([.,]\d+)?")  # 1982 to 2064 in a spreadsheet
 _USUAL_MARKS = {";": ",", ",": "."}  # by separator
@@ -281,8 +280,6 @@ class CellReader:
         """Say so if a text column looks as if it would be compared as numbers or dates."""
         if formats_of(example := sample[0]):
             advice = self.dates.remedy(sample)
-        elif _UNSORTABLE_TIME.fullmatch(example):
-            advice = "To compare them as times, declare the column as a timestamp in a schema."
         elif (number_count + sum(map(bool, map(_QUANTITY.fullmatch, sample)))) * 4 > len(sample):
             example = next(cell for cell in sample if not marks_of(cell))
             advice = "To compare them as numbers, remove units and words."

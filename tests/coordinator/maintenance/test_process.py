@@ -75,11 +75,11 @@ def test_a_catalogue_may_be_replaced_while_the_process_starts(tmp_path: Path) ->
 
 
 @pytest.mark.parametrize(("held", "is_intact"), [("red bike", True), ("red", False)])
-def test_verify_accepts_the_form_that_an_earlier_release_stored(
+def test_verify_compares_the_catalogue_with_the_stored_rule(
     held: str, is_intact: bool, tmp_path: Path
 ) -> None:
     circle = point("lat", "lon").within(meters=500, lat=1, lon=2) & attr("c").is_null()
-    form = normalise((search(held, ["a", "b"]) & circle).expression, is_compact=False)
+    form = normalise((search(held, ["a", "b"]) & circle).expression)
     written = orjson.dumps((search("red bike", ["a", "b"]) & circle).written)
     writer = CatalogueWriter.create(current_owner("4d2a5c12"), Limits(subscriptions_max=1 << 14))
     registry, store = Registry(writer, EMPTY_SCHEMA, DEFAULT_LIMITS), ChangeLog(tmp_path, "normal")

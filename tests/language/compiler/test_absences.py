@@ -26,7 +26,6 @@ def test_alternatives_for_null_become_a_program_before_they_multiply(field_count
         form = normalise(parse_text(text))
         assert len(form.clauses or ()) == clause_count
         assert reader.form_of(msgspec.json.encode(text)) == form
-        assert len(normalise(parse_text(text), is_compact=False).clauses) == 1
 
 
 def one_of(name, count):
@@ -42,9 +41,7 @@ def one_of(name, count):
     ],
 )
 def test_a_rule_that_a_release_stored_as_one_clause_still_fits_its_row(text):
-    for is_compact in (False, True):
-        form = normalise(parse_text(text), is_compact=is_compact)
-        assert forms_capacity([form]).clauses <= CAPACITY_PER_ROW.clauses
+    assert forms_capacity([normalise(parse_text(text))]).clauses <= CAPACITY_PER_ROW.clauses
 
 
 @pytest.mark.parametrize(
@@ -61,7 +58,6 @@ def test_a_null_that_adds_no_clause_makes_no_program(text):
 @pytest.mark.long
 def test_rules_that_filled_the_clauses_of_a_released_catalogue_still_fit():
     text, count = f"({one_of('a', 8)}) AND (b = 1 OR b IS NULL) AND (c = 1 OR c IS NULL)", 1_500
-    assert len(normalise(parse_text(text), is_compact=False).clauses) == 2 * CAPACITY_PER_ROW.clauses
     engine = Engine(rows_max=count)
     for _ in range(count):
         engine.subscribe(text)

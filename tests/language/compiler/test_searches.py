@@ -108,6 +108,6 @@ def test_joined_fields_hide_no_contradiction():
     for wanted, one, other in product(["a", "b", "ab", "bc", "abc"], repeat=3):
         for word in ("red", "blue"):
             rule = search("red", list(wanted)) & ~search("red", list(one)) & ~search(word, list(other))
-            is_never = normalise(rule.expression, is_compact=False).clauses == ()
+            is_never = set(wanted) <= {*one, *(other if word == "red" else ())}
             assert never(normalise(rule.expression)) == is_never
             assert ("never" in [finding.code for finding in lint(rule.written)]) == is_never

@@ -20,6 +20,7 @@ from pubsub_cluster.language.subscription import compile_within_budget
 
 NUMBERS = [0, -0.0, 1, 1.0, 1.5, -1, 2**53 + 1, 2.0**53, 2**64, 2**64 + 1, 2.0**64, math.inf, -math.inf]
 VALUES = [*NUMBERS, True, False, "", "1", "a", "A", "é", "\uffff", "\U0001f600"]
+TIMES = {"2026-03-05": 0, "2026-03-05T11:00+02": 9, "2026-03-05 09:00": 9, "2026-03-05T10:00Z": 10}
 SIZE = 2_000
 EVENT = {"a": list(range(SIZE)), "b": list(range(SIZE, 2 * SIZE)), "c": [1] * SIZE}
 MISSES = [
@@ -40,10 +41,16 @@ MISSES = [
 def test_array_comparison_agrees_with_trying_every_pair(operator: Operator) -> None:
     rng, results = random.Random(44), set()
     for _ in range(5_000):
-        pool = rng.sample(VALUES, rng.randint(1, 8))
+        pool = rng.sample(rng.choice([VALUES, [*TIMES, "1", "2026-03-05T10", "a", 1]]), rng.randint(1, 8))
         left, right = (rng.choices(pool, k=rng.randrange(6)) for _ in range(2))
-        expected = any(values_compare(operator, one, other) for one in left for other in right)
-        assert some_pair_compares(operator, left, right) is expected, (left, right)
+        as_text = rng.random() < 0.2
+        pairs = [
+            (TIMES[one], TIMES[other]) if one in TIMES and other in TIMES and not as_text else (one, other)
+            for one in left
+            for other in right
+        ]
+        expected = any(values_compare(operator, *pair) for pair in pairs)
+        assert some_pair_compares(operator, left, right, as_text) is expected, (left, right)
         results.add(expected)
     assert results == {False, True}
 

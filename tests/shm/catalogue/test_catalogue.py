@@ -27,6 +27,7 @@ from pubsub_cluster.shm.catalogue import (
     capacity_for,
     store,
 )
+from pubsub_cluster.shm.catalogue.draft import forms_capacity
 from pubsub_cluster.shm.catalogue.rows import clause_ranges, literal_ranges, window_of
 from pubsub_cluster.shm.catalogue.store import CatalogueStore
 from pubsub_cluster.shm.segments.column_plan import length_in, length_symbols
@@ -102,7 +103,10 @@ def test_equal_predicates_are_stored_once(found: list[Predicate]) -> None:
     counts = writer.counts()
     writer.append_many([row(3, form)])
     assert counts.predicates == writer.counts().predicates == len(found)
-    assert counts.attributes == len({n for p in found for n in (p.attribute, p.other) if n is not None})
+    names = {n for p in found for n in (p.attribute, p.other) if n is not None}
+    assert counts.attributes == len(names) + len({p.attribute for p in found if p.is_on_times})
+    needed = forms_capacity([form])
+    assert counts.attributes <= needed.attributes and counts.heap <= needed.heap + len("owner")
     reader = CatalogueReader.of(writer)
     assert [reader.predicate(idx) for idx in range(len(found))] == found
 

@@ -219,7 +219,7 @@ def test_column_position_cache_is_bounded(monkeypatch: pytest.MonkeyPatch, picke
     """Text offsets differ in each batch, so the cache must be bounded for any selection of columns."""
     monkeypatch.setattr(dense, "_KNOWN_NUMBERS_MAX", 100)
     plan = ColumnPlan([{"name": name, "type": "utf8"} for name in "abcdefgh"])
-    columns = PickedColumns(plan, picked, picked)
+    columns = PickedColumns([plan.places[at] for at in picked], picked)
     content = frozen(np.zeros(8, np.uint8))
     for batch in range(50):
         starts = tuple(range(batch, batch + 16))

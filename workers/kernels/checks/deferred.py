@@ -110,6 +110,7 @@ def _evaluate(
         mode = int64(tests.orders[tests.predicate_operator[predicate]])
         mode |= op.IGNORES_CASE if flags & IGNORE_CASE else 0
         mode |= op.IGNORES_ACCENTS if flags & FLAG_IGNORE_ACCENTS else 0
+        mode |= op.AS_TEXT if predicates.predicate_value_kind[predicate] else 0
         names = name, int64(work.name_of[tests.predicate_other[predicate]])
         verdict, steps = compare_pairs(outline, (start, stop), names, mode, tests.folding, work.pair_table)
     elif start != FALLBACK:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pubsub_cluster.base.arrays import I4, I8
+from pubsub_cluster.language.instants import NO_INSTANT
 from pubsub_cluster.workers.kernels._jit import kernel, leaf, routine
 from pubsub_cluster.workers.kernels.catalogue import ConstantSource
 from pubsub_cluster.workers.kernels.checks import instructions as op
@@ -41,6 +42,7 @@ from pubsub_cluster.workers.kernels.checks.values import (
     has_phrase,
     is_member,
     order_of,
+    order_of_values,
     value_at,
 )
 from pubsub_cluster.workers.kernels.parsing.entries import (
@@ -52,6 +54,7 @@ from pubsub_cluster.workers.kernels.parsing.entries import (
     KIND_OBJECT,
     KIND_TEXT,
 )
+from pubsub_cluster.workers.kernels.parsing.instants import instant_at
 from pubsub_cluster.workers.kernels.prefetch import prefetch
 from pubsub_cluster.workers.kernels.scalars import int64
 from pubsub_cluster.workers.kernels.tables import Index
@@ -81,6 +84,11 @@ def _test(
     value, data, heap = value_at(outline.values, entry), outline.data, constants.heap
     if operation == op.TEST_KIND:
         return HOLDS if first >> value[0] & 1 else FAILS
+    if second & op.ON_INSTANTS:
+        instant = instant_at(data, value[1], value[3]) if value[0] == KIND_TEXT else int64(NO_INSTANT)
+        if instant == NO_INSTANT:
+            return FAILS
+        value, second = (int64(KIND_NUMBER), instant, 0.0, instant), second ^ op.ON_INSTANTS
     bound = constant_at(constants, constant)
     if value[0] != bound[0] and (operation != op.TEST_MEMBER or second):
         return FAILS
@@ -196,7 +204,7 @@ def _on_registers(step: I4, at: int, outline: Outline, constants: ConstantSource
             return FAILS
         if is_too_close(registers, scratch.precision):
             return UNDECIDED
-        return HOLDS if order_of(left, outline.data, right, outline.data) & first else FAILS
+        return HOLDS if order_of_values(left, right, outline.data, int64(step[op.SECOND])) & first else FAILS
     circle = (
         as_double(whole[at], part[at]),
         as_double(whole[at + 1], part[at + 1]),

@@ -39,11 +39,11 @@ TEST_ORDER = 1  # orders that pass against the constant; if not 0, those against
 TEST_MEMBER = 2  # number of constants, which are sorted; 1 for `not in`
 TEST_LIKE = 3  # 1 to ignore case; 1 if the constant is a phrase
 TEST_IN_PYTHON = 4  # no arguments: `Assembler.asked` has the test
-TEST_PAIRS = 5  # the other attribute's name; orders that pass, with IGNORES_CASE and IGNORES_ACCENTS
+TEST_PAIRS = 5  # the other attribute's name; orders that pass, with IGNORES_CASE and the like
 LOAD = 6  # register; AS_VALUE, AS_OPERAND or AS_NUMBER. Fails without a value
 LOAD_CONSTANT = 7  # register
 CALCULATE = 8  # register, combined with the next one; ADD and so on. Fails without a result
-COMPARE = 9  # orders of register 0 against register 1 that pass
+COMPARE = 9  # orders of register 0 against register 1 that pass; AS_TEXT or 0
 WITHIN = 10  # registers 0 and 1 are the point; three constants are the circle
 INSIDE = 11  # the same; one constant is the area
 REWIND = 12  # makes the next two start at the beginning of the scope; 0, FIRST_KEY or FURTHER_KEY
@@ -51,7 +51,10 @@ NEXT_ELEMENT = 13  # moves on to the next element, which becomes the scope one l
 NEXT_POSITION = 14  # the same for a position in the next array; 1 to be undecided if there are more arrays
 
 LESS, EQUAL, GREATER = 1, 2, 4
-IGNORES_CASE, IGNORES_ACCENTS = 8, 16
+IGNORES_CASE, IGNORES_ACCENTS, AS_TEXT = 8, 16, 32
+"""With any of these, two times are compared as text."""
+ON_INSTANTS = 64
+"""In SECOND of `TEST_ORDER` and `TEST_MEMBER`: the test is on the instants of texts."""
 ORDERS = {
     "=": EQUAL,
     "!=": LESS | GREATER,
@@ -187,9 +190,11 @@ def value_table() -> ValueTable:
     return ValueTable(head, link, length, parent, np.zeros(1, np.int64))
 
 
-def comparison_mode(operator: str, ignore_case: bool, ignore_accents: bool) -> int:
+def comparison_mode(operator: str, ignore_case: bool, ignore_accents: bool, as_text: bool) -> int:
     """Return the last argument of `TEST_PAIRS`."""
-    return ORDERS[operator] | IGNORES_CASE * ignore_case | IGNORES_ACCENTS * ignore_accents
+    return (
+        ORDERS[operator] | IGNORES_CASE * ignore_case | IGNORES_ACCENTS * ignore_accents | AS_TEXT * as_text
+    )
 
 
 @leaf

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from pubsub_cluster.base.arrays import I1, I4, I8, U1
+from pubsub_cluster.language.instants import NO_INSTANT
 from pubsub_cluster.workers.kernels._jit import kernel, leaf, routine
 from pubsub_cluster.workers.kernels.checks.instructions import (
+    AS_TEXT,
     EQUAL,
     FAILS,
     GREATER,
@@ -16,14 +18,17 @@ from pubsub_cluster.workers.kernels.checks.instructions import (
     UNDECIDED,
     Outline,
 )
-from pubsub_cluster.workers.kernels.checks.values import Value, order_of, value_at
+from pubsub_cluster.workers.kernels.checks.values import Value, order_of, order_of_values, value_at
 from pubsub_cluster.workers.kernels.parsing.entries import FALLBACK, KIND_BOOLEAN, KIND_NUMBER, KIND_TEXT
+from pubsub_cluster.workers.kernels.parsing.instants import instant_at
 from pubsub_cluster.workers.kernels.scalars import int64
 from pubsub_cluster.workers.kernels.strings.automaton import Folding, folded_char
 from pubsub_cluster.workers.kernels.tables import Index
 
 PAIR_STEPS_MAX, PROBES_MAX = 1 << 24, 128
 """An equality is left to Python if it takes more steps, or if more values collide in the hash table."""
+TIME_ENTRIES_MAX = 256
+"""Lists that both have times are left to Python if their scope has more entries, since each pair is tried."""
 SLICE_STEPS = 5_000_000
 """Between two looks at the batch's deadline."""
 
@@ -69,7 +74,7 @@ def _order(outline: Outline, entry: int, other: int, mode: int, folding: Folding
     steps = 1 + (min(left[3] - left[1], right[3] - right[1]) >> 3)
     if mode & (IGNORES_CASE | IGNORES_ACCENTS):
         return _order_ignoring(left, right, outline.data, mode, folding), 2 * steps
-    return order_of(left, outline.data, right, outline.data), steps
+    return order_of_values(left, right, outline.data, mode & AS_TEXT), steps
 
 
 @leaf
@@ -197,10 +202,43 @@ def _share_a_value(
     return FAILS, steps
 
 
+@leaf
+def _has_time(outline: Outline, scope: tuple[int, int], name: int) -> bool:
+    for entry in range(scope[0], scope[1]):
+        kind, start, _, stop = value_at(outline.values, entry)
+        if (
+            outline.name[entry] == name
+            and kind == KIND_TEXT
+            and instant_at(outline.data, start, stop) != NO_INSTANT
+        ):
+            return True
+    return False
+
+
+@leaf
+def _compare_each(
+    outline: Outline, scope: tuple[int, int], names: tuple[int, int], mode: int, folding: Folding
+) -> tuple[int, int]:
+    """As `compare_pairs`, pair by pair: times and other texts together have no single order."""
+    steps = int64(0)
+    if scope[1] - scope[0] > TIME_ENTRIES_MAX:
+        return UNDECIDED, steps
+    for entry in range(scope[0], scope[1]):
+        if outline.name[Index(entry)] == names[0]:
+            verdict, more = _compare_one(outline, entry, scope, names[1], mode, folding)
+            steps += more
+            if verdict == HOLDS:
+                return HOLDS, steps
+    return FAILS, steps
+
+
 @routine
 def _compare_lists(
     outline: Outline, scope: tuple[int, int], names: tuple[int, int], mode: int, folding: Folding, table: I8
 ) -> tuple[int, int]:
+    if mode <= _ORDERS and _has_time(outline, scope, names[0]) and _has_time(outline, scope, names[1]):
+        return _compare_each(outline, scope, names, mode, folding)
+    mode |= AS_TEXT
     if mode & _ORDERS == EQUAL:
         return _share_a_value(outline, scope, names, mode, folding, table)
     return _compare_extremes(outline, scope, names, mode, folding)
@@ -212,7 +250,7 @@ def compare_pairs(
 ) -> tuple[int, int]:
     """Return the verdict on the entries in `scope`, and the steps taken.
 
-    `mode` has the orders that pass, `IGNORES_CASE` and `IGNORES_ACCENTS`. `table` is from `pair_table`.
+    `mode` has the orders that pass, `IGNORES_CASE` and the like. `table` is from `pair_table`.
     """
     left = right = left_count = right_count = int64(0)
     for entry in range(scope[0], scope[1]):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TypeAlias
 
 from pubsub_cluster.base.arrays import U1
+from pubsub_cluster.language.instants import NO_INSTANT
 from pubsub_cluster.language.predicate import PredicateKind, ValueKind
 from pubsub_cluster.shm.index.code_space import HAS_HI, HAS_LO, HI_OPEN, LO_OPEN
 from pubsub_cluster.workers.kernels._jit import leaf, routine
@@ -20,6 +21,7 @@ from pubsub_cluster.workers.kernels.checks.instructions import (
     Values,
 )
 from pubsub_cluster.workers.kernels.parsing.entries import KIND_BOOLEAN, KIND_NUMBER, KIND_TEXT
+from pubsub_cluster.workers.kernels.parsing.instants import instant_at
 from pubsub_cluster.workers.kernels.scalars import int64
 from pubsub_cluster.workers.kernels.strings import like
 from pubsub_cluster.workers.kernels.strings.automaton import folded_char
@@ -63,6 +65,17 @@ def order_of(left: Value, left_data: U1, right: Value, right_data: U1) -> int:
     elif kind == KIND_NUMBER and one == other and part != other_part:
         return LESS if part < other_part else GREATER
     return EQUAL if one == other else LESS if one < other else GREATER
+
+
+@leaf
+def order_of_values(left: Value, right: Value, data: U1, as_text: int) -> int:
+    """Return `order_of` two values of an event. Unless `as_text`, two times compare as instants."""
+    if not as_text and left[0] == KIND_TEXT and right[0] == KIND_TEXT:
+        one = instant_at(data, left[1], left[3])
+        other = one if one == NO_INSTANT else instant_at(data, right[1], right[3])
+        if other != NO_INSTANT:
+            return EQUAL if one == other else LESS if one < other else GREATER
+    return order_of(left, data, right, data)
 
 
 @leaf

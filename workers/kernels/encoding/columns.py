@@ -10,6 +10,7 @@ Integers of every width are read as eight bytes and shifted, so the payload need
 from __future__ import annotations
 
 from pubsub_cluster.base.arrays import I4, I8, U1
+from pubsub_cluster.language.instants import NO_INSTANT
 from pubsub_cluster.shm.index.code_space import FALSE_LABEL, MISSING_LABEL
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 from pubsub_cluster.workers.kernels.encoding.lookup import (
@@ -22,12 +23,14 @@ from pubsub_cluster.workers.kernels.encoding.lookup import (
     text_label,
 )
 from pubsub_cluster.workers.kernels.parsing.entries import key_of_double
+from pubsub_cluster.workers.kernels.parsing.instants import instant_at
 from pubsub_cluster.workers.kernels.prefetch import prefetch
 from pubsub_cluster.workers.kernels.scalars import int8, int64, uint64
 from pubsub_cluster.workers.kernels.tables import Index
 from pubsub_cluster.workers.kernels.text import double_of, integer_of, load_word
 
-INTEGERS, DOUBLES, BOOLEANS, TEXTS = 0, 1, 2, 3
+INTEGERS, DOUBLES, BOOLEANS, TEXTS, INSTANTS = range(5)
+"""The last are texts too, which are read as times."""
 COLUMN_TYPE, COLUMN_ATTRIBUTE, COLUMN_VALID, COLUMN_VALUES, COLUMN_OFFSETS, COLUMN_ITEM = 0, 1, 2, 3, 4, 5
 COLUMN_WIDTH = 6
 NO_BUFFER = -1
@@ -46,7 +49,7 @@ def load_integer(data: U1, at: int, item: int) -> int:
 def prefetch_block(data: U1, columns: I8, first: int) -> None:
     """Prefetch the fixed-width values of the block that starts at event `first`."""
     for at in range(columns.shape[0]):
-        if columns[at, COLUMN_TYPE] != TEXTS:
+        if columns[at, COLUMN_TYPE] < TEXTS:
             item = columns[at, COLUMN_ITEM]
             last = columns[at, COLUMN_VALUES] + item * first + LINE_BYTES - 1
             for line in range(item):
@@ -100,10 +103,15 @@ def column_labels(
     for row in range(first, stop):
         if valid != NO_BUFFER and data[valid + row] == 0:
             found = int64(MISSING_LABEL)
-        elif kind == TEXTS:
+        elif kind >= TEXTS:
             start = values + integer_of(load_word(data, offsets + _BYTES * row))
             end = values + integer_of(load_word(data, offsets + _BYTES * (row + 1)))
-            found = text_label(lookup.texts, attribute, data, start, end)
+            if kind == TEXTS:
+                found = text_label(lookup.texts, attribute, data, start, end)
+            else:
+                whole, found = instant_at(data, start, end), int64(MISSING_LABEL)
+                if whole != NO_INSTANT:
+                    found = number_label(lookup.numbers, attribute, whole, 0.0)
         elif kind == BOOLEANS:
             found = int64(FALSE_LABEL + (1 if data[values + row] else 0))
         else:

@@ -12,6 +12,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from pubsub_cluster.base.arrays import I8, U1
+from pubsub_cluster.language.instants import NO_INSTANT
 from pubsub_cluster.workers.kernels._jit import kernel, leaf, routine
 from pubsub_cluster.workers.kernels.parsing import json, msgpack, names, tokens
 from pubsub_cluster.workers.kernels.parsing.entries import (
@@ -26,6 +27,7 @@ from pubsub_cluster.workers.kernels.parsing.entries import (
     Entries,
     key_of_double,
 )
+from pubsub_cluster.workers.kernels.parsing.instants import instant_at
 from pubsub_cluster.workers.kernels.parsing.names import NOT_FOUND, TRIE_FULL, Trie
 from pubsub_cluster.workers.kernels.parsing.simd import BLOCK_BYTES, first_dot
 from pubsub_cluster.workers.kernels.scalars import int64
@@ -39,6 +41,8 @@ WANTED = 1 << 10
 UNIQUE = 1 << 11  # a second value sends the event to the plain decoder
 FORBIDDEN = 1 << 12  # any value does
 STRUCTURE = 1 << 13
+TIMES = 1 << 14  # a text that is a time gets a second entry, for the node in the bits from `TIMES_SHIFT` on
+TIMES_SHIFT = 16
 
 STRINGS = tokens.STRING | tokens.ESCAPED_STRING
 FRAME_WORDS = 6
@@ -177,6 +181,13 @@ def _scan_event(
                 entries.name[to], entries.kind[to] = node, kind
                 entries.whole[to], entries.part[to], entries.stop[to] = whole, part, end
                 row += 1
+                if flags & TIMES and kind == KIND_TEXT:
+                    if row == len(entries.name):
+                        return ENTRIES_FULL, 0
+                    to = Index(row)
+                    entries.name[to], entries.kind[to] = flags >> TIMES_SHIFT, KIND_NUMBER
+                    entries.whole[to], entries.part[to] = instant_at(data, whole, end), 0.0
+                    row += entries.whole[to] != NO_INSTANT
             elif token == tokens.EXTENSION:
                 return FALLBACK, 0
 

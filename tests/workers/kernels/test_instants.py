@@ -1,0 +1,182 @@
+"""Times are instants: the kernels agree with the naive matcher at every entrance, also on ties."""
+
+import json
+import random
+from datetime import UTC, date, datetime, timedelta
+
+import numpy as np
+import pandas as pd
+import pytest
+from click.testing import CliRunner
+
+from pubsub_cluster import Attribute, Cluster, Engine, Schema, SharedIndex, attr
+from pubsub_cluster.cli.main import cli
+from pubsub_cluster.language.instants import NO_INSTANT, TIME_PREFIX, instant_of
+from pubsub_cluster.language.syntax.json_writer import expression_to_json
+from pubsub_cluster.language.syntax.text_form import parse_text
+from pubsub_cluster.language.values import encode_texts
+from pubsub_cluster.protocol.batch.raw_batch import TextEntries
+from pubsub_cluster.workers.encoding.encoder import instants_of_texts
+from tests.support.clusters import wait_until_indexed
+from tests.support.scale import scaled
+from tests.support.times import documents, time_text, workload
+
+pytestmark = pytest.mark.filterwarnings("ignore")
+TEN, TEN_IN_BERLIN = "2026-03-05T10:00:00Z", "2026-03-05 11:00+01:00"
+
+
+def ids_of(matches):
+    return [sorted(matches.ids_of(at)) for at in range(matches.event_count)]
+
+
+def test_the_kernel_reads_times_as_python_does():
+    draw = random.Random(0)
+    texts = ["", "0000-01-01", "9999-12-31T23:59:59.9999999-23:59", "2016-12-31T18:59:60-05:00"]
+    texts += [
+        f"{year:04}-{month:02}-{day}"
+        for year in (0, 1900, 2000, 2024, 2026)
+        for month in range(14)
+        for day in range(28, 33)
+    ]
+    for _ in range(scaled(200_000, at_least=10_000)):
+        text = list(draw.choice([time_text(draw), "2016-12-31t23:59:60z", "2026-03-05 10:00:00.5 +0530"]))
+        for _ in range(draw.randrange(3)):
+            at = draw.randrange(len(text))
+            text[at : at + draw.choice([0, 1, 1, 30])] = draw.choice(["", *"0123456789:-+. TZé"])
+            text = text or ["0"]
+        texts.append("".join(text))
+    offsets, data = encode_texts(texts)
+    entries = TextEntries(np.arange(len(texts)), offsets[:-1], offsets[1:], np.frombuffer(data, np.uint8))
+    found = [None if one == NO_INSTANT else one for one in instants_of_texts(entries).tolist()]
+    assert dict(zip(texts, found, strict=True)) == {text: instant_of(text) for text in texts}
+    assert 0.2 < found.count(None) / len(found) < 0.8
+
+
+@pytest.mark.parametrize(
+    ("rule", "holds", "fails"),
+    [
+        (f"t = '{TEN}'", [TEN_IN_BERLIN, "2026-03-05T10:00:00.000"], ["2026-03-05T10:00:00+01:00"]),
+        (f"t != '{TEN}'", ["2026-03-05"], [TEN_IN_BERLIN, "unknown", 5]),
+        (f"t > '{TEN}'", ["2026-03-05T10:00:00.5Z", "2026-03-06"], ["2026-03-05T11:00+02:00", "soon", 2**62]),
+        (f"t IN ('{TEN}', 'never', 7)", [TEN_IN_BERLIN, "never", 7], ["2026-03-05"]),
+        (f"t NOT IN ('{TEN}', 'never')", ["2026-03-05"], [TEN_IN_BERLIN, "never"]),
+        (f"t BETWEEN '2026-03-05' AND '{TEN}'", ["2026-03-04T23:00-02:00"], ["2026-03-05T01:00+02:00"]),
+        ("t >= TIMESTAMP '2026-03-05'", ["2026-03-04T23:00-02:00"], ["2026-03-05T01:00+02:00"]),
+        ("t >= '2026-03-05'", ["2026-03-05T01:00+02:00"], ["2026-03-04T23:00-02:00"]),
+        ("t = `ten`", [TEN_IN_BERLIN, ["x", TEN_IN_BERLIN], [TEN_IN_BERLIN] * 300], ["2026-03-05"]),
+        ("t > `ten`", ["2026-03-05T06:00-05:00", "soon"], ["2026-03-05T11:00+02:00"]),
+    ],
+)
+def test_a_comparison_means_what_the_semantics_say(rule, holds, fails):
+    engine = Engine()
+    engine.subscribe(rule)
+    found = [bool(engine.match({"t": value, "ten": TEN})) for value in holds + fails]
+    assert found == [True] * len(holds) + [False] * len(fails)
+
+
+@pytest.mark.parametrize(
+    "schema", [{}, {"schema": Schema((Attribute("b", "string"),))}], ids=["open", "string"]
+)
+@pytest.mark.parametrize("is_flat", [False, True])
+@pytest.mark.parametrize("seed", range(scaled(10, at_least=1)))
+def test_an_engine_agrees_with_the_naive_matcher(seed, is_flat, schema, tmp_path):
+    items, events, expected = workload(seed, is_flat, **schema)
+    engine = Engine(**schema)
+    if seed % 2:
+        items = [{**item, "expr": expression_to_json(parse_text(item["expr"]))} for item in items]
+    engine.subscribe_many(items)
+    for _ in range(2):  # the second time, the rules are indexed
+        assert [sorted(engine.match(event)) for event in events] == expected
+        assert ids_of(engine.publish(events, ids=True)) == expected
+        assert ids_of(engine.publish(documents(events), ids=True)) == expected
+        if is_flat:
+            assert ids_of(engine.publish(pd.DataFrame(events), ids=True)) == expected
+        engine.rebuild()
+    engine.save(tmp_path / "saved")
+    assert ids_of(Engine.load(tmp_path / "saved").publish(events, ids=True)) == expected
+
+
+def test_plain_python_agrees_with_the_naive_matcher(interpreted):
+    items, events, expected = workload(0)
+    engine = Engine()
+    engine.subscribe_many(items)
+    assert [sorted(engine.match(event)) for event in events] == expected
+
+
+@pytest.mark.cluster
+def test_a_cluster_agrees_with_the_naive_matcher(tmp_data_dir):
+    items, events, expected = workload(1)
+    with Cluster(tmp_data_dir, pin=False) as cluster, cluster.client() as client:
+        client.subscribe_many(items)
+        assert ids_of(client.publish(events, ids=True)) == expected
+        client.tune_now()
+        wait_until_indexed(client, len(items), "the index")
+        assert ids_of(client.publish(documents(events), ids=True)) == expected
+        with SharedIndex(cluster.data_dir) as index:
+            assert [sorted(index.match(event)) for event in events] == expected
+    with Cluster(tmp_data_dir, pin=False) as cluster, cluster.client() as client:
+        kept_until = datetime.now(UTC) + timedelta(minutes=5)
+        assert ids_of(client.publish(events, ids=True, valid_until=kept_until)) == expected
+        for item in items[:60]:
+            count = sum(item["id"] in ids for ids in expected)
+            assert client.subscribe(item["expr"], retained=1).retained.count == count, item
+
+
+def test_the_match_command_agrees_with_the_naive_matcher(tmp_path):
+    items, events, expected = workload(2)
+    for name, rows in ("rules", items), ("events", events):
+        (tmp_path / f"{name}.ndjson").write_text("\n".join(map(json.dumps, rows)))
+    arguments = [
+        "match",
+        "--rules",
+        str(tmp_path / "rules.ndjson"),
+        str(tmp_path / "events.ndjson"),
+        "--json",
+    ]
+    found = [json.loads(line) for line in CliRunner().invoke(cli, arguments).stdout.splitlines()]
+    pairs = sorted((one["line"] - 1, one["rule_id"]) for one in found)
+    assert pairs == [(at, id) for at, ids in enumerate(expected) for id in ids]
+
+
+@pytest.mark.parametrize("zone", [None, "Asia/Tokyo"])
+def test_time_columns_are_compared_as_instants(zone):
+    ten = datetime(2026, 3, 5, 10, tzinfo=UTC)
+    times = pd.Series([ten + timedelta(seconds=step / 2) for step in (-1, 0, 1)]).dt.tz_convert(zone)
+    engine = Engine()
+    engine.subscribe(attr("t") > ten, id="after")
+    engine.subscribe("t = `text`", id="same")
+    engine.subscribe("day < `t`", id="day")
+    frame = pd.DataFrame({"t": times, "text": TEN_IN_BERLIN, "day": date(2026, 3, 5)})
+    assert ids_of(engine.publish(frame, ids=True)) == [["day"], ["day", "same"], ["after", "day"]]
+
+
+def test_a_declared_string_is_compared_as_text():
+    engine = Engine(Schema((Attribute("t", "string"),)))
+    for rule in (f"t = '{TEN}'", "t = `ten`", f"ANY t (@ = '{TEN}')", "t[0] = ten[0]"):
+        engine.subscribe(rule)
+    assert [len(engine.match({"t": value, "ten": TEN})) for value in (TEN, TEN_IN_BERLIN)] == [4, 0]
+
+
+@pytest.mark.parametrize("dialect", ["eventbridge", "sns"])
+@pytest.mark.parametrize(
+    ("tests", "expected"),
+    [
+        ([TEN], [True, False, False]),
+        ([TEN, "never"], [True, False, True]),
+        ([{"wildcard": TEN}], [True, False, False]),
+        ([{"anything-but": [TEN, "never"]}], [False, True, False]),
+    ],
+)
+def test_aws_patterns_compare_times_as_text(dialect, tests, expected):
+    engine = Engine()
+    engine.subscribe({"t": tests}, dialect=dialect)
+    assert [bool(engine.match({"t": value})) for value in (TEN, TEN_IN_BERLIN, "never")] == expected
+
+
+def test_an_event_cannot_supply_the_hidden_attribute():
+    engine, event = Engine(), {f"{TIME_PREFIX}t": instant_of(TEN)}
+    engine.subscribe(f"t = '{TEN}'")
+    for _ in range(2):
+        assert ids_of(engine.publish([event, event], ids=True)) == [[], []]
+        assert ids_of(engine.publish(pd.DataFrame([event]), ids=True)) == [[]]
+        engine.rebuild()
