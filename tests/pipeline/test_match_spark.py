@@ -162,7 +162,7 @@ def test_times_agree_with_the_naive_matcher(spark: SparkSession) -> None:
     items, events, expected = times.workload(3, is_flat=True)
     rows = [(at, one["a"], one["b"], one["n"]) for at, one in enumerate(events)]
     frame = spark.createDataFrame(rows, "event_id long, a string, b string, n long")
-    found = pairs(match(frame, items))
+    found = pairs(match(frame, items, ids=True))
     assert found == [(at, id) for at, ids in enumerate(expected) for id in ids]
 
 
