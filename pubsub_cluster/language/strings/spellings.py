@@ -78,9 +78,18 @@ def regrouped(word: str) -> tuple[list[str], list[str], list[str]]:
 
     "Wi-Fi-Router6" gives ``["WiFiRouter", "6"]``, ``["WiFi", "Router", "6"]``, ``["Wi", "FiRouter", "6"]``.
     A UUID or a long hexadecimal id is split only at its hyphens: its runs of digits mean nothing.
-    The point of a name such as "Node.js" counts as a hyphen.
+    The point of a name such as "Node.js" counts as a hyphen. Without real ones, the third result keeps the
+    name's parts apart, so that they are found beside a word that is split at its digits.
     """
-    word = _INNER_POINT.sub(" ", _POINT_IN_NAME.sub("-", word))
+    hyphenated = _POINT_IN_NAME.sub("-", word)
+    closed, odd, even = _closed_up(hyphenated)
+    if hyphenated != word and not _HYPHEN.search(_ID_OR_CUT.sub(_cut, word)):
+        even = _closed_up(word)[0]
+    return closed, odd, even
+
+
+def _closed_up(word: str) -> tuple[list[str], list[str], list[str]]:
+    word = _INNER_POINT.sub(" ", word)
     closed, odd, even = list[str](), list[str](), list[str]()
     for run in _ID_OR_CUT.sub(_cut, word).split():
         pieces = _HYPHEN.split(run)
