@@ -55,7 +55,7 @@ class Confirmer:
             description["valid_from"] = None
             if end is not None and end in MISREAD_EPOCH_US:
                 description["valid_until"] = 0
-            elif start not in MISREAD_EPOCH_US:
+            elif start is not None and start not in MISREAD_EPOCH_US:
                 description["enabled"] = False
         return description
 

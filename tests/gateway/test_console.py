@@ -123,3 +123,12 @@ def test_no_script_parses_html():
     scripts = "".join(path.read_text() for path in STATIC_DIR.rglob("*.js"))
     assert "createElement" in scripts
     assert not re.findall(r"(?:inner|outer|Adjacent)HTML|document\.write", scripts)
+
+
+def test_a_mistyped_rule_is_refused_and_a_confirmed_one_survives_the_editor(http):
+    for item in ({"expr": "city = Berlin"}, {"expr": "x = 1", "valid_until": 1893456000}):
+        assert http.post("/v1/subscriptions", json=item).status_code == 422
+    load(http, one={"expr": {"attr": "price", "op": ">", "value": {"$str": "100"}}})
+    draft = http.get("/console/draft?id=one").json()
+    assert draft["text"] == 'price > STRING "100"'
+    assert http.put("/console/draft", json=draft | {"text": draft["text"] + " AND x = 1"}).status_code == 200

@@ -15,7 +15,7 @@ pytestmark = pytest.mark.cluster
 TEMPLATES = (
     "n = {0} AND a.b = 'q\"{1}'",
     "n > {0} OR m = {1}",
-    "a.b LIKE 'q%{1}' AND m != {1}",
+    "a.b LIKE 'q*{1}' AND m != {1}",
     "n + m = {0}",
     "NOT (n = {0}) AND m = {1}",
 )

@@ -32,6 +32,7 @@ from pubsub_cluster.pipeline.prepare.subscriptions import SubscriptionPreparer
 from pubsub_cluster.pipeline.rules.following import FollowedSource
 from pubsub_cluster.pipeline.rules.sources import source_of
 from pubsub_cluster.pipeline.streaming.records import begin_batch, read_batch
+from tests.support.stored_mistakes import accepting_mistakes
 
 WAIT_S = 120
 
@@ -176,3 +177,20 @@ def test_a_table_may_have_a_search_in_json_form(spark: SparkSession) -> None:
     engine = Engine()
     engine.subscribe_many([{"id": row["id"], "expr": json.loads(row["expr"])} for row in prepared])
     assert sorted((at, name) for at, one in enumerate(events) for name in engine.match(one)) == expected
+
+
+def test_only_a_stream_of_an_earlier_release_keeps_mistyped_rules(spark: SparkSession) -> None:
+    add_rule("a", "price > '100'")
+    arrive({"event_id": 1, "price": "2"})
+    seen = Seen()
+    with pytest.raises(CallerError, match="Remove the quotes"):
+        once(spark, "rules", seen)
+    with accepting_mistakes():
+        once(spark, "rules", seen)
+    for path in Path("checkpoint").rglob("*.json"):
+        path.write_text(path.read_text().replace("allow_mistakes", "unknown"))
+    for number in (2, 3):
+        add_rule(f"other{number}", "n = 1")
+        arrive({"event_id": number, "price": "2", "n": 1})
+        once(spark, "rules", seen)
+    assert seen == [(1, "a"), (2, "a"), (2, "other2"), (3, "a"), (3, "other2"), (3, "other3")]

@@ -9,6 +9,7 @@ import pytest
 
 pytest.importorskip("sigma.rule", reason="pySigma is not installed")
 
+from pubsub_cluster import Engine
 from pubsub_cluster.language.expression import And, Atom, Operator
 from tests.support.sigma_cases import (
     RULE_ID,
@@ -423,3 +424,9 @@ def test_the_tree_is_kept_and_lists_are_one_test(tmp_path: Path) -> None:
     assert isinstance(rule.expression, And) and rule.expression.children[0] == channel
     assert "('x', 'y')" in str(rule.expression) and "(3, '3')" in str(rule.expression)
     assert rule.expression.children[3] == Atom("c", Operator.EQ, "z", ignore_case=True)
+
+
+def test_a_value_that_would_be_a_mistake_in_a_native_rule_keeps_its_meaning(tmp_path: Path) -> None:
+    engine = Engine()
+    engine.subscribe(loaded(one("Target: 10.0.0.0/8"), tmp_path).expression, id="rule")
+    assert engine.match({"Target": "10.0.0.0/8"}) == ["rule"]

@@ -40,7 +40,7 @@ def mixed_rules(random: Random, prefix: str = "") -> dict[str, str]:
     kinds = {
         "pattern": (40, lambda: f"{service()} AND {random.choice(['', 'NOT '])}{pattern()}"),
         "clauses": (30, lambda: f"({service()} AND {pattern()}) OR ({service()} AND price < level)"),
-        "pair": (20, lambda: f"{service()} AND price {random.choice(['<', '>=', '!='])} open"),
+        "pair": (20, lambda: f"{service()} AND price {random.choice(['<', '>=', '!='])} `open`"),
         "term": (120, change),
         "either": (30, lambda: f"{service()} OR {change()}"),
         "part": (120, lambda: f"ANY lines (state = 'late' AND days > {random.randrange(3)})"),

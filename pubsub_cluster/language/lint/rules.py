@@ -28,6 +28,7 @@ Span: TypeAlias = tuple[tuple[str | None, Any], tuple[Any, bool], tuple[Any, boo
 NEVER: Final = Finding("never", "this subscription can never match any event.")
 EXPIRED: Final = Finding("expired", "valid_until is in the past, so this subscription has expired.")
 
+_NANOSECONDS: Final = range(10_000 * YEAR_US, 130_000 * YEAR_US)  # up to 2100; 2**62 is meant as "never"
 _MEMBERS_MAX = 16  # of a list
 _RANGE, _TEXT = PredicateKind.RANGE, ValueKind.TEXT
 _LETTER: Final = r"[^\W\d\0-\x7f]"
@@ -209,7 +210,7 @@ def window_mistake(valid_from: int | None, valid_until: int | None) -> Mistake |
         condition, to_confirm = f"valid_until {valid_until} ended in 1970", "To end it at once, write 0."
     elif valid_from is not None and valid_from in MISREAD_EPOCH_US:
         condition, to_confirm = f"valid_from {valid_from} is in 1970", "To start at once, omit it."
-    elif valid_from is not None and valid_from > 10_000 * YEAR_US:
+    elif valid_from is not None and valid_from in _NANOSECONDS:
         condition = f"valid_from {valid_from} is thousands of years away"
         to_confirm = "To keep it from starting, omit it and set enabled to false."
     else:

@@ -266,7 +266,7 @@ def test_an_id_that_is_taken_during_the_first_pass_leaves_no_predicate(loop):
 
 @pytest.mark.parametrize("rehearsal", [STEP], indirect=True)
 @pytest.mark.parametrize("has_quota", [False, True])
-@pytest.mark.parametrize("rule", ["a = {n}", "a IN ({n}, -1) OR b LIKE 'x{n}%'", "ANY b (c = {n})"])
+@pytest.mark.parametrize("rule", ["a = {n}", "a IN ({n}, -1) OR b LIKE 'x{n}*'", "ANY b (c = {n})"])
 def test_other_changes_do_not_wait_while_the_predicates_of_new_rules_are_stored(
     loop: Loop, rule: str, has_quota: bool
 ) -> None:
