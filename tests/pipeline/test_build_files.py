@@ -17,7 +17,7 @@ from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.reference.naive import holds
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
-from pubsub_cluster.language.syntax.json_form import expression_to_json
+from pubsub_cluster.language.syntax.python_form import to_json
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.catalogue.merge import append_packed
@@ -103,7 +103,7 @@ def rows_of(found: Any) -> list[Row]:
         {
             "id": f"é{number % 7}-{number}",
             "owner": [None, "x", "y"][number % 3],
-            "expr": msgspec.json.encode(expression_to_json(expression)).decode(),
+            "expr": msgspec.json.encode(to_json(expression)).decode(),
             "valid_from": [None, None, 5][number % 3],
             "valid_until": [None, None, 9][number % 3],
             "metadata": ['{"n": 1}', None][number % 2],

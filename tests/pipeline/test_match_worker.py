@@ -19,7 +19,7 @@ from hypothesis import strategies as st
 from pubsub_cluster.base.errors import LimitError, StoreError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.reference.naive import NaiveMatcher
-from pubsub_cluster.language.syntax.json_form import expression_from_json, expression_to_json
+from pubsub_cluster.language.syntax.json_form import expression_from_json
 from pubsub_cluster.pipeline.matching import engine as engines
 from pubsub_cluster.pipeline.matching import slices as slice_reader
 from pubsub_cluster.pipeline.matching import task as match_worker
@@ -127,7 +127,7 @@ def test_partitioned_layout_agrees_with_the_naive_matcher(case: Case) -> None:
     made = []
     for number, expression in enumerate(case.expressions):
         naive.subscribe(f"s{number}", expression)
-        made.append({"id": f"s{number}", "owner": "me", "expr": expression_to_json(expression)})
+        made.append({"id": f"s{number}", "owner": "me", "expr": to_json(expression)})
     with TemporaryDirectory(prefix="psc-") as folder:
         engine = PartsEngine(write_folder(Path(folder), made, case.schema, parts=3), (0, 1, 2))
     found = engine.match(json_events(case.events), 0)

@@ -8,7 +8,6 @@ from typing import Any
 from pubsub_cluster import Attribute, Client, Schema
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.language.reference.naive import NaiveMatcher
-from pubsub_cluster.language.syntax.json_form import expression_to_json
 from tests.support import strategies
 from tests.support.clusters import next_generation
 
@@ -36,7 +35,7 @@ def check_against_naive(
     for step, added in enumerate((early, late)):
         for name in added:
             expression = expressions[int(name.removeprefix(prefix))]
-            client.subscribe(expression_to_json(expression), id=name)
+            client.subscribe(expression, id=name)
             naive.subscribe(name, expression)
         if step in swaps:
             next_generation(client)

@@ -15,7 +15,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, 
 from pubsub_cluster.base.errors import DuplicateIdError, LimitError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
-from pubsub_cluster.language.syntax.json_form import expression_to_json
+from pubsub_cluster.language.syntax.python_form import to_json
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter, NewRow, cutover
 from pubsub_cluster.shm.catalogue import rows as rows_module
@@ -132,7 +132,7 @@ class EpochMachine(RuleBasedStateMachine):
     )
     def change(self, text_id: str, owner: str, expression: Any, until: int | None, lasts: bool) -> None:
         known = self.expected().get(text_id)
-        item = {"id": text_id, "expr": expression_to_json(expression), "valid_until": until}
+        item = {"id": text_id, "expr": to_json(expression), "valid_until": until}
         if known is None:
             _, answer = self.registry.stage_subscribe({**item, "owner": owner})
         else:
