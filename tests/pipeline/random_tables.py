@@ -15,6 +15,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from pubsub_cluster.language.events import flatten_event
+from pubsub_cluster.language.lint.written import confirm
 from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.syntax.json_form import expression_from_json, expression_to_json
 from pubsub_cluster.language.syntax.text_form import parse_text
@@ -148,7 +149,7 @@ class RandomTable:
             name, values = self._random.choice(used)
             value = self._random.choice(values)
             operators = ["=", "=", "!="] + ([] if isinstance(value, bool) else ["<", ">="])
-            found = {"attr": name, "op": self._random.choice(operators), "value": value}
+            found = confirm({"attr": name, "op": self._random.choice(operators), "value": value})
             return {"not": found} if self._random.random() < 0.2 else found
 
         for number in range(SUBSCRIPTIONS):

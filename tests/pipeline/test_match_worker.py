@@ -20,6 +20,7 @@ from pubsub_cluster.base.errors import LimitError, StoreError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.syntax.json_form import expression_from_json
+from pubsub_cluster.language.syntax.python_form import to_json
 from pubsub_cluster.pipeline.matching import engine as engines
 from pubsub_cluster.pipeline.matching import slices as slice_reader
 from pubsub_cluster.pipeline.matching import task as match_worker

@@ -71,10 +71,10 @@ def constant_findings(predicate: Predicate, schema: Schema) -> list[Finding | Mi
     else:
         tests = (">" if predicate.lo_open else ">=", lo), ("<" if predicate.hi_open else "<=", hi)
     found: list[Finding | Mistake] = []
-    for operator, text in tests:
-        if type(text) is not bytes or (text.isalnum() and operator[0] not in "<>"):
+    for operator, constant in tests:
+        if type(constant) is not bytes or (constant.isalnum() and operator[0] not in "<>"):
             continue  # most words and names
-        text = text.decode(errors="replace")
+        text = constant.decode(errors="replace")
         if mistake := string_mistake(name, operator, text, schema.get(name or "") is not None):
             found.append(mistake)
         if operator == "matches" and not text.isascii() and len(text) <= STRING_LENGTH_MAX:
