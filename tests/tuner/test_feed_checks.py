@@ -74,6 +74,14 @@ def test_one_such_rule_is_found_among_many_others(cluster, rule, harmless):
     assert "NUMBER(p)" in problem
 
 
+@pytest.mark.parametrize("rule", ["p > {}", "p = {}", "ANY p (@ > {})", "p[0] IN ({})"])
+def test_a_rule_on_times_needs_no_number(cluster, rule):
+    (client := cluster.client()).subscribe(rule.format("'2026-01-31T10:00Z'"))
+    for _ in range(8):
+        publish(cluster, client, "2026-01-31T11:00Z")
+    assert not problems(cluster)
+
+
 def test_the_problem_follows_the_events(cluster):
     (client := cluster.client()).subscribe("p > 1")
     for values, count in (["2", "3", 4], 1), ([3, 4], 0), (["2", *[3] * 9], 1), (["N/A", "", None], 0):

@@ -223,4 +223,7 @@ def _readings(check: Expression, is_readable: bool) -> Iterator[tuple[str, bool]
         elif isinstance(test, Atom) and test.attribute is not None:
             for constant in test.value if isinstance(test.value, tuple) else (test.value, test.lo, test.hi):
                 if type(constant) in (int, float, str):
-                    yield full_name((test.attribute,), scope), isinstance(constant, str)
+                    yield (
+                        full_name((test.attribute,), scope),
+                        isinstance(constant, str) or test.compares == "time",
+                    )
