@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.language.dialects.pattern_json import InvalidPart, Place
-from pubsub_cluster.language.dialects.trees import any_of, like
+from pubsub_cluster.language.dialects.trees import any_of, like, text_equality
 from pubsub_cluster.language.expression import (
     ELEMENT,
     And,
@@ -137,8 +137,8 @@ def _operator(members: tuple[tuple[str, Any], ...], place: Place, known: tuple[s
 def _text_test(attribute: str, name: str, text: Any, place: Place) -> Atom:
     if not isinstance(text, str):
         raise InvalidPart(place, "expected a string")
-    if name in ("wildcard", "exactly") and is_time(text):
-        return _one_of(attribute, [text])[0]
+    if name == "exactly":
+        return text_equality(attribute, text)
     if name == "wildcard":
         if not _WILDCARD.fullmatch(text):
             advice = "Two * cannot be adjacent, and a backslash escapes only * or another backslash."
@@ -150,7 +150,7 @@ def _text_test(attribute: str, name: str, text: Any, place: Place) -> Atom:
         return Atom(attribute, Operator.IN_NETWORK, text)
     if name in _AFFIXES:
         return Atom(attribute, _AFFIXES[name], text)
-    return Atom(attribute, Operator.EQ, text, ignore_case=name == "equals-ignore-case")
+    return Atom(attribute, Operator.EQ, text, ignore_case=True)
 
 
 def _excluded(operand: Any, place: Place) -> Expression:
@@ -199,8 +199,8 @@ def _one_or_more(operand: Any, place: Place) -> list[tuple[Any, Place]]:
 
 
 def _one_of(attribute: str, values: list[Any]) -> list[Atom]:
-    """Return alternatives for some values. AWS compares a time as text, so it needs LIKE and not ``=``."""
-    times = [Atom(attribute, Operator.LIKE, value) for value in values if is_time(value)]
+    """Return alternatives for some values. AWS compares a time as text."""
+    times = [text_equality(attribute, value) for value in values if is_time(value)]
     others = [value for value in values if not is_time(value)] if times else values
     if len(others) == 1:
         return [Atom(attribute, Operator.EQ, others[0]), *times]

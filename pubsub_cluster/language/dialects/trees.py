@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterable
 
 from pubsub_cluster.language.expression import And, Atom, Expression, Operator, Or
+from pubsub_cluster.language.instants import is_time
 
 TRUE, FALSE = And(()), Or(())
 _ONE_LITERAL = re.compile(r"(\*?)((?:[^*?\\]|\\.)*+)(\*?)", re.DOTALL)
@@ -37,5 +38,13 @@ def _joined(connective: type[And | Or], parts: Iterable[Expression]) -> Expressi
 def like(name: str, pattern: str) -> Atom:
     """Return the simplest atom for a native LIKE pattern."""
     if found := _ONE_LITERAL.fullmatch(pattern):
-        return Atom(name, _BY_STARS[found[1], found[3]], re.sub(r"(?s)\\(.)", r"\1", found[2]))
+        operator, text = _BY_STARS[found[1], found[3]], re.sub(r"(?s)\\(.)", r"\1", found[2])
+        return text_equality(name, text) if operator is Operator.EQ else Atom(name, operator, text)
     return Atom(name, Operator.LIKE, pattern)
+
+
+def text_equality(name: str, text: str) -> Atom:
+    """Return the test for exactly this text. For a time, ``=`` would compare instants."""
+    if is_time(text):
+        return Atom(name, Operator.LIKE, re.sub(r"[*?\\]", r"\\\g<0>", text))
+    return Atom(name, Operator.EQ, text)
