@@ -46,14 +46,20 @@ def values_compare(comparison: Operator, left: Value, right: Value) -> bool:
 def some_pair_compares(
     comparison: Operator, left: Sequence[Value], right: Sequence[Value], as_text: bool
 ) -> bool:
-    """Return whether a value of each side compares so. Unless `as_text`, two times compare as instants."""
-    if as_text or not (left_instants := _instants(left)) or not (right_instants := _instants(right)):
+    """Return whether a value of each side compares so.
+
+    Unless `as_text`, two times compare as instants, and a time has no order with other text.
+    """
+    left_instants, right_instants = ({}, {}) if as_text else (_instants(left), _instants(right))
+    if not left_instants and not right_instants:
         return _some_pair(comparison, left, right)
-    return (
-        _some_pair(comparison, list(left_instants.values()), list(right_instants.values()))
-        or _some_pair(comparison, [value for value in left if value not in left_instants], right)
-        or _some_pair(comparison, left, [value for value in right if value not in right_instants])
-    )
+    left_rest = [value for value in left if value not in left_instants]
+    right_rest = [value for value in right if value not in right_instants]
+    sides: list[tuple[Sequence[Value], Sequence[Value]]] = [(left_rest, right_rest)]
+    sides.append((list(left_instants.values()), list(right_instants.values())))
+    if comparison is Operator.NE:
+        sides += [(list(left_instants), right_rest), (left_rest, list(right_instants))]
+    return any(_some_pair(comparison, *pair) for pair in sides)
 
 
 def _instants(values: Sequence[Value]) -> dict[Value, int]:

@@ -13,6 +13,7 @@ from __future__ import annotations
 import base64
 import math
 from collections.abc import Iterator
+from dataclasses import replace
 
 import msgspec
 
@@ -101,14 +102,14 @@ def has_kind(name: str | None, kind: ValueKind | None) -> Atom:
 
 def _reading(node: Expression) -> Expression | None:
     match node:
-        case Atom(name, operator, other=str(other)) if operator in _ORDERS:
-            return Or((Atom(name, Operator.LT, other=other), Atom(name, Operator.GE, other=other)))
+        case Atom(_, operator, other=str()) | Comparison(operator, Reference(), Reference()) if (
+            operator in _ORDERS
+        ):
+            return Or((replace(node, operator=Operator.LT), replace(node, operator=Operator.GE)))
         case Atom(name, operator, value) if operator in _ORDERS and value not in ("", -math.inf):
             if isinstance(node.lo if value is None else value, str):
                 return has_kind(name, ValueKind.TEXT)
             return has_kind(name, ValueKind.TIME if node.compares == "time" else ValueKind.NUMBER)
-        case Comparison(operator, Reference() as left, Reference() as right) if operator in _ORDERS:
-            return Or((Comparison(Operator.LT, left, right), Comparison(Operator.GE, left, right)))
         case Comparison(operator, left, right) if operator in _ORDERS and right != -math.inf:
             operands = dict.fromkeys([*_references(left), *_references(right)])
             tests = [Comparison(Operator.GE, one, -math.inf) for one in operands]

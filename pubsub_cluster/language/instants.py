@@ -7,6 +7,7 @@ instants are the numbers of a second, hidden attribute, which is added to events
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
 from typing import Any, Final, TypeGuard
 
@@ -20,6 +21,12 @@ TIME_PREFIX: Final = f"{MARK}time "
 """Before an attribute's name, it names the hidden attribute with its instants."""
 NO_INSTANT: Final = INT64_MIN
 """In kernels and arrays, the instant of a text that is no time."""
+_TIME: Final = re.compile(
+    r"(?P<date>\d{4}-\d\d-\d\d)(?:[Tt ](?P<hour>\d\d?)(?P<rest>:\d\d(?::\d\d(?:[.,]\d+)?)?)"
+    r"(?: UTC| GMT| ?(?P<offset>[Zz]|[+-]\d\d(?::?\d\d)?)(?:\[.*| [A-Z].*)?)?)?",
+    re.ASCII | re.DOTALL,
+)
+"""Wider than the syntax of a declared timestamp, because here an unread time is a miss and not an error."""
 
 
 class MixedList(ExpressionError):
@@ -28,12 +35,15 @@ class MixedList(ExpressionError):
 
 def instant_of(value: object) -> int | None:
     """Return the instant of an ISO date or date and time; None for any other value."""
-    return local_timestamp_us(value) if isinstance(value, str) and value[4:5] == "-" else None
+    if not isinstance(value, str) or (found := _TIME.fullmatch(value)) is None:
+        return None
+    day, hour, rest, offset = found.groups("")
+    return local_timestamp_us(f"{day}T{hour:0>2}{rest.replace(',', '.')}{offset}" if hour else day)
 
 
 def is_time(constant: object) -> TypeGuard[str]:
     """Return whether a constant is an ISO date with a time of day."""
-    return isinstance(constant, str) and constant[13:14] == ":" and instant_of(constant) is not None
+    return isinstance(constant, str) and ":" in constant[12:14] and instant_of(constant) is not None
 
 
 def has_time(atom: Atom) -> bool:

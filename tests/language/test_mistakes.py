@@ -75,7 +75,7 @@ def form_of(written):
 
 
 def test_the_guide_has_an_example_of_each_mistake():
-    assert len(DOCUMENTED) == 17
+    assert len(DOCUMENTED) == 18
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ from pubsub_cluster.language.syntax.text_form import parse_text
 
 MIDNIGHT = datetime(2026, 3, 5, tzinfo=UTC)
 STEPS = [timedelta(microseconds=us) for us in (0, 0, 0, 1, -1, 500_000, 60 * 10**6, -7_200 * 10**6)]
-OTHER_TEXTS = ["never", "", "2026-03-05", "2026-03-04", "2026-03-05T25:00", "2026-03-05T00:00Z!", "2027"]
+OTHER_TEXTS = ["never", "", "2026-03-05", "2026-03-04", "2026-03-05T10", "2026-03-05!", "2027"]
 SIGNS = ["=", "!=", "<", "<=", ">", ">="]
 
 

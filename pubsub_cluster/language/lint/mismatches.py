@@ -13,6 +13,7 @@ from typing import Any
 from pubsub_cluster.base.errors import ExpressionError, shown
 from pubsub_cluster.language.date_formats import ISO_DATE, date_advice, formats_of
 from pubsub_cluster.language.expression import (
+    TEXT_OPERATORS,
     WORD_OPERATORS,
     Atom,
     Comparison,
@@ -25,6 +26,7 @@ from pubsub_cluster.language.expression import (
     references,
 )
 from pubsub_cluster.language.geometry import coordinate_paths
+from pubsub_cluster.language.instants import has_time, instant_of
 from pubsub_cluster.language.lint.findings import UNREAD_CODE, Finding, cited
 from pubsub_cluster.language.lint.mistakes import MISREAD_EPOCH_US
 from pubsub_cluster.language.numeric_text import is_numeric_text, is_unreadable_text
@@ -39,6 +41,7 @@ _ORDERING = (Operator.LT, Operator.LE, Operator.GT, Operator.GE, Operator.BETWEE
 _COMPARING = (*_ORDERING, Operator.EQ, Operator.NE, Operator.IN, Operator.NOT_IN, Operator.PREFIX)
 _ISO_START = re.compile(r"\d{4}-\d\d(-\d\d(?!\d)|-?$)")
 _FOREIGN_DATE = re.compile(r"\d\d?\.? \w{3,10}\.? \d{4}")  # 5. März 2026
+_CLOCK = re.compile(r"\d:\d\d|\dT\d{4}")
 _FLOAT32_ERROR = 2.0**-24
 
 
@@ -90,6 +93,8 @@ def value_finding(
         message = f"{name} holds {value} but is compared with {constant}; types are not converted."
         return Finding("type_mismatch", message + number_advice(atom, seen, scope))
     if (finding := date_finding(atom, seen)) is not None:
+        return finding
+    if declared is None and (finding := _unread_time(atom, values)) is not None:
         return finding
     if atom.operator in (Operator.EQ, Operator.IN) and atom.other is None:
         for constant in islice(constants, _COMPARED_MAX):
@@ -222,6 +227,17 @@ def date_finding(atom: Atom, seen: Mapping[str, Collection[Any]]) -> Finding | N
     value, constant = cited(wrong[0], '"'), cited(constant, '"')
     start = f"{cited(atom.attribute)} holds {value} and is compared with {constant} as text, not as a date."
     return Finding("date_format", " ".join([start, *remedies]))
+
+
+def _unread_time(atom: Atom, values: Collection[Any]) -> Finding | None:
+    """Find text that looks like a time, but is not read as one by a comparison of instants."""
+    if atom.operator in TEXT_OPERATORS or atom.ignore_case or atom.ignore_accents or not has_time(atom):
+        return None
+    unread = (one for one in _texts(values) if _CLOCK.search(one) and instant_of(one) is None)
+    if (text := next(unread, None)) is None:
+        return None
+    start = f"""{cited(atom.attribute)} holds {cited(text, '"')}, which is not read as a time."""
+    return Finding("date_format", f"{start} Write the events' times like 2026-01-31T09:30:00+01:00.")
 
 
 def _texts(values: Collection[Any]) -> list[str]:

@@ -11,6 +11,7 @@ import re
 from typing import Final, NamedTuple
 
 from pubsub_cluster.base.errors import CallerError, ExpressionError
+from pubsub_cluster.language.instants import is_time
 from pubsub_cluster.language.lint.findings import cited
 
 YEAR_US: Final = 365 * 86_400 * 10**6
@@ -39,6 +40,7 @@ _HOLDS_CODES: Final = re.compile(r"(?i:zip|postal|plz|code|sku|isbn|gtin|phone)[
 _MISORDERED: Final = re.compile(
     r"(?:19|20)\d\d\.?(?:0[1-9]|1[0-2])\.?[0-3]\d(?:\d{4,6})?"  # with the year first, a date sorts rightly
     r"|(?P<date>\d\d?/\d\d?/(?:\d\d){1,2}|\d\d?[-.]\d\d?[-.](?:19|20)\d\d)"
+    r"|(?P<time>\d{4}-\d\d?-\d\d?[T ]\d\d?:\d.*)"
     r"|(?P<version>(?:v\d+|\d+\.\d+)(?:\.\d+)+(?:[-+].*)?)"
     r"|(?P<number>-?(?:0|[1-9]\d*)(?:\.\d+)?)",
     re.ASCII,
@@ -50,6 +52,7 @@ _RELATIVE_TIME: Final = re.compile(
 )
 _WRONG_ORDERS: Final = {
     "date": ("so the year counts last", "Write dates like 2026-01-31, here and in the events."),
+    "time": ("because it is no valid time", "Write times like 2026-01-31T09:30:00+01:00."),
     "version": (
         'so "2.10.0" is below "2.9.0"',
         "Compare its parts as numbers, or declare an ordered enumeration.",
@@ -163,7 +166,7 @@ def _wrong_order(name: str | None, text: str, is_declared: bool) -> Mistake | No
         kind = found.lastgroup if (found := _MISORDERED.fullmatch(text)) else None
         if kind is None or (is_declared and kind != "version"):
             return None
-        if kind == "number" and _HOLDS_CODES.search(name or ""):
+        if is_time(text) or (kind == "number" and _HOLDS_CODES.search(name or "")):
             return None
         code, (effect, remedy) = f"{kind}_as_string", _WRONG_ORDERS[kind]
     condition = f"{cited(name)} is compared with {_string(text)} as a string, {effect}"

@@ -74,7 +74,7 @@ TWO_VALUES: Final = Unindexed(
     "two attributes or terms",
     "price > `limit`",
     "Both sides of its comparison come from the event.",
-    "Compare with a constant, as in a - b > 0, or add an equality with AND.",
+    "Add an equality with AND, or compare numbers with a constant, as in a - b > 0.",
 )
 NESTED_TERM: Final = Unindexed(
     "arithmetic inside NOT or ANY",

@@ -48,6 +48,7 @@ def test_array_comparison_agrees_with_trying_every_pair(operator: Operator) -> N
             (TIMES[one], TIMES[other]) if one in TIMES and other in TIMES and not as_text else (one, other)
             for one in left
             for other in right
+            if as_text or operator is Operator.NE or (one in TIMES) == (other in TIMES)
         ]
         expected = any(values_compare(operator, *pair) for pair in pairs)
         assert some_pair_compares(operator, left, right, as_text) is expected, (left, right)

@@ -23,6 +23,14 @@ from tests.support.times import documents, time_text, workload
 
 pytestmark = pytest.mark.filterwarnings("ignore")
 TEN, TEN_IN_BERLIN = "2026-03-05T10:00:00Z", "2026-03-05 11:00+01:00"
+LOGGED = [  # ten o'clock, as other programs write it
+    "2026-03-05 10:00:00,000",
+    "2026-03-05 15:30:00.0 +0530 IST",
+    "2026-03-05T11:00+01:00[Europe/Paris]",
+    "2026-03-05 10:00:00.000 Z",
+    "2026-03-05 10:00:00 GMT",
+    "2026-03-05 9:00-01",
+]
 
 
 def ids_of(matches):
@@ -39,10 +47,10 @@ def test_the_kernel_reads_times_as_python_does():
         for day in range(28, 33)
     ]
     for _ in range(scaled(200_000, at_least=10_000)):
-        text = list(draw.choice([time_text(draw), "2016-12-31t23:59:60z", "2026-03-05 10:00:00.5 +0530"]))
+        text = list(draw.choice([time_text(draw), "2016-12-31t23:59:60z", *LOGGED]))
         for _ in range(draw.randrange(3)):
             at = draw.randrange(len(text))
-            text[at : at + draw.choice([0, 1, 1, 30])] = draw.choice(["", *"0123456789:-+. TZé"])
+            text[at : at + draw.choice([0, 1, 1, 30])] = draw.choice(["", *"0123456789:-+., [TZé"])
             text = text or ["0"]
         texts.append("".join(text))
     offsets, data = encode_texts(texts)
@@ -55,7 +63,7 @@ def test_the_kernel_reads_times_as_python_does():
 @pytest.mark.parametrize(
     ("rule", "holds", "fails"),
     [
-        (f"t = '{TEN}'", [TEN_IN_BERLIN, "2026-03-05T10:00:00.000"], ["2026-03-05T10:00:00+01:00"]),
+        (f"t = '{TEN}'", [TEN_IN_BERLIN, *LOGGED], ["2026-03-05T10:00:00+01:00", "2026-03-05 10:00 CET"]),
         (f"t != '{TEN}'", ["2026-03-05"], [TEN_IN_BERLIN, "unknown", 5]),
         (f"t > '{TEN}'", ["2026-03-05T10:00:00.5Z", "2026-03-06"], ["2026-03-05T11:00+02:00", "soon", 2**62]),
         (f"t IN ('{TEN}', 'never', 7)", [TEN_IN_BERLIN, "never", 7], ["2026-03-05"]),
@@ -64,7 +72,8 @@ def test_the_kernel_reads_times_as_python_does():
         ("t >= TIMESTAMP '2026-03-05'", ["2026-03-04T23:00-02:00"], ["2026-03-05T01:00+02:00"]),
         ("t >= '2026-03-05'", ["2026-03-05T01:00+02:00"], ["2026-03-04T23:00-02:00"]),
         ("t = `ten`", [TEN_IN_BERLIN, ["x", TEN_IN_BERLIN], [TEN_IN_BERLIN] * 300], ["2026-03-05"]),
-        ("t > `ten`", ["2026-03-05T06:00-05:00", "soon"], ["2026-03-05T11:00+02:00"]),
+        ("t > `ten`", ["2026-03-05T06:00-05:00"], ["2026-03-05T11:00+02:00", "N/A", ["N/A", "x"]]),
+        ("t != `ten`", ["N/A", "2026-03-05"], [TEN_IN_BERLIN]),
     ],
 )
 def test_a_comparison_means_what_the_semantics_say(rule, holds, fails):
@@ -171,6 +180,17 @@ def test_aws_patterns_compare_times_as_text(dialect, tests, expected):
     engine = Engine()
     engine.subscribe({"t": tests}, dialect=dialect)
     assert [bool(engine.match({"t": value})) for value in (TEN, TEN_IN_BERLIN, "never")] == expected
+
+
+def test_like_in_a_selector_compares_text():
+    engine = Engine()
+    engine.subscribe(f"t LIKE '{TEN}'", dialect="sql")
+    assert [bool(engine.match({"t": value})) for value in (TEN, TEN_IN_BERLIN)] == [True, False]
+
+
+def test_a_preview_names_a_time_that_is_not_read():
+    (finding,) = Engine().preview(f"t > '{TEN}'", [{"t": "2026-03-06 10:00 CET"}]).warnings
+    assert finding.code == "date_format" and "is not read as a time" in finding.message
 
 
 def test_an_event_cannot_supply_the_hidden_attribute():

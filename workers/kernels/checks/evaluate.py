@@ -204,7 +204,7 @@ def _on_registers(step: I4, at: int, outline: Outline, constants: ConstantSource
             return FAILS
         if is_too_close(registers, scratch.precision):
             return UNDECIDED
-        return HOLDS if order_of_values(left, right, outline.data, int64(step[op.SECOND])) & first else FAILS
+        return HOLDS if order_of_values(left, right, outline.data, first | step[op.SECOND]) & first else FAILS
     circle = (
         as_double(whole[at], part[at]),
         as_double(whole[at + 1], part[at + 1]),

@@ -28,7 +28,7 @@ from pubsub_cluster.workers.kernels.tables import Index
 PAIR_STEPS_MAX, PROBES_MAX = 1 << 24, 128
 """An equality is left to Python if it takes more steps, or if more values collide in the hash table."""
 TIME_ENTRIES_MAX = 256
-"""Lists that both have times are left to Python if their scope has more entries, since each pair is tried."""
+"""Lists with times are left to Python if their scope has more entries, since each pair is tried."""
 SLICE_STEPS = 5_000_000
 """Between two looks at the batch's deadline."""
 
@@ -74,7 +74,7 @@ def _order(outline: Outline, entry: int, other: int, mode: int, folding: Folding
     steps = 1 + (min(left[3] - left[1], right[3] - right[1]) >> 3)
     if mode & (IGNORES_CASE | IGNORES_ACCENTS):
         return _order_ignoring(left, right, outline.data, mode, folding), 2 * steps
-    return order_of_values(left, right, outline.data, mode & AS_TEXT), steps
+    return order_of_values(left, right, outline.data, mode), steps
 
 
 @leaf
@@ -203,11 +203,11 @@ def _share_a_value(
 
 
 @leaf
-def _has_time(outline: Outline, scope: tuple[int, int], name: int) -> bool:
+def _has_time(outline: Outline, scope: tuple[int, int], names: tuple[int, int]) -> bool:
     for entry in range(scope[0], scope[1]):
         kind, start, _, stop = value_at(outline.values, entry)
         if (
-            outline.name[entry] == name
+            outline.name[entry] in names
             and kind == KIND_TEXT
             and instant_at(outline.data, start, stop) != NO_INSTANT
         ):
@@ -236,7 +236,7 @@ def _compare_each(
 def _compare_lists(
     outline: Outline, scope: tuple[int, int], names: tuple[int, int], mode: int, folding: Folding, table: I8
 ) -> tuple[int, int]:
-    if mode <= _ORDERS and _has_time(outline, scope, names[0]) and _has_time(outline, scope, names[1]):
+    if mode <= _ORDERS and _has_time(outline, scope, names):
         return _compare_each(outline, scope, names, mode, folding)
     mode |= AS_TEXT
     if mode & _ORDERS == EQUAL:

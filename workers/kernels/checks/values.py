@@ -11,6 +11,7 @@ from pubsub_cluster.shm.index.code_space import HAS_HI, HAS_LO, HI_OPEN, LO_OPEN
 from pubsub_cluster.workers.kernels._jit import leaf, routine
 from pubsub_cluster.workers.kernels.catalogue import ConstantSource, PredicateSource
 from pubsub_cluster.workers.kernels.checks.instructions import (
+    AS_TEXT,
     EQUAL,
     FAILS,
     GREATER,
@@ -68,13 +69,17 @@ def order_of(left: Value, left_data: U1, right: Value, right_data: U1) -> int:
 
 
 @leaf
-def order_of_values(left: Value, right: Value, data: U1, as_text: int) -> int:
-    """Return `order_of` two values of an event. Unless `as_text`, two times compare as instants."""
-    if not as_text and left[0] == KIND_TEXT and right[0] == KIND_TEXT:
-        one = instant_at(data, left[1], left[3])
-        other = one if one == NO_INSTANT else instant_at(data, right[1], right[3])
-        if other != NO_INSTANT:
+def order_of_values(left: Value, right: Value, data: U1, mode: int) -> int:
+    """Return `order_of` two values of an event, for a comparison with the orders and flags in `mode`.
+
+    Without `AS_TEXT`, two times compare as instants. A time differs from other text, without an order.
+    """
+    if not mode & AS_TEXT and left[0] == KIND_TEXT and right[0] == KIND_TEXT:
+        one, other = instant_at(data, left[1], left[3]), instant_at(data, right[1], right[3])
+        if one != NO_INSTANT and other != NO_INSTANT:
             return EQUAL if one == other else LESS if one < other else GREATER
+        if one != other:
+            return LESS if mode == LESS | GREATER else 0
     return order_of(left, data, right, data)
 
 

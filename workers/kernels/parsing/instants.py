@@ -8,9 +8,10 @@ from pubsub_cluster.workers.kernels._jit import kernel, leaf, routine
 from pubsub_cluster.workers.kernels.scalars import int64
 from pubsub_cluster.workers.kernels.tables import Index
 
-_DATE_SIZE, _MINUTE_SIZE = len("2026-01-31"), len("2026-01-31T12:00")
-_MINUS, _PLUS, _COLON, _POINT, _SPACE, _ZERO = b"-+:. 0"
-_T, _Z, _UPPER_U, _UPPER_T, _UPPER_C = b"tzUTC"
+_DATE_SIZE, _CLOCK_SIZE_MIN = len("2026-01-31"), len("9:00")
+_MINUS, _PLUS, _COLON, _POINT, _COMMA, _SPACE, _BRACKET, _ZERO = b"-+:., [0"
+_T, _Z, _UPPER_A, _UPPER_Z = b"tzAZ"
+_UTC, _GMT = (int.from_bytes(name) for name in (b"UTC", b"GMT"))
 _LOWER_CASE = 0x20
 _DAY_MINUTES = 1440
 _INVALID = 1 << 20
@@ -44,21 +45,29 @@ def _day_number(data: U1, at: int, stop: int) -> int:
 
 @leaf
 def _offset_minutes(data: U1, at: int, stop: int) -> int:
-    """Return the offset that is all of ``data[at:stop]``, or `_INVALID`."""
-    if at == stop or (at + 1 == stop and data[at] | _LOWER_CASE == _Z):
+    """Return the offset in ``data[at:stop]``, or `_INVALID`. The name of a zone may follow it."""
+    if at == stop:
         return int64(0)
-    if data[at] == _SPACE:
+    if data[at] == _SPACE and at + 1 < stop:
         at += 1
-        if stop - at == 3 and data[at] == _UPPER_U and data[at + 1] == _UPPER_T and data[at + 2] == _UPPER_C:
+        if stop - at == 3 and int64(data[at]) << 16 | int64(data[at + 1]) << 8 | int64(data[at + 2]) in (
+            _UTC,
+            _GMT,
+        ):
             return int64(0)
-    size = stop - at
-    if size not in (3, 5, 6) or data[at] not in (_PLUS, _MINUS) or (size == 6 and data[at + 3] != _COLON):
+    sign, hours, minutes = data[at], int64(0), int64(0)
+    at += 1
+    if sign in (_PLUS, _MINUS):
+        hours, at = _two_digits(data, at, stop), at + 2
+        after = at + 1 if at < stop and data[at] == _COLON else at
+        if _two_digits(data, after, stop) != _INVALID:
+            minutes, at = _two_digits(data, after, stop), after + 2
+    elif sign | _LOWER_CASE != _Z:
         return int64(_INVALID)
-    hours = _two_digits(data, at + 1, stop)
-    minutes = _two_digits(data, stop - 2, stop) if size > 3 else int64(0)
-    if hours > 23 or minutes > 59:
+    has_name = at + 1 < stop and data[at] == _SPACE and _UPPER_A <= data[at + 1] <= _UPPER_Z
+    if hours > 23 or minutes > 59 or (at < stop and data[at] != _BRACKET and not has_name):
         return int64(_INVALID)
-    return (60 * hours + minutes) * (-1 if data[at] == _MINUS else 1)
+    return (60 * hours + minutes) * (-1 if sign == _MINUS else 1)
 
 
 @routine
@@ -67,14 +76,19 @@ def instant_at(data: U1, start: int, stop: int) -> int:
     days = _day_number(data, start, stop)
     if days == NO_INSTANT or stop - start == _DATE_SIZE:
         return days if days == NO_INSTANT else days * _DAY_MINUTES * 60_000_000
-    at, separator = start + _MINUTE_SIZE, data[start + _DATE_SIZE]
-    if at > stop or data[at - 3] != _COLON or (separator != _SPACE and separator | _LOWER_CASE != _T):
+    at, separator = start + _DATE_SIZE + 1, data[start + _DATE_SIZE]
+    if stop - at < _CLOCK_SIZE_MIN or (separator != _SPACE and separator | _LOWER_CASE != _T):
         return int64(NO_INSTANT)
-    hour, minute = _two_digits(data, at - 5, stop), _two_digits(data, at - 2, stop)
+    hour, at = _two_digits(data, at, stop), at + 2
+    if data[at - 1] == _COLON and 0 <= int64(data[at - 2]) - _ZERO <= 9:
+        hour, at = int64(data[at - 2]) - _ZERO, at - 1
+    if data[at] != _COLON:
+        return int64(NO_INSTANT)
+    minute, at = _two_digits(data, at + 1, stop), at + 3
     second = fraction_us = int64(0)
     if at < stop and data[at] == _COLON:
         second, at = _two_digits(data, at + 1, stop), at + 3
-        if at + 1 < stop and data[at] == _POINT and 0 <= int64(data[at + 1]) - _ZERO <= 9:
+        if at + 1 < stop and data[at] in (_POINT, _COMMA) and 0 <= int64(data[at + 1]) - _ZERO <= 9:
             at, digit_us = at + 1, 100_000
             while at < stop and 0 <= int64(data[at]) - _ZERO <= 9:
                 fraction_us += (int64(data[at]) - _ZERO) * digit_us
