@@ -17,9 +17,10 @@ import pyarrow as pa
 from pubsub_cluster import Attribute, Engine, Schema
 from pubsub_cluster.benchmarks.clock import timed
 from pubsub_cluster.benchmarks.runner import Options, Results, alternate, benchmark
+from pubsub_cluster.language.schema import DomainKind
 
 START, YEAR_S, HOUR_S = datetime(2026, 1, 1, tzinfo=UTC), 365 * 86_400, 3_600
-SCHEMAS = {"undeclared": Schema(()), "declared": Schema((Attribute("ts", "timestamp"),))}
+SCHEMAS = {"undeclared": Schema(()), "declared": Schema((Attribute("ts", DomainKind.TIMESTAMP),))}
 WINDOWS = {"BETWEEN": "ts BETWEEN '{}' AND '{}'", "two comparisons": "ts >= '{}' AND ts < '{}'"}
 SINGLE_EVENTS = 2_000
 

@@ -30,8 +30,7 @@ class Confirmer:
     def __init__(self, client: Client) -> None:
         greeting = client.hello()
         self._schema = Schema.from_json(greeting["schema"])
-        # A cluster that does not say is of a release that accepts every window.
-        self._checks_windows = greeting.get("injected_clock") is False
+        self._checks_windows = not greeting.get("injected_clock")
         self._reader, self._linter = ExpressionReader(self._schema), Linter(self._schema)
         self._note_count = 0
 

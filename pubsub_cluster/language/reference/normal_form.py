@@ -109,7 +109,8 @@ def _value_holds(predicate: Predicate, value: Any) -> bool:
         return False
     if predicate.kind is PredicateKind.EXCEPT:
         return (kind, constant) not in predicate.constants
-    lo, hi = predicate.lo, predicate.hi
+    lo: Any = predicate.lo
+    hi: Any = predicate.hi
     above = lo is None or (constant > lo if predicate.lo_open else constant >= lo)
     below = hi is None or (constant < hi if predicate.hi_open else constant <= hi)
     return above and below
