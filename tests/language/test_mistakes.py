@@ -208,3 +208,14 @@ def test_the_error_for_a_path_in_like_advises_a_pattern_that_matches():
         engine.subscribe(r"t LIKE 'C:\Users\*'")
     engine.subscribe("t LIKE " + re.search("r'[^']+'", refused.value.remedy)[0])
     assert engine.match({"t": r"C:\Users\ann"})
+
+
+def test_a_confirmed_string_may_also_stand_where_it_is_no_mistake():
+    engine, text = Engine(), "price > STRING '100' AND code = '100'"
+    as_json = [
+        {"attr": "price", "op": ">", "value": {"$str": "100"}},
+        {"attr": "code", "op": "=", "value": "100"},
+    ]
+    engine.subscribe(text, id="text")
+    engine.subscribe({"and": as_json}, id="json")
+    assert engine.match({"price": "9", "code": "100"}) == ["text", "json"]

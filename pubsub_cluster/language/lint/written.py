@@ -26,18 +26,18 @@ _GROUPED: Final = re.compile(r"-?[1-9][0-9]{0,2}(?:,[0-9]{3})*(?:\.[0-9]+)?")
 
 
 def plain_constants(written: Any) -> set[Any]:
-    """Return the strings and numbers of a valid text or JSON form, except confirmed ones and a dialect's."""
+    """Return the strings and numbers of a valid text or JSON form, except a dialect's.
+
+    A string that is confirmed once is left out, because its other uses may need no confirming.
+    """
     if isinstance(written, str):
-        return {
-            token.value
-            for before, token in pairwise(tokens_of(f"( {written}"))
-            if token.kind is TokenKind.NUMBER
-            or (token.kind is TokenKind.STRING and before.keyword != "STRING")
-        }
+        tokens = tokens_of(f"( {written}")
+        confirmed = {token.value for before, token in pairwise(tokens) if before.keyword == "STRING"}
+        return {one.value for one in tokens if one.kind in (TokenKind.NUMBER, TokenKind.STRING)} - confirmed
     given = [node[key] for node, _ in native_predicates(written) for key in _CONSTANT_KEYS if key in node]
-    return {
-        one for each in given for one in (each if type(each) is list else [each]) if type(one) is not dict
-    }
+    constants = [one for each in given for one in (each if type(each) is list else [each])]
+    confirmed = {one["$str"] for one in constants if type(one) is dict and type(one.get("$str")) is str}
+    return {one for one in constants if type(one) is not dict} - confirmed
 
 
 def native_predicates(written: Any) -> Iterator[tuple[dict[str, Any], str | None]]:
