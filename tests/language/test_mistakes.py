@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from pubsub_cluster import Attribute, Engine, ExpressionError, Schema, WindowError, attr
+from pubsub_cluster import Attribute, Engine, ExpressionError, Schema, WindowError, attr, search
 from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.lint.linter import lint
 from pubsub_cluster.language.lint.written import confirm
@@ -59,7 +59,7 @@ SOUND = [
     "t < '2026-03-05 12:00:00'", "zip BETWEEN '10000' AND '19999'", "t IN (200,201, 404,500)", "t = 0.001",
     "t IN (22, 80,443)", "t IN (80,443, 8080)", "t IN (1,500)", "t IN (100,200,300)", "t IN ('1,000', '007')",
     "t = 09", "t >= 0900", "t = 'x = 007'", "t IN (1.005, 1e-005)", "ANY c (ANY c (t = 1))", "string = 'a'",
-    r"t MATCHES STRING '\d{,2}'", "src_ip = dst_ip", "day = '1/2'", "t BETWEEN '0' AND '9'",
+    r"t MATCHES STRING '\d{,2}'", "src_ip = dst_ip", "day = '1/2'", "t < '9'", r"t CONTAINS 'Q:\tAnswer'",
 ]  # fmt: skip
 AROUND = ["{}", "a = 1 AND {}", "{} OR a = 1", "ALL x ({})"]
 
@@ -219,3 +219,29 @@ def test_a_confirmed_string_may_also_stand_where_it_is_no_mistake():
     engine.subscribe(text, id="text")
     engine.subscribe({"and": as_json}, id="json")
     assert engine.match({"price": "9", "code": "100"}) == ["text", "json"]
+
+
+@pytest.mark.parametrize(
+    ("rule", "kind"),
+    [
+        ("status_code >= '500'", "number_as_string"),
+        ("salary >= '0'", "number_as_string"),
+        ("price > '1,000'", "number_as_string"),
+        ("price > '9,99 '", "number_as_string"),
+        ("posted >= '15.04.2026 10:00'", "date_as_string"),
+        ("posted >= '15-Apr-2026'", "date_as_string"),
+        ("price IN (1,500,2,000)", "thousands_in_list"),
+    ],
+)
+def test_variants_of_a_mistake_are_refused_too(rule, kind):
+    with pytest.raises(ExpressionError) as refused:
+        Engine().subscribe(rule)
+    assert refused.value.fields["mistake"] == kind
+
+
+def test_a_built_condition_is_confirmed_by_its_expression():
+    engine, condition = Engine(), search("bike") & (attr("mcc") >= "3000")
+    with pytest.raises(ExpressionError, match=r"pass its `\.expression`"):
+        engine.subscribe(condition)
+    engine.subscribe(condition.expression, id="it")
+    assert engine.match({"title": "bike", "mcc": "3100"}) == ["it"]

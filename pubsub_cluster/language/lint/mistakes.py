@@ -21,10 +21,10 @@ _ORDERING: Final = frozenset({"<", "<=", ">", ">=", "between"})
 STRING_LENGTH_MAX: Final = 512
 
 _SHOWN_LENGTH_MAX = 120
-_DIGIT_RANGE: Final = frozenset({(">=", "0"), ("<", "9"), ("<=", "9")})  # bounds of a first character
+_DIGIT_RANGE: Final = frozenset({("<", "9"), ("<=", "9")})  # bounds of a first character
 _ESCAPED: Final = re.compile(r"\\.", re.DOTALL)
 _CONTROL: Final = re.compile(r"[\a-\r]")
-_PATH: Final = re.compile(r"\A\*?[A-Za-z]:[\a-\r\\]\S|\A\\|\A[^ ]+[\a-\r][\w-]{1,64}\.[a-z]{2,4}\Z")
+_PATH: Final = re.compile(r"\A\*?[A-Za-z]:[\a-\r\\][a-z\\]\S|\A\\|\A[^ ]+[\a-\r][\w-]{1,64}\.[a-z]{2,4}\Z")
 # The two for paths read a pattern whose doubled backslashes have been replaced.
 _GLOB_PATH: Final = re.compile(r"\\[^\W_]|\A[A-Za-z]:\\")
 _REGEX_PATH: Final = re.compile(
@@ -36,13 +36,14 @@ _AS_TYPED: Final = str.maketrans({"\t": r"\t", "\n": r"\n", "\r": r"\r"})
 _REGEX_ESCAPE: Final = re.compile(r"\\Q.*?(?:\\E|\Z)|\\.", re.DOTALL)
 _OPEN_REPEAT: Final = re.compile(r"\[\^?\]?[^]]*\]|\{,(\d{1,4})\}")
 _HOLDS_NETWORKS: Final = re.compile(r"(?i:cidr|subnet|network|prefix|range|route|block)[^.]*\Z")
-_HOLDS_CODES: Final = re.compile(r"(?i:zip|postal|plz|code|sku|isbn|gtin|phone)[^.]*\Z")
+_HOLDS_CODES: Final = re.compile(r"(?i:zip|postal|post_?code|plz|sku|isbn|gtin|phone)[^.]*\Z")
 _MISORDERED: Final = re.compile(
     r"(?:19|20)\d\d\.?(?:0[1-9]|1[0-2])\.?[0-3]\d(?:\d{4,6})?"  # with the year first, a date sorts rightly
-    r"|(?P<date>\d\d?/\d\d?/(?:\d\d){1,2}|\d\d?[-.]\d\d?[-.](?:19|20)\d\d)"
+    r"|(?P<date>(?:\d\d?/\d\d?/(?:\d\d){1,2}|\d\d?[-.](?:\d\d?|[A-Za-z]{3})[-.](?:19|20)\d\d)"
+    r"(?:,? \d\d?:.*)?)"
     r"|(?P<time>\d{4}-\d\d?-\d\d?[T ]\d\d?:\d.*)"
     r"|(?P<version>(?:v\d+|\d+\.\d+)(?:\.\d+)+(?:[-+].*)?)"
-    r"|(?P<number>-?(?:0|[1-9]\d*)(?:\.\d+)?)",
+    r"|(?P<number>-?(?:0|[1-9]\d*)(?:,\d+)*(?:\.\d+)? ?)",
     re.ASCII,
 )
 _RELATIVE_TIME: Final = re.compile(
@@ -57,7 +58,10 @@ _WRONG_ORDERS: Final = {
         'so "2.10.0" is below "2.9.0"',
         "Compare its parts as numbers, or declare an ordered enumeration.",
     ),
-    "number": ('so no number matches and "9" is above "10"', "Remove the quotes to compare numbers."),
+    "number": (
+        'so no number matches and "9" is above "10"',
+        "Remove the quotes to compare numbers, and write NUMBER(name) if events have them as text.",
+    ),
 }
 
 
@@ -121,7 +125,7 @@ def _sql_wildcard(pattern: str) -> Mistake | None:
     return Mistake(
         "sql_wildcard",
         "% is a plain character in LIKE, whose wildcards are * and ?",
-        f"Write LIKE {_string(pattern.replace('%', '*'))}. {_to_confirm(pattern)}",
+        f"Write LIKE {_string(pattern.replace('%', '*').replace('_', '?'))}. {_to_confirm(pattern)}",
         pattern,
     )
 
@@ -192,7 +196,8 @@ def _network(name: str | None, text: str) -> Mistake | None:
 
 
 def _to_confirm(text: str) -> str:
-    return f'If it is right, write STRING {_string(text)}, or in JSON {{"$str": {_string(text)}}}.'
+    spellings = f'STRING {_string(text)}, or in JSON {{"$str": {_string(text)}}}'
+    return f"If it is right, write {spellings}; of a Python condition, pass its `.expression`."
 
 
 def _string(text: str) -> str:

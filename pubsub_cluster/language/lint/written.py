@@ -135,11 +135,11 @@ def number_mistake(text: str) -> Mistake | None:
 
 def _without_separators(members: str) -> str | None:
     """Return a list of numbers without its separators of thousands, if it seems to have some."""
-    numbers = re.split(r",\s+", members.strip())
+    numbers = re.split(r",\s+|(?<=,[0-9]{3}),(?=[0-9]{1,2},)", members.strip())
     grouped = [one for one in numbers if "," in one]
     if not grouped or not all(map(_GROUPED.fullmatch, numbers)):
         return None
     # Codes and ports are often spaced carelessly, as in (200,201, 404) and (22, 80,443).
     widths = [one.lstrip("-").index(",") for one in grouped]
-    is_spaced = len(numbers) > 1 and (1 in widths or widths.count(2) > 1)
+    is_spaced = ", " in members and (1 in widths or widths.count(2) > 1)
     return ", ".join(one.replace(",", "") for one in numbers) if is_spaced or ",0" in members else None
