@@ -50,11 +50,10 @@ def _offset_minutes(data: U1, at: int, stop: int) -> int:
         return int64(0)
     if data[at] == _SPACE and at + 1 < stop:
         at += 1
-        if stop - at == 3 and int64(data[at]) << 16 | int64(data[at + 1]) << 8 | int64(data[at + 2]) in (
-            _UTC,
-            _GMT,
-        ):
-            return int64(0)
+        if stop - at == 3:
+            name = int64(data[at]) << 16 | int64(data[at + 1]) << 8 | int64(data[at + 2])
+            if name in (_UTC, _GMT):
+                return int64(0)
     sign, hours, minutes = data[at], int64(0), int64(0)
     at += 1
     if sign in (_PLUS, _MINUS):
