@@ -28,7 +28,7 @@ from pubsub_cluster.workers.kernels import _cache, _compiler
 from pubsub_cluster.workers.matching.engine import EMPTY_GENERATION
 from pubsub_cluster.workers.results import ResultPages, ResultWriter
 
-KERNEL_COUNT = 49
+KERNEL_COUNT = 50
 """How many kernels `TaskMatcher.warm_up` loads, for the progress bar. A test keeps it right."""
 POLL_MS = 50
 REPORT_INTERVAL_S = 0.5

@@ -117,8 +117,11 @@ def test_matchers_pass_the_vectors_that_they_support(name: str) -> None:
     assert passed >= (60 if name == "naive" else 20), passed
 
 
-@pytest.mark.parametrize("name", [name for name in NAMES if "duckdb" not in name])
+@pytest.mark.parametrize(
+    "name", [name for name in OTHERS if name not in ("bit-matrix", "byte-matrix", "list")]
+)
 def test_matchers_compare_times_as_instants(name: str) -> None:
+    """Those with a cell for each integer refuse times."""
     adapter = MatcherAdapter(make_matcher(name))
     for sign in ("=", ">"):
         adapter.subscribe(sign, {"attr": "t", "op": sign, "value": "2026-03-05T10:00:00Z"}, None, None)

@@ -19,6 +19,7 @@ from hypothesis import strategies as st
 
 from pubsub_cluster import AsyncClient, Cluster, LimitError, QuotaError
 from pubsub_cluster.base.limits import INTERPRETED_SUBSCRIPTIONS_MAX, Limits
+from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.protocol.health import health
 from pubsub_cluster.system.compilers import free_cores
 from pubsub_cluster.system.compiling import PREFIX, PROGRESS_VARIABLE, WAIT_VARIABLE
@@ -132,7 +133,7 @@ def test_answers_and_refusals_are_the_same_before_and_after_the_switch(finish_co
         first.unsubscribe(first.subscribe("NOT z = 1").id)
         second.subscribe("z = 1", id="updated")
         next_generation(first)
-        second.subscribe_many([{"expr": computed.expression(random)} for _ in range(150)])
+        second.subscribe_many([{"expr": parse_text(computed.expression(random))} for _ in range(150)])
         second.update("updated", "NOT z = 1")
         found = first.publish(events, ids=True)
         assert [sorted(found.ids_of(at)) for at in range(10)] == naive_matches(rules, events)

@@ -76,7 +76,7 @@ def test_checks_of_single_events_agree_with_the_naive_matcher(seed: int) -> None
     rng, engine, naive = random.Random(seed), Engine(), NaiveMatcher()
     for number in range(80):
         rule = computed.expression(rng)
-        engine.subscribe(rule, id=str(number))
+        engine.subscribe(parse_text(rule), id=str(number))
         naive.subscribe(str(number), parse_text(rule))
         if number % 50 == 0:
             engine.rebuild()
