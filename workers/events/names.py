@@ -77,8 +77,9 @@ class NameTable:
         flags = WANTED | self._default_flags if flags is None else flags
         new = {name: flags for name in names if name not in self._flags}
         for hidden in [name for name in new if name.startswith(TIME_PREFIX)]:
-            source = hidden.removeprefix(TIME_PREFIX)
-            new[hidden], new[source] = FORBIDDEN, self._flags.get(source, flags) | TIMES
+            new[hidden], source = FORBIDDEN, hidden.removeprefix(TIME_PREFIX)
+            if not source.startswith(TIME_PREFIX):  # or a rule could claim another one's hidden attribute
+                new[source] = self._flags.get(source, flags) | TIMES
         self._write_flags(new)
         self._flags.update(new)  # last, so that a call that failed can be repeated
 

@@ -200,3 +200,11 @@ def test_an_event_cannot_supply_the_hidden_attribute():
         assert ids_of(engine.publish([event, event], ids=True)) == [[], []]
         assert ids_of(engine.publish(pd.DataFrame([event]), ids=True)) == [[]]
         engine.rebuild()
+
+
+def test_a_rule_that_names_a_hidden_attribute_disturbs_no_other():
+    engine = Engine()
+    engine.subscribe(attr(f"{TIME_PREFIX}{TIME_PREFIX}t") > 1)
+    assert engine.match({"t": TEN}) == []
+    engine.subscribe(f"t = '{TEN}'", id="ten")
+    assert engine.match({"t": TEN}) == ["ten"]
