@@ -11,12 +11,12 @@ from pubsub_cluster.base.limits import DEFAULT_LIMITS, for_stored_rules
 from pubsub_cluster.cli.common import note
 from pubsub_cluster.language.dialects import EXPRESSION_KEYS, dialect_of
 from pubsub_cluster.language.lint.linter import Linter
-from pubsub_cluster.language.lint.mistakes import MISREAD_EPOCH_US
 from pubsub_cluster.language.lint.rules import window_mistake
-from pubsub_cluster.language.lint.written import confirm
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.subscription import ExpressionReader
 from pubsub_cluster.language.syntax.json_form import expression_from_any, expression_to_json
+from pubsub_cluster.language.syntax.mistakes import MISREAD_EPOCH_US
+from pubsub_cluster.language.syntax.written import confirm
 
 if TYPE_CHECKING:
     from pubsub_cluster.client import Client

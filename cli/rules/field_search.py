@@ -13,7 +13,7 @@ from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.detection.event_form import EventForm
 from pubsub_cluster.detection.projection import attributes_of
 from pubsub_cluster.language.expression import Expression
-from pubsub_cluster.language.lint.findings import cited
+from pubsub_cluster.language.syntax.text_lexer import cited
 from pubsub_cluster.readers import Block
 from pubsub_cluster.readers.reader import with_lines
 

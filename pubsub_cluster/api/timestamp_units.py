@@ -5,9 +5,9 @@ from __future__ import annotations
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.base.user_warnings import EventValueWarning, warn
-from pubsub_cluster.language.lint.findings import cited
-from pubsub_cluster.language.lint.mistakes import MISREAD_EPOCH_US
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, DomainKind, Schema
+from pubsub_cluster.language.syntax.mistakes import MISREAD_EPOCH_US
+from pubsub_cluster.language.syntax.text_lexer import cited
 from pubsub_cluster.protocol.batch import Payload, check_payload
 from pubsub_cluster.protocol.batch.decode import flat_events
 from pubsub_cluster.protocol.batch.slicing import slice_payload

@@ -13,8 +13,8 @@ from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.detection.detector import Answer
 from pubsub_cluster.detection.event_form import Event
 from pubsub_cluster.detection.rules import RuleBook
-from pubsub_cluster.language.lint.written import confirm
 from pubsub_cluster.language.syntax.json_form import expression_to_json
+from pubsub_cluster.language.syntax.written import confirm
 
 if TYPE_CHECKING:
     from pubsub_cluster.embedded import Engine

@@ -37,7 +37,6 @@ from pubsub_cluster.language.checks.storage import has_check
 from pubsub_cluster.language.compiler.vocabulary import NumberedForm
 from pubsub_cluster.language.lint.findings import SET_CODE, Finding, findings_to_json
 from pubsub_cluster.language.lint.linter import Linter
-from pubsub_cluster.language.lint.mistakes import is_mistake
 from pubsub_cluster.language.lint.rules import NEVER
 from pubsub_cluster.language.names import check_name
 from pubsub_cluster.language.predicate import NormalForm
@@ -57,6 +56,7 @@ from pubsub_cluster.language.subscription import (
     decoded,
     owned_form,
 )
+from pubsub_cluster.language.syntax.mistakes import is_mistake
 from pubsub_cluster.protocol.change_items import ChangeItem
 from pubsub_cluster.protocol.sets import DIGEST_BITS
 from pubsub_cluster.registry.capacity import changes_bound, rows_bound

@@ -10,9 +10,9 @@ import pytest
 from pubsub_cluster import Attribute, Engine, ExpressionError, Schema, WindowError, attr, search
 from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.lint.linter import lint
-from pubsub_cluster.language.lint.written import confirm
 from pubsub_cluster.language.syntax.json_form import expression_from_any, expression_to_json
 from pubsub_cluster.language.syntax.text_form import format_text, parse_text
+from pubsub_cluster.language.syntax.written import confirm
 from tests.support.manual import section
 from tests.support.stored_mistakes import accepting_mistakes
 

@@ -15,10 +15,10 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from pubsub_cluster.language.events import flatten_event
-from pubsub_cluster.language.lint.written import confirm
 from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.syntax.json_form import expression_from_json, expression_to_json
 from pubsub_cluster.language.syntax.text_form import parse_text
+from pubsub_cluster.language.syntax.written import confirm
 
 # Each leaf has the types that a file may store it in, and pairs of a stored value and its JSON meaning.
 LEAVES: dict[str, tuple[list[Any], list[tuple[Any, Any]]]] = {

@@ -26,11 +26,11 @@ from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.compiler.arrangement import AND, ATOM, END, NOT, OR
 from pubsub_cluster.language.compiler.canonical import Literal, canonical_literal
 from pubsub_cluster.language.expression import And, Atom, Constant, Expression, Modifiers, Not, Operator, Or
-from pubsub_cluster.language.lint.written import number_mistake
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.language.syntax.text_lexer import BARE_NAME, NUMBER, WORD_END, number_of, unquoted
 from pubsub_cluster.language.syntax.wellformed import WITH_LIST, WITH_TEXT, check_atom
+from pubsub_cluster.language.syntax.written import number_mistake
 
 SHAPES_MAX = 512
 NAMES_MAX = 4_096

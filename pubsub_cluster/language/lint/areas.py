@@ -17,7 +17,8 @@ from pubsub_cluster.language.areas import (
     rings_of,
     skipped_in,
 )
-from pubsub_cluster.language.lint.findings import AREA_CODE, POINT_CODE, Finding, cited
+from pubsub_cluster.language.lint.findings import AREA_CODE, POINT_CODE, Finding
+from pubsub_cluster.language.syntax.text_lexer import cited
 
 PAIRS_PER_EDGE, PAIRS_MIN = 6, 4_096
 """Bounds the search for a crossing, which runs in the coordinator's loop. Only a scribble needs more."""

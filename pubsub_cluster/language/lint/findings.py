@@ -1,13 +1,10 @@
-"""The result of a check, and helpers for its message."""
+"""The result of a check."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
-from pubsub_cluster.language.syntax.text_lexer import quoted
-
-QUOTED_LENGTH_MAX = 60
 COST_CODE = "unindexed"
 """The one finding that is about speed and not about a mistake."""
 CLEAR_CODE, SET_CODE = "may_never_clear", "joins_set"
@@ -54,10 +51,3 @@ def findings_to_json(findings: Iterable[Finding]) -> list[dict[str, str]]:
 def findings_from_json(items: Iterable[Mapping[str, str]]) -> tuple[Finding, ...]:
     """Read the ``warnings`` field of a reply."""
     return tuple([Finding(item["code"], item["message"]) for item in items])
-
-
-def cited(text: str | None, quote: str = "`") -> str:
-    """Quote a name or string for a message: shortened, with control characters escaped."""
-    if text is None:
-        return "ANY ATTRIBUTE"
-    return quoted(text if len(text) <= QUOTED_LENGTH_MAX else f"{text[:QUOTED_LENGTH_MAX]}...", quote)

@@ -35,16 +35,17 @@ from pubsub_cluster.language.expression import (
     with_constants,
     with_full_names,
 )
-from pubsub_cluster.language.lint import rules, unindexed, written
+from pubsub_cluster.language.lint import rules, unindexed
 from pubsub_cluster.language.lint.areas import area_findings
 from pubsub_cluster.language.lint.findings import ADVICE_CODES, COST_CODE, Finding
-from pubsub_cluster.language.lint.mistakes import Mistake, is_mistake
 from pubsub_cluster.language.lint.searches import search_findings
 from pubsub_cluster.language.lint.selectors import MAY_DIFFER, dialect_findings
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.subscription import Form, decoded
+from pubsub_cluster.language.syntax import written
 from pubsub_cluster.language.syntax.json_form import expression_from_any
+from pubsub_cluster.language.syntax.mistakes import Mistake, is_mistake
 
 FINDINGS_MAX = 5
 """For one expression; bounds the size of replies."""

@@ -27,11 +27,12 @@ from pubsub_cluster.language.expression import (
 )
 from pubsub_cluster.language.geometry import coordinate_paths
 from pubsub_cluster.language.instants import has_time, instant_of
-from pubsub_cluster.language.lint.findings import UNREAD_CODE, Finding, cited
-from pubsub_cluster.language.lint.mistakes import MISREAD_EPOCH_US
+from pubsub_cluster.language.lint.findings import UNREAD_CODE, Finding
 from pubsub_cluster.language.numeric_text import is_numeric_text, is_unreadable_text
 from pubsub_cluster.language.schema import DomainKind, Schema
 from pubsub_cluster.language.strings.match import comparable, compile_operator
+from pubsub_cluster.language.syntax.mistakes import MISREAD_EPOCH_US
+from pubsub_cluster.language.syntax.text_lexer import cited
 from pubsub_cluster.language.syntax.text_writer import format_path
 
 KIND_NAMES = {bool: "boolean", int: "number", float: "number", str: "string"}

@@ -26,7 +26,7 @@ from pubsub_cluster.language.expression import (
     with_full_names,
 )
 from pubsub_cluster.language.lint.areas import point_finding
-from pubsub_cluster.language.lint.findings import UNREAD_CODE, Finding, cited
+from pubsub_cluster.language.lint.findings import UNREAD_CODE, Finding
 from pubsub_cluster.language.lint.mismatches import (
     constants_of,
     kinds_of,
@@ -37,6 +37,7 @@ from pubsub_cluster.language.lint.mismatches import (
 )
 from pubsub_cluster.language.numeric_text import is_numeric_text, is_unreadable_text
 from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.language.syntax.text_lexer import cited
 
 NAMES_MAX = 10_000
 VALUES_MAX = 64

@@ -8,9 +8,11 @@ from collections.abc import Iterable, Iterator
 from typing import Any, Final, TypeAlias
 
 from pubsub_cluster.language.expression import Atom, Expression, Operator, Quantified, paths_of, predicates_of
-from pubsub_cluster.language.lint import written
-from pubsub_cluster.language.lint.findings import Finding, cited
-from pubsub_cluster.language.lint.mistakes import (
+from pubsub_cluster.language.lint.findings import Finding
+from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
+from pubsub_cluster.language.schema import DomainKind, Schema
+from pubsub_cluster.language.syntax import written
+from pubsub_cluster.language.syntax.mistakes import (
     MISREAD_EPOCH_US,
     STRING_LENGTH_MAX,
     YEAR_US,
@@ -18,9 +20,8 @@ from pubsub_cluster.language.lint.mistakes import (
     string_mistake,
     without_escapes,
 )
-from pubsub_cluster.language.lint.written import QUOTED, is_odd
-from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
-from pubsub_cluster.language.schema import DomainKind, Schema
+from pubsub_cluster.language.syntax.text_lexer import cited
+from pubsub_cluster.language.syntax.written import QUOTED, is_odd
 
 Span: TypeAlias = tuple[tuple[str | None, Any], tuple[Any, bool], tuple[Any, bool]]
 """Attribute and kind, start and end. True after a value means just above it."""

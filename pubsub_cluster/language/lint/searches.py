@@ -9,9 +9,10 @@ from pubsub_cluster.language.dialects import filters_in
 from pubsub_cluster.language.dialects.search_box import read_search
 from pubsub_cluster.language.dialects.search_query import parse_query
 from pubsub_cluster.language.dialects.search_tokens import QUOTES
-from pubsub_cluster.language.lint.findings import Finding, cited
+from pubsub_cluster.language.lint.findings import Finding
 from pubsub_cluster.language.lint.search_readings import misreadings
 from pubsub_cluster.language.subscription import decoded
+from pubsub_cluster.language.syntax.text_lexer import cited
 
 SEARCH_CODE = "search_syntax"
 

@@ -7,7 +7,8 @@ from collections.abc import Iterator
 
 from pubsub_cluster.language.dialects.service_bus import SYSTEM_PROPERTIES
 from pubsub_cluster.language.dialects.sql_lexer import tokens_of
-from pubsub_cluster.language.lint.findings import Finding, cited
+from pubsub_cluster.language.lint.findings import Finding
+from pubsub_cluster.language.syntax.text_lexer import cited
 
 MAY_DIFFER = re.compile(rb"/|user\.|sys\.", re.IGNORECASE)
 _DIVISION = Finding(

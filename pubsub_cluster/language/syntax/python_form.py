@@ -48,7 +48,6 @@ from pubsub_cluster.language.expression import (
     Within,
     at_path,
 )
-from pubsub_cluster.language.lint.written import confirm
 from pubsub_cluster.language.syntax.comparisons import compare, number_exists, term_test
 from pubsub_cluster.language.syntax.geojson import read_area
 from pubsub_cluster.language.syntax.json_form import expression_from_any, expression_to_json
@@ -59,6 +58,7 @@ from pubsub_cluster.language.syntax.wellformed import (
     check_path,
     check_tree,
 )
+from pubsub_cluster.language.syntax.written import confirm
 from pubsub_cluster.language.timestamps import base_time, iso_text
 from pubsub_cluster.language.values import base_value, python_scalar
 

@@ -28,6 +28,8 @@ _CHARACTER_HINTS: Final = {
     "\u2019": "Use plain quotes: '.",
 }
 
+QUOTED_LENGTH_MAX = 60
+
 
 class TokenKind(enum.Enum):
     """What a token is."""
@@ -205,3 +207,10 @@ def _no_token(text: str, position: int) -> TextSyntaxError:
             "a subtraction needs spaces around the minus sign.",
         )
     return error_at(text, start, "unexpected character", seen=char, advice=_CHARACTER_HINTS.get(char, ""))
+
+
+def cited(text: str | None, quote: str = "`") -> str:
+    """Quote a name or string for a message: shortened, with control characters escaped."""
+    if text is None:
+        return "ANY ATTRIBUTE"
+    return quoted(text if len(text) <= QUOTED_LENGTH_MAX else f"{text[:QUOTED_LENGTH_MAX]}...", quote)

@@ -28,10 +28,9 @@ from pubsub_cluster.language.expression import (
     full_name,
     point_references,
 )
-from pubsub_cluster.language.lint.mistakes import string_mistake
-from pubsub_cluster.language.lint.written import is_odd, repeats_scope
 from pubsub_cluster.language.syntax.comparisons import number_exists
 from pubsub_cluster.language.syntax.geojson import to_geojson
+from pubsub_cluster.language.syntax.mistakes import string_mistake
 from pubsub_cluster.language.syntax.text_cursor import RESERVED
 from pubsub_cluster.language.syntax.text_lexer import (
     BARE_NAME,
@@ -40,6 +39,7 @@ from pubsub_cluster.language.syntax.text_lexer import (
 from pubsub_cluster.language.syntax.wellformed import (
     WITH_LIST,
 )
+from pubsub_cluster.language.syntax.written import is_odd, repeats_scope
 
 
 def format_text(expression: Expression, scope: str | None = None) -> str:

@@ -22,7 +22,6 @@ from pubsub_cluster.base.user_warnings import SubscriptionWarning, warn
 from pubsub_cluster.language.dialects import dialect_of, filters_in, in_dialect
 from pubsub_cluster.language.expression import Expression
 from pubsub_cluster.language.lint.linter import Linter
-from pubsub_cluster.language.lint.written import confirm
 from pubsub_cluster.language.record import (
     OPTIONAL_KEYS,
     WINDOW_KEYS,
@@ -33,6 +32,7 @@ from pubsub_cluster.language.record import (
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.subscription import ExpressionReader, Form
 from pubsub_cluster.language.syntax.json_form import expression_from_any, expression_to_json
+from pubsub_cluster.language.syntax.written import confirm
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.io.bad_files import BadFile
 from pubsub_cluster.pipeline.io.enabled_column import with_text_enabled

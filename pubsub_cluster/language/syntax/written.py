@@ -8,9 +8,8 @@ from itertools import pairwise
 from typing import Any, Final
 
 from pubsub_cluster.language.expression import ELEMENT, full_name
-from pubsub_cluster.language.lint.findings import cited
-from pubsub_cluster.language.lint.mistakes import MISREAD_EPOCH_US, Mistake, string_mistake
-from pubsub_cluster.language.syntax.text_lexer import TokenKind, tokens_of
+from pubsub_cluster.language.syntax.mistakes import MISREAD_EPOCH_US, Mistake, string_mistake
+from pubsub_cluster.language.syntax.text_lexer import TokenKind, cited, tokens_of
 
 QUOTED: Final = "|".join(rf"\br{q}[^{q}]*+{q}|{q}(?:[^{q}\\]|\\.)*+{q}" for q in "\"'`")
 """Patterns for the text form match strings too, so that nothing is found inside one."""

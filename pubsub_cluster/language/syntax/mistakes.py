@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 from pubsub_cluster.base.errors import CallerError, ExpressionError
 from pubsub_cluster.language.instants import is_time
-from pubsub_cluster.language.lint.findings import cited
+from pubsub_cluster.language.syntax.text_lexer import cited
 
 YEAR_US: Final = 365 * 86_400 * 10**6
 MISREAD_EPOCH_US: Final = range(10**8, YEAR_US)
