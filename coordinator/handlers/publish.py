@@ -440,6 +440,8 @@ class PublishHandler:
             beat = self.linger.beat(publication.tenant, now_s) if publication.wants_beat else None
             # Not in the cache: the time until the beat would be wrong for a retry.
             self._unsent.append((identity, request, _with_field(reply, b"beat", beat)))
+            for identity, request in self.reply_cache.earlier_senders(publication.key):
+                self._unsent.append((identity, request, reply))
 
     def send_replies(self) -> None:
         """Send the replies that are ready, after their notifications. A connection's share a message."""

@@ -29,6 +29,8 @@ REPLIES_SIZE_BYTES_MAX = 16 << 20
 REPLY_KEPT_SIZE_BYTES_MAX = REPLIES_SIZE_BYTES_MAX // 4
 HEADER_SIZE_BYTES_GUESS = 512
 PACKED_FROM_SIZE_BYTES = 1_024
+EARLIER_SENDERS_MAX = 64
+"""Of one batch in progress. Further ones get no reply, and time out."""
 
 
 class Reply(msgspec.Struct, frozen=True):
@@ -139,6 +141,7 @@ class ReplyCache:
     def __init__(self) -> None:
         self._replies: RecentCache[tuple[Reply, object]] = RecentCache(REPLIES_MAX, REPLIES_SIZE_BYTES_MAX)
         self._waiting: dict[Key, tuple[bytes, str, object]] = {}  # connection, request and fingerprint
+        self._earlier_senders: dict[Key, list[tuple[bytes, str]]] = {}
         self._marks = BatchMarks()
         self._unmarked: dict[Key, tuple[str, Mark]] = {}  # of the batches in progress, with their tenants
 
@@ -151,7 +154,7 @@ class ReplyCache:
         -------
         Reply, Waiting or None
             The stored reply; `Waiting.IN_PROGRESS` when the same request is being worked on (its reply will
-            go to the last connection that asked); None when the request is new.
+            go to the last connection that asked, and to `earlier_senders`); None when the request is new.
 
         Raises
         ------
@@ -169,6 +172,10 @@ class ReplyCache:
             return stored[0]
         self._waiting[key] = identity, request, fingerprint
         if waiting is not None:
+            if key[0] == "batch" and waiting[1] != request:
+                earlier = self._earlier_senders.setdefault(key, [])
+                earlier.append(waiting[:2])
+                del earlier[:-EARLIER_SENDERS_MAX]
             return Waiting.IN_PROGRESS
         # With the credential, no account can mark another's future batches, and so silence them.
         if key[0] == "batch" and (
@@ -176,6 +183,10 @@ class ReplyCache:
         ):
             self._unmarked[key] = tenant_of(key[1]), mark
         return None
+
+    def earlier_senders(self, key: Key) -> Sequence[tuple[bytes, str]]:
+        """Return and forget the other requests that sent a batch while it was in progress."""
+        return self._earlier_senders.pop(key, ())
 
     def was_answered(self, key: Key) -> bool:
         """Return whether a request that has begun was carried out before, although its reply is not kept."""

@@ -17,7 +17,6 @@ import pytest
 from pubsub_cluster import Client, Cluster
 from pubsub_cluster.base.errors import LimitError, ProtocolError, PubSubError
 from pubsub_cluster.base.limits import Limits
-from pubsub_cluster.client import session
 from pubsub_cluster.client.blocking import run
 from pubsub_cluster.client.operations.calls import _matches
 from pubsub_cluster.protocol.messages import Op
@@ -143,15 +142,15 @@ def test_worker_death_loses_no_answer_of_a_group(cluster: Cluster) -> None:
         assert [matches.ids_of(0) for matches in found] == [[f"n{i}"] for i in range(EVENTS)]
 
 
-def test_a_batch_sent_twice_in_a_group_is_matched_once(
-    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(session, "SILENCE_S", 0.2)  # an unanswered publisher retries
+def test_a_batch_sent_twice_is_matched_once_and_every_sender_is_answered(cluster: Cluster) -> None:
     with cluster.client(publisher="twice") as client, cluster.client(publisher="twice") as other:
         answered = client.status()["counters"]["batches_answered"]
         with stopped(cluster):
-            sent = [send(sender, [{"x": 3}], name="same") for sender in (client, other, client)]
-        assert answer(client, sent[-1]).match_count == 1
+            sent = []
+            for sender in (client, client, other):
+                sent.append((sender, send(sender, [{"x": 3}], name="same")))
+                sender.status()  # so the batch has arrived before the next one is sent
+        assert [answer(*one).match_count for one in sent] == [1, 1, 1]
         assert client.publish([{"x": 3}], batch_id="same").match_count == 1
         assert client.status()["counters"]["batches_answered"] - answered == 1
 
