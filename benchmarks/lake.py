@@ -36,9 +36,9 @@ from pubsub_cluster.benchmarks.runner import (
     option,
     positive,
 )
-from pubsub_cluster.pipeline.build.job import build
-from pubsub_cluster.pipeline.build.subscription_rows import read_subscriptions
-from pubsub_cluster.pipeline.match import match_files
+from pubsub_cluster.pipeline.batch import match_files
+from pubsub_cluster.pipeline.building.job import build
+from pubsub_cluster.pipeline.building.subscription_rows import read_subscriptions
 from pubsub_cluster.pipeline.matching.engine import PartsEngine
 from pubsub_cluster.pipeline.matching.slices import NESTED_EVENTS_ENCODED_MAX
 from pubsub_cluster.pipeline.results import write_result

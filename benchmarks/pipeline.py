@@ -37,7 +37,7 @@ from pubsub_cluster.benchmarks.runner import (
 )
 from pubsub_cluster.benchmarks.workloads import WORKLOADS, Workload
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
-from pubsub_cluster.pipeline.match import match_events, match_files
+from pubsub_cluster.pipeline.batch import match_events, match_files
 from pubsub_cluster.pipeline.results import write_result
 from pubsub_cluster.pipeline.spark.session import local_session
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter

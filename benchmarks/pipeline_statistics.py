@@ -19,7 +19,7 @@ from pubsub_cluster.benchmarks.clock import timed
 from pubsub_cluster.benchmarks.runner import Options, Results, benchmark, option
 from pubsub_cluster.benchmarks.workloads import WORKLOADS, Workload
 from pubsub_cluster.benchmarks.workloads.rules import Domain
-from pubsub_cluster.pipeline.build.statistics import Statistics, count_files
+from pubsub_cluster.pipeline.building.statistics import Statistics, count_files
 from pubsub_cluster.pipeline.spark.session import local_session
 
 EVENTS, CORES, PASSES, SEED = 5_000_000, 2, 3, 1

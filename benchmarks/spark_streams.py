@@ -31,8 +31,8 @@ from pubsub_cluster import Client, Cluster
 from pubsub_cluster.base.user_warnings import PubSubWarning
 from pubsub_cluster.benchmarks.runner import Options, Results, alternate, benchmark, note, option, positive
 from pubsub_cluster.pipeline import RunningCluster, arriving_files, match_stream
-from pubsub_cluster.pipeline.build.job import build
-from pubsub_cluster.pipeline.match import match
+from pubsub_cluster.pipeline.batch import match
+from pubsub_cluster.pipeline.building.job import build
 from pubsub_cluster.pipeline.spark.session import local_session
 
 CORES, TIMEOUT_S, PARTS = 2, 900, ("edits", "keys", "small")

@@ -19,8 +19,8 @@ from benchmarks.spark_costs.cpu import cpu_s
 from pubsub_cluster.benchmarks.flights.alerts import Alert, draw_alerts
 from pubsub_cluster.benchmarks.flights.dataset import read_flights
 from pubsub_cluster.benchmarks.runner import Results, alternate, note
-from pubsub_cluster.pipeline.build.job import build
-from pubsub_cluster.pipeline.match import match, match_files
+from pubsub_cluster.pipeline.batch import match, match_files
+from pubsub_cluster.pipeline.building.job import build
 from pubsub_cluster.pipeline.results import matches, write_result
 
 SEED = 1

@@ -105,7 +105,7 @@ def match(
     keep = shared.pop("keep")
 
     def read(session: Any, listing: Listing, generation: Any) -> EventInput:
-        from pubsub_cluster.pipeline.match import needs_of
+        from pubsub_cluster.pipeline.batch import needs_of
         from pubsub_cluster.pipeline.matching.feeds import listed_input
 
         needs = needs_of(generation, event_id or None, drop, keep=keep)
@@ -128,8 +128,8 @@ def match(
     with Stages() as stages:
         inputs = [] if is_table else [*events, layout_dir]
         session = stages.run("starting Spark", lambda: spark_session(cores, inputs))
+        from pubsub_cluster.pipeline.batch import match_input
         from pubsub_cluster.pipeline.io.listing import list_input, skipping_bad_files
-        from pubsub_cluster.pipeline.match import match_input
         from pubsub_cluster.pipeline.results import write_result
         from pubsub_cluster.pipeline.rules import open_rules
 

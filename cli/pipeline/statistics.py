@@ -57,7 +57,7 @@ def statistics(
     check_output(output, output_kinds.STATISTICS, [*events, path_of(schema_file)])
     with Stages() as stages:
         session = stages.run("starting Spark", lambda: spark_session(cores, events))
-        from pubsub_cluster.pipeline.build.statistics import count_files, summarise, write_statistics
+        from pubsub_cluster.pipeline.building.statistics import count_files, summarise, write_statistics
 
         stages.say("counting")
         found = count_files(session, list(events), schema, event_id=event_id)

@@ -7,29 +7,41 @@ pyspark. Start with `match` for tables, `match_stream` for streams and `source` 
 from __future__ import annotations
 
 import importlib
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from pubsub_cluster.system.platforms import require_cluster_support
 
-# `build` and `match` are modules, which can be called; see `pipeline.callable_module`.
+if TYPE_CHECKING:
+    from pubsub_cluster.pipeline.batch import match as match
+    from pubsub_cluster.pipeline.batch import match_events as match_events
+    from pubsub_cluster.pipeline.batch import match_files as match_files
+    from pubsub_cluster.pipeline.building.job import build as build
+    from pubsub_cluster.pipeline.rules import RuleFiles as RuleFiles
+    from pubsub_cluster.pipeline.rules import RuleTable as RuleTable
+    from pubsub_cluster.pipeline.running_cluster import RunningCluster as RunningCluster
+    from pubsub_cluster.pipeline.stream import arriving_files as arriving_files
+    from pubsub_cluster.pipeline.stream import arriving_messages as arriving_messages
+    from pubsub_cluster.pipeline.stream import match_stream as match_stream
+
 _MODULE_OF = {
     "RuleFiles": "rules",
     "RuleTable": "rules",
     "RunningCluster": "running_cluster",
     "arriving_files": "stream",
     "arriving_messages": "stream",
-    "match_events": "match",
-    "match_files": "match",
+    "build": "building.job",
+    "match": "batch",
+    "match_events": "batch",
+    "match_files": "batch",
     "match_stream": "stream",
 }
 # Without this, `import *` would also bind the subpackages, and one of them is called `spark`.
-__all__ = ["build", "match", *_MODULE_OF]  # noqa: PLE0604
+__all__ = list(_MODULE_OF)
 
 
 def __getattr__(name: str) -> Any:
     """Import on first use, because parts of this package work without pyspark."""
-    if name in __all__:
-        require_cluster_support("matching on Spark")
     if name not in _MODULE_OF:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    require_cluster_support("matching on Spark")
     return getattr(importlib.import_module(f"{__name__}.{_MODULE_OF[name]}"), name)

@@ -12,10 +12,10 @@ from typing import Any
 from pyspark.sql import DataFrame
 from pyspark.sql import functions as F
 
+from pubsub_cluster.pipeline.batch import match_input, needs_of
 from pubsub_cluster.pipeline.io.listing import Listing, skipping_bad_files
 from pubsub_cluster.pipeline.keyed.job import KeyedAlerts
 from pubsub_cluster.pipeline.layers import UNUSED_CLEAR_WHEN, Layers
-from pubsub_cluster.pipeline.match import match_input, needs_of
 from pubsub_cluster.pipeline.matching.columns import ID_COLUMN
 from pubsub_cluster.pipeline.matching.feeds import EventInput, frame_input, listed_input
 from pubsub_cluster.pipeline.matching.flattening import affected_rules, check_structure

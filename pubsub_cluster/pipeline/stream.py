@@ -22,13 +22,13 @@ from pyspark.sql.streaming.query import StreamingQuery
 
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.base.user_warnings import PubSubWarning, warn
+from pubsub_cluster.pipeline.batch import id_column
 from pubsub_cluster.pipeline.io.dates import with_dates
 from pubsub_cluster.pipeline.io.listing import TABLE_FORMATS
 from pubsub_cluster.pipeline.io.paths import absolute
 from pubsub_cluster.pipeline.keyed.job import KeyedAlerts
 from pubsub_cluster.pipeline.keyed.settings import keyed_settings
 from pubsub_cluster.pipeline.layers import UNUSED_CLEAR_WHEN
-from pubsub_cluster.pipeline.match import id_column
 from pubsub_cluster.pipeline.matching.columns import ID_COLUMN
 from pubsub_cluster.pipeline.matching.feeds import frame_input
 from pubsub_cluster.pipeline.matching.kept import kept_names

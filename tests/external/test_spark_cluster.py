@@ -102,7 +102,7 @@ def test_a_planned_job_outlives_its_layout_and_replaces_a_result(driver, s3):
     write_folder(driver.folder / "private", [{"id": "one", "expr": "event_id = 1"}])
     driver.python("""
 import shutil
-from pubsub_cluster.pipeline.match import match_events
+from pubsub_cluster.pipeline.batch import match_events
 from pubsub_cluster.pipeline.results import write_result
 planned = match_events(spark.range(0, 3, 1, 1).toDF("event_id"), "private")
 shutil.rmtree("private")

@@ -28,15 +28,15 @@ from pubsub_cluster.shm.files.layout_folder import map_changes, map_part
 from tests.support.strategies import cases
 
 pa = pytest.importorskip("pyarrow", reason="the extra `spark` is not installed")
-from pubsub_cluster.pipeline.build import fragments as of_fragments  # noqa: E402
-from pubsub_cluster.pipeline.build.fragments import (  # noqa: E402
+from pubsub_cluster.pipeline.building import fragments as of_fragments  # noqa: E402
+from pubsub_cluster.pipeline.building.fragments import (  # noqa: E402
     COLUMNS,
     FragmentWriter,
     WrittenFile,
     handles_of,
     map_fragment,
 )
-from pubsub_cluster.pipeline.build.parts import (  # noqa: E402
+from pubsub_cluster.pipeline.building.parts import (  # noqa: E402
     PlacedFragment,
     make_changes,
     make_part,

@@ -41,7 +41,7 @@ def found_in(made: LayoutGeneration) -> list[list[int]]:
 
 
 def test_layout_does_not_depend_on_row_partitioning(spark: SparkSession, tmp_path: Path) -> None:
-    from pubsub_cluster.pipeline.build.job import build
+    from pubsub_cluster.pipeline.building.job import build
 
     numbers = list(range(ROWS))
     events = spark.createDataFrame(
@@ -74,7 +74,7 @@ def test_layout_does_not_depend_on_row_partitioning(spark: SparkSession, tmp_pat
 def test_failed_build_leaves_no_output(
     spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    from pubsub_cluster.pipeline.build import job as module
+    from pubsub_cluster.pipeline.building import job as module
 
     with pytest.raises(CallerError, match="lack required columns"):
         module.build(spark.range(3), tmp_path)
@@ -104,8 +104,8 @@ def test_truncated_file_is_named_and_nothing_is_built(spark: SparkSession, tmp_p
 def test_tasks_that_die_or_meet_io_errors_are_retried(
     spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    from pubsub_cluster.pipeline.build import job as module
-    from pubsub_cluster.pipeline.build import tasks
+    from pubsub_cluster.pipeline.building import job as module
+    from pubsub_cluster.pipeline.building import tasks
 
     def failing_once(stage: str, *args: Any, **options: Any) -> Iterator[dict[str, Any]]:
         for report in getattr(tasks, stage)(*args, **options):  # in a worker, so not patched
@@ -130,7 +130,7 @@ def test_tasks_that_die_or_meet_io_errors_are_retried(
 
 
 def test_explicit_handles_are_kept(spark: SparkSession, tmp_path: Path) -> None:
-    from pubsub_cluster.pipeline.build.job import build
+    from pubsub_cluster.pipeline.building.job import build
 
     rows = [("a", "x = 1", 9), ("b", "x = 1", 4), ("c", "x = 1", 9)]
     made = build(spark.createDataFrame(rows, "id string, expr string, handle long"), tmp_path)
@@ -139,7 +139,7 @@ def test_explicit_handles_are_kept(spark: SparkSession, tmp_path: Path) -> None:
 
 
 def test_paused_subscriptions_are_stored_and_match_nothing(spark: SparkSession, tmp_path: Path) -> None:
-    from pubsub_cluster.pipeline.build.job import build
+    from pubsub_cluster.pipeline.building.job import build
 
     rows = [
         (name, "b = 0", flag) for name, flag in zip("abcd", ("false", "true", None, "flase"), strict=True)
@@ -150,7 +150,7 @@ def test_paused_subscriptions_are_stored_and_match_nothing(spark: SparkSession, 
 
 
 def test_build_accepts_the_same_lines_as_load() -> None:
-    from pubsub_cluster.pipeline.build.subscription_rows import is_line_file, row_of_line, rows_of_lines
+    from pubsub_cluster.pipeline.building.subscription_rows import is_line_file, row_of_line, rows_of_lines
 
     assert row_of_line(
         b'{"id": "x", "expr": {"attr": "a", "op": "=", "value": 1}, "metadata": {"n": 1}}'

@@ -32,8 +32,8 @@ def far_from_utc(spark):
 
 
 def test_build_and_prepare_read_each_column_type_alike(spark, tmp_path, far_from_utc):
-    from pubsub_cluster.pipeline.build.job import build
-    from pubsub_cluster.pipeline.build.subscription_rows import read_subscriptions
+    from pubsub_cluster.pipeline.building.job import build
+    from pubsub_cluster.pipeline.building.subscription_rows import read_subscriptions
     from pubsub_cluster.pipeline.io.positions import FILE, ROW
     from pubsub_cluster.pipeline.io.records import with_json_metadata
     from pubsub_cluster.pipeline.prepare.subscriptions import SubscriptionPreparer
@@ -57,7 +57,7 @@ def test_build_and_prepare_read_each_column_type_alike(spark, tmp_path, far_from
 
 
 def test_clear_when_is_read_in_the_dialect_of_its_row(spark, tmp_path):
-    from pubsub_cluster.pipeline.build.job import build
+    from pubsub_cluster.pipeline.building.job import build
     from pubsub_cluster.pipeline.io.positions import FILE, ROW
     from pubsub_cluster.pipeline.prepare.subscriptions import SubscriptionPreparer
     from pubsub_cluster.shm.files.layout_folder import map_changes
@@ -86,7 +86,7 @@ def test_a_row_without_an_id_keeps_the_id_of_the_releases(spark):
 
 
 def test_refusals_never_replace_the_active_generation_by_an_empty_one(spark, tmp_path):
-    from pubsub_cluster.pipeline.build.job import build
+    from pubsub_cluster.pipeline.building.job import build
 
     layout = tmp_path / "layout"
     rules = spark.createDataFrame(
@@ -107,7 +107,7 @@ def test_refusals_never_replace_the_active_generation_by_an_empty_one(spark, tmp
 
 
 def test_the_number_of_tasks_follows_the_size_of_the_rules(spark, tmp_path):
-    from pubsub_cluster.pipeline.build.job import build
+    from pubsub_cluster.pipeline.building.job import build
 
     rules, before = subscriptions(spark, list(range(300))), spark.conf.get("spark.sql.shuffle.partitions")
     spark.conf.set("spark.sql.shuffle.partitions", "200")

@@ -22,7 +22,7 @@ pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
 import orjson
 from pyspark.sql import SparkSession
 
-from pubsub_cluster.pipeline.match import match_events, match_files
+from pubsub_cluster.pipeline.batch import match_events, match_files
 from pubsub_cluster.pipeline.results import matches
 from pubsub_cluster.pipeline.stream import match_stream
 

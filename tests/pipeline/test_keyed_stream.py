@@ -17,7 +17,7 @@ from pubsub_cluster import Attribute, Cluster, Schema
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.base.user_warnings import PubSubWarning
 from pubsub_cluster.pipeline import RunningCluster, arriving_files, match, match_stream
-from pubsub_cluster.pipeline.build.job import build
+from pubsub_cluster.pipeline.building.job import build
 from pubsub_cluster.pipeline.keyed import records
 from pubsub_cluster.pipeline.keyed.event_rows import BUCKET, BYTES, LANE, NUMBERS, EventRows
 from pubsub_cluster.pipeline.keyed.records import VALUE, WRITTEN_BY

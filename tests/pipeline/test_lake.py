@@ -24,8 +24,8 @@ from pyspark.sql import DataFrame, SparkSession
 from pubsub_cluster import Attribute, Schema
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.cli.main import cli
+from pubsub_cluster.pipeline.batch import explain, match_events, match_files
 from pubsub_cluster.pipeline.io.listing import list_input
-from pubsub_cluster.pipeline.match import explain, match_events, match_files
 from pubsub_cluster.pipeline.prepare.events import prepare_events
 from pubsub_cluster.readers.options import ReadOptions
 from tests.pipeline.folders import write_folder

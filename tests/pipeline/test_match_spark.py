@@ -26,7 +26,7 @@ pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
 
 from pyspark.sql import SparkSession
 
-from pubsub_cluster.pipeline.match import explain, match, match_events, match_files
+from pubsub_cluster.pipeline.batch import explain, match, match_events, match_files
 from pubsub_cluster.pipeline.results import matches, rejects, write_result
 
 SUBSCRIPTIONS = (

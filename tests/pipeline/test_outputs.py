@@ -169,7 +169,7 @@ def test_stream_refuses_a_foreign_output() -> None:
 
 
 def test_python_functions_refuse_an_output_over_their_input(spark: SparkSession, tmp_path: Path) -> None:
-    from pubsub_cluster.pipeline.match import match_events, match_files
+    from pubsub_cluster.pipeline.batch import match_events, match_files
     from pubsub_cluster.pipeline.prepare.events import prepare_events
     from pubsub_cluster.pipeline.results import write_result
     from pubsub_cluster.pipeline.stream import arriving_files, match_stream

@@ -19,7 +19,7 @@ def test_each_kind_is_reported_with_its_first_line(spark: Any, tmp_path: Path) -
 
 
 def test_a_build_reports_each_kind_with_its_first_id(spark: Any, tmp_path: Path) -> None:
-    from pubsub_cluster.pipeline.build.job import build
+    from pubsub_cluster.pipeline.building.job import build
 
     rows = spark.sql("values ('a', 'k = 1'), ('c', 'city > Paris'), ('b', 'city > Berlin') as t(id, expr)")
     with pytest.warns(SubscriptionWarning, match=r"'b': .*Berlin.*\(2 in all\) \[bare_word\]"):
@@ -27,7 +27,7 @@ def test_a_build_reports_each_kind_with_its_first_id(spark: Any, tmp_path: Path)
 
 
 def test_a_mistyped_rule_is_refused_and_a_confirmed_one_is_built(spark: Any, tmp_path: Path) -> None:
-    from pubsub_cluster.pipeline.build.job import build
+    from pubsub_cluster.pipeline.building.job import build
     from pubsub_cluster.pipeline.prepare.subscriptions import prepare_subscriptions
 
     (rules := tmp_path / "rules.ndjson").write_text("city = Berlin\nprice > STRING '100'\n`$.a` = 1\n")
@@ -47,8 +47,8 @@ def test_the_column_enabled_is_read_alike_from_files_and_frames(spark: Any, tmp_
     import pyarrow as pa
     import pyarrow.parquet as pq
 
-    from pubsub_cluster.pipeline.build.job import standard_rows
-    from pubsub_cluster.pipeline.build.subscription_rows import read_subscriptions
+    from pubsub_cluster.pipeline.building.job import standard_rows
+    from pubsub_cluster.pipeline.building.subscription_rows import read_subscriptions
     from pubsub_cluster.pipeline.prepare.subscriptions import prepare_subscriptions
 
     path = str(tmp_path / "a.parquet")
@@ -71,7 +71,7 @@ def test_an_odd_cell_resumes_no_rule(spark: Any, tmp_path: Path) -> None:
     import pyarrow as pa
     import pyarrow.parquet as pq
 
-    from pubsub_cluster.pipeline.build.subscription_rows import read_subscriptions
+    from pubsub_cluster.pipeline.building.subscription_rows import read_subscriptions
     from pubsub_cluster.pipeline.prepare.subscriptions import prepare_subscriptions
 
     paths = [str(tmp_path / name) for name in ("a.parquet", "b.parquet")]

@@ -20,7 +20,7 @@ pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
 
 from pyspark.sql import DataFrame, SparkSession
 
-from pubsub_cluster.pipeline.match import match, match_files
+from pubsub_cluster.pipeline.batch import match, match_files
 
 WAIT_S = 120
 RULES = [

@@ -22,8 +22,8 @@ pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
 
 from pubsub_cluster.cli.pipeline.command import pipeline
 from pubsub_cluster.cli.pipeline.rule_options import schema_of_rules
-from pubsub_cluster.pipeline.build.subscription_rows import read_subscriptions
-from pubsub_cluster.pipeline.match import match
+from pubsub_cluster.pipeline.batch import match
+from pubsub_cluster.pipeline.building.subscription_rows import read_subscriptions
 from pubsub_cluster.pipeline.prepare.subscriptions import prepare_subscriptions
 from pubsub_cluster.pipeline.rules import RuleFiles, RuleTable, open_rules
 from pubsub_cluster.pipeline.rules.following import follow

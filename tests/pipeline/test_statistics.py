@@ -27,8 +27,8 @@ pa = pytest.importorskip("pyarrow", reason="the extra `spark` is not installed")
 pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
 import pyarrow.parquet as pq  # noqa: E402
 
-from pubsub_cluster.pipeline.build import statistics  # noqa: E402
-from pubsub_cluster.pipeline.build.statistics import (  # noqa: E402
+from pubsub_cluster.pipeline.building import statistics  # noqa: E402
+from pubsub_cluster.pipeline.building.statistics import (  # noqa: E402
     Statistics,
     _count,
     count_batches,

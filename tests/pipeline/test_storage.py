@@ -154,7 +154,7 @@ def test_every_path_may_be_a_uri(
 def test_a_job_keeps_its_generation_and_a_failed_one_the_old_result(
     spark: SparkSession, tmp_path: Path
 ) -> None:
-    from pubsub_cluster.pipeline.match import match_events
+    from pubsub_cluster.pipeline.batch import match_events
     from pubsub_cluster.pipeline.results import write_result
 
     layout, output = tmp_path / "layout", tmp_path / "out"

@@ -25,7 +25,7 @@ from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql import functions as F
 
 from pubsub_cluster.pipeline import RuleTable, RunningCluster, arriving_files, match, match_stream
-from pubsub_cluster.pipeline.build.job import build_on_driver
+from pubsub_cluster.pipeline.building.job import build_on_driver
 from pubsub_cluster.pipeline.io.positions import FILE, ROW
 from pubsub_cluster.pipeline.matching.flattening import LOST_KEY, NESTING
 from pubsub_cluster.pipeline.prepare.subscriptions import SubscriptionPreparer

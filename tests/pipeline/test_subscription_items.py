@@ -6,8 +6,8 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
-from pubsub_cluster.pipeline.build.fragments import COLUMNS, FragmentWriter
-from pubsub_cluster.pipeline.build.subscription_rows import row_of_line
+from pubsub_cluster.pipeline.building.fragments import COLUMNS, FragmentWriter
+from pubsub_cluster.pipeline.building.subscription_rows import row_of_line
 from pubsub_cluster.pipeline.io.positions import FILE, ROW
 from pubsub_cluster.pipeline.prepare.subscriptions import SubscriptionPreparer
 from tests.support.subscription_items import INVALID, STORED, VALID

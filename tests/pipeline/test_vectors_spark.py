@@ -22,7 +22,7 @@ from tests.support.vectors import NaiveAdapter, Result, load_vectors, run_vector
 
 pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
 
-from pubsub_cluster.pipeline.match import match_events
+from pubsub_cluster.pipeline.batch import match_events
 from pubsub_cluster.pipeline.stream import match_stream
 
 if TYPE_CHECKING:

@@ -18,7 +18,7 @@ from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.client.client import Client
 from pubsub_cluster.client.following import changed_ids
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
-from pubsub_cluster.pipeline.build.fragments import REFUSED_SCHEMA
+from pubsub_cluster.pipeline.building.fragments import REFUSED_SCHEMA
 from pubsub_cluster.pipeline.rule_files import RuleFiles, Rules
 from pubsub_cluster.pipeline.rules import sources
 from pubsub_cluster.pipeline.rules.compiled import CompiledRules

@@ -13,10 +13,10 @@ from pyspark.sql import SparkSession
 
 from pubsub_cluster.base.arrays import I4
 from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.pipeline.build import generations
-from pubsub_cluster.pipeline.build.fragments import FRAGMENT_ROWS, FRAGMENT_SIZE_BYTES
-from pubsub_cluster.pipeline.build.job import limits_fact, part_count_for
-from pubsub_cluster.pipeline.build.parts import index_part, merge
+from pubsub_cluster.pipeline.building import generations
+from pubsub_cluster.pipeline.building.fragments import FRAGMENT_ROWS, FRAGMENT_SIZE_BYTES
+from pubsub_cluster.pipeline.building.job import limits_fact, part_count_for
+from pubsub_cluster.pipeline.building.parts import index_part, merge
 from pubsub_cluster.pipeline.layers import LAYER_FACT
 from pubsub_cluster.pipeline.rules.changes import Form
 from pubsub_cluster.pipeline.rules.compiled import CompiledRules

@@ -20,8 +20,8 @@ import pyarrow.parquet as pq
 from pubsub_cluster.base.arrays import U8
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
-from pubsub_cluster.pipeline.build import generations
-from pubsub_cluster.pipeline.build.job import REFUSED_DIR
+from pubsub_cluster.pipeline.building import generations
+from pubsub_cluster.pipeline.building.job import REFUSED_DIR
 from pubsub_cluster.pipeline.directory import name_of
 from pubsub_cluster.pipeline.layers import Layers, is_absent, layers_of
 from pubsub_cluster.pipeline.rules.changes import Form

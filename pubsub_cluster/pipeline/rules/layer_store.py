@@ -22,9 +22,9 @@ import pyarrow.parquet as pq
 from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql import functions as F
 
-from pubsub_cluster.pipeline.build.fragments import COLUMNS, REFUSED_SCHEMA, REMOVED_CODE
-from pubsub_cluster.pipeline.build.job import LayerOptions, build, build_on_driver
-from pubsub_cluster.pipeline.build.subscription_rows import SPARK_TYPES
+from pubsub_cluster.pipeline.building.fragments import COLUMNS, REFUSED_SCHEMA, REMOVED_CODE
+from pubsub_cluster.pipeline.building.job import LayerOptions, build, build_on_driver
+from pubsub_cluster.pipeline.building.subscription_rows import SPARK_TYPES
 from pubsub_cluster.pipeline.layers import LAYER_FACT
 from pubsub_cluster.pipeline.rule_files import Rules, rows_of_changes
 from pubsub_cluster.pipeline.rules import changes

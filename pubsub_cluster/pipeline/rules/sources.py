@@ -19,9 +19,9 @@ from pubsub_cluster.base.errors import CallerError, ForbiddenError, PubSubError,
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.client.client import Client
 from pubsub_cluster.embedded.engine import PRIVATE_ROWS_MAX, Engine
-from pubsub_cluster.pipeline.build.fragments import REMOVED_CODE
-from pubsub_cluster.pipeline.build.job import standard_rows
-from pubsub_cluster.pipeline.build.subscription_rows import (
+from pubsub_cluster.pipeline.building.fragments import REMOVED_CODE
+from pubsub_cluster.pipeline.building.job import standard_rows
+from pubsub_cluster.pipeline.building.subscription_rows import (
     DIGEST_BYTES,
     read_subscriptions,
     row_of_line,

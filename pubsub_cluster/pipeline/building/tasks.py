@@ -1,4 +1,4 @@
-"""What executors do in each stage of a build; `pipeline.build.workspace` runs these functions."""
+"""What executors do in each stage of a build; `pipeline.building.workspace` runs these functions."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ from typing import Any, NamedTuple
 
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.pipeline.build import parts
-from pubsub_cluster.pipeline.build.fragments import FragmentWriter, WrittenFile
-from pubsub_cluster.pipeline.build.workspace import Batches, Report, partition_id
+from pubsub_cluster.pipeline.building import parts
+from pubsub_cluster.pipeline.building.fragments import FragmentWriter, WrittenFile
+from pubsub_cluster.pipeline.building.workspace import Batches, Report, partition_id
 from pubsub_cluster.tuner.model.constants import CostConstants
 from pubsub_cluster.tuner.statistics.frequencies_file import from_bytes
 

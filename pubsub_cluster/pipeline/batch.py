@@ -23,7 +23,6 @@ from pyspark.sql import types as T
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.base.user_warnings import PubSubWarning, warn
 from pubsub_cluster.language.dialects.sns_messages import ENVELOPE
-from pubsub_cluster.pipeline.callable_module import call_through
 from pubsub_cluster.pipeline.io.frames import union_of
 from pubsub_cluster.pipeline.io.listing import list_input, skipping_bad_files
 from pubsub_cluster.pipeline.layers import UNUSED_CLEAR_WHEN, Indexed, layers_of
@@ -48,7 +47,6 @@ from pubsub_cluster.shm.files.layout_folder import (
 )
 
 log = logging.getLogger("pubsub_cluster.pipeline")
-call_through(__name__, __name__)
 
 
 def match(events: DataFrame, layout: RuleSource, *, strict: bool = True, **options: Any) -> DataFrame:

@@ -24,7 +24,7 @@ from pubsub_cluster.base.errors import CallerError, PubSubError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.dialects.exports import RULE_LIST
 from pubsub_cluster.language.record import record_of
-from pubsub_cluster.pipeline.build.fragments import COLUMNS
+from pubsub_cluster.pipeline.building.fragments import COLUMNS
 from pubsub_cluster.pipeline.io.bad_files import LEAVE_OUT, bad_file
 from pubsub_cluster.pipeline.io.enabled_column import with_boolean_enabled
 from pubsub_cluster.pipeline.io.paths import absolute, local_path

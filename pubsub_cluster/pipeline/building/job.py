@@ -4,8 +4,8 @@ The stages are::
 
     subscriptions -> sorted by id range -> fragments -> parts with layouts, changes -> manifest
 
-Executors do the work of each stage (`pipeline.build.tasks`) and pass files on through a workspace
-(`pipeline.build.workspace`). The driver activates the result (`pipeline.build.generations`).
+Executors do the work of each stage (`pipeline.building.tasks`) and pass files on through a workspace
+(`pipeline.building.workspace`). The driver activates the result (`pipeline.building.generations`).
 
 Valid subscriptions get handles 1, 2, 3, ... in byte order of their ids, unless a `handle` column supplies
 them. Handles therefore do not depend on partitioning. Each part covers a range of ids.
@@ -35,15 +35,21 @@ from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.base.user_warnings import SubscriptionWarning, warn
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.pipeline import output_kinds
-from pubsub_cluster.pipeline.build import generations, tasks
-from pubsub_cluster.pipeline.build.fragments import COLUMNS, REFUSED_SCHEMA, FragmentWriter, WrittenFile
-from pubsub_cluster.pipeline.build.generations import WORK_DIR
-from pubsub_cluster.pipeline.build.parts import (
+from pubsub_cluster.pipeline.building import generations, tasks
+from pubsub_cluster.pipeline.building.fragments import COLUMNS, REFUSED_SCHEMA, FragmentWriter, WrittenFile
+from pubsub_cluster.pipeline.building.generations import WORK_DIR
+from pubsub_cluster.pipeline.building.parts import (
     PlacedFragment,
     place,
 )
-from pubsub_cluster.pipeline.build.subscription_rows import SPARK_TYPES, standard_table
-from pubsub_cluster.pipeline.build.workspace import RemoteWorkspace, Report, SharedWorkspace, Task, Workspace
+from pubsub_cluster.pipeline.building.subscription_rows import SPARK_TYPES, standard_table
+from pubsub_cluster.pipeline.building.workspace import (
+    RemoteWorkspace,
+    Report,
+    SharedWorkspace,
+    Task,
+    Workspace,
+)
 from pubsub_cluster.pipeline.io.bad_files import LEAVE_OUT, bad_file
 from pubsub_cluster.pipeline.io.enabled_column import with_boolean_enabled
 from pubsub_cluster.pipeline.io.records import with_standard_names
@@ -118,7 +124,7 @@ def build(
     events : DataFrame, optional
         Events to sample: probabilities are estimated from them.
     statistics : path or URI, optional
-        Output of `pipeline.build.statistics.write_statistics`. Replaces the sample.
+        Output of `pipeline.building.statistics.write_statistics`. Replaces the sample.
     constants : CostConstants, optional
         Cost model constants of the machines that will match.
     parts : int, optional

@@ -18,7 +18,7 @@ import pyarrow.parquet as pq
 from pubsub_cluster.base.arrays import U8
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.pipeline.build.fragments import (
+from pubsub_cluster.pipeline.building.fragments import (
     WrittenFile,
     changes_of,
     handles_of,

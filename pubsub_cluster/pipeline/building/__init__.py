@@ -1,0 +1,4 @@
+"""Builds statistics and layout folders on Spark.
+
+Start with `job`.
+"""
