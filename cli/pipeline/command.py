@@ -7,7 +7,7 @@ from typing import Any
 import click
 
 from pubsub_cluster.cli.groups import CommandGroup
-from pubsub_cluster.cli.pipeline.building import build
+from pubsub_cluster.cli.pipeline.build import build
 from pubsub_cluster.cli.pipeline.common import SETTINGS_KEY, key_values
 from pubsub_cluster.cli.pipeline.groups import groups
 from pubsub_cluster.cli.pipeline.match import match

@@ -111,6 +111,10 @@ def spark_session(
 def print_rejects(rejects: Sequence[Mapping[str, Any]]) -> None:
     """Print the first `REJECTS_SHOWN_MAX` rejects: file, row count, first row and reason."""
     for entry in rejects[:REJECTS_SHOWN_MAX]:
+        if "id" in entry:
+            place = f" in {entry['file']}" if entry["file"] else ""
+            note(printable(f"Invalid rule {entry['id']!r}{place}: {entry['reason']}"))
+            continue
         place = entry["file"] or "the events"
         first = f", first {entry['first']}" if entry["first"] is not None else ""
         seen = f" ({entry['seen']})" if entry["seen"] is not None else ""

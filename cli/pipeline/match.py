@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -27,7 +28,7 @@ from pubsub_cluster.pipeline.outputs import check_output
 
 if TYPE_CHECKING:
     from pubsub_cluster.pipeline.io.listing import Listing
-    from pubsub_cluster.pipeline.matching.feeds import EventInput
+    from pubsub_cluster.pipeline.matching.job import Job
     from pubsub_cluster.readers.options import ReadOptions
 
 MATCHES_FOLDER, REJECTS_FOLDER = "outcome=match", "outcome=reject"
@@ -59,7 +60,8 @@ MATCHES_FOLDER, REJECTS_FOLDER = "outcome=match", "outcome=reject"
 @click.option(
     "--drop", multiple=True, metavar="COLUMN", help="A column that is not an attribute; repeatable."
 )
-@click.option("--strict", is_flag=True, help="Fail at the first rejected event or file, and write nothing.")
+@click.option("--strict", is_flag=True, help="Fail at an invalid rule, event or file, and write nothing.")
+@click.option("--skip-invalid-rules", is_flag=True, help="Leave out invalid rules instead of rejecting them.")
 @csv_options
 @cores_option
 @json_option
@@ -82,6 +84,7 @@ def match(
     route: str,
     drop: tuple[str, ...],
     strict: bool,
+    skip_invalid_rules: bool,
     read_options: ReadOptions,
     cores: int | None,
     as_json: bool,
@@ -89,8 +92,8 @@ def match(
     """Match events in files or tables against a built catalogue.
 
     EVENTS are files, folders or glob patterns on any storage that Spark can reach: Parquet, ORC, NDJSON, CSV
-    or a Delta table. Writes a Parquet table (event_id, handle) to --output. Rejected input is recorded next
-    to it with the file, row count and reason, and the exit code is then 1.
+    or a Delta table. Writes a Parquet table (event_id, handle) to --output. Rejected input and invalid rules
+    are recorded next to it with their reasons, and the exit code is then 1.
 
     \b
     Example:
@@ -104,12 +107,15 @@ def match(
     form = "table" if is_table else form
     keep = shared.pop("keep")
 
-    def read(session: Any, listing: Listing, generation: Any) -> EventInput:
-        from pubsub_cluster.pipeline.batch import needs_of
+    def read(session: Any, listing: Listing, generation: Any) -> Job:
         from pubsub_cluster.pipeline.matching.feeds import listed_input
+        from pubsub_cluster.pipeline.matching.job import needs_of, plan_job
 
-        needs = needs_of(generation, event_id or None, drop, keep=keep)
-        return listed_input(session, listing, needs, route=route, csv=read_options)
+        needs = partial(needs_of, event_id=event_id or None, drop=drop, keep=keep)
+        return plan_job(
+            generation,
+            lambda rules: listed_input(session, listing, needs(rules), route=route, csv=read_options),
+        )
 
     if only_explain:
         _explain(
@@ -124,11 +130,11 @@ def match(
         raise click.UsageError("--output is required unless --explain is given")
     options: dict[str, Any] = {"ids": ids, "owners": owners, "room_bytes": _bytes(room_mib)}
     options |= {"at_us": parse_timestamp("--at", at), "strict": strict, **shared}
+    options["skip_invalid_rules"] = skip_invalid_rules
     check_output(output, output_kinds.MATCHES, [*(() if is_table else events), layout_dir])
     with Stages() as stages:
         inputs = [] if is_table else [*events, layout_dir]
         session = stages.run("starting Spark", lambda: spark_session(cores, inputs))
-        from pubsub_cluster.pipeline.batch import match_input
         from pubsub_cluster.pipeline.io.listing import list_input, skipping_bad_files
         from pubsub_cluster.pipeline.results import write_result
         from pubsub_cluster.pipeline.rules import open_rules
@@ -136,11 +142,10 @@ def match(
         generation = open_rules(layout_dir, session)
 
         def run(listing: Listing) -> tuple[dict[str, Any], list[str]]:
-            found = read(session, listing, generation)
-            found.check_columns()
+            job = read(session, listing, generation)
             stages.say("matching")
-            written = write_result(match_input(found, generation, **options), output)
-            return {**written, "format": listing.format, **found.summary()}, found.warnings
+            written = write_result(job.run(**options), output)
+            return {**written, "format": listing.format, **job.events.summary()}, job.events.warnings
 
         stages.say("listing files")
         summary, warnings = skipping_bad_files(list_input(session, events, form), run)
@@ -164,7 +169,7 @@ def _route(
     form: str | None,
     cores: int | None,
     generation: Any,
-    read: Callable[..., EventInput],
+    read: Callable[..., Job],
 ) -> dict[str, Any]:
     """Describe how the events would be read. The layout's plan is useful even before they exist."""
     try:
@@ -172,7 +177,7 @@ def _route(
         from pubsub_cluster.pipeline.io.listing import list_input, skipping_bad_files
 
         listing = list_input(session, events, form)
-        found = skipping_bad_files(listing, lambda good: read(session, good, generation))
+        found = skipping_bad_files(listing, lambda good: read(session, good, generation)).events
     except PubSubError as error:
         return {"route": None, "reason": str(error)}
     return {"format": listing.format, "files": len(listing.files) or None, **found.summary()}

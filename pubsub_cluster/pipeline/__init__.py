@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from pubsub_cluster.pipeline.batch import match_events as match_events
     from pubsub_cluster.pipeline.batch import match_files as match_files
     from pubsub_cluster.pipeline.building.job import build as build
+    from pubsub_cluster.pipeline.checking import check_rules as check_rules
     from pubsub_cluster.pipeline.rules import RuleFiles as RuleFiles
     from pubsub_cluster.pipeline.rules import RuleTable as RuleTable
     from pubsub_cluster.pipeline.running_cluster import RunningCluster as RunningCluster
@@ -30,6 +31,7 @@ _MODULE_OF = {
     "arriving_files": "stream",
     "arriving_messages": "stream",
     "build": "building.job",
+    "check_rules": "checking",
     "match": "batch",
     "match_events": "batch",
     "match_files": "batch",

@@ -9,7 +9,6 @@ from __future__ import annotations
 import dataclasses
 import functools
 from collections.abc import Iterable, Sequence
-from itertools import accumulate
 from pathlib import Path
 from typing import Any, NamedTuple, TypeAlias
 
@@ -24,6 +23,8 @@ from pubsub_cluster.pipeline.directory import NO_ROW, Directory, map_directory
 from pubsub_cluster.shm.files.layout_folder import LayoutGeneration, part_attributes, part_tests_any_attribute
 
 LAYER_FACT = "is_layer"
+ADDED_FACT = "added_handles"
+"""Marks a layer of `pipeline.typed`, which has the handles of the layout below it, and this many more."""
 LAYERS_MAX = 16
 UNUSED_CLEAR_WHEN = (
     "`clear_when` of some rules has no effect: every match gives a row. "
@@ -44,16 +45,18 @@ class Layers(NamedTuple):
     """One generation of rules, oldest layer first. Without `has_handles`, each numbers its own from 1.
 
     A cluster's rules have an `origin`. While that stays the same, a new handle means a new subscription.
+    Only rules that newer layers replace have one of the `replaced_names`.
     """
 
     layouts: tuple[LayoutGeneration, ...]
     generation: int
     has_handles: bool = False
     origin: str = ""
+    replaced_names: frozenset[str] = frozenset()
 
     @property
     def schema(self) -> Schema:
-        """All layers have the same."""
+        """That of the rules' source. Only the layers of `pipeline.typed` declare more."""
         return self.layouts[0].schema
 
     @property
@@ -64,8 +67,12 @@ class Layers(NamedTuple):
     @property
     def handle_offsets(self) -> tuple[int, ...]:
         """What to add to the handles of each layer, so that no two live rules have the same."""
-        sizes = (0 if self.has_handles else one.subscriptions for one in self.layouts[:-1])
-        return tuple(accumulate(sizes, initial=0))
+        offsets, start, end = [], 0, 0
+        for one in self.layouts:
+            start = start if ADDED_FACT in one.facts or self.has_handles else end
+            end += one.facts.get(ADDED_FACT, one.subscriptions)
+            offsets.append(start)
+        return tuple(offsets)
 
     @property
     def has_conditions(self) -> bool:

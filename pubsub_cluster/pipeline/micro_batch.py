@@ -12,13 +12,13 @@ from typing import Any
 from pyspark.sql import DataFrame
 from pyspark.sql import functions as F
 
-from pubsub_cluster.pipeline.batch import match_input, needs_of
 from pubsub_cluster.pipeline.io.listing import Listing, skipping_bad_files
 from pubsub_cluster.pipeline.keyed.job import KeyedAlerts
 from pubsub_cluster.pipeline.layers import UNUSED_CLEAR_WHEN, Layers
 from pubsub_cluster.pipeline.matching.columns import ID_COLUMN
 from pubsub_cluster.pipeline.matching.feeds import EventInput, frame_input, listed_input
 from pubsub_cluster.pipeline.matching.flattening import affected_rules, check_structure
+from pubsub_cluster.pipeline.matching.job import Job, match_input, needs_of, plan_job
 from pubsub_cluster.pipeline.matching.kept import Keep, kept_names
 from pubsub_cluster.pipeline.matching.needs import Needs
 from pubsub_cluster.pipeline.matching.result_rows import (
@@ -33,6 +33,7 @@ from pubsub_cluster.pipeline.rules.following import (
     FollowedSource,
     Follower,
 )
+from pubsub_cluster.pipeline.rules.problems import left_out_note
 from pubsub_cluster.pipeline.running_cluster import RunningCluster
 from pubsub_cluster.pipeline.storage.files import Location, locate_table
 from pubsub_cluster.pipeline.streaming import scale_out
@@ -171,22 +172,26 @@ class BatchMatcher:
     def _match(
         self, batch: DataFrame, generation: Layers, record: BatchRecord, checkpoint: Location, **options: Any
     ) -> BatchRecord:
-        def write(events: EventInput) -> BatchRecord:
-            return self._write(events, generation, record, checkpoint, **options)
+        def write(read: Callable[[Layers], EventInput]) -> BatchRecord:
+            return self._write(plan_job(generation, read), record, checkpoint, **options)
 
-        needs = self.needs(generation)
         if self.files is None:
-            if self.keyed is not None:
-                batch, helpers = self.keyed.with_order(batch)
+            batch, helpers = (batch, {}) if self.keyed is None else self.keyed.with_order(batch)
+
+            def rows(rules: Layers) -> EventInput:
+                needs = self.needs(rules)
                 needs.keep |= helpers
-            return write(frame_input(batch, needs, self.json, self.csv))
+                return frame_input(batch, needs, self.json, self.csv)
+
+            return write(rows)
         spark, listing = batch.sparkSession, self.files.arrived(batch)
-        needs = self.needs(generation, self.files.id_kind(spark, listing, needs, checkpoint))
+        id_kind = self.files.id_kind(spark, listing, self.needs(generation), checkpoint)
 
         def read(listing: Listing, tasks: int | None) -> BatchRecord:
+            files = partial(listed_input, spark, tasks=tasks, csv=self.csv)
             return skipping_bad_files(
                 listing,
-                lambda good: write(listed_input(spark, good, needs, tasks=tasks, csv=self.csv)),
+                lambda good: write(lambda rules: files(good, self.needs(rules, id_kind))),
                 may_skip_all=True,
             )
 
@@ -194,14 +199,8 @@ class BatchMatcher:
             return summed(record, [read(one, 1) for one in self.files.one_by_one(batch)])
         return read(listing, self.tasks)
 
-    def _write(
-        self,
-        events: EventInput,
-        generation: Layers,
-        record: BatchRecord,
-        checkpoint: Location,
-        **options: Any,
-    ) -> BatchRecord:
+    def _write(self, job: Job, record: BatchRecord, checkpoint: Location, **options: Any) -> BatchRecord:
+        events, generation, invalid = job
         # Rules that users edit may name no column for a while. The batch's notes say so.
         if isinstance(self.rules, FollowedLayout):
             events.check_columns()
@@ -223,7 +222,7 @@ class BatchMatcher:
             "envelope": self.envelope,
             "tally": True,
         }
-        notes = events.warnings
+        notes = events.warnings + [left_out_note(invalid)] * bool(invalid)
         # Failing would stop the other rules, and for good: a replay has the same rules and events.
         if affected := affected_rules(events.columns or [], generation):
             options["left_out"] = affected.handles

@@ -13,7 +13,7 @@ from pyspark.sql import Column, DataFrame, Observation, SparkSession
 from pyspark.sql import functions as F
 from pyspark.sql import types as T
 
-from pubsub_cluster.base.errors import StoreError
+from pubsub_cluster.base.errors import CallerError, StoreError
 from pubsub_cluster.base.user_warnings import PubSubWarning, warn
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.io.paths import absolute
@@ -33,9 +33,12 @@ REJECT_TYPE = T.StructType(
         T.StructField("first", T.StringType()),
         T.StructField("reason", T.StringType()),
         T.StructField("seen", T.StringType()),
+        T.StructField("id", T.StringType()),
+        T.StructField("owner", T.StringType()),
     ]
 )
-"""``first`` names the first event concerned, by its id or its row in the file."""
+"""``first`` names the first event concerned, by its id or its row in the file. Only an invalid rule has
+an ``id`` and an ``owner``."""
 
 
 def matches(result: DataFrame) -> DataFrame:
@@ -44,7 +47,10 @@ def matches(result: DataFrame) -> DataFrame:
 
 
 def rejects(result: DataFrame) -> DataFrame:
-    """Return what could not be matched, a row per file and reason: ``file, rows, first, reason, seen``."""
+    """Return a row for each file and reason of rejected events, and for each invalid rule.
+
+    The columns are ``file, rows, first, reason, seen``, and an invalid rule's ``id`` and ``owner``.
+    """
     reported = result.where(~_is_match())
     return reported.select(F.from_json("reject", REJECT_TYPE).alias("parsed")).select("parsed.*")
 
@@ -87,6 +93,12 @@ def write_result(result: DataFrame, output: str | Path) -> dict[str, Any]:
 def replace_result(result: DataFrame, output: str | Path) -> dict[str, Any]:
     """Do the work of `write_result`, for a caller that has checked the output."""
     spark = result.sparkSession
+    if "outcome" in map(str.lower, result.columns):
+        raise CallerError(
+            "a kept column has the same name as a column of the result",
+            seen="outcome",
+            remedy='Rename it: keep={"outcome": "its_outcome"}, or --keep outcome=its_outcome',
+        )
     with _replacing(absolute(output), locate_table(output, spark), result) as target:
         totals = _checked_totals(target, _write_outcomes(result, target), output, spark)
     stored = escape_glob(f"{absolute(output)}/outcome=reject")
@@ -209,9 +221,11 @@ def _summary(totals: dict[str, Any], read: Callable[[], DataFrame]) -> dict[str,
     if not totals["rejects"]:
         return {"matches": totals["matches"], "rejected_rows": 0, "rejects": []}
     first = F.min(F.struct("first", "seen")).alias("one")  # `first` is null for a whole file
-    merged = rejects(read()).groupBy("file", "reason").agg(F.sum("rows").alias("rows"), first)
-    rows = merged.select("file", "rows", "one.*", "reason").orderBy("file", "reason")
+    merged = rejects(read()).groupBy("file", "reason", "id", "owner").agg(F.sum("rows").alias("rows"), first)
+    rows = merged.select("file", "rows", "one.*", "reason", "id", "owner").orderBy("file", "id", "reason")
     reported = [row.asDict() for row in rows.limit(REJECTS_REPORTED_MAX).collect()]
+    for of_events in (one for one in reported if one["owner"] is None):
+        del of_events["id"], of_events["owner"]
     count = sum(row["rows"] for row in reported)
     if len(reported) == REJECTS_REPORTED_MAX:
         count = merged.agg(F.sum("rows")).collect()[0][0]

@@ -31,6 +31,7 @@ from pubsub_cluster.pipeline.keyed.settings import keyed_settings
 from pubsub_cluster.pipeline.layers import UNUSED_CLEAR_WHEN
 from pubsub_cluster.pipeline.matching.columns import ID_COLUMN
 from pubsub_cluster.pipeline.matching.feeds import frame_input
+from pubsub_cluster.pipeline.matching.job import plan_job
 from pubsub_cluster.pipeline.matching.kept import kept_names
 from pubsub_cluster.pipeline.micro_batch import BatchMatcher
 from pubsub_cluster.pipeline.outputs import check_outside, inputs_of, with_inputs
@@ -237,12 +238,16 @@ def _check_start(matcher: BatchMatcher, events: DataFrame, files: WatchedFolder 
     if first is not None and matcher.is_plain and first.has_conditions:
         warn(UNUSED_CLEAR_WHEN, PubSubWarning, may_raise=False)
     if files is None and first is not None:
-        matcher.check(frame_input(events, matcher.needs(first), matcher.json, matcher.csv), first, is_new)
+        job = plan_job(
+            first, lambda rules: frame_input(events, matcher.needs(rules), matcher.json, matcher.csv)
+        )
+        matcher.check(job.events, job.rules, is_new)
     elif isinstance(files, WatchedFolder):
         if FILE_NAMES[files.format] == "*":
             check_outside(checkpoint, [files.path])
         elif first is not None and is_new and (existing := files.existing(spark)).files:
-            matcher.check(sampled_input(spark, existing, matcher.needs(first)), first, is_new)
+            job = plan_job(first, lambda rules: sampled_input(spark, existing, matcher.needs(rules)))
+            matcher.check(job.events, job.rules, is_new)
 
 
 def _unused_options(

@@ -12,13 +12,13 @@ import pytest
 pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
 
 from pubsub_cluster import Attribute, Cluster, Engine, Schema
-from pubsub_cluster.pipeline.batch import needs_of
 from pubsub_cluster.pipeline.io.bad_files import BadFile
 from pubsub_cluster.pipeline.io.listing import Listing, listing_of, skipping_bad_files
 from pubsub_cluster.pipeline.io.rejects import Rejects
 from pubsub_cluster.pipeline.matching.documents import with_members
 from pubsub_cluster.pipeline.matching.engine import PartsEngine
 from pubsub_cluster.pipeline.matching.footers import Footers, read_footers
+from pubsub_cluster.pipeline.matching.job import needs_of
 from pubsub_cluster.pipeline.matching.line_slices import read_lines
 from pubsub_cluster.pipeline.matching.needs import Needs, TableColumn
 from pubsub_cluster.pipeline.matching.plan import FileSlice, assign_files

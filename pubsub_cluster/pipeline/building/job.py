@@ -241,7 +241,7 @@ def build_on_driver(
         )
         fragments = [*writer.add(pa.RecordBatch.from_pylist(rows, REFUSED_SCHEMA)), *writer.finish()]
         refused = fragments.pop() if fragments and fragments[-1].kind == REFUSED_DIR else None
-        if refused and (strict or not (fragments or is_delta)):
+        if refused and strict:
             first = pq.read_table(work / refused.file).slice(0, 1).to_pylist()[0]
             place_text = f" in {first['file']}" if first["file"] else ""
             raise CallerError(

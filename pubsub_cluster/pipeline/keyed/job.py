@@ -22,7 +22,6 @@ from pyspark.sql import types as T
 from pubsub_cluster.alerts.keys import Spelling
 from pubsub_cluster.alerts.ordering import zone_of
 from pubsub_cluster.base.errors import CallerError, StoreError
-from pubsub_cluster.pipeline.batch import match_input
 from pubsub_cluster.pipeline.io.positions import column_named
 from pubsub_cluster.pipeline.keyed.event_rows import BUCKET, BYTES, LANE, NUMBERS, PLACE, EventRows
 from pubsub_cluster.pipeline.keyed.migration import OLD_DIR, migrate
@@ -32,6 +31,7 @@ from pubsub_cluster.pipeline.keyed.state import KIND, PARQUET, Run, State, incom
 from pubsub_cluster.pipeline.keyed.task import ALERTS, COUNT, FIGURE, Decider
 from pubsub_cluster.pipeline.layers import Layers
 from pubsub_cluster.pipeline.matching.feeds import EventInput
+from pubsub_cluster.pipeline.matching.job import match_input
 from pubsub_cluster.pipeline.matching.plan import choose_plan
 from pubsub_cluster.pipeline.matching.result_rows import (
     ENTRY_COLUMN,

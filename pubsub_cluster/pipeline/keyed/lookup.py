@@ -27,6 +27,7 @@ from pubsub_cluster.shm.catalogue.rows import is_visible
 from pubsub_cluster.workers.clear_when import compile_condition
 
 CONDITIONS_KEPT = 16_384
+Values = Callable[[int, int], FlatEvent]
 
 
 class Found(NamedTuple):
@@ -53,7 +54,7 @@ class Lookup:
             lambda part, row: encoded_ending(engine.parts[part].catalogue.normal_form(row))
         )
         self._compiled = functools.lru_cache(CONDITIONS_KEPT)(
-            functools.partial(compile_condition, schema=engine.schema, limits=limits)
+            lambda condition, part: compile_condition(condition, engine.parts[part].schema, limits)
         )
 
     def names(self, part: I4, row: I4) -> U8:
@@ -82,38 +83,36 @@ class Lookup:
         found.is_active[(found.status < UNCONDITIONAL) | is_left_out] = False
         return found
 
-    def values_of(self, events: pa.RecordBatch) -> Callable[[int], FlatEvent]:
-        """Return a function that decodes one of some events."""
+    def values_of(self, events: pa.RecordBatch) -> Values:
+        """Return a function that decodes one of some events for the rules of a part."""
 
         @functools.lru_cache(CONDITIONS_KEPT)
-        def values(event: int) -> FlatEvent:
+        def values(part: int, event: int) -> FlatEvent:
             header = msgspec.json.decode(events[HEADER][event].as_py())
             payload = payload_from_documents(header["format"], [events[DOCUMENT][event].as_py()])
-            return next(exact_values(payload.header | header, payload.buffers, [0], self.engine.schema))
+            return next(
+                exact_values(payload.header | header, payload.buffers, [0], self.engine.parts[part].schema)
+            )
 
         return values
 
-    def may_have_gaps(
-        self, rules: Found, chosen: I8, values: Callable[[int], FlatEvent], events: list[int]
-    ) -> bool:
+    def may_have_gaps(self, rules: Found, chosen: I8, values: Values, events: list[int]) -> bool:
         """Return False if some events have a usable value for every threshold of the chosen rules."""
         return any(
-            readings.may_lack(part.catalogue, rules.row[own], map(values, events))
+            readings.may_lack(part.catalogue, rules.row[own], map(functools.partial(values, number), events))
             for number, (part, readings) in enumerate(zip(self.engine.parts, self._readings, strict=True))
             if len(own := chosen[(rules.part[chosen] == number) & rules.is_active[chosen]])
         )
 
-    def answer(
-        self, questions: list[Question], rules: Found, values: Callable[[int], FlatEvent], now: Now
-    ) -> None:
+    def answer(self, questions: list[Question], rules: Found, values: Values, now: Now) -> None:
         """Answer the questions of a decision, whose handles are indices into `rules`."""
-        offsets: dict[tuple[bytes, int, int], int] = {}
+        offsets: dict[tuple[bytes, int, int, int], int] = {}
 
         def first_satisfying(question: Question, condition: bytes) -> int:
-            own = question.key_events
-            if (name := (condition, own[question.start], question.stop)) not in offsets:
-                holds = self._compiled(condition)
-                found = (at for at in range(question.start, question.stop) if holds(values(own[at])))
+            own, part = question.key_events, rules.part.item(handle_of(question.history.rule))
+            if (name := (condition, part, own[question.start], question.stop)) not in offsets:
+                holds = self._compiled(condition, part)
+                found = (at for at in range(question.start, question.stop) if holds(values(part, own[at])))
                 offsets[name] = next(found, -1) - question.start
             return offsets[name]
 

@@ -7,6 +7,7 @@ them without creating a Python object per value.
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any, NamedTuple
 
@@ -23,13 +24,17 @@ from pubsub_cluster.pipeline.matching.events import ID, KEPT, Events, kept_in, t
 from pubsub_cluster.pipeline.matching.flattening import LOST_KEY
 from pubsub_cluster.pipeline.matching.needs import TableColumn
 from pubsub_cluster.pipeline.matching.result_rows import ID_COLUMN as ID_COLUMN
+from pubsub_cluster.pipeline.typed.column_types import Family, ValueType, members_type
 
+CHAR_KEY = "__CHAR_VARCHAR_TYPE_STRING"
+"""Spark gives a CHAR column the type STRING, and keeps its own in the metadata under this key."""
 _OWN = "_own"
 # Other types stay as they are, so that `protocol.batch` alone decides what they mean.
 _PACKED_AS = {
     "byte": "int", "short": "int", "integer": "int", "long": "long", "float": "float", "double": "double",
     "boolean": "boolean", "string": "string",
 }  # fmt: skip
+_VARIANT = re.compile(r"(?:^|[<,:])variant(?:$|[,>])")
 _JSON_OPTIONS = {"timeZone": "UTC", "timestampFormat": "yyyy-MM-dd'T'HH:mm:ss.SSSSSSXXX"}
 
 
@@ -56,10 +61,15 @@ def columns_of(events: DataFrame) -> list[TableColumn]:
     columns = []
     for name in data_columns(events):
         kind = events.schema[name].dataType
-        leaves = list(_leaves(name, kind))
+        types = dict(_types(name, kind))
+        paths = tuple(path for path, one in types.items() if one.family is not Family.OBJECT)
+        # Spark pads a constant for a CHAR column, but not for such a field of a struct.
+        declared = events.schema[name].metadata.get(CHAR_KEY, kind.simpleString())
+        if width := re.fullmatch(r"char\((\d+)\)", declared):
+            types[name] = types[name]._replace(width=int(width[1]))
         label = "long" if isinstance(kind, T.IntegralType) else kind.typeName()
         lost = tuple(events.schema[name].metadata.get(LOST_KEY, ()))
-        columns.append(TableColumn(name, label, tuple(path for path, _ in leaves), lost))
+        columns.append(TableColumn(name, label, paths, lost, tuple(types.items())))
     return columns
 
 
@@ -74,7 +84,7 @@ def pack_columns(
         kind = events.schema[name].dataType
         if kind.typeName() in _PACKED_AS:
             groups.setdefault(_PACKED_AS[kind.typeName()], []).append(name)
-        elif any(leaf == "variant" for _, leaf in _leaves(name, kind)):
+        elif _VARIANT.search(kind.simpleString()):
             single[name] = F.to_json(column_named(name), _JSON_OPTIONS)
             as_json.append(name)
         elif not isinstance(kind, T.NullType):
@@ -110,17 +120,19 @@ def unpack_columns(batch: pa.RecordBatch, packed: ColumnPacking) -> dict[str, An
     return found
 
 
-def _leaves(path: str, kind: T.DataType) -> Iterator[tuple[str, str]]:
-    """Yield the attributes below a column, as `TableColumn.paths`, with the names of their types."""
+def _types(path: str, kind: T.DataType) -> Iterator[tuple[str, ValueType]]:
+    """Yield the attributes and objects in a column, as `ColumnTypes.types`."""
+    if isinstance(kind, T.ArrayType):
+        yield from _types(path, kind.elementType)
+        return
+    collation = getattr(kind, "collation", None) or "UTF8_BINARY"
+    own = ValueType(kind.typeName(), collation="" if collation == "UTF8_BINARY" else collation)
+    yield f"{path}." if own.name == "variant" else path, own
     if isinstance(kind, T.StructType):
         for field in kind.fields:
-            yield from _leaves(f"{path}.{field.name}", field.dataType)
-    elif isinstance(kind, T.ArrayType):
-        yield from _leaves(path, kind.elementType)
+            yield from _types(f"{path}.{field.name}", field.dataType)
     elif isinstance(kind, T.MapType):
-        yield from ((f"{path}.", leaf) for _, leaf in _leaves(path, kind.valueType))
-    else:
-        yield f"{path}." if kind.typeName() == "variant" else path, kind.typeName()
+        yield f"{path}.", members_type(_types(path, kind.valueType))
 
 
 def _split_lists(lists: pa.ListArray, attributes: tuple[str, ...]) -> Mapping[str, Any]:

@@ -208,7 +208,7 @@ class _Part:
     def __init__(
         self, mapped: MappedPart, directory: Directory | None, schema: Schema, follows_events: bool
     ) -> None:
-        self.catalogue, self.directory = mapped.catalogue, directory
+        self.catalogue, self.directory, self.schema = mapped.catalogue, directory, schema
         layout = mapped.layout
         if layout is None:
             layout = build_layout(self.catalogue, self.catalogue.capacity, 0, None, GENERATION)

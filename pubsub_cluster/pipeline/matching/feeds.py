@@ -33,6 +33,7 @@ from pubsub_cluster.pipeline.matching.footers import Footers, read_footers
 from pubsub_cluster.pipeline.matching.kept import kept_types, with_kept
 from pubsub_cluster.pipeline.matching.needs import Needs, TableColumn
 from pubsub_cluster.pipeline.matching.plan import assign_files
+from pubsub_cluster.pipeline.typed.column_types import ColumnTypes, ValueType
 from pubsub_cluster.readers.options import ReadOptions
 
 ROUTES = ("auto", "spark")
@@ -91,7 +92,10 @@ class EventInput(NamedTuple):
         found = list(self.notes)
         if names := self.without_column:
             shown = ", ".join(names[:_NAMES_SHOWN_MAX])
-            found.append(f"{len(names):,} attribute(s) of the subscriptions have no column: {shown}")
+            found.append(
+                f"{len(names):,} attribute(s) of the subscriptions have no column: {shown}. "
+                "`check_rules` names the rules"
+            )
         if self.columns and (names := self.needs.not_droppable(self.columns)):
             found.append(f"`drop` (--drop) names no column or field of the input: {', '.join(names)}")
         return found
@@ -108,6 +112,14 @@ class EventInput(NamedTuple):
     def without_column(self) -> list[str]:
         """The subscriptions' attributes that are missing in every event."""
         return [] if self.columns is None else self.needs.without_column(self.columns)
+
+    @property
+    def types(self) -> ColumnTypes | None:
+        """The types of the attributes; None for JSON documents and CSV files."""
+        types = [
+            one for column in self.columns or () if column.name not in self.needs.drop for one in column.types
+        ]
+        return session_types(types, self.feeds[0].frame.sparkSession) if types else None
 
     def check_columns(self) -> None:
         """Raise `CallerError` if the table and the subscriptions have no attribute in common."""
@@ -134,6 +146,12 @@ class EventInput(NamedTuple):
         }
 
 
+def session_types(types: Iterable[tuple[str, ValueType]], spark: SparkSession) -> ColumnTypes:
+    """Return some types with the session's settings."""
+    is_case_sensitive = str(spark.conf.get("spark.sql.caseSensitive")).lower() == "true"
+    return ColumnTypes.of(types, str(spark.conf.get("spark.sql.session.timeZone")), not is_case_sensitive)
+
+
 def frame_input(
     events: DataFrame, needs: Needs, json: str | None = None, csv: ReadOptions | None = None
 ) -> EventInput:
@@ -153,6 +171,7 @@ def frame_input(
     else:
         ids = F.monotonically_increasing_id()
     made = [one.name for one in events.schema if json and one.metadata.get(TRANSPORT_KEY) == one.name]
+    needs.keep_all_of(column.name for column in columns if column.name not in made)
     types = kept_types([events.drop(*made)], needs.keep, has_documents=json is not None)
     events = with_kept(events, types).withColumn(ID, ids)
     if json is None:
@@ -183,6 +202,10 @@ def listed_input(
     csv, notes = csv or ReadOptions(), list[str]()
     values = _value_options(needs, csv)
     may_be_direct = route == "auto" and not options and values is None
+    if "*" in needs.keep and listing.format == "ndjson":
+        raise CallerError(
+            "JSON events have no fixed columns for `keep` to take", seen="*", remedy="Name the members."
+        )
     if needs.keep and listing.format != "ndjson":  # only Spark knows the types that the columns have for it
         may_be_direct = False
     footers = read_footers(listing, needs) if may_be_direct else "the options ask for it"
@@ -243,6 +266,7 @@ def _table_input(frames: list[DataFrame], needs: Needs) -> EventInput:
     id_type = _id_type(columns, needs)
     if needs.event_id is not None:
         frames = [frame.withColumn(ID, _ids(frame, needs)) for frame in frames]
+    needs.keep_all_of(_names(columns))
     types = kept_types(frames, needs.keep, has_documents=needs.id_kind is not None)
     feeds = [_table_feed(with_kept(frame, types), needs) for frame in frames]
     return EventInput(feeds, id_type, needs, columns, kept_types=types)
@@ -262,6 +286,8 @@ def _ndjson_input(frames: list[DataFrame], needs: Needs, values: ReadOptions | N
 
 def _csv_input(frames: list[DataFrame], listing: Listing, needs: Needs, options: ReadOptions) -> EventInput:
     name, texts = needs.event_id, tuple(options.text_columns)
+    if "*" in needs.keep:
+        needs.keep_all_of(survey_csv(frames, options).columns)
     for one in filter(None, [name, *needs.keep]):
         if one not in needs.attributes and needs.schema.get(one) is None:
             texts += (one,)  # a value such as 1e5 or 1.10 must stay as it is written

@@ -27,12 +27,19 @@ from pubsub_cluster.pipeline.matching.slices import (
     pack_tasks,
     raise_unless_damage,
 )
+from pubsub_cluster.pipeline.typed.column_types import ValueType, members_type
+from pubsub_cluster.readers.formats.tables import int96_types
 from pubsub_cluster.readers.partitions import partition_types, partition_value
 
 _SPARK_KEY = b"org.apache.spark."
 _SCHEMA_KEY = _SPARK_KEY + b"sql.parquet.row.metadata"
 _READ_DIFFERENTLY = ("binary", "large_binary", "duration", "extension")
 """Types whose meaning depends on Spark's settings or on metadata that only Arrow reads."""
+_SPARK_TYPES = (
+    (r"u?int\d", "long"), ("halffloat", "float"), ("decimal", "decimal"), ("(large_)?string", "string"),
+    ("bool", "boolean"), ("date", "date"), ("timestamp.*tz=", "timestamp"), ("timestamp", "timestamp_ntz"),
+    ("struct", "struct"), ("map", "map"), ("null", "void"),
+)  # fmt: skip
 
 
 class Footers(NamedTuple):
@@ -68,7 +75,9 @@ def read_footers(listing: Listing, needs: Needs) -> Footers | str:
     if not all(map(os.path.isfile, listing.files)):
         return "only Spark has access to this storage"
     types = partition_types(listing.files.values(), needs.schema)
-    columns = dict.fromkeys(TableColumn(name, kind, (name,)) for name, kind in types.items())
+    columns = dict.fromkeys(
+        TableColumn(name, kind, (name,), types=((name, ValueType(kind)),)) for name, kind in types.items()
+    )
     if any(column.kind == "timestamp" and (is_text or needs.keeps(column)) for column in columns):
         return "a partition column is in Spark's time zone"
     sizes = {path: os.path.getsize(path) for path in listing.files}
@@ -83,13 +92,15 @@ def read_footers(listing: Listing, needs: Needs) -> Footers | str:
                     continue
                 if reason := _needs_spark(file, metadata, needs):
                     return f"{path} has {reason}"
+                zoned = int96_types(file)
         except READ_ERRORS as error:
             raise_unless_damage(error)
             bad.append(BadFile(path, str(error)))
             continue
         previous = schema, metadata
         lost = _lost(metadata.get(_SCHEMA_KEY, b""))
-        columns |= dict.fromkeys(_described(one)._replace(lost=lost.get(one.name, ())) for one in schema)
+        fields = (one.with_type(zoned.get(one.name, one.type)) for one in schema)
+        columns |= dict.fromkeys(_described(one)._replace(lost=lost.get(one.name, ())) for one in fields)
     if needs.id_kind is None:
         listing.without(bad).check_readable()
     return Footers(sizes, list(columns), types)
@@ -98,6 +109,8 @@ def read_footers(listing: Listing, needs: Needs) -> Footers | str:
 def _needs_spark(file: pq.ParquetFile, metadata: dict[bytes, bytes], needs: Needs) -> str:
     if re.search(rb'ype":"(variant|interval|udt)', metadata.get(_SCHEMA_KEY, b"")):
         return "a VARIANT, interval or user-defined column"
+    if re.search(rb'STRING":"char\(|"__COLLATIONS"', metadata.get(_SCHEMA_KEY, b"")):
+        return "a CHAR column or a collation"
     # Without the kind, because Spark's settings can make text of a binary column.
     kept = [field for field in file.schema_arrow if needs.keeps(_described(field)._replace(kind=""))]
     leaves = [kind for field in kept for _, kind in _leaves(field.name, field.type)]
@@ -119,7 +132,22 @@ def _described(field: pa.Field) -> TableColumn:
     names = {"large_string": "string", "string_view": "string", "null": "void"}
     kind = "long" if pa.types.is_integer(plain) else names.get(str(plain), str(plain))
     leaves = list(_leaves(field.name, field.type))
-    return TableColumn(field.name, kind, tuple(path for path, _ in leaves))
+    types = tuple(_types(field.name, field.type))
+    return TableColumn(field.name, kind, tuple(path for path, _ in leaves), types=types)
+
+
+def _types(path: str, kind: pa.DataType) -> Iterator[tuple[str, ValueType]]:
+    """Yield the attributes and objects in a column, with the types that Spark would give them."""
+    if hasattr(kind, "value_type") and not pa.types.is_map(kind):  # any list, or a dictionary
+        yield from _types(path, kind.value_type)
+        return
+    name = next((name for pattern, name in _SPARK_TYPES if re.match(pattern, str(kind))), str(kind))
+    yield path, ValueType(name)
+    if pa.types.is_struct(kind):
+        for field in kind:
+            yield from _types(f"{path}.{field.name}", field.type)
+    elif pa.types.is_map(kind):
+        yield f"{path}.", members_type(_types(path, kind.item_type))
 
 
 def _leaves(path: str, kind: pa.DataType) -> Iterator[tuple[str, pa.DataType]]:

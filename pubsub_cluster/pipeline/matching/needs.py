@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
+from pubsub_cluster.pipeline.typed.column_types import ValueType
 
 # Kinds of column, by Spark's and Arrow's names, in which a rule on any attribute can find nothing.
 _WITHOUT_TEXT = frozenset(
@@ -25,12 +26,15 @@ class TableColumn(NamedTuple):
         The attributes that it can hold. One that ends in a dot stands for anything below it, as in a map.
     lost : tuple of str
         What `prepare events` has flattened away (`pipeline.matching.flattening`).
+    types : tuple of (str, ValueType)
+        As in `ColumnTypes`; empty if its cells have no type, as in a CSV file.
     """
 
     name: str
     kind: str
     paths: tuple[str, ...]
     lost: tuple[str, ...] = ()
+    types: tuple[tuple[str, ValueType], ...] = ()
 
 
 class Needs:
@@ -69,13 +73,23 @@ class Needs:
         self.attributes = frozenset(attributes)
         self.schema, self.everything, self.event_id = schema, everything, event_id
         self.id_kind, self.any_attribute = id_kind, any_attribute
-        self.keep = dict(keep or {})
-        if event_id is not None and self.keep.get(event_id) == "event_id":  # the result has it already
-            del self.keep[event_id]
+        self.keep = self._without_id(keep or {})
         self._named, self._declared = _Names(self.attributes), _Names(schema.names)
         self.drop = {drop} if isinstance(drop, str) else set(drop)
         if schema.closed and event_id is not None and event_id not in {*self.attributes, *schema.names}:
             self.drop.add(event_id)
+
+    def keep_all_of(self, names: Iterable[str]) -> None:
+        """Replace a star in `keep` by the input's columns. Those that `keep` names may be renamed."""
+        if self.keep.pop("*", None) is not None:
+            every = {name: name for name in names if name not in self.drop}
+            self.keep = self._without_id(every | self.keep)
+
+    def _without_id(self, keep: Mapping[str, str]) -> dict[str, str]:
+        """The result has the id column already."""
+        return {
+            source: name for source, name in keep.items() if (source, name) != (self.event_id, "event_id")
+        }
 
     def keeps(self, column: TableColumn) -> bool:
         """Return whether to read a column. It is read whole, since operators may test its structure."""

@@ -13,11 +13,10 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.pipeline.layers import Layers
 from pubsub_cluster.pipeline.spark.features import is_connect
-from pubsub_cluster.pipeline.storage.files import local_copy, locate
-from pubsub_cluster.shm.files.layout_folder import LayoutGeneration, map_changes, map_part
+from pubsub_cluster.pipeline.storage.layouts import stored_changes
+from pubsub_cluster.shm.files.layout_folder import LayoutGeneration, map_part
 
 if TYPE_CHECKING:
     from pyspark import Broadcast
@@ -65,17 +64,9 @@ def read_metadata(rules: Layers, spark: SparkSession) -> tuple[RuleMetadata | Se
 
 
 def _read(generation: LayoutGeneration, spark: SparkSession) -> RuleMetadata:
-    if generation.subscriptions and not generation.changes:
-        raise StoreError(
-            "the layout has no change files, which hold the metadata",
-            seen=generation.location,
-            remedy="Build it again: pubsub-cluster pipeline build",
-        )
     by_id: dict[str, bytes] = {}
-    for one in generation.changes:
-        local = generation.folder / one.file  # a copy of a remote generation has only the parts
-        with local_copy(local if local.exists() else locate(generation.location, spark) / one.file) as path:
-            by_id |= map_changes(path).details.metadata.joined()
+    for file in stored_changes(generation, spark):
+        by_id |= file.details.metadata.joined()
     names = pa.array(list(by_id), pa.large_string())
     handles, positions = [np.zeros(0, np.int64)], [np.zeros(0, np.int32)]
     for path in generation.paths if by_id else ():

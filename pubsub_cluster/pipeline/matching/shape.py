@@ -28,7 +28,7 @@ from pubsub_cluster.pipeline.matching.rule_metadata import read_metadata
 from pubsub_cluster.pipeline.spark.features import arrow_type
 from pubsub_cluster.protocol.envelopes import check_envelope
 
-_ADDED_BY_WRITERS = ("outcome", "batch_id", "generation")
+_ADDED_BY_STREAMS = ("outcome", "batch_id", "generation")
 
 
 class Shape(NamedTuple):
@@ -70,7 +70,11 @@ class Shape(NamedTuple):
             fields += [T.StructField(name, T.StringType()) for name in (KEY_COLUMN, STATE_COLUMN)]
             fields.append(T.StructField(SEQUENCE_COLUMN, T.LongType()))
         for source, name in events.needs.keep.items():
-            taken = {*(field.name.lower() for field in fields), REJECT_COLUMN, *_ADDED_BY_WRITERS}
+            taken = {
+                *(field.name.lower() for field in fields),
+                REJECT_COLUMN,
+                *_ADDED_BY_STREAMS * self.tally,
+            }
             if name.lower() in taken:
                 raise CallerError(
                     "a kept column has the same name as a column of the result",

@@ -8,30 +8,33 @@ import tempfile
 import threading
 import uuid
 from pathlib import Path
+from typing import Any
 
 from pyspark.sql import SparkSession
 
 from pubsub_cluster.base.user_warnings import PubSubWarning, SubscriptionWarning, warn
 from pubsub_cluster.pipeline.building.job import build_on_driver
+from pubsub_cluster.pipeline.rule_files import Rules
 from pubsub_cluster.pipeline.rules.sources import RuleSource, is_layout, read_rules, source_of, version_of
 from pubsub_cluster.pipeline.storage.cache import HOLD_FILE
 from pubsub_cluster.pipeline.storage.layouts import open_layout
 from pubsub_cluster.shm.files.layout_folder import LayoutGeneration
 
+PRIVATE_FACT = "is_private"
 _built: dict[str, LayoutGeneration] = {}
 _lock = threading.Lock()
 
 
-def open_rules(rules: RuleSource, spark: SparkSession | None) -> LayoutGeneration:
+def open_rules(rules: RuleSource, spark: SparkSession | None, warns: bool = True) -> LayoutGeneration:
     """Return the active generation of a layout folder, or build one from other rules as they are now.
 
     The driver builds it in a temporary folder. A DataFrame may run at any time, so the folder stays until the
-    process ends; equal rules share one.
+    process ends; equal rules share one. Invalid rules are among its `problems.refused_rows`.
 
     Raises
     ------
     CallerError
-        A rule is invalid, or there are no rules at the path.
+        There are no rules at the path.
     StoreError, ClusterError
         The source is missing, damaged or cannot be reached.
     """
@@ -43,14 +46,22 @@ def open_rules(rules: RuleSource, spark: SparkSession | None) -> LayoutGeneratio
     content = version_of(found, spark)
     with _lock:
         if content not in _built or not all(map(Path.exists, _built[content].paths)):
-            root = Path(_scratch().name, uuid.uuid4().hex)  # its name is the key in the executors' caches
-            made, findings = build_on_driver(found, root)
-            (root / HOLD_FILE).touch()
-            # A generation with an origin is a private copy, which `select_parts` sends to the executors.
-            _built[content] = made._replace(origin=str(made.folder))
-            for text in () if isinstance(rules, list | tuple) else findings:  # a list's engine has warned
+            _built[content], findings = build_private(found, {PRIVATE_FACT: True})
+            has_warned = isinstance(rules, list | tuple)  # their engine has
+            for text in findings if warns and not has_warned else ():
                 warn(text, SubscriptionWarning)
         return _built[content]
+
+
+def build_private(
+    rules: Rules, facts: dict[str, Any], is_delta: bool = False
+) -> tuple[LayoutGeneration, list[str]]:
+    """Do `build_on_driver` in a temporary folder that stays until the process ends."""
+    root = Path(_scratch().name, uuid.uuid4().hex)  # its name is the key in the executors' caches
+    made, findings = build_on_driver(rules, root, facts, strict=False, is_delta=is_delta)
+    (root / HOLD_FILE).touch()
+    # A generation with an origin is a private copy, which `select_parts` sends to the executors.
+    return made._replace(origin=str(made.folder)), findings
 
 
 @functools.cache

@@ -19,6 +19,7 @@ from pubsub_cluster.base.errors import CallerError, ForbiddenError, PubSubError,
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.client.client import Client
 from pubsub_cluster.embedded.engine import PRIVATE_ROWS_MAX, Engine
+from pubsub_cluster.language.record import standard_item
 from pubsub_cluster.pipeline.building.fragments import REMOVED_CODE
 from pubsub_cluster.pipeline.building.job import standard_rows
 from pubsub_cluster.pipeline.building.subscription_rows import (
@@ -89,15 +90,14 @@ def source_of(rules: RuleSource) -> Followed:
     if isinstance(rules, DataFrame) or hasattr(type(rules), "sparkSession"):  # Connect, before Spark 4
         return _frame_rules(rules)  # type: ignore[arg-type]
     if isinstance(rules, list | tuple):
-        rules = _engine_of(rules)
+        return _list_rules(rules)
     if not isinstance(rules, Engine):
         raise CallerError(
             "this is not a source of rules",
             seen=type(rules).__name__,
             limit="a path, a Spark DataFrame, a list, an Engine, a RuleTable or a RunningCluster",
         )
-    state = Engine.__getstate__(rules)
-    return saved_rules(state["facts"], state["groups"])
+    return _engine_rules(rules)
 
 
 def read_rules(source: Followed, spark: SparkSession | None) -> Rules:
@@ -228,18 +228,29 @@ def with_ids(rows: list[dict[str, Any]]) -> list[dict[str, Any]]:
     return rows
 
 
-def _engine_of(items: Sequence[Any]) -> Engine:
+def _engine_rules(engine: Engine) -> Rules:
+    state = Engine.__getstate__(engine)
+    return saved_rules(state["facts"], state["groups"])
+
+
+def _list_rules(items: Sequence[Any]) -> Rules:
     """Subscribe a list, so that ids, handles and errors are those of an engine."""
     engine = Engine(rows_max=max(PRIVATE_ROWS_MAX, len(items)), sampling=False)
     whole = [item if isinstance(item, Mapping) else {"expr": item} for item in items]
-    results = engine.subscribe_many(whole, strict=False)
-    for at, result in enumerate(results):
-        if isinstance(result, PubSubError):
-            raise CallerError(
-                f"the rule at index {at} is invalid: {str(result).rstrip('.')}",
-                seen=whole[at].get("id") or whole[at].get("expr"),
-            ) from result
-    return engine
+    results = zip(whole, engine.subscribe_many(whole, strict=False), strict=True)
+    refused = [_refused_item(item, error) for item, error in results if isinstance(error, PubSubError)]
+    rules = _engine_rules(engine)
+    return rules._replace(rows=rules.rows + refused)
+
+
+def _refused_item(item: Mapping[str, Any], error: PubSubError) -> dict[str, Any]:
+    """Return the row of an invalid item. One without an id is known by its expression."""
+    row: dict[str, Any] = {}
+    with suppress(CallerError, KeyError, TypeError):  # the events' columns may yet make such a rule valid
+        row = row_of_line(msgspec.json.encode(standard_item(item)))
+    name = item.get("expr") if item.get("id") is None else item["id"]
+    owner = None if item.get("owner") is None else str(item["owner"])
+    return row | {"id": str(name), "owner": owner, "error": str(error), "code": error.code}
 
 
 def _cluster_rules(cluster: RunningCluster) -> Rules:

@@ -11,7 +11,7 @@ import os
 import shutil
 import threading
 from collections import OrderedDict
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -24,13 +24,13 @@ from pubsub_cluster.pipeline.directory import directory_columns
 from pubsub_cluster.pipeline.layers import LAYER_FACT, Layers
 from pubsub_cluster.pipeline.spark.features import is_connect, is_local
 from pubsub_cluster.pipeline.storage.cache import HOLD_FILE, cache_entry, fetch
-from pubsub_cluster.pipeline.storage.files import Location, load_json, locate
+from pubsub_cluster.pipeline.storage.files import Location, load_json, local_copy, locate
 from pubsub_cluster.pipeline.storage.remote import RemotePath
 from pubsub_cluster.pipeline.storage.shipping import Selection, Shipment, ship
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.shm.files import layout_folder
 from pubsub_cluster.shm.files.holds import hold
-from pubsub_cluster.shm.files.layout_folder import MANIFEST_FILE, LayoutGeneration, open_folder
+from pubsub_cluster.shm.files.layout_folder import MANIFEST_FILE, LayoutGeneration, MappedChanges, open_folder
 from pubsub_cluster.tuner.builder import build_layout
 
 if TYPE_CHECKING:
@@ -108,6 +108,20 @@ def select_layers(spark: SparkSession, rules: Layers, bundles: Sequence[tuple[in
     deltas = tuple(zip(wholes, rules.handle_offsets[1:], strict=True))
     selections = enumerate(select_parts(spark, base, bundles))
     return [one._replace(deltas=deltas, matches_deltas=not at) for at, one in selections]
+
+
+def stored_changes(generation: LayoutGeneration, spark: SparkSession | None) -> Iterator[MappedChanges]:
+    """Yield a generation's change files, which have the rules as they were written; raises `StoreError`."""
+    if generation.subscriptions and not generation.changes:
+        raise StoreError(
+            "the layout has no change files, which hold the rules' texts and metadata",
+            seen=generation.location,
+            remedy="Build it again: pubsub-cluster pipeline build",
+        )
+    for one in generation.changes:
+        local = generation.folder / one.file  # a copy of a remote generation has only the parts
+        with local_copy(local if local.exists() else locate(generation.location, spark) / one.file) as path:
+            yield layout_folder.map_changes(path)
 
 
 def release(layer: LayoutGeneration) -> None:

@@ -1,0 +1,316 @@
+"""Rewrites one rule for the typed columns of a table, or says why it cannot fit them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from dataclasses import replace
+from datetime import tzinfo
+from typing import Any, Final
+
+from pubsub_cluster.base.errors import DomainError
+from pubsub_cluster.language.expression import (
+    ELEMENT,
+    TEXT_OPERATORS,
+    WORD_OPERATORS,
+    And,
+    Arithmetic,
+    Atom,
+    Comparison,
+    Expression,
+    Is,
+    Not,
+    Operator,
+    Or,
+    Path,
+    Quantified,
+    Reference,
+    Term,
+    full_name,
+    point_references,
+    references,
+    relative,
+    with_constants,
+)
+from pubsub_cluster.language.instants import has_time, instant_of
+from pubsub_cluster.language.lint.mismatches import constants_of
+from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
+from pubsub_cluster.language.syntax.mistakes import MISREAD_EPOCH_US
+from pubsub_cluster.language.syntax.text_lexer import cited
+from pubsub_cluster.pipeline.typed.column_types import TIMES, UNTYPED, ColumnTypes, Family, ValueType
+from pubsub_cluster.pipeline.typed.times import DAY_US, time_constant
+
+_TYPED_TIME: Final = re.compile(r"""TIMESTAMP\s*\\?['"]([^'"\\]*)""", re.IGNORECASE)
+_SQL_DIALECT: Final = re.compile(r'"dialect"\s*:\s*"(?:sql|servicebus)"')
+_CONSTANT_FAMILIES: Final = {bool: Family.BOOLEAN, int: Family.NUMBER, float: Family.NUMBER, str: Family.TEXT}
+_IGNORE_COLLATION: Final = frozenset({*WORD_OPERATORS, Operator.IN_NETWORK})
+_REMEDIES: Final = {
+    Family.NUMBER: "Compare it with a number, without quotes.",
+    Family.TEXT: "Put the constant in quotes, or write NUMBER(name) to read the text as a number.",
+    Family.BOOLEAN: "Compare it with TRUE or FALSE, without quotes.",
+    Family.OBJECT: "Name one of its fields.",
+    Family.BINARY: "Rules cannot read binary data. Convert the column, for example with hex().",
+    **dict.fromkeys(TIMES, "Compare it with a date or time, such as '2026-01-31' or '2026-01-31 09:30:00'."),
+}
+
+
+class Misfit(DomainError):
+    """A rule cannot apply to a column of this type."""
+
+
+class Binder:
+    """Binds the expression and the `clear_when` of one rule. What `schema` declares is left as it is.
+
+    Attributes
+    ----------
+    declarations : dict of str to Attribute or None
+        How the rewritten rule needs the attributes that may hold times to be declared; None for not at all.
+    """
+
+    def __init__(self, columns: ColumnTypes, schema: Schema) -> None:
+        self._columns, self._schema = columns, schema
+        self.declarations: dict[str, Attribute | None] = {}
+        self._as_times: set[str] = set()
+        self._written = ""
+
+    def bind(self, expression: Expression, written: bytes = b"") -> Expression:
+        """Return the rewritten tree, or raise `Misfit`. `written` is the expression as it is stored."""
+        self._written = written.decode()
+        bound = self._node(expression, None)
+        self.declarations |= dict.fromkeys(self._as_times)
+        return bound
+
+    def _node(self, node: Expression, scope: str | None) -> Expression:
+        if isinstance(node, Atom):
+            return self._atom(node, scope)
+        if isinstance(node, Not):
+            return Not(self._node(node.child, scope))
+        if isinstance(node, And):
+            return And(tuple([self._node(child, scope) for child in node.children]))
+        if isinstance(node, Or):
+            return Or(tuple(self._alternatives(node.children, scope)))
+        if isinstance(node, Comparison):
+            return self._comparison(node, scope)
+        if isinstance(node, Is | Quantified):
+            path, name, kind = self._column(node.path, scope)
+            if isinstance(node, Is):
+                return replace(node, path=path)
+            if kind.family in TIMES and scope is None and name.find(".") < 0:
+                self._declare_time(name, kind)  # undeclared, a time column has two values
+            return replace(node, path=path, condition=self._node(node.condition, name))
+        point = [self._reference(one, scope, len(node.point) == 2)[0].path for one in point_references(node)]
+        return replace(node, point=tuple(point))
+
+    def _alternatives(self, nodes: Iterable[Expression], scope: str | None) -> list[Expression]:
+        """Bind the operands of an OR. Sigma and searches try a value in several types, of which one fits."""
+        bound: list[Expression] = []
+        misfits: list[tuple[Atom, Misfit]] = []
+        fitting: list[Atom] = []
+        for node in nodes:
+            try:
+                bound.append(self._node(node, scope))
+            except Misfit as misfit:
+                if not isinstance(node, Atom):
+                    raise
+                bound.append(node)
+                misfits.append((node, misfit))
+            else:
+                fitting += [node] if isinstance(node, Atom) else []
+        for atom, error in misfits:
+            if not any(_is_twin(atom, other) for other in fitting):
+                raise error
+        return bound
+
+    def _column(self, path: Path, scope: str | None) -> tuple[Path, str, ValueType]:
+        """Return a path as the table spells it, the attribute's full name, and its type."""
+        if self._schema.get(name := full_name(path, scope)) is not None:
+            return path, name, UNTYPED
+        name, kind = self._columns.find(name)
+        if kind is None:
+            return path, name, UNTYPED
+        if kind.family is Family.BINARY:
+            raise _misfit(name, kind, "a rule names it")
+        steps, parts = list(relative(path, scope)), name.split(".")
+        for at in reversed(range(len(steps))):
+            if isinstance(step := steps[at], str):
+                steps[at] = ".".join(parts[(start := -1 - step.count(".")) :])
+                del parts[start:]
+        if steps == list(relative(path, scope)):
+            return path, name, kind
+        return (*[ELEMENT] * isinstance(steps[0], int), *steps), name, kind
+
+    def _atom(self, atom: Atom, scope: str | None) -> Atom:
+        if atom.attribute is None:
+            return atom
+        [attribute], name, kind = self._column((atom.attribute,), scope)
+        if attribute != atom.attribute:
+            atom = replace(atom, attribute=str(attribute))
+        if atom.other is not None:
+            [other], other_name, other_kind = self._column((atom.other,), scope)
+            self._pair(name, kind, other_name, other_kind, atom.ignore_case)
+            return replace(atom, other=str(other))
+        if kind.family is None or atom.operator in (Operator.EXISTS, Operator.NOT_EXISTS):
+            return atom
+        reads_text = atom.operator in TEXT_OPERATORS or atom.ignore_case or atom.ignore_accents
+        if kind.family in TIMES:
+            self.declarations.setdefault(name, None)
+            if not reads_text:
+                return _converted(atom, lambda constant: self._time(constant, name, kind))
+            # These read the ISO text, which for a timestamp is not the text that Spark's LIKE reads.
+            if kind.family is Family.DATE or not _SQL_DIALECT.search(self._written):
+                return atom
+        if reads_text and kind.family is not Family.TEXT:
+            raise _misfit(name, kind, f"`{atom.operator}` needs text here")
+        constants = constants_of(atom)
+        spellings = {_spelling(one) for one in constants if _CONSTANT_FAMILIES[type(one)] is kind.family}
+        for constant in constants:
+            if _spelling(constant) not in spellings:
+                raise _misfit(name, kind, f"is compared with {_shown(constant)}")
+        return self._on_text(atom, name, kind) if kind.family is Family.TEXT else atom
+
+    def _on_text(self, atom: Atom, name: str, kind: ValueType) -> Atom:
+        if not atom.ignore_case and atom.operator not in _IGNORE_COLLATION:
+            _check_collation(name, kind)
+        if atom.operator in TEXT_OPERATORS:
+            return atom
+        if has_time(atom) and not (atom.ignore_case or atom.ignore_accents):
+            if all(map(self._is_cast, constants_of(atom))):
+                self.declarations[name] = Attribute(name, DomainKind.STRING)
+            else:
+                self._as_times.add(name)
+        if not kind.width:
+            return atom
+        return _converted(atom, lambda one: one.rstrip(" ").ljust(kind.width) if type(one) is str else one)
+
+    def _time(self, constant: Any, name: str, kind: ValueType) -> Any:
+        assert kind.family is not None
+        if type(constant) is str:
+            if found := time_constant(constant, kind.family, self._zone(name), self._is_cast(constant)):
+                return found
+        elif type(constant) is int:  # microseconds, unless it looks like seconds or 20260131
+            is_time = (
+                constant % DAY_US == 0 if kind.family is Family.DATE else constant not in MISREAD_EPOCH_US
+            )
+            if is_time:
+                self._declare_time(name, kind)
+                return constant
+        raise _misfit(name, kind, f"is compared with {_shown(constant)}")
+
+    def _is_cast(self, constant: Any) -> bool:
+        """Return whether Spark would take a constant for a string. In JSON, a time has no other spelling."""
+        typed = map(instant_of, _TYPED_TIME.findall(self._written))
+        return self._is_sql() and instant_of(constant) not in set(typed) - {None}
+
+    def _is_sql(self) -> bool:
+        return self._written.startswith('"') or bool(_SQL_DIALECT.search(self._written))
+
+    def _pair(self, name: str, kind: ValueType, other: str, other_kind: ValueType, is_folded: bool) -> None:
+        """Check a comparison of two attributes."""
+        families, both = {kind.family, other_kind.family}, ((name, kind), (other, other_kind))
+        if None in families:
+            return
+        if families <= TIMES:
+            for one, its_kind in both:
+                self.declarations.setdefault(one, None)
+                if len(families) > 1 and Family.INSTANT in families and self._columns.zone != "UTC":
+                    self._declare_time(one, its_kind, self._columns.zone)
+            return
+        widths = {kind.width, other_kind.width} - {0}
+        if len(families) > 1 or len(widths) > 1 or Family.OBJECT in families:
+            what = f"is compared with the column {cited(other)} of type {other_kind}"
+            raise _misfit(name, kind, what, "Cast one of them in the DataFrame.")
+        for one, its_kind in both if kind.family is Family.TEXT else ():
+            if not is_folded:
+                _check_collation(one, its_kind)
+            if self._is_sql():
+                self.declarations[one] = Attribute(one, DomainKind.STRING)
+
+    def _comparison(self, node: Comparison, scope: str | None) -> Comparison:
+        read = list(references(node.left, node.right))
+        is_pair = read == [node.left, node.right] and not any(one.as_number for one in read)
+        found = {one: self._reference(one, scope, not is_pair) for one in read}
+        if is_pair:
+            self._pair(*found[read[0]][1:], *found[read[1]][1:], False)
+        times = {name: kind for _, name, kind in found.values() if kind.family in TIMES}
+        for name, kind in times.items():
+            if not is_pair and len({one.family for one in times.values()}) > 1:
+                what = "is in arithmetic with another type of time"
+                raise _misfit(name, kind, what, "Cast one of them in the DataFrame.")
+            if not is_pair or self.declarations.get(name) is None:
+                self._declare_time(name, kind)
+
+        def term(one: Term) -> Term:
+            if isinstance(one, Arithmetic):
+                return Arithmetic(one.operator, term(one.left), term(one.right))
+            if not isinstance(one, Reference):
+                return one
+            reference, _, kind = found[one]
+            # As in Spark SQL, `day + 1` is the next day.
+            return (
+                Arithmetic("/", reference, DAY_US)
+                if kind.family is Family.DATE and not is_pair
+                else reference
+            )
+
+        return replace(node, left=term(node.left), right=term(node.right))
+
+    def _reference(
+        self, one: Reference, scope: str | None, is_number: bool
+    ) -> tuple[Reference, str, ValueType]:
+        path, name, kind = self._column(one.path, scope)
+        is_readable = kind.family in (None, Family.NUMBER, *TIMES) or (
+            kind.family is Family.TEXT and one.as_number
+        )
+        if is_number and not is_readable:
+            remedy = "NUMBER(name) reads a number from text." if kind.family is Family.TEXT else None
+            raise _misfit(name, kind, "a number is needed", remedy)
+        return Reference(path, one.as_number), name, kind
+
+    def _declare_time(self, name: str, kind: ValueType, zone: str | None = None) -> None:
+        wanted = Attribute(name, DomainKind.TIMESTAMP, zone=None if kind.family is Family.INSTANT else zone)
+        if (self.declarations.get(name) or wanted) != wanted:
+            what = "is used both as a number and in the session's time zone"
+            raise _misfit(name, kind, what, "Cast it to TIMESTAMP in the DataFrame.")
+        self.declarations[name] = wanted
+
+    def _zone(self, name: str) -> tzinfo:
+        return Attribute(name, DomainKind.TIMESTAMP, zone=self._columns.zone).time_zone
+
+
+def _misfit(name: str, kind: ValueType, what: str, remedy: str | None = None) -> Misfit:
+    assert kind.family is not None
+    condition = f"the column {cited(name)} has the type {kind}, but {what}"
+    return Misfit(condition, remedy=remedy or _REMEDIES[kind.family], attribute=name)
+
+
+def _check_collation(name: str, kind: ValueType) -> None:
+    if kind.collation:
+        remedy = "Write IGNORE CASE in the rule, or give the column the collation UTF8_BINARY."
+        raise _misfit(name, kind, "rules do not support that collation", remedy)
+
+
+def _converted(atom: Atom, convert: Any) -> Atom:
+    def each(one: Any) -> Any:
+        return None if one is None else tuple(map(convert, one)) if type(one) is tuple else convert(one)
+
+    return with_constants(atom, each(atom.value), each(atom.lo), each(atom.hi))
+
+
+def _is_twin(misfit: Atom, other: Atom) -> bool:
+    """Return whether another atom looks for the same values, in another type or in another searched field."""
+    if misfit.attribute != other.attribute and misfit.operator not in WORD_OPERATORS:
+        return False
+    if Operator.MATCHES in (misfit.operator, other.operator):  # Sigma compares digits by a pattern
+        return {int, float} & set(map(type, (misfit.value, other.value))) != set()
+    spellings = set(map(_spelling, constants_of(misfit)))
+    return bool(spellings) and spellings <= set(map(_spelling, constants_of(other)))
+
+
+def _spelling(constant: Any) -> str:
+    return str(constant).lower()
+
+
+def _shown(constant: Any) -> str:
+    if type(constant) is str:
+        return f"the text {cited(constant)}"
+    return str(constant).upper() if type(constant) is bool else f"the number {constant}"

@@ -1,0 +1,120 @@
+"""The types of a table's attributes, and the settings of Spark that decide what a comparison means."""
+
+from __future__ import annotations
+
+import enum
+import re
+from collections.abc import Iterable
+from dataclasses import dataclass
+from functools import cached_property
+from typing import NamedTuple
+
+_UTC = re.compile(r"(?:Etc/)?(?:UTC|UCT|UT|GMT|Z|Zulu|Universal|Greenwich)?(?:[+-]?00?(?::?00)?)?")
+_OFFSET = re.compile(r"(?:UTC|UT|GMT)?([+-])(\d\d?)(?::?(\d\d))?")
+
+
+class Family(enum.Enum):
+    """A group of types that take the same constants."""
+
+    NUMBER = enum.auto()
+    TEXT = enum.auto()
+    BOOLEAN = enum.auto()
+    DATE = enum.auto()
+    LOCAL_TIME = enum.auto()  # TIMESTAMP_NTZ
+    INSTANT = enum.auto()  # TIMESTAMP
+    OBJECT = enum.auto()
+    BINARY = enum.auto()
+
+
+TIMES = frozenset({Family.DATE, Family.LOCAL_TIME, Family.INSTANT})
+_FAMILIES = {
+    **dict.fromkeys(("byte", "short", "integer", "long", "float", "double", "decimal"), Family.NUMBER),
+    **dict.fromkeys(("string", "char", "varchar"), Family.TEXT),
+    **dict.fromkeys(("struct", "map"), Family.OBJECT),
+    "boolean": Family.BOOLEAN,
+    "date": Family.DATE,
+    "timestamp_ntz": Family.LOCAL_TIME,
+    "timestamp": Family.INSTANT,
+    "binary": Family.BINARY,
+}
+
+
+class ValueType(NamedTuple):
+    """The type of an attribute's values: Spark's name, the width of a CHAR, and a non-default collation."""
+
+    name: str
+    width: int = 0
+    collation: str = ""
+
+    @property
+    def family(self) -> Family | None:
+        """None if the values may be of any kind, as in a VARIANT."""
+        return _FAMILIES.get(self.name)
+
+    def __str__(self) -> str:
+        name = f"CHAR({self.width})" if self.width else self.name.upper()
+        return f"{name} COLLATE {self.collation}" if self.collation else name
+
+
+UNTYPED = ValueType("variant")
+
+
+def members_type(types: Iterable[tuple[str, ValueType]]) -> ValueType:
+    """Return the type of all that is below a map, given the types in its values."""
+    first, *others = (kind for _, kind in types)
+    return UNTYPED if others else first
+
+
+@dataclass(frozen=True)
+class ColumnTypes:
+    """What a job knows about its events before it reads one.
+
+    Attributes
+    ----------
+    types : tuple of (str, ValueType)
+        By attribute, objects included. A name that ends in a dot stands for all members of a map.
+    zone : str
+        The session's time zone, spelt as `Attribute.zone` takes it.
+    ignores_case : bool
+        Whether a rule may spell a column's name in another case.
+    """
+
+    types: tuple[tuple[str, ValueType], ...]
+    zone: str = "UTC"
+    ignores_case: bool = True
+
+    @classmethod
+    def of(cls, types: Iterable[tuple[str, ValueType]], session_zone: str, ignores_case: bool) -> ColumnTypes:
+        """Merge the types of several files. An attribute whose files disagree is `UNTYPED`."""
+        merged: dict[str, ValueType] = {}
+        for name, kind in types:
+            known = merged.setdefault(name, kind)
+            if known.name == "void":
+                merged[name] = kind
+            elif kind.name != "void" and (known.family, known[1:]) != (kind.family, kind[1:]):
+                merged[name] = UNTYPED
+        if _UTC.fullmatch(session_zone):
+            session_zone = "UTC"
+        elif offset := _OFFSET.fullmatch(session_zone):
+            session_zone = f"{offset[1]}{offset[2]:0>2}:{offset[3] or '00'}"
+        return cls(tuple(sorted(merged.items())), session_zone, ignores_case)
+
+    def find(self, name: str) -> tuple[str, ValueType | None]:
+        """Return an attribute's name as the table spells it, and its type; None if no column can hold it."""
+        dots = (at + 1 for at, character in enumerate(name) if character == ".")
+        for end in (len(name), *dots):
+            head = name[:end] if name[:end] in self._by_name else self._by_lower_name.get(name[:end].lower())
+            if head is not None:
+                return head + name[end:], self._by_name[head]
+        return name, None
+
+    @cached_property
+    def _by_name(self) -> dict[str, ValueType]:
+        return dict(self.types)
+
+    @cached_property
+    def _by_lower_name(self) -> dict[str, str | None]:
+        names: dict[str, str | None] = {}
+        for name in self._by_name if self.ignores_case else ():
+            names[name.lower()] = None if name.lower() in names else name  # two spellings are ambiguous
+        return names

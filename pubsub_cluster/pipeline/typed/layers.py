@@ -1,0 +1,191 @@
+"""Compiles the rules that a table's types change into layers of their own, in the driver's temporary folder.
+
+Each stored layer is followed by its typed layers, which replace or remove rules by id and keep their handles.
+So a stream binds only the rules that have changed, and its checkpoint does not depend on the columns.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import functools
+import shutil
+import threading
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import msgspec
+import numpy as np
+from pyspark.sql import SparkSession
+
+from pubsub_cluster.base.errors import CallerError, ExpressionError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits, for_stored_rules
+from pubsub_cluster.language.expression import full_name, paths_of, predicates_of
+from pubsub_cluster.language.lint.linter import Linter, lint
+from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
+from pubsub_cluster.language.subscription import decoded
+from pubsub_cluster.language.syntax.json_form import expression_from_any
+from pubsub_cluster.language.syntax.json_writer import expression_to_json
+from pubsub_cluster.pipeline.building.fragments import expression_bytes
+from pubsub_cluster.pipeline.directory import NO_ROW, REMOVED, map_directory, name_of
+from pubsub_cluster.pipeline.layers import ADDED_FACT, LAYER_FACT, Layers, is_absent
+from pubsub_cluster.pipeline.rule_files import Rules, rows_of_changes
+from pubsub_cluster.pipeline.rules.opening import PRIVATE_FACT, build_private
+from pubsub_cluster.pipeline.rules.problems import InvalidRule, refused_rows
+from pubsub_cluster.pipeline.storage.layouts import release, stored_changes
+from pubsub_cluster.pipeline.typed.binding import Binder, Misfit
+from pubsub_cluster.pipeline.typed.column_types import TIMES, ColumnTypes, Family
+from pubsub_cluster.pipeline.typed.suspects import is_replaced, suspect_rows
+from pubsub_cluster.shm.files.layout_folder import LayoutGeneration, map_part
+
+Row = dict[str, Any]
+_Declarations = dict[str, Attribute | None]
+_TEXTS = ("expr", "clear_when")
+_DOMAINS = {
+    Family.NUMBER: DomainKind.FLOAT,
+    Family.TEXT: DomainKind.STRING,
+    Family.BOOLEAN: DomainKind.BOOLEAN,
+    **dict.fromkeys(TIMES, DomainKind.TIMESTAMP),
+}
+
+
+class _Typed(NamedTuple):
+    """The layers for one stored layout, its rules that they refuse, and those that its own build refused."""
+
+    layouts: list[LayoutGeneration]
+    misfits: list[InvalidRule]
+    refused: list[InvalidRule]
+
+
+_known: dict[tuple[Path, Any, ColumnTypes | None], _Typed] = {}
+_lock = threading.Lock()
+
+
+def typed_rules(
+    rules: Layers, columns: ColumnTypes | None, spark: SparkSession | None, with_refused: bool = False
+) -> tuple[Layers, list[InvalidRule]]:
+    """Return the rules as they apply to some columns, and the invalid ones. JSON events have no `columns`.
+
+    The rules that `build` has refused count only `with_refused`, because it has reported them.
+    """
+    layouts: list[LayoutGeneration] = []
+    invalid: list[InvalidRule] = []
+    for at, layout in enumerate(rules.layouts):
+        typed = _cached(layout, columns, rules.limits, spark)
+        layouts += [layout, *typed.layouts]
+        is_new = with_refused or LAYER_FACT in layout.facts or PRIVATE_FACT in layout.facts
+        if own := typed.refused * is_new + typed.misfits:
+            names = np.array([name_of(one.id or "") for one in own], np.uint64)
+            invalid += map(own.__getitem__, np.flatnonzero(is_absent(names, rules.directories_above(at))))
+    named = {name for one in rules.part_facts() for name in one.attributes}
+    replaced = frozenset(name for name in named if columns and is_replaced(name, columns, rules.schema))
+    invalid.sort(key=lambda one: one.id or "")
+    return rules._replace(layouts=tuple(layouts), replaced_names=replaced), invalid
+
+
+def _cached(
+    layout: LayoutGeneration, columns: ColumnTypes | None, limits: Limits, spark: SparkSession | None
+) -> _Typed:
+    with _lock:
+        # A stream has deleted these layers, and with them rules that must leave the disk.
+        for gone in [key for key in _known if not key[0].exists()]:
+            for one in _known.pop(gone).layouts:
+                release(one)
+                shutil.rmtree(one.folder.parent, ignore_errors=True)
+        known = _known.get(key := (layout.folder, layout.facts.get("build"), columns))
+        if known is None or not all(one.folder.exists() for one in known.layouts):
+            known = _known[key] = _typed(layout, columns, for_stored_rules(limits), spark)
+        return known
+
+
+def _typed(
+    layout: LayoutGeneration, columns: ColumnTypes | None, limits: Limits, spark: SparkSession | None
+) -> _Typed:
+    refused = refused_rows(layout, spark)
+    if columns is None:
+        return _Typed([], [], list(map(InvalidRule.of, refused)))
+    admitted = list(_admitted(refused, layout, columns))
+    groups: list[tuple[_Declarations, list[Row]]] = []
+    for row in [*_suspects(layout, columns, limits, spark), *admitted]:
+        bound, wanted = _bound(row, columns, layout.schema, limits)
+        if bound == row and not any(wanted.values()) and "code" not in row:
+            continue
+        # Rules share a layer unless they need different declarations of one attribute.
+        fitting = (one for one in groups if all(one[0].get(name, it) == it for name, it in wanted.items()))
+        if (group := next(fitting, None)) is None:
+            groups.append(group := ({}, []))
+        group[0].update(wanted)
+        group[1].append(bound)
+    layouts: list[LayoutGeneration] = []
+    for declarations, rows in groups:
+        attributes = (*layout.schema.attributes, *filter(None, declarations.values()))
+        facts = {LAYER_FACT: True, ADDED_FACT: 0 if layouts else len(admitted)}
+        schema = dataclasses.replace(layout.schema, attributes=attributes)
+        layouts.append(build_private(Rules(rows, schema, limits), facts, is_delta=True)[0])
+    misfits, ids = (
+        [row for one in layouts for row in refused_rows(one, spark)],
+        {row["id"] for row in admitted},
+    )
+    remaining = [row for row in refused if row["id"] not in ids]
+    return _Typed(layouts, list(map(InvalidRule.of, misfits)), list(map(InvalidRule.of, remaining)))
+
+
+def _suspects(
+    layout: LayoutGeneration, columns: ColumnTypes, limits: Limits, spark: SparkSession | None
+) -> Iterator[Row]:
+    def is_unchanged(condition: bytes) -> bool:
+        bound, wanted = _bound(row := {"expr": condition.decode()}, columns, layout.schema, limits)
+        return bound == row and not wanted
+
+    handles: set[int] = set()
+    for path in layout.paths:
+        catalogue = map_part(path).catalogue
+        rows = suspect_rows(catalogue, map_directory(path), columns, layout.schema, is_unchanged)
+        handles.update(catalogue.columns.handle[rows].tolist())
+    for file in stored_changes(layout, spark) if handles else ():
+        for _, changes in file.groups:
+            yield from rows_of_changes(one for one in changes if one.handle in handles and one.enabled)
+
+
+def _bound(row: Row, columns: ColumnTypes, schema: Schema, limits: Limits) -> tuple[Row, _Declarations]:
+    """Return a rule for these columns, or with its error, and the declarations that it needs."""
+    binder, bound = Binder(columns, schema), dict(row)
+    for key in filter(row.get, _TEXTS):
+        try:
+            tree = expression_from_any(decoded(written := expression_bytes(row[key])), limits)
+            if (rewritten := binder.bind(tree, written)) != tree:
+                bound[key] = msgspec.json.encode(expression_to_json(rewritten)).decode()
+        except CallerError as error:
+            code = "type_mismatch" if isinstance(error, Misfit) else error.code
+            return row | {"error": f"{'in clear_when, ' * (key != 'expr')}{error}", "code": code}, {}
+    return bound, binder.declarations
+
+
+def _admitted(refused: list[Row], layout: LayoutGeneration, columns: ColumnTypes) -> Iterator[Row]:
+    """Yield the refused rules that are right once the columns count as declared, as `shipped = placed` is."""
+    directories = functools.cache(lambda: list(map(map_directory, layout.paths)))
+    handle = layout.facts.get("next_handle", 1)
+    for row in refused:
+        if row["code"] != ExpressionError.code or row["id"] is None or row["expr"] is None:
+            continue
+        name = np.array([name_of(row["id"])], np.uint64)
+        found = ((one, one.rows_of(name)[0]) for one in directories() if one is not None)
+        if any(at != NO_ROW and one.status[at] != REMOVED for one, at in found):
+            continue  # a valid rule has the same id
+        with suppress(CallerError):
+            given = [decoded(expression_bytes(row[key])) for key in _TEXTS if (row[key] or "").strip()]
+            for one in given:
+                lint(one, _declared(one, columns, layout.schema))
+            Linter().check_window(row["valid_from"], row["valid_until"])
+            yield row | {"handle": handle, "error": None, "code": None}
+            handle += 1
+
+
+def _declared(given: Any, columns: ColumnTypes, schema: Schema) -> Schema:
+    """Return the schema with a declaration of each column that an expression names."""
+    predicates = predicates_of(expression_from_any(given, DEFAULT_LIMITS))
+    names = {full_name(path, scope) for one, scope in predicates for path in paths_of(one)} - {*schema.names}
+    families = {name: kind.family for name in names if (kind := columns.find(name)[1])}
+    added = [Attribute(name, _DOMAINS[family]) for name, family in families.items() if family in _DOMAINS]
+    return dataclasses.replace(schema, attributes=(*schema.attributes, *added))

@@ -1,0 +1,47 @@
+"""Converts a rule's constant to the time that Spark SQL would compare a time column with."""
+
+from __future__ import annotations
+
+import re
+from datetime import UTC, datetime, timedelta, tzinfo
+
+from pubsub_cluster.language.instants import instant_of, is_time
+from pubsub_cluster.language.timestamps import EPOCH, datetime_us, wall_clock_us
+from pubsub_cluster.pipeline.typed.column_types import Family
+
+DAY_US = 86_400 * 10**6
+_FIRST_US, _LAST_US = (datetime_us(one.replace(tzinfo=UTC)) for one in (datetime.min, datetime.max))
+_SHORT_DATE = re.compile(r"(\d{4})(?:-(\d\d?)(?:-(\d\d?)([Tt ].*)?)?)?", re.ASCII)
+_WITHOUT_OFFSET = re.compile(r"[\d-]+(?:[Tt ][\d:.,]+)?")
+
+
+def time_constant(text: str, family: Family, zone: tzinfo, is_cast: bool) -> str | None:
+    """Return a constant as ISO text that needs no time zone to be read; None if it is no date or time.
+
+    Spark casts a plain string to the type of its column (`is_cast`), so a date column ignores a time of day.
+    """
+    if (found := _SHORT_DATE.fullmatch(text.strip())) is None:
+        return None
+    day = f"{found[1]}-{found[2] or 1:0>2}-{found[3] or 1:0>2}"
+    if (written_us := instant_of(spelt := day + (found[4] or ""))) is None:
+        return None
+    if family is Family.DATE and (is_cast or spelt == day):
+        return day
+    has_offset = not _WITHOUT_OFFSET.fullmatch(spelt)
+    if is_time(text) and (zone is UTC or has_offset == (family is Family.INSTANT)):
+        return text
+    if family is Family.INSTANT:
+        return _iso(written_us if has_offset else wall_clock_us(written_us, zone)) + "Z"
+    return _iso(written_us + _offset_us(written_us, zone) * has_offset)
+
+
+def _offset_us(instant_us: int, zone: tzinfo) -> int:
+    inside_us = min(max(instant_us, _FIRST_US + DAY_US), _LAST_US - DAY_US)
+    offset = (EPOCH + timedelta(microseconds=inside_us)).astimezone(zone).utcoffset() or timedelta()
+    return offset // timedelta(microseconds=1)
+
+
+def _iso(time_us: int) -> str:
+    """A zone can move the usual bound 9999-12-31 23:59:59 beyond what ISO text can say."""
+    moment = EPOCH + timedelta(microseconds=min(max(time_us, _FIRST_US), _LAST_US))
+    return moment.replace(tzinfo=None).isoformat()

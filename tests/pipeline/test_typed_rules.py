@@ -1,0 +1,221 @@
+"""Rules on the typed columns of a table give the rows of Spark SQL's WHERE, or are invalid."""
+
+import json
+from datetime import UTC, datetime
+
+import pyarrow.parquet as pq
+import pytest
+
+pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
+
+from pubsub_cluster import CallerError, attr
+from pubsub_cluster.base.user_warnings import SubscriptionWarning
+from pubsub_cluster.pipeline import build, check_rules, match, match_events, match_files, match_stream
+from pubsub_cluster.pipeline.results import matches, rejects, write_result
+from tests.pipeline.typed_frames import COLUMNS, TypedFrames
+
+pytestmark = [pytest.mark.spark, pytest.mark.filterwarnings("ignore::pubsub_cluster.SubscriptionWarning")]
+ZONE = "spark.sql.session.timeZone"
+
+
+@pytest.fixture
+def set_zone(spark):
+    before = spark.conf.get(ZONE)
+    yield lambda zone: spark.conf.set(ZONE, zone)
+    spark.conf.set(ZONE, before)
+
+
+def table(spark, rows, columns):
+    return spark.sql(f"SELECT * FROM VALUES {rows} AS t({columns})")
+
+
+def named(rules):
+    return [{"id": rule, "expr": rule} for rule in rules]
+
+
+def by_rule(result):
+    found = {}
+    for row in sorted(result.select("id", "event_id").collect()):
+        found.setdefault(row.id, []).append(row.event_id)
+    return found
+
+
+def by_where(events, rules):
+    rows = sorted(events.selectExpr("event_id", f"array({', '.join(rules)})").collect())
+    found = {rule: [event for event, holds in rows if holds[at]] for at, rule in enumerate(rules)}
+    return {rule: events for rule, events in found.items() if events}
+
+
+@pytest.mark.parametrize(("seed", "zone"), list(enumerate(["Europe/Berlin", "UTC", "America/New_York"])))
+def test_random_rules_give_the_rows_of_where_on_both_routes(spark, tmp_path, set_zone, seed, zone):
+    set_zone(zone)
+    random, name = TypedFrames(seed), f"typed_{seed}"
+    spark.sql(f"CREATE TABLE {name} ({COLUMNS}) USING parquet LOCATION '{tmp_path / 'events'}'")
+    spark.sql(f"INSERT INTO {name} VALUES {', '.join(map(random.row, range(60)))}")
+    events = spark.table(name)
+    rules = sorted({*(random.rule() for _ in range(300)), *random.date_arithmetic()})
+    expected = by_where(events, rules)
+    assert len(expected) > 200
+    assert by_rule(match(events, named(rules), ids=True)) == expected
+
+    rules = [rule for rule in rules if "country" not in rule.lower()]
+    events.selectExpr("*", "1 AS one").drop("country").write.parquet(plain := str(tmp_path / "plain"))
+    found = match_files(spark, [plain], named(rules), ids=True)
+    assert not found.inputFiles()  # the workers read the files
+    assert by_rule(matches(found)) == {rule: expected[rule] for rule in rules if rule in expected}
+
+
+@pytest.fixture
+def lines(spark):
+    rows = "(1, 17850, '22423', true, 'Ann', DATE '2011-03-30', TIMESTAMP '2011-03-30 12:00:00Z', X'00')"
+    events = table(spark, rows, "event_id, customer, stock, gift, name, day, placed, hash")
+    return events.selectExpr(
+        "*", "named_struct('a', 1) AS box", "map('k', 'v') AS labels", "array(1) AS sizes"
+    )
+
+
+MISFITS = {
+    "customer IN ('17850', '13')": "'customer' has the type INTEGER, but is compared with the text '17850'",
+    "customer IN (17850, '13')": "the text '13'",
+    "customer = 1 OR customer = '17850'": "the text '17850'",
+    "customer NOT IN (1, '13')": "the text '13'",
+    "NOT customer PREFIX '17'": "needs text",
+    "stock = 22423": "'stock' has the type STRING, but is compared with the number 22423",
+    "stock * 2 > 1": "a number is needed",
+    "gift = 'true'": "'gift' has the type BOOLEAN",
+    "day = 'soon'": "'day' has the type DATE",
+    "day > 20110330": "the number 20110330",
+    "placed > 1301486400": "'placed' has the type TIMESTAMP",
+    "day + 1 > placed": "another type of time",
+    "stock < customer": "the column 'customer' of type INTEGER",
+    "hash IS NOT NULL": "BINARY",
+    "box = 1": "Name one of its fields",
+    "labels.k > 1": "'labels.k' has the type STRING",
+    "ALL sizes (@ = 'x')": "'sizes' has the type INTEGER",
+}
+
+
+def test_a_rule_that_cannot_fit_its_column_is_invalid_and_the_others_run(lines):
+    fitting = ["customer = 17850 OR customer = '17850'", "NUMBER(stock) = 22423", "day PREFIX '2011-03'"]
+    fitting += ["ALL placed (@ > '2011-03-30')", "placed - 1 < 1301486400000000", "LABELS.k = 'v'"]
+    result = match_events(lines, named([*MISFITS, *fitting]), ids=True)
+    assert by_rule(matches(result)) == {rule: [1] for rule in fitting}
+    reasons = {row.id: row.reason for row in rejects(result).collect()}
+    assert reasons.keys() == MISFITS.keys()
+    assert [rule for rule, reason in MISFITS.items() if reason not in reasons[rule]] == []
+
+
+def test_a_collation_needs_a_rule_that_ignores_case(spark, lines):
+    if spark.version < "4":
+        pytest.skip("collations came with Spark 4")
+    events = lines.selectExpr("event_id", "collate(name, 'UTF8_LCASE') AS buyer")
+    result = match_events(events, named(["buyer = 'ann'", "buyer = 'ann' IGNORE CASE"]), ids=True)
+    assert by_rule(matches(result)) == {"buyer = 'ann' IGNORE CASE": [1]}
+    [reject] = rejects(result).collect()
+    assert "'buyer' has the type STRING COLLATE UTF8_LCASE" in reject.reason
+
+
+def test_a_string_column_compares_times_only_with_a_typed_constant(spark):
+    events = table(spark, "(1, '2026-03-05T11:00:00+02:00')", "event_id, ts")
+    rules = named(["ts < '2026-03-05T10:00:00Z'", "ts < TIMESTAMP '2026-03-05T10:00:00Z'"])
+    rules.append({"id": "python", "expr": attr("ts") < datetime(2026, 3, 5, 10, tzinfo=UTC)})
+    assert by_rule(match(events, rules, ids=True)).keys() == {rules[1]["id"], "python"}
+
+
+def test_match_lists_invalid_rules_or_skips_them(spark, lines):
+    rows = "('good', 'ann', 'customer > 1'), ('cut', 'bob', 'customer >'), ('typed', 'cy', 'stock = 1')"
+    rules = table(spark, rows, "id, owner, expr")
+    with pytest.raises(CallerError, match=r"2 rule.* invalid: 'cut': .* \| 'typed': .*skip_invalid_rules"):
+        match(lines, rules)
+    with pytest.warns(SubscriptionWarning, match="left out: 'cut': .*'typed'"):
+        assert by_rule(match(lines, rules, ids=True, skip_invalid_rules=True)) == {"good": [1]}
+    with pytest.warns(SubscriptionWarning, match="left out"):
+        assert match(lines, ["customer >"], skip_invalid_rules=True).count() == 0
+
+
+def test_invalid_rules_are_written_as_rejects_with_their_owners(spark, lines, tmp_path):
+    rules = [{"id": name, "owner": name.upper(), "expr": "stock = 1"} for name in "ab"] + ["customer > 1"]
+    summary = write_result(match_events(lines, rules), tmp_path / "out")
+    assert [(one["id"], one["owner"]) for one in summary["rejects"]] == [("a", "A"), ("b", "B")]
+    stored = pq.read_table(tmp_path / "out/outcome=reject")["reject"].to_pylist()
+    assert summary["matches"] == 1 and sorted(json.loads(one)["id"] for one in stored) == ["a", "b"]
+
+
+def test_a_built_layout_takes_the_types_and_keeps_its_handles(spark, tmp_path, set_zone):
+    set_zone("+02:00")
+    events = table(spark, "(1, TIMESTAMP '2011-03-30 10:00:00Z', 5, 5)", "event_id, placed, n, m")
+    rows = (
+        """('a', 'n = 5', '{"x":1}'), ('b', "placed = '2011-03-30 12:00'", '{"x":2}'), ('c', 'n = m', NULL)"""
+    )
+    build(table(spark, rows + ", ('d', 'N = 5', NULL)", "id, expr, metadata"), tmp_path / "layout")
+    found = match(events, tmp_path / "layout", ids=True, metadata=True).select("handle", "id", "metadata")
+    assert sorted(map(tuple, found.collect())) == [
+        (1, "a", '{"x":1}'),
+        (2, "b", '{"x":2}'),
+        (3, "d", None),
+        (4, "c", None),
+    ]
+
+
+def test_a_keyed_stream_binds_its_rules_and_their_clear_when(spark, tmp_path):
+    rows = ", ".join(
+        f"({at}, 'A', DATE '2011-03-01', DATE '2011-03-{day:02}')" for at, day in enumerate([9, 4, 2, 9])
+    )
+    events = table(spark, rows, "event_id, stock, due, day")
+    events.write.parquet(folder := str(tmp_path / "in"))
+    rule = {"id": "late", "expr": "DAY - due > 5", "clear_when": "day - due < 2"}
+    (tmp_path / "rules.json").write_text(json.dumps(rule))
+    match_stream(
+        spark.readStream.schema(events.schema).parquet(folder), tmp_path / "rules.json", tmp_path / "out",
+        tmp_path / "checkpoint", once=True, key="stock", order_by="event_id", notify_cleared=True,
+    ).awaitTermination()  # fmt: skip
+    found = sorted((row["event_id"], row["state"]) for row in pq.read_table(tmp_path / "out").to_pylist())
+    assert found == [(0, "matched"), (2, "cleared"), (3, "matched")]
+
+
+def test_check_rules_has_a_row_for_each_problem_and_reads_no_event(spark, lines):
+    texts = [
+        "customer > 1",
+        "customer >",
+        "stock = 1",
+        "custmer > 1",
+        "custmer > 2",
+        "customer > 5 AND customer < 2",
+    ]
+    rules = [
+        {"id": f"r{at}", "owner": f"u{at}", "expr": text} for at, text in enumerate([*texts, "name = stock"])
+    ]
+    problems = check_rules(rules, lines.where("raise_error('an event was read') IS NULL")).collect()
+    assert [row[:4] for row in problems] == [
+        ("r1", "u1", "error", "bad_text"),
+        ("r2", "u2", "error", "type_mismatch"),
+        ("r3", "u3", "warning", "unknown_attribute"),
+        ("r4", "u4", "warning", "unknown_attribute"),
+        ("r5", "u5", "warning", "empty_range"),
+    ]
+    assert "Did you mean 'customer'?" in problems[2].message
+
+
+def test_a_star_keeps_every_column_and_a_mapping_renames_some(spark):
+    events = table(spark, "(1, 7, 'won', 5)", "event_id, id, outcome, price")
+    assert match(events, ["price > 1"], keep=["*"]).columns == [
+        "event_id",
+        "handle",
+        "id",
+        "outcome",
+        "price",
+    ]
+    [row] = match(events, ["price > 1"], ids=True, keep={"*": "*", "id": "listing"}).collect()
+    assert row.asDict() == {
+        "event_id": 1,
+        "handle": 1,
+        "id": "s1",
+        "listing": 7,
+        "outcome": "won",
+        "price": 5,
+    }
+
+
+def test_an_unknown_option_is_an_error_of_the_function_that_was_called(lines):
+    with pytest.raises(TypeError, match=r"^match\(\) got an unexpected keyword argument 'owner'"):
+        match(lines, ["customer > 1"], owner=True)
