@@ -95,11 +95,18 @@ class BatchMatcher:
     def needs(self, generation: Layers, id_kind: str | None = None) -> Needs:
         """Return what to read of each event."""
         return needs_of(
-            generation, self.event_id, self.drop, id_kind, keep=self.keep, everything=not self.is_plain
+            generation,
+            self.event_id,
+            self.drop,
+            id_kind,
+            keep=self.keep,
+            everything=self.forward_to is not None,
+            keyed=self.keyed and self.keyed.settings,
         )
 
     def check(self, events: EventInput, generation: Layers, is_new: bool) -> None:
         """Raise `CallerError` if such events would fail every micro-batch."""
+        events.needs.check_keys(events.columns)
         # A restart that refused the last rules of a followed source would never get to read the next ones.
         if is_new or isinstance(self.rules, FollowedLayout):
             events.check_columns()
@@ -201,6 +208,7 @@ class BatchMatcher:
 
     def _write(self, job: Job, record: BatchRecord, checkpoint: Location, **options: Any) -> BatchRecord:
         events, generation, invalid = job
+        events.needs.check_keys(events.columns)
         # Rules that users edit may name no column for a while. The batch's notes say so.
         if isinstance(self.rules, FollowedLayout):
             events.check_columns()

@@ -25,10 +25,12 @@ from pubsub_cluster.pipeline.keyed.task import ALERTS, COUNT, FIGURE, Decider
 from pubsub_cluster.pipeline.layers import layers_of
 from pubsub_cluster.pipeline.matching.engine import engine_of
 from pubsub_cluster.pipeline.matching.events import Events
+from pubsub_cluster.pipeline.matching.job import needs_of
 from pubsub_cluster.pipeline.matching.result_rows import ResultRows
 from pubsub_cluster.pipeline.rules import layer_store, open_rules
 from pubsub_cluster.pipeline.rules.following import FollowedSource
 from pubsub_cluster.pipeline.storage.layouts import select_layers
+from pubsub_cluster.pipeline.stream import QueryFailed
 from pubsub_cluster.pipeline.streaming import scale_out
 from pubsub_cluster.pipeline.streaming.records import read_batch
 from pubsub_cluster.protocol.batch.inputs import payload_of
@@ -211,6 +213,46 @@ def test_state_survives_a_restart_and_a_replay(spark, tmp_path):
         == sum(one.stat().st_size for one in tmp_path.glob("state/*/alerts-2/1/*/part-*"))
         > 0
     )
+
+
+def test_only_named_columns_are_read_and_their_invalid_values_clear_nothing(spark, tmp_path):
+    nan, rule = float("nan"), WARM | {"clear_when": "NOT (fan > 0)"}
+    events = [
+        one | {"fan": fan, "row_hash": b"\xff", "wind": nan}
+        for one, fan in zip(readings(9, 5, 5, 5), [1.0, 1.0, nan, 0.0], strict=True)
+    ]
+    arrive(tmp_path, "a", events)
+    frame = spark.readStream.schema(spark.read.parquet(f"{tmp_path}/in").schema).parquet(f"{tmp_path}/in")
+    options = {"key": "room", "order_by": "event_id", "notify_cleared": True, "once": True}
+    for wrong in {"key": ["room", "stock"]}, {"order_by": "stock"}, {"key": "row_hash"}:
+        with pytest.raises(CallerError, match="usable columns: event_id, room, celsius, fan, wind"):
+            match_stream(frame, [rule], tmp_path / "out", tmp_path / "state", **options | wrong)
+    match_stream(frame, [rule], tmp_path / "out", tmp_path / "state", **options).awaitTermination()
+    rows = pq.read_table(tmp_path / "out").sort_by("event_id").to_pylist()
+    assert [(row["event_id"], row["state"]) for row in rows] == [(0, "matched"), (3, "cleared"), (None, None)]
+    assert read_batch(tmp_path / "state", 0).rejected_rows == 1
+
+
+def test_a_keyed_job_needs_the_attributes_of_conditions_and_paused_rules(spark):
+    paused = {"id": "off", "expr": "ANY doors (open = 1)", "clear_when": "shut > 0", "enabled": False}
+    rules = open_rules([WARM | {"clear_when": "fan + 1 > 2"}, paused], spark)
+    needs = needs_of(rules, None, keyed=read_settings({"key": "place.rooms[0]", "order_by": "time"}))
+    assert needs.names >= {"celsius", "fan", "doors.open", "shut", "place.rooms", "time"}
+    assert not needs.any_attribute and needs_of(rules, None).names == {"celsius"}
+    searching = open_rules([WARM | {"clear_when": "ANY ATTRIBUTE CONTAINS 'ok'"}], spark)
+    assert needs_of(searching, None, keyed=needs.keyed).any_attribute
+
+
+def test_files_without_the_key_fail_their_micro_batch(spark, tmp_path):
+    (tmp_path / "in").mkdir()
+    events, options = arriving_files(spark, tmp_path / "in")
+    options |= {"key": "place", "order_by": "event_id", "every": "0 seconds"}
+    query = match_stream(events, [WARM], tmp_path / "out", tmp_path / "state", **options)
+    pq.write_table(pa.Table.from_pylist(readings(9)), tmp_path / "a.parquet")
+    (tmp_path / "a.parquet").rename(tmp_path / "in/a.parquet")
+    with pytest.raises(QueryFailed, match="`key` names 'place'"):
+        query.awaitTermination(60)
+    assert not (tmp_path / "state/commits/0").exists()
 
 
 @pytest.mark.slow

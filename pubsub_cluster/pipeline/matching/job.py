@@ -16,6 +16,7 @@ from pubsub_cluster.base.user_warnings import PubSubWarning, SubscriptionWarning
 from pubsub_cluster.language.dialects.sns_messages import ENVELOPE
 from pubsub_cluster.pipeline.io.frames import union_of
 from pubsub_cluster.pipeline.layers import UNUSED_CLEAR_WHEN, Indexed, Layers, layers_of
+from pubsub_cluster.pipeline.matching.conditions import condition_names
 from pubsub_cluster.pipeline.matching.feeds import EventInput
 from pubsub_cluster.pipeline.matching.flattening import check_structure
 from pubsub_cluster.pipeline.matching.kept import Keep, kept_names
@@ -34,6 +35,7 @@ from pubsub_cluster.pipeline.rules.problems import (
 )
 from pubsub_cluster.pipeline.storage.layouts import select_layers
 from pubsub_cluster.pipeline.typed.layers import typed_rules
+from pubsub_cluster.protocol.queues import QueueSettings
 from pubsub_cluster.readers.envelopes.aws import LOG_CONTEXT
 
 
@@ -64,7 +66,7 @@ def plan_job(rules: Indexed, read: Callable[[Layers], EventInput]) -> Job:
     """Bind rules to the types of an input. `read` returns the input with the columns that some rules need."""
     events = read(stored := layers_of(rules))
     typed, invalid = typed_rules(stored, events.types, events.feeds[0].frame.sparkSession)
-    if needs_of(typed, None).attributes != events.needs.attributes:
+    if needs_of(typed, None, keyed=events.needs.keyed).names != events.needs.names:
         events = read(typed)
     return Job(events, typed, invalid)
 
@@ -77,13 +79,18 @@ def needs_of(
     *,
     keep: Keep = (),
     everything: bool = False,
+    keyed: QueueSettings | None = None,
 ) -> Needs:
     """Return what a catalogue needs of each event; the other parameters are those of `Needs`."""
     layers = layers_of(generation)
     parts, names = layers.part_facts(), kept_names(keep)
     attributes = {name for one in parts for name in one.attributes} - layers.replaced_names
-    any_attribute = any(one.tests_any_attribute for one in parts)
-    return Needs(attributes, generation.schema, everything, event_id, drop, id_kind, names, any_attribute)
+    conditions = set() if keyed is None else condition_names(layers)
+    any_attribute = None in conditions or any(one.tests_any_attribute for one in parts)
+    return Needs(
+        attributes, generation.schema, everything, event_id, drop, id_kind, names, any_attribute, keyed,
+        filter(None, conditions),
+    )  # fmt: skip
 
 
 def match_input(

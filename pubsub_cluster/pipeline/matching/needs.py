@@ -5,8 +5,11 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
+from pubsub_cluster.alerts.attributes import name_of, path_of
+from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
-from pubsub_cluster.pipeline.typed.column_types import ValueType
+from pubsub_cluster.pipeline.typed.column_types import Family, ValueType
+from pubsub_cluster.protocol.queues import QueueSettings
 
 # Kinds of column, by Spark's and Arrow's names, in which a rule on any attribute can find nothing.
 _WITHOUT_TEXT = frozenset(
@@ -36,6 +39,11 @@ class TableColumn(NamedTuple):
     lost: tuple[str, ...] = ()
     types: tuple[tuple[str, ValueType], ...] = ()
 
+    @property
+    def is_binary(self) -> bool:
+        """Whether it holds only bytes, which no event can have."""
+        return any(path == self.name and kind.family is Family.BINARY for path, kind in self.types)
+
 
 class Needs:
     """What a job must read of each event.
@@ -57,6 +65,11 @@ class Needs:
         Columns to copy into the result, each with its name there.
     any_attribute : bool
         A subscription tests ``ANY ATTRIBUTE``, and so needs every column that can hold text.
+    keyed : QueueSettings, optional
+        The job makes alerts. It also reads `key` and `order_by`, and an invalid value in a column that it
+        reads rejects the whole event, since an event that lacked the value could end an alarm.
+    conditions : iterable of str
+        The attributes of the conditions that end alarms.
     """
 
     def __init__(
@@ -69,12 +82,16 @@ class Needs:
         id_kind: str | None = None,
         keep: Mapping[str, str] | None = None,
         any_attribute: bool = False,
+        keyed: QueueSettings | None = None,
+        conditions: Iterable[str] = (),
     ) -> None:
         self.attributes = frozenset(attributes)
         self.schema, self.everything, self.event_id = schema, everything, event_id
         self.id_kind, self.any_attribute = id_kind, any_attribute
         self.keep = self._without_id(keep or {})
-        self._named, self._declared = _Names(self.attributes), _Names(schema.names)
+        self.keyed, keys = keyed, (one for _, name in _keys_of(keyed) for one in _spellings(name))
+        self.names = self.attributes.union(conditions, keys)
+        self._named, self._declared = _Names(self.names), _Names(schema.names)
         self.drop = {drop} if isinstance(drop, str) else set(drop)
         if schema.closed and event_id is not None and event_id not in {*self.attributes, *schema.names}:
             self.drop.add(event_id)
@@ -93,14 +110,15 @@ class Needs:
 
     def keeps(self, column: TableColumn) -> bool:
         """Return whether to read a column. It is read whole, since operators may test its structure."""
-        if column.name in self.drop:
+        # Only invalid and paused rules can name bytes.
+        if column.name in self.drop or (self.keyed is not None and column.is_binary):
             return False
         is_searched = self.any_attribute and column.kind not in _WITHOUT_TEXT
         return is_searched or self._is_required(column.name) or self._named.concern(column.name)
 
     def optional(self, columns: Iterable[TableColumn]) -> dict[str, bool]:
         """Return the columns that are read only for some subscriptions, and whether one of these names it."""
-        read = (column.name for column in columns if self.keeps(column))
+        read = (column.name for column in columns if self.keyed is None and self.keeps(column))
         return {name: self._named.concern(name) for name in read if not self._is_required(name)}
 
     def _is_required(self, name: str) -> bool:
@@ -110,6 +128,17 @@ class Needs:
         """Return the subscriptions' attributes that no column can hold."""
         return _not_held(self.attributes, [column for column in columns if column.name not in self.drop])
 
+    def check_keys(self, columns: Collection[TableColumn] | None) -> None:
+        """Raise `CallerError` if a table has no usable column for `key` or `order_by`."""
+        usable = [one for one in columns or () if one.name not in self.drop and not one.is_binary]
+        for option, name in _keys_of(self.keyed) if columns else ():
+            if len(_not_held(_spellings(name), usable)) == len(_spellings(name)):
+                names = ", ".join(dict.fromkeys(one.name for one in usable))
+                raise CallerError(
+                    f"`{option}` names {name!r}, which is not among the usable columns: {names}",
+                    remedy="Name one of them, in the same case. It cannot be binary, or be in `drop`.",
+                )
+
     def not_droppable(self, columns: Collection[TableColumn]) -> list[str]:
         """Return the names in `drop` that are neither a column nor inside one."""
         return [
@@ -117,6 +146,18 @@ class Needs:
             for name in sorted(self.drop - {self.event_id})
             if _not_held({name}, [column for column in columns if column.name in _prefixes(name)])
         ]
+
+
+def _keys_of(settings: QueueSettings | None) -> Iterator[tuple[str, str]]:
+    """Yield the attributes that the settings name, each after its option."""
+    for option in ("key", "order_by") if settings is not None else ():
+        given = getattr(settings, option) or ()
+        yield from ((option, name) for name in ([given] if isinstance(given, str) else given))
+
+
+def _spellings(key: str) -> set[str]:
+    """``a[0]`` may be the name of a column, or a path into the column ``a``."""
+    return {key, name_of(path_of(key))}
 
 
 def _not_held(names: Iterable[str], columns: Iterable[TableColumn]) -> list[str]:
