@@ -75,23 +75,23 @@ def lines(spark):
 
 
 MISFITS = {
-    "customer IN ('17850', '13')": "'customer' has the type INTEGER, but is compared with the text '17850'",
+    "customer IN ('17850', '13')": "`customer` has the type INTEGER, but is compared with the text '17850'",
     "customer IN (17850, '13')": "the text '13'",
     "customer = 1 OR customer = '17850'": "the text '17850'",
     "customer NOT IN (1, '13')": "the text '13'",
     "NOT customer PREFIX '17'": "needs text",
-    "stock = 22423": "'stock' has the type STRING, but is compared with the number 22423",
+    "stock = 22423": "`stock` has the type STRING, but is compared with the number 22423",
     "stock * 2 > 1": "a number is needed",
-    "gift = 'true'": "'gift' has the type BOOLEAN",
-    "day = 'soon'": "'day' has the type DATE",
+    "gift = 'true'": "`gift` has the type BOOLEAN",
+    "day = 'soon'": "`day` has the type DATE",
     "day > 20110330": "the number 20110330",
-    "placed > 1301486400": "'placed' has the type TIMESTAMP",
+    "placed > 1301486400": "`placed` has the type TIMESTAMP",
     "day + 1 > placed": "another type of time",
-    "stock < customer": "the column 'customer' of type INTEGER",
+    "stock < customer": "the column `customer` of type INTEGER",
     "hash IS NOT NULL": "BINARY",
     "box = 1": "Name one of its fields",
-    "labels.k > 1": "'labels.k' has the type STRING",
-    "ALL sizes (@ = 'x')": "'sizes' has the type INTEGER",
+    "labels.k > 1": "`labels.k` has the type STRING",
+    "ALL sizes (@ = 'x')": "`sizes` has the type INTEGER",
 }
 
 
@@ -112,7 +112,7 @@ def test_a_collation_needs_a_rule_that_ignores_case(spark, lines):
     result = match_events(events, named(["buyer = 'ann'", "buyer = 'ann' IGNORE CASE"]), ids=True)
     assert by_rule(matches(result)) == {"buyer = 'ann' IGNORE CASE": [1]}
     [reject] = rejects(result).collect()
-    assert "'buyer' has the type STRING COLLATE UTF8_LCASE" in reject.reason
+    assert "`buyer` has the type STRING COLLATE UTF8_LCASE" in reject.reason
 
 
 def test_a_string_column_compares_times_only_with_a_typed_constant(spark):
@@ -191,9 +191,10 @@ def test_check_rules_has_a_row_for_each_problem_and_reads_no_event(spark, lines)
         ("r2", "u2", "error", "type_mismatch"),
         ("r3", "u3", "warning", "unknown_attribute"),
         ("r4", "u4", "warning", "unknown_attribute"),
-        ("r5", "u5", "warning", "empty_range"),
+        ("r5", "u5", "warning", "contradiction"),
+        ("r6", "u6", "warning", "unindexed"),
     ]
-    assert "Did you mean 'customer'?" in problems[2].message
+    assert "Did you mean `customer`?" in problems[2].message
 
 
 def test_a_star_keeps_every_column_and_a_mapping_renames_some(spark):

@@ -64,7 +64,7 @@ class TypedFrames:
         name, form = self.cased(column), self.random.random()
         if form < 0.7:
             return f"{name} {self.random.choice(COMPARISONS)} {constant()}"
-        if form < 0.85:
+        if form < 0.85 and column != "country":  # Spark 4 pads a constant for CHAR, except in BETWEEN
             return f"{name} BETWEEN {constant()} AND {constant()}"
         return f"{name} {self.random.choice(['IN', 'NOT IN'])} ({constant()}, {constant()})"
 

@@ -45,7 +45,8 @@ class InvalidRule(NamedTuple):
         return {"file": self.file, **nothing, "reason": self.message, "id": self.id, "owner": self.owner}
 
     def __str__(self) -> str:
-        return f"{self.id!r:.200}{f' in {self.file}' if self.file else ''}: {self.message.rstrip('.')}"
+        place, reason = f" in {self.file}" if self.file else "", self.message.partition("\n")[0]
+        return f"{self.id!r:.200}{place}: {reason.rstrip('.')}"
 
 
 def refused_rows(layout: LayoutGeneration, spark: SparkSession | None) -> list[dict[str, Any]]:

@@ -312,5 +312,5 @@ def _spelling(constant: Any) -> str:
 
 def _shown(constant: Any) -> str:
     if type(constant) is str:
-        return f"the text {cited(constant)}"
+        return "the text " + cited(constant, "'")
     return str(constant).upper() if type(constant) is bool else f"the number {constant}"

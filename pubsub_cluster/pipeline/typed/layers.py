@@ -20,11 +20,10 @@ import numpy as np
 from pyspark.sql import SparkSession
 
 from pubsub_cluster.base.errors import CallerError, ExpressionError
-from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits, for_stored_rules
-from pubsub_cluster.language.expression import full_name, paths_of, predicates_of
-from pubsub_cluster.language.lint.linter import Linter, lint
+from pubsub_cluster.base.limits import Limits, for_stored_rules
+from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
-from pubsub_cluster.language.subscription import decoded
+from pubsub_cluster.language.subscription import ExpressionReader, decoded
 from pubsub_cluster.language.syntax.json_form import expression_from_any
 from pubsub_cluster.language.syntax.json_writer import expression_to_json
 from pubsub_cluster.pipeline.building.fragments import expression_bytes
@@ -35,19 +34,13 @@ from pubsub_cluster.pipeline.rules.opening import PRIVATE_FACT, build_private
 from pubsub_cluster.pipeline.rules.problems import InvalidRule, refused_rows
 from pubsub_cluster.pipeline.storage.layouts import release, stored_changes
 from pubsub_cluster.pipeline.typed.binding import Binder, Misfit
-from pubsub_cluster.pipeline.typed.column_types import TIMES, ColumnTypes, Family
+from pubsub_cluster.pipeline.typed.column_types import ColumnTypes
 from pubsub_cluster.pipeline.typed.suspects import is_replaced, suspect_rows
 from pubsub_cluster.shm.files.layout_folder import LayoutGeneration, map_part
 
 Row = dict[str, Any]
 _Declarations = dict[str, Attribute | None]
 _TEXTS = ("expr", "clear_when")
-_DOMAINS = {
-    Family.NUMBER: DomainKind.FLOAT,
-    Family.TEXT: DomainKind.STRING,
-    Family.BOOLEAN: DomainKind.BOOLEAN,
-    **dict.fromkeys(TIMES, DomainKind.TIMESTAMP),
-}
 
 
 class _Typed(NamedTuple):
@@ -165,7 +158,13 @@ def _bound(row: Row, columns: ColumnTypes, schema: Schema, limits: Limits) -> tu
 def _admitted(refused: list[Row], layout: LayoutGeneration, columns: ColumnTypes) -> Iterator[Row]:
     """Yield the refused rules that are right once the columns count as declared, as `shipped = placed` is."""
     directories = functools.cache(lambda: list(map(map_directory, layout.paths)))
-    handle = layout.facts.get("next_handle", 1)
+    handle, schema = layout.facts.get("next_handle", 1), layout.schema
+    # The linter needs to know only that a name is declared. Types are for `Binder` to check.
+    names = {each for name, _ in columns.types for each in (name, name.lower(), name.upper())} - {
+        *schema.names
+    }
+    declared = Schema((*schema.attributes, *[Attribute(name, DomainKind.STRING) for name in names if name]))
+    reader, linter = ExpressionReader(schema), Linter(declared)
     for row in refused:
         if row["code"] != ExpressionError.code or row["id"] is None or row["expr"] is None:
             continue
@@ -174,18 +173,7 @@ def _admitted(refused: list[Row], layout: LayoutGeneration, columns: ColumnTypes
         if any(at != NO_ROW and one.status[at] != REMOVED for one, at in found):
             continue  # a valid rule has the same id
         with suppress(CallerError):
-            given = [decoded(expression_bytes(row[key])) for key in _TEXTS if (row[key] or "").strip()]
-            for one in given:
-                lint(one, _declared(one, columns, layout.schema))
-            Linter().check_window(row["valid_from"], row["valid_until"])
+            for text in (expression_bytes(row[key]) for key in _TEXTS if (row[key] or "").strip()):
+                linter.check(reader.form_of(text), text, row["valid_from"], row["valid_until"])
             yield row | {"handle": handle, "error": None, "code": None}
             handle += 1
-
-
-def _declared(given: Any, columns: ColumnTypes, schema: Schema) -> Schema:
-    """Return the schema with a declaration of each column that an expression names."""
-    predicates = predicates_of(expression_from_any(given, DEFAULT_LIMITS))
-    names = {full_name(path, scope) for one, scope in predicates for path in paths_of(one)} - {*schema.names}
-    families = {name: kind.family for name in names if (kind := columns.find(name)[1])}
-    added = [Attribute(name, _DOMAINS[family]) for name, family in families.items() if family in _DOMAINS]
-    return dataclasses.replace(schema, attributes=(*schema.attributes, *added))
