@@ -26,6 +26,7 @@ from pubsub_cluster import (
     client,
     excerpt,
     highlight,
+    pipeline,
 )
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.base.user_warnings import (
@@ -60,6 +61,10 @@ CLASSES: dict[type, tuple[str, ...] | None] = {
     Highlight: (),
 }
 """The members to document for each class; None means all public methods and properties."""
+SPARK_FUNCTIONS = (
+    "match", "match_events", "match_files", "check_rules", "build", "match_stream", "arriving_files",
+    "arriving_messages",
+)  # fmt: skip
 
 INTRODUCTION = """# Python reference
 
@@ -71,7 +76,8 @@ asyncio counterparts, with the same arguments. Other pages cover [`attr`, `point
 `any_attribute`](language.md), [`search`](../guides/search.md#the-search-box),
 [`read_events`, `read_batches` and `read_subscriptions`](../guides/files.md#from-python),
 [`sns_event`](../guides/dialects.md), [`highlight` and `excerpt`](../guides/search.md#highlighting),
-[`PubSubError`](errors.md), [`Limits`](configuration.md#limits) and [the Spark functions](../guides/spark.md).
+[`PubSubError`](errors.md) and [`Limits`](configuration.md#limits). Import [the Spark functions](#spark) from
+`pubsub_cluster.pipeline`.
 """
 
 
@@ -85,7 +91,7 @@ def _signature(function: Any) -> str:
     text = str(inspect.Signature(parameters))
     for default, name in ((client.KEEP, "KEEP"), (Schema(), "Schema()"), (Limits(), "Limits()")):
         text = text.replace(repr(default), name)
-    return text
+    return re.sub(r"<function .*?>", "...", text)
 
 
 def _markdown(documented: Any) -> Iterator[str]:
@@ -123,13 +129,19 @@ def _section(kind: type, members: tuple[str, ...] | None) -> Iterator[str]:
             yield from _markdown(member)
 
 
+def _functions(*functions: Any) -> Iterator[str]:
+    for function in functions:
+        name = function.__name__
+        yield from (f"### The function {name}", f"`{name}{_signature(function)}`", *_markdown(function))
+
+
 def render() -> str:
     """Return the page."""
     contents = ", ".join(f"[{kind.__name__}](#{kind.__name__.lower()})" for kind in CLASSES)
     paragraphs = [text for kind, members in CLASSES.items() for text in _section(kind, members)]
-    for function in (highlight, excerpt):
-        name = function.__name__
-        paragraphs += [f"### The function {name}", f"`{name}{_signature(function)}`", *_markdown(function)]
+    paragraphs += _functions(highlight, excerpt)
+    paragraphs += ["## Spark", "[The guide](../guides/spark.md) shows how to use these functions."]
+    paragraphs += _functions(*[getattr(pipeline, name) for name in SPARK_FUNCTIONS])
     return "\n\n".join([INTRODUCTION.strip(), contents, *paragraphs]) + "\n"
 
 

@@ -20,6 +20,7 @@ from pyspark.sql import DataFrame, SparkSession
 from pubsub_cluster.base.user_warnings import PubSubWarning, warn
 from pubsub_cluster.pipeline.io.listing import Listing, list_input, skipping_bad_files
 from pubsub_cluster.pipeline.matching.columns import ID_COLUMN
+from pubsub_cluster.pipeline.matching.declarative import is_declarative, match_declaratively
 from pubsub_cluster.pipeline.matching.feeds import frame_input, listed_input
 from pubsub_cluster.pipeline.matching.job import Job, needs_of, plan_job
 from pubsub_cluster.pipeline.matching.kept import Keep, kept_names
@@ -57,7 +58,10 @@ def match(
     call, unless you pass ``skip_invalid_rules=True``. An invalid event, such as one without an id, fails the
     job, unless you pass ``strict=False``.
     """
-    return matches(_match_frame(**locals(), has_rejects=False))
+    given = dict(locals())
+    if is_declarative(events):
+        return match_declaratively(**given)
+    return matches(_match_frame(**given, has_rejects=False))
 
 
 def match_events(

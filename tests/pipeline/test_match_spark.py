@@ -158,11 +158,10 @@ def test_decimals_and_floats_meet_their_thresholds(spark: SparkSession) -> None:
 
 
 @pytest.mark.filterwarnings("ignore")
-def test_times_agree_with_the_naive_matcher(spark: SparkSession) -> None:
+def test_times_in_json_agree_with_the_naive_matcher(spark: SparkSession) -> None:
     items, events, expected = times.workload(3, is_flat=True)
-    rows = [(at, one["a"], one["b"], one["n"]) for at, one in enumerate(events)]
-    frame = spark.createDataFrame(rows, "event_id long, a string, b string, n long")
-    found = pairs(match(frame, items, ids=True))
+    frame = spark.createDataFrame(list(enumerate(map(json.dumps, events))), "event_id long, body string")
+    found = pairs(match(frame, items, ids=True, json="body"))
     assert found == [(at, id) for at, ids in enumerate(expected) for id in ids]
 
 

@@ -136,7 +136,7 @@ def test_kept_columns_keep_their_types_and_need_no_event_id(spark, request):
     [
         ({"keep": ["colour"]}, "column to keep is missing"),
         ({"keep": ["id"], "ids": True}, "same name"),
-        ({"keep": {"kind": "Outcome"}}, "same name"),
+        ({"keep": {"kind": "Reject"}}, "same name"),
         ({"keep": [3]}, "takes the names of columns"),
         ({"envelope": "sns"}, "only in JSON events"),
         ({"envelope": "snail"}, "unknown envelope"),

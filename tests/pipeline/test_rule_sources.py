@@ -124,7 +124,7 @@ def test_an_invalid_rule_is_named(spark: SparkSession, tmp_path: Path) -> None:
     rules = [{"id": "good", "expr": "a > 1"}, {"id": "wrong", "expr": "a >"}]
     for source in (rules, write_lines(tmp_path / "rules.ndjson", rules), spark.createDataFrame(rules)):
         with pytest.raises(CallerError, match="wrong"):
-            open_rules(source, spark)
+            match(spark.sql("SELECT 1 AS event_id, 2 AS a"), source)
 
 
 def test_a_long_cause_is_shown_whole() -> None:

@@ -217,6 +217,11 @@ def test_a_star_keeps_every_column_and_a_mapping_renames_some(spark):
     }
 
 
+def test_a_kept_column_cannot_replace_the_outcome_of_a_stored_result(lines, tmp_path):
+    with pytest.raises(CallerError, match="same name"):
+        write_result(match_events(lines, ["customer > 1"], keep={"name": "Outcome"}), tmp_path / "out")
+
+
 def test_an_unknown_option_is_an_error_of_the_function_that_was_called(lines):
     with pytest.raises(TypeError, match=r"^match\(\) got an unexpected keyword argument 'owner'"):
         match(lines, ["customer > 1"], owner=True)

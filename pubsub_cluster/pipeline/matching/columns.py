@@ -18,7 +18,7 @@ from pyspark.sql import functions as F
 from pyspark.sql import types as T
 
 from pubsub_cluster.pipeline.io.batches import by_file
-from pubsub_cluster.pipeline.io.positions import FILE, column_named, data_columns
+from pubsub_cluster.pipeline.io.positions import FILE, HELPER_PREFIX, column_named
 from pubsub_cluster.pipeline.io.rejects import Rejects
 from pubsub_cluster.pipeline.matching.events import ID, KEPT, Events, kept_in, table_events
 from pubsub_cluster.pipeline.matching.flattening import LOST_KEY
@@ -58,17 +58,22 @@ class ColumnPacking(NamedTuple):
 
 def columns_of(events: DataFrame) -> list[TableColumn]:
     """Describe the columns of a DataFrame."""
+    return columns_in(events.schema)
+
+
+def columns_in(schema: T.StructType) -> list[TableColumn]:
+    """Describe the columns of a schema, except the helper columns."""
     columns = []
-    for name in data_columns(events):
-        kind = events.schema[name].dataType
+    for name in (name for name in schema.names if not name.startswith(HELPER_PREFIX)):
+        kind = schema[name].dataType
         types = dict(_types(name, kind))
         paths = tuple(path for path, one in types.items() if one.family is not Family.OBJECT)
         # Spark pads a constant for a CHAR column, but not for such a field of a struct.
-        declared = events.schema[name].metadata.get(CHAR_KEY, kind.simpleString())
+        declared = schema[name].metadata.get(CHAR_KEY, kind.simpleString())
         if width := re.fullmatch(r"char\((\d+)\)", declared):
             types[name] = types[name]._replace(width=int(width[1]))
         label = "long" if isinstance(kind, T.IntegralType) else kind.typeName()
-        lost = tuple(events.schema[name].metadata.get(LOST_KEY, ()))
+        lost = tuple(schema[name].metadata.get(LOST_KEY, ()))
         columns.append(TableColumn(name, label, paths, lost, tuple(types.items())))
     return columns
 

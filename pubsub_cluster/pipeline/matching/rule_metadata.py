@@ -50,9 +50,9 @@ class SentMetadata(NamedTuple):
 _latest: dict[object, RuleMetadata | SentMetadata] = {}  # a stream asks for most layers again
 
 
-def read_metadata(rules: Layers, spark: SparkSession) -> tuple[RuleMetadata | SentMetadata, ...]:
+def read_metadata(rules: Layers, spark: SparkSession | None) -> tuple[RuleMetadata | SentMetadata, ...]:
     """Return the metadata of each layer; raises `StoreError`."""
-    context, found = None if is_connect(spark) else spark.sparkContext, {}
+    context, found = None if spark is None or is_connect(spark) else spark.sparkContext, {}
     for one in rules.layouts:
         if (known := _latest.get(key := (one.folder, one.facts.get("build"), context))) is None:
             read = _read(one, spark)
@@ -63,7 +63,7 @@ def read_metadata(rules: Layers, spark: SparkSession) -> tuple[RuleMetadata | Se
     return tuple(found.values())
 
 
-def _read(generation: LayoutGeneration, spark: SparkSession) -> RuleMetadata:
+def _read(generation: LayoutGeneration, spark: SparkSession | None) -> RuleMetadata:
     by_id: dict[str, bytes] = {}
     for file in stored_changes(generation, spark):
         by_id |= file.details.metadata.joined()

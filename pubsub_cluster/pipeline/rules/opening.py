@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import atexit
 import functools
+import os
 import tempfile
 import threading
 import uuid
 from pathlib import Path
 from typing import Any
 
+from pyspark import TaskContext
 from pyspark.sql import SparkSession
 
 from pubsub_cluster.base.user_warnings import PubSubWarning, SubscriptionWarning, warn
@@ -57,15 +59,22 @@ def build_private(
     rules: Rules, facts: dict[str, Any], is_delta: bool = False
 ) -> tuple[LayoutGeneration, list[str]]:
     """Do `build_on_driver` in a temporary folder that stays until the process ends."""
-    root = Path(_scratch().name, uuid.uuid4().hex)  # its name is the key in the executors' caches
+    root = private_folder()
     made, findings = build_on_driver(rules, root, facts, strict=False, is_delta=is_delta)
     (root / HOLD_FILE).touch()
     # A generation with an origin is a private copy, which `select_parts` sends to the executors.
     return made._replace(origin=str(made.folder)), findings
 
 
+def private_folder() -> Path:
+    """Return a new path in this process's temporary folder. Its name is a key in the executors' caches."""
+    return Path(_scratch().name, uuid.uuid4().hex)
+
+
 @functools.cache
 def _scratch() -> tempfile.TemporaryDirectory[str]:
-    folder = tempfile.TemporaryDirectory(prefix="pubsub-cluster-rules-")
+    # A worker ends without its exit handlers, but Spark removes its local folders.
+    parent = TaskContext.get() and os.environ.get("SPARK_LOCAL_DIRS", "").partition(",")[0]
+    folder = tempfile.TemporaryDirectory(prefix="pubsub-cluster-rules-", dir=parent or None)
     atexit.register(folder.cleanup)
     return folder

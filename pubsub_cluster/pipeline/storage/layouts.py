@@ -86,13 +86,16 @@ def open_generation(root: Location, number: int | None = None) -> LayoutGenerati
 
 
 def select_parts(
-    spark: SparkSession, generation: LayoutGeneration, bundles: Sequence[tuple[int, ...]]
+    spark: SparkSession | None, generation: LayoutGeneration, bundles: Sequence[tuple[int, ...]]
 ) -> tuple[Selection, ...]:
-    """Return what tasks need to open each bundle of parts, and keep the generation available to them."""
+    """Return what tasks need to open each bundle of parts, and keep the generation available to them.
+
+    Without a session, the selections are for this process.
+    """
     shipment = None
     with _lock:
         key = _hold(generation)
-        if not _executors_see(spark, generation):
+        if spark is not None and not _executors_see(spark, generation):
             shipments, scope = _held[key].shipments, spark if is_connect(spark) else spark.sparkContext
             if scope not in shipments:
                 shipments[scope] = ship(spark, generation, key)
@@ -101,7 +104,9 @@ def select_parts(
     return tuple(Selection(root, generation.generation, made_ns, parts, shipment) for parts in bundles)
 
 
-def select_layers(spark: SparkSession, rules: Layers, bundles: Sequence[tuple[int, ...]]) -> list[Selection]:
+def select_layers(
+    spark: SparkSession | None, rules: Layers, bundles: Sequence[tuple[int, ...]]
+) -> list[Selection]:
     """Do `select_parts` for the base. All bundles need the newer layers, but only one matches them."""
     base, *newer = rules.layouts
     wholes = [select_parts(spark, one, [tuple(range(len(one.parts)))])[0] for one in newer]
