@@ -9,10 +9,10 @@ from typing import Any
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.pipeline.directory import directory_columns
-from pubsub_cluster.shm.files.details import Details
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.catalogue.packed import pack_catalogue
+from pubsub_cluster.shm.files.details import Details
 from pubsub_cluster.shm.files.layout_folder import (
     LayoutGeneration,
     begin_generation,
@@ -39,7 +39,7 @@ def write_folder(
         for number in range(part, len(subscriptions), parts):
             registry.start_at(registry.version, number + 1)
             registry.stage_subscribe(dict(subscriptions[number]))
-            changes += registry.staged_changes
+            changes += registry.staged_changes()
             registry.apply(1)
         packed = pack_catalogue(CatalogueReader.of(writer).columns, writer.counts(), registry.version)
         layout = build_layout(CatalogueReader.over(packed), packed.counts, 1, None, 1)
