@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from pubsub_cluster.base.errors import PubSubError, StartError
+from pubsub_cluster.cli.alert_options import alert_options
 from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, json_option, note
 from pubsub_cluster.cli.inputs import csv_options
 from pubsub_cluster.cli.output.render import counted, printable
@@ -22,9 +23,9 @@ from pubsub_cluster.cli.pipeline.common import (
     spark_session,
 )
 from pubsub_cluster.cli.pipeline.stages import Stages
-from pubsub_cluster.language.timestamps import parse_timestamp
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.outputs import check_output
+from pubsub_cluster.pipeline.timing import Timing
 
 if TYPE_CHECKING:
     from pubsub_cluster.pipeline.io.listing import Listing
@@ -50,7 +51,10 @@ MATCHES_FOLDER, REJECTS_FOLDER = "outcome=match", "outcome=reject"
 @click.option("--ids", is_flag=True, help="Add the subscriptions' text ids.")
 @click.option("--owners", is_flag=True, help="Add the subscriptions' owners.")
 @result_options
-@click.option("--at", metavar="TIMESTAMP", help="Time at which to evaluate validity windows [default: now].")
+@click.option("--at", metavar="TIMESTAMP|COLUMN",
+              help="Time for validity windows, or the column that has it [default: now; with --key, "
+                   "--order-by].")  # fmt: skip
+@alert_options
 @click.option("--room", "room_mib", type=click.IntRange(1), metavar="MIB",
               help="Memory budget per host for mapped layouts [default: half an executor's].")  # fmt: skip
 @click.option("--explain", "only_explain", is_flag=True, help="Print the execution plan and exit.")
@@ -68,6 +72,7 @@ MATCHES_FOLDER, REJECTS_FOLDER = "outcome=match", "outcome=reject"
 @click.pass_context
 def match(
     ctx: click.Context,
+    /,
     events: tuple[str, ...],
     layout_dir: str | None,
     rules_path: str | None,
@@ -88,6 +93,7 @@ def match(
     read_options: ReadOptions,
     cores: int | None,
     as_json: bool,
+    **alerts: Any,
 ) -> None:
     """Match events in files or tables against a built catalogue.
 
@@ -95,23 +101,28 @@ def match(
     or a Delta table. Writes a Parquet table (event_id, handle) to --output. Rejected input and invalid rules
     are recorded next to it with their reasons, and the exit code is then 1.
 
+    With --key and --order-by it is a backtest: the output has the alerts that `pipeline stream` would have
+    written, by the events' own times.
+
     \b
     Example:
       pubsub-cluster pipeline match events/ --layout layout --output matches
       pubsub-cluster pipeline match 2013-*.parquet --layout layout --output matches --owners --json
+      pubsub-cluster pipeline match june/ --rules rules --output alerts --key room --order-by time --hold 600
     """
     if layout_dir is not None and rules_path is not None:
         raise click.UsageError("give either --layout or --rules, not both")
     if (layout_dir := layout_dir or rules_path) is None:
         raise click.UsageError("Missing option '--layout' or '--rules'.")
     form = "table" if is_table else form
-    keep = shared.pop("keep")
+    keep, alerts["key"] = shared.pop("keep"), alerts["key"] or None
+    timing = Timing.of(at, **alerts)
 
     def read(session: Any, listing: Listing, generation: Any) -> Job:
         from pubsub_cluster.pipeline.matching.feeds import listed_input
-        from pubsub_cluster.pipeline.matching.job import needs_of, plan_job
+        from pubsub_cluster.pipeline.matching.job import plan_job
 
-        needs = partial(needs_of, event_id=event_id or None, drop=drop, keep=keep)
+        needs = partial(timing.needs, event_id=event_id or None, drop=drop, keep=keep)
         return plan_job(
             generation,
             lambda rules: listed_input(session, listing, needs(rules), route=route, csv=read_options),
@@ -129,7 +140,7 @@ def match(
     if output is None:
         raise click.UsageError("--output is required unless --explain is given")
     options: dict[str, Any] = {"ids": ids, "owners": owners, "room_bytes": _bytes(room_mib)}
-    options |= {"at_us": parse_timestamp("--at", at), "strict": strict, **shared}
+    options |= {"strict": strict, **shared}
     options["skip_invalid_rules"] = skip_invalid_rules
     check_output(output, output_kinds.MATCHES, [*(() if is_table else events), layout_dir])
     with Stages() as stages:
@@ -137,14 +148,13 @@ def match(
         session = stages.run("starting Spark", lambda: spark_session(cores, inputs))
         from pubsub_cluster.pipeline.io.listing import list_input, skipping_bad_files
         from pubsub_cluster.pipeline.results import write_result
-        from pubsub_cluster.pipeline.rules import open_rules
 
-        generation = open_rules(layout_dir, session)
+        generation = timing.open_rules(layout_dir, session)
 
         def run(listing: Listing) -> tuple[dict[str, Any], list[str]]:
             job = read(session, listing, generation)
             stages.say("matching")
-            written = write_result(job.run(**options), output)
+            written = write_result(timing.run(job, **options), output)
             return {**written, "format": listing.format, **job.events.summary()}, job.events.warnings
 
         stages.say("listing files")
@@ -156,6 +166,7 @@ def match(
         emit_json({**summary, "output": output, "generation": generation.generation, "seconds": seconds})
     else:
         nouns = ("matching event", "matching events") if shared["per_event"] else ("match", "matches")
+        nouns = ("alert", "alerts") if alerts["key"] and not shared["per_event"] else nouns
         click.echo(f"{counted(summary['matches'], *nouns)} in {output}/{MATCHES_FOLDER}")
         note(f"{seconds:.1f} s.")
     print_rejects(summary["rejects"])

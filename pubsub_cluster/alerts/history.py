@@ -243,6 +243,20 @@ def _add_misses(
         history.add(Happening.MISS, events[start])
 
 
+def add_expiries(histories: Sequence[History], keys: U8, follows_expiry: Mask) -> None:
+    """Let keys expire before some events, once the questions are answered. The events are sorted by key."""
+    counts, concerned = follows_expiry.cumsum().tolist(), set(keys[follows_expiry].tolist())
+    for history in (one for one in histories if one.key in concerned):
+        first, stop = (int(keys.searchsorted(np.uint64(history.key), side)) for side in ("left", "right"))
+        happenings = [*zip(history.happenings, history.events, strict=True), (None, stop - 1)]
+        history.happenings, history.events, count = [], [], counts[first - 1] if first else 0
+        for happening, event in happenings:
+            if count != (count := counts[event]):
+                history.add(Happening.EXPIRY, event)
+            if happening is not None:
+                history.add(happening, event)
+
+
 def answer_paused(questions: Sequence[Question], now: Now) -> list[Question]:
     """Answer questions about rules that could not match, and return those for which a recovery matters.
 

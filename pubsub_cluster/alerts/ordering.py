@@ -12,18 +12,20 @@ from __future__ import annotations
 import math
 import re
 from bisect import bisect_left
+from collections.abc import Collection, Mapping, Sequence
 from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from typing import Any, NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.alerts.attributes import name_of, path_of
+from pubsub_cluster.alerts.attributes import name_of, path_of, values_of
 from pubsub_cluster.alerts.columns import Mask
 from pubsub_cluster.base.arrays import I8, U8
 from pubsub_cluster.base.grouping import distinct, mixed
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
 from pubsub_cluster.language.timestamps import EPOCH, UNIT_NS, datetime_us, local_timestamp_us
+from pubsub_cluster.protocol.batch import Buffer, column_views
 
 AHEAD_S_MAX = 300  # a sender's clock may be so fast
 NO_SCALE, _TIME, _FIRST_NUMBERS = range(3)
@@ -73,6 +75,25 @@ def depends_on_zone(scale: U8) -> Mask:
 
 def _declared(attribute: str, schema: Schema) -> Attribute | None:
     return schema.get(attribute) or schema.get(name_of(path_of(attribute)))
+
+
+def positions_in(
+    header: Mapping[str, Any],
+    buffers: Sequence[Buffer],
+    refused: Collection[int],
+    name: str,
+    now_us: int,
+    zone: tzinfo = UTC,
+    for_event_time: bool = False,
+) -> Positions:
+    """Return the `positions_of` an attribute's `values_of`. A time column need not become text for that."""
+    for view in column_views(header, buffers) if header["format"] == "columns" and not refused else ():
+        is_in_utc = view.time == "utc" or (view.time is not None and zone is UTC)
+        if view.name == name and is_in_utc and view.list_offsets is None:
+            is_usable = view.values <= now_us + AHEAD_S_MAX * 10**6
+            is_usable &= True if view.valid is None else view.valid != 0
+            return Positions(is_usable * np.uint64(_TIME), view.values * is_usable)
+    return positions_of(values_of(header, buffers, refused, name), now_us, zone, for_event_time)
 
 
 def positions_of(

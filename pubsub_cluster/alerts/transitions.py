@@ -75,6 +75,7 @@ class Happening(IntEnum):
     RECOVERED_IN_PAUSE = auto()  # the same, and that event would have ended the match
     TIMER = auto()
     NO_ROOM = auto()  # the alert or its event cannot be stored
+    EXPIRY = auto()  # in a backtest, which has no `load` between events: its key had none for `ttl_s`
 
 
 class Action(IntEnum):
@@ -218,6 +219,9 @@ def step(
         case Happening.NO_ROOM:  # an early report is better than none
             since_us = now.at_us if alert.alarm == Alarm.LISTENING else alert.since_us
             return _report(policy, replace(alert, since_us=since_us), now.at_us)
+        case Happening.EXPIRY:
+            is_kept = alert.alarm == Alarm.OPEN and policy.keeps_alarms
+            return alert if is_kept else Alert(alert.stored, told_us=alert.told_us), Action.NOTHING
     assert_never(happening)
 
 

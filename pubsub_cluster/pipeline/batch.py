@@ -19,14 +19,16 @@ from pyspark.sql import DataFrame, SparkSession
 
 from pubsub_cluster.base.user_warnings import PubSubWarning, warn
 from pubsub_cluster.pipeline.io.listing import Listing, list_input, skipping_bad_files
+from pubsub_cluster.pipeline.keyed.settings import SETTING_NAMES
 from pubsub_cluster.pipeline.matching.columns import ID_COLUMN
 from pubsub_cluster.pipeline.matching.declarative import is_declarative, match_declaratively
 from pubsub_cluster.pipeline.matching.feeds import frame_input, listed_input
-from pubsub_cluster.pipeline.matching.job import Job, needs_of, plan_job
+from pubsub_cluster.pipeline.matching.job import Job, plan_job
 from pubsub_cluster.pipeline.matching.kept import Keep, kept_names
 from pubsub_cluster.pipeline.matching.plan import MatchPlan, choose_plan
 from pubsub_cluster.pipeline.results import matches
 from pubsub_cluster.pipeline.rules import RuleSource, open_rules
+from pubsub_cluster.pipeline.timing import At, Timing
 from pubsub_cluster.readers.options import ReadOptions
 from pubsub_cluster.shm.files.layout_folder import (
     LayoutGeneration,
@@ -41,7 +43,7 @@ def match(
     *,
     event_id: str | None = ID_COLUMN,
     json: str | None = None,
-    at_us: int | None = None,
+    at_us: At = None,
     ids: bool = False,
     owners: bool = False,
     metadata: bool = False,
@@ -51,6 +53,16 @@ def match(
     room_bytes: int | None = None,
     strict: bool = True,
     skip_invalid_rules: bool = False,
+    key: str | Sequence[str] | None = None,
+    order_by: str | None = None,
+    cooldown_s: float | None = None,
+    repeat: bool = False,
+    notify_cleared: bool = False,
+    key_ttl_s: float | None = None,
+    notify_once: bool = False,
+    order_ttl_s: float | None = None,
+    event_time: bool = False,
+    hold_s: float | None = None,
 ) -> DataFrame:
     """Return a row for each event of a DataFrame and each rule that it matches.
 
@@ -70,7 +82,7 @@ def match_events(
     *,
     event_id: str | None = ID_COLUMN,
     json: str | None = None,
-    at_us: int | None = None,
+    at_us: At = None,
     ids: bool = False,
     owners: bool = False,
     room_bytes: int | None = None,
@@ -80,6 +92,16 @@ def match_events(
     per_event: bool = False,
     envelope: str | None = None,
     skip_invalid_rules: bool = False,
+    key: str | Sequence[str] | None = None,
+    order_by: str | None = None,
+    cooldown_s: float | None = None,
+    repeat: bool = False,
+    notify_cleared: bool = False,
+    key_ttl_s: float | None = None,
+    notify_once: bool = False,
+    order_ttl_s: float | None = None,
+    event_time: bool = False,
+    hold_s: float | None = None,
 ) -> DataFrame:
     """Match the events of a DataFrame, and return rejected events and invalid rules as rows too.
 
@@ -96,9 +118,10 @@ def match_events(
     json : str, optional
         Name of a string column with one JSON object per event, used instead of attribute columns. Allows
         attributes of mixed types.
-    at_us : int, optional
-        Time at which validity windows are evaluated, in microseconds since the epoch. By default it is now,
-        or for a streaming DataFrame the time of each micro-batch.
+    at_us : datetime, int or str, optional
+        The time for validity windows: a `datetime` with a zone, microseconds since the epoch, or the name of
+        the column or member that has each event's own time. By default it is now, for a streaming DataFrame
+        the time of each micro-batch, and with a `key` that of `order_by`.
     ids, owners : bool
         Add columns ``id`` and ``owner``.
     room_bytes : int, optional
@@ -119,6 +142,15 @@ def match_events(
         the column ``entry`` has their position in it.
     skip_invalid_rules : bool
         Leave out invalid rules, with a warning.
+    key : str or list of str, optional
+        The attribute that says what an event is about. It makes the job a backtest, which returns only the
+        rows that a stream with this key would have written if each event had arrived at its own time. They
+        also have ``id``, ``owner``, ``key``, ``state`` and ``sequence``.
+    order_by : str, optional
+        The attribute with the events' times, which a `key` requires. An event without one is rejected. A
+        version will do unless a setting measures time.
+    cooldown_s, repeat, notify_cleared, key_ttl_s, notify_once, order_ttl_s, event_time, hold_s
+        With a `key`: as for `match_stream`, but all times are those of `order_by`.
 
     Returns
     -------
@@ -128,7 +160,7 @@ def match_events(
     Raises
     ------
     CallerError
-        The event id or a kept column is missing, or no column is an attribute used by the subscriptions.
+        An option is invalid or names a missing column, or no column is an attribute that the rules use.
     StoreError
         The layout cannot be used.
     """
@@ -144,10 +176,14 @@ def _match_frame(
     keep: Keep = (),
     **options: Any,
 ) -> DataFrame:
-    generation = open_rules(layout, events.sparkSession)
+    timing = Timing.of(options.pop("at_us"), **{name: options.pop(name) for name in SETTING_NAMES})
+    generation = timing.open_rules(layout, events.sparkSession)
     names = kept_names(keep)
     event_id = id_column(events, event_id, names)
-    job = plan_job(generation, lambda rules: frame_input(events, needs_of(rules, event_id, keep=names), json))
+    job = plan_job(
+        generation, lambda rules: frame_input(events, timing.needs(rules, event_id, (), names), json)
+    )
+    result = _run(job, timing, **options)
     if events.isStreaming and not isinstance(layout, LayoutGeneration | list | tuple):
         warn(
             "This stream keeps the rules as they are now, and does not follow later changes or "
@@ -155,7 +191,7 @@ def _match_frame(
             PubSubWarning,
             may_raise=False,
         )
-    return _run(job, **options)
+    return result
 
 
 def match_files(
@@ -164,7 +200,7 @@ def match_files(
     layout: RuleSource,
     *,
     event_id: str | None = ID_COLUMN,
-    at_us: int | None = None,
+    at_us: At = None,
     ids: bool = False,
     owners: bool = False,
     room_bytes: int | None = None,
@@ -180,6 +216,16 @@ def match_files(
     per_event: bool = False,
     envelope: str | None = None,
     skip_invalid_rules: bool = False,
+    key: str | Sequence[str] | None = None,
+    order_by: str | None = None,
+    cooldown_s: float | None = None,
+    repeat: bool = False,
+    notify_cleared: bool = False,
+    key_ttl_s: float | None = None,
+    notify_once: bool = False,
+    order_ttl_s: float | None = None,
+    event_time: bool = False,
+    hold_s: float | None = None,
 ) -> DataFrame:
     """Match the events in files or tables.
 
@@ -206,6 +252,8 @@ def match_files(
         Overrides the detection of a CSV file's dialect.
     layout, at_us, ids, owners, room_bytes, strict, keep, metadata, per_event, envelope, skip_invalid_rules
         As for `match_events`. Kept values of NDJSON and CSV files are text.
+    key, order_by, cooldown_s, repeat, notify_cleared, key_ttl_s, notify_once, order_ttl_s, event_time, hold_s
+        For a backtest, as for `match_events`.
 
     Returns
     -------
@@ -219,16 +267,18 @@ def match_files(
     StoreError
         The layout cannot be used.
     """
-    generation = open_rules(layout, session)
+    given = locals()
+    timing = Timing.of(at_us, **{name: given[name] for name in SETTING_NAMES})
+    generation = timing.open_rules(layout, session)
     read = partial(listed_input, session, route=route, tasks=tasks, options=options, csv=csv)
 
     def plan(listing: Listing) -> Job:
-        return plan_job(generation, lambda rules: read(listing, needs_of(rules, event_id, drop, keep=keep)))
+        return plan_job(generation, lambda rules: read(listing, timing.needs(rules, event_id, drop, keep)))
 
     job = skipping_bad_files(list_input(session, paths, format), plan)
-    chosen: dict[str, Any] = {"at_us": at_us, "ids": ids, "owners": owners, "room_bytes": room_bytes}
+    chosen: dict[str, Any] = {"ids": ids, "owners": owners, "room_bytes": room_bytes}
     chosen |= {"strict": strict, "metadata": metadata, "per_event": per_event, "envelope": envelope}
-    return _run(job, skip_invalid_rules=skip_invalid_rules, **chosen)
+    return _run(job, timing, skip_invalid_rules=skip_invalid_rules, **chosen)
 
 
 def id_column(events: DataFrame, event_id: str | None, keep: Collection[str]) -> str | None:
@@ -242,7 +292,7 @@ def explain(layout: RuleSource, room_bytes: int | None = None) -> MatchPlan:
     return choose_plan(open_rules(layout, spark), room_bytes, spark)
 
 
-def _run(job: Job, **options: Any) -> DataFrame:
+def _run(job: Job, timing: Timing, **options: Any) -> DataFrame:
     for text in job.events.warnings:
         log.warning("%s", text)
-    return job.run(**options)
+    return timing.run(job, **options)

@@ -28,7 +28,7 @@ ADDED_FACT = "added_handles"
 LAYERS_MAX = 16
 UNUSED_CLEAR_WHEN = (
     "`clear_when` of some rules has no effect: every match gives a row. "
-    "It applies only to a stream with a `key` (--key)."
+    "It applies only with a `key` (--key), in a stream or a backtest."
 )
 
 

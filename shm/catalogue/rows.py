@@ -64,9 +64,9 @@ def is_removed(columns: CatalogueColumns, rows: Any, version: int) -> npt.NDArra
 
 
 def is_visible(
-    columns: CatalogueColumns, rows: I4, window_count: int, version: int, now_us: int
+    columns: CatalogueColumns, rows: I4, window_count: int, version: int, now_us: int | I8
 ) -> npt.NDArray[np.bool_]:
-    """Return which rows are not removed at `version`, and valid at `now_us`."""
+    """Return which rows are not removed at `version`, and valid at `now_us`, which may differ for each."""
     is_active = ~is_removed(columns, rows, version)
     if window_count:
         at = np.minimum(columns.window_row[:window_count].searchsorted(rows), window_count - 1)

@@ -14,7 +14,7 @@ import pyarrow as pa
 from pubsub_cluster.alerts.attributes import values_of
 from pubsub_cluster.alerts.columns import NO_KEY
 from pubsub_cluster.alerts.keys import Spelling, event_keys
-from pubsub_cluster.alerts.ordering import positions_of, repeats_hours
+from pubsub_cluster.alerts.ordering import positions_in, repeats_hours
 from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.base.grouping import mixed
 from pubsub_cluster.language.timestamps import iso_text
@@ -77,13 +77,11 @@ class EventRows:
             MATCHES: split(matches, found.event.searchsorted(valid)),
         }
         if order_by is not None:
-            scale, rank = positions_of(values_of(*batch, order_by), self.at_us, self.zone)
+            scale, rank = positions_in(*batch, order_by, self.at_us, self.zone)
             columns |= {SCALE: pa.array(scale), RANK: pa.array(rank)}
             if self.settings.event_time:
                 if repeats_hours(self.zone):
-                    _, rank = positions_of(
-                        values_of(*batch, order_by), self.at_us, self.zone, for_event_time=True
-                    )
+                    _, rank = positions_in(*batch, order_by, self.at_us, self.zone, for_event_time=True)
                 columns[TIME_RANK] = pa.array(rank)
         return columns | _as_documents(payload)
 

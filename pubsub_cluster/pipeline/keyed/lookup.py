@@ -23,7 +23,6 @@ from pubsub_cluster.pipeline.matching.engine import PartsEngine
 from pubsub_cluster.protocol.batch.decode import exact_values
 from pubsub_cluster.protocol.batch.payload import payload_from_documents
 from pubsub_cluster.shm.catalogue.readings import Readings
-from pubsub_cluster.shm.catalogue.rows import is_visible
 from pubsub_cluster.workers.clear_when import compile_condition
 
 CONDITIONS_KEPT = 16_384
@@ -44,9 +43,11 @@ class Found(NamedTuple):
 
 
 class Lookup:
-    """The rules of one micro-batch, in a task."""
+    """The rules of one micro-batch, in a task. `at_us` is as for `PartsEngine.match`."""
 
-    def __init__(self, engine: PartsEngine, limits: Limits, at_us: int, left_out: Collection[int]) -> None:
+    def __init__(
+        self, engine: PartsEngine, limits: Limits, at_us: int | None, left_out: Collection[int]
+    ) -> None:
         self.engine, self._at_us, self._left_out = engine, at_us, list(left_out)
         self._directories: list[Directory] = [one.directory for one in engine.parts if one.directory]
         self._readings = [Readings() for _ in engine.parts]
@@ -76,9 +77,7 @@ class Lookup:
             found.handle[at] = self.engine.live_handles(number, rows)
             found.checksum[at], found.status[at] = directory.checksum[rows], directory.status[rows]
             found.owner[at], found.recovery[at] = directory.owner[rows], directory.recovery[rows]
-            found.is_active[at] = is_visible(
-                part.catalogue.columns, rows, part.counts.windows, part.version, self._at_us
-            )
+            found.is_active[at] = part.is_visible(rows, self._at_us)
         found.recovery[is_left_out := np.isin(found.handle, self._left_out)] = UNCONDITIONAL
         found.is_active[(found.status < UNCONDITIONAL) | is_left_out] = False
         return found

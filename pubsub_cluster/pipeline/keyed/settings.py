@@ -1,4 +1,4 @@
-"""The options of a keyed stream, which are those of a keyed queue."""
+"""The options of a keyed stream or a backtest, which are those of a keyed queue."""
 
 from __future__ import annotations
 
@@ -8,6 +8,10 @@ from typing import Any
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.protocol.queues import QueueSettings, read_settings
 
+SETTING_NAMES = (
+    "key", "order_by", "cooldown_s", "repeat", "notify_cleared", "key_ttl_s", "notify_once", "order_ttl_s",
+    "event_time", "hold_s",
+)  # fmt: skip
 _ONLY_IN_CLUSTERS = {"silence_s", "outage_s", "digest_s", "digest_at", "webhook"}
 
 
@@ -21,9 +25,29 @@ def keyed_settings(others: Collection[str], **given: Any) -> QueueSettings | Non
             "a stream has no timers, so `hold_s` needs `event_time`",
             remedy="Add it, or use a cluster's queue for a source that reports only changes.",
         )
+    return _with_key(settings)
+
+
+def backtest_settings(**given: Any) -> QueueSettings | None:
+    """Return None for a batch job without a key; raises `CallerError`."""
+    settings = _with_key(read_settings(given))
+    if settings is not None and settings.order_by is None:
+        raise CallerError(
+            "a table's rows have no order, so a backtest needs `order_by`",
+            remedy="Name the column with the events' times (--order-by).",
+        )
+    return settings
+
+
+def durations_of(settings: QueueSettings) -> list[str]:
+    """Return the names of the settings that measure a time between events."""
+    return [name for name in ("cooldown_s", "hold_s", "key_ttl_s") if getattr(settings, name)]
+
+
+def _with_key(settings: QueueSettings) -> QueueSettings | None:
     if settings.key is not None:
         return settings
-    for name in filter(given.get, ("cooldown_s", "key_ttl_s")):
+    for name in durations_of(settings):
         raise CallerError(
             f"on Spark, `{name}` needs a `key`",
             remedy="Give the attribute that says what an event is about, or use a cluster's queue.",

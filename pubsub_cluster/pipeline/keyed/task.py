@@ -15,7 +15,7 @@ from pubsub_cluster.alerts.at_rest import at_rest
 from pubsub_cluster.alerts.columns import NO_KEY, Alerts, Mask
 from pubsub_cluster.alerts.copying import Copies
 from pubsub_cluster.alerts.decision import decide
-from pubsub_cluster.alerts.history import Batch, Matches, histories_of
+from pubsub_cluster.alerts.history import Batch, Matches, add_expiries, histories_of
 from pubsub_cluster.alerts.ordering import NO_RANK, NO_SCALE, times_us
 from pubsub_cluster.alerts.policies import Policies
 from pubsub_cluster.alerts.transitions import Alarm, Now, Policy, matters, seconds_of
@@ -103,9 +103,8 @@ class Decider:
         def with_buckets(batch: pa.RecordBatch) -> pa.RecordBatch:
             if count := batch[BUCKET].null_count:  # these come first
                 own = batch.take(np.arange(count))
-                reports.append(
-                    self.rows.of_columns({name: own[name] for name in (REJECT_COLUMN, TALLY_COLUMN)})
-                )
+                names = {REJECT_COLUMN, TALLY_COLUMN} & {*own.schema.names}
+                reports.append(self.rows.of_columns({name: own[name] for name in names}))
             return batch[count:]
 
         for group in groups_of(map(with_buckets, batches)):
@@ -140,7 +139,12 @@ class Decider:
         yield self._values(np.union1d(buckets_of(np.concatenate(changed)), taken_over), stored)
 
     def _decide(
-        self, events: pa.RecordBatch, sequences: I8, known: Records, figures: Counter[str]
+        self,
+        events: pa.RecordBatch,
+        sequences: I8,
+        known: Records,
+        figures: Counter[str],
+        follows_expiry: Mask | None = None,
     ) -> Generator[pa.RecordBatch, None, tuple[Records, U8]]:
         """Yield the alerts of some events; return what becomes of `known`, and the keys that change."""
         keys, lookup = events[HASH].to_numpy().view(np.uint64), self._lookup
@@ -156,7 +160,9 @@ class Decider:
         changed = known["key"][~exists | (known["handle"] != handle[rule])]
         known, rule, event = known[exists], rule[exists], np.arange(len(keys)).repeat(counts)
         known["handle"], rests = handle[rule], np.zeros(len(known), np.bool_)
-        if len(keys) > 1 and keys[0] == keys[-1]:  # a busy key mostly matches the same rules again
+        expiries = follows_expiry if follows_expiry is not None and follows_expiry.any() else None
+        # A busy key mostly matches the same rules again.
+        if len(keys) > 1 and keys[0] == keys[-1] and expiries is None:
             rests = at_rest(self._alerts(known, rule), self._policies, self._now).if_matched
             rests &= (known["key"] == keys[0]) & (known["checksum"] == rules.checksum[rule])
             rests &= np.bincount(match_rule, minlength=len(names))[rule] == len(keys)
@@ -184,6 +190,8 @@ class Decider:
         copies = Copies(batch)
         histories, questions = histories_of(copies.models)
         lookup.answer(questions, rules, values, self._now)
+        if expiries is not None:
+            add_expiries(histories, keys, expiries)
         decision = copies.expand(decide(copies.models, histories))
 
         cleared_rule, _, cleared_event = np.array(decision.cleared, np.int64).reshape(-1, 3).T

@@ -28,6 +28,7 @@ from pubsub_cluster.pipeline.storage.shipping import Selection, received
 from pubsub_cluster.protocol.batch.payload import Payload
 from pubsub_cluster.protocol.batch.slicing import pieces_of
 from pubsub_cluster.shm.catalogue import CatalogueReader
+from pubsub_cluster.shm.catalogue.rows import is_visible
 from pubsub_cluster.shm.files.holds import hold
 from pubsub_cluster.shm.files.layout_folder import LayoutGeneration, MappedPart, map_part
 from pubsub_cluster.tuner.builder import build_layout
@@ -152,15 +153,15 @@ class PartsEngine:
         handles = self.live_handles(part, found.row)
         return found._replace(handle=handles).where(handles != 0)
 
-    def match(self, events: Payload, at_us: int, matches_max: int | None = None) -> BatchMatches:
+    def match(self, events: Payload, at_us: int | None, matches_max: int | None = None) -> BatchMatches:
         """Match events.
 
         Parameters
         ----------
         events : Payload
             At most `EVENTS_PER_CALL_MAX`.
-        at_us : int
-            Time at which validity windows are evaluated.
+        at_us : int or None
+            Time at which validity windows are evaluated. With None they are ignored; see `is_valid`.
         matches_max : int, optional
             Raise `LimitError` if a part has more, before they take much memory.
         """
@@ -181,6 +182,15 @@ class PartsEngine:
         order = np.lexsort((handle, event))
         refused = {at: error for piece in pieces for at, error in piece.refused.items()}
         return BatchMatches(event[order], part_of[order], row[order], handle[order], refused)
+
+    def is_valid(self, found: BatchMatches, times_us: npt.NDArray[np.int64]) -> npt.NDArray[np.bool_]:
+        """Return which matches are within the windows of their rules, given the time of each event."""
+        is_valid = np.ones(len(found.row), np.bool_)
+        for number, part in enumerate(self.parts):
+            if part.counts.windows:
+                own = found.part == number
+                is_valid[own] = part.is_visible(found.row[own], times_us[found.event[own]])
+        return is_valid
 
     def texts(self, found: BatchMatches, label: str) -> Any:
         """Return the ids (`label` is "id") or owners ("owner") of matches, as an Arrow array of text."""
@@ -222,6 +232,13 @@ class _Part:
         names = [self.catalogue.owner_name(idx) for idx in range(self.catalogue.capacity.owners)]
         self._owners = pa.array([*names, None], pa.string())
 
+    def is_visible(
+        self, rows: npt.NDArray[np.int32], at_us: int | npt.NDArray[np.int64] | None
+    ) -> npt.NDArray[np.bool_]:
+        """Return which rows can match at a time, at one for each, or with None at some time."""
+        windows, at_us = (0, 0) if at_us is None else (self.counts.windows, at_us)
+        return is_visible(self.catalogue.columns, rows, windows, self.version, at_us)
+
     def texts(self, rows: npt.NDArray[np.int32], label: str) -> Any:
         """Return the ids or owners of rows."""
         if label == "owner":
@@ -232,13 +249,14 @@ class _Part:
         return pa.LargeStringArray.from_buffers(len(rows), *buffers).cast(pa.string())
 
     def match(
-        self, events: Payload, first: int, at_us: int, number: int, matches_max: int | None
+        self, events: Payload, first: int, at_us: int | None, number: int, matches_max: int | None
     ) -> BatchMatches:
         """Match events numbered from `first`; `number` is that of this part."""
         if (layout := self._fitted.layout_for(events, at_us)) is not self._attached:
             self.engine.attach_layout(GENERATION, layout)
             self._attached = layout
-        run = BatchRun(self.engine, self.visibility, events, GENERATION, self.counts, self.version, at_us)
+        counts = self.counts._replace(windows=0) if at_us is None else self.counts
+        run = BatchRun(self.engine, self.visibility, events, GENERATION, counts, self.version, at_us or 0)
         batch = run.read()
         refused: dict[int, PubSubError] = {
             first + at: error for at, error in (batch.refused | events.refused).items()

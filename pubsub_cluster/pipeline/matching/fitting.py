@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 
-from pubsub_cluster.base.limits import INT64_MIN
+from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.protocol.batch.payload import Payload
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.shm.catalogue.expiry import distant_share, expired_share, last_expiry_us
@@ -52,11 +52,13 @@ class FittedLayout:
         self._since_us = INT64_MIN  # the layout lacks the rows that had expired by then
         self._call_count = 0
 
-    def layout_for(self, events: Payload, at_us: int) -> LayoutView:
-        """Return a layout that is complete at `at_us`; usually the same as before."""
+    def layout_for(self, events: Payload, at_us: int | None) -> LayoutView:
+        """Return a layout that is complete at `at_us`, or with None at any time; usually the last one."""
         policy, sample = self.policy, self._sample
+        # A build for the earliest time leaves out no row: none has expired, and it has no horizon.
+        at_us, last_us = (INT64_MIN, INT64_MAX - 1) if at_us is None else (at_us, at_us)
         if at_us < self._since_us or (
-            at_us >= self._layout.complete_until_us and self._layout is not self._stored
+            last_us >= self._layout.complete_until_us and self._layout is not self._stored
         ):
             (policy.looked_back if at_us < self._since_us else policy.reached_horizon)()
             self._layout, self._since_us = self._stored, INT64_MIN

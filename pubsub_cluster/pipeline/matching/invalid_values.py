@@ -42,7 +42,7 @@ class LenientMatcher:
         self._naming: dict[str, npt.NDArray[np.int64]] = {}
 
     def match(
-        self, engine: PartsEngine, payload: Payload, at_us: int, matches_max: int | None = None
+        self, engine: PartsEngine, payload: Payload, at_us: int | None, matches_max: int | None = None
     ) -> BatchMatches:
         """Like `PartsEngine.match`. An event that is refused for some rules has the matches of the others."""
         found = engine.match(payload, at_us, matches_max)

@@ -17,6 +17,7 @@ from pubsub_cluster.language.dialects.sns_messages import ENVELOPE
 from pubsub_cluster.pipeline.io.frames import union_of
 from pubsub_cluster.pipeline.layers import UNUSED_CLEAR_WHEN, Indexed, Layers, layers_of
 from pubsub_cluster.pipeline.matching.conditions import condition_names
+from pubsub_cluster.pipeline.matching.event_clock import EventClock
 from pubsub_cluster.pipeline.matching.feeds import EventInput
 from pubsub_cluster.pipeline.matching.flattening import check_structure
 from pubsub_cluster.pipeline.matching.kept import Keep, kept_names
@@ -46,8 +47,15 @@ class Job(NamedTuple):
     rules: Layers
     invalid: list[InvalidRule]
 
-    def run(self, *, skip_invalid_rules: bool, has_rejects: bool = True, **options: Any) -> DataFrame:
-        """Do `match_input`, and add a reject for each invalid rule, or raise if the result can have none."""
+    def run(
+        self,
+        match: Callable[..., DataFrame],
+        *,
+        skip_invalid_rules: bool,
+        has_rejects: bool = True,
+        **options: Any,
+    ) -> DataFrame:
+        """Call `match_input` or the like. Add a reject for each invalid rule, or raise if it has no place."""
         frame, invalid = self.events.feeds[0].frame, self.invalid
         if invalid and skip_invalid_rules:
             warn(left_out_note(invalid), SubscriptionWarning, may_raise=False)
@@ -55,7 +63,7 @@ class Job(NamedTuple):
             raise invalid_rules_error(invalid)
         elif not invalid:
             self.events.check_columns()
-        result = match_input(self.events, self.rules, **options)
+        result = match(self.events, self.rules, **options)
         if skip_invalid_rules or not invalid:
             return result
         rejected = reject_rows(invalid, result.schema, frame.sparkSession)
@@ -66,7 +74,7 @@ def plan_job(rules: Indexed, read: Callable[[Layers], EventInput]) -> Job:
     """Bind rules to the types of an input. `read` returns the input with the columns that some rules need."""
     events = read(stored := layers_of(rules))
     typed, invalid = typed_rules(stored, events.types, events.feeds[0].frame.sparkSession)
-    if needs_of(typed, None, keyed=events.needs.keyed).names != events.needs.names:
+    if needs_of(typed, None, keyed=events.needs.keyed, clock=events.needs.clock).names != events.needs.names:
         events = read(typed)
     return Job(events, typed, invalid)
 
@@ -80,6 +88,7 @@ def needs_of(
     keep: Keep = (),
     everything: bool = False,
     keyed: QueueSettings | None = None,
+    clock: str | None = None,
 ) -> Needs:
     """Return what a catalogue needs of each event; the other parameters are those of `Needs`."""
     layers = layers_of(generation)
@@ -89,7 +98,7 @@ def needs_of(
     any_attribute = None in conditions or any(one.tests_any_attribute for one in parts)
     return Needs(
         attributes, generation.schema, everything, event_id, drop, id_kind, names, any_attribute, keyed,
-        filter(None, conditions),
+        filter(None, conditions), clock,
     )  # fmt: skip
 
 
@@ -97,7 +106,7 @@ def match_input(
     events: EventInput,
     generation: Indexed,
     *,
-    at_us: int | None = None,
+    at_us: int | EventClock | None = None,
     ids: bool = False,
     owners: bool = False,
     room_bytes: int | None = None,
@@ -117,7 +126,7 @@ def match_input(
     has the handles of all `affected_rules`, which otherwise fail the call.
     """
     layers = layers_of(generation)
-    if not tally and layers.has_conditions:  # a stream says so itself
+    if not (tally or described) and layers.has_conditions:  # a stream says so itself
         warn(UNUSED_CLEAR_WHEN, PubSubWarning, may_raise=False)
     if not left_out:
         check_structure(events.columns or [], generation)

@@ -70,6 +70,8 @@ class Needs:
         reads rejects the whole event, since an event that lacked the value could end an alarm.
     conditions : iterable of str
         The attributes of the conditions that end alarms.
+    clock : str, optional
+        The attribute that `at_us` names.
     """
 
     def __init__(
@@ -84,12 +86,15 @@ class Needs:
         any_attribute: bool = False,
         keyed: QueueSettings | None = None,
         conditions: Iterable[str] = (),
+        clock: str | None = None,
     ) -> None:
         self.attributes = frozenset(attributes)
         self.schema, self.everything, self.event_id = schema, everything, event_id
         self.id_kind, self.any_attribute = id_kind, any_attribute
         self.keep = self._without_id(keep or {})
-        self.keyed, keys = keyed, (one for _, name in _keys_of(keyed) for one in _spellings(name))
+        self.keyed, self.clock = keyed, clock
+        self._keys = [*_keys_of(keyed), *([] if clock is None else [("at_us", clock)])]
+        keys = (one for _, name in self._keys for one in _spellings(name))
         self.names = self.attributes.union(conditions, keys)
         self._named, self._declared = _Names(self.names), _Names(schema.names)
         self.drop = {drop} if isinstance(drop, str) else set(drop)
@@ -129,9 +134,9 @@ class Needs:
         return _not_held(self.attributes, [column for column in columns if column.name not in self.drop])
 
     def check_keys(self, columns: Collection[TableColumn] | None) -> None:
-        """Raise `CallerError` if a table has no usable column for `key` or `order_by`."""
+        """Raise `CallerError` if a table has no usable column for `key`, `order_by` or `at_us`."""
         usable = [one for one in columns or () if one.name not in self.drop and not one.is_binary]
-        for option, name in _keys_of(self.keyed) if columns else ():
+        for option, name in self._keys if columns else ():
             if len(_not_held(_spellings(name), usable)) == len(_spellings(name)):
                 names = ", ".join(dict.fromkeys(one.name for one in usable))
                 raise CallerError(

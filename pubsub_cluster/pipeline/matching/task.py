@@ -18,6 +18,7 @@ from pubsub_cluster.pipeline.matching.documents import converted
 from pubsub_cluster.pipeline.matching.dropped import without_members
 from pubsub_cluster.pipeline.matching.engine import EVENTS_PER_CALL_MAX, BatchMatches, PartsEngine, engine_of
 from pubsub_cluster.pipeline.matching.envelopes import note_unopened, opened
+from pubsub_cluster.pipeline.matching.event_clock import EventClock
 from pubsub_cluster.pipeline.matching.events import BatchReader, Events
 from pubsub_cluster.pipeline.matching.invalid_values import LenientMatcher
 from pubsub_cluster.pipeline.matching.kept import kept_values
@@ -29,6 +30,7 @@ from pubsub_cluster.pipeline.matching.result_rows import (
     ResultRows,
 )
 from pubsub_cluster.pipeline.storage.shipping import Selection
+from pubsub_cluster.protocol.batch.payload import Payload
 from pubsub_cluster.protocol.batch.slicing import pieces_of, slice_payload, take_payload
 from pubsub_cluster.readers.options import ReadOptions
 
@@ -55,7 +57,7 @@ class MatchOptions(NamedTuple):
 
     Attributes
     ----------
-    at_us : int or None
+    at_us : int, EventClock or None
         The evaluation time. With None, the input has it in the column `CLOCK`.
     rows : ResultRows
     keep : mapping of str to str, optional
@@ -80,7 +82,7 @@ class MatchOptions(NamedTuple):
         Makes the result instead of `ResultRows.of_matches`.
     """
 
-    at_us: int | None
+    at_us: int | EventClock | None
     rows: ResultRows
     keep: Mapping[str, str] | None = None
     envelope: str | None = None
@@ -169,21 +171,21 @@ def match_batches(
 class _Matcher:
     """With `is_bounded`, it divides events by their matches, which may be far more than the result's rows."""
 
-    def __init__(self, matcher: LenientMatcher, selection: Selection, at_us: int, is_bounded: bool) -> None:
+    def __init__(
+        self, matcher: LenientMatcher, selection: Selection, at_us: int | EventClock, is_bounded: bool
+    ) -> None:
         self._matcher, self._selection, self._at_us, self._is_bounded = matcher, selection, at_us, is_bounded
         self._size = FIRST_PIECE_EVENTS
 
     def __call__(self, events: Events) -> Iterator[tuple[PartsEngine, Events, BatchMatches]]:
         engine, first = engine_of(self._selection), 0
         if not self._is_bounded:
-            yield engine, events, self._matcher.match(engine, events.payload, self._at_us)
+            yield engine, events, self._match(engine, events.payload, None)
             return
         while count := min(self._size, len(events.ids) - first):
             payload = slice_payload(events.payload, first, first + count)
             try:
-                found = self._matcher.match(
-                    engine, payload, self._at_us, GROWTH * PIECE_MATCHES if count > 1 else None
-                )
+                found = self._match(engine, payload, GROWTH * PIECE_MATCHES if count > 1 else None)
             except LimitError:
                 if count == 1:
                     raise
@@ -193,6 +195,11 @@ class _Matcher:
             yield engine, Events(payload, events.ids.slice(first, count), events.file, kept=kept), found
             self._size = min(1 + count * PIECE_MATCHES // (len(found.row) + 1), GROWTH * self._size)
             first += count
+
+    def _match(self, engine: PartsEngine, payload: Payload, matches_max: int | None) -> BatchMatches:
+        if not isinstance(self._at_us, EventClock):
+            return self._matcher.match(engine, payload, self._at_us, matches_max)
+        return self._at_us.admit(engine, payload, self._matcher.match(engine, payload, None, matches_max))
 
 
 def _pieces(events: Events, options: MatchOptions) -> Iterator[Events]:

@@ -1,0 +1,129 @@
+"""The options of a batch job that say when its events count: `at_us`, and the settings of a backtest.
+
+A command checks them before it looks for Spark, so this module imports pyspark only to run a job.
+"""
+
+from __future__ import annotations
+
+import time
+import warnings
+from collections.abc import Collection
+from datetime import datetime
+from numbers import Integral
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
+
+from msgspec.structs import replace
+
+from pubsub_cluster.alerts.attributes import name_of, path_of
+from pubsub_cluster.base.errors import CallerError
+from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
+from pubsub_cluster.base.user_warnings import SubscriptionWarning
+from pubsub_cluster.language.lint.rules import EXPIRED
+from pubsub_cluster.language.timestamps import datetime_us, parse_timestamp
+from pubsub_cluster.pipeline.keyed.settings import backtest_settings, durations_of
+from pubsub_cluster.pipeline.typed.column_types import Family
+from pubsub_cluster.protocol.queues import QueueSettings
+
+if TYPE_CHECKING:
+    from pyspark.sql import DataFrame, SparkSession
+
+    from pubsub_cluster.pipeline.layers import Layers
+    from pubsub_cluster.pipeline.matching.feeds import EventInput
+    from pubsub_cluster.pipeline.matching.job import Job
+    from pubsub_cluster.pipeline.matching.kept import Keep
+    from pubsub_cluster.pipeline.matching.needs import Needs
+    from pubsub_cluster.pipeline.rules import RuleSource
+    from pubsub_cluster.shm.files.layout_folder import LayoutGeneration
+
+At: TypeAlias = int | datetime | str | None
+_NARROW_NUMBERS = ("byte", "short", "integer", "float")
+
+
+class Timing(NamedTuple):
+    """`at` is a time, an attribute, or None for the default. Only a backtest has `settings`."""
+
+    at: int | str | None
+    settings: QueueSettings | None
+
+    @classmethod
+    def of(cls, at_us: At, **alerts: Any) -> Timing:
+        """Read the options of a call; raises `CallerError`."""
+        at, settings = _read_at(at_us), backtest_settings(**alerts)
+        if settings is None:
+            return cls(at, None)
+        if isinstance(at, str) and at != settings.order_by:
+            raise CallerError(
+                "a backtest has one clock, so `at_us` (--at) cannot name another column than `order_by`",
+                seen=at,
+                remedy="Leave it out, or give a fixed time.",
+            )
+        return cls(at, replace(settings, event_time=True))
+
+    def open_rules(self, rules: RuleSource, spark: SparkSession | None) -> LayoutGeneration:
+        """Do `open_rules`. That a rule has expired by now is news only to a job for the present."""
+        from pubsub_cluster.pipeline.rules import open_rules
+
+        if self.at is None and self.settings is None:
+            return open_rules(rules, spark)
+        with warnings.catch_warnings():
+            warnings.filterwarnings("ignore", rf"(?s).*\[{EXPIRED.code}\]", SubscriptionWarning)
+            return open_rules(rules, spark)
+
+    def needs(self, rules: Layers, event_id: str | None, drop: Collection[str], keep: Keep) -> Needs:
+        """Return what to read of each event."""
+        from pubsub_cluster.pipeline.matching.job import needs_of
+
+        clock = self.at if isinstance(self.at, str) else None
+        return needs_of(rules, event_id, drop, keep=keep, keyed=self.settings, clock=clock)
+
+    def run(self, job: Job, **options: Any) -> DataFrame:
+        """Do `Job.run` for an input that has these `needs`."""
+        from pubsub_cluster.pipeline.keyed.backtest import backtest
+        from pubsub_cluster.pipeline.matching.event_clock import EventClock
+        from pubsub_cluster.pipeline.matching.job import match_input
+
+        at, settings, events = self.at, self.settings, job.events
+        events.needs.check_keys(events.columns)
+        attribute = at if settings is None else settings.order_by
+        if not isinstance(attribute, str):
+            return job.run(match_input, at_us=at, **options)
+        if settings is not None and events.feeds[0].frame.isStreaming:
+            raise CallerError(
+                "a backtest needs all events of a key at once, and this DataFrame is a stream",
+                remedy="Use `match_stream`, which takes the same settings.",
+            )
+        timed = ["at_us"] if settings is None else [*durations_of(settings), *["at_us"] * isinstance(at, str)]
+        _check_type(events, attribute, timed)
+        at_us = at if isinstance(at, int) else time.time_ns() // 1_000
+        clock = EventClock(attribute, job.rules.schema, at_us, isinstance(at, int), takes_versions=not timed)
+        return job.run(match_input if settings is None else backtest, at_us=clock, **options)
+
+
+def _read_at(at: object) -> int | str | None:
+    if isinstance(at, str) and at.lstrip("-")[:1].isdigit():
+        at = parse_timestamp("at_us (--at)", at)
+    elif isinstance(at, datetime) and at == at and at.utcoffset() is not None:
+        at = datetime_us(at)
+    if isinstance(at, Integral) and not isinstance(at, bool) and INT64_MIN <= int(at) <= INT64_MAX:
+        return int(at)
+    if at is None or (isinstance(at, str) and at):
+        return at
+    raise CallerError(
+        "`at_us` (--at) is no time",
+        seen=repr(at),
+        limit="a datetime with a time zone, microseconds since the epoch, or the name of a time column",
+    )
+
+
+def _check_type(events: EventInput, attribute: str, timed: list[str]) -> None:
+    """Refuse a column that cannot order events, or cannot hold the times that the options `timed` need."""
+    kind = None if (types := events.types) is None else types.find(name_of(path_of(attribute)))[1]
+    if kind is None:
+        return
+    is_narrow = kind.name in _NARROW_NUMBERS and events.needs.schema.get(attribute) is None
+    if kind.family in (Family.BOOLEAN, Family.OBJECT) or (timed and is_narrow):
+        need = f"`{timed[0]}` needs a time" if timed else "`order_by` needs a time or a version"
+        raise CallerError(
+            f"{need}, but the column {attribute!r} has the type {kind}",
+            remedy="Name a time column, or make one, as with to_timestamp or timestamp_seconds.",
+        )
