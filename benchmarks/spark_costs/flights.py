@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import shutil
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
@@ -15,10 +14,11 @@ import pyarrow.parquet as pq
 from pyspark.sql import SparkSession
 
 from benchmarks.spark_costs import joins
+from benchmarks.spark_costs.answers import SameAnswers
 from benchmarks.spark_costs.cpu import cpu_s
 from pubsub_cluster.benchmarks.flights.alerts import Alert, draw_alerts
 from pubsub_cluster.benchmarks.flights.dataset import read_flights
-from pubsub_cluster.benchmarks.runner import Results, alternate, note
+from pubsub_cluster.benchmarks.runner import Results, alternate
 from pubsub_cluster.pipeline.batch import match, match_files
 from pubsub_cluster.pipeline.building.job import build
 from pubsub_cluster.pipeline.results import matches, write_result
@@ -70,28 +70,17 @@ class Flights:
             SQL: lambda output: joined.write.parquet(output),
             DUCKDB: on_duckdb,
         }
-        answers: dict[tuple[int, int], str] = {}
-
-        def run(name: str) -> float:
-            output = folder / "output"
-            seconds = cpu_s(partial(methods[name], str(output)))
-            answers.setdefault(_digest(output), name)
-            shutil.rmtree(output)
-            if len(answers) > 1:
-                raise AssertionError(f"the answers differ, as (rows, checksum): {answers}")
-            note(f"{rule_count:,} rules, {name}: {seconds:.1f} CPU s")
-            return seconds
-
+        answers = SameAnswers(folder / "output", "handle", rule_count)
+        calls = {name: partial(answers.cpu_s, name, method) for name, method in methods.items()}
         for name in methods if rule_count <= CHEAP_RULES_MAX else (WRITE, PLAIN, TRANSFORM):
-            run(name)
+            calls[name]()
         # Spark ends idle Python workers after a minute, which the joins can take. Otherwise the first method
         # of a round would pay for starting them again.
-        calls = {name: partial(run, name) for name in methods}
         seconds = alternate({"untimed": calls[PLAIN], **calls}, rounds)
         del seconds["untimed"]
         targets = {f"{WRITE} / {PLAIN}": "<= 1.1", f"{TRANSFORM} / {SQL}": SQL_TARGETS.get(rule_count, "")}
         results = Results(self.name, rule_count, SEED, targets)
-        results.add("matches", "", next(iter(answers))[0])
+        results.add("matches", "", answers.row_count)
         for name, values in seconds.items():
             results.add(name, "s", *values)
         for top, bottom in ((WRITE, PLAIN), (TRANSFORM, SQL), (TRANSFORM, DUCKDB), (WRITE, DUCKDB)):
@@ -127,13 +116,3 @@ def _write_rules(alerts: Sequence[Alert], folder: Path) -> str:
     ids = [f"{number:09}" for number in range(len(alerts))]
     pq.write_table(pa.table({"id": ids, "expr": [json.dumps(one.expr) for one in alerts]}), folder / "rules")
     return str(folder / "rules")
-
-
-def _digest(output: Path) -> tuple[int, int]:
-    """Return the number of matches, and a checksum that does not depend on their order."""
-    checksum = "sum(hash(event_id::BIGINT, handle::BIGINT))"
-    with duckdb.connect() as database:
-        ((rows, total),) = database.sql(
-            f"SELECT count(*), {checksum} FROM '{output}/**/*.parquet'"
-        ).fetchall()
-    return rows, total
