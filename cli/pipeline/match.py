@@ -149,7 +149,7 @@ def match(
         from pubsub_cluster.pipeline.io.listing import list_input, skipping_bad_files
         from pubsub_cluster.pipeline.results import write_result
 
-        generation = timing.open_rules(layout_dir, session)
+        generation = timing.open_rules(layout_dir, session, ids, owners)
 
         def run(listing: Listing) -> tuple[dict[str, Any], list[str]]:
             job = read(session, listing, generation)

@@ -75,8 +75,8 @@ POLL_S = 0.2
     show_default=True,
     help="Event id column; for Kafka, '' takes topic/partition/offset.",
 )
-@click.option("--ids/--no-ids", default=True, show_default=True,
-              help="Add the subscriptions' text ids, or else the generation of the handles.")  # fmt: skip
+@click.option("--ids/--no-ids", default=None,
+              help="Add the subscriptions' text ids (default), or else the handles' generation.")  # fmt: skip
 @click.option("--owners", is_flag=True, help="Add the subscriptions' owners.")
 @result_options
 @alert_options
@@ -111,7 +111,7 @@ def stream(
     checkpoint: str,
     kind: str,
     event_id: str,
-    ids: bool,
+    ids: bool | None,
     owners: bool,
     shared: dict[str, Any],
     files_max: int | None,
@@ -187,7 +187,8 @@ def stream(
                 event_id=event_id,
                 files_max=files_max,
             )
-        options |= {"ids": ids, "owners": owners, "once": once, "drop": drop, "csv": read_options, **shared}
+        options |= {} if ids is None else {"ids": ids}
+        options |= {"owners": owners, "once": once, "drop": drop, "csv": read_options, **shared}
         options |= {"output_format": output_format, "kafka_options": kafka_options, "strict": strict}
         options |= {"skip_invalid_rules": skip_invalid_rules, **alerts}
         options["every"] = f"{round(every_s * 1_000)} milliseconds"

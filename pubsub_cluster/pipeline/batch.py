@@ -177,7 +177,7 @@ def _match_frame(
     **options: Any,
 ) -> DataFrame:
     timing = Timing.of(options.pop("at_us"), **{name: options.pop(name) for name in SETTING_NAMES})
-    generation = timing.open_rules(layout, events.sparkSession)
+    generation = timing.open_rules(layout, events.sparkSession, options["ids"], options["owners"])
     names = kept_names(keep)
     event_id = id_column(events, event_id, names)
     job = plan_job(
@@ -269,7 +269,7 @@ def match_files(
     """
     given = locals()
     timing = Timing.of(at_us, **{name: given[name] for name in SETTING_NAMES})
-    generation = timing.open_rules(layout, session)
+    generation = timing.open_rules(layout, session, ids, owners)
     read = partial(listed_input, session, route=route, tasks=tasks, options=options, csv=csv)
 
     def plan(listing: Listing) -> Job:

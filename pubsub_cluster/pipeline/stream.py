@@ -35,7 +35,7 @@ from pubsub_cluster.pipeline.matching.job import plan_job
 from pubsub_cluster.pipeline.matching.kept import kept_names
 from pubsub_cluster.pipeline.micro_batch import BatchMatcher
 from pubsub_cluster.pipeline.outputs import check_outside, inputs_of, with_inputs
-from pubsub_cluster.pipeline.rules import RuleSource
+from pubsub_cluster.pipeline.rules import RuleSource, check_rule_columns
 from pubsub_cluster.pipeline.rules.following import follow, rule_paths
 from pubsub_cluster.pipeline.running_cluster import RunningCluster
 from pubsub_cluster.pipeline.spark.features import is_connect, require_connector
@@ -150,6 +150,8 @@ def match_stream(
             remedy="Read them with spark.readStream, or use `match` for a table.",
         )
     spark, inputs = events.sparkSession, [*inputs_of(events), *rule_paths(layout)]
+    if not query_id(locate_table(checkpoint, spark)):  # a checkpoint continues with the columns that it has
+        check_rule_columns(layout, spark, options.get("ids"), options.get("owners", False))
     order, keyed = order_of(events) if files is None else Order.NONE, None
     if settings := keyed_settings(
         options,

@@ -59,10 +59,11 @@ class Timing(NamedTuple):
             )
         return cls(at, replace(settings, event_time=True))
 
-    def open_rules(self, rules: RuleSource, spark: SparkSession | None) -> LayoutGeneration:
+    def open_rules(self, rules: RuleSource, spark: SparkSession, ids: bool, owners: bool) -> LayoutGeneration:
         """Do `open_rules`. That a rule has expired by now is news only to a job for the present."""
-        from pubsub_cluster.pipeline.rules import open_rules
+        from pubsub_cluster.pipeline.rules import check_rule_columns, open_rules
 
+        check_rule_columns(rules, spark, ids or (False if self.settings is None else None), owners)
         if self.at is None and self.settings is None:
             return open_rules(rules, spark)
         with warnings.catch_warnings():

@@ -76,7 +76,7 @@ def test_failed_build_leaves_no_output(
 ) -> None:
     from pubsub_cluster.pipeline.building import job as module
 
-    with pytest.raises(CallerError, match="lack required columns"):
+    with pytest.raises(CallerError, match="has no column"):
         module.build(spark.range(3), tmp_path)
     (tmp_path / "file").touch()
     with pytest.raises(StoreError, match="cannot be written"):

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import itertools
 import uuid
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -23,9 +23,10 @@ from pubsub_cluster.base.errors import DuplicateIdError, ExpressionError, PubSub
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.lint.findings import Finding
 from pubsub_cluster.language.lint.linter import Linter
-from pubsub_cluster.language.record import record_of, standard_item
+from pubsub_cluster.language.record import SubscriptionRecord, record_of, standard_item
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.subscription import PAUSED, ExpressionReader, Form
+from pubsub_cluster.pipeline.building.declared_columns import column_linter
 from pubsub_cluster.pipeline.directory import TOMBSTONE, name_of
 from pubsub_cluster.pipeline.io.search_cells import marked_cell, search_of_cell
 from pubsub_cluster.registry.clear_conditions import ClearConditions
@@ -131,6 +132,8 @@ class FragmentWriter:
     fragment_rows : int
     is_delta : bool
         Write a tombstone for each removed or refused id, so that no older layer's rule stays in use.
+    columns : sequence of str
+        Those of the events, which count as declared.
     """
 
     def __init__(
@@ -142,6 +145,7 @@ class FragmentWriter:
         fragment_rows: int = FRAGMENT_ROWS,
         is_delta: bool = False,
         is_stored: bool = False,
+        columns: Sequence[str] = (),
     ) -> None:
         self._folder = folder
         self._is_stored = is_stored or has_handles  # as in `Linter.check`; only a catalogue gives handles
@@ -154,6 +158,7 @@ class FragmentWriter:
         self._read = ExpressionReader(schema, limits)
         self._linter = Linter(schema)
         self._conditions = ClearConditions(self._linter)
+        self._column_linter = column_linter(schema, columns) if columns else None
         self._findings: dict[str, list[Any]] = {}
         self._last_id: str | None = None
         self._number = 0
@@ -259,10 +264,12 @@ class FragmentWriter:
         form = self._read.form_of(expression)
         if clear_when and not clear_when.isspace():
             record.clear_when = self._stored(clear_when)[0]
-            findings += self._conditions.check(
-                record.clear_when, self._read.form_of, is_stored=self._is_stored
-            )
-        findings += self._linter.check(form, expression, valid_from, valid_until, self._is_stored)
+        try:
+            findings += self._findings_of(self._conditions, self._linter, record, form, expression)
+        except ExpressionError:
+            if (linter := self._column_linter) is None:
+                raise
+            self._findings_of(ClearConditions(linter), linter, record, form, expression)
         for code, message in findings:
             self._findings.setdefault(code, [name, message, 0])[2] += 1
         self._last_id = name
@@ -274,6 +281,19 @@ class FragmentWriter:
             self._details.paused[name] = None
             form = PAUSED
         return name, record.owner, form, valid_from, valid_until, expression, handle
+
+    def _findings_of(
+        self,
+        conditions: ClearConditions,
+        linter: Linter,
+        record: SubscriptionRecord,
+        form: Form,
+        expression: bytes,
+    ) -> Sequence[Finding]:
+        found = linter.check(form, expression, record.valid_from, record.valid_until, self._is_stored)
+        if record.clear_when is None:
+            return found
+        return [*conditions.check(record.clear_when, self._read.form_of, is_stored=self._is_stored), *found]
 
     def _stored(self, text: str) -> tuple[bytes, list[Finding]]:
         """Return the expression of a cell as it is stored, and the warnings of reading it."""

@@ -51,9 +51,10 @@ from pubsub_cluster.pipeline.building.workspace import (
     Workspace,
 )
 from pubsub_cluster.pipeline.io.bad_files import LEAVE_OUT, bad_file
-from pubsub_cluster.pipeline.io.enabled_column import with_boolean_enabled
 from pubsub_cluster.pipeline.io.records import with_standard_names
+from pubsub_cluster.pipeline.io.rule_columns import lookalike_notes, missing_columns, read_columns
 from pubsub_cluster.pipeline.layers import LAYER_FACT
+from pubsub_cluster.pipeline.matching.columns import columns_of
 from pubsub_cluster.pipeline.outputs import check_output, inputs_of
 from pubsub_cluster.pipeline.rule_files import Rules
 from pubsub_cluster.pipeline.spark.failures import root_cause
@@ -103,12 +104,12 @@ def build(
     strict: bool = False,
     tell: Callable[[str], None] = lambda _: None,
     on_warning: Callable[[str], None] = lambda summary: warn(summary, SubscriptionWarning),
-    _layer: LayerOptions | None = None,
 ) -> LayoutGeneration:
-    """Build and activate the next generation of a layout folder.
+    """Compile and index a table of rules once, for many jobs: add a generation to a layout folder.
 
-    Invalid rows are written with their error and code to Parquet files in the generation's ``refused``
-    folder; ``facts["refused"]`` counts them by code. If no row is valid, the build fails and the active
+    The valid rules become active. Each invalid one is a row of the Parquet table
+    ``f"{result.location}/refused"``, with its ``id``, ``owner``, ``error`` and ``code``;
+    ``result.facts["refused"]`` counts them by code. If no row is valid, the build fails and the active
     generation stays. A table without rows gives an empty generation.
 
     Parameters
@@ -116,15 +117,17 @@ def build(
     subscriptions : DataFrame
         Columns ``id`` and ``expr`` (in JSON or text form); optional ``owner``, ``valid_from``,
         ``valid_until`` (timestamps, dates, text or microseconds), ``metadata`` (JSON, a struct or a map),
-        ``enabled``, ``clear_when``, ``dialect``, ``handle``, and ``file``, where a row is from.
+        ``enabled``, ``clear_when``, ``dialect`` and ``handle`` (a number). Others are ignored.
     root : path or URI
         The layout folder; created if missing. A plain path must be mounted on every host.
     schema : Schema
+        Declares attributes, as for `Engine`.
     limits : Limits
+        Bounds on a rule's size, as for `Engine`.
     events : DataFrame, optional
-        Events to sample: probabilities are estimated from them.
+        A sample to fit the index to. Its columns count as declared, as in `match`.
     statistics : path or URI, optional
-        Output of `pipeline.building.statistics.write_statistics`. Replaces the sample.
+        The file that ``pipeline statistics`` writes. Replaces the sample.
     constants : CostConstants, optional
         Cost model constants of the machines that will match.
     parts : int, optional
@@ -144,18 +147,42 @@ def build(
     Returns
     -------
     LayoutGeneration
-        Of a URI it is only the description; `pipeline.storage.layouts.open_layout` fetches the files.
+        The new generation. As the rules of `match`, it stands for this one even after later builds.
 
     Raises
     ------
     CallerError
-        A column is missing, a file of the subscriptions or events cannot be read, or rows are invalid as
+        A column is missing or of a wrong type, a file cannot be read, or rows are invalid as
         described above. In that case ``fields["refused"]`` counts them by code.
     StoreError
         The folder cannot be written, or what a task wrote cannot be read again.
     """
+    arguments = dict(locals())
+    for text in lookalike_notes(with_standard_names(subscriptions).columns):
+        on_warning(text)
+    return build_on_executors(**arguments)
+
+
+def build_on_executors(
+    subscriptions: DataFrame,
+    root: str | Path,
+    *,
+    schema: Schema,
+    limits: Limits,
+    events: DataFrame | None = None,
+    statistics: str | Path | None = None,
+    constants: CostConstants | None = None,
+    parts: int | None = None,
+    part_bytes: int | None = None,
+    max_bytes: int | None = None,
+    strict: bool = False,
+    tell: Callable[[str], None] = lambda _: None,
+    on_warning: Callable[[str], None],
+    layer: LayerOptions | None = None,
+) -> LayoutGeneration:
+    """Do `build`, or make a `layer` of a stream from rows that are `marked_as_own`."""
     spark = subscriptions.sparkSession
-    has_handles = "handle" in subscriptions.columns
+    has_handles = "handle" in with_standard_names(subscriptions).columns
     rows = standard_rows(subscriptions)
     check_output(
         root, output_kinds.LAYOUT, [*inputs_of(subscriptions), *inputs_of(events), statistics], spark
@@ -168,7 +195,7 @@ def build(
             [] if events is None else workspace.map_partitions(events.drop(EVENT_ID), tasks.sample_events)
         )
         tell("reading subscriptions")
-        is_delta, task_count_max, is_stored = _layer or LayerOptions()
+        is_delta, task_count_max, is_stored = layer or LayerOptions()
         work = partial(
             tasks.write_fragments,
             schema=schema.to_json(),
@@ -176,6 +203,7 @@ def build(
             has_handles=has_handles,
             is_delta=is_delta,
             is_stored=is_stored,
+            columns=[] if events is None else [name for one in columns_of(events) for name, _ in one.types],
         )
         with _sorted_by_id(rows, parts, part_bytes, task_count_max) as by_id:
             written = workspace.map_partitions(by_id, work)
@@ -203,7 +231,7 @@ def build(
         facts: dict[str, Any] = {"version": version, "next_handle": max(handles, default=1)}
         facts["refused"] = refused_counts
         facts |= limits_fact(limits)
-        if _layer is not None:
+        if layer is not None:
             facts[LAYER_FACT] = True
         facts["untuned"] = events is None and statistics is None and max_bytes is None
         origin = None if isinstance(target, Path) else str(target)
@@ -213,7 +241,7 @@ def build(
     generations.publish(target.parent, made)
     for summary in _warning_summaries(fragments):
         on_warning(summary)
-    if refused and _layer is None:
+    if refused and layer is None:
         on_warning(
             f"{sum(refused_counts.values()):,} of the rows were refused and match nothing. They are in "
             f"{made.location}/{REFUSED_DIR}, each with its error. [{REFUSED_CODE}]"
@@ -383,16 +411,9 @@ def _finish_generation(begun: LayoutGeneration, reported: list[Report], part_cou
 def standard_rows(subscriptions: DataFrame) -> DataFrame:
     """Select `COLUMNS`; a duplicated handle is kept only on its first row."""
     subscriptions = with_standard_names(subscriptions)
-    known = set(subscriptions.columns)
-    missing = sorted({"id", "expr"} - known)
-    if missing:
-        raise CallerError(
-            "the subscriptions lack required columns",
-            seen=sorted(known),
-            limit=["id", "expr"],
-            remedy="Prepare them: pubsub-cluster pipeline prepare",
-        )
-    subscriptions = with_boolean_enabled(standard_table(subscriptions))
+    if missing := [name for name in ("id", "expr") if name not in subscriptions.columns]:
+        raise missing_columns(missing, subscriptions.columns)
+    subscriptions = standard_table(read_columns(subscriptions))
     known = set(subscriptions.columns)
     wanted = []
     for name, kind in COLUMNS.items():

@@ -10,6 +10,7 @@ import hashlib
 import io
 import warnings
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from pathlib import Path, PurePath
 from typing import Any
 
@@ -22,6 +23,7 @@ from pyspark.sql import functions as F
 
 from pubsub_cluster.base.errors import CallerError, PubSubError
 from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.base.user_warnings import PubSubWarning, warn
 from pubsub_cluster.language.dialects.exports import RULE_LIST
 from pubsub_cluster.language.record import record_of
 from pubsub_cluster.pipeline.building.fragments import COLUMNS
@@ -34,6 +36,7 @@ from pubsub_cluster.pipeline.io.records import (
     with_json_metadata,
     with_standard_names,
 )
+from pubsub_cluster.pipeline.io.rule_columns import lookalike_notes, marked_as_own, read_columns
 from pubsub_cluster.pipeline.io.search_cells import CELL_KEY
 from pubsub_cluster.pipeline.prepare.rule_documents import DOCUMENT_NAME, EXPORT_START
 from pubsub_cluster.pipeline.rule_files import (
@@ -101,35 +104,43 @@ def read_subscriptions(
     found: DataFrame | None = None
     values = Parameters(parameters)
     for path in map(absolute, paths):
-        try:
+        with reading_errors(path):
             if needs_driver(path) or ((name or owner_from_id) and not is_parquet_table(locate(path, spark))):
                 rows = _on_driver(spark, RuleFiles(path, name, owner_from_id, dialect), on_note, values)
                 rows = rows if len(paths) == 1 else rows.drop("handle")  # the other files have none
             elif DOCUMENT_NAME.fullmatch(path) or (is_line_file(path) and _has_documents(spark, path)):
                 rows = _documents(spark, path, dialect, on_note, values)
             elif not is_line_file(path):
-                rows = standard_table(_table(spark, path), dialect)
+                rows = _table(spark, path, dialect)
             else:
                 rows = _lines(spark, path, dialect)
             _ = rows.schema  # force analysis, which Spark Connect defers
-        except (PySparkException, Py4JError) as error:
-            bad = bad_file(error)
-            raise CallerError(
-                "the subscriptions cannot be read",
-                seen=str(error).partition("\n")[0] if bad is None else f"{bad.file}: {bad.cause}",
-                remedy=_remedy(path, bad is not None),
-                path=path,
-            ) from None
         found = rows if found is None else found.unionByName(rows, allowMissingColumns=True)
     if found is None:
         raise CallerError("no subscription file was given", remedy="Pass at least one path.")
     for note in values.unused_notes():
         _report(note, on_note)
+    found = marked_as_own(found)
     if owner is None and not owner_from_id:
         return found
     known = F.col("owner") if "owner" in found.columns else F.lit(None)
     default = F.col("id").cast("string") if owner_from_id and "id" in found.columns else F.lit(owner)
     return found.withColumn("owner", F.coalesce(known, default))
+
+
+@contextmanager
+def reading_errors(path: str) -> Iterator[None]:
+    """Turn Spark's errors for a path of subscriptions into `CallerError`."""
+    try:
+        yield
+    except (PySparkException, Py4JError) as error:
+        bad = bad_file(error)
+        raise CallerError(
+            "the subscriptions cannot be read",
+            seen=str(error).partition("\n")[0] if bad is None else f"{bad.file}: {bad.cause}",
+            remedy=_remedy(path, bad is not None),
+            path=path,
+        ) from None
 
 
 def _remedy(path: str, has_bad_file: bool) -> str:
@@ -191,11 +202,18 @@ def rows_of_files(found: FileContents) -> list[dict[str, Any]]:
     return rows + [row_of_line(msgspec.json.encode(item), path) for path, _, item in found.items]
 
 
-def _table(spark: SparkSession, path: str) -> DataFrame:
+def parquet_table(spark: SparkSession, path: str) -> DataFrame:
+    """Return a table of subscriptions with all its columns."""
     # By default Spark takes the columns from one file, and would ignore a window that only the others have.
-    stored = spark.read.option("mergeSchema", "true").parquet(escape_existing(path))
-    table = with_standard_names(stored.withColumn("file", F.col("_metadata.file_path")))
-    return with_boolean_enabled(table)
+    return with_standard_names(spark.read.option("mergeSchema", "true").parquet(escape_existing(path)))
+
+
+def _table(spark: SparkSession, path: str, dialect: str | None) -> DataFrame:
+    stored = parquet_table(spark, path)
+    for text in lookalike_notes(stored.columns):
+        warn(text, PubSubWarning)
+    known = read_columns(stored).withColumn("file", F.col("_metadata.file_path"))
+    return standard_table(known, dialect)
 
 
 def _report(note: Note, on_note: OnNote | None) -> None:
@@ -206,10 +224,8 @@ def _report(note: Note, on_note: OnNote | None) -> None:
 
 
 def standard_table(table: DataFrame, dialect: str | None = None) -> DataFrame:
-    """Select the known columns of a table of subscriptions, in the forms that `COLUMNS` can hold."""
-    table = with_dialect(table, dialect)
-    known = table.select([name for name in COLUMNS if name in table.columns])
-    return with_integer_bounds(with_json_metadata(known))
+    """Convert the `read_columns` of a table to the forms that `COLUMNS` can hold."""
+    return with_integer_bounds(with_json_metadata(with_boolean_enabled(with_dialect(table, dialect))))
 
 
 def with_dialect(table: DataFrame, default: str | None = None) -> DataFrame:

@@ -44,10 +44,17 @@ def write_fragments(
     has_handles: bool,
     is_delta: bool,
     is_stored: bool,
+    columns: Sequence[str],
 ) -> Iterator[Report]:
     """Validate and pack a partition's subscriptions."""
     writer = FragmentWriter(
-        folder, Schema.from_json(schema), limits, has_handles, is_delta=is_delta, is_stored=is_stored
+        folder,
+        Schema.from_json(schema),
+        limits,
+        has_handles,
+        is_delta=is_delta,
+        is_stored=is_stored,
+        columns=columns,
     )
     for batch in batches:
         yield from map(WrittenFile._asdict, writer.add(batch))

@@ -17,6 +17,7 @@ from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.record import WINDOW_KEYS, SubscriptionRecord, record_of, standard_item
 
+FIELD_COLUMNS = frozenset({*SubscriptionRecord.__struct_fields__, "expr", "dialect", "handle"})
 _REFUSAL_COLUMNS = ("error", "code")
 
 
@@ -50,7 +51,7 @@ def _bound(cell: Any) -> Any:
 
 def with_standard_names(table: DataFrame) -> DataFrame:
     """Rename columns such as ``VALID_UNTIL`` to lower case, since names in Spark and SQL ignore case."""
-    missing = {*SubscriptionRecord.__struct_fields__, "expr", "dialect", "handle"} - set(table.columns)
+    missing = FIELD_COLUMNS - set(table.columns)
     names = [name.lower() if name.lower() in missing else name for name in table.columns]
     return table if names == table.columns else table.toDF(*names)
 

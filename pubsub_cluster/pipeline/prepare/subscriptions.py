@@ -46,6 +46,7 @@ from pubsub_cluster.pipeline.io.records import (
     with_json_metadata,
     with_standard_names,
 )
+from pubsub_cluster.pipeline.io.rule_columns import lookalike_notes
 from pubsub_cluster.pipeline.io.search_cells import search_of_cell
 from pubsub_cluster.pipeline.io.write import write_parquet
 from pubsub_cluster.pipeline.outputs import check_output
@@ -520,6 +521,8 @@ def prepare_subscriptions(
         if not on_driver:
             good.check_readable()
         frames = [with_text_enabled(frame) for frame in frames]
+        for text in lookalike_notes(list(dict.fromkeys(name for one in frames for name in one.columns))):
+            on_warning(text)
         validated = [read_subscriptions(frames, form).mapInArrow(work, _SPARK)] if frames else []
         # Persisted because the result is written to two outputs.
         outcome = reject_duplicates(union_of([*validated, *on_driver]), replace).persist()

@@ -23,8 +23,9 @@ from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql import functions as F
 
 from pubsub_cluster.pipeline.building.fragments import COLUMNS, REFUSED_SCHEMA, REMOVED_CODE
-from pubsub_cluster.pipeline.building.job import LayerOptions, build, build_on_driver
+from pubsub_cluster.pipeline.building.job import LayerOptions, build_on_driver, build_on_executors
 from pubsub_cluster.pipeline.building.subscription_rows import SPARK_TYPES
+from pubsub_cluster.pipeline.io.rule_columns import marked_as_own
 from pubsub_cluster.pipeline.layers import LAYER_FACT
 from pubsub_cluster.pipeline.rule_files import Rules, rows_of_changes
 from pubsub_cluster.pipeline.rules import changes
@@ -167,14 +168,15 @@ class LayerStore:
                 Rules(rows, schema, limits), root, {LAYER_FACT: True}, self.strict, is_delta, self.is_stored
             )[1]
         else:
-            build(
-                self._frame(layer) if has_handles else self._frame(layer).drop("handle"),
+            frame = marked_as_own(self._frame(layer))
+            build_on_executors(
+                frame if has_handles else frame.drop("handle"),
                 str(root),
                 schema=schema,
                 limits=limits,
                 strict=self.strict,
                 on_warning=self.findings.append,
-                _layer=LayerOptions(is_delta, self.task_count_max, self.is_stored),
+                layer=LayerOptions(is_delta, self.task_count_max, self.is_stored),
             )
         return layer
 

@@ -9,7 +9,7 @@ import os
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any, TypeAlias, TypeGuard
 
 import msgspec
 from pyspark.sql import DataFrame, SparkSession
@@ -24,13 +24,15 @@ from pubsub_cluster.pipeline.building.fragments import REMOVED_CODE
 from pubsub_cluster.pipeline.building.job import standard_rows
 from pubsub_cluster.pipeline.building.subscription_rows import (
     DIGEST_BYTES,
-    read_subscriptions,
+    parquet_table,
+    reading_errors,
     row_of_line,
     rows_of_files,
     with_dialect,
 )
 from pubsub_cluster.pipeline.io.paths import absolute
 from pubsub_cluster.pipeline.io.records import with_standard_names
+from pubsub_cluster.pipeline.io.rule_columns import read_columns
 from pubsub_cluster.pipeline.rule_files import (
     RuleFiles,
     Rules,
@@ -79,6 +81,11 @@ def is_layout(rules: object, spark: SparkSession | None) -> bool:
     return bool(generation_numbers(names)) or (set(names) <= {CURRENT_FILE} and not place.is_file())
 
 
+def is_frame(rules: object) -> TypeGuard[DataFrame]:
+    """Return whether `rules` is a DataFrame. Before Spark 4, Connect's is of an unrelated class."""
+    return isinstance(rules, DataFrame) or hasattr(type(rules), "sparkSession")
+
+
 def source_of(rules: RuleSource) -> Followed:
     """Return the source of anything but a layout; a DataFrame, a list or an engine is read now."""
     if isinstance(rules, str | Path):
@@ -87,8 +94,8 @@ def source_of(rules: RuleSource) -> Followed:
         return dataclasses.replace(rules, path=absolute(rules.path))
     if isinstance(rules, RuleTable | RunningCluster):
         return rules
-    if isinstance(rules, DataFrame) or hasattr(type(rules), "sparkSession"):  # Connect, before Spark 4
-        return _frame_rules(rules)  # type: ignore[arg-type]
+    if is_frame(rules):
+        return _frame_rules(rules)
     if isinstance(rules, list | tuple):
         return _list_rules(rules)
     if not isinstance(rules, Engine):
@@ -145,6 +152,8 @@ def version_of(source: RuleFiles | RuleTable | Rules, spark: SparkSession | None
                 assert spark is not None and isinstance(source, RuleFiles)
                 files = spark.read.load(escape_glob(source.path), "binaryFile", recursiveFileLookup=True)
                 table = files.drop("content")
+            else:
+                table = read_columns(table)
             # Catalogs have no common notion of a version, so Spark sums a hash of the rows.
             hashes = F.xxhash64(F.to_json(F.struct("*"))).cast("decimal(38, 0)")
             state = source, table.select(hashes.alias("hash")).agg(F.sum("hash")).collect()[0][0]
@@ -170,7 +179,7 @@ def table_of(source: RuleFiles | RuleTable, spark: SparkSession | None) -> DataF
     if isinstance(source, RuleTable):
         spark = _required(spark)
         spark.catalog.refreshTable(source.name)
-        return spark.table(source.name)
+        return with_standard_names(spark.table(source.name))
     path, place = str(source.path), locate(source.path, spark)
     names = names_in(place)
     # The magic committer never removes a killed job's folder, but each job begins by removing _SUCCESS.
@@ -179,15 +188,16 @@ def table_of(source: RuleFiles | RuleTable, spark: SparkSession | None) -> DataF
         raise StoreError("a job is writing the rules", seen=path, remedy="Try again when it has finished.")
     if "_delta_log" in names:
         require_connector(_required(spark), "delta", "the delta-spark package for Spark {version}")
-        table = with_dialect(with_standard_names(_required(spark).read.load(path, "delta")), source.dialect)
+        table = with_standard_names(_required(spark).read.load(path, "delta"))
     elif is_parquet_table(place):
-        table = read_subscriptions(_required(spark), [path], dialect=source.dialect).drop("file")
+        with reading_errors(path):
+            table = parquet_table(_required(spark), path)
     else:
         return None
     if source.owner_from_id and "id" in table.columns:
         owners = [F.col(name).cast("string") for name in ("owner", "id") if name in table.columns]
         table = table.withColumn("owner", F.coalesce(*owners))
-    return table
+    return table if source.dialect is None else with_dialect(table, source.dialect)
 
 
 def _required(spark: SparkSession | None) -> SparkSession:
@@ -211,7 +221,7 @@ def _frame_rules(table: DataFrame) -> Rules:
 
 def standard_frame(table: DataFrame) -> tuple[DataFrame, bool]:
     """Return the `standard_rows` of a table that may lack ids, and whether it has handles."""
-    table = with_standard_names(table)
+    table = read_columns(table)
     if "id" not in table.columns:
         table = table.withColumn("id", F.lit(None).cast("string"))
     with job_errors():

@@ -21,11 +21,11 @@ from pyspark.sql import SparkSession
 
 from pubsub_cluster.base.errors import CallerError, ExpressionError
 from pubsub_cluster.base.limits import Limits, for_stored_rules
-from pubsub_cluster.language.lint.linter import Linter
-from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
+from pubsub_cluster.language.schema import Attribute, Schema
 from pubsub_cluster.language.subscription import ExpressionReader, decoded
 from pubsub_cluster.language.syntax.json_form import expression_from_any
 from pubsub_cluster.language.syntax.json_writer import expression_to_json
+from pubsub_cluster.pipeline.building.declared_columns import column_linter
 from pubsub_cluster.pipeline.building.fragments import expression_bytes
 from pubsub_cluster.pipeline.directory import NO_ROW, REMOVED, map_directory, name_of
 from pubsub_cluster.pipeline.layers import ADDED_FACT, LAYER_FACT, Layers, is_absent
@@ -158,13 +158,8 @@ def _bound(row: Row, columns: ColumnTypes, schema: Schema, limits: Limits) -> tu
 def _admitted(refused: list[Row], layout: LayoutGeneration, columns: ColumnTypes) -> Iterator[Row]:
     """Yield the refused rules that are right once the columns count as declared, as `shipped = placed` is."""
     directories = functools.cache(lambda: list(map(map_directory, layout.paths)))
-    handle, schema = layout.facts.get("next_handle", 1), layout.schema
-    # The linter needs to know only that a name is declared. Types are for `Binder` to check.
-    names = {each for name, _ in columns.types for each in (name, name.lower(), name.upper())} - {
-        *schema.names
-    }
-    declared = Schema((*schema.attributes, *[Attribute(name, DomainKind.STRING) for name in names if name]))
-    reader, linter = ExpressionReader(schema), Linter(declared)
+    handle, reader = layout.facts.get("next_handle", 1), ExpressionReader(layout.schema)
+    linter = column_linter(layout.schema, (name for name, _ in columns.types))
     for row in refused:
         if row["code"] != ExpressionError.code or row["id"] is None or row["expr"] is None:
             continue
