@@ -1,11 +1,15 @@
 """The pipeline on older Spark versions, and on Delta tables, whose connector lags behind the newest Spark."""
 
+import os
+import subprocess
+import sys
+
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from tests.external.downloads import jars
-from tests.external.spark_driver import spark_driver
+from tests.external.downloads import jars, packages
+from tests.external.spark_driver import ROOT, spark_driver
 
 pytestmark = pytest.mark.external
 RULES = """{"id": "de", "expr": "country = 'DE' AND user.age > 1"}\n"""
@@ -54,6 +58,15 @@ def test_pipeline_runs_on_spark_3_5(tmp_path):
         )
         with pytest.raises(AssertionError, match=r"needs Spark 4\.1"):
             driver.python("from pubsub_cluster.pipeline.source import register; register(spark)")
+
+
+@pytest.mark.parametrize("name", ["typed_rules", "backtest"])
+def test_comparisons_with_spark_sql_and_streams_hold_on_spark_3_5(name):
+    older = packages("pyspark==3.5.10")
+    env = os.environ | {"PYTHONPATH": str(older), "SPARK_HOME": str(older / "pyspark")}
+    command = [sys.executable, "-m", "pytest", "-q", "-m", "not slow", f"tests/pipeline/test_{name}.py"]
+    done = subprocess.run(command, cwd=ROOT, env=env, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout
 
 
 def test_pipeline_runs_on_spark_4_0_with_delta(tmp_path):

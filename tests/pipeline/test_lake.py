@@ -91,7 +91,7 @@ def test_tables_written_by_spark_match_in_every_format(spark: SparkSession, tmp_
         "acct = 9007199254740993", 'ts = "9999-12-31T00:00:00Z"', 'ANY ATTRIBUTE CONTAINS "fog"',
         "live = true",
     ]  # fmt: skip
-    failing = ["NOT EXISTS user.name", 'labels = "env"', "acct = 9007199254740992", "ts < 0"]
+    failing = ["NOT EXISTS user.name", 'labels.k = "env"', "acct = 9007199254740992", "ts < 0"]
     layout = layout_of(tmp_path, {one: one for one in holding + failing}, declare(ts="timestamp"))
     frame = spark.sql(
         "select 77 event_id, 'DE' country, named_struct('name', 'ann') user, map('env', 'prod') labels, "
