@@ -15,14 +15,16 @@ from pubsub_cluster.pipeline.results import matches, rejects, write_result
 from tests.pipeline.typed_frames import COLUMNS, TypedFrames
 
 pytestmark = [pytest.mark.spark, pytest.mark.filterwarnings("ignore::pubsub_cluster.SubscriptionWarning")]
-ZONE = "spark.sql.session.timeZone"
+ZONE, ANSI = "spark.sql.session.timeZone", "spark.sql.ansi.enabled"
 
 
 @pytest.fixture
 def set_zone(spark):
-    before = spark.conf.get(ZONE)
+    before = {name: spark.conf.get(name) for name in (ZONE, ANSI)}
+    spark.conf.set(ANSI, True)  # otherwise Spark's IN compares a time with strings as text
     yield lambda zone: spark.conf.set(ZONE, zone)
-    spark.conf.set(ZONE, before)
+    for name, value in before.items():
+        spark.conf.set(name, value)
 
 
 def table(spark, rows, columns):
