@@ -63,7 +63,7 @@ CLASSES: dict[type, tuple[str, ...] | None] = {
 """The members to document for each class; None means all public methods and properties."""
 SPARK_FUNCTIONS = (
     "match", "match_events", "match_files", "check_rules", "build", "match_stream", "arriving_files",
-    "arriving_messages",
+    "arriving_messages", "stream_metrics",
 )  # fmt: skip
 
 INTRODUCTION = """# Python reference

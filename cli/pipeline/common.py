@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 
 import click
 
+from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.base.extras import install_advice
 from pubsub_cluster.cli.common import note
 from pubsub_cluster.cli.inputs import ENVELOPE_SETTINGS
@@ -106,6 +107,13 @@ def spark_session(
     if any(name in os.environ for name in SUBMITTED_VARIABLES):
         defaults = None
     return get_session(cores, {**(defaults or {}), **(given or {})}, inputs)
+
+
+def built_layout(_: click.Context, __: click.Parameter, path: str | None) -> str | None:
+    """Refuse the empty folder that a failed build leaves. It would count as a folder without rules."""
+    if path is not None and os.path.isdir(path) and not os.listdir(path):
+        raise StoreError("this is not a layout folder", seen=path, remedy="Run `pipeline build` first.")
+    return path
 
 
 def print_rejects(rejects: Sequence[Mapping[str, Any]]) -> None:

@@ -16,6 +16,7 @@ from pubsub_cluster.cli.inputs import csv_options
 from pubsub_cluster.cli.output.render import counted, printable
 from pubsub_cluster.cli.pipeline.common import (
     PathOrUri,
+    built_layout,
     cores_option,
     format_options,
     print_rejects,
@@ -37,7 +38,7 @@ MATCHES_FOLDER, REJECTS_FOLDER = "outcome=match", "outcome=reject"
 
 @click.command()
 @click.argument("events", nargs=-1, required=True, metavar="EVENTS...")
-@click.option("--layout", "layout_dir", type=PathOrUri(exists=True),
+@click.option("--layout", "layout_dir", type=PathOrUri(exists=True), callback=built_layout,
               help="Output folder of `pipeline build`.")  # fmt: skip
 @click.option("--rules", "rules_path", type=PathOrUri(exists=True),
               help="A rule folder, file or table, in place of --layout.")  # fmt: skip

@@ -17,6 +17,7 @@ from pubsub_cluster.cli.inputs import csv_options
 from pubsub_cluster.cli.output.render import counted, printable
 from pubsub_cluster.cli.pipeline.common import (
     PathOrUri,
+    built_layout,
     cores_option,
     key_values,
     print_rejects,
@@ -46,14 +47,14 @@ POLL_S = 0.2
 
 @click.command()
 @click.argument("events", type=PathOrUri(file_okay=False), metavar="EVENTS")
-@click.option("--layout", "layout_dir", type=PathOrUri(exists=True),
+@click.option("--layout", "layout_dir", type=PathOrUri(exists=True), callback=built_layout,
               help="Output folder of `pipeline build`; the newest generation is used.")  # fmt: skip
 @click.option("--rules", "rules_path", type=PathOrUri(),
               help="Follow a rule folder, a rule file, or a Parquet or Delta table.")  # fmt: skip
 @click.option("--rules-table", metavar="NAME", help="Follow a table of rules in Spark's catalog.")
 @click.option("--cluster", "follows_cluster", is_flag=True, help="Follow the rules of a running cluster.")
 @click.option(
-    "--skip-invalid-rules", is_flag=True, help="Leave out invalid rules, and apply the other changes."
+    "--skip-invalid-rules", is_flag=True, help="Write no rejects for invalid rules, and never fail at one."
 )
 @rule_name_options
 @connection_options
@@ -89,7 +90,9 @@ POLL_S = 0.2
 @click.option(
     "--drop", multiple=True, metavar="COLUMN", help="A column that is not an attribute; repeatable."
 )
-@click.option("--strict", is_flag=True, help="Fail at the first rejected event or file, before its commit.")
+@click.option(
+    "--strict", is_flag=True, help="Fail at an invalid rule or a rejected event or file, before the commit."
+)
 @csv_options
 @cores_option
 @json_option
@@ -132,9 +135,10 @@ def stream(
     layout generation and prints one line. Runs until Ctrl-C. With --once, the exit code is 1 if anything is
     rejected.
 
-    With --rules, --rules-table or --cluster, each micro-batch first takes the changes of the rules. If that
-    fails, the last rules stay in use and a note says why. With --cluster and no --output, the events that
-    matched are published to that cluster, which delivers them; all events, if it has a keyed queue.
+    With --rules, --rules-table or --cluster, each micro-batch first takes the changes of the rules. An
+    invalid rule is rejected once, and the others run. If the rules cannot be read, the stream fails. With
+    --cluster and no --output, the events that matched are published to that cluster, which delivers them; all
+    events, if it has a keyed queue.
 
     With --key, the output has only what a keyed queue would report. Files also need --order-by.
 
@@ -165,7 +169,7 @@ def stream(
     if output is not None and output_format != "table":
         check_stream_outputs(output, checkpoint, [events, *filter(None, (layout_dir, rules_path))])
     alerts["key"] = alerts["key"] or None
-    keyed_settings((), **alerts)  # before Spark starts
+    keyed_settings(**alerts)  # before Spark starts
     logging.getLogger("pubsub_cluster.pipeline").addHandler(logging.NullHandler())  # reported here
     with Stages() as stages:
         session = stages.run("starting Spark", lambda: spark_session(cores))
@@ -266,4 +270,5 @@ def _print(record: BatchRecord, as_json: bool) -> None:
     rejected = f", {record.rejected_rows:,} rejected" if record.rejected_rows else ""
     found = f"{counted(record.events, 'event')}{rejected}, {counted(record.matches, 'match', 'matches')}"
     state = "" if record.state_bytes is None else f", state {record.state_bytes / 2**20:,.1f} MiB"
+    found += f", {counted(record.invalid_rules, 'invalid rule')}" if record.invalid_rules else ""
     click.echo(f"{record.batch_id}: {found}, generation {record.generation}, {record.seconds:.1f} s{state}")

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable, Collection
-from dataclasses import dataclass
+from collections.abc import Callable, Collection, Sequence
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
@@ -33,9 +33,15 @@ from pubsub_cluster.pipeline.rules.following import (
     FollowedSource,
     Follower,
 )
-from pubsub_cluster.pipeline.rules.problems import left_out_note
+from pubsub_cluster.pipeline.rules.problems import (
+    invalid_rules_error,
+    left_out_note,
+    reject_rows,
+)
+from pubsub_cluster.pipeline.rules.reported import newly_invalid
 from pubsub_cluster.pipeline.running_cluster import RunningCluster
-from pubsub_cluster.pipeline.storage.files import Location, locate_table
+from pubsub_cluster.pipeline.spark.features import is_connect
+from pubsub_cluster.pipeline.storage.files import Location, locate_table, remove
 from pubsub_cluster.pipeline.streaming import scale_out
 from pubsub_cluster.pipeline.streaming.files import (
     WatchedFolder,
@@ -47,6 +53,8 @@ from pubsub_cluster.pipeline.streaming.ownership import query_id
 from pubsub_cluster.pipeline.streaming.records import (
     REJECTS_RECORDED_MAX,
     BatchRecord,
+    batch_path,
+    read_batch,
     summed,
     write_batch,
 )
@@ -55,6 +63,10 @@ from pubsub_cluster.protocol.envelopes import check_envelope
 from pubsub_cluster.readers.options import ReadOptions
 
 log = logging.getLogger("pubsub_cluster.pipeline")
+
+
+class _InvalidRules(Exception):
+    """Ends a micro-batch before it has written anything. Its argument is the list of the rules."""
 
 
 @dataclass(frozen=True)
@@ -83,6 +95,9 @@ class BatchMatcher:
     per_event: bool = False
     envelope: str | None = None
     forward_to: RunningCluster | None = None
+    skip_invalid_rules: bool = False
+    has_rejects: bool = True  # the output has a place for them
+    _logged: set[str] = field(default_factory=set)
 
     def __post_init__(self) -> None:
         check_envelope(self.envelope)
@@ -101,14 +116,19 @@ class BatchMatcher:
             id_kind,
             keep=self.keep,
             everything=self.forward_to is not None,
-            keyed=self.keyed and self.keyed.settings,
+            keyed=None if self.keyed is None else self.keyed.settings,
         )
 
-    def check(self, events: EventInput, generation: Layers, is_new: bool) -> None:
+    def refuses_invalid_rules(self, is_new: bool) -> bool:
+        """Return whether they are an error. A stream that has begun must not wait for one user's typo."""
+        return not self.skip_invalid_rules and (self.strict or (is_new and not self.has_rejects))
+
+    def check(self, job: Job, is_new: bool) -> None:
         """Raise `CallerError` if such events would fail every micro-batch."""
+        events, generation, invalid = job
         events.needs.check_keys(events.columns)
         # A restart that refused the last rules of a followed source would never get to read the next ones.
-        if is_new or isinstance(self.rules, FollowedLayout):
+        if not invalid and (is_new or isinstance(self.rules, FollowedLayout)):
             events.check_columns()
         if is_new:
             check_structure(events.columns or [], generation)
@@ -132,9 +152,15 @@ class BatchMatcher:
         at_us = time.time_ns() // 1_000 if self.at_us is None else self.at_us
         checkpoint = locate_table(self.checkpoint, spark)
         self.sync_logs()  # before anything is written that a replay must write again
+        is_replay = read_batch(checkpoint, batch_id) is not None
         record, generation, notes = self.rules.begin(spark, checkpoint, batch_id, at_us)
         match = self._match if self.forward_to is None else self._forward
-        record = match(batch, generation, record, checkpoint)
+        try:
+            record = match(batch, generation, record, checkpoint)
+        except _InvalidRules as found:
+            if not is_replay:  # or a restart would take the same rules again, and not the corrected ones
+                remove(batch_path(checkpoint, batch_id))
+            raise invalid_rules_error(*found.args) from None
         if self.is_plain and generation.has_conditions:
             notes += (UNUSED_CLEAR_WHEN,)
         record = record._replace(notes=(*notes, *record.notes))
@@ -164,7 +190,7 @@ class BatchMatcher:
             checkpoint=checkpoint,
             forward=Forwarder(cluster, job, ordered=False),
         )
-        if not (isinstance(self.rules, FollowedSource) and self.rules.must_be_current):
+        if not (isinstance(self.rules, FollowedSource) and self.rules.filters_for_cluster):
             return scale_out.with_filter_warning(send(batch), cluster)
         notes = [scale_out.ALL_EVENTS]
         if not (orders := scale_out.keyed_orders(cluster)):
@@ -210,8 +236,12 @@ class BatchMatcher:
         events, generation, invalid = job
         events.needs.check_keys(events.columns)
         # Rules that users edit may name no column for a while. The batch's notes say so.
-        if isinstance(self.rules, FollowedLayout):
+        if isinstance(self.rules, FollowedLayout) and not invalid:
             events.check_columns()
+        spark = events.feeds[0].frame.sparkSession
+        # Under Connect, the first micro-batch is the first to see the rules.
+        if invalid and self.refuses_invalid_rules(is_new=record.batch_id == 0 and is_connect(spark)):
+            raise _InvalidRules(invalid)
         if self.files is not None and options.get(
             "forwards_all"
         ):  # Spark would divide a large file among tasks
@@ -235,7 +265,7 @@ class BatchMatcher:
         if affected := affected_rules(events.columns or [], generation):
             options["left_out"] = affected.handles
             notes.append(affected.note())
-            log.warning("micro-batch %d: %s", record.batch_id, affected.note())
+        self._log_changes(notes, record.batch_id)
         if self.keyed is None:
             result = match_input(events, generation, at_us=record.at_us, **options)
         else:
@@ -253,8 +283,18 @@ class BatchMatcher:
             types = {name: events.kept_types.get(source) for source, name in events.needs.keep.items()}
             result, misfits = with_fixed_types(result, types, checkpoint)
             notes += misfits
+        if new := newly_invalid([] if self.skip_invalid_rules else invalid, checkpoint, record.batch_id):
+            result = result.union(reject_rows(new, result.schema, spark))
         summary = self.sink(result, record.batch_id, checkpoint)
         if self.keyed is not None:
             self.keyed.forget_result(result.sparkSession, checkpoint, record.batch_id)
         summary["rejects"] = tuple(summary["rejects"][:REJECTS_RECORDED_MAX])
-        return record._replace(**summary, notes=tuple(notes))
+        return record._replace(**summary, notes=tuple(notes), invalid_rules=len(invalid))
+
+    def _log_changes(self, notes: Sequence[str], batch_id: int) -> None:
+        """Log the notes that the micro-batch before did not have."""
+        for text in notes:
+            if text not in self._logged:
+                log.warning("micro-batch %d: %s", batch_id, text)
+        self._logged.clear()
+        self._logged.update(notes)

@@ -48,6 +48,7 @@ class Rules(NamedTuple):
     schema: Schema = EMPTY_SCHEMA
     limits: Limits = DEFAULT_LIMITS
     notes: tuple[str, ...] = ()
+    bad: tuple[BadLine, ...] = ()  # each also has a row
 
 
 class FileContents(NamedTuple):

@@ -10,7 +10,10 @@ A table has the columns of `match_events` plus ``batch_id`` and ``outcome`` (``m
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from datetime import datetime
+from functools import partial
+from numbers import Integral
 from pathlib import Path
 from typing import Any
 
@@ -21,7 +24,9 @@ from pyspark.sql import functions as F
 from pyspark.sql.streaming.query import StreamingQuery
 
 from pubsub_cluster.base.errors import CallerError
+from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.base.user_warnings import PubSubWarning, warn
+from pubsub_cluster.language.timestamps import datetime_us
 from pubsub_cluster.pipeline.batch import id_column
 from pubsub_cluster.pipeline.io.dates import with_dates
 from pubsub_cluster.pipeline.io.listing import TABLE_FORMATS
@@ -32,11 +37,12 @@ from pubsub_cluster.pipeline.layers import UNUSED_CLEAR_WHEN
 from pubsub_cluster.pipeline.matching.columns import ID_COLUMN
 from pubsub_cluster.pipeline.matching.feeds import frame_input
 from pubsub_cluster.pipeline.matching.job import plan_job
-from pubsub_cluster.pipeline.matching.kept import kept_names
+from pubsub_cluster.pipeline.matching.kept import Keep, kept_names
 from pubsub_cluster.pipeline.micro_batch import BatchMatcher
 from pubsub_cluster.pipeline.outputs import check_outside, inputs_of, with_inputs
 from pubsub_cluster.pipeline.rules import RuleSource, check_rule_columns
 from pubsub_cluster.pipeline.rules.following import follow, rule_paths
+from pubsub_cluster.pipeline.rules.problems import invalid_rules_error
 from pubsub_cluster.pipeline.running_cluster import RunningCluster
 from pubsub_cluster.pipeline.spark.features import is_connect, require_connector
 from pubsub_cluster.pipeline.storage.files import locate_table, syncer
@@ -52,12 +58,14 @@ from pubsub_cluster.pipeline.streaming.files import (
 )
 from pubsub_cluster.pipeline.streaming.kafka import arriving_messages as arriving_messages
 from pubsub_cluster.pipeline.streaming.kafka import is_kafka
+from pubsub_cluster.pipeline.streaming.metrics import stream_metrics
 from pubsub_cluster.pipeline.streaming.order import Order, order_of
 from pubsub_cluster.pipeline.streaming.ownership import query_id
 from pubsub_cluster.pipeline.streaming.records import RECORDS_DIR
 from pubsub_cluster.pipeline.streaming.restored import warn_of_later_output, warn_of_missing_state
 from pubsub_cluster.pipeline.streaming.sinks import Output, open_sink
 from pubsub_cluster.pipeline.streaming.torn_logs import remove_torn_files
+from pubsub_cluster.pipeline.typed.layers import typed_rules
 from pubsub_cluster.readers.options import ReadOptions
 
 QueryFailed = StreamingQueryException
@@ -75,10 +83,24 @@ def match_stream(
     *,
     every: str = EVERY_DEFAULT,
     once: bool = False,
-    files: WatchedFolder | pa.Schema | None = None,
     output_format: str = "parquet",
     kafka_options: Mapping[str, str] | None = None,
+    files: WatchedFolder | pa.Schema | None = None,
+    event_id: str | None = ID_COLUMN,
+    json: str | None = None,
+    envelope: str | None = None,
+    drop: Collection[str] = (),
+    csv: ReadOptions | None = None,
+    ids: bool | None = None,
+    owners: bool = False,
+    metadata: bool = False,
+    keep: Keep = (),
+    per_event: bool = False,
+    at_us: int | datetime | None = None,
+    strict: bool = False,
     skip_invalid_rules: bool = False,
+    room_bytes: int | None = None,
+    tasks: int | None = None,
     key: str | Sequence[str] | None = None,
     order_by: str | None = None,
     cooldown_s: float | None = None,
@@ -89,19 +111,22 @@ def match_stream(
     order_ttl_s: float | None = None,
     event_time: bool = False,
     hold_s: float | None = None,
-    **options: Any,
 ) -> StreamingQuery:
-    """Start matching a stream of events.
+    """Start matching a stream of events, and follow the changes of the rules.
+
+    The valid rules run. Each invalid one is a reject, with its id, owner and reason, in the micro-batch that
+    first finds it. A function and a cluster take no rejects, so these are logged, and a start on a new
+    checkpoint fails at an invalid rule. `stream_metrics` has the counts of each micro-batch.
 
     Parameters
     ----------
     events : DataFrame
-        A streaming DataFrame with columns as for `match_events`. Its source must be replayable, like files or
-        Kafka.
-    layout : path, URI or another source of rules
-        As for `match_events`. A path, a `RuleFiles`, a `RuleTable` and a `RunningCluster` are followed: each
-        micro-batch uses the rules that they have when it starts, or the last valid ones. A stream that
-        follows a cluster and publishes to one fails instead of using older rules.
+        A streaming DataFrame with a column for each attribute, and one with the events' ids. Its source must
+        be replayable, like files or Kafka.
+    layout : list, DataFrame, Engine, path, URI, RuleFiles, RuleTable or RunningCluster
+        The rules, or the output folder of `build`. A list, a DataFrame and an `Engine` are read once. Of the
+        others, each micro-batch uses the rules that they have when it starts, and fails if it cannot read
+        them.
     output : path, URI, callable or RunningCluster
         A folder or ``kafka://HOST:PORT/TOPIC``. A function is called with the matches and the id of each
         micro-batch. A cluster is sent the events that it needs, and delivers them to its owners.
@@ -111,15 +136,43 @@ def match_stream(
         Trigger interval, in Spark's syntax.
     once : bool
         Stop after matching the data available now.
-    files : object, optional
-        From `arriving_files`: the rows of `events` name files. An Arrow schema stands for Parquet files.
     output_format : {"parquet", "delta", "table"}
         Of an output folder. With ``table``, `output` is a name in Spark's catalog.
     kafka_options : mapping of str to str, optional
         For a Kafka output: the connector's options that start with ``kafka.``.
+    files : object, optional
+        From `arriving_files`: the rows of `events` name files. An Arrow schema stands for Parquet files.
+    event_id : str or None
+        The column with the events' ids, which are integers or strings. With None, ids are made up.
+    json : str, optional
+        A string column with one JSON object per event, used instead of attribute columns.
+    envelope : str, optional
+        Take JSON events out of this envelope, such as ``sns`` or ``auto``.
+    drop : collection of str
+        Columns, fields or members that are not attributes.
+    csv : ReadOptions, optional
+        How to read CSV files. Its date formats and `lower_names` apply to every source.
+    ids : bool, optional
+        Handles change from one build to the next, so the result has the rule's ``id``, or with False the
+        column ``generation``. With True, a table of rules must have the column ``id``.
+    owners, metadata : bool
+        Add the rule's ``owner``, and its ``metadata`` as JSON.
+    keep : list of str, or mapping of str to str
+        Columns or fields to copy from the event into its rows; ``*`` stands for all columns. A mapping
+        renames them.
+    per_event : bool
+        Write one row for each event that matched, with the rules in arrays.
+    at_us : int or datetime, optional
+        The time for validity windows and cooldowns: microseconds since the epoch, or a `datetime` with a
+        zone. By default it is the start of each micro-batch.
+    strict : bool
+        Fail at an invalid rule or the first rejected event, before the micro-batch is committed.
     skip_invalid_rules : bool
-        Leave out the invalid rules of a table or of files, and name them in each micro-batch's notes. By
-        default, no change applies while one rule is invalid.
+        Write no rejects for invalid rules, and never fail at one. They are still logged and counted.
+    room_bytes : int, optional
+        Memory budget per host for mapped layouts; by default half of what an executor has beside its heap.
+    tasks : int, optional
+        The number of tasks that read the local files of a micro-batch.
     key : str or list of str, optional
         The attribute that says what an event is about. The stream reports only what a queue with this key
         would, and honours `clear_when`. Rows also have ``owner``, ``key``, ``state`` and ``sequence``.
@@ -127,34 +180,37 @@ def match_stream(
         A time or version attribute. With a `key`, it is required unless the events come from Kafka.
     cooldown_s, repeat, notify_cleared, key_ttl_s, notify_once, order_ttl_s, event_time, hold_s
         With a `key`: as for `Client.queue_put`. `hold_s` needs `event_time`.
-    **options : object
-        As for `match_events`, and `drop` and `csv` as for `match_files`. `at_us` defaults to the start of
-        each micro-batch. Handles change from one build to the next, so the result has the column ``id``, or
-        with ``ids=False`` the column ``generation``.
 
     Returns
     -------
     StreamingQuery
-        The running query. It fails if the layout becomes unusable, and resumes when restarted.
+        The running query. After a failure, a start with the same checkpoint repeats the micro-batch.
 
     Raises
     ------
     CallerError
-        `events` is not a stream, an output is refused, or `match_events` rejects the columns.
-    StoreError
-        The layout cannot be used, or the executors do not see the output.
+        `events` is not a stream, an option or the output is refused, a named column is missing, or a rule is
+        invalid as described above.
+    StoreError, ClusterError
+        The rules cannot be read, or the executors do not see the output.
     """
     if not events.isStreaming:
         raise CallerError(
             "`events` is not a streaming DataFrame",
             remedy="Read them with spark.readStream, or use `match` for a table.",
         )
+    keep, at_us = kept_names(keep), _microseconds(at_us)
+    cluster = output if isinstance(output, RunningCluster) else None
+    if "*" in keep and isinstance(files, WatchedFolder) and files.format == "ndjson":
+        raise CallerError(
+            "JSON events have no fixed columns for `keep` to take", seen="*", remedy="Name the members."
+        )
     spark, inputs = events.sparkSession, [*inputs_of(events), *rule_paths(layout)]
     if not query_id(locate_table(checkpoint, spark)):  # a checkpoint continues with the columns that it has
-        check_rule_columns(layout, spark, options.get("ids"), options.get("owners", False))
+        check_rule_columns(layout, spark, ids, owners)
+    ids = ids is None or ids
     order, keyed = order_of(events) if files is None else Order.NONE, None
     if settings := keyed_settings(
-        options,
         key=key,
         order_by=order_by,
         cooldown_s=cooldown_s,
@@ -167,18 +223,14 @@ def match_stream(
         hold_s=hold_s,
     ):
         _check_keyed(spark, output, has_order=order is not Order.NONE or order_by is not None)
-        keyed = KeyedAlerts(settings, order, options.get("room_bytes"))
-        options |= {"ids": True, "owners": True}
+        keyed = KeyedAlerts(settings, order, room_bytes)
+        ids = owners = True
         check_shared(checkpoint, spark)
         warn_of_missing_state(locate_table(checkpoint, spark))
     sink = open_sink(spark, output, checkpoint, inputs, output_format, kafka_options or {}, keyed is not None)
-    numbers_by_id = not (options.get("ids", True) or isinstance(output, RunningCluster))
-    options["keep"] = kept_names(options.get("keep", ()))
-    if isinstance(output, RunningCluster):
-        options |= {"forward_to": output, "ids": False}
     if files is None:
-        [named], _ = with_dates([events], options.get("csv") or ReadOptions())
-        options["event_id"] = id_column(named, options.get("event_id", ID_COLUMN), options["keep"])
+        [named], _ = with_dates([events], csv or ReadOptions())
+        event_id = id_column(named, event_id, keep)
     watched = UNKNOWN_FOLDER if isinstance(files, pa.Schema) else files
     remove_torn_files(folder := locate_table(checkpoint, spark))
     syncer(folder)()  # it may be a fresh copy, or the last run may have been killed
@@ -186,14 +238,18 @@ def match_stream(
         layout,
         checkpoint,
         spark,
-        to_cluster=isinstance(output, RunningCluster),
-        skips_invalid=skip_invalid_rules,
+        to_cluster=cluster is not None,
         waits_for_merges=once,
-        numbers_by_id=numbers_by_id,
+        numbers_by_id=not (ids or cluster),
     )
-    sync_logs = syncer(folder, left_out=[RECORDS_DIR])
-    matcher = BatchMatcher(rules, absolute(checkpoint), sink, watched, order, keyed, sync_logs, **options)
-    for text in _unused_options(output, inputs, bool(kafka_options), files is not None, options):
+    matcher = BatchMatcher(
+        rules, absolute(checkpoint), sink, watched, order, keyed, syncer(folder, left_out=[RECORDS_DIR]),
+        event_id=event_id, json=json, at_us=at_us, ids=ids and cluster is None, owners=owners,
+        room_bytes=room_bytes, tasks=tasks, drop=drop, csv=csv, strict=strict, keep=keep, metadata=metadata,
+        per_event=per_event, envelope=envelope, forward_to=cluster, skip_invalid_rules=skip_invalid_rules,
+        has_rejects=isinstance(output, str | Path),
+    )  # fmt: skip
+    for text in _unused_options(matcher, output, inputs, bool(kafka_options)):
         warn(text, PubSubWarning, may_raise=False)
     if isinstance(output, str | Path) and not is_kafka(output):
         warn_of_later_output(spark, str(output), output_format, matcher.checkpoint)
@@ -201,14 +257,29 @@ def match_stream(
             spark, str(output), output_format, matcher.checkpoint, matcher.chosen_columns()
         )
     try:
-        _check_start(matcher, events, files)
+        _check_start(matcher, events)
         writer = events.writeStream.foreachBatch(matcher).option("checkpointLocation", matcher.checkpoint)
         query = (writer.trigger(availableNow=True) if once else writer.trigger(processingTime=every)).start()
     except BaseException:
         matcher.close()
         raise
-    return (
-        query if is_connect(spark) else ClosingQuery(query, matcher.close, syncer(folder / "commits", folder))
+    if is_connect(spark):
+        return query
+    metrics = partial(stream_metrics, spark, matcher.checkpoint)
+    return ClosingQuery(query, matcher.close, syncer(folder / "commits", folder), metrics)
+
+
+def _microseconds(at_us: int | datetime | None) -> int | None:
+    if isinstance(at_us, datetime) and at_us.utcoffset() is not None:
+        return datetime_us(at_us)
+    if at_us is None or (
+        isinstance(at_us, Integral) and not isinstance(at_us, bool) and abs(at_us) <= INT64_MAX
+    ):
+        return at_us and int(at_us)
+    raise CallerError(
+        "`at_us` is not a time",
+        seen=repr(at_us),
+        limit="microseconds since the epoch, or a datetime with a zone",
     )
 
 
@@ -230,42 +301,49 @@ def _check_keyed(spark: SparkSession, output: Output, has_order: bool) -> None:
         )
 
 
-def _check_start(matcher: BatchMatcher, events: DataFrame, files: WatchedFolder | pa.Schema | None) -> None:
+def _check_start(matcher: BatchMatcher, events: DataFrame) -> None:
     """Fail now, and not in the first micro-batch."""
-    spark, checkpoint = events.sparkSession, matcher.checkpoint
-    first = matcher.rules.start(spark, locate_table(checkpoint, spark))
-    is_new = not query_id(locate_table(checkpoint, spark))
-    if first is not None and matcher.keyed is not None:
+    spark, files = events.sparkSession, matcher.files
+    first = matcher.rules.start(spark, checkpoint := locate_table(matcher.checkpoint, spark))
+    if files is not None and FILE_NAMES[files.format] == "*":
+        check_outside(matcher.checkpoint, [files.path])
+    if first is None:
+        return
+    if matcher.keyed is not None:
         matcher.keyed.check(spark, first)
-    if first is not None and matcher.is_plain and first.has_conditions:
+    if matcher.is_plain and first.has_conditions:
         warn(UNUSED_CLEAR_WHEN, PubSubWarning, may_raise=False)
-    if files is None and first is not None:
+    is_new, job = not query_id(checkpoint), None
+    if files is None:
         job = plan_job(
             first, lambda rules: frame_input(events, matcher.needs(rules), matcher.json, matcher.csv)
         )
-        matcher.check(job.events, job.rules, is_new)
-    elif isinstance(files, WatchedFolder):
-        if FILE_NAMES[files.format] == "*":
-            check_outside(checkpoint, [files.path])
-        elif first is not None and is_new and (existing := files.existing(spark)).files:
-            job = plan_job(first, lambda rules: sampled_input(spark, existing, matcher.needs(rules)))
-            matcher.check(job.events, job.rules, is_new)
+    elif (
+        is_new
+        and files != UNKNOWN_FOLDER
+        and FILE_NAMES[files.format] != "*"
+        and (existing := files.existing(spark)).files
+    ):
+        job = plan_job(first, lambda rules: sampled_input(spark, existing, matcher.needs(rules)))
+    # A restart may begin with the rules of a replay, which the source no longer has.
+    if is_new and matcher.refuses_invalid_rules(is_new):
+        invalid = typed_rules(first, None, spark)[1] if job is None else job.invalid
+        if invalid:
+            raise invalid_rules_error(invalid)
+    if job is not None:
+        matcher.check(job, is_new)
 
 
 def _unused_options(
-    output: Output,
-    inputs: list[str | Path],
-    has_kafka_options: bool,
-    has_files: bool,
-    given: Mapping[str, Any],
+    matcher: BatchMatcher, output: Output, inputs: list[str | Path], has_kafka_options: bool
 ) -> Iterator[str]:
     """Yield a warning for each option that cannot apply to this source and output."""
     if isinstance(output, RunningCluster):
-        for name in filter(given.get, ("keep", "owners", "metadata", "per_event")):
+        for name in filter(vars(matcher).get, ("keep", "owners", "metadata", "per_event")):
             yield f"`{name}` has no effect: a cluster is sent the events, and not the rows of a result."
     if has_kafka_options and not any(map(is_kafka, [output, *inputs])):
         yield "`kafka_options` (--kafka-option) has no effect: neither input nor output is a Kafka topic."
-    if has_files and given.get("json"):
+    if matcher.files is not None and matcher.json:
         yield '`json` has no effect on arriving files. For JSON lines, use arriving_files(kind="ndjson").'
 
 

@@ -278,7 +278,6 @@ def test_options_that_cannot_work_are_refused(spark, tmp_path):
         ({"cooldown_s": 5}, "needs a `key`"),
         ({"key": "room", "cooldown_s": -1}, "cooldown_s"),
         ({"key": "room", "hold_s": 5}, "needs `event_time`"),
-        ({"key": "room", "silence_s": 5}, "cluster's queue"),
     ]:
         with pytest.raises(CallerError, match=text):
             match_stream(events, [WARM], tmp_path / "out", tmp_path / "state", **options, **given)

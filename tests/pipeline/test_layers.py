@@ -61,21 +61,17 @@ def test_executors_find_and_merge_the_changes_of_a_table(spark, tmp_path, monkey
     stream = Stream(
         spark, tmp_path / "state", RuleFiles(str(tmp_path / "rules.parquet")), waits_for_merges=True
     )
-    assert (first := store(values)) == stream.next()
+    assert store(values) == stream.next()
     monkeypatch.setattr(changes, "DRIVER_ROWS_MAX", 10)
     monkeypatch.setattr(layer_store, "OPEN_ROWS_MAX", 5)
     del values["r0"]
     valid = store(values | {"r1": 7, "r2": "(", "new": 3})
-    for _ in range(2):
-        assert (
-            stream.next() == first and "'r2'" in stream.notes[0] and "skip_invalid_rules" in stream.notes[0]
-        )
-    stream.follower = FollowedSource(stream.follower.source, skips_invalid=True, waits_for_merges=True)
     for open_rows_max, sizes in ((5, [20, 4]), (4, [19])):
         monkeypatch.setattr(layer_store, "OPEN_ROWS_MAX", open_rows_max)
         assert stream.next() == valid and stream.sizes == sizes
-        assert stream.notes[0].startswith("1 invalid rule(s) or file(s) are left out: 'r2'")
-    assert store(values) == stream.next() and not stream.notes
+        assert stream.invalid == ["r2"]
+    assert store(values) == stream.next() and not stream.invalid
+    assert store(dict.fromkeys(values, "(")) == stream.next() == {} and len(stream.invalid) == len(values)
     stream.follower.close()
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import pickle
 import random
 import shutil
@@ -15,7 +16,7 @@ import pytest
 from click.testing import CliRunner
 
 from pubsub_cluster import Cluster, Engine
-from pubsub_cluster.base.errors import CallerError, StoreError
+from pubsub_cluster.base.errors import CallerError, ClusterError, StoreError
 from pubsub_cluster.language.schema import Schema
 
 pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
@@ -25,7 +26,7 @@ from pubsub_cluster.cli.pipeline.rule_options import schema_of_rules
 from pubsub_cluster.pipeline.batch import match
 from pubsub_cluster.pipeline.building.subscription_rows import read_subscriptions
 from pubsub_cluster.pipeline.prepare.subscriptions import prepare_subscriptions
-from pubsub_cluster.pipeline.rules import RuleFiles, RuleTable, open_rules
+from pubsub_cluster.pipeline.rules import RuleFiles, RuleTable, changes, following, open_rules
 from pubsub_cluster.pipeline.rules.following import follow
 from pubsub_cluster.pipeline.rules.sources import read_rules, source_of, table_of
 from pubsub_cluster.pipeline.running_cluster import RunningCluster
@@ -138,19 +139,19 @@ class Batches:
     def __init__(self, spark: SparkSession, source: Any, checkpoint: Path) -> None:
         self.spark, self.source, self.checkpoint = spark, source, checkpoint
 
-    def begin(self, batch_id: int) -> tuple[int, int, bool]:
-        """Return the generation, its number of rules, and whether a rebuild failed."""
+    def begin(self, batch_id: int) -> tuple[int, int]:
+        """Return the generation, and its number of rules."""
         follower = pickle.loads(pickle.dumps(follow(self.source, self.checkpoint, self.spark)))
-        _, self.rules, notes = follower.begin(self.spark, self.checkpoint, batch_id, 0)
-        return (
-            self.rules.generation,
-            self.rules.layouts[0].subscriptions,
-            any("not updated" in text for text in notes),
-        )
+        _, self.rules, _ = follower.begin(self.spark, self.checkpoint, batch_id, 0)
+        return self.rules.generation, self.rules.layouts[0].subscriptions
 
 
 @pytest.mark.parametrize("kind", ["folder", "parquet", "catalog"])
-def test_a_stream_follows_its_source(spark: SparkSession, tmp_path: Path, kind: str) -> None:
+def test_a_stream_follows_its_source(
+    spark: SparkSession, tmp_path: Path, kind: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(following, "PATIENCE_S", 0)
+    monkeypatch.setattr(changes, "EMPTY_FOR_S", 0)
     folder = tmp_path / "rules"
 
     def store(*expressions: str) -> None:
@@ -165,19 +166,19 @@ def test_a_stream_follows_its_source(spark: SparkSession, tmp_path: Path, kind: 
     if kind == "catalog":
         spark.sql(f"CREATE TABLE followed_rules USING parquet LOCATION '{folder}'")
     batches = Batches(spark, RuleTable("followed_rules") if kind == "catalog" else folder, tmp_path / "state")
-    with pytest.raises(CallerError):
-        batches.begin(0)
-    store("a > 1")
-    assert batches.begin(0) == batches.begin(1) == (1, 1, False)
+    assert batches.begin(0) == batches.begin(1) == (1, 0)
     store("a > 1", "a > 2")
-    assert batches.begin(1) == (1, 1, False)  # a replay
-    assert batches.begin(2) == (2, 2, False)
-    store("a > 1", "a > 2", "a >")
-    assert batches.begin(3) == (2, 2, True)
+    assert batches.begin(1) == (1, 0)  # a replay
+    assert batches.begin(2) == (2, 2)
+    store("a > 1", "a >")
+    assert batches.begin(3) == (3, 1)
     shutil.rmtree(folder)
-    assert batches.begin(4) == (2, 2, True)
+    with pytest.raises(StoreError, match="cannot update its rules"):
+        batches.begin(4)
     store("a > 1", "a > 2", "a > 3")
-    assert batches.begin(5) == (3, 3, False)
+    assert batches.begin(4) == (4, 3)
+    (folder / os.listdir(folder)[0]).unlink()
+    assert batches.begin(5) == (5, 0)
     spark.sql("DROP TABLE IF EXISTS followed_rules")
 
 
@@ -187,18 +188,19 @@ def test_a_stream_follows_one_tenant_of_a_cluster(spark: SparkSession, tmp_path:
         batches = Batches(spark, address, tmp_path)
         with cluster.client(timeout_s=60) as other, address.client() as client:
             other.subscribe("a > 0")
-            assert batches.begin(0) == (1, 0, False)
+            assert batches.begin(0) == (1, 0)
             made = client.subscribe("a > 1", id="one", metadata={"k": 1}, enabled=False)
-            assert batches.begin(1) == batches.begin(2) == (2, 1, False)
+            assert batches.begin(1) == batches.begin(2) == (2, 1)
             assert batches.rules.schema.to_json() == SCHEMA.to_json()
             [row] = read_rules(address, None).rows
             assert (row["id"], row["handle"], row["enabled"]) == ("one", made.handle, False)
             assert json.loads(row["metadata"]) == {"k": 1}
     batches.source = RunningCluster(address.data_dir, timeout_s=0.1)
-    assert batches.begin(3) == (2, 1, True)
+    with pytest.raises(ClusterError, match="cannot update its rules"):
+        batches.begin(3)
 
 
-def test_the_command_goes_on_with_the_last_rules(spark: SparkSession, tmp_path: Path) -> None:
+def test_the_command_does_not_go_on_with_the_last_rules(spark: SparkSession, tmp_path: Path) -> None:
     rules = tmp_path / "rules/rules.ndjson"
     arguments = ["stream", f"{tmp_path}/events", "--rules", str(rules), "--once", "--format", "json"]
     arguments += ["--output", f"{tmp_path}/out", "--checkpoint", f"{tmp_path}/state"]
@@ -212,8 +214,8 @@ def test_the_command_goes_on_with_the_last_rules(spark: SparkSession, tmp_path: 
     assert "1 match" in CliRunner().invoke(pipeline, batch).output
     rules.unlink()
     write_lines(tmp_path / "events/1.json", EVENTS[2:])
-    assert "the rules were not updated" in CliRunner().invoke(pipeline, arguments).output
-    assert sorted(pq.read_table(tmp_path / "out")["id"].to_pylist()) == ["odd", "odd"]
+    assert "cannot update its rules" in str(CliRunner().invoke(pipeline, arguments).exception)
+    assert sorted(pq.read_table(tmp_path / "out")["id"].to_pylist()) == ["odd"]
 
 
 @pytest.mark.parametrize("staging", ["_temporary", "__magic", "__magic_job-1f2e"])

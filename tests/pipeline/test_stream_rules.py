@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import math
 import os
+import shutil
 from pathlib import Path
 from typing import Any
 
@@ -13,7 +14,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from pubsub_cluster import Cluster, Engine, Schema
-from pubsub_cluster.base.errors import CallerError
+from pubsub_cluster.base.errors import CallerError, ClusterError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.base.user_warnings import SubscriptionWarning
 from pubsub_cluster.pipeline import micro_batch
@@ -78,7 +79,7 @@ def test_scale_out_commits_nothing_while_the_cluster_is_down(spark: SparkSession
         client.subscribe("price > 900", owner="bob")
     arrive({"event_id": 2, "price": 950})
     impatient = RunningCluster(tmp_path / "data", timeout_s=0.1)
-    with pytest.raises(StreamingQueryException, match="the cluster's rules cannot be read"):
+    with pytest.raises(ClusterError, match="cannot update its rules"):
         once(spark, impatient, impatient)
     with cluster() as running, running.client() as client:
         once(spark, address, address)
@@ -92,7 +93,7 @@ def test_scale_out_does_not_replay_with_the_rules_of_0_2_0(spark: SparkSession, 
     build_on_driver(source_of(["price < 10"]), root, {"source_version": "0" * 64})
     begin_batch(checkpoint, 0, root, 1)
     for rules in (["price < 10", "price > 900"], ["price = 1"]):  # the second replay keeps its rules
-        follower = FollowedSource(source_of(rules), must_be_current=True)
+        follower = FollowedSource(source_of(rules), filters_for_cluster=True)
         assert follower.begin(spark, checkpoint, 0, 2)[1].layouts[0].subscriptions == 2
 
 
@@ -180,17 +181,18 @@ def test_a_table_may_have_a_search_in_json_form(spark: SparkSession) -> None:
 
 
 def test_only_a_stream_of_an_earlier_release_keeps_mistyped_rules(spark: SparkSession) -> None:
-    add_rule("a", "price > '100'")
-    arrive({"event_id": 1, "price": "2"})
+    add_rule("a", "price LIKE '%2'")
+    arrive({"event_id": 1, "price": "%2"})
     seen = Seen()
-    with pytest.raises(CallerError, match="Remove the quotes"):
+    with pytest.raises(CallerError, match="invalid: 'a'"):
         once(spark, "rules", seen)
+    shutil.rmtree("checkpoint")
     with accepting_mistakes():
         once(spark, "rules", seen)
     for path in Path("checkpoint").rglob("*.json"):
         path.write_text(path.read_text().replace("allow_mistakes", "unknown"))
     for number in (2, 3):
         add_rule(f"other{number}", "n = 1")
-        arrive({"event_id": number, "price": "2", "n": 1})
+        arrive({"event_id": number, "price": "%2", "n": 1})
         once(spark, "rules", seen)
     assert seen == [(1, "a"), (2, "a"), (2, "other2"), (3, "a"), (3, "other2"), (3, "other3")]

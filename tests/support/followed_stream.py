@@ -9,6 +9,7 @@ from pubsub_cluster.pipeline.matching.result_rows import ResultRows
 from pubsub_cluster.pipeline.matching.rule_metadata import read_metadata
 from pubsub_cluster.pipeline.rules.following import FollowedSource
 from pubsub_cluster.pipeline.storage.layouts import select_layers
+from pubsub_cluster.pipeline.typed.layers import typed_rules
 from pubsub_cluster.protocol.batch.payload import payload_from_dicts
 
 VALUES = range(10)
@@ -32,6 +33,7 @@ class Stream:
             [one.folder for one in rules.layouts],
             [one.subscriptions for one in rules.layouts],
         )
+        self.invalid = [one.id for one in typed_rules(rules, None, self.spark)[1]]
         engine = engine_of(*select_layers(self.spark, rules, [(0,)]))
         found = engine.match(payload_from_dicts([{"a": one} for one in VALUES]), 0)
         made = ResultRows(COLUMNS, ("handle", "id", "metadata"), metadata=read_metadata(rules, self.spark))

@@ -219,7 +219,7 @@ def build_on_executors(
         if refused:
             workspace.collect(refused)
         refused_counts = _keep_refused(folder, refused)
-        if refused and (strict or not (version or is_delta)):
+        if refused and (strict or not (version or layer is not None)):
             raise _not_activated(folder, refused_counts, version)
         tell("building layouts")
         samples = [one["file"] for one in sampled]

@@ -50,7 +50,7 @@ def migrate(
         if is_known := before is not None and not has_own_rules(before.layout):
             rules = rules._replace(origin="")
         elif before is not None and (stored.root / generation_name(before.generation)).exists():
-            is_known, (rules, _) = True, stored.open(open_generation(stored.root, before.generation))
+            is_known, rules = True, stored.open(open_generation(stored.root, before.generation))
         [selection] = select_layers(spark, rules, [tuple(range(len(rules.layouts[0].parts)))])
         convert = partial(
             _converted, selection if rules.origin or not is_known else None, is_known, last, zone

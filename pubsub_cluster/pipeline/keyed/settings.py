@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
 from typing import Any
 
 from pubsub_cluster.base.errors import CallerError
@@ -12,13 +11,10 @@ SETTING_NAMES = (
     "key", "order_by", "cooldown_s", "repeat", "notify_cleared", "key_ttl_s", "notify_once", "order_ttl_s",
     "event_time", "hold_s",
 )  # fmt: skip
-_ONLY_IN_CLUSTERS = {"silence_s", "outage_s", "digest_s", "digest_at", "webhook"}
 
 
-def keyed_settings(others: Collection[str], **given: Any) -> QueueSettings | None:
-    """Return None for a stream without a key; raises `CallerError`. `others` names its further options."""
-    for name in sorted(_ONLY_IN_CLUSTERS.intersection(others)):
-        raise CallerError(f"a stream has no `{name}`", remedy="Use a cluster's queue for it.")
+def keyed_settings(**given: Any) -> QueueSettings | None:
+    """Return None for a stream without a key; raises `CallerError`."""
     settings = read_settings(given)
     if settings.hold_s is not None and not settings.event_time:
         raise CallerError(

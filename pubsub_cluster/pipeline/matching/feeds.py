@@ -273,7 +273,11 @@ def _table_input(frames: list[DataFrame], needs: Needs) -> EventInput:
 
 
 def _table_feed(frame: DataFrame, needs: Needs) -> Feed:
-    packed, where = pack_columns(frame, _names(filter(needs.keeps, columns_of(frame))))
+    read = list(filter(needs.keeps, columns_of(frame)))
+    for name in [one.name for one in read if needs.everything and one.kind == "binary"]:
+        # As `streaming.client_form` does. Spark breaks the text into lines.
+        frame = frame.withColumn(name, F.translate(F.base64(column_named(name)), "\r\n", ""))
+    packed, where = pack_columns(frame, _names(read))
     return Feed(packed, partial(read_packed, where))
 
 

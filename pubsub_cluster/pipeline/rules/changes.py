@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
+import time
 import uuid
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
@@ -22,12 +23,14 @@ from pubsub_cluster.pipeline.building.fragments import REFUSED_SCHEMA
 from pubsub_cluster.pipeline.rule_files import RuleFiles, Rules
 from pubsub_cluster.pipeline.rules import sources
 from pubsub_cluster.pipeline.rules.compiled import CompiledRules
-from pubsub_cluster.pipeline.rules.sources import Followed, RuleTable
+from pubsub_cluster.pipeline.rules.sources import Followed
 from pubsub_cluster.pipeline.running_cluster import RunningCluster
 from pubsub_cluster.pipeline.spark.features import collect_arrow
 
 DRIVER_ROWS_MAX = 2_000
 """The driver compiles this many rules in the time that the jobs to compare or build them would take."""
+EMPTY_FOR_S = 1.0
+"""A source must stay empty for so long. A program that replaces all rules may first remove them."""
 Row: TypeAlias = dict[str, Any]
 
 
@@ -73,9 +76,14 @@ def reading(source: Followed, spark: SparkSession, known: str) -> Iterator[Readi
         if isinstance(source, Rules) or (table := sources.table_of(source, spark)) is None:
             found = _of_rules(sources.read_rules(source, spark), version)
         else:
-            found = _of_table(source, table, version, stack)
-        if isinstance(source, RuleFiles) and sources.version_of(source, spark) != version:
-            raise StoreError("the rules changed while they were read", seen=str(source.path))
+            found = _of_table(table, version, stack)
+        if not isinstance(source, Rules):
+            if is_empty := isinstance(found.rows, list) and not found.rows:
+                time.sleep(EMPTY_FOR_S)
+            if (is_empty or isinstance(source, RuleFiles)) and sources.version_of(source, spark) != version:
+                raise StoreError("the rules changed while they were read", seen=sources.name_of(source))
+            if is_empty:
+                sources.check_empty(source, spark)
         yield found
 
 
@@ -102,26 +110,30 @@ def _distinct(rows: Iterable[Row]) -> Iterator[Row]:
 
 
 def _of_rules(rules: Rules, version: str) -> Reading:
+    for bad in rules.bad:
+        # Nobody can tell which rules are missing, and their removal would also end their alerts.
+        if not bad.line or bad.error.condition.startswith("the line is not JSON"):
+            raise StoreError(
+                f"the rule file {bad.place} cannot be read: {str(bad.error).rstrip('.')}",
+                remedy="Repair or remove it.",
+            )
     form = Form(any("handle" in row for row in rules.rows), rules.schema, rules.limits)
-    rows = (
-        row if row.get("id") is not None else row | {"id": row["expr"]} for row in rules.rows
-    )  # unreadable records
+    # A record that is no rule has its number in place of an expression.
+    rows = [row if row.get("id") is not None else row | {"id": row["expr"]} for row in rules.rows]
     return Reading(version, form, rows, notes=rules.notes)
 
 
-def _of_table(
-    source: RuleFiles | RuleTable, table: DataFrame, version: str, stack: contextlib.ExitStack
-) -> Reading:
+def _of_table(table: DataFrame, version: str, stack: contextlib.ExitStack) -> Reading:
     frame, has_handles = sources.standard_frame(table)
     head = collect_arrow(frame.limit(DRIVER_ROWS_MAX + 1))
-    if 0 < len(head) <= DRIVER_ROWS_MAX:
+    if len(head) <= DRIVER_ROWS_MAX:
         return Reading(version, Form(has_handles), sources.with_ids(head.to_pylist()))
     # Spark's cache knows a table by its path, and would give another stream outdated rows.
     frame = frame.where(F.lit(uuid.uuid4().hex) != "")
     stack.callback(frame.persist().unpersist)  # all steps must see one state of the table
     [(count, id_count)] = frame.agg(F.count(F.lit(1)), F.count("id")).collect()
     if not count:
-        raise sources.no_rules(source)
+        return Reading(version, Form(has_handles), [])
     return Reading(
         version, Form(has_handles), frame if id_count == count else frame.mapInArrow(_with_ids, frame.schema)
     )

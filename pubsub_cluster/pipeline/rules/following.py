@@ -16,7 +16,7 @@ from typing import Any
 
 from pyspark.sql import SparkSession
 
-from pubsub_cluster.base.errors import CallerError, ClusterError, PubSubError, StoreError
+from pubsub_cluster.base.errors import ClusterError, PubSubError, StoreError
 from pubsub_cluster.base.user_warnings import PubSubWarning, warn
 from pubsub_cluster.pipeline.io.paths import absolute
 from pubsub_cluster.pipeline.layers import LAYERS_MAX, Layers, layers_of
@@ -55,7 +55,8 @@ from pubsub_cluster.shm.files.layout_folder import CURRENT_FILE, LayoutGeneratio
 
 BASE_AGE_S_MAX = 4 * 86_400
 """Then all layers are merged, so that removed rules leave the checkpoint within a week."""
-_SKIP_REMEDY = "Correct it, or leave such rules out with `skip_invalid_rules` (--skip-invalid-rules)."
+PATIENCE_S, RETRY_S = 30.0, 0.5
+"""A micro-batch tries for so long to read a table or files, which a job may be replacing."""
 log = logging.getLogger("pubsub_cluster.pipeline")
 
 
@@ -85,12 +86,10 @@ class FollowedSource:
     Attributes
     ----------
     source : Followed
-    must_be_current : bool
-        A micro-batch fails instead of using the last rules. When the rules only filter what a cluster gets,
-        old ones would withhold events from rules that the cluster has acknowledged.
+    filters_for_cluster : bool
+        The source is a cluster, and so is the output.
     view_session : SparkSession, optional
         The session of a temporary view. That of a micro-batch has only a copy, from the stream's start.
-    skips_invalid : bool
     waits_for_merges : bool
         For a stream that would end before them.
     numbers_by_id : bool
@@ -98,16 +97,15 @@ class FollowedSource:
     """
 
     source: Followed
-    must_be_current: bool = False
+    filters_for_cluster: bool = False
     view_session: SparkSession | None = None
-    skips_invalid: bool = False
     waits_for_merges: bool = False
     numbers_by_id: bool = False
     _stored: Generations | None = None
     _merges: Merges = field(default_factory=Merges)
     _is_shared: bool | None = None
     _is_final: bool = False  # the source cannot change, and has been read
-    _refused: tuple[str, str] | None = None  # a version with an invalid rule, and the error
+    _is_closed: bool = False
 
     def start(self, spark: SparkSession, checkpoint: Location) -> Layers | None:
         """Return the rules that the stream starts with; None if only a Connect server can build them."""
@@ -118,7 +116,7 @@ class FollowedSource:
         begun, done = (highest_number(checkpoint / name, r"(\d+)") for name in ("offsets", "commits"))
         if begun == done or not stored.exist():
             self._refresh(spark, stored)
-        return stored.open(open_generation(stored.root))[0]
+        return stored.open(open_generation(stored.root))
 
     def begin(
         self, spark: SparkSession, checkpoint: Location, batch_id: int, at_us: int
@@ -126,46 +124,30 @@ class FollowedSource:
         """Take the source's changes, unless the micro-batch is a replay."""
         stored = self._stored = self._stored or Generations(checkpoint)
         if (
-            self.must_be_current
+            self.filters_for_cluster
             and stored.exist()
             and "-" not in open_generation(stored.root).facts[VERSION_FACT]
         ):
             # Without `READING`, these rules are from 0.2.0, which may have recorded them during an outage.
             remove(batch_path(checkpoint, batch_id))
         is_new = read_batch(checkpoint, batch_id) is None
-        notes = self._refresh(spark, stored, self.must_be_current) if is_new else []
+        notes = self._refresh(spark, stored, PATIENCE_S) if is_new else []
         record, generation = begin_batch(checkpoint, batch_id, stored.root, at_us)
-        rules, left_out = stored.open(generation)
+        rules = stored.open(generation)
         if is_new and (last := read_batch(checkpoint, batch_id - 1)) and last.generation == record.generation:
             stored.drop_replaced(generation, self._merges.names)
-        for text in left_out:
-            log.warning("%s", text)
-        return record, rules, (*notes, *left_out)
+        return record, rules, tuple(notes)
 
     def close(self) -> None:
         """End the work in the background, once the stream has ended."""
+        self._is_closed = True
         if self._stored is not None:
             self._stored.close()
         self._merges.cancel()
 
-    def _refresh(self, spark: SparkSession, stored: Generations, must_succeed: bool = False) -> list[str]:
-        spark, notes = self.view_session or spark, list[str]()
-        before = contents = stored.contents()
-        try:
-            contents = self._updated(spark, stored, before, notes)
-        except Exception as error:  # whatever is wrong with the source, the last rules still work
-            stored.prune(self._merges.names)
-            if not stored.exist() or isinstance(self.source, Rules):  # trying those again would not help
-                raise
-            cause = str(error) if isinstance(error, PubSubError) else root_cause(error)
-            if must_succeed:
-                raise ClusterError(
-                    "the cluster's rules cannot be read, and older ones could miss events",
-                    seen=cause,
-                    remedy="When the cluster answers again, restart the stream with the same checkpoint.",
-                ) from error
-            number = open_generation(stored.root).generation
-            return _logged([f"the rules were not updated, and generation {number} stays in use: {cause}"])
+    def _refresh(self, spark: SparkSession, stored: Generations, patience_s: float = 0.0) -> list[str]:
+        spark, notes, before = self.view_session or spark, list[str](), stored.contents()
+        contents = self._read(spark, stored, before, notes, time.monotonic() + patience_s)
         must_wait = self.waits_for_merges or len(contents.layers) > LAYERS_MAX
         is_old = time.time() - contents.based_at_s > BASE_AGE_S_MAX
         self._merges.start(
@@ -178,7 +160,31 @@ class FollowedSource:
             stored.add(contents)
             stored.prune(self._merges.names)
         self._is_final = isinstance(self.source, Rules)
-        return _logged(notes)
+        for text in notes:
+            log.warning("%s", text)
+        return notes
+
+    def _read(
+        self, spark: SparkSession, stored: Generations, before: Contents, notes: list[str], deadline_s: float
+    ) -> Contents:
+        """Return the source's contents, or raise. The last rules would alert those who have left."""
+        while True:
+            try:
+                return self._updated(spark, stored, before, notes)
+            except Exception as error:
+                stored.prune(self._merges.names)
+                if isinstance(self.source, Rules) or not stored.exist():
+                    raise
+                is_cluster = isinstance(self.source, RunningCluster)  # its client has waited already
+                if is_cluster or time.monotonic() >= deadline_s:
+                    cause = str(error) if isinstance(error, PubSubError) else root_cause(error)
+                    raise (ClusterError if is_cluster else StoreError)(
+                        f"the stream cannot update its rules: {cause.rstrip('.')}",
+                        remedy="When they can be read again, restart it with the same checkpoint.",
+                    ) from error
+                time.sleep(RETRY_S)
+                if self._is_closed:
+                    raise
 
     def _updated(
         self, spark: SparkSession, stored: Generations, before: Contents, notes: list[str]
@@ -186,24 +192,14 @@ class FollowedSource:
         if self._is_final:
             return before
         try:
-            with job_errors(), reading(self.source, spark, (self._refused or before)[0]) as found:
-                if found is None and self._refused is not None:
-                    raise CallerError(self._refused[1])
+            with job_errors(), reading(self.source, spark, before.version) as found:
                 if found is None:
                     return before
-                self._refused, store = None, self._store(spark, stored, found.form, notes)
                 may_add = found.form.has_handles or not self.numbers_by_id
                 is_same = not found.is_whole or found.form.digest == before.form.digest
                 layers = before.layers if may_add and is_same else ()
-                try:
-                    layers = store.updated(layers, found, self._merges.fixed_count(layers))
-                except CallerError as error:
-                    if "refused" in error.fields and not self.skips_invalid:
-                        error.remedy = _SKIP_REMEDY
-                        # A cluster's changes must be read from the version that was stored.
-                        if not isinstance(self.source, RunningCluster):
-                            self._refused = found.version, str(error).rstrip(".")
-                    raise
+                store = self._store(spark, stored, found.form, notes)
+                layers = store.updated(layers, found, self._merges.fixed_count(layers))
         except OSError as error:
             raise StoreError("the rules cannot be read", seen=str(error)) from error
         notes[:0] = found.notes
@@ -228,13 +224,7 @@ class FollowedSource:
             return self._is_shared
 
         return LayerStore(
-            spark,
-            stored.folder,
-            form,
-            is_shared,
-            not self.skips_invalid,
-            findings=notes,
-            is_stored=stored.allow_mistakes(),
+            spark, stored.folder, form, is_shared, findings=notes, is_stored=stored.allow_mistakes()
         )
 
 
@@ -269,14 +259,14 @@ def follow(
             may_raise=False,
         )
     return FollowedSource(
-        source, must_be_current=to_cluster and isinstance(source, RunningCluster), **options
+        source, filters_for_cluster=to_cluster and isinstance(source, RunningCluster), **options
     )
 
 
 def _is_session_view(name: str, spark: SparkSession) -> bool:
     try:
         table = spark.catalog.getTable(name)
-    except Exception:  # reading the rules reports it, or the stream goes on with the last ones
+    except Exception:  # reading the rules reports it
         return False
     return table.isTemporary and not table.namespace  # all sessions share the global ones
 
@@ -288,9 +278,3 @@ def rule_paths(rules: object) -> list[str | Path]:
     if isinstance(rules, RuleFiles):
         return [rules.path]
     return [rules] if isinstance(rules, str | Path) else []
-
-
-def _logged(notes: list[str]) -> list[str]:
-    for text in notes:
-        log.warning("%s", text)
-    return notes

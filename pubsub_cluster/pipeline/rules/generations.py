@@ -13,20 +13,13 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
-import numpy as np
-import pyarrow as pa
-import pyarrow.parquet as pq
-
-from pubsub_cluster.base.arrays import U8
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.pipeline.building import generations
-from pubsub_cluster.pipeline.building.job import REFUSED_DIR
-from pubsub_cluster.pipeline.directory import name_of
-from pubsub_cluster.pipeline.layers import Layers, is_absent, layers_of
+from pubsub_cluster.pipeline.layers import Layers, layers_of
 from pubsub_cluster.pipeline.rules.changes import Form
 from pubsub_cluster.pipeline.rules.layer_store import LAYOUT_DIR, Layer
-from pubsub_cluster.pipeline.storage.files import Location, load_json, local_copy, names_in, remove, syncer
+from pubsub_cluster.pipeline.storage.files import Location, load_json, names_in, remove, syncer
 from pubsub_cluster.pipeline.storage.layouts import open_generation, release
 from pubsub_cluster.pipeline.streaming.records import RECORDS_DIR
 from pubsub_cluster.shm.files.layout_folder import (
@@ -41,7 +34,6 @@ VERSION_FACT, LAYERS_FACT = "source_version", "layers"
 READING = 3
 """Raise it when an unchanged source comes to mean other rules, so that resumed streams build them again."""
 REPLACED_KEPT_S = 3_600
-_SHOWN_MAX = 5
 
 
 class Contents(NamedTuple):
@@ -54,18 +46,12 @@ class Contents(NamedTuple):
     based_at_s: float = 0.0
 
 
-class _Opened(NamedTuple):
-    layout: LayoutGeneration
-    refused: pa.Table | None
-    refused_names: U8
-
-
 class Generations:
     """Keeps the layers that are in use open, since opening one takes longer for more rules."""
 
     def __init__(self, checkpoint: Location) -> None:
         self.root, self.folder = checkpoint / RECORDS_DIR / "rules", checkpoint / RECORDS_DIR / "layers"
-        self._opened: dict[str, _Opened] = {}
+        self._opened: dict[str, LayoutGeneration] = {}
         self._oldest = 0
         self._allow_mistakes: bool | None = None
 
@@ -139,43 +125,23 @@ class Generations:
                 if not (busy and name.startswith(".")):  # a merge may wait for executors to see this marker
                     remove(self.folder / name)
 
-    def open(self, generation: LayoutGeneration) -> tuple[Layers, tuple[str, ...]]:
-        """Return a generation's rules, and a note if invalid ones are left out; raises `StoreError`."""
+    def open(self, generation: LayoutGeneration) -> Layers:
+        """Return a generation's rules; raises `StoreError`."""
         if LAYERS_FACT not in generation.facts:
-            return layers_of(generation), ()
+            return layers_of(generation)
         self.close(kept=(names := [name for name, _ in generation.facts[LAYERS_FACT]]))
-        self._opened = {name: self._opened.get(name) or self._open(name) for name in names}
-        opened = list(self._opened.values())
-        rules = Layers(
-            tuple(one.layout for one in opened),
-            generation.generation,
-            generation.facts["has_handles"],
-            _origin(generation.facts),
+        self._opened = {
+            name: self._opened.get(name) or open_generation(self.folder / name / LAYOUT_DIR) for name in names
+        }
+        facts = generation.facts
+        return Layers(
+            tuple(self._opened.values()), generation.generation, facts["has_handles"], _origin(facts)
         )
-        count, shown = 0, list[str]()
-        for at, (_, refused, refused_names) in reversed(list(enumerate(opened))):
-            if refused is not None:
-                live = np.flatnonzero(is_absent(refused_names, rules.directories_above(at)))
-                count += len(live)
-                for row in refused.take(live[: _SHOWN_MAX - len(shown)]).to_pylist():
-                    place = f" in {row['file']}" if row["file"] else ""
-                    shown.append(f"{row['id']!r:.200}{place}: {row['error']}")
-        return rules, (
-            f"{count:,} invalid rule(s) or file(s) are left out: {' | '.join(shown)}",
-        ) if count else ()
 
     def close(self, kept: Collection[str] = ()) -> None:
         """Let go of the open layers."""
         for name in self._opened.keys() - kept:
-            release(self._opened.pop(name).layout)
-
-    def _open(self, name: str) -> _Opened:
-        layout = open_generation(root := self.folder / name / LAYOUT_DIR)
-        if not layout.facts["refused"]:
-            return _Opened(layout, None, np.zeros(0, np.uint64))
-        with local_copy(root / generation_name(layout.generation) / REFUSED_DIR) as local:
-            refused = pq.read_table(local, columns=["id", "file", "error"], partitioning=None)
-        return _Opened(layout, refused, np.fromiter(map(name_of, refused["id"].to_pylist()), np.uint64))
+            release(self._opened.pop(name))
 
 
 def _origin(facts: Mapping[str, Any]) -> str:

@@ -68,15 +68,13 @@ def new_name() -> str:
 class LayerStore:
     """Makes layers in `folder`, and collects the warnings about their rules in `findings`.
 
-    With `strict`, an invalid rule raises `CallerError`. The caller deletes the layers that it does not use.
-    `is_stored` is as in `Linter.check`.
+    The caller deletes the layers that it does not use. `is_stored` is as in `Linter.check`.
     """
 
     spark: SparkSession
     folder: Location
     form: Form
     is_shared: Callable[[], bool]
-    strict: bool = False
     task_count_max: int | None = None
     findings: list[str] = dataclasses.field(default_factory=list)
     is_stored: bool = False
@@ -165,7 +163,7 @@ class LayerStore:
             for row in () if has_handles else rows:
                 del row["handle"]
             self.findings += build_on_driver(
-                Rules(rows, schema, limits), root, {LAYER_FACT: True}, self.strict, is_delta, self.is_stored
+                Rules(rows, schema, limits), root, {LAYER_FACT: True}, False, is_delta, self.is_stored
             )[1]
         else:
             frame = marked_as_own(self._frame(layer))
@@ -174,7 +172,6 @@ class LayerStore:
                 str(root),
                 schema=schema,
                 limits=limits,
-                strict=self.strict,
                 on_warning=self.findings.append,
                 layer=LayerOptions(is_delta, self.task_count_max, self.is_stored),
             )

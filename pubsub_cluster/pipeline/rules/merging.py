@@ -67,7 +67,7 @@ class Merges:
             range(self.fixed_count(layers), len(closed) - 1) if time.monotonic() >= self._retry_s else ()
         ):
             if takes_all or closed[at].size <= SIZE_RATIO * sum(one.size for one in closed[at + 1 :]):
-                own = dataclasses.replace(store, strict=False, findings=[])
+                own = dataclasses.replace(store, findings=[])
                 if not (must_wait or is_connect(store.spark)):  # Spark would give an earlier job all cores
                     own.task_count_max = max(store.spark.sparkContext.defaultParallelism // 2, 1)
                 self._running.append(_Merge(own, closed[at:], is_delta=at > 0))

@@ -35,8 +35,6 @@ def open_rules(rules: RuleSource, spark: SparkSession | None, warns: bool = True
 
     Raises
     ------
-    CallerError
-        There are no rules at the path.
     StoreError, ClusterError
         The source is missing, damaged or cannot be reached.
     """

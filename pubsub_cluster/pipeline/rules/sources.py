@@ -44,7 +44,7 @@ from pubsub_cluster.pipeline.rule_files import (
 )
 from pubsub_cluster.pipeline.running_cluster import RunningCluster
 from pubsub_cluster.pipeline.spark.failures import job_errors
-from pubsub_cluster.pipeline.spark.features import collect_arrow, require_connector
+from pubsub_cluster.pipeline.spark.features import collect_arrow, is_connect, require_connector
 from pubsub_cluster.pipeline.storage.files import local_copy, locate, names_in
 from pubsub_cluster.pipeline.storage.remote import escape_glob
 from pubsub_cluster.shm.files.layout_folder import CURRENT_FILE, LayoutGeneration, generation_numbers
@@ -73,12 +73,14 @@ RuleSource: TypeAlias = (
 
 
 def is_layout(rules: object, spark: SparkSession | None) -> bool:
-    """Return whether `rules` is a layout. A missing or empty folder counts, and fails when it is opened."""
+    """Return whether `rules` is a layout. A missing path counts, and fails when it is opened."""
     if not isinstance(rules, str | Path):
         return isinstance(rules, LayoutGeneration)
     place = locate(rules, spark)
     names = names_in(place)
-    return bool(generation_numbers(names)) or (set(names) <= {CURRENT_FILE} and not place.is_file())
+    if not names:  # an object store cannot tell an empty folder from a missing one
+        return not (place.exists() if isinstance(place, Path) else place.is_file())
+    return bool(generation_numbers(names)) or names == [CURRENT_FILE]
 
 
 def is_frame(rules: object) -> TypeGuard[DataFrame]:
@@ -120,15 +122,35 @@ def read_rules(source: Followed, spark: SparkSession | None) -> Rules:
     else:
         assert isinstance(source, RuleFiles)
         rules = _file_rules(source, spark)
-    if not rules.rows:  # Spark reads a table as empty if its files are gone, or are being replaced
-        raise no_rules(source)
+    if not rules.rows:
+        check_empty(source, spark)
+        return rules._replace(notes=rules.notes or (f"no rules were found in {name_of(source)}",))
     return rules
 
 
-def no_rules(source: RuleFiles | RuleTable) -> CallerError:
-    """Return the error for an empty source."""
-    name = source.name if isinstance(source, RuleTable) else str(source.path)
-    return CallerError("no rules were found", seen=name, remedy="To match nothing, keep a paused rule.")
+def name_of(source: RuleFiles | RuleTable) -> str:
+    """Return the path or the table's name."""
+    return source.name if isinstance(source, RuleTable) else str(source.path)
+
+
+def check_empty(source: RuleFiles | RuleTable, spark: SparkSession | None) -> None:
+    """Raise `StoreError` if Spark reads a table as empty because its files are gone or being replaced."""
+    # `table_of` has looked at a path, and a Connect client may not see the server's folders.
+    if isinstance(source, RuleFiles) or is_connect(_required(spark)):
+        return
+    facts = _required(spark).sql("DESCRIBE TABLE EXTENDED IDENTIFIER(:name)", {"name": source.name}).collect()
+    found = {row["col_name"]: row["data_type"] for row in facts}
+    if "/" in (location := found.get("Location", "")) and found.get("Provider", "").lower() != "jdbc":
+        if isinstance(place := locate(location, spark), Path) and not place.exists():
+            raise StoreError("the folder of the rules' table is missing", seen=location)
+        _check_written(names_in(place), location)
+
+
+def _check_written(names: list[str], path: str) -> None:
+    # The magic committer never removes a killed job's folder, but each job begins by removing _SUCCESS.
+    is_staging = any(name.startswith("__magic") for name in names) and "_SUCCESS" not in names
+    if is_staging or "_temporary" in names:
+        raise StoreError("a job is writing the rules", seen=path, remedy="Try again when it has finished.")
 
 
 def _file_rules(source: RuleFiles, spark: SparkSession | None) -> Rules:
@@ -136,7 +158,7 @@ def _file_rules(source: RuleFiles, spark: SparkSession | None) -> Rules:
         if is_backup(local):
             return read_backup(local)
         found = read_files(local, source)
-    return Rules(rows_of_files(found), notes=tuple(map(str, found.notes)))
+    return Rules(rows_of_files(found), notes=tuple(map(str, found.notes)), bad=tuple(found.bad))
 
 
 def version_of(source: RuleFiles | RuleTable | Rules, spark: SparkSession | None) -> str:
@@ -181,11 +203,7 @@ def table_of(source: RuleFiles | RuleTable, spark: SparkSession | None) -> DataF
         spark.catalog.refreshTable(source.name)
         return with_standard_names(spark.table(source.name))
     path, place = str(source.path), locate(source.path, spark)
-    names = names_in(place)
-    # The magic committer never removes a killed job's folder, but each job begins by removing _SUCCESS.
-    is_staging = any(name.startswith("__magic") for name in names) and "_SUCCESS" not in names
-    if is_staging or "_temporary" in names:
-        raise StoreError("a job is writing the rules", seen=path, remedy="Try again when it has finished.")
+    _check_written(names := names_in(place), path)
     if "_delta_log" in names:
         require_connector(_required(spark), "delta", "the delta-spark package for Spark {version}")
         table = with_standard_names(_required(spark).read.load(path, "delta"))

@@ -30,7 +30,7 @@ def warn_of_changed_columns(
     with suppress(Exception):  # its owner may have removed old rows; the next write reports any other cause
         if (last := highest_number(locate_table(checkpoint, spark) / "commits", r"(\d+)")) >= 0:
             before = {*_columns(spark, output, output_format, last)} - _ALWAYS
-    changes = {"adds": chosen - before, "no longer has": before - chosen}
+    changes = {"adds": chosen - before - {"*"}, "no longer has": set() if "*" in chosen else before - chosen}
     if told := " and ".join(f"{verb} {sorted(names)}" for verb, names in changes.items() if names):
         text = f"The output's columns change: the stream {told}. {_REMEDIES[output_format]}"
         warn(text, PubSubWarning, may_raise=False)

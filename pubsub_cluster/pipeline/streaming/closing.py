@@ -10,6 +10,7 @@ from typing import Any
 from pyspark.sql.streaming.query import StreamingQuery
 
 from pubsub_cluster.pipeline.spark.failures import jvm_errors
+from pubsub_cluster.pipeline.streaming.metrics import METRICS_NAME
 
 POLL_S = 1.0
 
@@ -18,13 +19,38 @@ class ClosingQuery(StreamingQuery):
     """A query that calls `close` once. A caller that has seen it end may delete its checkpoint at once.
 
     It calls `sync` at each poll and at the end, since no micro-batch may follow to sync the last commit.
+    Its progress reports have the row that `metrics` returns for them among their observed metrics.
     """
 
-    def __init__(self, query: StreamingQuery, close: Callable[[], None], sync: Callable[[], None]) -> None:
+    def __init__(
+        self,
+        query: StreamingQuery,
+        close: Callable[[], None],
+        sync: Callable[[], None],
+        metrics: Callable[[Any], Any],
+    ) -> None:
         vars(self).update(vars(query))
-        self._sync = sync
+        self._sync, self._metrics = sync, metrics
         self._close, self._lock, self._closed = close, threading.Lock(), threading.Event()
         threading.Thread(target=self._watch, name="pubsub-cluster-query", daemon=True).start()
+
+    @property
+    def lastProgress(self) -> Any:
+        """The newest progress report, or None."""
+        return self._with_metrics(super().lastProgress)
+
+    @property
+    def recentProgress(self) -> list[Any]:
+        """The reports that Spark has kept."""
+        return list(map(self._with_metrics, super().recentProgress))
+
+    def _with_metrics(self, progress: Any) -> Any:
+        if progress and (row := self._metrics(progress)):
+            # Spark 3.5 gives plain JSON, and later versions a subclass of dict that holds rows.
+            progress.setdefault("observedMetrics", {})[METRICS_NAME] = (
+                row.asDict() if type(progress) is dict else row
+            )
+        return progress
 
     @jvm_errors()
     def stop(self) -> None:

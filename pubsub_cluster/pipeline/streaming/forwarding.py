@@ -1,7 +1,7 @@
 """Publishes the events that matched to a running cluster, from the task that matched them.
 
-The events are already encoded, so they need no way back through Spark, and the cluster sees exactly what was
-matched. `pipeline.streaming.publishing` describes the delivery.
+The events are already encoded, so they need no way back through Spark.
+`pipeline.streaming.publishing` describes the delivery.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from pubsub_cluster.pipeline.io.rejects import Rejects
 from pubsub_cluster.pipeline.matching.events import Events
 from pubsub_cluster.pipeline.matching.task import Send
 from pubsub_cluster.pipeline.running_cluster import RunningCluster
+from pubsub_cluster.pipeline.streaming.client_form import with_time_texts
 from pubsub_cluster.pipeline.streaming.publishing import EncodedRows, WriteOptions, publish_rows
 
 REFUSED = "the cluster refused the event"
@@ -48,7 +49,7 @@ class Forwarder:
                 if client is None:
                     opened = self.cluster.client(wait_for_quota=True, publisher=f"spark-{self.job}")
                     client = stack.enter_context(opened)
-                rows = EncodedRows(events.payload, events.ids.cast(pa.string()))
+                rows = EncodedRows(with_time_texts(events.payload), events.ids.cast(pa.string()))
                 options, prefix = WriteOptions({}, ordered=self.ordered), f"{partition}-{next(numbers)}"
                 done = publish_rows(client, [rows], options, prefix, f"{digest} {events.file}")
                 if self.ordered:

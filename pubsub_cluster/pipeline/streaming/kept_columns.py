@@ -1,7 +1,8 @@
 """Gives each kept column of a stream of files one type, so that all micro-batches form one table.
 
 The files of a folder need not agree on a column's type, or have the column at all. The first micro-batch
-fixes the types, in ``CHECKPOINT/pubsub_cluster/kept.json``.
+fixes the types, in ``CHECKPOINT/pubsub_cluster/kept.json``. They cannot be widened later, since Spark reads
+no Parquet table that has integers in one file and doubles in another.
 """
 
 from __future__ import annotations
@@ -17,23 +18,29 @@ from pubsub_cluster.pipeline.storage.files import Location, load_json, store_jso
 from pubsub_cluster.pipeline.streaming.records import RECORDS_DIR
 
 _NESTED = T.StructType | T.ArrayType | T.MapType
+_TIMES = T.DateType | T.TimestampType | T.TimestampNTZType
 
 
 def with_fixed_types(
     result: DataFrame, types: Mapping[str, T.DataType | None], checkpoint: Location
 ) -> tuple[DataFrame, list[str]]:
-    """Convert the kept columns to the stream's types, and return notes about those that may lose values.
+    """Convert the kept columns to the stream's types, and return notes about those that may lose fields.
 
     `types` has the type that each kept column has in this micro-batch, or None if it is text or missing.
+    A value that does not fit fails the job that computes the result.
     """
     fixed, notes = _fixed_types(types, checkpoint), []
     for name, own in types.items():
-        kind = fixed[name]
-        result = result.withColumn(name, _converted(name, result.schema[name].dataType, kind))
-        if own and kind != T.StringType() and _widened(own).simpleString() != kind.simpleString():
+        kind, given = fixed[name], result.schema[name].dataType
+        if given.simpleString() == kind.simpleString():
+            continue
+        value, fits = _converted(name, given, kind)
+        checked = F.when(column_named(name).isNull() | fits, value).otherwise(_misfit(name, given, kind))
+        result = result.withColumn(name, checked)
+        if own and "struct<" in kind.simpleString():
             notes.append(
                 f"the kept column {name!r} is {own.simpleString()} in these files, but {kind.simpleString()} "
-                "in the result: values that do not fit are null"
+                "in the result, which leaves out other fields"
             )
     return result, notes
 
@@ -57,17 +64,32 @@ def _widened(kind: T.DataType) -> T.DataType:
     return T.DoubleType() if isinstance(kind, T.FloatType) else kind
 
 
-def _converted(name: str, own: T.DataType, kind: T.DataType) -> Column:
-    column = column_named(name)
-    if own.simpleString() == kind.simpleString():
-        return column
-    text = F.to_json(column) if isinstance(own, _NESTED) else column.cast("string")
+def _converted(name: str, own: T.DataType, kind: T.DataType) -> tuple[Column, Column]:
+    """Return a column with another type, and whether it has kept its value."""
+    text = _text(name, own)
     if isinstance(kind, T.StringType):
-        return text
-    if isinstance(kind, T.StructType | T.ArrayType | T.MapType):
-        return F.from_json(text, kind)
+        return text, F.lit(True)
+    if isinstance(kind, _NESTED):
+        wrapper = T.StructType().add("value", kind).add("unread", T.StringType())
+        document = F.concat(F.lit('{"value":'), text, F.lit("}"))
+        parsed = F.from_json(document, wrapper, {"columnNameOfCorruptRecord": "unread"})
+        return parsed["value"], parsed["unread"].isNull()
     quoted = "`" + name.replace("`", "``") + "`"
-    if isinstance(own, T.NumericType) and isinstance(kind, T.NumericType):
-        number = F.expr(f"try_cast({quoted} AS {kind.simpleString()})")
-        return F.when(number == column, number)  # a cast alone would turn 19.99 into 19
-    return F.expr(f"try_cast(cast({quoted} AS string) AS {kind.simpleString()})")
+    if any(isinstance(own, family) and isinstance(kind, family) for family in (T.NumericType, _TIMES)):
+        cast = f"try_cast({quoted} AS {kind.simpleString()})"  # alone, it would turn 19.99 into 19
+        return F.expr(cast), F.expr(f"try_cast({cast} AS {own.simpleString()}) <=> {quoted}")
+    value = F.expr(f"try_cast(cast({quoted} AS string) AS {kind.simpleString()})")
+    return value, value.isNotNull()
+
+
+def _misfit(name: str, own: T.DataType, kind: T.DataType) -> Column:
+    before = f"the kept column {name!r} is {kind.simpleString()} in this stream's result, and cannot hold "
+    remedy = (
+        ". Restart the stream with another name for it in `keep` (--keep COLUMN=NAME), which adds a column "
+        "of the new type. Or correct the file."
+    )
+    return F.raise_error(F.concat(F.lit(before), F.substring(_text(name, own), 1, 200), F.lit(remedy)))
+
+
+def _text(name: str, own: T.DataType) -> Column:
+    return F.to_json(column_named(name)) if isinstance(own, _NESTED) else column_named(name).cast("string")

@@ -23,6 +23,7 @@ import pyarrow as pa
 
 from pubsub_cluster.base.errors import LimitError, PubSubError, QuotaError
 from pubsub_cluster.pipeline.matching.events import json_payload
+from pubsub_cluster.pipeline.streaming.client_form import rows_for_cluster
 from pubsub_cluster.protocol.batch.payload import Payload
 from pubsub_cluster.protocol.batch.slicing import slice_payload
 
@@ -228,8 +229,8 @@ def _batch_of(piece: pa.RecordBatch, options: WriteOptions) -> Any:
     if options.json is not None:
         return json_payload(piece.column(options.json).cast(pa.string()))
     if options.event_id is not None and not options.send_event_id:
-        return piece.drop_columns([options.event_id])
-    return piece
+        piece = piece.drop_columns([options.event_id])
+    return rows_for_cluster(piece)
 
 
 def _name_of(piece: pa.RecordBatch, at: int, first: int, event_id: str | None) -> str:

@@ -52,6 +52,8 @@ class BatchRecord(NamedTuple):
         Warnings about the input, such as attributes without a column.
     state_bytes : int or None
         With a key, the size of the alert state after it.
+    invalid_rules : int
+        All that were invalid during it. `rejects` has only those that it was the first to find.
     """
 
     batch_id: int
@@ -66,6 +68,7 @@ class BatchRecord(NamedTuple):
     rejects: tuple[dict[str, Any], ...] = ()
     notes: tuple[str, ...] = ()
     state_bytes: int | None = None
+    invalid_rules: int = 0
 
     def as_json(self) -> dict[str, Any]:
         """Return the fields that apply."""
@@ -79,11 +82,13 @@ def has_own_rules(layout: object) -> bool:
 
 def summed(record: BatchRecord, parts: list[BatchRecord]) -> BatchRecord:
     """Return the record of a micro-batch that was matched in parts."""
+    rejects = {repr(reject): reject for one in parts for reject in one.rejects}  # each part has the rules'
     return record._replace(
         events=sum(one.events for one in parts),
         matches=sum(one.matches for one in parts),
         rejected_rows=sum(one.rejected_rows for one in parts),
-        rejects=tuple(reject for one in parts for reject in one.rejects)[:REJECTS_RECORDED_MAX],
+        invalid_rules=max((one.invalid_rules for one in parts), default=0),
+        rejects=tuple(rejects.values())[:REJECTS_RECORDED_MAX],
         notes=tuple(dict.fromkeys(text for one in parts for text in one.notes)),
     )
 
