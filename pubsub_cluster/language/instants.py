@@ -9,13 +9,14 @@ from __future__ import annotations
 
 import re
 from dataclasses import replace
+from datetime import datetime
 from typing import Any, Final, TypeGuard
 
 from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.base.limits import INT64_MIN
 from pubsub_cluster.base.tenants import MARK
 from pubsub_cluster.language.expression import And, Atom, Expression, Not, Operator, Or, Quantified
-from pubsub_cluster.language.timestamps import local_timestamp_us
+from pubsub_cluster.language.timestamps import datetime_us, local_timestamp_us
 
 TIME_PREFIX: Final = f"{MARK}time "
 """Before an attribute's name, it names the hidden attribute with its instants."""
@@ -38,6 +39,11 @@ def instant_of(value: object) -> int | None:
     if not isinstance(value, str) or (found := _TIME.fullmatch(value)) is None:
         return None
     day, hour, rest, offset = found.groups("")
+    if len(hour) == 2 and hour < "24" and len(rest) == len(":00:00") and not offset:  # five times as fast
+        try:
+            return datetime_us(datetime.fromisoformat(f"{day}T{hour}{rest}Z"))
+        except ValueError:  # it may yet be a leap second, or in the year 0
+            pass
     return local_timestamp_us(f"{day}T{hour:0>2}{rest.replace(',', '.')}{offset}" if hour else day)
 
 

@@ -27,6 +27,7 @@ from pubsub_cluster.language.compiler.arrangement import AND, ATOM, END, NOT, OR
 from pubsub_cluster.language.compiler.canonical import Literal, canonical_literal
 from pubsub_cluster.language.expression import And, Atom, Constant, Expression, Modifiers, Not, Operator, Or
 from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.language.syntax.text_cursor import timestamp_constant
 from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.language.syntax.text_lexer import BARE_NAME, NUMBER, WORD_END, number_of, unquoted
 from pubsub_cluster.language.syntax.wellformed import WITH_LIST, WITH_TEXT, check_atom
@@ -51,17 +52,19 @@ def _in_quotes(quote: str) -> str:
 
 _NAME: Final = rf"(?:{BARE_NAME.pattern}){WORD_END}|{_in_quotes('`')}"
 _VALUE: Final = "(?:{})".format("|".join([*map(_in_quotes, "\"'"), NUMBER, _keyword("true", "false")]))
+_TIME: Final = rf"{_keyword('timestamp')}\s*'[0-9: .+TZ-]+'"
+_SCALAR: Final = f"(?:{_VALUE}|{_TIME})"
 _EXISTS: Final = _keyword("exists", r"not\s+exists")
 _IN: Final = _keyword("in", r"not\s+in")
 _MODIFIER: Final = rf"{_keyword('ignore case', 'ignore accents')}|{_keyword('stemmed')}\s*{_VALUE}"
 _PREDICATE: Final = rf"""
     (?P<leading>{_EXISTS})\s*(?P<existing>{_NAME})
   | (?P<name>{_NAME})\s*(?:
-        (?: (?P<test><=|>=|!=|<>|[=<>]|{_keyword(*sorted(WITH_TEXT))})\s*(?P<value>{_VALUE})
+        (?: (?P<test><=|>=|!=|<>|[=<>]|{_keyword(*sorted(WITH_TEXT))})\s*(?P<value>{_SCALAR})
           | (?P<member>{_IN})\s*\(\s*(?P<values>{_VALUE}(?:\s*,\s*{_VALUE})*)\s*\)
           | (?P<comparison><=|>=|!=|<>|[=<>])\s*(?P<other>{_NAME})
         )(?P<modifiers>(?:\s*(?:{_MODIFIER})){{0,3}})
-      | {_keyword("between")}\s*(?P<lo>{_VALUE})\s*{_keyword("and")}\s*(?P<hi>{_VALUE})
+      | {_keyword("between")}\s*(?P<lo>{_SCALAR})\s*{_keyword("and")}\s*(?P<hi>{_SCALAR})
       | (?P<trailing>{_EXISTS})
     )"""
 _UNGROUPED: Final = re.sub(r"\?P<\w+>", "?:", _PREDICATE)
@@ -203,4 +206,6 @@ def _constant(lexeme: str) -> Constant:
     first = lexeme[0]
     if first in "\"'":
         return unquoted(lexeme, lexeme, 0)
+    if lexeme[-1] == "'":
+        return timestamp_constant(lexeme[lexeme.index("'") + 1 : -1])
     return first in "tT" if first.isalpha() else number_of(lexeme, lexeme, 0)

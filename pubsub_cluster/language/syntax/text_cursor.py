@@ -13,7 +13,7 @@ from pubsub_cluster.language.expression import (
     Path,
     full_name,
 )
-from pubsub_cluster.language.instants import instant_of, is_time
+from pubsub_cluster.language.instants import instant_of
 from pubsub_cluster.language.positions import error_at
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.syntax.text_hints import hint, text_instead
@@ -54,9 +54,9 @@ class Cursor:
         return tuple(constants)
 
     def constant(self) -> Constant:
-        if self.sees_word("TIMESTAMP") and self.sees_typed_string() and _is_date(self.peek(1).value):
+        if self.sees_word("TIMESTAMP") and self.sees_typed_string():
             self.cursor += 2
-            return f"{self.peek(-1).value}T00:00:00"  # a date alone would be compared as text
+            return timestamp_constant(self.peek(-1).value)
         if self.sees_typed_string() or (self.sees_sign("+") and self.peek(1).kind is TokenKind.NUMBER):
             self.cursor += 1
         token = self.peek()
@@ -166,5 +166,7 @@ class Cursor:
         return error_at(self.text, token.position, condition, seen=seen, advice=advice)
 
 
-def _is_date(text: str) -> bool:
-    return instant_of(text) is not None and not is_time(text)
+def timestamp_constant(text: str) -> str:
+    """Return the constant of ``TIMESTAMP 'text'``. A date alone would be compared as text."""
+    is_date = len(text) == len("2026-01-31") and instant_of(text) is not None
+    return f"{text}T00:00:00" if is_date else text
