@@ -247,10 +247,10 @@ class FragmentWriter:
         """Validate a row, keep its details and return the rest as it is stored; raises `CallerError`."""
         if name is None:
             raise ExpressionError("the subscription has no id", remedy="Give every subscription a unique id.")
-        item = {
-            "id": name, "owner": owner, "valid_from": valid_from, "valid_until": valid_until,
-            "metadata": None if metadata is None else _decoded(metadata), "enabled": enabled,
-        }  # fmt: skip
+        item: dict[str, Any] = {"id": name} if owner is None else {"id": name, "owner": owner}
+        if (valid_from, valid_until, metadata, enabled) != (None, None, None, None):  # else it is quicker
+            item |= {"valid_from": valid_from, "valid_until": valid_until, "enabled": enabled}
+            item["metadata"] = None if metadata is None else _decoded(metadata)
         record = record_of(standard_item(item), self._limits)
         if name == self._last_id:  # rows are sorted by id
             raise DuplicateIdError("a subscription with this id exists", seen=name, remedy="Use another id.")

@@ -66,6 +66,7 @@ from pubsub_cluster.shm.files.layout_folder import (
     PartInfo,
 )
 from pubsub_cluster.shm.files.packed_file import put_in_place
+from pubsub_cluster.system.memory import collection_paused
 from pubsub_cluster.tuner.model.constants import CostConstants
 from pubsub_cluster.tuner.statistics.frequencies_file import read_frequencies, to_bytes
 
@@ -249,6 +250,7 @@ def build_on_executors(
     return made
 
 
+@collection_paused()
 def build_on_driver(
     rules: Rules,
     root: Location,

@@ -86,6 +86,10 @@ def place(fragments: Sequence[WrittenFile], part_count: int) -> list[list[Placed
 
 def merge(catalogues: Sequence[tuple[PackedCatalogue, U8 | None]]) -> PackedCatalogue:
     """Merge catalogues, each with the handles that replace its own, into one that is sorted by handle."""
+    if len(catalogues) == 1:
+        [(only, handles)] = catalogues
+        if handles is not None and (handles[:-1] < handles[1:]).all():
+            return only._replace(columns={**only.columns, "handle": handles})
     rows = sum(packed.counts.rows for packed, _ in catalogues)
     writer = CatalogueWriter.in_memory(max(rows, MERGED_ROWS_MAX))
     for packed, handles in catalogues:
