@@ -184,6 +184,20 @@ BLOCKS: dict[str, Callable[[], str]] = {
             ticks.MATCHES: "matches per tick",
         },
     ),
+    "spark-orders": Table(
+        "spark_costs",
+        _part("spark-costs"),
+        {
+            "matches": "matches",
+            "changed rules": "`match`, with compiling the rules, CPU s",
+            "unchanged rules": "`match` again in that process, with the same rules, CPU s",
+            "Spark SQL": "Spark SQL, CPU s",
+            "changed rules / Spark SQL": "with compiling, relative to Spark SQL",
+            "unchanged rules / Spark SQL": "with the same rules, relative to Spark SQL",
+        },
+        is_part=True,
+        shows=lambda line: line["workload"].endswith("order lines"),
+    ),
     "spark-joins": Table(
         "spark_costs",
         _part("spark-costs"),
@@ -195,6 +209,7 @@ BLOCKS: dict[str, Callable[[], str]] = {
             "DuckDB": "DuckDB, CPU s",
         },
         is_part=True,
+        shows=lambda line: line["workload"].endswith("flights"),
     ),
     "live-drift": Table(
         "live_drift",

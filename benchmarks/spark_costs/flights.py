@@ -51,7 +51,8 @@ class Flights:
         alerts, layout = draw_alerts(self.flights, rule_count, SEED), str(folder / "layout")
         spark, events = self.spark, str(self.events)
         sample = spark.read.parquet(events).limit(SAMPLE_EVENTS)
-        build(spark.read.parquet(_write_rules(alerts, folder)), layout, events=sample)
+        rules = spark.read.parquet(_write_rules(alerts, folder))
+        build_s = cpu_s(lambda: build(rules, layout, events=sample))
         tables = joins.write_tables([alert.expr for alert in alerts], folder)
         frame, joined = (
             spark.read.parquet(events),
@@ -81,6 +82,7 @@ class Flights:
         targets = {f"{WRITE} / {PLAIN}": "<= 1.1", f"{TRANSFORM} / {SQL}": SQL_TARGETS.get(rule_count, "")}
         results = Results(self.name, rule_count, SEED, targets)
         results.add("matches", "", answers.row_count)
+        results.add("building the layout", "s", build_s)
         for name, values in seconds.items():
             results.add(name, "s", *values)
         for top, bottom in ((WRITE, PLAIN), (TRANSFORM, SQL), (TRANSFORM, DUCKDB), (WRITE, DUCKDB)):
