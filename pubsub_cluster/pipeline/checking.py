@@ -43,7 +43,7 @@ def check_rules(rules: RuleSource, events: DataFrame) -> DataFrame:
     """
     spark, columns = events.sparkSession, columns_of(events)
     stored = layers_of(open_rules(rules, spark, warns=False))
-    types = session_types([one for column in columns for one in column.types], spark)
+    types = session_types(columns, spark)
     typed, invalid = typed_rules(stored, types, spark, with_refused=True)
     problems = [(one.id, one.owner, "error", one.code, one.message) for one in invalid]
 

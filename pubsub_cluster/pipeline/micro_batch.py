@@ -17,7 +17,6 @@ from pubsub_cluster.pipeline.keyed.job import KeyedAlerts
 from pubsub_cluster.pipeline.layers import UNUSED_CLEAR_WHEN, Layers
 from pubsub_cluster.pipeline.matching.columns import ID_COLUMN
 from pubsub_cluster.pipeline.matching.feeds import EventInput, frame_input, listed_input
-from pubsub_cluster.pipeline.matching.flattening import affected_rules, check_structure
 from pubsub_cluster.pipeline.matching.job import Job, match_input, needs_of, plan_job
 from pubsub_cluster.pipeline.matching.kept import Keep, kept_names
 from pubsub_cluster.pipeline.matching.needs import Needs
@@ -130,8 +129,6 @@ class BatchMatcher:
         # A restart that refused the last rules of a followed source would never get to read the next ones.
         if not invalid and (is_new or isinstance(self.rules, FollowedLayout)):
             events.check_columns()
-        if is_new:
-            check_structure(events.columns or [], generation)
         self._shape(events).result_type(events, generation)
 
     def chosen_columns(self) -> set[str]:
@@ -261,10 +258,6 @@ class BatchMatcher:
             "tally": True,
         }
         notes = events.warnings + [left_out_note(invalid)] * bool(invalid)
-        # Failing would stop the other rules, and for good: a replay has the same rules and events.
-        if affected := affected_rules(events.columns or [], generation):
-            options["left_out"] = affected.handles
-            notes.append(affected.note())
         self._log_changes(notes, record.batch_id)
         if self.keyed is None:
             result = match_input(events, generation, at_us=record.at_us, **options)

@@ -48,7 +48,7 @@ class Timing(NamedTuple):
     @classmethod
     def of(cls, at_us: At, **alerts: Any) -> Timing:
         """Read the options of a call; raises `CallerError`."""
-        at, settings = _read_at(at_us), backtest_settings(**alerts)
+        at, settings = read_at(at_us), backtest_settings(**alerts)
         if settings is None:
             return cls(at, None)
         if isinstance(at, str) and at != settings.order_by:
@@ -100,7 +100,8 @@ class Timing(NamedTuple):
         return job.run(match_input if settings is None else backtest, at_us=clock, **options)
 
 
-def _read_at(at: object) -> int | str | None:
+def read_at(at: object) -> int | str | None:
+    """Return the option `at_us` as microseconds or the name of an attribute; raises `CallerError`."""
     if isinstance(at, str) and at.lstrip("-")[:1].isdigit():
         at = parse_timestamp("at_us (--at)", at)
     elif isinstance(at, datetime) and at == at and at.utcoffset() is not None:

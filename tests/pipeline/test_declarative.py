@@ -20,6 +20,7 @@ RULES = [
     {"id": "typo", "expr": "price = '5'"},
     {"id": "collated", "expr": "buyer = 'ann'"},
 ]
+WINDOWS = ["price > 25", {"expr": "price > 25", "valid_from": "2011-03-30T12:30:00Z"}]
 
 @dp.materialized_view
 def declared_orders():
@@ -43,7 +44,7 @@ def declared_alerts():
 
 @dp.table
 def declared_stream():
-    return match(spark.readStream.table("declared_orders"), ["price > 25", "price > 35"], per_event=True)
+    return match(spark.readStream.table("declared_orders"), WINDOWS, per_event=True, at_us="placed")
 """
 
 

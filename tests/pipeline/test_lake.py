@@ -321,15 +321,15 @@ def test_a_prepared_table_refuses_tests_of_lost_structure(spark: SparkSession, t
     domains = {"items.sku": "string", "items.n": "integer", "user.name": "string", "user.age": "integer"}
     schema = declare(**domains, tags="string")
     made = prepare_events(spark, [str(tmp_path / "a.ndjson")], schema, str(tmp_path / "out"))
-    for rule in ('ANY items (sku = "a" AND n = 2)', "items[1].n = 2", "user.name IS PRESENT"):
-        layout = layout_of(tmp_path, {"rule": rule})
-        with pytest.raises(CallerError, match="has flattened"):
-            match_files(spark, [made.events], layout)
-        with pytest.raises(CallerError, match="has flattened"):
-            match_events(spark.read.parquet(made.events), layout)
+    lost = ['ANY items (sku = "a" AND n = 2)', "items[1].n = 2", "user.name IS PRESENT"]
     kept = ["items.n = 2", "ALL items.n (@ > 0)", 'tags[1] = "y"', "ANY user (age = 3)", "user.name IS NULL"]
-    layout = layout_of(tmp_path, {rule: rule for rule in kept})
-    assert matched(spark, made.events, layout) == ([(1, rule) for rule in sorted(kept)], [])
+    layout = layout_of(tmp_path, {rule: rule for rule in lost + kept})
+    assert matched(spark, made.events, layout) == (
+        [(1, rule) for rule in sorted(kept)],
+        [("", 0)] * len(lost),
+    )
+    with pytest.raises(CallerError, match=r"3 rule.* invalid: .* has flattened"):
+        match_events(spark.read.parquet(made.events), layout, strict=True)
 
 
 def stream_once(folder: Path, *options: str) -> Result:

@@ -17,11 +17,9 @@ from pubsub_cluster import Cluster, Engine, Schema
 from pubsub_cluster.base.errors import CallerError, ClusterError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.base.user_warnings import SubscriptionWarning
-from pubsub_cluster.pipeline import micro_batch
 
 pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
 
-from pyspark.errors import StreamingQueryException
 from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql import functions as F
 
@@ -110,9 +108,7 @@ def test_new_rules_take_no_match_from_an_old_one(spark: SparkSession) -> None:
     assert (reject["first"], reject["rows"], reject["reason"]) == ("2", 1, "attribute 'score' is NaN")
 
 
-def test_a_rule_on_flattened_structure_does_not_stop_the_others(
-    spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_rule_on_flattened_structure_does_not_stop_the_others(spark: SparkSession, tmp_path: Path) -> None:
     def run(checkpoint: str = "checkpoint") -> None:
         events = spark.readStream.schema("event_id long, price long").parquet(str(tmp_path / "in"))
         skus = F.array(F.lit("a"), F.lit("z")).alias("items.sku", metadata={LOST_KEY: [NESTING]})
@@ -124,18 +120,13 @@ def test_a_rule_on_flattened_structure_does_not_stop_the_others(
     arrive({"event_id": 1, "price": 5})
     run()
     add_rule("nested", "NOT ANY items (sku > 'a' AND sku < 'y')")
-    with pytest.raises(CallerError, match="has flattened: 'nested'"):
+    with pytest.raises(CallerError, match=r"'nested': .* has flattened"):
         run("new")
     arrive({"event_id": 2, "price": 5})
-    with monkeypatch.context() as patch, pytest.raises(StreamingQueryException, match="has flattened"):
-        patch.setattr(
-            micro_batch, "affected_rules", lambda *_: None
-        )  # leaves a checkpoint as stuck as 0.2.0 did
-        run()
     run()
     assert seen == [(1, "cheap"), (2, "cheap")]
-    [note] = read_batch(tmp_path / "checkpoint", 1).notes
-    assert "left out: 'nested'; column items.sku" in note
+    [reject] = read_batch(tmp_path / "checkpoint", 1).rejects
+    assert reject["id"] == "nested" and "`items.sku` has lost its nesting" in reject["reason"]
 
 
 def test_a_replaced_temporary_view_is_followed(spark: SparkSession) -> None:

@@ -88,7 +88,6 @@ class KeyedAlerts:
             record.at_us,
             tuple(one.batch_id for one in kept),
             tuple(one.batch_id for one in runs if one.origin == rules.origin) if rules.origin else None,
-            options.get("left_out", ()),
         )
         # A hash also says where its state is stored, so the spelling stays for as long as there is any.
         spelling = Spelling.AS_WRITTEN if state.has_split_keys else Spelling.AS_INTEGER

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from typing import NamedTuple
 
 import msgspec
@@ -45,10 +45,8 @@ class Found(NamedTuple):
 class Lookup:
     """The rules of one micro-batch, in a task. `at_us` is as for `PartsEngine.match`."""
 
-    def __init__(
-        self, engine: PartsEngine, limits: Limits, at_us: int | None, left_out: Collection[int]
-    ) -> None:
-        self.engine, self._at_us, self._left_out = engine, at_us, list(left_out)
+    def __init__(self, engine: PartsEngine, limits: Limits, at_us: int | None) -> None:
+        self.engine, self._at_us = engine, at_us
         self._directories: list[Directory] = [one.directory for one in engine.parts if one.directory]
         self._readings = [Readings() for _ in engine.parts]
         self._ending = functools.lru_cache(CONDITIONS_KEPT)(
@@ -78,8 +76,7 @@ class Lookup:
             found.checksum[at], found.status[at] = directory.checksum[rows], directory.status[rows]
             found.owner[at], found.recovery[at] = directory.owner[rows], directory.recovery[rows]
             found.is_active[at] = part.is_visible(rows, self._at_us)
-        found.recovery[is_left_out := np.isin(found.handle, self._left_out)] = UNCONDITIONAL
-        found.is_active[(found.status < UNCONDITIONAL) | is_left_out] = False
+        found.is_active[found.status < UNCONDITIONAL] = False
         return found
 
     def values_of(self, events: pa.RecordBatch) -> Values:

@@ -97,7 +97,7 @@ def _converted(
         old, counts = joined(batch[VALUE], _RECORD)
         records = records_of(**{name: old[name] for name in _FIELDS})
         if cluster is not None:
-            rules = Lookup(engine_of(cluster), DEFAULT_LIMITS, 0, ()).find(records["name"])
+            rules = Lookup(engine_of(cluster), DEFAULT_LIMITS, 0).find(records["name"])
             handle = rules.handle
             if not is_known:  # after several starts with edits, only the present rules are left
                 rest = records["owner"] ^ rules.owner

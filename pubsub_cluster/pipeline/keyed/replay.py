@@ -40,7 +40,7 @@ class Replayer(Decider):
 
     @cached_property
     def _lookup(self) -> Lookup:
-        return Lookup(engine_of(self.selection), self.limits, None, self.left_out)
+        return Lookup(engine_of(self.selection), self.limits, None)
 
     def _decide_group(self, group: Group, figures: Counter[str]) -> Iterator[pa.RecordBatch]:
         positions, known, counted = group.positions(), np.zeros(0, RECORD), Counter[str]()

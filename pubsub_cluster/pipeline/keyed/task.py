@@ -81,7 +81,6 @@ class Decider:
     at_us: int
     kept_runs: tuple[int, ...] = ()
     current_runs: tuple[int, ...] | None = None
-    left_out: tuple[int, ...] = ()
 
     @cached_property
     def _policies(self) -> Policies:
@@ -90,7 +89,7 @@ class Decider:
 
     @cached_property
     def _lookup(self) -> Lookup:
-        return Lookup(engine_of(self.selection), self.limits, self.at_us, self.left_out)
+        return Lookup(engine_of(self.selection), self.limits, self.at_us)
 
     @property
     def _now(self) -> Now:

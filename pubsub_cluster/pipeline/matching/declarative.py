@@ -26,9 +26,11 @@ from pubsub_cluster.pipeline.io.positions import column_named
 from pubsub_cluster.pipeline.io.rejects import Rejects
 from pubsub_cluster.pipeline.layers import layers_of
 from pubsub_cluster.pipeline.matching.columns import columns_in
+from pubsub_cluster.pipeline.matching.event_clock import EventClock
 from pubsub_cluster.pipeline.matching.events import Events, json_payload, table_events
 from pubsub_cluster.pipeline.matching.job import needs_of
 from pubsub_cluster.pipeline.matching.kept import Keep, kept_names
+from pubsub_cluster.pipeline.matching.needs import TableColumn
 from pubsub_cluster.pipeline.matching.reporting import Reporter
 from pubsub_cluster.pipeline.matching.result_rows import ID_COLUMN, REJECT_COLUMN, ResultRows
 from pubsub_cluster.pipeline.matching.rule_metadata import read_metadata
@@ -39,6 +41,7 @@ from pubsub_cluster.pipeline.rules.opening import open_rules, private_folder
 from pubsub_cluster.pipeline.rules.problems import invalid_rules_error, left_out_note
 from pubsub_cluster.pipeline.spark.features import error_condition, is_connect
 from pubsub_cluster.pipeline.storage.layouts import select_layers
+from pubsub_cluster.pipeline.timing import At, read_at
 from pubsub_cluster.pipeline.typed.column_types import ColumnTypes
 from pubsub_cluster.pipeline.typed.layers import typed_rules
 from pubsub_cluster.shm.files.layout_folder import LayoutGeneration
@@ -66,7 +69,7 @@ def match_declaratively(
     *,
     event_id: str | None,
     json: str | None,
-    at_us: int | None,
+    at_us: At,
     keep: Keep,
     ids: bool,
     owners: bool,
@@ -84,13 +87,14 @@ def match_declaratively(
             "a query function of a declarative pipeline may not read a table of rules",
             remedy="Read it outside the function: rules = [row.asDict() for row in table.collect()]",
         )
-    spark, names = events.sparkSession, kept_names(keep)
+    spark, names, at = events.sparkSession, kept_names(keep), read_at(at_us)
+    clock = at if isinstance(at, str) else None
     rules, shape = open_rules(layout, spark), Shape(ids, owners, metadata, per_event)
     files = [] if rules.origin is None else filter(Path.is_file, rules.folder.rglob("*"))
     ignores_case = str(spark.conf.get("spark.sql.caseSensitive")).lower() != "true"
     task = _Task(
         rules, {str(file.relative_to(rules.folder)): file.read_bytes() for file in files},
-        shape, json is not None, ignores_case, strict, skip_invalid_rules,
+        shape, clock, json is not None, ignores_case, strict, skip_invalid_rules,
     )  # fmt: skip
 
     def find(batches: Iterator[tuple[pa.Array, pa.Array]]) -> Iterator[pa.Array]:
@@ -100,7 +104,7 @@ def match_declaratively(
     own_id = F.expr("uuid()") if event_id is None else column_named(event_id)
     settings = F.struct(
         F.col(_ID).cast("string").alias("id"),
-        (F.unix_micros(F.current_timestamp()) if at_us is None else F.lit(at_us)).alias("at_us"),
+        (F.lit(at) if isinstance(at, int) else F.unix_micros(F.current_timestamp())).alias("at_us"),
         # `current_timezone` would ignore a zone that is set for this flow alone.
         F.date_format(F.timestamp_seconds(F.lit(0)), "VV").alias("zone"),
         F.regexp_extract_all(F.typeof(rows), F.lit(_COLLATED), 0).alias("collated"),
@@ -122,6 +126,14 @@ def _kept(found: DataFrame, names: Mapping[str, str]) -> Iterator[Column]:
             yield column_named(*source.split(".")).alias(name)
 
 
+def _with_collations(column: TableColumn, by_field: Mapping[str, str]) -> TableColumn:
+    types = (
+        (name, one._replace(collation=by_field.get(name.rpartition(".")[2], "")))
+        for name, one in column.types
+    )
+    return column._replace(types=tuple(types))
+
+
 @dataclass(frozen=True)
 class _Task:
     """The function of the workers. Rules that the client has compiled travel with it, as `files`."""
@@ -129,6 +141,7 @@ class _Task:
     rules: LayoutGeneration
     files: Mapping[str, bytes]
     shape: Shape
+    clock: str | None
     is_json: bool
     ignores_case: bool
     strict: bool
@@ -154,17 +167,15 @@ class _Task:
     ) -> Callable[[pa.Array, pa.Array], pa.Table]:
         columns = columns_in(cast(T.StructType, from_arrow_type(kind, prefer_timestamp_ntz=True)))
         collations = dict(re.findall(_COLLATED, ",".join(settings["collated"])))
-        types = [
-            (name, one._replace(collation=collations.get(name.rpartition(".")[2], "")))
-            for column in columns
-            for name, one in column.types
-        ]
-        typed = None if self.is_json else ColumnTypes.of(types, settings["zone"], self.ignores_case)
+        columns = [_with_collations(column, collations) for column in columns]
+        typed = None if self.is_json else ColumnTypes.of(columns, settings["zone"], self.ignores_case)
         rules, invalid = typed_rules(layers_of(self._received()), typed, None)
         if invalid and not self.skips_invalid:
             raise invalid_rules_error(invalid)
         Reporter(None).report([left_out_note(invalid)] if invalid else [])
-        needs = needs_of(rules, None)
+        needs, at_us = needs_of(rules, None, clock=self.clock), settings["at_us"]
+        needs.check_keys(None if self.is_json else columns)
+        at_us = at_us if self.clock is None else EventClock(self.clock, rules.schema, at_us)
         read = [column.name for column in columns if needs.keeps(column)]
         [selection] = select_layers(None, rules, [tuple(range(len(self.rules.parts)))])
         own = [(ID_COLUMN, pa.string()), (_ROW, pa.int64()), (REJECT_COLUMN, pa.string())]
@@ -173,7 +184,7 @@ class _Task:
             schema, self.shape.details, False, read_metadata(rules, None) if self.shape.metadata else ()
         )
         optional = {} if self.is_json else needs.optional(columns)
-        options = MatchOptions(settings["at_us"], result, {_ROW: _ROW}, strict=self.strict, optional=optional)
+        options = MatchOptions(at_us, result, {_ROW: _ROW}, strict=self.strict, optional=optional)
 
         def events(rows: pa.Array, ids: pa.Array, _: object, rejects: Rejects) -> Iterator[Events]:
             whole = (

@@ -33,7 +33,7 @@ from pubsub_cluster.pipeline.matching.footers import Footers, read_footers
 from pubsub_cluster.pipeline.matching.kept import kept_types, with_kept
 from pubsub_cluster.pipeline.matching.needs import Needs, TableColumn
 from pubsub_cluster.pipeline.matching.plan import assign_files
-from pubsub_cluster.pipeline.typed.column_types import ColumnTypes, ValueType
+from pubsub_cluster.pipeline.typed.column_types import ColumnTypes
 from pubsub_cluster.readers.options import ReadOptions
 
 ROUTES = ("auto", "spark")
@@ -116,10 +116,10 @@ class EventInput(NamedTuple):
     @property
     def types(self) -> ColumnTypes | None:
         """The types of the attributes; None for JSON documents and CSV files."""
-        types = [
-            one for column in self.columns or () if column.name not in self.needs.drop for one in column.types
+        typed = [
+            column for column in self.columns or () if column.types and column.name not in self.needs.drop
         ]
-        return session_types(types, self.feeds[0].frame.sparkSession) if types else None
+        return session_types(typed, self.feeds[0].frame.sparkSession) if typed else None
 
     def check_columns(self) -> None:
         """Raise `CallerError` if the table and the subscriptions have no attribute in common."""
@@ -146,10 +146,10 @@ class EventInput(NamedTuple):
         }
 
 
-def session_types(types: Iterable[tuple[str, ValueType]], spark: SparkSession) -> ColumnTypes:
-    """Return some types with the session's settings."""
+def session_types(columns: Sequence[TableColumn], spark: SparkSession) -> ColumnTypes:
+    """Return the types of some columns, with the session's settings."""
     is_case_sensitive = str(spark.conf.get("spark.sql.caseSensitive")).lower() == "true"
-    return ColumnTypes.of(types, str(spark.conf.get("spark.sql.session.timeZone")), not is_case_sensitive)
+    return ColumnTypes.of(columns, str(spark.conf.get("spark.sql.session.timeZone")), not is_case_sensitive)
 
 
 def frame_input(

@@ -19,7 +19,6 @@ from pubsub_cluster.pipeline.layers import UNUSED_CLEAR_WHEN, Indexed, Layers, l
 from pubsub_cluster.pipeline.matching.conditions import condition_names
 from pubsub_cluster.pipeline.matching.event_clock import EventClock
 from pubsub_cluster.pipeline.matching.feeds import EventInput
-from pubsub_cluster.pipeline.matching.flattening import check_structure
 from pubsub_cluster.pipeline.matching.kept import Keep, kept_names
 from pubsub_cluster.pipeline.matching.needs import Needs
 from pubsub_cluster.pipeline.matching.plan import choose_plan
@@ -116,20 +115,16 @@ def match_input(
     envelope: str | None = None,
     tally: bool = False,
     forward: Forward | None = None,
-    left_out: tuple[int, ...] = (),
     forwards_all: bool = False,
     described: tuple[T.StructType, Describe] | None = None,
 ) -> DataFrame:
     """Match an input that was made for the `needs_of` a generation. The caller has checked its columns.
 
-    See `match_events`; from `tally` on, see `Shape` and `MatchOptions`. `left_out`
-    has the handles of all `affected_rules`, which otherwise fail the call.
+    See `match_events`; from `tally` on, see `Shape` and `MatchOptions`.
     """
     layers = layers_of(generation)
     if not (tally or described) and layers.has_conditions:  # a stream says so itself
         warn(UNUSED_CLEAR_WHEN, PubSubWarning, may_raise=False)
-    if not left_out:
-        check_structure(events.columns or [], generation)
     feeds, spark = events.feeds, events.feeds[0].frame.sparkSession
     if at_us is None and feeds[0].frame.isStreaming:
         # Spark sets this time for each micro-batch and keeps it in the checkpoint, so a replay has the same.
@@ -146,7 +141,7 @@ def match_input(
         drop |= {f"{place}.{name}" for place in (ENVELOPE, LOG_CONTEXT) for name in drop}
     options = MatchOptions(
         at_us, rows, events.needs.keep, envelope, strict, report, forward, events.values, drop,
-        events.needs.optional(events.columns or []), left_out, forwards_all, describe,
+        events.needs.optional(events.columns or []), forwards_all, describe,
     )  # fmt: skip
     bundles = choose_plan(layers.layouts[0], room_bytes, spark).bundles
     if forward is not None and len(bundles) > 1:

@@ -74,8 +74,6 @@ class MatchOptions(NamedTuple):
         Members to remove from each event, once it is out of its envelope.
     optional : mapping of str to bool, optional
         As from `Needs.optional`.
-    left_out : tuple of int
-        Handles of rules that are not to match.
     forwards_all : bool
         Also forward the events that match nothing.
     describe : callable, optional
@@ -92,7 +90,6 @@ class MatchOptions(NamedTuple):
     values: ReadOptions | None = None
     drop: Collection[str] = ()
     optional: Mapping[str, bool] | None = None
-    left_out: tuple[int, ...] = ()
     forwards_all: bool = False
     describe: Describe | None = None
 
@@ -146,8 +143,6 @@ def match_batches(
                 map(matcher, _pieces(events, options))
             ):
                 found = _with_ids(matched, piece, rejects)
-                if options.left_out:
-                    found = found.where(~np.isin(found.handle, options.left_out))
                 if options.strict:
                     _raise_first(rejects)
                 if send is not None:

@@ -28,6 +28,7 @@ from pubsub_cluster.language.expression import (
     Term,
     full_name,
     point_references,
+    predicates_of,
     references,
     relative,
     with_constants,
@@ -37,6 +38,7 @@ from pubsub_cluster.language.lint.mismatches import constants_of
 from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
 from pubsub_cluster.language.syntax.mistakes import MISREAD_EPOCH_US
 from pubsub_cluster.language.syntax.text_lexer import cited
+from pubsub_cluster.pipeline.matching.flattening import needs_lost
 from pubsub_cluster.pipeline.typed.column_types import TIMES, UNTYPED, ColumnTypes, Family, ValueType
 from pubsub_cluster.pipeline.typed.times import DAY_US, time_constant
 
@@ -77,6 +79,13 @@ class Binder:
         """Return the rewritten tree, or raise `Misfit`. `written` is the expression as it is stored."""
         self._written = written.decode()
         bound = self._node(expression, None)
+        for column, lost in self._columns.flattened:
+            if any(needs_lost(*one, column, lost) for one in predicates_of(bound)):
+                raise Misfit(
+                    "the rule tests structure that `prepare events` has flattened: "
+                    f"the column {cited(column)} has lost its {' and '.join(lost)}",
+                    remedy="Match the original files, which have what ANY, ALL, IS and positions need.",
+                )
         self.declarations |= dict.fromkeys(self._as_times)
         return bound
 

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import enum
 import re
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from functools import cached_property
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
+
+if TYPE_CHECKING:
+    from pubsub_cluster.pipeline.matching.needs import TableColumn
 
 _UTC = re.compile(r"(?:Etc/)?(?:UTC|UCT|UT|GMT|Z|Zulu|Universal|Greenwich)?(?:[+-]?00?(?::?00)?)?")
 _OFFSET = re.compile(r"(?:UTC|UT|GMT)?([+-])(\d\d?)(?::?(\d\d))?")
@@ -77,17 +80,20 @@ class ColumnTypes:
         The session's time zone, spelt as `Attribute.zone` takes it.
     ignores_case : bool
         Whether a rule may spell a column's name in another case.
+    flattened : tuple of (str, tuple of str)
+        The columns of a prepared table, with what each has lost (`pipeline.matching.flattening`).
     """
 
     types: tuple[tuple[str, ValueType], ...]
     zone: str = "UTC"
     ignores_case: bool = True
+    flattened: tuple[tuple[str, tuple[str, ...]], ...] = ()
 
     @classmethod
-    def of(cls, types: Iterable[tuple[str, ValueType]], session_zone: str, ignores_case: bool) -> ColumnTypes:
+    def of(cls, columns: Collection[TableColumn], session_zone: str, ignores_case: bool) -> ColumnTypes:
         """Merge the types of several files. An attribute whose files disagree is `UNTYPED`."""
         merged: dict[str, ValueType] = {}
-        for name, kind in types:
+        for name, kind in (one for column in columns for one in column.types):
             known = merged.setdefault(name, kind)
             if known.name == "void":
                 merged[name] = kind
@@ -97,7 +103,8 @@ class ColumnTypes:
             session_zone = "UTC"
         elif offset := _OFFSET.fullmatch(session_zone):
             session_zone = f"{offset[1]}{offset[2]:0>2}:{offset[3] or '00'}"
-        return cls(tuple(sorted(merged.items())), session_zone, ignores_case)
+        flattened = tuple(sorted({(column.name, column.lost) for column in columns if column.lost}))
+        return cls(tuple(sorted(merged.items())), session_zone, ignores_case, flattened)
 
     def find(self, name: str) -> tuple[str, ValueType | None]:
         """Return an attribute's name as the table spells it, and its type; None if no column can hold it."""
