@@ -10,11 +10,13 @@ import shutil
 import threading
 from datetime import UTC, datetime
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
+from click.testing import CliRunner
 
 pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
 
@@ -25,6 +27,7 @@ from pyspark.sql.streaming.listener import StreamingQueryListener
 from pubsub_cluster import Cluster
 from pubsub_cluster.base.errors import CallerError, StoreError
 from pubsub_cluster.base.user_warnings import PubSubWarning
+from pubsub_cluster.cli.pipeline.command import pipeline
 from pubsub_cluster.pipeline import (
     RuleFiles,
     RuleTable,
@@ -209,7 +212,8 @@ def test_a_table_has_no_rules_only_if_it_is_really_empty(
         with changes.reading(table, spark, "") as found:
             assert found.rows == []
         refill = pa.Table.from_pylist([ANN])
-        monkeypatch.setattr(changes.time, "sleep", lambda _: pq.write_table(refill, place / "a.parquet"))
+        clock = SimpleNamespace(sleep=lambda _: pq.write_table(refill, place / "a.parquet"))
+        monkeypatch.setattr(changes, "time", clock)
         with pytest.raises(StoreError, match="changed while"), changes.reading(table, spark, ""):
             pass
     finally:
@@ -222,6 +226,10 @@ def test_an_empty_folder_has_no_rules_and_a_missing_one_is_an_error(spark: Spark
         assert match(events, "in").count() == 0
     with pytest.raises(StoreError):
         match(events, "missing")
+    for command in "match", "stream":  # a failed build leaves an empty folder
+        assert "not a layout" in str(
+            CliRunner().invoke(pipeline, [command, "in", "--layout", "in"]).exception
+        )
 
 
 def test_a_kept_value_that_does_not_fit_fails_until_it_gets_a_new_column(spark: SparkSession) -> None:
