@@ -140,9 +140,11 @@ def test_the_example_and_the_guide_run(tmp_path, kafka):
         driver.python(f"import pathlib, runpy; {example}['main'](spark, pathlib.Path('example').absolute())")
         told = driver.rows(f"SELECT event_id, state, celsius FROM parquet.`{tmp_path}/example/alerts`")
         assert told == [("0", "matched", "9"), ("4", "cleared", "7"), ("5", "matched", "12")]
-        files, first, mail, marking = re.findall(r"^```python\n(.*?)^```", guide, re.M | re.S)
+        files, backtest, first, mail, marking = re.findall(r"^```python\n(.*?)^```", guide, re.M | re.S)
         shown = driver.python(f"{files}\nanswer = rows.select('state', 'celsius').collect()")
         assert shown == [["matched", "9"], ["cleared", "5"]]
+        shown = driver.python(f"{backtest}\nanswer = counts.collect()")
+        assert shown == [["hot", 2], ["warm", 3]]
         driver.python(f"{first}\nquery.processAllAvailable(); query.stop()\nfirst = last = 0\n{mail}")
         assert driver.python("answer = mails.collect()") == [["ann", ["bike"]]]
         rule = {"id": "cheap", "expr": json.dumps(search("bike", fields=["title"]).written)}

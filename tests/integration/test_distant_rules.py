@@ -81,6 +81,10 @@ def test_spark_worker_leaves_them_out(tmp_path, monkeypatch):
         found = parts.match(payload_from_dicts(EVENTS), at := NOW + day * DAY_US)
         assert parts.texts(found, "id").to_pylist() == [id for ids in expected(at) for id in sorted(ids)]
         assert len(parts.parts[0].engine.layout(1).row_catalogue) == (day + 1) * COUNT // 10
+    for at, indexed in (NOW, COUNT // 10), (None, COUNT), (None, COUNT):  # None stands for any time
+        parts = PartsEngine(build_folder(tmp_path / "again", campaigns()), (0,)) if at else parts
+        parts.match(payload_from_dicts(EVENTS), at)
+        assert len(parts.parts[0].engine.layout(1).row_catalogue) == indexed
 
 
 @pytest.mark.cluster

@@ -118,3 +118,6 @@ def test_spark_worker_drops_expired_subscriptions_and_answers_for_earlier_times(
         wanted = [id for ids in expected(items, at) for id in sorted(ids)]  # a folder is ordered by id
         assert parts.texts(found, "id").to_pylist() == wanted
         assert len(parts.parts[0].engine.layout(1).row_catalogue) == indexed
+    parts.match(payload_from_dicts(EVENTS), END)
+    parts.match(payload_from_dicts(EVENTS), None)  # as for windows that follow each event's time
+    assert len(parts.parts[0].engine.layout(1).row_catalogue) == COUNT

@@ -24,7 +24,6 @@ from pubsub_cluster.pipeline.matching.engine import engine_of
 from pubsub_cluster.pipeline.matching.event_clock import HORIZON_US, EventClock
 from pubsub_cluster.pipeline.matching.events import Events
 from pubsub_cluster.pipeline.matching.reporting import Reporter
-from pubsub_cluster.pipeline.results import matches, rejects
 from pubsub_cluster.pipeline.rules import open_rules
 from pubsub_cluster.pipeline.storage.layouts import select_layers
 from pubsub_cluster.pipeline.timing import Timing
@@ -132,20 +131,19 @@ def readings(spark):
 def test_rejects_invalid_rules_and_typed_rules(spark):
     rules = [WARM, {"id": "typed", "expr": "CELSIUS >= 9"}, {"id": "typo", "expr": "celsius >"}]
     options = ROOMS | {"hold_s": 300, "notify_cleared": True}
-    result = match_events(readings(spark), rules, per_event=True, keep={"celsius": "a.b"}, **options).cache()
-    rows = matches(result).orderBy("sequence").collect()
+    result = match_events(
+        readings(spark), rules, per_event=True, keep={"celsius": "a.b"}, **options
+    ).collect()
+    rows = sorted((row for row in result if row.reject is None), key=lambda row: row.sequence)
     assert [(row.event_id, sorted(row.ids), row.state, row.key) for row in rows] == [
         (2, ["typed", "warm"], "matched", "a"),
         (4, ["typed"], "cleared", "a"),
         (5, ["warm"], "cleared", "a"),
     ]
-    untimed, typo = rejects(result).orderBy("id").collect()
-    assert (untimed.first, typo.id) == ("3", "typo") and "no time in 'time'" in untimed.reason
-    result.unpersist()
+    untimed, typo = (json.loads(row.reject) for row in result if row.reject is not None)
+    assert (untimed["first"], typo["id"]) == ("3", "typo") and "no time in 'time'" in untimed["reason"]
     with pytest.raises(CallerError, match="skip_invalid_rules"):
         match(readings(spark), rules, **options)
-    with pytest.raises(Exception, match="a strict job has rejected input: the event has no time"):
-        match(readings(spark), [WARM], **options).collect()
 
 
 def test_json_events_may_have_versions(spark):

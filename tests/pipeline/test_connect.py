@@ -31,11 +31,13 @@ COMMANDS = [
      "--output", "groups", "--json"],
     ["stream", "arriving", "--layout", "layout", "--output", "streamed", "--checkpoint", "checkpoint",
      "--once", "--ids", "--json"],
+    ["match", "arriving", "--layout", "layout", "--output", "alerts", "--key", "shop",
+     "--order-by", "event_id", "--metadata", "--json"],
 ]  # fmt: skip
 
 
 def write_inputs(folder: Path) -> None:
-    table = pa.table({"event_id": list(range(10)), "price": list(range(10))})
+    table = pa.table({"event_id": list(range(10)), "price": list(range(10)), "shop": ["north"] * 10})
     for name in ("events", "arriving"):
         (folder / name).mkdir()
         pq.write_table(table, folder / name / "a.parquet")
@@ -62,8 +64,8 @@ def test_remote_session_gives_the_same_results_as_a_local_one(
     assert done.returncode == 0, done.stderr
     reported = json.loads(done.stdout)
     assert reported["session"] == "pyspark.sql.connect.session"
-    assert [code for code, _, _ in reported["commands"]] == [1, 1, 0, 1, 0, 0], reported["commands"]
-    prepared, counted, built, found, grouped, streamed = (
+    assert [code for code, _, _ in reported["commands"]] == [1, 1, 0, 1, 0, 0, 0], reported["commands"]
+    prepared, counted, built, found, grouped, streamed, _ = (
         json.loads(out) for _, out, _ in reported["commands"]
     )
     assert prepared["codes"] == {"bad_text": 1}
@@ -73,6 +75,7 @@ def test_remote_session_gives_the_same_results_as_a_local_one(
     assert reject["file"] == str(tmp_path / "events" / "b.parquet") and reject["seen"]
     assert grouped["owners"] == 1
     assert matched(tmp_path / "streamed" / "batch_id=0" / "outcome=match") == MATCHED
+    assert matched(tmp_path / "alerts" / "outcome=match") == [(0, "cheap"), (7, "dear")]
 
 
 def test_a_failed_job_keeps_the_earlier_result_at_a_uri(connect_url: str, tmp_path: Path) -> None:

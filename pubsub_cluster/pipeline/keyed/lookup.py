@@ -113,8 +113,8 @@ class Lookup:
             return offsets[name]
 
         asked = np.unique(np.array([handle_of(one.history.rule) for one in questions], np.int64))
-        runs = {(one.key_events[one.start], one.stop): one for one in questions}.values()
-        misses = sorted({event for one in runs for event in one.key_events[one.start : one.stop]})
+        # Unless the first miss of a run has a gap, it ends the match, and the others need not be decoded.
+        misses = sorted({one.key_events[one.start] for one in questions})
         with_gaps = self.may_have_gaps(rules, asked[rules.status[asked] == UNCONDITIONAL], values, misses)
         paused = []
         for question in sorted(questions, key=lambda one: one.key_events[one.start]):  # to decode events once

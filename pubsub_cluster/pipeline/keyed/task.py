@@ -53,6 +53,8 @@ FIGURE, COUNT, ALERTS = "__psc_figure", "__psc_count", "__psc_alerts"
 """The last lists the rules of an event's alerts, so that its kept columns are stored only once."""
 CLOCK_STEP_US_MAX = 60 * 10**6
 """A new driver's clock may be so far behind the last one's without ending the cooldowns."""
+MATCHES_PER_DECODING = 4
+"""So many matches are decided in the time that it takes to decode an event."""
 _QUEUE = 0
 _HALF = np.uint64(32)
 
@@ -171,6 +173,8 @@ class Decider:
         values = lookup.values_of(events)
 
         def may_ignore(own_keys: U8, own_rules: U8) -> bool:
+            if len(event) + len(known) < MATCHES_PER_DECODING * len(keys):
+                return True  # looking for gaps would take longer than deciding for each alert
             chosen, own = distinct(own_rules >> _HALF).astype(np.int64), np.isin(keys, own_keys).nonzero()[0]
             return bool((rules.status[chosen] >= 0).any()) or lookup.may_have_gaps(
                 rules, chosen, values, own.tolist()
