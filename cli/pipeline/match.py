@@ -30,7 +30,7 @@ from pubsub_cluster.pipeline.timing import Timing
 
 if TYPE_CHECKING:
     from pubsub_cluster.pipeline.io.listing import Listing
-    from pubsub_cluster.pipeline.matching.job import Job
+    from pubsub_cluster.pipeline.planning import Job
     from pubsub_cluster.readers.options import ReadOptions
 
 MATCHES_FOLDER, REJECTS_FOLDER = "outcome=match", "outcome=reject"
@@ -121,7 +121,7 @@ def match(
 
     def read(session: Any, listing: Listing, generation: Any) -> Job:
         from pubsub_cluster.pipeline.matching.feeds import listed_input
-        from pubsub_cluster.pipeline.matching.job import plan_job
+        from pubsub_cluster.pipeline.planning import plan_job
 
         needs = partial(timing.needs, event_id=event_id or None, drop=drop, keep=keep)
         return plan_job(

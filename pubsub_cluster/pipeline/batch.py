@@ -18,14 +18,14 @@ from typing import Any
 from pyspark.sql import DataFrame, SparkSession
 
 from pubsub_cluster.base.user_warnings import PubSubWarning, warn
+from pubsub_cluster.pipeline.declarative import is_declarative, match_declaratively
 from pubsub_cluster.pipeline.io.listing import Listing, list_input, skipping_bad_files
 from pubsub_cluster.pipeline.keyed.settings import SETTING_NAMES
 from pubsub_cluster.pipeline.matching.columns import ID_COLUMN
-from pubsub_cluster.pipeline.matching.declarative import is_declarative, match_declaratively
 from pubsub_cluster.pipeline.matching.feeds import frame_input, listed_input
-from pubsub_cluster.pipeline.matching.job import Job, plan_job
 from pubsub_cluster.pipeline.matching.kept import Keep, kept_names
 from pubsub_cluster.pipeline.matching.plan import MatchPlan, choose_plan
+from pubsub_cluster.pipeline.planning import Job, plan_job
 from pubsub_cluster.pipeline.results import matches
 from pubsub_cluster.pipeline.rules import RuleSource, open_rules
 from pubsub_cluster.pipeline.timing import At, Timing

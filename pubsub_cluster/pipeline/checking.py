@@ -16,7 +16,7 @@ from pubsub_cluster.language.syntax.text_lexer import cited
 from pubsub_cluster.pipeline.layers import Layers, layers_of
 from pubsub_cluster.pipeline.matching.columns import columns_of
 from pubsub_cluster.pipeline.matching.feeds import session_types
-from pubsub_cluster.pipeline.matching.job import needs_of
+from pubsub_cluster.pipeline.matching.needs import Needs
 from pubsub_cluster.pipeline.rules import RuleSource, open_rules
 from pubsub_cluster.pipeline.storage.layouts import stored_changes
 from pubsub_cluster.pipeline.typed.layers import typed_rules
@@ -47,11 +47,11 @@ def check_rules(rules: RuleSource, events: DataFrame) -> DataFrame:
     typed, invalid = typed_rules(stored, types, spark, with_refused=True)
     problems = [(one.id, one.owner, "error", one.code, one.message) for one in invalid]
 
-    missing, names = set(needs_of(typed, None).without_column(columns)), [name for name, _ in types.types]
+    names = [name for name, _ in types.types]
 
     @functools.cache
     def unknown(name: str) -> Finding | None:
-        if name not in missing:
+        if not Needs([name]).without_column(columns):
             return None
         advice = f" Did you mean {cited(near)}?" if (near := nearest_name(name, names)) else ""
         return Finding(

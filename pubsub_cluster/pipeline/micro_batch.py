@@ -17,7 +17,7 @@ from pubsub_cluster.pipeline.keyed.job import KeyedAlerts
 from pubsub_cluster.pipeline.layers import UNUSED_CLEAR_WHEN, Layers
 from pubsub_cluster.pipeline.matching.columns import ID_COLUMN
 from pubsub_cluster.pipeline.matching.feeds import EventInput, frame_input, listed_input
-from pubsub_cluster.pipeline.matching.job import Job, match_input, needs_of, plan_job
+from pubsub_cluster.pipeline.matching.job import match_input, needs_of
 from pubsub_cluster.pipeline.matching.kept import Keep, kept_names
 from pubsub_cluster.pipeline.matching.needs import Needs
 from pubsub_cluster.pipeline.matching.result_rows import (
@@ -27,6 +27,7 @@ from pubsub_cluster.pipeline.matching.result_rows import (
     STATE_COLUMN,
 )
 from pubsub_cluster.pipeline.matching.shape import Shape, opens_envelopes
+from pubsub_cluster.pipeline.planning import Job, plan_job
 from pubsub_cluster.pipeline.rules.following import (
     FollowedLayout,
     FollowedSource,

@@ -36,10 +36,10 @@ from pubsub_cluster.pipeline.keyed.settings import keyed_settings
 from pubsub_cluster.pipeline.layers import UNUSED_CLEAR_WHEN
 from pubsub_cluster.pipeline.matching.columns import ID_COLUMN
 from pubsub_cluster.pipeline.matching.feeds import frame_input
-from pubsub_cluster.pipeline.matching.job import plan_job
 from pubsub_cluster.pipeline.matching.kept import Keep, kept_names
 from pubsub_cluster.pipeline.micro_batch import BatchMatcher
 from pubsub_cluster.pipeline.outputs import check_outside, inputs_of, with_inputs
+from pubsub_cluster.pipeline.planning import plan_job
 from pubsub_cluster.pipeline.rules import RuleSource, check_rule_columns
 from pubsub_cluster.pipeline.rules.following import follow, rule_paths
 from pubsub_cluster.pipeline.rules.problems import invalid_rules_error

@@ -21,7 +21,7 @@ from pubsub_cluster.base.user_warnings import SubscriptionWarning
 from pubsub_cluster.language.lint.rules import EXPIRED
 from pubsub_cluster.language.timestamps import datetime_us, parse_timestamp
 from pubsub_cluster.pipeline.keyed.settings import backtest_settings, durations_of
-from pubsub_cluster.pipeline.typed.column_types import Family
+from pubsub_cluster.pipeline.matching.column_types import Family
 from pubsub_cluster.protocol.queues import QueueSettings
 
 if TYPE_CHECKING:
@@ -29,9 +29,9 @@ if TYPE_CHECKING:
 
     from pubsub_cluster.pipeline.layers import Layers
     from pubsub_cluster.pipeline.matching.feeds import EventInput
-    from pubsub_cluster.pipeline.matching.job import Job
     from pubsub_cluster.pipeline.matching.kept import Keep
     from pubsub_cluster.pipeline.matching.needs import Needs
+    from pubsub_cluster.pipeline.planning import Job
     from pubsub_cluster.pipeline.rules import RuleSource
     from pubsub_cluster.shm.files.layout_folder import LayoutGeneration
 

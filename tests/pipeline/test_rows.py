@@ -15,12 +15,13 @@ from pubsub_cluster import Attribute, Cluster, Engine, Schema
 from pubsub_cluster.pipeline.io.bad_files import BadFile
 from pubsub_cluster.pipeline.io.listing import Listing, listing_of, skipping_bad_files
 from pubsub_cluster.pipeline.io.rejects import Rejects
+from pubsub_cluster.pipeline.matching.column_types import TableColumn
 from pubsub_cluster.pipeline.matching.documents import with_members
 from pubsub_cluster.pipeline.matching.engine import PartsEngine
 from pubsub_cluster.pipeline.matching.footers import Footers, read_footers
 from pubsub_cluster.pipeline.matching.job import needs_of
 from pubsub_cluster.pipeline.matching.line_slices import read_lines
-from pubsub_cluster.pipeline.matching.needs import Needs, TableColumn
+from pubsub_cluster.pipeline.matching.needs import Needs
 from pubsub_cluster.pipeline.matching.plan import FileSlice, assign_files
 from pubsub_cluster.protocol.batch import decode_payload, payload_from_columns
 from pubsub_cluster.protocol.batch.arrow_msgpack import encoded_values

@@ -187,6 +187,7 @@ def test_check_rules_has_a_row_for_each_problem_and_reads_no_event(spark, lines)
     rules = [
         {"id": f"r{at}", "owner": f"u{at}", "expr": text} for at, text in enumerate([*texts, "name = stock"])
     ]
+    rules.append({"id": "r7", "owner": "u7", "expr": "customer > 1", "clear_when": "custmer < 0"})
     problems = check_rules(rules, lines.where("raise_error('an event was read') IS NULL")).collect()
     assert [row[:4] for row in problems] == [
         ("r1", "u1", "error", "bad_text"),
@@ -195,6 +196,7 @@ def test_check_rules_has_a_row_for_each_problem_and_reads_no_event(spark, lines)
         ("r4", "u4", "warning", "unknown_attribute"),
         ("r5", "u5", "warning", "contradiction"),
         ("r6", "u6", "warning", "unindexed"),
+        ("r7", "u7", "warning", "unknown_attribute"),
     ]
     assert "Did you mean `customer`?" in problems[2].message
 

@@ -20,11 +20,10 @@ from pyspark.sql import types as T
 from pubsub_cluster.pipeline.io.batches import by_file
 from pubsub_cluster.pipeline.io.positions import FILE, HELPER_PREFIX, column_named
 from pubsub_cluster.pipeline.io.rejects import Rejects
+from pubsub_cluster.pipeline.matching.column_types import Family, TableColumn, ValueType, members_type
 from pubsub_cluster.pipeline.matching.events import ID, KEPT, Events, kept_in, table_events
 from pubsub_cluster.pipeline.matching.flattening import LOST_KEY
-from pubsub_cluster.pipeline.matching.needs import TableColumn
 from pubsub_cluster.pipeline.matching.result_rows import ID_COLUMN as ID_COLUMN
-from pubsub_cluster.pipeline.typed.column_types import Family, ValueType, members_type
 
 CHAR_KEY = "__CHAR_VARCHAR_TYPE_STRING"
 """Spark gives a CHAR column the type STRING, and keeps its own in the metadata under this key."""

@@ -25,15 +25,15 @@ from pubsub_cluster.pipeline.io.frames import LINE, read_frames
 from pubsub_cluster.pipeline.io.listing import Listing
 from pubsub_cluster.pipeline.io.positions import BLOCK, FILE, INDEX, ROW, column_named, numbered, plain_file
 from pubsub_cluster.pipeline.io.rejects import Rejects
+from pubsub_cluster.pipeline.matching.column_types import ColumnTypes, TableColumn
 from pubsub_cluster.pipeline.matching.columns import columns_of, pack_columns, read_packed
 from pubsub_cluster.pipeline.matching.csv_events import CsvReader
 from pubsub_cluster.pipeline.matching.documents import NdjsonReader, read_documents
 from pubsub_cluster.pipeline.matching.events import FILE_SHIFT, ID, KEPT, BatchReader, Events
 from pubsub_cluster.pipeline.matching.footers import Footers, read_footers
 from pubsub_cluster.pipeline.matching.kept import kept_types, with_kept
-from pubsub_cluster.pipeline.matching.needs import Needs, TableColumn
+from pubsub_cluster.pipeline.matching.needs import Needs
 from pubsub_cluster.pipeline.matching.plan import assign_files
-from pubsub_cluster.pipeline.typed.column_types import ColumnTypes
 from pubsub_cluster.readers.options import ReadOptions
 
 ROUTES = ("auto", "spark")

@@ -14,11 +14,12 @@ import pyarrow.parquet as pq
 
 from pubsub_cluster.pipeline.io.bad_files import BadFile
 from pubsub_cluster.pipeline.io.listing import Listing
+from pubsub_cluster.pipeline.matching.column_types import TableColumn, ValueType, members_type
 from pubsub_cluster.pipeline.matching.documents import NdjsonReader
 from pubsub_cluster.pipeline.matching.events import BatchReader
 from pubsub_cluster.pipeline.matching.flattening import LOST_KEY
 from pubsub_cluster.pipeline.matching.line_slices import LineSliceReader
-from pubsub_cluster.pipeline.matching.needs import Needs, TableColumn
+from pubsub_cluster.pipeline.matching.needs import Needs
 from pubsub_cluster.pipeline.matching.plan import FileSlice
 from pubsub_cluster.pipeline.matching.slices import (
     READ_ERRORS,
@@ -27,7 +28,6 @@ from pubsub_cluster.pipeline.matching.slices import (
     pack_tasks,
     raise_unless_damage,
 )
-from pubsub_cluster.pipeline.typed.column_types import ValueType, members_type
 from pubsub_cluster.readers.formats.tables import int96_types
 from pubsub_cluster.readers.partitions import partition_types, partition_value
 

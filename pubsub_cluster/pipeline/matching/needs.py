@@ -3,46 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
-from typing import NamedTuple
 
 from pubsub_cluster.alerts.attributes import name_of, path_of
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
-from pubsub_cluster.pipeline.typed.column_types import Family, ValueType
+from pubsub_cluster.pipeline.matching.column_types import TableColumn
 from pubsub_cluster.protocol.queues import QueueSettings
 
 # Kinds of column, by Spark's and Arrow's names, in which a rule on any attribute can find nothing.
 _WITHOUT_TEXT = frozenset(
     {"long", "float", "double", "boolean", "bool", "binary", "yearmonthinterval", "calendarinterval"}
 )
-
-
-class TableColumn(NamedTuple):
-    """A top-level column, described alike for Arrow and Spark.
-
-    Attributes
-    ----------
-    name : str
-    kind : str
-        ``long`` or ``string`` if it can hold event ids, ``void`` if all null, else the type's own name.
-    paths : tuple of str
-        The attributes that it can hold. One that ends in a dot stands for anything below it, as in a map.
-    lost : tuple of str
-        What `prepare events` has flattened away (`pipeline.matching.flattening`).
-    types : tuple of (str, ValueType)
-        As in `ColumnTypes`; empty if its cells have no type, as in a CSV file.
-    """
-
-    name: str
-    kind: str
-    paths: tuple[str, ...]
-    lost: tuple[str, ...] = ()
-    types: tuple[tuple[str, ValueType], ...] = ()
-
-    @property
-    def is_binary(self) -> bool:
-        """Whether it holds only bytes, which no event can have."""
-        return any(path == self.name and kind.family is Family.BINARY for path, kind in self.types)
 
 
 class Needs:

@@ -38,8 +38,8 @@ from pubsub_cluster.language.lint.mismatches import constants_of
 from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
 from pubsub_cluster.language.syntax.mistakes import MISREAD_EPOCH_US
 from pubsub_cluster.language.syntax.text_lexer import cited
+from pubsub_cluster.pipeline.matching.column_types import TIMES, UNTYPED, ColumnTypes, Family, ValueType
 from pubsub_cluster.pipeline.matching.flattening import needs_lost
-from pubsub_cluster.pipeline.typed.column_types import TIMES, UNTYPED, ColumnTypes, Family, ValueType
 from pubsub_cluster.pipeline.typed.times import DAY_US, time_constant
 
 _TYPED_TIME: Final = re.compile(r"""TIMESTAMP\s*\\?['"]([^'"\\]*)""", re.IGNORECASE)

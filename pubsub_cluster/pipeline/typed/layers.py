@@ -29,12 +29,12 @@ from pubsub_cluster.pipeline.building.declared_columns import column_linter
 from pubsub_cluster.pipeline.building.fragments import expression_bytes
 from pubsub_cluster.pipeline.directory import NO_ROW, REMOVED, map_directory, name_of
 from pubsub_cluster.pipeline.layers import ADDED_FACT, LAYER_FACT, Layers, is_absent
+from pubsub_cluster.pipeline.matching.column_types import ColumnTypes
 from pubsub_cluster.pipeline.rule_files import Rules, rows_of_changes
 from pubsub_cluster.pipeline.rules.opening import PRIVATE_FACT, build_private
 from pubsub_cluster.pipeline.rules.problems import InvalidRule, refused_rows
 from pubsub_cluster.pipeline.storage.layouts import release, stored_changes
 from pubsub_cluster.pipeline.typed.binding import Binder, Misfit
-from pubsub_cluster.pipeline.typed.column_types import ColumnTypes
 from pubsub_cluster.pipeline.typed.suspects import is_replaced, suspect_rows
 from pubsub_cluster.shm.files.layout_folder import LayoutGeneration, map_part
 

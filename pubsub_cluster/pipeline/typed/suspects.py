@@ -18,9 +18,9 @@ from pubsub_cluster.language.instants import TIME_PREFIX, instant_of
 from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.pipeline.directory import Directory
+from pubsub_cluster.pipeline.matching.column_types import ColumnTypes, Family
 from pubsub_cluster.pipeline.matching.engine import rows_using
 from pubsub_cluster.pipeline.typed.binding import Binder
-from pubsub_cluster.pipeline.typed.column_types import ColumnTypes, Family
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.shm.catalogue.codec import (
     ATTRIBUTE_KIND,

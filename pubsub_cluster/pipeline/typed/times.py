@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta, tzinfo
 
 from pubsub_cluster.language.instants import instant_of, is_time
 from pubsub_cluster.language.timestamps import EPOCH, datetime_us, wall_clock_us
-from pubsub_cluster.pipeline.typed.column_types import Family
+from pubsub_cluster.pipeline.matching.column_types import Family
 
 DAY_US = 86_400 * 10**6
 _FIRST_US, _LAST_US = (datetime_us(one.replace(tzinfo=UTC)) for one in (datetime.min, datetime.max))

@@ -25,12 +25,12 @@ from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.pipeline.io.positions import column_named
 from pubsub_cluster.pipeline.io.rejects import Rejects
 from pubsub_cluster.pipeline.layers import layers_of
+from pubsub_cluster.pipeline.matching.column_types import ColumnTypes, TableColumn
 from pubsub_cluster.pipeline.matching.columns import columns_in
 from pubsub_cluster.pipeline.matching.event_clock import EventClock
 from pubsub_cluster.pipeline.matching.events import Events, json_payload, table_events
 from pubsub_cluster.pipeline.matching.job import needs_of
 from pubsub_cluster.pipeline.matching.kept import Keep, kept_names
-from pubsub_cluster.pipeline.matching.needs import TableColumn
 from pubsub_cluster.pipeline.matching.reporting import Reporter
 from pubsub_cluster.pipeline.matching.result_rows import ID_COLUMN, REJECT_COLUMN, ResultRows
 from pubsub_cluster.pipeline.matching.rule_metadata import read_metadata
@@ -42,7 +42,6 @@ from pubsub_cluster.pipeline.rules.problems import invalid_rules_error, left_out
 from pubsub_cluster.pipeline.spark.features import error_condition, is_connect
 from pubsub_cluster.pipeline.storage.layouts import select_layers
 from pubsub_cluster.pipeline.timing import At, read_at
-from pubsub_cluster.pipeline.typed.column_types import ColumnTypes
 from pubsub_cluster.pipeline.typed.layers import typed_rules
 from pubsub_cluster.shm.files.layout_folder import LayoutGeneration
 
@@ -109,7 +108,8 @@ def match_declaratively(
         F.date_format(F.timestamp_seconds(F.lit(0)), "VV").alias("zone"),
         F.regexp_extract_all(F.typeof(rows), F.lit(_COLLATED), 0).alias("collated"),
     )
-    function = F.arrow_udf(find, T.ArrayType(task.details), F.ArrowUDFType.SCALAR_ITER)  # type: ignore[call-overload]
+    # The name is in pyspark's module from 4.1 on, but not in its type stubs.
+    function = cast(Any, F).arrow_udf(find, T.ArrayType(task.details))
     numbered = events.withColumn(_ID, own_id)
     found = numbered.withColumn(_FOUND, function.asNondeterministic()(rows, settings))
     found = found.where(F.size(_FOUND) > 0) if per_event else found.withColumn(_FOUND, F.explode(_FOUND))

@@ -1,4 +1,4 @@
-"""The types of a table's attributes, and the settings of Spark that decide what a comparison means."""
+"""A table's columns and their types, and the settings of Spark that decide what a comparison means."""
 
 from __future__ import annotations
 
@@ -7,10 +7,7 @@ import re
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from functools import cached_property
-from typing import TYPE_CHECKING, NamedTuple
-
-if TYPE_CHECKING:
-    from pubsub_cluster.pipeline.matching.needs import TableColumn
+from typing import NamedTuple
 
 _UTC = re.compile(r"(?:Etc/)?(?:UTC|UCT|UT|GMT|Z|Zulu|Universal|Greenwich)?(?:[+-]?00?(?::?00)?)?")
 _OFFSET = re.compile(r"(?:UTC|UT|GMT)?([+-])(\d\d?)(?::?(\d\d))?")
@@ -66,6 +63,34 @@ def members_type(types: Iterable[tuple[str, ValueType]]) -> ValueType:
     """Return the type of all that is below a map, given the types in its values."""
     first, *others = (kind for _, kind in types)
     return UNTYPED if others else first
+
+
+class TableColumn(NamedTuple):
+    """A top-level column, described alike for Arrow and Spark.
+
+    Attributes
+    ----------
+    name : str
+    kind : str
+        ``long`` or ``string`` if it can hold event ids, ``void`` if all null, else the type's own name.
+    paths : tuple of str
+        The attributes that it can hold. One that ends in a dot stands for anything below it, as in a map.
+    lost : tuple of str
+        What `prepare events` has flattened away (`pipeline.matching.flattening`).
+    types : tuple of (str, ValueType)
+        As in `ColumnTypes`; empty if its cells have no type, as in a CSV file.
+    """
+
+    name: str
+    kind: str
+    paths: tuple[str, ...]
+    lost: tuple[str, ...] = ()
+    types: tuple[tuple[str, ValueType], ...] = ()
+
+    @property
+    def is_binary(self) -> bool:
+        """Whether it holds only bytes, which no event can have."""
+        return any(path == self.name and kind.family is Family.BINARY for path, kind in self.types)
 
 
 @dataclass(frozen=True)
