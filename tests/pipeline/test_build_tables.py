@@ -118,3 +118,24 @@ def test_the_number_of_tasks_follows_the_size_of_the_rules(spark, tmp_path):
         spark.conf.set("spark.sql.shuffle.partitions", before)
     assert (len(small.changes), len(split.changes)) == (1, 4)
     assert changes_in(small) == changes_in(split)
+
+
+def test_a_single_fragment_gives_the_catalogue_that_a_merge_would():
+    import numpy as np
+
+    from pubsub_cluster.language.subscription import ExpressionReader
+    from pubsub_cluster.pipeline.building.parts import merge
+    from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter, NewRows
+    from pubsub_cluster.shm.catalogue.packed import pack_catalogue, packed_ids
+
+    forms = list(map(ExpressionReader().form_of, (b'"a = 1 AND b IN (1, 2)"', b'"a * b > 2"', b'"a = 1"')))
+    writer = CatalogueWriter.in_memory(64)
+    empty = pack_catalogue(CatalogueReader.of(writer).columns, writer.counts(), 0)
+    writer.append_rows(NewRows(range(3), "xyz", ["ann", "bob", "ann"], forms, [None, 5, None], [None] * 3))
+    packed = pack_catalogue(CatalogueReader.of(writer).columns, writer.counts(), 0)
+    for given, ids in ([1, 2, 7], "xyz"), ([7, 1, 2], "yzx"):
+        handles = np.array(given, np.uint64)
+        alone, merged = merge([(packed, handles)]), merge([(packed, handles), (empty, None)])
+        assert (alone.counts, packed_ids(alone)) == (merged.counts, list(ids))
+        assert alone.columns.keys() == merged.columns.keys()
+        assert all(np.array_equal(column, merged.columns[name]) for name, column in alone.columns.items())
