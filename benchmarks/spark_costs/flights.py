@@ -52,6 +52,7 @@ class Flights:
         spark, events = self.spark, str(self.events)
         sample = spark.read.parquet(events).limit(SAMPLE_EVENTS)
         rules = spark.read.parquet(_write_rules(alerts, folder))
+        build(rules, layout, events=sample)  # a session's first job would mostly time the JVM's warm-up
         build_s = cpu_s(lambda: build(rules, layout, events=sample))
         tables = joins.write_tables([alert.expr for alert in alerts], folder)
         frame, joined = (
