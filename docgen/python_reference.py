@@ -91,7 +91,7 @@ def _signature(function: Any) -> str:
     text = str(inspect.Signature(parameters))
     for default, name in ((client.KEEP, "KEEP"), (Schema(), "Schema()"), (Limits(), "Limits()")):
         text = text.replace(repr(default), name)
-    return re.sub(r"<function .*?>", "...", text)
+    return re.sub(r"<function .*? at 0x\w+>", "...", text)
 
 
 def _markdown(documented: Any) -> Iterator[str]:

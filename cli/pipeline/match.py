@@ -150,7 +150,8 @@ def match(
         from pubsub_cluster.pipeline.io.listing import list_input, skipping_bad_files
         from pubsub_cluster.pipeline.results import write_result
 
-        generation = timing.open_rules(layout_dir, session, ids, owners)
+        listed = stages.run("listing files", lambda: list_input(session, events, form))
+        generation = timing.open_rules(layout_dir, session, ids, owners, listed.format != "ndjson")
 
         def run(listing: Listing) -> tuple[dict[str, Any], list[str]]:
             job = read(session, listing, generation)
@@ -158,8 +159,7 @@ def match(
             written = write_result(timing.run(job, **options), output)
             return {**written, "format": listing.format, **job.events.summary()}, job.events.warnings
 
-        stages.say("listing files")
-        summary, warnings = skipping_bad_files(list_input(session, events, form), run)
+        summary, warnings = skipping_bad_files(listed, run)
     for text in warnings:
         note(printable(f"Note: {text}"))
     seconds = stages.seconds

@@ -177,7 +177,9 @@ def _match_frame(
     **options: Any,
 ) -> DataFrame:
     timing = Timing.of(options.pop("at_us"), **{name: options.pop(name) for name in SETTING_NAMES})
-    generation = timing.open_rules(layout, events.sparkSession, options["ids"], options["owners"])
+    generation = timing.open_rules(
+        layout, events.sparkSession, options["ids"], options["owners"], json is None
+    )
     names = kept_names(keep)
     event_id = id_column(events, event_id, names)
     job = plan_job(
@@ -269,13 +271,14 @@ def match_files(
     """
     given = locals()
     timing = Timing.of(at_us, **{name: given[name] for name in SETTING_NAMES})
-    generation = timing.open_rules(layout, session, ids, owners)
+    listing = list_input(session, paths, format)
+    generation = timing.open_rules(layout, session, ids, owners, listing.format != "ndjson")
     read = partial(listed_input, session, route=route, tasks=tasks, options=options, csv=csv)
 
     def plan(listing: Listing) -> Job:
         return plan_job(generation, lambda rules: read(listing, timing.needs(rules, event_id, drop, keep)))
 
-    job = skipping_bad_files(list_input(session, paths, format), plan)
+    job = skipping_bad_files(listing, plan)
     chosen: dict[str, Any] = {"ids": ids, "owners": owners, "room_bytes": room_bytes}
     chosen |= {"strict": strict, "metadata": metadata, "per_event": per_event, "envelope": envelope}
     return _run(job, timing, skip_invalid_rules=skip_invalid_rules, **chosen)
@@ -283,7 +286,12 @@ def match_files(
 
 def id_column(events: DataFrame, event_id: str | None, keep: Collection[str]) -> str | None:
     """Return the id column to use. A result that has the events' own columns can do without one."""
-    return None if keep and event_id == ID_COLUMN and event_id not in events.columns else event_id
+    if event_id is None or event_id in events.columns:
+        return event_id
+    in_any_case = [name for name in events.columns if name.lower() == event_id.lower()]
+    if len(in_any_case) == 1:
+        return str(in_any_case[0])
+    return None if keep and event_id == ID_COLUMN else event_id
 
 
 def explain(layout: RuleSource, room_bytes: int | None = None) -> MatchPlan:

@@ -13,6 +13,7 @@ from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.lint.mismatches import nearest_name
 from pubsub_cluster.language.subscription import ExpressionReader
 from pubsub_cluster.language.syntax.text_lexer import cited
+from pubsub_cluster.pipeline.building.declared_columns import BARE_WORD
 from pubsub_cluster.pipeline.layers import Layers, layers_of
 from pubsub_cluster.pipeline.matching.columns import columns_of
 from pubsub_cluster.pipeline.matching.feeds import session_types
@@ -79,6 +80,10 @@ def _warnings(
                     found += linter.check(form, text, rule.valid_from, rule.valid_until, is_stored=True)
                     for one in unnumbered(form).predicates:
                         found += map(unknown, filter(None, (one.attribute, one.other, *one.also_in)))
-                yield from ((rule, finding) for finding in dict.fromkeys(found) if finding)
+                yield from (
+                    (rule, finding)
+                    for finding in dict.fromkeys(found)
+                    if finding and finding.code != BARE_WORD
+                )
             if layout is not rules.layouts[0]:
                 replaced.add(rule.subscription_id)

@@ -278,7 +278,7 @@ class BatchMatcher:
             result, misfits = with_fixed_types(result, types, checkpoint)
             notes += misfits
         if new := newly_invalid([] if self.skip_invalid_rules else invalid, checkpoint, record.batch_id):
-            result = result.union(reject_rows(new, result.schema, spark))
+            result = result.union(reject_rows(new, result.schema, events.needs.keep.values(), spark))
         summary = self.sink(result, record.batch_id, checkpoint)
         if self.keyed is not None:
             self.keyed.forget_result(result.sparkSession, checkpoint, record.batch_id)

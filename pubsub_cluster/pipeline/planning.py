@@ -47,7 +47,7 @@ class Job(NamedTuple):
         result = match(self.events, self.rules, **options)
         if skip_invalid_rules or not invalid:
             return result
-        rejected = reject_rows(invalid, result.schema, frame.sparkSession)
+        rejected = reject_rows(invalid, result.schema, self.events.needs.keep.values(), frame.sparkSession)
         return with_inputs(result.unionByName(rejected), inputs_of(result))
 
 

@@ -13,7 +13,6 @@ import logging
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from datetime import datetime
 from functools import partial
-from numbers import Integral
 from pathlib import Path
 from typing import Any
 
@@ -23,10 +22,8 @@ from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql import functions as F
 from pyspark.sql.streaming.query import StreamingQuery
 
-from pubsub_cluster.base.errors import CallerError
-from pubsub_cluster.base.limits import INT64_MAX
+from pubsub_cluster.base.errors import CallerError, ExpressionError
 from pubsub_cluster.base.user_warnings import PubSubWarning, warn
-from pubsub_cluster.language.timestamps import datetime_us
 from pubsub_cluster.pipeline.batch import id_column
 from pubsub_cluster.pipeline.io.dates import with_dates
 from pubsub_cluster.pipeline.io.listing import TABLE_FORMATS
@@ -65,6 +62,7 @@ from pubsub_cluster.pipeline.streaming.records import RECORDS_DIR
 from pubsub_cluster.pipeline.streaming.restored import warn_of_later_output, warn_of_missing_state
 from pubsub_cluster.pipeline.streaming.sinks import Output, open_sink
 from pubsub_cluster.pipeline.streaming.torn_logs import remove_torn_files
+from pubsub_cluster.pipeline.timing import read_at
 from pubsub_cluster.pipeline.typed.layers import typed_rules
 from pubsub_cluster.readers.options import ReadOptions
 
@@ -199,7 +197,13 @@ def match_stream(
             "`events` is not a streaming DataFrame",
             remedy="Read them with spark.readStream, or use `match` for a table.",
         )
-    keep, at_us = kept_names(keep), _microseconds(at_us)
+    keep, at = kept_names(keep), read_at(at_us)
+    if isinstance(at, str):
+        raise CallerError(
+            "a stream has one time for each micro-batch, so `at_us` cannot name a column",
+            seen=at,
+            remedy="Give a fixed time, or use `match` for past events.",
+        )
     cluster = output if isinstance(output, RunningCluster) else None
     if "*" in keep and isinstance(files, WatchedFolder) and files.format == "ndjson":
         raise CallerError(
@@ -241,10 +245,11 @@ def match_stream(
         to_cluster=cluster is not None,
         waits_for_merges=once,
         numbers_by_id=not (ids or cluster),
+        has_columns=json is None if watched is None else watched.format != "ndjson",
     )
     matcher = BatchMatcher(
         rules, absolute(checkpoint), sink, watched, order, keyed, syncer(folder, left_out=[RECORDS_DIR]),
-        event_id=event_id, json=json, at_us=at_us, ids=ids and cluster is None, owners=owners,
+        event_id=event_id, json=json, at_us=at, ids=ids and cluster is None, owners=owners,
         room_bytes=room_bytes, tasks=tasks, drop=drop, csv=csv, strict=strict, keep=keep, metadata=metadata,
         per_event=per_event, envelope=envelope, forward_to=cluster, skip_invalid_rules=skip_invalid_rules,
         has_rejects=isinstance(output, str | Path),
@@ -267,20 +272,6 @@ def match_stream(
         return query
     metrics = partial(stream_metrics, spark, matcher.checkpoint)
     return ClosingQuery(query, matcher.close, syncer(folder / "commits", folder), metrics)
-
-
-def _microseconds(at_us: int | datetime | None) -> int | None:
-    if isinstance(at_us, datetime) and at_us.utcoffset() is not None:
-        return datetime_us(at_us)
-    if at_us is None or (
-        isinstance(at_us, Integral) and not isinstance(at_us, bool) and abs(at_us) <= INT64_MAX
-    ):
-        return at_us and int(at_us)
-    raise CallerError(
-        "`at_us` is not a time",
-        seen=repr(at_us),
-        limit="microseconds since the epoch, or a datetime with a zone",
-    )
 
 
 def _check_keyed(spark: SparkSession, output: Output, has_order: bool) -> None:
@@ -328,6 +319,9 @@ def _check_start(matcher: BatchMatcher, events: DataFrame) -> None:
     # A restart may begin with the rules of a replay, which the source no longer has.
     if is_new and matcher.refuses_invalid_rules(is_new):
         invalid = typed_rules(first, None, spark)[1] if job is None else job.invalid
+        if job is None and files is not None and files.format in ("parquet", "orc"):
+            # The columns of the first file may yet make such a rule valid.
+            invalid = [one for one in invalid if one.code != ExpressionError.code]
         if invalid:
             raise invalid_rules_error(invalid)
     if job is not None:

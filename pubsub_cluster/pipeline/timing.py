@@ -59,15 +59,18 @@ class Timing(NamedTuple):
             )
         return cls(at, replace(settings, event_time=True))
 
-    def open_rules(self, rules: RuleSource, spark: SparkSession, ids: bool, owners: bool) -> LayoutGeneration:
+    def open_rules(
+        self, rules: RuleSource, spark: SparkSession, ids: bool, owners: bool, is_table: bool
+    ) -> LayoutGeneration:
         """Do `open_rules`. That a rule has expired by now is news only to a job for the present."""
+        from pubsub_cluster.pipeline.building.declared_columns import BARE_WORD
         from pubsub_cluster.pipeline.rules import check_rule_columns, open_rules
 
         check_rule_columns(rules, spark, ids or (False if self.settings is None else None), owners)
-        if self.at is None and self.settings is None:
-            return open_rules(rules, spark)
+        is_now = self.at is None and self.settings is None
         with warnings.catch_warnings():
-            warnings.filterwarnings("ignore", rf"(?s).*\[{EXPIRED.code}\]", SubscriptionWarning)
+            for code in [EXPIRED.code] * (not is_now) + [BARE_WORD] * is_table:
+                warnings.filterwarnings("ignore", rf"(?s).*\[{code}\]", SubscriptionWarning)
             return open_rules(rules, spark)
 
     def needs(self, rules: Layers, event_id: str | None, drop: Collection[str], keep: Keep) -> Needs:

@@ -267,7 +267,7 @@ def test_kept_values_are_never_changed(
 
 
 def test_wrong_options_are_refused_at_the_call(spark: SparkSession) -> None:
-    for at_us in (datetime(2026, 1, 1), "2026-01-01", 1.5, True, 1 << 70):
+    for at_us in (datetime(2026, 1, 1), "placed", 1.5, True, 1 << 70):
         with pytest.raises(CallerError, match="`at_us`"):
             start(spark, at_us=at_us)
     with pytest.raises(TypeError, match=r"match_stream\(\) got an unexpected keyword argument 'owner'"):

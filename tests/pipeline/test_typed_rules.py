@@ -85,6 +85,7 @@ MISFITS = {
     "stock = 22423": "`stock` has the type STRING, but is compared with the number 22423",
     "stock * 2 > 1": "a number is needed",
     "gift = 'true'": "`gift` has the type BOOLEAN",
+    "gift > gift": "`>` needs an order",
     "day = 'soon'": "`day` has the type DATE",
     "day > 20110330": "the number 20110330",
     "placed > 1301486400": "`placed` has the type TIMESTAMP",
@@ -103,8 +104,34 @@ def test_a_rule_that_cannot_fit_its_column_is_invalid_and_the_others_run(lines):
     result = match_events(lines, named([*MISFITS, *fitting]), ids=True)
     assert by_rule(matches(result)) == {rule: [1] for rule in fitting}
     reasons = {row.id: row.reason for row in rejects(result).collect()}
+    assert {row.id for row in result.where("reject IS NOT NULL").collect()} == reasons.keys()
     assert reasons.keys() == MISFITS.keys()
     assert [rule for rule, reason in MISFITS.items() if reason not in reasons[rule]] == []
+
+
+def test_empty_arrays_and_the_ends_of_time_give_the_rows_of_where(spark, set_zone):
+    rules = [
+        "tags IS NULL",
+        "tags IS NOT NULL",
+        "box.tags IS NULL",
+        "ts >= '9999-12-31'",
+        "ts > '2026-01-01 10:00'",
+    ]
+    rules += ["ts = '9999-12-31 23:59:59'", "ts < '9999-12-31 23:59:59'", "ts >= '0001-01-01'"]
+    for zone in ("America/New_York", "+02:00"):
+        set_zone(zone)
+        rows = "(1, array(), TIMESTAMP '9999-12-31 23:59:59'), (2, NULL, TIMESTAMP '0001-01-01')"
+        rows += ", (3, array(1), NULL)"
+        events = table(spark, rows, "event_id, tags, ts").selectExpr("*", "struct(tags) AS box")
+        assert by_rule(match(events, named(rules), ids=True)) == by_where(events, rules)
+
+
+def test_a_comparison_of_two_columns_gets_no_advice_to_write_a_string(spark, lines, tmp_path, recwarn):
+    rules = table(spark, "('later', 'day < placed')", "id, expr")
+    assert match(lines, rules, ids=True).count() == match(lines, ["day <= placed"]).count() == 1
+    build(rules, tmp_path / "layout", events=lines.select("day", "placed"))
+    assert [one.message for one in recwarn if "bare_word" in str(one.message)] == []
+    assert [row.code for row in check_rules(rules, lines).collect()] == ["unindexed"]
 
 
 def test_a_collation_needs_a_rule_that_ignores_case(spark, lines):
@@ -146,16 +173,15 @@ def test_invalid_rules_are_written_as_rejects_with_their_owners(spark, lines, tm
 def test_a_built_layout_takes_the_types_and_keeps_its_handles(spark, tmp_path, set_zone):
     set_zone("+02:00")
     events = table(spark, "(1, TIMESTAMP '2011-03-30 10:00:00Z', 5, 5)", "event_id, placed, n, m")
-    rows = (
-        """('a', 'n = 5', '{"x":1}'), ('b', "placed = '2011-03-30 12:00'", '{"x":2}'), ('c', 'n = m', NULL)"""
-    )
-    build(table(spark, rows + ", ('d', 'N = 5', NULL)", "id, expr, metadata"), tmp_path / "layout")
+    rows = """('a', 'n = 5', '{"x":1}'), ('b', "placed = '2011-03-30 12:00'", '{"x":2}')"""
+    rows += ", ('c', 'n = `m`', NULL), ('d', 'N = 5', NULL), ('refused', 'n = m', NULL)"
+    build(table(spark, rows, "id, expr, metadata"), tmp_path / "layout")
     found = match(events, tmp_path / "layout", ids=True, metadata=True).select("handle", "id", "metadata")
     assert sorted(map(tuple, found.collect())) == [
         (1, "a", '{"x":1}'),
         (2, "b", '{"x":2}'),
-        (3, "d", None),
-        (4, "c", None),
+        (3, "c", None),
+        (4, "d", None),
     ]
 
 
@@ -202,7 +228,7 @@ def test_check_rules_has_a_row_for_each_problem_and_reads_no_event(spark, lines)
 
 
 def test_a_star_keeps_every_column_and_a_mapping_renames_some(spark):
-    events = table(spark, "(1, 7, 'won', 5)", "event_id, id, outcome, price")
+    events = table(spark, "(1, 7, 'won', 5)", "Event_ID, id, outcome, price")
     assert match(events, ["price > 1"], keep=["*"]).columns == [
         "event_id",
         "handle",

@@ -7,6 +7,9 @@ from collections.abc import Iterable
 from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
 
+BARE_WORD = "bare_word"
+"""The warning that a name may be a string without quotes. A job on a table reports unknown names."""
+
 
 def column_linter(schema: Schema, columns: Iterable[str]) -> Linter:
     """Return the linter that has the last word on a refused rule. Its warnings do not apply.

@@ -26,7 +26,7 @@ from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.record import SubscriptionRecord, record_of, standard_item
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.subscription import PAUSED, ExpressionReader, Form
-from pubsub_cluster.pipeline.building.declared_columns import column_linter
+from pubsub_cluster.pipeline.building.declared_columns import BARE_WORD, column_linter
 from pubsub_cluster.pipeline.directory import TOMBSTONE, name_of
 from pubsub_cluster.pipeline.io.search_cells import marked_cell, search_of_cell
 from pubsub_cluster.registry.clear_conditions import ClearConditions
@@ -270,6 +270,11 @@ class FragmentWriter:
             if (linter := self._column_linter) is None:
                 raise
             self._findings_of(ClearConditions(linter), linter, record, form, expression)
+        if self._column_linter is not None and any(one.code == BARE_WORD for one in findings):
+            kept = self._findings_of(
+                ClearConditions(self._column_linter), self._column_linter, record, form, expression
+            )
+            findings = [one for one in findings if one.code != BARE_WORD or one in kept]
         for code, message in findings:
             self._findings.setdefault(code, [name, message, 0])[2] += 1
         self._last_id = name

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import enum
 import re
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass
 from functools import cached_property
 from typing import NamedTuple
@@ -40,11 +40,15 @@ _FAMILIES = {
 
 
 class ValueType(NamedTuple):
-    """The type of an attribute's values: Spark's name, the width of a CHAR, and a non-default collation."""
+    """The type of an attribute's values: Spark's name, the width of a CHAR, and a non-default collation.
+
+    With `is_array`, the values are the elements of one array, which is not inside another or in a map.
+    """
 
     name: str
     width: int = 0
     collation: str = ""
+    is_array: bool = False
 
     @property
     def family(self) -> Family | None:
@@ -62,7 +66,12 @@ UNTYPED = ValueType("variant")
 def members_type(types: Iterable[tuple[str, ValueType]]) -> ValueType:
     """Return the type of all that is below a map, given the types in its values."""
     first, *others = (kind for _, kind in types)
-    return UNTYPED if others else first
+    return UNTYPED if others else first._replace(is_array=False)
+
+
+def array_types(path: str, types: Iterable[tuple[str, ValueType]]) -> Iterator[tuple[str, ValueType]]:
+    """Yield the types in an array, given those in its elements."""
+    return ((name, kind._replace(is_array=name == path)) for name, kind in types)
 
 
 class TableColumn(NamedTuple):
@@ -122,7 +131,7 @@ class ColumnTypes:
             known = merged.setdefault(name, kind)
             if known.name == "void":
                 merged[name] = kind
-            elif kind.name != "void" and (known.family, known[1:]) != (kind.family, kind[1:]):
+            elif kind.name != "void" and (known.family, known[1:3]) != (kind.family, kind[1:3]):
                 merged[name] = UNTYPED
         if _UTC.fullmatch(session_zone):
             session_zone = "UTC"

@@ -20,7 +20,13 @@ from pyspark.sql import types as T
 from pubsub_cluster.pipeline.io.batches import by_file
 from pubsub_cluster.pipeline.io.positions import FILE, HELPER_PREFIX, column_named
 from pubsub_cluster.pipeline.io.rejects import Rejects
-from pubsub_cluster.pipeline.matching.column_types import Family, TableColumn, ValueType, members_type
+from pubsub_cluster.pipeline.matching.column_types import (
+    Family,
+    TableColumn,
+    ValueType,
+    array_types,
+    members_type,
+)
 from pubsub_cluster.pipeline.matching.events import ID, KEPT, Events, kept_in, table_events
 from pubsub_cluster.pipeline.matching.flattening import LOST_KEY
 from pubsub_cluster.pipeline.matching.result_rows import ID_COLUMN as ID_COLUMN
@@ -127,7 +133,7 @@ def unpack_columns(batch: pa.RecordBatch, packed: ColumnPacking) -> dict[str, An
 def _types(path: str, kind: T.DataType) -> Iterator[tuple[str, ValueType]]:
     """Yield the attributes and objects in a column, as `ColumnTypes.types`."""
     if isinstance(kind, T.ArrayType):
-        yield from _types(path, kind.elementType)
+        yield from array_types(path, _types(path, kind.elementType))
         return
     collation = getattr(kind, "collation", None) or "UTF8_BINARY"
     own = ValueType(kind.typeName(), collation="" if collation == "UTF8_BINARY" else collation)

@@ -14,7 +14,7 @@ import pyarrow.parquet as pq
 
 from pubsub_cluster.pipeline.io.bad_files import BadFile
 from pubsub_cluster.pipeline.io.listing import Listing
-from pubsub_cluster.pipeline.matching.column_types import TableColumn, ValueType, members_type
+from pubsub_cluster.pipeline.matching.column_types import TableColumn, ValueType, array_types, members_type
 from pubsub_cluster.pipeline.matching.documents import NdjsonReader
 from pubsub_cluster.pipeline.matching.events import BatchReader
 from pubsub_cluster.pipeline.matching.flattening import LOST_KEY
@@ -139,7 +139,8 @@ def _described(field: pa.Field) -> TableColumn:
 def _types(path: str, kind: pa.DataType) -> Iterator[tuple[str, ValueType]]:
     """Yield the attributes and objects in a column, with the types that Spark would give them."""
     if hasattr(kind, "value_type") and not pa.types.is_map(kind):  # any list, or a dictionary
-        yield from _types(path, kind.value_type)
+        inner = _types(path, kind.value_type)
+        yield from inner if pa.types.is_dictionary(kind) else array_types(path, inner)
         return
     name = next((name for pattern, name in _SPARK_TYPES if re.match(pattern, str(kind))), str(kind))
     yield path, ValueType(name)

@@ -81,7 +81,9 @@ class Needs:
     def _without_id(self, keep: Mapping[str, str]) -> dict[str, str]:
         """The result has the id column already."""
         return {
-            source: name for source, name in keep.items() if (source, name) != (self.event_id, "event_id")
+            source: name
+            for source, name in keep.items()
+            if (source, name.lower()) != (self.event_id, "event_id")
         }
 
     def keeps(self, column: TableColumn) -> bool:

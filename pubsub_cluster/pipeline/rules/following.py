@@ -18,6 +18,7 @@ from pyspark.sql import SparkSession
 
 from pubsub_cluster.base.errors import ClusterError, PubSubError, StoreError
 from pubsub_cluster.base.user_warnings import PubSubWarning, warn
+from pubsub_cluster.pipeline.building.declared_columns import BARE_WORD
 from pubsub_cluster.pipeline.io.paths import absolute
 from pubsub_cluster.pipeline.layers import LAYERS_MAX, Layers, layers_of
 from pubsub_cluster.pipeline.rule_files import RuleFiles, Rules
@@ -94,6 +95,8 @@ class FollowedSource:
         For a stream that would end before them.
     numbers_by_id : bool
         The result has no ids, so handles that the source does not give must follow the order of all ids.
+    has_columns : bool
+        The events are the rows of a table.
     """
 
     source: Followed
@@ -101,6 +104,7 @@ class FollowedSource:
     view_session: SparkSession | None = None
     waits_for_merges: bool = False
     numbers_by_id: bool = False
+    has_columns: bool = False
     _stored: Generations | None = None
     _merges: Merges = field(default_factory=Merges)
     _is_shared: bool | None = None
@@ -160,6 +164,7 @@ class FollowedSource:
             stored.add(contents)
             stored.prune(self._merges.names)
         self._is_final = isinstance(self.source, Rules)
+        notes = [text for text in notes if not (self.has_columns and text.endswith(f"[{BARE_WORD}]"))]
         for text in notes:
             log.warning("%s", text)
         return notes

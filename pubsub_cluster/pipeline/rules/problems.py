@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Any, NamedTuple
 
 import pyarrow.parquet as pq
@@ -74,9 +74,15 @@ def invalid_rules_error(invalid: Sequence[InvalidRule]) -> CallerError:
     return CallerError(f"{len(invalid):,} rule(s) are invalid: {listing(invalid)}", remedy=SKIP_REMEDY)
 
 
-def reject_rows(invalid: Sequence[InvalidRule], result_type: T.StructType, spark: SparkSession) -> DataFrame:
-    """Return a row of a matching result for each rule. Its ``id`` and ``owner`` are in ``reject``."""
-    rows = [{REJECT_COLUMN: json.dumps(one.as_reject())} for one in invalid]
+def reject_rows(
+    invalid: Sequence[InvalidRule], result_type: T.StructType, kept: Collection[str], spark: SparkSession
+) -> DataFrame:
+    """Return a row of a matching result for each rule. A `kept` column named ``id`` is not the rule's."""
+    own = {"id", "owner"} & set(result_type.names) - set(kept)
+    rows = [
+        {REJECT_COLUMN: json.dumps(one.as_reject())} | {name: getattr(one, name) for name in own}
+        for one in invalid
+    ]
     nullable = T.StructType(
         [T.StructField(one.name, one.dataType, True, one.metadata) for one in result_type]
     )

@@ -23,6 +23,7 @@ from pubsub_cluster.language.expression import (
     Operator,
     Or,
     Path,
+    Presence,
     Quantified,
     Reference,
     Term,
@@ -103,6 +104,10 @@ class Binder:
         if isinstance(node, Is | Quantified):
             path, name, kind = self._column(node.path, scope)
             if isinstance(node, Is):
+                # For Spark, an empty array is not null. A table's null cells are not present.
+                is_whole = kind.is_array and len(path) == 1 and scope is None and not self._columns.flattened
+                if is_whole and node.presence is Presence.NOT_NULL:
+                    return Is(path, Presence.PRESENT)
                 return replace(node, path=path)
             if kind.family in TIMES and scope is None and name.find(".") < 0:
                 self._declare_time(name, kind)  # undeclared, a time column has two values
@@ -156,7 +161,7 @@ class Binder:
             atom = replace(atom, attribute=str(attribute))
         if atom.other is not None:
             [other], other_name, other_kind = self._column((atom.other,), scope)
-            self._pair(name, kind, other_name, other_kind, atom.ignore_case)
+            self._pair(name, kind, other_name, other_kind, atom.operator, atom.ignore_case)
             return replace(atom, other=str(other))
         if kind.family is None or atom.operator in (Operator.EXISTS, Operator.NOT_EXISTS):
             return atom
@@ -213,7 +218,15 @@ class Binder:
     def _is_sql(self) -> bool:
         return self._written.startswith('"') or bool(_SQL_DIALECT.search(self._written))
 
-    def _pair(self, name: str, kind: ValueType, other: str, other_kind: ValueType, is_folded: bool) -> None:
+    def _pair(
+        self,
+        name: str,
+        kind: ValueType,
+        other: str,
+        other_kind: ValueType,
+        operator: Operator,
+        is_folded: bool = False,
+    ) -> None:
         """Check a comparison of two attributes."""
         families, both = {kind.family, other_kind.family}, ((name, kind), (other, other_kind))
         if None in families:
@@ -224,6 +237,8 @@ class Binder:
                 if len(families) > 1 and Family.INSTANT in families and self._columns.zone != "UTC":
                     self._declare_time(one, its_kind, self._columns.zone)
             return
+        if families == {Family.BOOLEAN} and operator not in (Operator.EQ, Operator.NE):
+            raise _misfit(name, kind, f"`{operator}` needs an order", "Use = or !=.")
         widths = {kind.width, other_kind.width} - {0}
         if len(families) > 1 or len(widths) > 1 or Family.OBJECT in families:
             what = f"is compared with the column {cited(other)} of type {other_kind}"
@@ -239,7 +254,7 @@ class Binder:
         is_pair = read == [node.left, node.right] and not any(one.as_number for one in read)
         found = {one: self._reference(one, scope, not is_pair) for one in read}
         if is_pair:
-            self._pair(*found[read[0]][1:], *found[read[1]][1:], False)
+            self._pair(*found[read[0]][1:], *found[read[1]][1:], node.operator)
         times = {name: kind for _, name, kind in found.values() if kind.family in TIMES}
         for name, kind in times.items():
             if not is_pair and len({one.family for one in times.values()}) > 1:

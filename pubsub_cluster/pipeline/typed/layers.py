@@ -67,14 +67,18 @@ def typed_rules(
     for at, layout in enumerate(rules.layouts):
         typed = _cached(layout, columns, rules.limits, spark)
         layouts += [layout, *typed.layouts]
-        is_new = with_refused or LAYER_FACT in layout.facts or PRIVATE_FACT in layout.facts
-        if own := typed.refused * is_new + typed.misfits:
+        if own := typed.refused * (with_refused or not _is_from_build(layout)) + typed.misfits:
             names = np.array([name_of(one.id or "") for one in own], np.uint64)
             invalid += map(own.__getitem__, np.flatnonzero(is_absent(names, rules.directories_above(at))))
     named = {name for one in rules.part_facts() for name in one.attributes}
     replaced = frozenset(name for name in named if columns and is_replaced(name, columns, rules.schema))
     invalid.sort(key=lambda one: one.id or "")
     return rules._replace(layouts=tuple(layouts), replaced_names=replaced), invalid
+
+
+def _is_from_build(layout: LayoutGeneration) -> bool:
+    """Return whether `build` has made a layout, and so has told its caller which rules match nothing."""
+    return LAYER_FACT not in layout.facts and PRIVATE_FACT not in layout.facts
 
 
 def _cached(
@@ -98,7 +102,7 @@ def _typed(
     refused = refused_rows(layout, spark)
     if columns is None:
         return _Typed([], [], list(map(InvalidRule.of, refused)))
-    admitted = list(_admitted(refused, layout, columns))
+    admitted = [] if _is_from_build(layout) else list(_admitted(refused, layout, columns))
     groups: list[tuple[_Declarations, list[Row]]] = []
     for row in [*_suspects(layout, columns, limits, spark), *admitted]:
         bound, wanted = _bound(row, columns, layout.schema, limits)

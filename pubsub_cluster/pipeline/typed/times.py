@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 from datetime import UTC, datetime, timedelta, tzinfo
 
+import numpy as np
+
 from pubsub_cluster.language.instants import instant_of, is_time
 from pubsub_cluster.language.timestamps import EPOCH, datetime_us, wall_clock_us
 from pubsub_cluster.pipeline.matching.column_types import Family
@@ -42,6 +44,5 @@ def _offset_us(instant_us: int, zone: tzinfo) -> int:
 
 
 def _iso(time_us: int) -> str:
-    """A zone can move the usual bound 9999-12-31 23:59:59 beyond what ISO text can say."""
-    moment = EPOCH + timedelta(microseconds=min(max(time_us, _FIRST_US), _LAST_US))
-    return moment.replace(tzinfo=None).isoformat()
+    """A zone can move 9999-12-31 23:59:59 beyond what ISO text can say. The events' texts end there too."""
+    return str(np.datetime64(min(time_us, _LAST_US), "us"))
