@@ -54,7 +54,9 @@ class Job(NamedTuple):
 def plan_job(rules: Indexed, read: Callable[[Layers], EventInput]) -> Job:
     """Bind rules to the types of an input. `read` returns the input with the columns that some rules need."""
     events = read(stored := layers_of(rules))
-    typed, invalid = typed_rules(stored, events.types, events.feeds[0].frame.sparkSession)
+    # Only a job that publishes reads everything. The cluster matches again, and knows no columns.
+    types = None if events.needs.everything else events.types
+    typed, invalid = typed_rules(stored, types, events.feeds[0].frame.sparkSession)
     if needs_of(typed, None, keyed=events.needs.keyed, clock=events.needs.clock).names != events.needs.names:
         events = read(typed)
     return Job(events, typed, invalid)

@@ -319,7 +319,7 @@ def _check_start(matcher: BatchMatcher, events: DataFrame) -> None:
     # A restart may begin with the rules of a replay, which the source no longer has.
     if is_new and matcher.refuses_invalid_rules(is_new):
         invalid = typed_rules(first, None, spark)[1] if job is None else job.invalid
-        if job is None and files is not None and files.format in ("parquet", "orc"):
+        if job is None and files and files.format in ("parquet", "orc") and matcher.forward_to is None:
             # The columns of the first file may yet make such a rule valid.
             invalid = [one for one in invalid if one.code != ExpressionError.code]
         if invalid:

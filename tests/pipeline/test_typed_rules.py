@@ -3,14 +3,23 @@
 import json
 from datetime import UTC, datetime
 
+import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
 pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
 
-from pubsub_cluster import CallerError, attr
+from pubsub_cluster import CallerError, Cluster, attr
 from pubsub_cluster.base.user_warnings import SubscriptionWarning
-from pubsub_cluster.pipeline import build, check_rules, match, match_events, match_files, match_stream
+from pubsub_cluster.pipeline import (
+    RunningCluster,
+    build,
+    check_rules,
+    match,
+    match_events,
+    match_files,
+    match_stream,
+)
 from pubsub_cluster.pipeline.results import matches, rejects, write_result
 from tests.pipeline.typed_frames import COLUMNS, TypedFrames
 
@@ -149,6 +158,44 @@ def test_a_string_column_compares_times_only_with_a_typed_constant(spark):
     rules = named(["ts < '2026-03-05T10:00:00Z'", "ts < TIMESTAMP '2026-03-05T10:00:00Z'"])
     rules.append({"id": "python", "expr": attr("ts") < datetime(2026, 3, 5, 10, tzinfo=UTC)})
     assert by_rule(match(events, rules, ids=True)).keys() == {rules[1]["id"], "python"}
+
+
+def test_times_in_a_string_column_are_in_the_session_zone(spark, set_zone):
+    set_zone("America/New_York")
+    events = table(
+        spark, "(1, '2026-03-05 07:20:00'), (2, '2026-03-06T01:00:00Z'), (3, NULL)", "event_id, ts"
+    )
+    times = ["2026-03-05T12:15:00Z", "2026-03-05 23:00:00", "2026-03-05 20:00:00", "2026-03-05T12:20:00Z"]
+    rules = [f"ts {sign} TIMESTAMP '{time}'" for sign in ("<", "=", "!=", ">=") for time in times]
+    assert by_rule(match(events, named(rules), ids=True)) == by_where(events, rules)
+
+
+def test_a_column_that_files_spell_differently_is_not_half_read(spark, tmp_path):
+    for at, name in enumerate(["Price", "price"]):
+        pq.write_table(pa.table({"event_id": [at], name: [5], "n": [1]}), tmp_path / f"{at}.parquet")
+    rules = ["price > 1", "Price > 1", "PRICE > 1"]
+    result = match_files(spark, [str(tmp_path)], named([*rules, "n = 1"]), ids=True)
+    assert by_rule(matches(result)) == {"n = 1": [0, 1]}
+    assert {row.id for row in rejects(result).collect() if "--lower-names" in row.reason} == {*rules}
+
+
+def test_a_stream_to_a_cluster_sends_what_the_cluster_would_match(spark, tmp_path, set_zone):
+    set_zone("America/New_York")
+    events, got = table(spark, "(1, TIMESTAMP '2026-03-05 23:30:00')", "event_id, placed"), []
+    events.write.parquet(folder := str(tmp_path / "in"))
+    with (
+        Cluster(workers=1, pin=False, start_timeout_s=300) as cluster,
+        cluster.client(timeout_s=300) as client,
+    ):
+        client.queue_put("mail")
+        client.subscribe("placed > '2026-03-06 00:00:00'")  # in UTC, as for every other publisher
+        service, arriving = (
+            RunningCluster(cluster.data_dir),
+            spark.readStream.schema(events.schema).parquet(folder),
+        )
+        match_stream(arriving, service, service, tmp_path / "checkpoint", once=True).awaitTermination()
+        client.queue_consume("mail", lambda _, items: got.extend(item.event for item in items), wait_s=0.2)
+    assert got == [{"event_id": 1, "placed": "2026-03-06T04:30:00Z"}]
 
 
 def test_match_lists_invalid_rules_or_skips_them(spark, lines):

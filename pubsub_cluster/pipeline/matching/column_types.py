@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import enum
 import re
+from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass
 from functools import cached_property
@@ -24,9 +25,11 @@ class Family(enum.Enum):
     INSTANT = enum.auto()  # TIMESTAMP
     OBJECT = enum.auto()
     BINARY = enum.auto()
+    AMBIGUOUS = enum.auto()  # files spell its column in different cases
 
 
 TIMES = frozenset({Family.DATE, Family.LOCAL_TIME, Family.INSTANT})
+UNREADABLE = frozenset({Family.BINARY, Family.AMBIGUOUS})
 _FAMILIES = {
     **dict.fromkeys(("byte", "short", "integer", "long", "float", "double", "decimal"), Family.NUMBER),
     **dict.fromkeys(("string", "char", "varchar"), Family.TEXT),
@@ -36,6 +39,7 @@ _FAMILIES = {
     "timestamp_ntz": Family.LOCAL_TIME,
     "timestamp": Family.INSTANT,
     "binary": Family.BINARY,
+    "ambiguous": Family.AMBIGUOUS,
 }
 
 
@@ -133,6 +137,11 @@ class ColumnTypes:
                 merged[name] = kind
             elif kind.name != "void" and (known.family, known[1:3]) != (kind.family, kind[1:3]):
                 merged[name] = UNTYPED
+        spellings = Counter(map(str.lower, {column.name for column in columns} if ignores_case else ()))
+        for column in columns:
+            if spellings[column.name.lower()] > 1:
+                names = [column.name.lower(), *(name for name, _ in column.types)]
+                merged |= dict.fromkeys(names, ValueType("ambiguous"))
         if _UTC.fullmatch(session_zone):
             session_zone = "UTC"
         elif offset := _OFFSET.fullmatch(session_zone):
@@ -157,5 +166,6 @@ class ColumnTypes:
     def _by_lower_name(self) -> dict[str, str | None]:
         names: dict[str, str | None] = {}
         for name in self._by_name if self.ignores_case else ():
-            names[name.lower()] = None if name.lower() in names else name  # two spellings are ambiguous
+            is_unclear = name.lower() in names and self._by_name[name].family is not Family.AMBIGUOUS
+            names[name.lower()] = None if is_unclear else name
         return names

@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterable
 from dataclasses import replace
 from datetime import tzinfo
+from functools import partial
 from typing import Any, Final
 
 from pubsub_cluster.base.errors import DomainError
@@ -34,7 +35,7 @@ from pubsub_cluster.language.expression import (
     relative,
     with_constants,
 )
-from pubsub_cluster.language.instants import has_time, instant_of
+from pubsub_cluster.language.instants import has_time, instant_of, is_time
 from pubsub_cluster.language.lint.mismatches import constants_of
 from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
 from pubsub_cluster.language.syntax.mistakes import MISREAD_EPOCH_US
@@ -142,6 +143,11 @@ class Binder:
         name, kind = self._columns.find(name)
         if kind is None:
             return path, name, UNTYPED
+        if kind.family is Family.AMBIGUOUS:
+            raise Misfit(
+                f"the files spell the column {cited(name)} in different cases",
+                remedy="Pass --lower-names, or match a DataFrame of the files.",
+            )
         if kind.family is Family.BINARY:
             raise _misfit(name, kind, "a rule names it")
         steps, parts = list(relative(path, scope)), name.split(".")
@@ -153,7 +159,7 @@ class Binder:
             return path, name, kind
         return (*[ELEMENT] * isinstance(steps[0], int), *steps), name, kind
 
-    def _atom(self, atom: Atom, scope: str | None) -> Atom:
+    def _atom(self, atom: Atom, scope: str | None) -> Expression:
         if atom.attribute is None:
             return atom
         [attribute], name, kind = self._column((atom.attribute,), scope)
@@ -182,7 +188,7 @@ class Binder:
                 raise _misfit(name, kind, f"is compared with {_shown(constant)}")
         return self._on_text(atom, name, kind) if kind.family is Family.TEXT else atom
 
-    def _on_text(self, atom: Atom, name: str, kind: ValueType) -> Atom:
+    def _on_text(self, atom: Atom, name: str, kind: ValueType) -> Expression:
         if not atom.ignore_case and atom.operator not in _IGNORE_COLLATION:
             _check_collation(name, kind)
         if atom.operator in TEXT_OPERATORS:
@@ -192,9 +198,21 @@ class Binder:
                 self.declarations[name] = Attribute(name, DomainKind.STRING)
             else:
                 self._as_times.add(name)
+                if self._columns.zone != "UTC":
+                    return self._in_session_zone(atom, name)
         if not kind.width:
             return atom
         return _converted(atom, lambda one: one.rstrip(" ").ljust(kind.width) if type(one) is str else one)
+
+    def _in_session_zone(self, atom: Atom, name: str) -> Expression:
+        """Compare the times in a string column, of which those without an offset are local."""
+
+        def of(family: Family) -> Atom:
+            convert = partial(time_constant, family=family, zone=self._zone(name), is_cast=False)
+            return _converted(atom, lambda one: convert(one) if is_time(one) else one)
+
+        has_offset = Atom(atom.attribute, Operator.MATCHES, r":.*[A-Za-z+-]")
+        return Or((And((has_offset, of(Family.INSTANT))), And((Not(has_offset), of(Family.LOCAL_TIME)))))
 
     def _time(self, constant: Any, name: str, kind: ValueType) -> Any:
         assert kind.family is not None

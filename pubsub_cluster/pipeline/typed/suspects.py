@@ -18,7 +18,7 @@ from pubsub_cluster.language.instants import TIME_PREFIX, instant_of
 from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.pipeline.directory import Directory
-from pubsub_cluster.pipeline.matching.column_types import ColumnTypes, Family
+from pubsub_cluster.pipeline.matching.column_types import UNREADABLE, ColumnTypes, Family
 from pubsub_cluster.pipeline.matching.engine import rows_using
 from pubsub_cluster.pipeline.typed.binding import Binder
 from pubsub_cluster.shm.catalogue import CatalogueReader
@@ -83,7 +83,7 @@ def suspect_rows(
 def is_replaced(name: str, columns: ColumnTypes, schema: Schema) -> bool:
     """Return whether every rule that names an attribute is rewritten or refused because of that."""
     found, kind = columns.find(name := name.removeprefix(TIME_PREFIX))
-    return schema.get(name) is None and kind is not None and (found != name or kind.family is Family.BINARY)
+    return schema.get(name) is None and kind is not None and (found != name or kind.family in UNREADABLE)
 
 
 def _expected_kind(name: str, columns: ColumnTypes, schema: Schema) -> int:
