@@ -19,6 +19,7 @@ from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.base.user_warnings import SubscriptionWarning
 from pubsub_cluster.language.lint.rules import EXPIRED
+from pubsub_cluster.language.syntax.mistakes import MISREAD_EPOCH_US
 from pubsub_cluster.language.timestamps import datetime_us, parse_timestamp
 from pubsub_cluster.pipeline.keyed.settings import backtest_settings, durations_of
 from pubsub_cluster.pipeline.matching.column_types import Family
@@ -109,6 +110,12 @@ def read_at(at: object) -> int | str | None:
         at = parse_timestamp("at_us (--at)", at)
     elif isinstance(at, datetime) and at == at and at.utcoffset() is not None:
         at = datetime_us(at)
+    elif isinstance(at, Integral) and int(at) in MISREAD_EPOCH_US:
+        raise CallerError(
+            "`at_us` (--at) counts microseconds, so this is a time in 1970",
+            seen=int(at),
+            remedy="Give a datetime, or multiply seconds by 1,000,000.",
+        )
     if isinstance(at, Integral) and not isinstance(at, bool) and INT64_MIN <= int(at) <= INT64_MAX:
         return int(at)
     if at is None or (isinstance(at, str) and at):

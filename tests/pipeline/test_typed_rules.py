@@ -10,7 +10,7 @@ import pytest
 pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
 
 from pubsub_cluster import CallerError, Cluster, attr
-from pubsub_cluster.base.user_warnings import SubscriptionWarning
+from pubsub_cluster.base.user_warnings import PubSubWarning, SubscriptionWarning
 from pubsub_cluster.pipeline import (
     RunningCluster,
     build,
@@ -21,7 +21,7 @@ from pubsub_cluster.pipeline import (
     match_stream,
 )
 from pubsub_cluster.pipeline.results import matches, rejects, write_result
-from tests.pipeline.typed_frames import COLUMNS, TypedFrames
+from tests.pipeline.typed_frames import COLUMNS, COMPARISONS, TypedFrames
 
 pytestmark = [pytest.mark.spark, pytest.mark.filterwarnings("ignore::pubsub_cluster.SubscriptionWarning")]
 ZONE, ANSI = "spark.sql.session.timeZone", "spark.sql.ansi.enabled"
@@ -167,6 +167,9 @@ def test_times_in_a_string_column_are_in_the_session_zone(spark, set_zone):
     )
     times = ["2026-03-05T12:15:00Z", "2026-03-05 23:00:00", "2026-03-05 20:00:00", "2026-03-05T12:20:00Z"]
     rules = [f"ts {sign} TIMESTAMP '{time}'" for sign in ("<", "=", "!=", ">=") for time in times]
+    rules += [f"ts {sign} DATE '2026-03-05'" for sign in COMPARISONS] + ["ts <= '2026-03-05'"]
+    rules += [f"ts {test} (DATE '2026-03-05', DATE '2026-03-07')" for test in ("IN", "NOT IN")]
+    rules += ["ts BETWEEN DATE '2026-03-05' AND DATE '2026-03-05'"]
     assert by_rule(match(events, named(rules), ids=True)) == by_where(events, rules)
 
 
@@ -297,6 +300,19 @@ def test_a_star_keeps_every_column_and_a_mapping_renames_some(spark):
 def test_a_kept_column_cannot_replace_the_outcome_of_a_stored_result(lines, tmp_path):
     with pytest.raises(CallerError, match="same name"):
         write_result(match_events(lines, ["customer > 1"], keep={"name": "Outcome"}), tmp_path / "out")
+
+
+def test_a_time_in_seconds_is_refused(lines):
+    with pytest.raises(CallerError, match="a time in 1970"):
+        match(lines, ["customer > 1"], at_us=1_767_225_600)
+
+
+def test_a_rule_with_a_null_id_runs_under_a_digest_and_says_so(spark, lines):
+    with pytest.warns(PubSubWarning, match="1 rule.* null `id`"):
+        assert (
+            match(lines, table(spark, "(NULL, 'customer > 1'), ('a', 'gift')", "id, expr"), ids=True).count()
+            == 2
+        )
 
 
 def test_an_unknown_option_is_an_error_of_the_function_that_was_called(lines):

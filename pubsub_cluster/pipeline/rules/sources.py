@@ -231,10 +231,12 @@ def _frame_rules(table: DataFrame) -> Rules:
         )
     frame, has_handles = standard_frame(table)
     with job_errors():
-        rows = with_ids(collect_arrow(frame).to_pylist())
+        rows = with_ids((collected := collect_arrow(frame)).to_pylist())
     for row in () if has_handles else rows:
         del row["handle"]
-    return Rules(rows)
+    null_count = collected["id"].null_count * ("id" in with_standard_names(table).columns)
+    note = f"{null_count:,} rule(s) have a null `id`, so their ids in the result are digests of their rows."
+    return Rules(rows, notes=(note,) * bool(null_count))
 
 
 def standard_frame(table: DataFrame) -> tuple[DataFrame, bool]:

@@ -42,9 +42,10 @@ from pubsub_cluster.language.syntax.mistakes import MISREAD_EPOCH_US
 from pubsub_cluster.language.syntax.text_lexer import cited
 from pubsub_cluster.pipeline.matching.column_types import TIMES, UNTYPED, ColumnTypes, Family, ValueType
 from pubsub_cluster.pipeline.matching.flattening import needs_lost
-from pubsub_cluster.pipeline.typed.times import DAY_US, time_constant
+from pubsub_cluster.pipeline.typed.times import DAY_US, on_days, time_constant
 
 _TYPED_TIME: Final = re.compile(r"""TIMESTAMP\s*\\?['"]([^'"\\]*)""", re.IGNORECASE)
+_TYPED_DATE: Final = re.compile(r"""DATE\s*\\?['"](\d{4}-\d\d-\d\d)\\?['"]""", re.IGNORECASE)
 _SQL_DIALECT: Final = re.compile(r'"dialect"\s*:\s*"(?:sql|servicebus)"')
 _CONSTANT_FAMILIES: Final = {bool: Family.BOOLEAN, int: Family.NUMBER, float: Family.NUMBER, str: Family.TEXT}
 _IGNORE_COLLATION: Final = frozenset({*WORD_OPERATORS, Operator.IN_NETWORK})
@@ -200,6 +201,9 @@ class Binder:
                 self._as_times.add(name)
                 if self._columns.zone != "UTC":
                     return self._in_session_zone(atom, name)
+        days = set(_TYPED_DATE.findall(self._written)) if self._is_sql() else set()
+        if (constants := constants_of(atom)) and days.issuperset(constants):
+            return on_days(atom)
         if not kind.width:
             return atom
         return _converted(atom, lambda one: one.rstrip(" ").ljust(kind.width) if type(one) is str else one)

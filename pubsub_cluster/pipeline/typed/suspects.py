@@ -64,6 +64,7 @@ def suspect_rows(
     is_suspect &= ~np.isin(table.predicate_operator, CARRIER_NUMBERS)
     dates = np.flatnonzero(is_suspect & (own == _DATES) & (kind != PredicateKind.COMPARE)).astype(np.int32)
     is_suspect[dates] = [not _has_only_dates(one) for one in catalogue.predicates(dates)]
+    is_suspect |= (own == ValueKind.TEXT) & _may_have_date(catalogue)
     is_suspect |= is_renamed[table.predicate_attribute] | is_renamed[table.predicate_other]
     phrases, further = further_attributes(table, np.arange(len(kind)))
     is_suspect[phrases[is_renamed[further]]] = True
@@ -109,6 +110,20 @@ def _value_kinds(catalogue: CatalogueReader) -> npt.NDArray[np.int8]:
     )
     kinds[sets] = np.where(first == last, first, ATTRIBUTE_KIND)
     return kinds.astype(np.int8)
+
+
+def _may_have_date(catalogue: CatalogueReader) -> npt.NDArray[np.bool_]:
+    """Return which predicates have a constant with the size and the first hyphen of a date."""
+    table = catalogue.columns
+    sized = np.flatnonzero(
+        (table.constant_kind == ValueKind.TEXT) & (table.constant_size == len("2026-01-31"))
+    )
+    dates = sized[table.heap[table.constant_whole[sized] + len("2026")] == ord("-")]
+    start = table.predicate_constant_start
+    has_member = dates.searchsorted(start) < dates.searchsorted(start + table.predicate_constant_count)
+    # The ends of a range of texts are numbers of constants.
+    has_end = np.isin(table.predicate_lo_whole, dates) | np.isin(table.predicate_hi_whole, dates)
+    return (table.predicate_kind != PredicateKind.TEXT) & (has_member | has_end)
 
 
 def _has_only_dates(predicate: Predicate) -> bool:
