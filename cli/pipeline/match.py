@@ -26,7 +26,6 @@ from pubsub_cluster.cli.pipeline.common import (
 from pubsub_cluster.cli.pipeline.stages import Stages
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.outputs import check_output
-from pubsub_cluster.pipeline.timing import Timing
 
 if TYPE_CHECKING:
     from pubsub_cluster.pipeline.io.listing import Listing
@@ -117,6 +116,8 @@ def match(
         raise click.UsageError("Missing option '--layout' or '--rules'.")
     form = "table" if is_table else form
     keep, alerts["key"] = shared.pop("keep"), alerts["key"] or None
+    from pubsub_cluster.pipeline.timing import Timing
+
     timing = Timing.of(at, **alerts)
 
     def read(session: Any, listing: Listing, generation: Any) -> Job:

@@ -25,12 +25,13 @@ def test_each_table_appears_once() -> None:
 
 def test_no_two_tables_show_the_same_figure() -> None:
     shown = [
-        (table.csv, figure)
+        (table.csv, number)
         for table in figures.BLOCKS.values()
         if isinstance(table, tables.Table)
-        for figure in table.labels
+        for number, line in enumerate(tables.read(table.csv))
+        if line["figure"] in table.labels and table.shows(line)
     ]
-    assert len(shown) == len(set(shown))
+    assert 0 < len(shown) == len(set(shown))
 
 
 def test_make_figures_records_exactly_the_published_tables() -> None:

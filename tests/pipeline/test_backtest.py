@@ -30,7 +30,7 @@ from pubsub_cluster.pipeline.timing import Timing
 from pubsub_cluster.protocol.batch.inputs import payload_of
 from tests.pipeline.alarm_history import History, random_rule, told_in
 from tests.pipeline.keyed_site import WARM, Site
-from tests.pipeline.test_keyed_stream import DETAILS, INPUT, RESULT, Tasks
+from tests.pipeline.keyed_tasks import DETAILS, INPUT, RESULT, Tasks
 from tests.support.scale import scaled
 
 START_S, DAY_S = 1_600_000_000, 86_400
