@@ -123,7 +123,7 @@ def _may_have_date(catalogue: CatalogueReader) -> npt.NDArray[np.bool_]:
     has_member = dates.searchsorted(start) < dates.searchsorted(start + table.predicate_constant_count)
     # The ends of a range of texts are numbers of constants.
     has_end = np.isin(table.predicate_lo_whole, dates) | np.isin(table.predicate_hi_whole, dates)
-    return (table.predicate_kind != PredicateKind.TEXT) & (has_member | has_end)
+    return np.asarray((table.predicate_kind != PredicateKind.TEXT) & (has_member | has_end))
 
 
 def _has_only_dates(predicate: Predicate) -> bool:
