@@ -19,8 +19,10 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
 TIMEOUT_S = 300
-SUBSCRIPTIONS = '{"id": "dear", "expr": "price > 6"}\n{"id": "cheap", "expr": "price < 2"}\nprice = = 2\n'
-MATCHED = [(0, "cheap"), (1, "cheap"), (7, "dear"), (8, "dear"), (9, "dear")]
+SUBSCRIPTIONS = (
+    '{"id": "expensive", "expr": "price > 6"}\n{"id": "cheap", "expr": "price < 2"}\nprice = = 2\n'
+)
+MATCHED = [(0, "cheap"), (1, "cheap"), (7, "expensive"), (8, "expensive"), (9, "expensive")]
 URI = "viewfs://connect/mount"
 COMMANDS = [
     ["prepare", "subscriptions", "some.ndjson", "--output", "prepared", "--json"],
@@ -75,7 +77,7 @@ def test_remote_session_gives_the_same_results_as_a_local_one(
     assert reject["file"] == str(tmp_path / "events" / "b.parquet") and reject["seen"]
     assert grouped["owners"] == 1
     assert matched(tmp_path / "streamed" / "batch_id=0" / "outcome=match") == MATCHED
-    assert matched(tmp_path / "alerts" / "outcome=match") == [(0, "cheap"), (7, "dear")]
+    assert matched(tmp_path / "alerts" / "outcome=match") == [(0, "cheap"), (7, "expensive")]
 
 
 def test_a_failed_job_keeps_the_earlier_result_at_a_uri(connect_url: str, tmp_path: Path) -> None:
@@ -108,7 +110,7 @@ def test_command_runs_under_spark_submit(tmp_path: Path) -> None:
 
     write_inputs(tmp_path)
     write_folder(
-        tmp_path / "layout", [{"id": "dear", "expr": "price > 6"}, {"id": "cheap", "expr": "price < 2"}]
+        tmp_path / "layout", [{"id": "expensive", "expr": "price > 6"}, {"id": "cheap", "expr": "price < 2"}]
     )
     home = find_java_home(tmp_path / "java")
     environment = {**os.environ, "PYSPARK_PYTHON": sys.executable, "SPARK_LOCAL_IP": "127.0.0.1"}

@@ -14,7 +14,7 @@ from pubsub_cluster.pipeline import match
 
 spark = SparkSession.active()
 RULES = [
-    {"id": "dear", "owner": "ann", "expr": "Price > 25", "metadata": {"mail": True}},
+    {"id": "expensive", "owner": "ann", "expr": "Price > 25", "metadata": {"mail": True}},
     {"id": "noon", "expr": "placed = '2011-03-30 12:00' AND paid = price"},
     {"id": "padded", "expr": "country = 'UK' AND price = 0"},
     {"id": "typo", "expr": "price = '5'"},
@@ -71,7 +71,7 @@ def test_match_defines_a_materialized_view_and_a_streaming_table(spark, connect_
     assert sorted(map(tuple, alerts.select("event_id", "id", "owner", "metadata", "sum").collect())) == [
         (0, "padded", "default", None, 0),
         (1, "noon", "default", None, 10),
-        (3, "dear", "ann", '{"mail":true}', 30),
-        (4, "dear", "ann", '{"mail":true}', 40),
+        (3, "expensive", "ann", '{"mail":true}', 30),
+        (4, "expensive", "ann", '{"mail":true}', 40),
     ]
     assert sorted(map(tuple, spark.table("declared_stream").collect())) == [(3, [1]), (4, [1, 2])]

@@ -255,11 +255,10 @@ def build_on_driver(
     rules: Rules,
     root: Location,
     facts: dict[str, Any] | None = None,
-    strict: bool = True,
     is_delta: bool = False,
     is_stored: bool = False,
 ) -> tuple[LayoutGeneration, list[str]]:
-    """Like `build`, in this process and as one part; also return the warnings."""
+    """Like `build`, in this process and as one part; also return the warnings. No invalid rule fails it."""
     has_handles = any("handle" in row for row in rules.rows)
     rows = sorted(rules.rows, key=lambda row: row.get("id") or "")
     number, target = generations.begin(root)
@@ -271,15 +270,6 @@ def build_on_driver(
         )
         fragments = [*writer.add(pa.RecordBatch.from_pylist(rows, REFUSED_SCHEMA)), *writer.finish()]
         refused = fragments.pop() if fragments and fragments[-1].kind == REFUSED_DIR else None
-        if refused and strict:
-            first = pq.read_table(work / refused.file).slice(0, 1).to_pylist()[0]
-            place_text = f" in {first['file']}" if first["file"] else ""
-            raise CallerError(
-                f"{refused.rows:,} of {len(rows):,} {'recently changed ' * is_delta}rules cannot be used; "
-                "the first is "
-                f"{(first['id'] or first['expr'])!r:.200}{place_text}: {first['error'].rstrip('.')}",
-                refused=refused.codes,
-            )
         count, codes = (
             sum(one.rows for one in fragments),
             _keep_refused(folder, [refused._asdict()] if refused else []),

@@ -163,7 +163,7 @@ class LayerStore:
             for row in () if has_handles else rows:
                 del row["handle"]
             self.findings += build_on_driver(
-                Rules(rows, schema, limits), root, {LAYER_FACT: True}, False, is_delta, self.is_stored
+                Rules(rows, schema, limits), root, {LAYER_FACT: True}, is_delta, self.is_stored
             )[1]
         else:
             frame = marked_as_own(self._frame(layer))

@@ -58,7 +58,7 @@ def build_private(
 ) -> tuple[LayoutGeneration, list[str]]:
     """Do `build_on_driver` in a temporary folder that stays until the process ends."""
     root = private_folder()
-    made, findings = build_on_driver(rules, root, facts, strict=False, is_delta=is_delta)
+    made, findings = build_on_driver(rules, root, facts, is_delta)
     (root / HOLD_FILE).touch()
     # A generation with an origin is a private copy, which `select_parts` sends to the executors.
     return made._replace(origin=str(made.folder)), findings
