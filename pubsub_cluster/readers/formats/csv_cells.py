@@ -10,8 +10,9 @@ import enum
 import math
 import re
 import shlex
+from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from itertools import islice
 from typing import Any
 
@@ -113,6 +114,26 @@ class CellReader:
         self._examples = self._detect_marks(dialect.sample)
         # Semicolons suggest a locale in which 1.234 is over a thousand.
         self.is_point_plain = self._separator != ";" and "," not in self._examples
+
+    def events(self, rows: Sequence[tuple[int, list[str]]]) -> Iterator[tuple[int, dict[str, Any]]]:
+        """Convert numbered rows of cells to events."""
+        reaching = [cells for _, cells in rows]  # short rows are not padded: the header may be far wider
+        for column in self.columns:
+            if column.kind is Kind.UNKNOWN:
+                reaching = [cells for cells in reaching if len(cells) > column.idx]
+                self.infer(column, [cells[column.idx] for cells in reaching])
+        idxs = [column.idx for column in self.columns]
+        for line, cells in rows:
+            try:
+                event = {
+                    column.name: value
+                    for column in self.columns[: bisect_left(idxs, len(cells))]
+                    if (value := self.value(column, cells[column.idx], line)) is not None
+                }
+            except EventError as error:
+                self._source.bad(line, error)
+            else:
+                yield line, event
 
     def infer(self, column: Column, cells: Sequence[str]) -> None:
         """Choose the type of an undeclared column, if `cells` has values."""

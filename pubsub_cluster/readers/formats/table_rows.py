@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 import re
-from bisect import bisect_left
 from collections.abc import Iterator, Sequence
-from typing import Any, TypeAlias
+from typing import TypeAlias
 
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.language.record import ITEM_KEYS
 from pubsub_cluster.readers.blocks import Block
 from pubsub_cluster.readers.columns import check_columns, column_key, column_names
 from pubsub_cluster.readers.csv_dialect import CsvDialect
-from pubsub_cluster.readers.formats.csv_cells import CellReader, Kind
+from pubsub_cluster.readers.formats.csv_cells import CellReader
 from pubsub_cluster.readers.names import other_case_note
 from pubsub_cluster.readers.source import Source
 
@@ -103,25 +102,4 @@ class TableRows:
 
     def blocks(self, rows: NumberedRows) -> Iterator[Block]:
         """Convert rows that fit."""
-        reaching = [cells for _, cells in rows]  # short rows are not padded: the header may be far wider
-        for column in self.cells.columns:
-            if column.kind is Kind.UNKNOWN:
-                reaching = [cells for cells in reaching if len(cells) > column.idx]
-                self.cells.infer(column, [cells[column.idx] for cells in reaching])
-        return self._source.blocks(self._events(rows))
-
-    def _events(self, rows: NumberedRows) -> Iterator[tuple[int, dict[str, Any]]]:
-        columns, convert = self.cells.columns, self.cells.value
-        idxs, width = [column.idx for column in columns], len(self._dialect.columns)
-        for line, cells in rows:
-            present = columns if len(cells) >= width else columns[: bisect_left(idxs, len(cells))]
-            try:
-                event = {
-                    column.name: value
-                    for column in present
-                    if (value := convert(column, cells[column.idx], line)) is not None
-                }
-            except EventError as error:
-                self._source.bad(line, error)
-            else:
-                yield line, event
+        return self._source.blocks(self.cells.events(rows))
