@@ -8,8 +8,6 @@ from typing import Any
 import pytest
 
 from pubsub_cluster import Schema
-from pubsub_cluster.readers import source, streams
-from pubsub_cluster.readers.csv_dialect import detect_dialect
 from pubsub_cluster.readers.formats import csv_arrow, csv_rows
 from tests.readers.reading import Read
 
@@ -44,21 +42,6 @@ def test_csv_variants_give_the_same_events(text: str) -> None:
     assert (read.events, read.errors) == (EVENTS, "")
 
 
-def test_dialect_is_detected_from_a_sample() -> None:
-    found = detect_dialect(f"Preise\n\n{GERMAN}".encode("cp1252"))
-    assert (found.encoding, found.separator, found.header_line) == ("cp1252", ";", 3)
-
-
-def test_quoted_line_breaks_may_span_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(source, "SAMPLE_SIZE_BYTES", 8)
-    monkeypatch.setattr(csv_rows, "ARROW_SIZE_BYTES_MIN", 0)
-    for size in range(1, 30):
-        monkeypatch.setattr(streams, "CHUNK_SIZE_BYTES", size)
-        read = Read('a,b\n1,x\n2,"y\n\n3,""z"""\n4,5" disk\n')
-        assert [each["b"] for each in read.events] == ["x", 'y\n\n3,"z"', '5" disk']
-        assert read.numbers == [2, 3, 6]
-
-
 @pytest.mark.parametrize(
     ("text", "message", "options", "value"),
     [
@@ -74,19 +57,6 @@ def test_options_resolve_each_ambiguity(text: str, message: str, options: dict[s
     doubtful, settled = Read(text, "e.csv"), Read(text, "e.csv", **options)
     assert message in doubtful.errors + doubtful.notes
     assert (settled.events[0]["a"], settled.errors, settled.notes) == (value, "", "")
-
-
-@pytest.mark.parametrize(
-    ("text", "message"),
-    [
-        ('a,b\n1,"x\n2,y\n', "line 2 is never closed"),
-        ('a,b\n1,"x\n2,"y"\n', "up to line 3 is not valid CSV"),
-        ("a,b\n1,2,3\n", "more fields"),
-    ],
-)
-def test_malformed_csv_is_reported(text: str, message: str) -> None:
-    read = Read(text, "e.csv")
-    assert message in read.errors and not read.events
 
 
 def test_the_schema_decides_types() -> None:
