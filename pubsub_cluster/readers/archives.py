@@ -5,26 +5,33 @@ The standard library reads their headers without a limit, and takes some damage 
 
 from __future__ import annotations
 
+import contextlib
+import copy
 import io
 import math
 import re
 import struct
 import tarfile
 import zipfile
+import zlib
 from collections.abc import Iterator
 from functools import partial
+from itertools import chain, islice
 from typing import IO, Self
 
 from pubsub_cluster.base.errors import EventError
+from pubsub_cluster.readers.compression import ZSTD, decompressed
+from pubsub_cluster.readers.streams import Stream, read_chunks
 
 TAR_HEADER_BYTES_MAX = 1 << 20
 """All headers of one member: its long names, extended attributes and map of holes."""
 ZIP_DIRECTORY_BYTES_MAX = 64 << 20
 """Only for a zip file within a container: any other has to be as large as its directory."""
 CONTENT_TYPES = "[Content_Types].xml"
-CONTENT_TYPES_BYTES_MAX = 4 << 20
+CONTENT_TYPES_CHUNKS_MAX = 4
 
 _WORKBOOK_TYPE = re.compile(rb"(spreadsheetml|ms-excel)\.(sheet|template)(\.macroEnabled)?\.main\+xml")
+_UNBOUNDED_METHODS = {zipfile.ZIP_BZIP2: "bz2", zipfile.ZIP_LZMA: "lzma", 93: ZSTD}
 _ZIP_END = struct.Struct("<10xH4xL2x")  # the number of members, and where the directory starts
 
 
@@ -75,16 +82,48 @@ def open_zip(file: IO[bytes], is_packed: bool) -> zipfile.ZipFile:
     return archive
 
 
-def workbook_part(archive: zipfile.ZipFile) -> str | None:
-    """Return the name of the main part if the archive is an Excel workbook in XML."""
-    if "xl/workbook.xml" in archive.NameToInfo:
-        return "xl/workbook.xml"
-    if CONTENT_TYPES in archive.NameToInfo:
-        with archive.open(CONTENT_TYPES) as file:
-            for tag in file.read(CONTENT_TYPES_BYTES_MAX).split(b"<"):
-                if _WORKBOOK_TYPE.search(tag) and (name := re.search(rb"""PartName=["']/?([^"']+)""", tag)):
-                    return name[1].decode(errors="replace")
-    return None
+@contextlib.contextmanager
+def open_member(archive: zipfile.ZipFile, entry: zipfile.ZipInfo) -> Iterator[IO[bytes]]:
+    """Open a member of a zip file, so that a read unpacks little more than it returns.
+
+    `zipfile` does that only for deflate. Other members are opened as if they were stored, and unpacked here.
+    """
+    if entry.compress_type not in _UNBOUNDED_METHODS:
+        with archive.open(entry) as file:
+            yield file
+        return
+    stored = copy.copy(entry)
+    stored.compress_type, stored.file_size = zipfile.ZIP_STORED, entry.compress_size
+    del stored.CRC  # it is that of the content
+    with archive.open(stored) as file:
+        yield io.BufferedReader(Stream(_unpacked(file, entry)))
+
+
+def _unpacked(file: IO[bytes], entry: zipfile.ZipInfo) -> Iterator[bytes]:
+    header, left_bytes, checksum = b"", entry.file_size, 0
+    if entry.compress_type == zipfile.ZIP_LZMA:
+        # The header of a .lzma file has the same properties, a dictionary of 2**n bytes, and no known size.
+        given = file.read(9)
+        dictionary_bits = min((int.from_bytes(given[5:], "little") - 1).bit_length(), 31)
+        header = given[4:5] + struct.pack("<Lq", 1 << dictionary_bits, -1)
+    pieces = decompressed(
+        chain([header], read_chunks(file)), _UNBOUNDED_METHODS[entry.compress_type], lambda: None
+    )
+    while left_bytes and (piece := next(pieces, b"")[:left_bytes]):
+        left_bytes, checksum = left_bytes - len(piece), zlib.crc32(piece, checksum)
+        yield piece
+    if checksum != entry.CRC:
+        raise zipfile.BadZipFile(f"Bad CRC-32 for file {entry.filename!r}")
+
+
+def is_workbook(archive: zipfile.ZipFile) -> bool:
+    """Return whether the archive is an Excel workbook in XML."""
+    if "xl/workbook.xml" in archive.NameToInfo or CONTENT_TYPES not in archive.NameToInfo:
+        return "xl/workbook.xml" in archive.NameToInfo
+    with open_member(archive, archive.getinfo(CONTENT_TYPES)) as file:
+        return (
+            _WORKBOOK_TYPE.search(b"".join(islice(read_chunks(file), CONTENT_TYPES_CHUNKS_MAX))) is not None
+        )
 
 
 class _CheckedHeader(tarfile.TarInfo):

@@ -23,12 +23,10 @@ MEMBERS_MAX = 100_000
 EMPTY_MEMBERS_MAX = 1_000
 OVERHEAD_BYTES_MAX = 2 << 20
 """By how much the compressed data of one message may exceed its content, as with empty blocks."""
-COMPRESSIONS = {
-    "gzip": rb"\x1f\x8b",
-    "compression.zstd" if sys.version_info >= (3, 14) else "backports.zstd": (
-        rb"\x28\xb5\x2f\xfd|[\x50-\x5f]\x2a\x4d\x18"
-    ),
-}
+LZMA_MEMORY_BYTES_MAX = 260 << 20
+"""The data chooses the size of its dictionary; that of `xz -9` has 64 MiB."""
+ZSTD = "compression.zstd" if sys.version_info >= (3, 14) else "backports.zstd"
+COMPRESSIONS = {"gzip": rb"\x1f\x8b", ZSTD: rb"\x28\xb5\x2f\xfd|[\x50-\x5f]\x2a\x4d\x18"}
 """The first bytes of the data that each module opens."""
 _PIECE_BYTES = 256 << 10
 _SLICE_BYTES = 16 << 10  # small, because the rest of a slice is copied at the end of each member
@@ -61,7 +59,7 @@ def _decompressor_factory(module: str) -> Callable[[], Any]:
     if module == "gzip":  # the gzip module would parse headers and padding in Python, byte by byte
         return partial(zlib.decompressobj, zlib.MAX_WBITS | 16)
     factory: Callable[[], Any] = getattr(importlib.import_module(module), _DECOMPRESSORS[_short(module)])
-    return factory
+    return partial(factory, memlimit=LZMA_MEMORY_BYTES_MAX) if module == "lzma" else factory
 
 
 def _slices(chunks: Iterable[bytes]) -> Iterator[bytes]:

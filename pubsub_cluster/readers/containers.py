@@ -11,11 +11,12 @@ import tarfile
 import zipfile
 import zlib
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from pathlib import Path, PurePosixPath
 from typing import IO, Any, NamedTuple, TypeAlias
 
 from pubsub_cluster.base.errors import CallerError, EventError, PubSubError
-from pubsub_cluster.readers.archives import CONTENT_TYPES, open_zip, tar_entries, workbook_part
+from pubsub_cluster.readers.archives import CONTENT_TYPES, is_workbook, open_member, open_zip, tar_entries
 from pubsub_cluster.readers.compression import COMPRESSIONS, decompressed
 from pubsub_cluster.readers.framing import is_registry_json, without_registry_prefixes
 from pubsub_cluster.readers.streams import Stream, is_pipe, read_chunks, unreadable
@@ -182,7 +183,7 @@ class Unpacker:
             yield from self._unpack(inner, Stream(self._limited(content)), depth + 1)
         elif head.startswith((b"PK\x03\x04", b"PK\x05\x06")):
             with stream.random_access() as file, open_zip(file, is_packed=depth > 0) as archive:
-                if workbook_part(archive):
+                if is_workbook(archive):
                     file.seek(0)
                     yield place, Stream(read_chunks(file), file)
                     return
@@ -191,7 +192,7 @@ class Unpacker:
                         raise UnsupportedFormatError(what)
                 listed = archive.infolist()
                 members = ((each.filename, each) for each in listed if each.file_size or not each.is_dir())
-                yield from self._members(place, members, archive.open, depth)
+                yield from self._members(place, members, partial(open_member, archive), depth)
         elif head[257:263] in (b"ustar\0", b"ustar ") and b"\0" in head[:257]:
             entries = tar_entries(io.BufferedReader(stream))
             files = ((entry.name, (tar, entry)) for tar, entry in entries if not entry.isdir())
@@ -205,7 +206,7 @@ class Unpacker:
         self,
         archive: Place,
         members: Iterable[tuple[str, Any]],
-        open_member: Callable[[Any], Any],
+        open_one: Callable[[Any], Any],
         depth: int,
     ) -> Iterator[tuple[Place, Stream]]:
         for name, member in members:
@@ -215,7 +216,7 @@ class Unpacker:
             outer = "" if archive.is_named else f"{archive.folder}{archive.name}/"
             folder = outer + "".join(f"{part}/" for part in path.parts[:-1] if part != "/")
             place = Place(f"{archive.path}/{path}", path.name, False, folder)
-            with reporting(place, self._on_failure), open_member(member) as file:
+            with reporting(place, self._on_failure), open_one(member) as file:
                 yield from self._unpack(place, Stream(self._limited(file)), depth + 1)
             if self._is_stopped:
                 return

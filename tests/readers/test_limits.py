@@ -8,6 +8,7 @@ import io
 import random
 import tarfile
 import tracemalloc
+import zipfile
 from collections.abc import Callable
 from typing import Any
 
@@ -15,9 +16,11 @@ import pyarrow as pa
 import pytest
 from pyarrow import feather, parquet
 
-from pubsub_cluster import Engine, read_batches
+from pubsub_cluster import Engine, read_batches, read_subscriptions
+from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.readers import Reader, archives, columns, streams
 from pubsub_cluster.readers.formats import csv_rows
+from pubsub_cluster.readers.rules import yaml_text
 from tests.readers.reading import Read, tarred, zipped
 
 pytestmark = pytest.mark.long
@@ -156,3 +159,41 @@ def test_the_directory_of_a_packed_zip_file_is_limited(monkeypatch: pytest.Monke
     assert len(Read(many).events) == 100
     assert "the directory of the zip file is too large" in Read(gzip.compress(many)).errors
     assert len(Read(gzip.compress(zipped({"a": EVENT * 1_000}))).events) == 1_000
+
+
+def packed(method: int, data: bytes) -> io.BytesIO:
+    with zipfile.ZipFile(file := io.BytesIO(), "w", method) as archive:
+        archive.writestr("a.ndjson", data)
+    return file
+
+
+@pytest.mark.parametrize("method", [zipfile.ZIP_BZIP2, zipfile.ZIP_LZMA])
+def test_a_zip_member_is_unpacked_in_pieces(method: int) -> None:
+    file = packed(method, (EVENT + b" " * 1_000) * 16_000)
+    file.seek(0)
+    dictionary_bytes = (8 << 20) * (method == zipfile.ZIP_LZMA)
+    assert peak_bytes(lambda: next(iter(Reader(file).blocks()))) < (12 << 20) + dictionary_bytes
+
+
+@pytest.mark.parametrize("method", [zipfile.ZIP_BZIP2, zipfile.ZIP_LZMA])
+def test_a_zip_member_is_compared_with_its_checksum(method: int) -> None:
+    data = bytearray(packed(method, EVENT * 3).getvalue())
+    read = Read(bytes(data))
+    assert (read.events, read.errors) == ([{"x": 1}] * 3, "")
+    data[data.rindex(b"PK\x01\x02") + 16] ^= 1
+    assert "Bad CRC-32" in Read(bytes(data)).errors
+
+
+def test_an_lzma_dictionary_may_have_any_size_up_to_a_limit() -> None:
+    data = packed(zipfile.ZIP_LZMA, EVENT).getvalue()
+    for size_mib, events in (5, [{"x": 1}]), (1_024, []):
+        read = Read(data.replace(b"]\0\0\x80\0", b"]" + (size_mib << 20).to_bytes(4, "little")))
+        assert read.events == events and ("limit" in read.errors) == (not events)
+
+
+def test_a_long_yaml_value_is_refused_before_its_end(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(yaml_text, "RECORD_SIZE_MAX", 50_000)
+    file = io.BytesIO(b"- expr: a = 1\n" * 5_000 + b'- expr: "' + b"x" * 100_000)
+    file.name = "rules.yaml"
+    with pytest.raises(EventError, match="line 5001: the next YAML value is too long"):
+        list(read_subscriptions(file))

@@ -8,7 +8,6 @@ Errors quote no value, alias or tag, because it may be a webhook's header value.
 
 from __future__ import annotations
 
-import io
 import math
 import re
 from collections.abc import Callable, Iterator
@@ -44,7 +43,7 @@ def yaml_records(stream: Stream, on_note: Callable[[str], None]) -> Iterator[tup
     """
     loader = getattr(yaml, "CBaseLoader", yaml.BaseLoader)
     try:
-        yield from _Builder(yaml.parse(io.BufferedReader(stream), loader), on_note).records()
+        yield from _Builder(_Input(stream).events(loader), on_note).records()
     except yaml.MarkedYAMLError as error:
         line = f" at line {error.problem_mark.line + 1}" if error.problem_mark else ""
         problem = re.sub(r" '!.+'", "", str(error.problem))
@@ -54,6 +53,26 @@ def yaml_records(stream: Stream, on_note: Callable[[str], None]) -> Iterator[tup
         ) from None
     except yaml.YAMLError as error:
         raise EventError(f"the file is not valid YAML: {str(error).splitlines()[0]}") from None
+
+
+class _Input:
+    """Limits what the parser reads for one event, because it holds a whole value before it returns any."""
+
+    def __init__(self, stream: Stream) -> None:
+        self._stream, self._read_bytes, self._line = stream, 0, 0
+
+    def events(self, loader: Any) -> Iterator[Any]:
+        for event in yaml.parse(self, loader):
+            self._read_bytes, self._line = 0, event.end_mark.line
+            yield event
+
+    def read(self, size: int) -> bytes:
+        data = self._stream.read(size) or b""
+        self._read_bytes += len(data)
+        if self._read_bytes > RECORD_SIZE_MAX:
+            condition = f"line {self._line + 1}: the next YAML value is too long, in bytes"
+            raise EventError(condition, limit=RECORD_SIZE_MAX, remedy="Shorten it. The rest was not read.")
+        return data
 
 
 class _Builder:
@@ -144,7 +163,7 @@ class _Builder:
     def _grow(self, event: Any, size: int) -> None:
         self._size += size
         if self._size > min(self._size_max, RECORD_SIZE_MAX + ALIAS_EXPANSION_MAX * event.end_mark.index):
-            condition = "the YAML is too large once its aliases are expanded, in characters"
+            condition = "the YAML record is too large, in characters, counting what its aliases stand for"
             raise _error(event, condition, limit=RECORD_SIZE_MAX, remedy="Split it, or use fewer aliases.")
 
 
