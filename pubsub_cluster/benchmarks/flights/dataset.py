@@ -10,7 +10,7 @@ strings.
 
 from __future__ import annotations
 
-import zipfile
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypeAlias
@@ -18,7 +18,6 @@ from typing import Any, TypeAlias
 import numpy as np
 from numpy.typing import NDArray
 
-from pubsub_cluster.benchmarks.flights.delimited import Coded, as_numbers, read_coded
 from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
 from pubsub_cluster.pipeline.prepare.flight_tables import FLIGHT_INTEGERS, FLIGHT_TEXTS, JOINS, data_folder
 
@@ -43,6 +42,11 @@ class TextColumn:
         pool = np.array([*self.texts, None], dtype=object)
         found: NDArray[np.object_] = pool[self.codes[idx]]
         return found
+
+    def numbers(self, kind: type) -> Numbers:
+        """Return the texts as int64 or float64, masked where they are missing."""
+        distinct = np.array([*map(kind, self.texts), 0], dtype=np.int64 if kind is int else np.float64)
+        return np.ma.MaskedArray(distinct[self.codes], mask=self.codes < 0)
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,9 +113,11 @@ def read_flights(folder: Path | None = None) -> Flights:
         by default inside the installed package.
     """
     folder = data_folder() if folder is None else folder
-    coded = read_coded(_flights_file(folder), (*FLIGHT_INTEGERS, *FLIGHT_TEXTS, "time_hour"))
-    numbers: dict[str, Numbers] = {name: as_numbers(coded[name], int) for name in FLIGHT_INTEGERS}
-    texts = {name: TextColumn(*coded[name]) for name in FLIGHT_TEXTS}
+    archive = folder / "flights.csv.zip"
+    path = archive if archive.is_file() else folder / "flights.csv"
+    coded = _read_columns(path, (*FLIGHT_INTEGERS, *FLIGHT_TEXTS, "time_hour"))
+    numbers: dict[str, Numbers] = {name: coded[name].numbers(int) for name in FLIGHT_INTEGERS}
+    texts = {name: coded[name] for name in FLIGHT_TEXTS}
     for prefix, name, keys, kinds in JOINS:
         table = _table(folder, name, tuple(keys.values()), tuple(kinds))
         _join(numbers, texts, prefix, table, kinds, tuple(coded[column] for column in keys))
@@ -151,20 +157,24 @@ def flights_of_events(folder: Path) -> Flights:
 class _Table:
     """A small table: coded columns and the first row of every key."""
 
-    columns: dict[str, Coded]
+    columns: dict[str, TextColumn]
     row_of_key: dict[tuple[str, ...], int]
 
 
-def _flights_file(folder: Path) -> bytes:
-    archive = folder / "flights.csv.zip"
-    if not archive.is_file():
-        return (folder / "flights.csv").read_bytes()
-    with zipfile.ZipFile(archive) as files:
-        return files.read("flights.csv")
+def _read_columns(path: Path, names: Sequence[str]) -> dict[str, TextColumn]:
+    import pandas as pd
+
+    frame = pd.read_csv(
+        path, usecols=names, dtype="category", keep_default_na=False, na_values=["", "NA"], low_memory=False
+    )
+    coded = {name: frame[name].cat for name in names}
+    return {
+        name: TextColumn(list(one.categories), one.codes.to_numpy(np.int32)) for name, one in coded.items()
+    }
 
 
 def _table(folder: Path, name: str, key: tuple[str, ...], wanted: tuple[str, ...]) -> _Table:
-    columns = read_coded((folder / f"{name}.csv").read_bytes(), (*key, *wanted))
+    columns = _read_columns(folder / f"{name}.csv", (*key, *wanted))
     row_of_key: dict[tuple[str, ...], int] = {}
     key_columns = [columns[part] for part in key]
     for row_idx, codes in enumerate(zip(*(part.codes.tolist() for part in key_columns), strict=True)):
@@ -179,7 +189,7 @@ def _join(
     prefix: str,
     table: _Table,
     kinds: dict[str, type],
-    key: tuple[Coded, ...],
+    key: tuple[TextColumn, ...],
 ) -> None:
     """Add the columns `kinds` of `table`, named `prefix` + column, by the flights' `key`."""
     rows = _matching_rows(table, key)
@@ -189,10 +199,10 @@ def _join(
         if kind is str:
             texts[prefix + name] = TextColumn(column.texts, codes)
         else:
-            numbers[prefix + name] = as_numbers(Coded(column.texts, codes), kind)
+            numbers[prefix + name] = TextColumn(column.texts, codes).numbers(kind)
 
 
-def _matching_rows(table: _Table, key: tuple[Coded, ...]) -> NDArray[np.int64]:
+def _matching_rows(table: _Table, key: tuple[TextColumn, ...]) -> NDArray[np.int64]:
     """Return for every flight its row of `table`, -1 without one; looks up each distinct key once."""
     combined = np.zeros(len(key[0].codes), dtype=np.int64)
     for part in key:

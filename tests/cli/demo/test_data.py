@@ -7,13 +7,10 @@ from pathlib import Path
 
 import numpy as np
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.base.extras import install_advice
 from pubsub_cluster.benchmarks.flights.dataset import Flights, read_flights
-from pubsub_cluster.benchmarks.flights.delimited import as_numbers, read_coded
 from pubsub_cluster.pipeline.prepare import flight_tables
 from pubsub_cluster.pipeline.prepare.flight_tables import data_folder, flights_schema
 
@@ -106,43 +103,6 @@ def test_missing_package_names_the_remedy(monkeypatch: pytest.MonkeyPatch) -> No
         data_folder()
     assert "no_such_package_here" in caught.value.condition
     assert caught.value.remedy == install_advice("demo")
-
-
-fields = st.text(alphabet="ab1 é,", max_size=12)
-
-
-@given(st.lists(st.tuples(fields, fields), max_size=20), st.booleans(), st.booleans())
-def test_reading_agrees_with_the_csv_module(
-    rows: list[tuple[str, str]], carriage_returns: bool, last_newline: bool
-) -> None:
-    import csv
-    import io
-
-    plain = [tuple(field.replace(",", "") for field in row) for row in rows]
-    for written in (plain, rows):
-        stream = io.StringIO()
-        end = "\r\n" if carriage_returns else "\n"
-        writer = csv.writer(stream, lineterminator=end)
-        writer.writerows([("x", "y"), *written])
-        text = stream.getvalue()
-        data = (text if last_newline else text.removesuffix(end)).encode()
-        columns = read_coded(data, ["y", "x"])
-        for name, place in (("x", 0), ("y", 1)):
-            found = [None if code < 0 else columns[name].texts[code] for code in columns[name].codes]
-            assert found == [row[place] or None for row in written]
-
-
-def test_rows_with_the_wrong_field_count_are_refused() -> None:
-    for data in (b"x,y\n1,2\n3\n4,5\n", b"x,y\n1,2,3\n4\n", b"x,y\n1,2\n3,4,5,6\n"):
-        with pytest.raises(CallerError, match="number of fields"):
-            read_coded(data, ["x"])
-    with pytest.raises(CallerError, match="lacks a column"):
-        read_coded(b"x,y\n1,2\n", ["z"])
-
-
-def test_numbers_are_masked_where_missing() -> None:
-    column = as_numbers(read_coded(b"x,y\n1,1.5\nNA,\n-3,2\n", ["x"])["x"], int)
-    assert column.tolist() == [1, None, -3]
 
 
 @pytest.mark.long
