@@ -157,3 +157,13 @@ def test_only_damaged_files_are_skipped() -> None:
     cause = "java.net.SocketTimeoutException: Read timed out"
     with pytest.raises(RuntimeError, match="timed out"):
         skipping_bad_files(listing, run)
+
+
+def test_an_interval_that_a_rule_names_is_left_to_spark(tmp_path: Path) -> None:
+    duckdb, path = pytest.importorskip("duckdb"), tmp_path / "events.parquet"
+    duckdb.execute(f"COPY (SELECT 1 AS event_id, 2 AS n, INTERVAL 1 DAY AS age) TO '{path}'")
+    listing = listing_of([str(path)], "parquet", str(tmp_path))
+    for name in "n", "age":
+        generation = write_folder(tmp_path / name, [{"id": "a", "expr": f"{name} = 2"}])
+        footers = read_footers(listing, needs_of(generation, "event_id"))
+        assert (footers == f"{path} has a column of type INTERVAL") == (name == "age")

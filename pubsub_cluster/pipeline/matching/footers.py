@@ -28,7 +28,7 @@ from pubsub_cluster.pipeline.matching.slices import (
     pack_tasks,
     raise_unless_damage,
 )
-from pubsub_cluster.readers.formats.tables import int96_types
+from pubsub_cluster.readers.formats.tables import encoded_parquet_columns, int96_types
 from pubsub_cluster.readers.partitions import partition_types, partition_value
 
 _SPARK_KEY = b"org.apache.spark."
@@ -113,6 +113,9 @@ def _needs_spark(file: pq.ParquetFile, metadata: dict[bytes, bytes], needs: Need
         return "a CHAR column or a collation"
     # Without the kind, because Spark's settings can make text of a binary column.
     kept = [field for field in file.schema_arrow if needs.keeps(_described(field)._replace(kind=""))]
+    for name, stored in encoded_parquet_columns(file):  # Spark decodes it, or refuses it by name
+        if any(field.name == name for field in kept):
+            return f"a column of type {stored}"
     leaves = [kind for field in kept for _, kind in _leaves(field.name, field.type)]
     is_legacy = any(key.startswith(_SPARK_KEY + b"legacy") for key in metadata)
     is_legacy |= metadata.get(_SPARK_KEY + b"version", b"").startswith(b"2.")

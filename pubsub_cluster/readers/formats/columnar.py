@@ -35,13 +35,14 @@ def read_parquet(source: Source) -> Iterator[Block]:
     with _arrow("Parquet") as arrow, source.stream.random_access() as file:
         from pyarrow import parquet
 
-        from pubsub_cluster.readers.formats.tables import int96_types
+        from pubsub_cluster.readers.formats.tables import encoded_parquet_columns, int96_types
 
         # In nanoseconds, the default, Spark's INT96 timestamps overflow after the year 2262.
         opened = parquet.ParquetFile(
             file, buffer_size=CHUNK_SIZE_BYTES // 16, pre_buffer=False, coerce_int96_timestamp_unit="us"
         )
         check_columns(opened.schema.names)
+        _refuse_encoded(encoded_parquet_columns(opened))
         groups = map(opened.metadata.row_group, range(opened.num_row_groups))
         row_bytes = max(
             (each.total_byte_size // each.num_rows for each in groups if each.num_rows), default=0
@@ -83,16 +84,24 @@ def _arrow(format_name: str) -> Iterator[Any]:
         raise unreadable(error) from None
 
 
+def _refuse_encoded(columns: Iterable[tuple[str, str]]) -> None:
+    for name, kind in columns:
+        remedy = "Write the file again without it, or with the column cast to text, a number or a struct."
+        raise EventError(f"column {name!r} has the type {kind}, which cannot be decoded", remedy=remedy)
+
+
 def _rows_per_table(row_bytes: int) -> int:
     return min(TABLE_ROWS_MAX, TABLE_SIZE_BYTES // (row_bytes + 1) + 1)
 
 
 def _blocks(source: Source, batches: Iterable[Any]) -> Iterator[Block]:
-    from pubsub_cluster.readers.formats.tables import event_table, is_flat, table_lines
+    from pubsub_cluster.readers.formats.tables import encoded_arrow_columns, event_table, is_flat, table_lines
 
     number = 1
     for batch in filter(len, batches):
         check_columns(names := batch.schema.names)
+        if number == 1:
+            _refuse_encoded(encoded_arrow_columns(batch.schema))
         step = min(_rows_per_table(batch.get_total_buffer_size() // len(batch)), table_rows_max(names))
         for first in range(0, len(batch), step):
             table = event_table(batch.slice(first, step), source.path, source.options.schema)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import math
 import posixpath
+import re
+from collections.abc import Iterator
 from typing import Any
 
 import pyarrow as pa
@@ -16,6 +18,7 @@ from pubsub_cluster.readers.partitions import partition_of, partition_types, par
 from pubsub_cluster.readers.source import encode_record
 
 _BEYOND_FLOATS = 10**309
+_ENCODED_EXTENSION = re.compile(r"pandas\.period|(arrow\.)?parquet\.variant|geoarrow\.wkb")
 _FLAT = (
     pa.types.is_integer,
     pa.types.is_floating,
@@ -38,6 +41,32 @@ def event_table(batch: Any, path: str, schema: Schema | None = None) -> Any:
         if name not in columns and (text := partition.values[name]) is not None:
             columns[name] = pa.repeat(partition_value(text, kind), len(batch))
     return pa.table(columns)
+
+
+def encoded_parquet_columns(file: Any) -> Iterator[tuple[str, str]]:
+    """Yield the name and type of each column for which pyarrow returns bytes in place of a value."""
+    for column in file.schema:
+        for kind in column.converted_type, str(column.logical_type).partition("(")[0].upper():
+            if kind in ("INTERVAL", "BSON", "GEOMETRY", "GEOGRAPHY"):
+                yield column.path.partition(".")[0], kind
+    if "metadata" in file.schema.names:  # a part of every VARIANT; only the text shows the type of a group
+        for name in re.findall(r"group field_id=\S+ (.*) \(Variant\(\d+\)\) \{", str(file.schema)):
+            yield name, "VARIANT"
+
+
+def encoded_arrow_columns(fields: Any) -> Iterator[tuple[str, str]]:
+    """Yield the same for the fields of an Arrow schema."""
+    for field in fields:
+        kind, stored = field.type, (field.metadata or {}).get(b"ARROW:extension:name", b"")
+        if _ENCODED_EXTENSION.fullmatch(
+            name := getattr(kind, "extension_name", stored.decode(errors="replace"))
+        ):
+            yield field.name, name
+        elif pa.types.is_interval(kind):
+            yield field.name, "INTERVAL"
+        elif kind.num_fields:
+            inner = encoded_arrow_columns(map(kind.field, range(kind.num_fields)))
+            yield from ((field.name, name) for _, name in inner)
 
 
 def int96_types(file: Any) -> dict[str, pa.DataType]:
