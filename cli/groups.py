@@ -9,6 +9,8 @@ from typing import Any
 
 import click
 
+from pubsub_cluster.cli.windows_paths import with_expanded_paths
+
 SIMILARITY_MIN = 0.7
 """Accepts a typing error, but not `logs` for `login` or `version` for `verify`."""
 
@@ -45,7 +47,8 @@ class CommandGroup(click.Group):
         is_word = bool(args) and not args[0].startswith("-")
         if is_word and not ctx.resilient_parsing and args[0] not in self.list_commands(ctx):
             ctx.fail(f"No such command {args[0]!r}. {self.hint(ctx, args[0], args[1:])}")
-        return super().resolve_command(ctx, args)
+        name, command, rest = super().resolve_command(ctx, args)
+        return name, command and with_expanded_paths(command), rest
 
     def hint(self, ctx: click.Context, word: str, rest: list[str]) -> str:
         """Return what to try instead of the unknown command `word`, which `rest` follows."""

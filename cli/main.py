@@ -178,7 +178,7 @@ def run() -> int:
     """Run the command line of this process and return the exit code."""
     write_utf8()
     try:
-        code = cli.main(prog_name="pubsub-cluster", standalone_mode=False)
+        code = cli.main(prog_name="pubsub-cluster", standalone_mode=False, windows_expand_args=False)
     except click.Abort:
         note("Stopped.")
         return EXIT_INTERRUPTED
