@@ -12,7 +12,14 @@ import orjson
 from pubsub_cluster.base.errors import CallerError, EventError, LimitError
 from pubsub_cluster.protocol.batch.dense import DenseColumns, coalesced_columns, dense_columns
 from pubsub_cluster.protocol.batch.inputs import payload_of as payload_of
-from pubsub_cluster.protocol.batch.payload import single_document, trimmed_to
+from pubsub_cluster.protocol.batch.payload import (
+    SPLIT_REMEDY,
+    Payload,
+    check_event_count,
+    payload_from_json,
+    single_document,
+    trimmed_to,
+)
 from pubsub_cluster.protocol.messages import PACKED_SIZE_BYTES_MAX, Answer, Buffer, packed
 
 Batch: TypeAlias = Any
@@ -20,8 +27,8 @@ Batch: TypeAlias = Any
 
 PACKED_ROWS_SIZE_BYTES_MAX = 16 << 10
 """Above this, copying two buffers into one frame costs more than the second frame."""
+_BLOCK_BYTES = 1 << 18
 _two_offsets = struct.Struct("<2q").pack
-_SPLIT = "Split the batch. `publish` does that itself for a frame or an iterator."
 _ANSWERS = {answer.value: answer for answer in Answer}
 
 
@@ -91,7 +98,7 @@ def publication_of(
         if dense is not None:
             _check_size(dense.event_count, events_max, len(dense.block), size_bytes_max)
             return _of_dense(dense, header, answer, with_ids)
-    payload = trimmed_to(payload_of(batch), size_bytes_max)
+    payload = trimmed_to(bounded_payload(batch, size_bytes_max, events_max), size_bytes_max)
     header["batch"] = payload.header
     size_bytes = payload.size_bytes
     _check_size(payload.header["event_count"], events_max, size_bytes, size_bytes_max)
@@ -104,6 +111,26 @@ def publication_of(
     return Publication(
         header, buffers, answer, with_ids, dict(payload.refused), payload.header["event_count"]
     )
+
+
+def bounded_payload(batch: Batch, size_bytes_max: int, events_max: int) -> Payload:
+    """Return the payload of a batch; raise `LimitError` first if it plainly exceeds a limit.
+
+    Splitting or encoding a batch takes many times its size. The caller still has to check the result.
+    """
+    if isinstance(batch, (list, tuple)):
+        check_event_count(len(batch), events_max)
+    if not isinstance(batch, (bytes, str, bytearray, memoryview)):
+        return payload_of(batch)
+    if len(batch) > size_bytes_max:
+        kept_bytes = 0  # it may fit without what stands between its events
+        for start in range(0, len(batch), _BLOCK_BYTES):
+            block = batch[start : start + _BLOCK_BYTES]
+            data = block.encode(errors="replace") if isinstance(block, str) else bytes(block)
+            kept_bytes += len(data.translate(None, b", \t\n\r\v\f"))
+            if kept_bytes > size_bytes_max:
+                _check_size(0, events_max, len(batch), size_bytes_max)
+    return payload_from_json(batch, events_max)
 
 
 def coalesced_publication(
@@ -138,19 +165,12 @@ def answer_of(name: str) -> Answer:
 
 
 def _check_size(event_count: int, events_max: int, size_bytes: int, size_bytes_max: int) -> None:
-    if event_count > events_max:
-        raise LimitError(
-            "too many events in one batch",
-            seen=event_count,
-            limit=events_max,
-            remedy=_SPLIT,
-            limit_name="events_per_batch_max",
-        )
+    check_event_count(event_count, events_max)
     if size_bytes > size_bytes_max:
         raise LimitError(
             "the batch has too many bytes",
             seen=size_bytes,
             limit=size_bytes_max,
-            remedy=_SPLIT,
+            remedy=SPLIT_REMEDY,
             limit_name="batch_size_bytes_max",
         )

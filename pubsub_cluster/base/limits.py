@@ -26,6 +26,7 @@ When RE2's state cache misses, each costs about 15 ns per input character.
 
 _COLUMNS_DEFAULT = 4_096
 _LIFTED = 1 << 40
+_EXPRESSION_STRINGS, _EXPRESSION_BYTES_PER_NODE = 8, 400
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,6 +109,22 @@ def check_limit(limit_name: str, seen: int, limit: int, what: str, remedy: str) 
     """Raise `LimitError` if `seen` exceeds `limit`. `what` is a plural noun phrase for the message."""
     if seen > limit:
         raise LimitError(f"too many {what}", seen=seen, limit=limit, remedy=remedy, limit_name=limit_name)
+
+
+def check_expression_size(size_bytes: int, limits: Limits) -> None:
+    """Raise `LimitError` for a new expression that is too large to be parsed: 8 MiB by default.
+
+    The bound follows the settings that admit larger rules, and is never below what a cluster takes.
+    """
+    if size_bytes <= limits.batch_size_bytes_max:
+        return
+    size_bytes_max = max(
+        limits.batch_size_bytes_max,
+        _EXPRESSION_STRINGS * limits.string_size_bytes_max,
+        _EXPRESSION_BYTES_PER_NODE * limits.nodes_per_subscription_max,
+    )
+    remedy = "Split it into several subscriptions, or raise nodes_per_subscription_max."
+    check_limit("expression_size_bytes_max", size_bytes, size_bytes_max, "bytes in one expression", remedy)
 
 
 def check_depth(depth: int, limits: Limits) -> None:

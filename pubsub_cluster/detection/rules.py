@@ -321,9 +321,9 @@ def _subscription_book(
             where = f"{block.path}:{number}"
         try:
             expression = item["expr"]
+            record, findings = _record(item, limits)
             tree = expression_from_any(expression, limits, schema)
             rule_id = str(item.get("id") or where)
-            record, findings = _record(item, limits)
             findings += conditions.check(record.clear_when, compiler.form_of)
             window = record.valid_from, record.valid_until
             if rule_id in known:

@@ -16,7 +16,7 @@ from pubsub_cluster.api.changes import (
     encode_items,
     expression_json,
 )
-from pubsub_cluster.api.encoding import payload_of
+from pubsub_cluster.api.encoding import bounded_payload
 from pubsub_cluster.api.matches import Matches
 from pubsub_cluster.api.reporting import report_refused
 from pubsub_cluster.api.splitting import is_splittable, joined_matches, split_batch
@@ -98,7 +98,7 @@ def batch_payload(batch: Any, limits: Limits) -> Payload:
             )
             if payload.size_bytes <= limits.batch_size_bytes_max:  # it may fit without the line ends
                 return payload
-    return payload_of(batch)
+    return bounded_payload(batch, limits.batch_size_bytes_max, limits.events_per_batch_max)
 
 
 def written_form(expression: Any, dialect: str | None = None) -> str | msgspec.Raw:

@@ -60,13 +60,12 @@ def non_finite_remedy(document: bytes | memoryview, error: Exception) -> str | N
     )
 
 
-def split_json_array(document: bytes) -> list[bytes]:
+def split_json_array(document: bytes) -> list[msgspec.Raw]:
     """Return the elements of a JSON array without decoding them."""
     try:
-        elements = msgspec.json.decode(document, type=list[msgspec.Raw])
+        return msgspec.json.decode(document, type=list[msgspec.Raw])
     except msgspec.DecodeError:
-        elements = msgspec.json.decode(repair_json(document), type=list[msgspec.Raw])
-    return list(map(bytes, elements))
+        return msgspec.json.decode(repair_json(document), type=list[msgspec.Raw])
 
 
 def packable(value: Any) -> Any:

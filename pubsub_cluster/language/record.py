@@ -8,7 +8,7 @@ becomes a `SubscriptionRecord` in two steps:
 2. `record_of` validates the result against the limits. The registry calls it, and so does each command and
    Spark job that works without one.
 
-The expression and ``clear_when`` are validated when they are compiled; see `language.subscription`.
+Of the expression and ``clear_when``, only the size is checked here; `language.subscription` compiles them.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ import orjson
 
 from pubsub_cluster.base.buffers import trimmed
 from pubsub_cluster.base.errors import CallerError, ExpressionError, WindowError
-from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN, Limits, check_limit
+from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN, Limits, check_expression_size, check_limit
 from pubsub_cluster.base.tenants import DEFAULT_TENANT, MARK, qualified
 from pubsub_cluster.language.dialects import EXPRESSION_KEYS, wrap_expressions
 from pubsub_cluster.language.names import check_name
@@ -184,6 +184,8 @@ def record_of(item: Any, limits: Limits) -> SubscriptionRecord:
     body = item
     if type(item) is not dict or not WIRE_KEYS.issuperset(item):
         body = members_of(without_reported(item) if isinstance(item, dict) else item)
+    if "expr" in body:
+        check_expression_size(_size_of(body["expr"]), limits)
     record = SubscriptionRecord()
     if "owner" in body:
         record.owner = check_name(body["owner"], what="owner", limits=limits)
@@ -199,7 +201,17 @@ def record_of(item: Any, limits: Limits) -> SubscriptionRecord:
         record.enabled = enabled
     if "clear_when" in body and (condition := body["clear_when"]) is not None:
         record.clear_when = _encoded_condition(condition)
+        check_expression_size(len(record.clear_when), limits)
     return record
+
+
+def _size_of(expression: Any) -> int:
+    if isinstance(expression, (str, msgspec.Raw)):
+        return len(expression)
+    try:
+        return len(msgspec.json.encode(expression))
+    except (TypeError, ValueError, RecursionError):  # compiling it gives the reason
+        return 0
 
 
 def _encoded_condition(value: Any) -> bytes:

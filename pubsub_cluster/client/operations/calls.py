@@ -31,6 +31,7 @@ from pubsub_cluster.api.encoding import (
     Batch,
     Publication,
     answer_of,
+    bounded_payload,
     coalesced_publication,
     publication_of,
 )
@@ -67,7 +68,6 @@ from pubsub_cluster.language.dialects import in_dialect
 from pubsub_cluster.language.record import name_text, state_of
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.timestamps import at_us, validity_us
-from pubsub_cluster.protocol.batch.inputs import payload_of
 from pubsub_cluster.protocol.messages import RETAINED_DEFAULT, Message, Op
 from pubsub_cluster.protocol.paths import client_endpoint, default_data_dir
 
@@ -718,7 +718,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         if session.connection.hello is not self._limits_hello:
             await self._read_hello()
         if self._units is not None and self._units.pending:
-            batch = payload_of(batch)
+            batch = bounded_payload(batch, *self._limits)
             self._units.look_at(batch)
         fields = self._batch_fields(batch_id)
         if self._unopened is not None and self._limits_hello.get("unopened"):  # older clusters refuse it

@@ -20,7 +20,7 @@ import pyarrow.parquet as pq
 
 from pubsub_cluster.base.arrays import I8, U1, U8
 from pubsub_cluster.base.errors import DuplicateIdError, ExpressionError, PubSubError
-from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits, check_expression_size
 from pubsub_cluster.language.lint.findings import Finding
 from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.record import SubscriptionRecord, record_of, standard_item
@@ -303,6 +303,8 @@ class FragmentWriter:
     def _stored(self, text: str) -> tuple[bytes, list[Finding]]:
         """Return the expression of a cell as it is stored, and the warnings of reading it."""
         expression = expression_bytes(text)
+        if not self._is_stored:
+            check_expression_size(len(expression), self._limits)
         if (cell := marked_cell(expression)) is None:
             return expression, []
         search, findings = search_of_cell(cell, self._limits)

@@ -21,7 +21,7 @@ import io
 import sys
 from array import array
 from collections.abc import Mapping, Sequence
-from itertools import accumulate, pairwise
+from itertools import accumulate, islice, pairwise
 from typing import Any, NamedTuple, TypeAlias
 
 import msgspec
@@ -29,7 +29,7 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.base.errors import CallerError, EventError
-from pubsub_cluster.base.limits import DEFAULT_LIMITS
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, check_limit
 from pubsub_cluster.language.documents import decode_json, packable, repair_text, split_json_array
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.values import as_doubles, base_value, encode_texts
@@ -62,6 +62,8 @@ _INTEGER_TYPES = {
     )
 }
 _IN_PLACE_SIZE_BYTES_MIN = 1 << 14  # fewer lines are copied faster than NumPy locates them
+_ANY_COUNT = 1 << 30
+SPLIT_REMEDY = "Split the batch. `publish` does that itself for a frame or an iterator."
 _PLAIN_TYPES = {str, int, float, bool, type(None), dict, list}
 _NIL = b"\xc0"  # MessagePack; stands for an event that could not be encoded
 
@@ -126,7 +128,7 @@ def json_bytes(data: Buffer | str) -> bytes:
     return document.removeprefix(b"\xef\xbb\xbf")
 
 
-def payload_from_json(data: bytes | bytearray | memoryview | str) -> Payload:
+def payload_from_json(data: bytes | bytearray | memoryview | str, events_max: int = _ANY_COUNT) -> Payload:
     """Return a payload of events given as JSON: one array of objects, or one object per line (NDJSON).
 
     Events are split but not parsed; an invalid line is rejected when the batch is decoded.
@@ -134,25 +136,35 @@ def payload_from_json(data: bytes | bytearray | memoryview | str) -> Payload:
     Raises
     ------
     CallerError
-        An array that is not well formed.
+        An array that is not well formed, or more than `events_max` events where they have to be copied.
     """
     document = json_bytes(data).lstrip(b" \t\r\n")
     if document.startswith(b"["):
         try:
-            return _rows_payload("json", split_json_array(document), {})
+            elements = split_json_array(document)
         except DECODE_ERRORS as found:
             raise CallerError(
                 "the JSON array of events is not well formed",
                 seen=str(found),
                 remedy="Send one object per line, so that only the invalid lines are rejected.",
             ) from None
+        check_event_count(len(elements), events_max)
+        return _rows_payload("json", list(map(bytes, elements)), {})
     if (payload := _lines_in_place(document)) is not None:
         return payload
     # Reading lines uses memchr; `bytes.split` looks at one byte at a time.
-    lines = list(filter(None, map(bytes.strip, io.BytesIO(document))))
+    rest = filter(None, map(bytes.strip, io.BytesIO(document)))
+    lines = list(islice(rest, events_max + 1))
     if len(lines) > 1 and not _is_json(lines[0]) and _is_json(document):
         lines = [document.rstrip()]  # a single object, written over several lines
+    elif len(lines) > events_max:
+        check_event_count(len(lines) + sum(1 for _ in rest), events_max)
     return _rows_payload("json", lines, {})
+
+
+def check_event_count(event_count: int, events_max: int) -> None:
+    """Raise `LimitError` for a batch with too many events."""
+    check_limit("events_per_batch_max", event_count, events_max, "events in one batch", SPLIT_REMEDY)
 
 
 def payload_from_documents(format: str, documents: list[bytes]) -> Payload:
