@@ -42,18 +42,22 @@ from sigma.types import (
 )
 
 from pubsub_cluster.base.errors import ExpressionError
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.expression import And, Atom, Expression, Operator, Or
 from pubsub_cluster.sigma_rules.conditions import negated, parse_condition
 from pubsub_cluster.sigma_rules.decimals import decimal_pattern
 from pubsub_cluster.sigma_rules.logsources import number_atom, text_atom
 from pubsub_cluster.sigma_rules.modifiers import PartialReference, time_part_pattern
 from pubsub_cluster.sigma_rules.regexes import to_re2
+from pubsub_cluster.sigma_rules.sizes import Tally
 
 ANY_RUN: Final = SpecialChars.WILDCARD_MULTI
 ANY_CHARACTER: Final = SpecialChars.WILDCARD_SINGLE
 _WILDCARDS: Final = {ANY_RUN: "*", ANY_CHARACTER: "?"}
 _COMPARISONS: Final = {"LT": Operator.LT, "LTE": Operator.LE, "GT": Operator.GT, "GTE": Operator.GE}
 _NAME_PATTERN: Final = re.compile(r"(?:[a-zA-Z0-9_]|\.\*)*")
+_CONNECTIVES: Final = (ConditionAND, ConditionOR, ConditionNOT)
+_NAMES_PER_VALUE: Final = 16  # comparing so many names with a wildcard costs as much as one value
 _FLAGS: Final = (
     (SigmaRegularExpressionFlag.MULTILINE, "m"),
     (SigmaRegularExpressionFlag.DOTALL, "s"),
@@ -75,34 +79,55 @@ _names = RE2RegexEngine()
 PARSER_POLICY: Final = SigmaPolicy(regex_engine=_RuleSyntax())
 
 
-def detection_expression(rule: SigmaRule) -> Expression:
+def detection_expression(rule: SigmaRule, limits: Limits) -> Expression:
     """Return what a rule detects, without its log source.
 
     Raises
     ------
     ExpressionError
         Something that cannot be expressed; the rest of the rule is then worth nothing.
+    LimitError
+        The condition refers to too many values.
     sigma.exceptions.SigmaError
         pySigma refuses an operand of a condition.
     """
     for detection in rule.detection.detections.values():
         _check_keywords(detection)
+    tally = Tally(limits)
 
     def resolve(operand: str) -> Expression:
-        return _node(SigmaCondition(operand, rule.detection).parse())
+        return _node(_parsed(operand, rule.detection, tally))
 
     return _joined(Or, [parse_condition(text, resolve, _joined) for text in rule.detection.condition])
 
 
-def check_condition(detections: SigmaDetections) -> None:
+def check_condition(detections: SigmaDetections, limits: Limits) -> None:
     """Raise if a condition is malformed or names a detection that does not exist."""
+    copied, tally = copy.deepcopy(detections), Tally(limits)
 
     def resolve(operand: str) -> Expression:
-        SigmaCondition(operand, copy.deepcopy(detections)).parse()
+        _parsed(operand, copied, tally)
         return And(())
 
     for text in detections.condition:
         parse_condition(text, resolve, _joined)
+
+
+def _parsed(operand: str, detections: SigmaDetections, tally: Tally) -> Any:
+    """Return the tree of an operand, and count its values: each reference to a detection repeats them."""
+    count, size = len(detections.detections) // _NAMES_PER_VALUE if "*" in operand else 0, 0
+    items: list[Any] = [tree := SigmaCondition(operand, detections).parse()]
+    for item in items:  # by exact type: `isinstance` is slow for pySigma's abstract classes
+        if type(item) in _CONNECTIVES:
+            items += item.args
+        elif type(value := getattr(item, "value", item)) is SigmaExpansion:
+            items += value.values
+        else:
+            count += 1
+            for part in getattr(getattr(value, "regexp", value), "s", ()):
+                size += len(part) if type(part) is str else 1
+    tally.add(count, size)
+    return tree
 
 
 def _check_keywords(detection: SigmaDetection) -> None:

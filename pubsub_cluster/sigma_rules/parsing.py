@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -17,8 +17,10 @@ from sigma.rule.detection import EmptySigmaDetections
 from sigma.rule.logsource import EmptyLogSource
 
 from pubsub_cluster.base.errors import ExpressionError
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.sigma_rules.expressions import PARSER_POLICY, check_condition
 from pubsub_cluster.sigma_rules.scalars import Unquoted
+from pubsub_cluster.sigma_rules.sizes import Tally
 
 _WITHOUT_TEXT = frozenset(
     ["exists", "lt", "lte", "gt", "gte", "year", "month", "week", "day", "hour", "minute"]
@@ -48,9 +50,10 @@ class Filter:
             self.is_used = True
 
 
-def parse_rule(body: dict[str, Any]) -> SigmaRule:
+def parse_rule(body: dict[str, Any], limits: Limits, variables: Mapping[str, Any]) -> SigmaRule:
     """Parse a rule. Faults in its metadata are left in ``errors``; any other is raised."""
-    rule = SigmaRule.from_dict(_prepared(body, "detection"), collect_errors=True, policy=PARSER_POLICY)
+    prepared = _prepared(body, "detection", limits, variables)
+    rule = SigmaRule.from_dict(prepared, collect_errors=True, policy=PARSER_POLICY)
     if isinstance(rule.detection, EmptySigmaDetections) or isinstance(rule.logsource, EmptyLogSource):
         raise rule.errors[-1]
     for error in rule.errors:
@@ -59,12 +62,13 @@ def parse_rule(body: dict[str, Any]) -> SigmaRule:
     return rule
 
 
-def parse_filter(body: dict[str, Any], where: str) -> Filter:
+def parse_filter(body: dict[str, Any], where: str, limits: Limits, variables: Mapping[str, Any]) -> Filter:
     """Parse a filter, or raise."""
-    parsed = SigmaFilter.from_dict(_prepared(body, "filter"), collect_errors=True, policy=PARSER_POLICY)
+    prepared = _prepared(body, "filter", limits, variables)
+    parsed = SigmaFilter.from_dict(prepared, collect_errors=True, policy=PARSER_POLICY)
     if isinstance(parsed.filter, EmptySigmaGlobalFilter) or isinstance(parsed.logsource, EmptyLogSource):
         raise parsed.errors[-1]
-    check_condition(parsed.filter)  # or each of its rules would be refused in its place
+    check_condition(parsed.filter, limits)  # or each of its rules would be refused in its place
     named = [] if isinstance(parsed.filter.rules, str) else parsed.filter.rules
     parsed.filter.rules = "any"  # pySigma cannot look up an id that is not a UUID
     return Filter(where, parsed, frozenset(str(each.reference).lower() for each in named))
@@ -85,9 +89,15 @@ def read_pipelines(paths: Sequence[Path]) -> ProcessingPipeline:
     return sum(sorted(pipelines, key=lambda each: each.priority), ProcessingPipeline())
 
 
-def _prepared(body: dict[str, Any], section: str) -> dict[str, Any]:
+def _prepared(
+    body: dict[str, Any], section: str, limits: Limits, variables: Mapping[str, Any]
+) -> dict[str, Any]:
     check_alias_expansion(body)
-    return {**body, section: _respelt(body[section])} if section in body else body
+    if section not in body:
+        return body
+    respelt = _respelt(body[section])
+    Tally(limits).add_section(respelt, variables)
+    return {**body, section: respelt}
 
 
 def _respelt(section: Any, modifiers: Sequence[str] = ()) -> Any:

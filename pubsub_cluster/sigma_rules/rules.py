@@ -216,7 +216,7 @@ class _RuleLoader:
         """Keep a filter for the rules that are read later, or raise."""
         from pubsub_cluster.sigma_rules.parsing import parse_filter
 
-        self.filters.append(found := parse_filter(body, document.where))
+        self.filters.append(found := parse_filter(body, document.where, self.limits, self.pipeline.vars))
         if not found.excludes:
             self.warnings.append(
                 f"{document.where}: the filter's rules report only the events that it selects. "
@@ -231,7 +231,7 @@ class _RuleLoader:
         for kind, what in _NO_RULES.items():
             if kind in body:
                 raise ExpressionError(what, seen=kind)
-        parsed = parse_rule(body)
+        parsed = parse_rule(body, self.limits, self.pipeline.vars)
         rule_id = str(parsed.id or body.get("id") or "").lower() or document.where
         for each in self.filters:
             each.apply(parsed, rule_id)
@@ -240,7 +240,7 @@ class _RuleLoader:
         changed = LogSource(parsed.logsource.product, parsed.logsource.category, parsed.logsource.service)
         if changed != source and self.logsources.expression_of(changed) is not None:
             source = changed
-        detection = detection_expression(parsed)
+        detection = detection_expression(parsed, self.limits)
         if not self.computed_fields and _reads_computed_field(detection):
             raise ExpressionError(
                 "in a cluster, `fieldref` can only compare whole values", remedy="Run the rule with `match`."

@@ -16,7 +16,7 @@ from click.testing import CliRunner, Result
 
 pytest.importorskip("sigma.rule", reason="pySigma is not installed")
 
-from pubsub_cluster.base.limits import DEFAULT_LIMITS
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.embedded import Engine
 from pubsub_cluster.language.expression import Atom, Operator
@@ -195,3 +195,38 @@ def test_run_without_usable_rules_fails(tmp_path: Path) -> None:
     result = CliRunner().invoke(cli, ["match", "--rules", str(torn), str(events)])
     assert result.exit_code == 1
     assert "not a zip archive" in result.stderr and "no rule to match with" in result.stderr
+
+
+@pytest.mark.parametrize(
+    ("modifiers", "value", "said"),
+    [
+        ("|base64offset" * 25, "abc", "modifiers on a field"),
+        ("|base64" * 100, "abc", "modifiers on a field"),
+        ("|base64offset" * 8, "[a, b, c, d, e, f, g]", "values in a rule"),
+        ("|windash" * 3, "-a -b -c", "values in a rule"),
+        ("|base64offset" * 8, "a" * 500, "bytes in one expression"),
+    ],
+    ids=["offsets", "base64", "values", "dashes", "bytes"],
+)
+def test_modifiers_are_counted_before_they_apply(
+    modifiers: str, value: str, said: str, tmp_path: Path
+) -> None:
+    assert said in refusal(f"sel:\n  Image{modifiers}: {value}\ncondition: sel", tmp_path)
+
+
+@pytest.mark.parametrize("section", ["detection", "filter"])
+def test_each_reference_to_a_detection_counts(section: str, tmp_path: Path) -> None:
+    text = rule_text("sel: {Image: [a, b, c, d, e]}\ncondition: " + " or ".join(["sel"] * 50))
+    (path := tmp_path / "rule.yml").write_text(
+        text if section == "detection" else text.replace("detection:", "filter:\n    rules: any")
+    )
+    (refused,) = load_rules([path], limits=Limits(nodes_per_subscription_max=100)).refused
+    assert "values in a rule" in refused.reason
+
+
+def test_placeholders_are_counted_before_they_multiply(tmp_path: Path) -> None:
+    pipeline = "vars: {x: [a, b, c]}\ntransformations: [{type: value_placeholders}]"
+    (tmp_path / "pipeline.yml").write_text(pipeline)
+    (tmp_path / "rule.yml").write_text(rule_text(f"sel:\n  Image|expand: '{'%x%' * 30}'\ncondition: sel"))
+    (refused,) = load_rules([tmp_path / "rule.yml"], pipelines=[tmp_path / "pipeline.yml"]).refused
+    assert "values in a rule" in refused.reason
