@@ -155,3 +155,28 @@ def test_a_received_message_has_its_attributes_in_both_spellings(spelling):
     attributes = {"Kind": {"DataType": "String", "StringValue": "order"}}
     received = {"Messages": [{"ReceiptHandle": "r", "Body": "{}", "MessageAttributes": attributes}]}
     assert matches(engine, received, "sqs") == ["a"]
+
+
+SCOPED = {"Filters": [{"Scope": scope, "Pattern": '{"a": [1]}'} for scope in ("DATA", "METADATA")]}
+SUBSCRIBER = {"Type": "AWS::EventsV2::Subscriber", "Properties": {"FilterConfiguration": SCOPED}}
+RULE = {"Type": "AWS::Events::Rule", "Properties": {"EventPattern": {"a": [1]}}}
+
+
+@pytest.mark.parametrize("dialect", [None, "eventbridge"])
+@pytest.mark.parametrize(
+    "document",
+    [
+        SCOPED,
+        {"FilterConfiguration": SCOPED},
+        {"Name": "big", "SubscriberArn": "arn:", "State": "RUNNING"},
+        {"Resources": {"Small": RULE, "Big": SUBSCRIBER}},
+        *(
+            {"format_version": "1.0", "values": {"root_module": {"resources": [resource(f"{kind}.big")]}}}
+            for kind in ("aws_eventbridgev2_subscriber", "awscc_eventsv2_subscriber")
+        ),
+    ],
+)
+def test_a_subscriber_of_eventbridge_is_refused_by_name(document, dialect):
+    items, (error,), _ = read(document, dialect=dialect)
+    assert "AWS::EventsV2::Subscriber" in error
+    assert list(items) == ["Small"] * ("Resources" in document)

@@ -16,6 +16,7 @@ SUBSCRIPTION_KEYS = ("FilterPolicy", "FilterPolicyScope", "TopicArn")
 RULE_LIST = re.compile(rb'\s*\{\s*("NextToken"\s*:[^,]*,\s*)?"Rules"\s*:\s*\[\s*(\]|\{\s*"[A-Z])')
 """The start of the output of ``aws events list-rules``."""
 LAMBDA_MAPPING, PIPE = "AWS::Lambda::EventSourceMapping", "AWS::Pipes::Pipe"
+SUBSCRIBER = "AWS::EventsV2::Subscriber"
 
 _ON = ("true", "yes", "on", "enabled", "enabled_with_all_cloudtrail_management_events", "enabling", "running")
 _OFF = ("false", "no", "off", "disabled", "disabling", "stopped")
@@ -69,11 +70,13 @@ def collection_of(record: dict[str, Any]) -> Collection | None:
 def is_export(record: dict[str, Any]) -> bool:
     """Return whether a record describes one rule, subscription or filter. No pattern has a bare string."""
     has_arn = isinstance(_attributes(record).get("SubscriptionArn"), str)
-    return has_arn or _is_rule(record) or _with_criteria(record) is not None
+    return has_arn or _is_subscriber(record) or _is_rule(record) or _with_criteria(record) is not None
 
 
 def exported_item(record: dict[str, Any], on_note: _OnNote) -> dict[str, Any] | None:
     """Return the item of an export, or None for one that filters no events; `on_note` is told why."""
+    if _is_subscriber(record):
+        raise subscriber_error(record.get("Name"))
     if _is_rule(record):
         return rule_item(record, on_note)
     if (found := _with_criteria(record)) is not None:
@@ -149,6 +152,15 @@ def criteria_item(
     return _picked(item, *item) | _enabled(given)
 
 
+def subscriber_error(name: Any = None) -> ExpressionError:
+    """Return the refusal of a subscriber. Its filters look like Lambda's, but all of them must hold."""
+    return ExpressionError(
+        f"the filters of an EventBridge subscriber ({SUBSCRIBER}) are not supported",
+        seen=name,
+        remedy="Write one pattern with the conditions of all its filters, and load that in its place.",
+    )
+
+
 def is_filter_criteria(metadata: Mapping[str, Any] | None) -> bool:
     """Return whether a subscription's metadata comes from `criteria_item`."""
     return metadata is not None and metadata.get("Type") in (LAMBDA_MAPPING, PIPE)
@@ -215,6 +227,15 @@ def _fitted(name: Any, metadata: dict[str, Any], on_note: _OnNote) -> dict[str, 
 def _is_rule(record: dict[str, Any]) -> bool:
     keys = record.keys() & {"EventPattern", "ScheduleExpression"}
     return bool(keys) and any(isinstance(record.get(key), str) for key in (*keys, "Name", "State"))
+
+
+def _is_subscriber(record: dict[str, Any]) -> bool:
+    match record.get("FilterConfiguration", record):
+        case {"Filters": list(filters)} if any(
+            isinstance(one, dict) and "Scope" in one and "Pattern" in one for one in filters
+        ):
+            return True
+    return isinstance(record.get("SubscriberArn"), str)
 
 
 def _with_criteria(record: dict[str, Any]) -> dict[str, Any] | None:

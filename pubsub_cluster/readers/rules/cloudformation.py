@@ -11,16 +11,18 @@ from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.language.dialects.exports import (
     LAMBDA_MAPPING,
     PIPE,
+    SUBSCRIBER,
     criteria_item,
     policy_item,
     rule_item,
+    subscriber_error,
 )
 from pubsub_cluster.readers.rules.intrinsics import WORK_MAX, Evaluator, Unresolved
 from pubsub_cluster.readers.rules.parameters import Parameters
 
 _RULE, _SUBSCRIPTION = "AWS::Events::Rule", "AWS::SNS::Subscription"
 _WITH_EVENTS = ("AWS::Serverless::Function", "AWS::Serverless::StateMachine")
-_WITH_RULES = (_RULE, _SUBSCRIPTION, LAMBDA_MAPPING, PIPE, *_WITH_EVENTS)
+_WITH_RULES = (_RULE, _SUBSCRIPTION, LAMBDA_MAPPING, PIPE, SUBSCRIBER, *_WITH_EVENTS)
 _NESTED = ("AWS::CloudFormation::Stack", "AWS::Serverless::Application")
 _SAM_TYPES = {"EventBridgeRule": _RULE, "CloudWatchEvent": _RULE, "SNS": _SUBSCRIPTION} | dict.fromkeys(
     ("SQS", "Kinesis", "DynamoDB", "MSK", "MQ", "SelfManagedKafka", "DocumentDB"), LAMBDA_MAPPING
@@ -122,6 +124,8 @@ class _Template:
                 self._on_note(f"skipped {name}: the condition {resource['Condition']} is false.")
                 return None
             self._place = place
+        if kind == SUBSCRIBER:
+            raise subscriber_error()
         if kind == PIPE:
             criteria = self._evaluator.members(properties.get("SourceParameters")).get("FilterCriteria")
             properties = properties | {"FilterCriteria": criteria}

@@ -17,10 +17,12 @@ from pubsub_cluster.language.dialects.exports import (
     criteria_item,
     policy_item,
     rule_item,
+    subscriber_error,
 )
 
 _RULE, _TARGET = "aws_cloudwatch_event_rule", "aws_cloudwatch_event_target"
 _SUBSCRIPTION, _PIPE = "aws_sns_topic_subscription", "aws_pipes_pipe"
+_SUBSCRIBERS = ("aws_eventbridgev2_subscriber", "awscc_eventsv2_subscriber")
 _DECISIVE = {  # the attributes without which a rule cannot be loaded
     _RULE: ("event_pattern",),
     _SUBSCRIPTION: ("filter_policy",),
@@ -113,6 +115,8 @@ def terraform_items(
         on_note(Incomplete(f"the plan is partial: {reason}. {remedy}"))
     for resource in stack.resources:
         try:
+            if resource.type in _SUBSCRIBERS:
+                raise subscriber_error()
             if resource.type in _DECISIVE and (item := stack.item(resource)):
                 yield item
         except ExpressionError as error:
