@@ -1,4 +1,4 @@
-"""The setting `cors_allow`. `test_admissions` covers the short path of publishing."""
+"""`cors_allow` and other OPTIONS requests. `test_admissions` covers the short path of publishing."""
 
 from __future__ import annotations
 
@@ -87,3 +87,19 @@ def test_origins_are_stored_as_browsers_send_them() -> None:
 def test_an_entry_that_no_browser_would_send_is_refused(setting: Any) -> None:
     with pytest.raises(StartError, match="cors_allow"):
         ClusterConfig(Path(), cors_allow=setting)
+
+
+@pytest.mark.cluster
+def test_only_a_publisher_is_granted_the_handshake_of_cloudevents(served: Cluster) -> None:
+    with served.client() as client:
+        tokens = [
+            client.account_add(f"ce-{role}", roles=[role])["token"] for role in ("publisher", "subscriber")
+        ]
+    found = []
+    for token in (*tokens, None):
+        with http_client(served.started["http"]["url"], token) as sender:
+            asked = sender.options(
+                "/v1/events?envelope=cloudevents", headers={"WebHook-Request-Origin": "a.test"}
+            )
+        found.append((asked.status_code, asked.headers.get("webhook-allowed-origin")))
+    assert found == [(200, "a.test"), (403, None), (401, None)]

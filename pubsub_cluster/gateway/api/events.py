@@ -10,7 +10,7 @@ from itertools import islice, pairwise
 from typing import Annotated, Any, Literal
 
 import numpy as np
-from fastapi import APIRouter, Query, Request, Response
+from fastapi import APIRouter, Header, Query, Request, Response
 
 from pubsub_cluster.api.matches import matches_from_reply
 from pubsub_cluster.base.errors import CallerError, EventError
@@ -77,6 +77,23 @@ async def publish(
     response = await publisher.start(await request.body(), exchange=request.state.exchange).response()
     request.app.state.admissions.add(request.scope, publisher)
     return response
+
+
+@router.options("/v1/events", include_in_schema=False)
+@body_needs(Op.PUBLISH)
+async def allow_delivery(
+    origin: Annotated[str, Header(alias="WebHook-Request-Origin")] = "",
+    envelope: Annotated[str | None, _ENVELOPE] = None,
+    answer: Literal["ids", "counts", "none"] = "ids",
+    valid_until: str = "",
+) -> Response:
+    """Answer the validation request of CloudEvents webhooks, which has the URL of the later deliveries.
+
+    It needs a token that may publish. Otherwise anybody could direct a service's events at this address.
+    """
+    check_envelope(envelope)
+    consent = {"WebHook-Allowed-Origin": origin, "WebHook-Allowed-Rate": "*"} if origin else {}
+    return Response(headers={"Allow": "OPTIONS, POST", **consent})
 
 
 class _Publisher:

@@ -6,10 +6,12 @@ import base64
 import re
 from collections.abc import Mapping
 from contextlib import suppress
+from encodings.aliases import aliases
 from typing import Any, TypeAlias
 from urllib.parse import unquote_to_bytes
 
 from pubsub_cluster.base.errors import EventError
+from pubsub_cluster.language.documents import repair_text
 from pubsub_cluster.protocol.batch.decode_rows import decode_event
 
 Headers: TypeAlias = Mapping[str, bytes]
@@ -19,6 +21,8 @@ OPENING_CLOUDEVENTS = ("auto", "cloudevents")
 """The values of the option that apply this conversion."""
 _HTTP, _KAFKA = "ce-", "ce_"
 _REQUIRED = ("specversion", "id", "source", "type")
+_CHARSET = re.compile(r';\s*charset\s*=\s*"?([^\s";]+)', re.IGNORECASE)
+_CHARSETS = {*aliases, *aliases.values()}  # not every codec: a sender must not choose one like punycode
 _QUOTED = re.compile(rb'"((?:[^"\\]|\\.)*+)"')
 
 
@@ -39,7 +43,7 @@ def structured_event(headers: Headers, body: bytes) -> dict[str, Any]:
     Raises
     ------
     EventError
-        An attribute is missing or not UTF-8, or a body that is declared as JSON is not.
+        An attribute is missing or not UTF-8, or a body is not in its declared format or character set.
     """
     prefix = _HTTP if f"{_HTTP}specversion" in headers else _KAFKA
     event: dict[str, Any] = {
@@ -51,10 +55,10 @@ def structured_event(headers: Headers, body: bytes) -> dict[str, Any]:
         raise EventError("the CloudEvent lacks required headers", seen=missing, remedy="Add them.")
     if "content-type" in headers:
         event["datacontenttype"] = _text("content-type", headers["content-type"])
-    return event | (_data(body, media_type(headers)) if body else {})
+    return event | (_data(body, media_type(headers), event.get("datacontenttype", "")) if body else {})
 
 
-def _data(body: bytes, kind: bytes) -> dict[str, Any]:
+def _data(body: bytes, kind: bytes, content_type: str) -> dict[str, Any]:
     is_undeclared = kind in (b"", b"application/x-www-form-urlencoded")  # the latter is curl's default
     if is_undeclared or kind.endswith((b"/json", b"+json")):
         try:
@@ -63,9 +67,22 @@ def _data(body: bytes, kind: bytes) -> dict[str, Any]:
             if not is_undeclared:
                 raise
     if is_undeclared or kind.startswith(b"text/") or kind.endswith((b"/xml", b"+xml")):
+        if charset := _CHARSET.search(content_type):
+            return {"data": _declared_text(body, charset[1])}
         with suppress(UnicodeDecodeError):
             return {"data": body.decode()}
     return {"data_base64": base64.b64encode(body).decode()}
+
+
+def _declared_text(body: bytes, charset: str) -> str:
+    if (codec := charset.lower().replace("-", "_")) in _CHARSETS:
+        with suppress(LookupError, UnicodeError):
+            return repair_text(body.decode(codec))
+    raise EventError(
+        "the CloudEvent's data cannot be read in the charset of its content type",
+        seen=charset,
+        remedy="Send UTF-8, or correct the charset.",
+    )
 
 
 def _unescaped(value: bytes) -> bytes:
