@@ -8,7 +8,7 @@ import shlex
 from collections.abc import Iterator
 from pathlib import Path
 
-from pubsub_cluster.system.platforms import IS_WINDOWS
+from pubsub_cluster.system.platforms import IS_MACOS, IS_WINDOWS
 
 
 def user_name(uid: int) -> str:
@@ -37,8 +37,9 @@ def as_owner_of(folder: Path) -> Iterator[None]:
     """
     with contextlib.ExitStack() as restore:
         if (found := other_owner(folder)) is not None:
-            restore.callback(os.setgroups, os.getgroups())
-            os.setgroups([])
+            if not IS_MACOS:  # there, root usually has more groups than `setgroups` could give back
+                restore.callback(os.setgroups, os.getgroups())
+                os.setgroups([])
             restore.callback(os.setegid, os.getegid())
             os.setegid(found.st_gid)
             restore.callback(os.seteuid, 0)

@@ -147,6 +147,13 @@ def test_a_login_does_not_follow_the_owners_link_with_the_rights_of_root(tmp_dat
     assert (os.geteuid(), os.getegid(), os.getgroups()) == before
 
 
+def test_the_groups_are_left_alone_on_macos(tmp_path, monkeypatch):
+    monkeypatch.setattr("pubsub_cluster.system.users.IS_MACOS", True)
+    monkeypatch.delattr(os, "setgroups")
+    with as_owner_of(give_away(tmp_path)):
+        assert os.geteuid() != 0
+
+
 def test_a_logins_folder_of_root_gives_a_remedy_that_works(tmp_data_dir):
     (folder := give_away(tmp_data_dir) / "logins").mkdir(0o700)
     with as_owner_of(tmp_data_dir), pytest.raises(AuthenticationError, match="pubsub-cluster login"):
