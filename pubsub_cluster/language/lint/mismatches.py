@@ -38,6 +38,9 @@ from pubsub_cluster.language.syntax.text_writer import format_path
 KIND_NAMES = {bool: "boolean", int: "number", float: "number", str: "string"}
 _COMPARED_MAX = 64  # constants, and values, in the search for near misses
 _SEARCHES = (Operator.PREFIX, Operator.SUFFIX, Operator.CONTAINS, *WORD_OPERATORS)
+_SPACED = (Operator.PREFIX, Operator.SUFFIX, Operator.CONTAINS, Operator.LIKE)
+_SPACES = re.compile(r"\s+")
+_OTHER_SPACES = "the kind or number of its spaces, such as a no-break space."
 _ORDERING = (Operator.LT, Operator.LE, Operator.GT, Operator.GE, Operator.BETWEEN)
 _COMPARING = (*_ORDERING, Operator.EQ, Operator.NE, Operator.IN, Operator.NOT_IN, Operator.PREFIX)
 _ISO_START = re.compile(r"\d{4}-\d\d(-\d\d(?!\d)|-?$)")
@@ -106,6 +109,8 @@ def value_finding(
                     )
     elif atom.operator in _SEARCHES and (advice := _missing_modifier(atom, values)):
         return Finding("near_miss", f"{name} would match with {advice}.")
+    if atom.operator in _SPACED and atom.other is None and (text := _missed_by_spaces(atom, values)):
+        return Finding("near_miss", f"{name} holds {_described(text)}, which misses only by {_OTHER_SPACES}")
     return None
 
 
@@ -191,6 +196,18 @@ def _missing_modifier(atom: Atom, values: Collection[Any]) -> str:
     return ""
 
 
+def _missed_by_spaces(atom: Atom, values: Collection[Any]) -> str | None:
+    """Return a value that a search would find if all spaces were plain, provided that it finds none."""
+    written = str(atom.value)
+    test, plain_test = (
+        compile_operator(atom.operator.value, one, atom.ignore_case, atom.ignore_accents)
+        for one in (written, _SPACES.sub(" ", written))
+    )
+    if any(test(one) for one in values if type(one) is str):
+        return None
+    return next((one for one in _texts(values) if plain_test(_SPACES.sub(" ", one))), None)
+
+
 def is_local_date(value: Any) -> bool:
     """Return whether a value is a date that is not written like 2026-01-31."""
     return type(value) is str and bool(formats_of(value) or _FOREIGN_DATE.fullmatch(value))
@@ -267,6 +284,11 @@ def _difference(value: Any, constant: Any, atom: Atom) -> str | None:
         return "Unicode normalisation. Normalise events and subscriptions to NFC, or add IGNORE ACCENTS."
     if value.strip() == constant.strip():
         return "surrounding spaces."
+    plain = (
+        comparable(" ".join(one.split()), atom.ignore_case, atom.ignore_accents) for one in (value, constant)
+    )
+    if len(set(plain)) == 1:
+        return _OTHER_SPACES
     if is_same(True, atom.ignore_accents):
         return "case. Add IGNORE CASE."
     if is_same(atom.ignore_case, True):
