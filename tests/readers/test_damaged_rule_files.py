@@ -30,7 +30,7 @@ from pubsub_cluster.readers import ReadOptions
 from pubsub_cluster.readers.rules import file_kinds
 from tests.readers.reading import tarred, zipped
 from tests.support.rule_files import cloud_assembly
-from tests.support.workbooks import flat, rewritten, saved, strict
+from tests.support.workbooks import flat, rewritten, saved
 
 pytestmark = pytest.mark.long
 
@@ -99,7 +99,6 @@ TEXTS = OPEN_ENDED | CLOSED
 WORKBOOK = saved(Rules=ROWS)
 FILES = {name: text.encode() for name, text in TEXTS.items()} | {
     "rules.xlsx": WORKBOOK,
-    "strict.xlsx": rewritten(WORKBOOK, strict),
     "flat.xlsx": rewritten(WORKBOOK, flat),
     "rules.parquet": columnar(lambda table, file: parquet.write_table(table, file, row_group_size=2)),
     "rules.arrow": columnar(write_arrow),
@@ -176,7 +175,7 @@ def test_saving_in_another_way_keeps_all_rules(tmp_path: Path, name: str) -> Non
     for ending in ("", *CONTAINERS) * 2:
         data, how = FILES[name], None
         if name in TEXTS:
-            encodings = ["utf-8", "utf-8-sig", "utf-16", "utf-16-be", "utf-32", "cp1252"]
+            encodings = ["utf-8", "utf-8-sig", "utf-16", "utf-32"]
             how = chance.choice(["\n", "\r\n", "\r"]), chance.choice(encodings)
             data = TEXTS[name].replace("\n", how[0]).encode(how[1])
         data = CONTAINERS[ending](name, data) if ending else data

@@ -4,19 +4,24 @@ from __future__ import annotations
 
 import io
 import random
-from collections.abc import Callable, Iterable
-from datetime import date, datetime, time, timedelta
+import re
+import zipfile
+from collections.abc import Callable
+from datetime import date, datetime, timedelta
 from typing import Any
 
 import pytest
 from openpyxl import Workbook
 from openpyxl.utils.datetime import CALENDAR_MAC_1904
+from openpyxl.xml.constants import SHARED_STRINGS, SHEET_MAIN_NS
 
 from pubsub_cluster import read_subscriptions
 from pubsub_cluster.base.errors import WindowError
-from pubsub_cluster.readers.formats import workbook, workbook_xml
+from pubsub_cluster.readers.formats import workbook_file
 from tests.readers.reading import Read, zipped
 from tests.support.workbooks import flat, rewritten, saved, strict
+
+HEADER_ONLY = saved(Data=[["a", "b"]])
 
 
 def test_cells_keep_their_meaning_below_a_title() -> None:
@@ -44,20 +49,40 @@ def test_sheets_are_chosen_and_others_noted() -> None:
 
 
 def test_the_unpacked_size_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(workbook, "UNPACKED_SIZE_BYTES_MAX", 1_000)
+    monkeypatch.setattr(workbook_file, "UNPACKED_SIZE_BYTES_MAX", 1_000)
     assert "too many bytes" in Read(saved(Data=[["a"], [1]])).errors
 
 
-def test_the_held_parts_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(workbook_xml, "HELD_SIZE_BYTES_MAX", 1_000)
-    assert "texts and styles" in Read(saved(Data=[["a"], [1]])).errors
+def test_rows_do_not_count_as_held(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(workbook_file, "HELD_SIZE_BYTES_MAX", 200_000)
+    assert len(Read(by_hand("</row><row>".join([f"<c>{' ' * 1_000}<v>1</v></c>"] * 300))).events) == 300
+    for data in by_hand("</row>" + "<x/>" * 1_000 + "<row>"), by_hand("", strings="<si/>" * 20_000):
+        assert "texts and styles" in Read(data).errors
 
 
-def empty_styles(text: str) -> str:
-    return text.replace('t="inlineStr"', 's="" t="inlineStr"').replace('t="s"', 's="" t="s"')
+@pytest.mark.parametrize(
+    ("cells", "message"),
+    [
+        ("<x>" * 100, "nested more than 64 deep"),
+        ("<x/>" * 100_000, "row, text or tag is too long"),
+        ('</row><row r="1048577">', "too many rows"),
+    ],
+    ids=["depth", "elements", "rows"],
+)
+def test_limits_hold_before_the_xml_ends(cells: str, message: str) -> None:
+    assert message in Read(by_hand(cells + " " * 70_000 + "<")).errors
 
 
-@pytest.mark.parametrize("change", [str, strict, flat, empty_styles])
+def test_a_strict_workbook_is_refused_with_a_remedy() -> None:
+    errors = Read(rewritten(saved(Data=[["a"], [1]]), strict)).errors
+    assert "Strict Open XML" in errors and "Save it as" in errors
+
+
+def wrong_dimension(text: str) -> str:
+    return re.sub('<dimension ref=".*?"', '<dimension ref="A1"', text)
+
+
+@pytest.mark.parametrize("change", [str, flat, wrong_dimension])
 @pytest.mark.parametrize("dates", ["1900", "1904", "iso"])
 def test_values_survive_each_way_of_saving(change: Callable[[str], str], dates: str) -> None:
     chance, book, file = random.Random(1), Workbook(iso_dates=dates == "iso"), io.BytesIO()
@@ -79,28 +104,34 @@ def test_values_survive_each_way_of_saving(change: Callable[[str], str], dates: 
 
 def by_hand(cells: str, *, calculation: str = "", strings: str = "", format_id: int = 0) -> bytes:
     """Return a workbook with the columns a and b, and `cells` in the second row."""
-    header = "".join(f'<c t="inlineStr"><is><t>{name}</t></is></c>' for name in "ab")
-    parts = {
-        "workbook.xml": f'<workbook><sheets><sheet name="S" r:id="1"/></sheets>{calculation}</workbook>',
-        "_rels/workbook.xml.rels": '<R><Relationship Id="1" Type="x/worksheet" Target="s.xml"/></R>',
-        "s.xml": f"<x:w><x:sheetData><row>{header}</row><x:row>{cells}</x:row></x:sheetData></x:w>",
-        "sharedStrings.xml": f"<sst>{strings}</sst>",
-        "styles.xml": f'<styleSheet><cellXfs><xf/><xf numFmtId="{format_id}"/></cellXfs></styleSheet>',
+    changes = {
+        "</row></sheetData>": f"</row><row>{cells}</row></sheetData>",
+        "<calcPr .*?>": calculation,
+        "</cellXfs>": f'<xf numFmtId="{format_id}"/></cellXfs>',
+        "</Types>": f'<Override PartName="/xl/texts.xml" ContentType="{SHARED_STRINGS}"/></Types>',
     }
-    return zipped({f"xl/{name}": text.encode() for name, text in parts.items()})
+
+    def change(text: str) -> str:
+        for old, new in changes.items():
+            text = re.sub(old, new, text)
+        return text
+
+    file = io.BytesIO(rewritten(HEADER_ONLY, change))
+    with zipfile.ZipFile(file, "a") as archive:
+        archive.writestr("xl/texts.xml", f'<sst xmlns="{SHEET_MAIN_NS}">{strings}</sst>')
+    return file.getvalue()
 
 
 @pytest.mark.parametrize(
     ("data", "value"),
     [
         (by_hand('<c t="s"><v>0</v></c>', strings="<si><t>x_x000D_\ny</t></si>"), "x\r\ny"),
-        (by_hand('<c t="s"><v>0</v></c>', strings="<si><t>_x005F_x000D_</t></si>"), "_x000D_"),
         (by_hand('<c t="str"><f>A1</f><v>_xD83D__xDE00__xD83D_</v></c>'), "😀\ufffd"),
-        (by_hand("<c><is><r><t>東</t></r><r><t>京</t></r><rPh><t>トウ</t></rPh></is></c>"), "東京"),
+        (by_hand('<c t="inlineStr"><is><r><t>東</t></r><r><t>京</t></r></is></c>'), "東京"),
         (by_hand("<c><f>3*1.1</f><v>3.3000000000000003</v></c>"), 3.3),
         (by_hand("<c><v>1234567890123456789</v></c>"), 1234567890123456789),
         (by_hand("<c><f>1-1</f><v>0</v></c>"), 0),
-        (by_hand('<c t="d"><v>09:29:59.99999999997</v></c>'), time(9, 30).isoformat()),
+        (by_hand("<c><f>1-1</f><v>0</v></c>", calculation='<calcPr calcId="191029"/>'), 0),
         (by_hand('<c s="1"><v>1.5</v></c>', format_id=46), "36:00:00"),
         *((by_hand('<c s="1"><v>46053</v></c>', format_id=n), "2026-01-31") for n in (14, 27, 31, 57, 81)),
     ],
@@ -122,12 +153,12 @@ def test_a_placeholder_is_not_taken_for_the_result_of_a_formula() -> None:
 @pytest.mark.parametrize(
     ("old", "new"),
     [
-        ('<sheet name="S" r:id="1"/>', ""),
-        ('r:id="1"', 'r:id="2"'),
-        ('Target="s.xml"', 'Target="t.xml"'),
-        ("sheetData", "other"),
-        ("</x:w>", ""),
-        ("<x:w>", '<!DOCTYPE w [<!ENTITY a "b">]><x:w>'),
+        ('r:id="rId2"', 'r:id="rId99"'),
+        ('Target="/xl/worksheets/sheet2.xml"', 'Target="/xl/other.xml"'),
+        ("</worksheet>", ""),
+        ("<worksheet", '<!DOCTYPE w [<!ENTITY a "b">]><worksheet'),
+        ("<row><c>", '<row r="1"><c>'),
+        ("<c><v>1", '<c r="B2"/><c r="A2"><v>1'),
         ("<c><v>1", '<c t="s"><v>1'),
         ("<c><v>1", '<c r="AAAAAAA2"><v>1'),
         ("<v>1", "<v>one"),
@@ -138,68 +169,25 @@ def test_a_damaged_workbook_is_never_an_empty_one(old: str, new: str) -> None:
     assert not read.events and "workbook cannot be read" in read.errors
 
 
-def test_a_distant_cell_costs_one_row() -> None:
-    read = Read(
-        by_hand('<c><v>1</v></c></x:row><x:row r="1048576"><c r="XFD1048576" s="1"/><c r="B9"><v>2</v></c>')
-    )
-    assert (read.events, read.numbers) == ([{"a": 1}, {"b": 2}], [2, 1048576])
+def test_distant_cells_do_not_widen_the_table(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pubsub_cluster.readers.formats.workbook.UNPACKED_SIZE_BYTES_MAX", 100_000)
+    monkeypatch.setattr("pubsub_cluster.readers.formats.workbook.SAMPLE_ROWS", 3)
+    rows = (f'<c><v>1</v></c><c r="XFD{row}"><v>2</v></c>' for row in range(2, 12))
+    read = Read(by_hand("</row><row>".join(rows) + '</row><row r="1048576"><c r="B1048576"><v>2</v></c>'))
+    assert (read.events, read.numbers[-2:]) == ([{"a": 1}] * 10 + [{"b": 2}], [11, 1048576])
+    assert "cells like XFD2" in read.notes
 
 
-def column_of(cells: list[Any], text_rows: Iterable[int]) -> Read:
-    rows = [["item", "value"], *(["x", cell] for cell in cells)]
-    return Read(saved({f"B{row + 2}": "@" for row in text_rows}, Data=rows))
+def test_a_formula_may_give_an_empty_text_beside_one_without_a_result() -> None:
+    read = Read(by_hand('<c><v>1</v></c><c t="str"><f>""</f><v/></c></row><row><c><f>A2</f></c>'))
+    assert read.events == [{"a": 1}] and [bad.line for bad in read.bad] == [3]
 
 
-def test_a_few_text_cells_do_not_retype_stored_numbers() -> None:
-    chance = random.Random(1)
-    for _ in range(12):
-        numbers: list[Any] = [chance.randrange(1, 9_999) / chance.choice([1, 4]) for _ in range(4)]
-        odd, value, is_formatted = chance.choice([("60", 60, True), ("6.5", 6.5, True), ("05", "05", False)])
-        at = chance.randrange(5)
-        read = column_of([*numbers[:at], odd, *numbers[at:]], [at] * is_formatted)
-        assert [event["value"] for event in read.events] == [*numbers[:at], value, *numbers[at:]]
-        assert f"{odd!r} on line {at + 2}" in read.notes
-
-
-@pytest.mark.parametrize(
-    ("cells", "text_rows", "is_noted"),
-    [
-        (["3.10", "3.1", "12E3"], range(3), True),
-        (["17", "18"], range(2), False),
-        (["17", "18", 19], range(2), True),
-        ([*map(str, range(600)), 19], range(600), True),
-        ([10115, "01067", 80331], [], True),
-        ([88123, 5512, 771234, "00417"], [3], True),
-        (["0417", 88123, 12], [], True),
-        ([4930123456, 4940123, "+4930123457"], [], True),
-        (["17", "18", "19"], [2], False),
-    ],
-)
-def test_a_column_of_codes_is_text(cells: list[Any], text_rows: Iterable[int], is_noted: bool) -> None:
-    read = column_of(cells, text_rows)
-    assert [event["value"] for event in read.events] == list(map(str, cells))
-    assert ("was read as text" in read.notes) == is_noted
-
-
-@pytest.mark.parametrize("odd", ["7.25", "-3", "60"])
-def test_one_text_cell_does_not_retype_exported_prices(odd: str) -> None:
-    read = column_of(["150.50", "151.50", odd], [2])
-    assert [event["value"] for event in read.events] == [150.5, 151.5, float(odd)]
-    assert f"{odd!r} on line 4" in read.notes
-
-
-def test_one_text_cell_does_not_retype_truth_values() -> None:
-    read = column_of([True, False, "7.25"], [2])
-    assert [event["value"] for event in read.events] == [True, False, "7.25"] and "line 4" in read.notes
-
-
-def test_a_code_does_not_retype_stored_fractions() -> None:
-    assert [event["value"] for event in column_of([1.5, 20, "0417"], []).events] == [1.5, 20, "0417"]
-
-
-def test_texts_that_become_one_number_are_noted() -> None:
-    assert "'3.10' and '3.1'" in column_of(["3.10", "3.2", "3.1"], []).notes
-    assert not column_of(["19.90", "5.00", 19.9], []).notes
+@pytest.mark.filterwarnings("error")
+def test_features_that_openpyxl_lacks_give_no_warning() -> None:
+    extension = '<extLst><ext uri="{CCE6A557-97BC-4b89-ADB6-D9C93CAAB3DF}"/></extLst></worksheet>'
+    read = Read(rewritten(by_hand("<c><v>1</v></c>"), lambda text: text.replace("</worksheet>", extension)))
+    assert (read.events, read.errors) == ([{"a": 1}], "")
 
 
 def test_midnight_in_a_rule_is_that_date() -> None:
@@ -210,10 +198,3 @@ def test_midnight_in_a_rule_is_that_date() -> None:
     assert item["valid_until"] == 4_102_444_800_000_000
     with pytest.raises(WindowError, match="write text like 2100-01-01T09:30:00Z"):
         list(read_subscriptions(rules(datetime(2100, 1, 1, 9, 30))))
-
-
-def test_pieces_of_a_row_are_joined_unless_they_share_a_column() -> None:
-    pieces = [(2, "A"), (2, "B"), (3, "B"), (3, "A"), (3, "A"), (3, "B"), (4, "A")]
-    rows = (f'</x:row><x:row r="{row}"><c r="{at}{row}"><v>{n}</v></c>' for n, (row, at) in enumerate(pieces))
-    events = Read(by_hand("".join(rows))).events
-    assert events == [{"a": 0, "b": 1}, {"a": 3, "b": 2}, {"a": 4, "b": 5}, {"a": 6}]

@@ -2,32 +2,32 @@
 
 from __future__ import annotations
 
-import zipfile
 from collections.abc import Callable, Iterator
+from dataclasses import replace
+from datetime import time, timedelta
 from functools import cached_property
-from itertools import chain, islice, takewhile
-from typing import TypeAlias
+from itertools import chain, islice, repeat, takewhile
+from typing import Any, TypeAlias
 
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.language.dialects.exports import Incomplete
 from pubsub_cluster.readers.blocks import Block
 from pubsub_cluster.readers.csv_dialect import SAMPLE_ROWS, CsvDialect, Row, dialect_of_rows
 from pubsub_cluster.readers.formats.csv_cells import SAMPLE_CELLS
-from pubsub_cluster.readers.formats.table_rows import NumberedRows, TableRows, check_header, note_totals
-from pubsub_cluster.readers.formats.workbook_cells import cell_text, number_format
-from pubsub_cluster.readers.formats.workbook_xml import (
+from pubsub_cluster.readers.formats.table_rows import NumberedRows, TableRows, check_header
+from pubsub_cluster.readers.formats.workbook_file import (
     SPLIT_REMEDY,
-    SheetPart,
-    StoredCell,
-    WorkbookXml,
-    damaged,
+    UNPACKED_SIZE_BYTES_MAX,
+    Book,
+    open_workbook,
+    parsing,
 )
 from pubsub_cluster.readers.source import LINE_SIZE_BYTES_MAX, Source, too_long
 
-UNPACKED_SIZE_BYTES_MAX = 1 << 30
-ROWS_MAX = 1 << 20
-"""Excel's own limit."""
+MARGIN_COLUMNS = 64
+"""How far to the right of a table its rows are searched for stray cells."""
 SHEETS_SHOWN_MAX = 10
+_ZERO = (0, time(), timedelta())  # as a number, and in the format of a date or a duration
 
 Choice: TypeAlias = Callable[[list["Sheet"]], tuple["Sheet", list["Sheet"]]]
 """Returns the sheet to read, and those that might have been meant."""
@@ -44,13 +44,8 @@ def is_workbook(head: bytes) -> bool:
 
 def read_workbook(source: Source, choose: Choice | None = None) -> Iterator[Block]:
     """Read one event per row of the sheet that the options name, or that `choose` picks."""
-    with source.stream.random_access() as file, zipfile.ZipFile(file) as archive:
-        # `zipfile` reads no more than the sizes that the archive declares.
-        if (size_bytes := sum(each.file_size for each in archive.infolist())) > UNPACKED_SIZE_BYTES_MAX:
-            condition = "the workbook unpacks to too many bytes"
-            raise EventError(condition, seen=size_bytes, limit=UNPACKED_SIZE_BYTES_MAX, remedy=SPLIT_REMEDY)
-        book = WorkbookXml(archive)
-        sheets = [Sheet(source, book, each) for each in book.sheets]
+    with source.stream.random_access() as file, open_workbook(file) as book:
+        sheets = [Sheet(source, book, i) for i in range(len(book.values.worksheets))]
         sheet, candidates = choose(sheets) if choose else _event_sheet(source, sheets)
         others = [each.name for each in candidates if each is not sheet]
         if others and sheet.name != source.options.sheet:
@@ -88,10 +83,16 @@ class Sheet:
         The positions of the columns in which an error such as ``#REF!`` must not pass for an empty cell.
     """
 
-    def __init__(self, source: Source, book: WorkbookXml, part: SheetPart) -> None:
-        self.name, self.is_visible = part.name, part.is_visible
+    def __init__(self, source: Source, book: Book, sheet_idx: int) -> None:
+        self._sheets = [each.worksheets[sheet_idx] for each in (book.values, book.formulas) if each]
+        for sheet in self._sheets:
+            sheet.reset_dimensions()  # some writers state too few rows or columns
+        self.name: str = self._sheets[0].title
+        self.is_visible: bool = self._sheets[0].sheet_state == "visible"
         self.decisive_columns: set[int] = set()
-        self._source, self._book, self._part = source, book, part
+        self._source, self._book = source, book
+        self._columns: list[int] = []  # the sheet's number of each column of the dialect
+        self._stray: tuple[int, int] | None = None  # the row and column of a cell under no name
         self._has_gap = False  # an error in such a column was reported
         self._has_results = False  # a formula with a result other than 0 was seen
 
@@ -103,16 +104,24 @@ class Sheet:
         rows = list(islice(below, SAMPLE_ROWS))
         if not rows:
             return None
-        width = max(len(cells) for _, cells in rows)
-        padded = [Row(line, line + 1, _trimmed(cells) + [""] * (width - len(cells))) for line, cells in rows]
+        # Unused columns are left out, so that a distant cell costs no more than a near one.
+        used = sorted({column for _, cells in rows for column in cells})
+        table = [Row(line, line + 1, [_trimmed(cells.get(at, "")) for at in used]) for line, cells in rows]
         # Numbers that are stored as text are written as in their author's locale, like those between `;`.
-        return dialect_of_rows(padded, ";", has_header_first=header_line is not None)
+        found = dialect_of_rows(table, ";", has_header_first=header_line is not None)
+        kept = [i for i, name in enumerate(found.columns) if name or i == 0]  # the first may be an index
+        self._columns = [used[i] for i in kept]
+        unnamed = set(used) - set(self._columns)
+        body = (row for row in rows if row[0] >= found.data_line)
+        self._stray = next(((line, at) for line, cells in body for at in cells if at in unnamed), None)
+        sample = [[cells[i] for i in kept] for cells in found.sample]
+        return replace(found, columns=tuple(found.columns[i] for i in kept), sample=sample)
 
     def titles(self) -> list[str]:
         """Return the cells above the header."""
         header_line = self.dialect.header_line if self.dialect else 0
         above = takewhile(lambda row: row[0] < header_line, self._rows(is_sample=True))
-        return [cell for _, cells in above for cell in cells]
+        return [cell for _, cells in above for cell in cells.values()]
 
     def blocks(self) -> Iterator[Block]:
         """Yield its rows as events, numbered as in the sheet."""
@@ -120,15 +129,19 @@ class Sheet:
             return
         check_header(self._source, dialect)
         table, width = TableRows(self._source, dialect), len(dialect.columns)
-        table.cells.stores_numbers = True
+        columns = set(self._columns)
         rows: NumberedRows = []
-        size_bytes, cells = 0, list[str]()
-        for line, cells in self._rows(is_sample=False):
-            if line < dialect.data_line or not self._is_computed(cells, line, dialect):
+        size_bytes = 0
+        for line, filled in self._rows(is_sample=False):
+            if line < dialect.data_line:
                 continue
-            if len(cells) > width and any(cells[width:]):
-                self._source.note(f"line {line} has cells beyond the header, which were ignored.", "wide row")
-            cells = cells[:width] + [""] * (width - len(cells))
+            if self._stray is None and not filled.keys() <= columns:
+                self._stray = line, min(filled.keys() - columns)
+            if columns.isdisjoint(filled):
+                continue
+            cells = [filled.get(at, "") for at in self._columns]
+            if not self._is_computed(cells, line, dialect):
+                continue
             if table.fits(cells, line):
                 rows.append((line, cells))
                 size_bytes += width + sum(map(len, cells))
@@ -136,7 +149,11 @@ class Sheet:
                 yield from table.blocks(rows)
                 rows, size_bytes = [], 0
         yield from table.blocks(rows)
-        note_totals(self._source, ",".join([*cells, ""]))
+        if self._stray:
+            self._source.note(
+                f"cells like {_reference(*self._stray)} are in a column without a name, and were ignored. "
+                "Check --header-line."
+            )
 
     def _is_computed(self, cells: list[str], line: int, dialect: CsvDialect) -> bool:
         for name, cell in zip(dialect.columns, cells, strict=False):
@@ -149,86 +166,93 @@ class Sheet:
                 return False
         return True
 
-    def _rows(self, is_sample: bool) -> Iterator[tuple[int, list[str]]]:
-        """Yield the rows that are not empty, without their last empty cells."""
-        size_bytes = 0
-        for row_count, (line, stored) in enumerate(self._book.rows(self._part), 1):
-            if max(line, row_count) > ROWS_MAX:
-                raise EventError("the sheet has too many rows", limit=ROWS_MAX, remedy=SPLIT_REMEDY)
-            cells: list[str] = []
+    def _rows(self, is_sample: bool) -> Iterator[tuple[int, dict[int, str]]]:
+        """Yield the rows that are not empty, as texts by the number of their column."""
+        rows = self._parsed_rows(is_sample)
+        while True:
+            with parsing():
+                row = next(rows, None)
+            if row is None:
+                return
+            yield row
+
+    def _parsed_rows(self, is_sample: bool) -> Iterator[tuple[int, dict[int, str]]]:
+        from openpyxl.cell.read_only import EMPTY_CELL
+
+        from pubsub_cluster.readers.formats.workbook_cells import cell_text
+
+        width = None if is_sample else self._columns[-1] + MARGIN_COLUMNS
+        values, *others = (sheet.iter_rows(max_col=width) for sheet in self._sheets)
+        size_bytes, empty_row = 0, None
+        for line, (row, formulas) in enumerate(
+            zip(values, others[0] if others else repeat(()), strict=False), 1
+        ):
+            if row is empty_row:  # one object stands for all rows that the file leaves out
+                continue
+            stored = [cell for cell in row if cell is not EMPTY_CELL]
+            if not stored:
+                empty_row = row
+            cells: dict[int, str] = {}
             for cell in stored:
-                if not (text := self._text(cell, line, is_sample)):
-                    continue
-                if cell.column_idx != len(cells):
-                    cells += [""] * (cell.column_idx + 1 - len(cells))
-                    cells[cell.column_idx] = text
-                else:
-                    cells.append(text)
-            row_bytes = len(cells) + sum(map(len, cells))
+                text, formula = "", formulas[cell.column - 1] if formulas else EMPTY_CELL
+                if formula.data_type == "f" and not self._has_result(cell, line, is_sample):
+                    text = _Uncomputed(getattr(formula.value, "text", formula.value))  # an array has `text`
+                elif cell.value is not None:
+                    error = cell.value if cell.data_type == "e" else None
+                    try:
+                        text = "" if error else cell_text(cell, self._book.values.epoch)
+                    except OverflowError:
+                        error = "#VALUE!"
+                    if error and not is_sample:
+                        self._note_error(error, cell, line)
+                if text.strip():
+                    cells[cell.column] = text
+            row_bytes = len(row) + sum(map(len, cells.values()))
             if row_bytes > LINE_SIZE_BYTES_MAX:
                 raise too_long(f"row on line {line}", "Nothing after it was read.")
             if (size_bytes := size_bytes + row_bytes) > UNPACKED_SIZE_BYTES_MAX:  # cells share their strings
                 raise EventError(
                     "the sheet is too large, in bytes", limit=UNPACKED_SIZE_BYTES_MAX, remedy=SPLIT_REMEDY
                 )
-            while cells and not cells[-1].strip():
-                cells.pop()
             if cells:
                 yield line, cells
 
-    def _text(self, cell: StoredCell, line: int, is_sample: bool) -> str:
-        if cell.formula is not None and not self._has_result(cell, line, is_sample):
-            return _Uncomputed(f"={cell.formula}")
-        if not (value := cell.value):
-            return ""
-        if cell.kind != "e":
-            shape = number_format(self._book.number_formats.get(cell.style, 0))
-            try:
-                return cell_text(cell.kind, value, shape, self._book.counts_from_1904)
-            except OverflowError:
-                value = "#VALUE!"
-            except ValueError as error:
-                raise damaged(f"cell {_reference(cell, line)}: {error}") from None
-        if not is_sample:
-            self._note_error(value, cell, line)
-        return ""
-
-    def _note_error(self, value: str, cell: StoredCell, line: int) -> None:
-        text = f"errors like {value} in cell {_reference(cell, line)} were read as missing values"
+    def _note_error(self, value: str, cell: Any, line: int) -> None:
+        text = f"errors like {value} in cell {cell.coordinate} were read as missing values"
         if not self._is_decisive(cell, line):
             self._source.note(f"{text}.", topic="cell error")
         elif not self._has_gap:
             self._has_gap = True
             self._source.note(Incomplete(f"{text}, which drops or changes a rule. Correct or clear them."))
 
-    def _is_decisive(self, cell: StoredCell, line: int) -> bool:
+    def _is_decisive(self, cell: Any, line: int) -> bool:
         if not self.decisive_columns or self.dialect is None or line < self.dialect.header_line:
             return False
         # An error in the header may have replaced the name of such a column.
-        return line < self.dialect.data_line or cell.column_idx in self.decisive_columns
+        return line < self.dialect.data_line or any(
+            self._columns[i] == cell.column for i in self.decisive_columns
+        )
 
-    def _has_result(self, cell: StoredCell, line: int, is_sample: bool) -> bool:
+    def _has_result(self, cell: Any, line: int, is_sample: bool) -> bool:
         """XlsxWriter, and so pandas, stores 0 for each formula unless the program gives it the result."""
-        if cell.value is None or (cell.kind == "n" and not cell.value):
-            return False
-        if cell.value != "0" or cell.kind != "n" or not self._book.asks_for_calculation:
+        if cell.value is None:
+            return bool(cell.data_type == "str")  # the result is an empty text
+        if cell.value not in _ZERO or cell.data_type == "b" or not self._book.asks_for_calculation:
             self._has_results = True
         elif self._has_results and not is_sample:
             self._source.note(
-                f"formulas like that in cell {_reference(cell, line)} have the result 0, but may never have "
+                f"formulas like that in cell {cell.coordinate} have the result 0, but may never have "
                 "been computed. Open the workbook in a spreadsheet program and save it.",
                 topic="zero result",
             )
         return self._has_results
 
 
-def _reference(cell: StoredCell, line: int) -> str:
-    letters, number = "", cell.column_idx + 1
-    while number:
-        number, letter_idx = divmod(number - 1, 26)
-        letters = chr(ord("A") + letter_idx) + letters
-    return f"{letters}{line}"
+def _reference(line: int, column: int) -> str:
+    from openpyxl.utils import get_column_letter
+
+    return f"{get_column_letter(column)}{line}"
 
 
-def _trimmed(cells: list[str]) -> list[str]:
-    return [cell.strip() if type(cell) is str else cell for cell in cells]
+def _trimmed(cell: str) -> str:
+    return cell.strip() if type(cell) is str else cell
