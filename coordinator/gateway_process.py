@@ -37,10 +37,8 @@ class GatewayProcess:
     """A running gateway. Raises `StartError` if its packages, certificate or port are unavailable."""
 
     def __init__(self, config: ClusterConfig, address: str) -> None:
-        if not all(map(importlib.util.find_spec, ("fastapi", "uvicorn", "httptools", "uvloop"))):
-            raise StartError(
-                "--http needs FastAPI, uvicorn, httptools and uvloop", remedy=install_advice("http")
-            )
+        if not all(map(importlib.util.find_spec, ("fastapi", "httptools", "uvloop"))):
+            raise StartError("--http needs FastAPI, httptools and uvloop", remedy=install_advice("http"))
         self._arguments = [f"--data={config.data_dir}", *_tls_arguments(config)]
         self._arguments += [f"--cors-allow={origin}" for origin in config.cors_allow]
         host, port = http_address(address)

@@ -126,13 +126,12 @@ async def _index() -> FileResponse:
 
 
 @contextlib.asynccontextmanager
-async def _lifespan(app: FastAPI) -> AsyncIterator[dict[str, Any]]:
+async def _lifespan(app: FastAPI) -> AsyncIterator[None]:
     # This client has every right, so it must never carry a caller's request.
     async with AsyncClient(app.state.data_dir) as app.state.owner_client:
         app.state.readiness = operations.Readiness(app.state.owner_client)
         sweeping = asyncio.create_task(app.state.callers.keep_sweeping())
-        # uvicorn passes this to each connection.
-        yield {"admissions": app.state.admissions, "cors": app.state.cors}
+        yield
         sweeping.cancel()
         await app.state.callers.close()
 

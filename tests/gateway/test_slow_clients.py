@@ -6,10 +6,8 @@ import asyncio
 from typing import Any
 
 import pytest
-import uvicorn
 from starlette.requests import Request
 from starlette.responses import Response
-from uvicorn.server import ServerState
 
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.gateway.api import feeds
@@ -76,7 +74,7 @@ def test_only_slow_uploads_are_evicted(
 )
 def test_a_stuck_connection_is_dropped(monkeypatch: pytest.MonkeyPatch, limit: str, sent: bytes) -> None:
     monkeypatch.setattr(connections, limit, 0.05)
-    config = uvicorn.Config(Response(bytes(32 << 20)), log_config=None, ws="none")
+    state = connections.ServerState(Response(bytes(32 << 20)))
 
     async def is_dropped() -> bool:
         lost = asyncio.Event()
@@ -87,9 +85,7 @@ def test_a_stuck_connection_is_dropped(monkeypatch: pytest.MonkeyPatch, limit: s
                 lost.set()
 
         loop = asyncio.get_running_loop()
-        async with await loop.create_server(
-            lambda: Observed(config, ServerState(), {}), "127.0.0.1", 0
-        ) as server:
+        async with await loop.create_server(lambda: Observed(state), "127.0.0.1", 0) as server:
             _, writer = await asyncio.open_connection(*server.sockets[0].getsockname())
             writer.write(sent)
             try:

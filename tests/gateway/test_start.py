@@ -156,7 +156,7 @@ def test_a_busy_port_or_bad_certificate_fails_the_start(tmp_path: Path) -> None:
 
 @pytest.mark.long
 def test_a_broken_installation_fails_the_start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    (tmp_path / "uvicorn.py").write_text("raise ImportError")
+    (tmp_path / "uvloop.py").write_text("raise ImportError")
     monkeypatch.setenv("PYTHONPATH", str(tmp_path))
     with pytest.raises(StartError, match="did not start"):
         GatewayProcess(ClusterConfig(tmp_path), "0")

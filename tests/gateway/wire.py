@@ -10,13 +10,11 @@ import json
 from collections.abc import Awaitable, Callable
 from typing import Any, NamedTuple
 
-import uvicorn
 import uvloop
 from fastapi import FastAPI
 from starlette.types import ASGIApp, Receive, Scope, Send
-from uvicorn.server import ServerState
 
-from pubsub_cluster.gateway.http.connections import LimitedProtocol
+from pubsub_cluster.gateway.http.connections import LimitedProtocol, ServerState
 
 
 class Answer(NamedTuple):
@@ -51,21 +49,21 @@ class Peer(NamedTuple):
 class Wire:
     """Counts the requests that reach the application."""
 
-    def __init__(self, app: ASGIApp, state: dict[str, Any]) -> None:
+    def __init__(self, app: ASGIApp) -> None:
         async def counted(scope: Scope, receive: Receive, send: Send) -> None:
             self.call_count += 1
             await app(scope, receive, send)
 
         self.call_count = 0
-        self.state = ServerState()
+        self.state = ServerState(counted)
+        if isinstance(app, FastAPI):
+            self.state.admissions, self.state.cors = app.state.admissions, app.state.cors
         self.accepted: asyncio.Queue[LimitedProtocol] = asyncio.Queue()
         self.peers: list[Peer] = []
         self.address: tuple[str, int] = "", 0
-        config = uvicorn.Config(counted, log_config=None, ws="none", proxy_headers=False)
-        self._arguments = config, self.state, state
 
     def accept(self) -> LimitedProtocol:
-        self.accepted.put_nowait(protocol := LimitedProtocol(*self._arguments))
+        self.accepted.put_nowait(protocol := LimitedProtocol(self.state))
         return protocol
 
     async def connect(self) -> Peer:
@@ -80,11 +78,9 @@ def on_wire(test: Callable[..., Awaitable[None]]) -> Callable[..., None]:
     """Serve the fixture `app`, and call an asynchronous test with the `Wire` and a first `Peer`."""
 
     async def main(app: ASGIApp, **arguments: Any) -> None:
-        lifespan = (
-            app.router.lifespan_context(app) if isinstance(app, FastAPI) else contextlib.nullcontext({})
-        )
-        async with lifespan as state, asyncio.timeout(30):
-            wire = Wire(app, state)
+        lifespan = app.router.lifespan_context(app) if isinstance(app, FastAPI) else contextlib.nullcontext()
+        async with lifespan, asyncio.timeout(30):
+            wire = Wire(app)
             server = await asyncio.get_running_loop().create_server(wire.accept, "127.0.0.1", 0)
             wire.address = server.sockets[0].getsockname()
             try:

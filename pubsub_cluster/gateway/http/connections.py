@@ -1,9 +1,8 @@
-"""An HTTP/1.1 connection for uvicorn: one request at a time, and closed when it makes no progress.
+"""An HTTP/1.1 connection: one request at a time, and closed when it makes no progress.
 
 A request goes to the ASGI application unless it is in `Admissions`. Even then the application takes over as
 soon as anything is unusual: a slow body, an error, a large response or a stopping gateway.
-
-uvicorn's own httptools protocol has no limits on connections, headers, pipelining or stalled readers.
+`server` says why no library does this.
 """
 
 from __future__ import annotations
@@ -11,10 +10,10 @@ from __future__ import annotations
 import asyncio
 import functools
 import time
+from dataclasses import dataclass, field
 from typing import Any, cast
 
-from uvicorn import Config
-from uvicorn.server import ServerState
+from starlette.types import ASGIApp
 
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.gateway.http import metrics
@@ -34,27 +33,29 @@ LARGE_READ_BYTES = 2 << 20  # with less, a batch takes several trips through the
 LARGE_READERS_MAX = 32  # a read is buffered before the body budget counts it
 
 
+@dataclass
+class ServerState:
+    """What all connections share."""
+
+    app: ASGIApp
+    admissions: Admissions = field(default_factory=Admissions)
+    cors: CorsPolicy = field(default_factory=CorsPolicy)
+    connections: set[LimitedProtocol] = field(default_factory=set)
+    tasks: set[asyncio.Task[None]] = field(default_factory=set)
+    default_headers: list[tuple[bytes, bytes]] = field(default_factory=list)
+
+
 class LimitedProtocol(asyncio.Protocol):
-    """One connection, created by uvicorn with these arguments."""
+    """One connection."""
 
     transport: asyncio.Transport
     _idle_timer: asyncio.TimerHandle
     _handler: Handler
 
-    def __init__(
-        self,
-        config: Config,
-        server_state: ServerState,
-        app_state: dict[str, Any],
-        _loop: asyncio.AbstractEventLoop | None = None,
-    ) -> None:
-        if not config.loaded:
-            config.load()
-        self._app, self._server = config.loaded_app, server_state
-        self._connections: set[Any] = server_state.connections
-        self._admissions: Admissions = app_state.get("admissions", Admissions())
-        self._cors: CorsPolicy = app_state.get("cors") or CorsPolicy()
-        self._loop = _loop or asyncio.get_running_loop()
+    def __init__(self, server: ServerState) -> None:
+        self._server, self._connections = server, server.connections
+        self._admissions, self._cors = server.admissions, server.cors
+        self._loop = asyncio.get_running_loop()
         self._parser = RequestParser()
         self._requests = self._parser.requests
         self._call: AsgiCall | None = None
@@ -124,7 +125,7 @@ class LimitedProtocol(asyncio.Protocol):
             self.data_received(b"")
 
     def default_headers(self) -> list[tuple[bytes, bytes]]:
-        """Return the date, which uvicorn keeps current."""
+        """Return the headers of every response."""
         return self._server.default_headers
 
     def pause_writing(self) -> None:
@@ -139,7 +140,7 @@ class LimitedProtocol(asyncio.Protocol):
             self._stall_timer.cancel()
 
     def shutdown(self) -> None:
-        """Close after the current request; uvicorn calls this when it stops."""
+        """Close after the current request."""
         if not self._requests:
             self.transport.close()
             return
@@ -184,7 +185,7 @@ class LimitedProtocol(asyncio.Protocol):
         if self._started is not None:
             extras.update(started=self._started, route_name=self._handler.route_name)
         self._call = AsgiCall(self, request)
-        task = self._loop.create_task(self._call.run(self._app, extras))
+        task = self._loop.create_task(self._call.run(self._server.app, extras))
         self._server.tasks.add(task)
         task.add_done_callback(self._server.tasks.discard)
 

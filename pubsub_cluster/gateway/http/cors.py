@@ -1,6 +1,7 @@
 """Lets pages of the origins in the setting `cors_allow` call the API.
 
-Starlette's middleware would miss the responses that `Admissions` lets skip the application.
+Starlette's middleware would miss the responses that `Admissions` lets skip the application. It also answers
+another origin's preflight with 400 in plain text, where the API promises 403.
 """
 
 from __future__ import annotations

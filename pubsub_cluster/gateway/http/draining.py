@@ -1,4 +1,4 @@
-"""Ends the open requests when the gateway stops. uvicorn would cancel them and answer with a bare 500."""
+"""Ends the open requests when the gateway stops."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pubsub_cluster.base.errors import ClusterError
 
 DRAIN_S_MAX = 1.5
 SHUTDOWN_S_MAX = 2
-"""After this, uvicorn stops waiting for readers that have not taken their response."""
+"""After this, the server stops waiting for readers that have not taken their response."""
 
 
 class Drain:

@@ -172,8 +172,7 @@ def test_missing_dependency_prevents_a_start(monkeypatch):
         ("fastapi", "0.136.3", "warning"),
         ("fastapi", "0.99", "warning"),
         ("fastapi", "1.0rc1", "ok"),
-        ("uvicorn", "0.59.0", "ok"),
-        ("uvicorn", "0.60.0", "warning"),
+        ("numba", "0.99.0", "warning"),
         ("numpy", "1.25.2", "warning"),
         ("numpy", "1.26.0+local", "ok"),
     ],
@@ -183,7 +182,7 @@ def test_an_unsupported_version_is_a_warning(
 ) -> None:
     installed = checks._version
     monkeypatch.setattr(checks, "_version", lambda name: version if name == package else installed(name))
-    finding = checks.check_packages() if package == "numpy" else checks.check_extra("http")
+    finding = checks.check_packages() if package != "fastapi" else checks.check_extra("http")
     assert finding.state == state
     assert (f"{package} {version} is not" in finding.detail) == (state == "warning")
 
