@@ -58,7 +58,7 @@ def decompressed(chunks: Iterable[bytes], module: str, on_member: Callable[[], N
 def _decompressor_factory(module: str) -> Callable[[], Any]:
     if module == "gzip":  # the gzip module would parse headers and padding in Python, byte by byte
         return partial(zlib.decompressobj, zlib.MAX_WBITS | 16)
-    factory: Callable[[], Any] = getattr(importlib.import_module(module), _DECOMPRESSORS[_short(module)])
+    factory: Callable[..., Any] = getattr(importlib.import_module(module), _DECOMPRESSORS[_short(module)])
     return partial(factory, memlimit=LZMA_MEMORY_BYTES_MAX) if module == "lzma" else factory
 
 

@@ -1,5 +1,8 @@
 """Our ranges admit the libraries of the platforms, so installing the package replaces none of them."""
 
+import tomllib
+from pathlib import Path
+
 import pytest
 from packaging.requirements import Requirement
 
@@ -28,3 +31,10 @@ def test_the_ranges_admit_the_platform(extra, pins):
     ranges = {one.name: one.specifier for one in map(Requirement, (*REQUIRED, *EXTRAS[extra]))}
     versions = dict(pin.split("=") for pin in pins.split())
     assert not [name for name, version in versions.items() if version not in ranges[name]]
+
+
+def test_windows_gets_a_numpy_whose_default_integer_has_64_bits():
+    project = tomllib.loads((Path(__file__).parents[2] / "pyproject.toml").read_text())["project"]
+    ranges = [one for one in map(Requirement, project["dependencies"]) if one.name == "numpy"]
+    on_windows = [one for one in ranges if not one.marker or one.marker.evaluate({"sys_platform": "win32"})]
+    assert not all("1.26.4" in one.specifier for one in on_windows)

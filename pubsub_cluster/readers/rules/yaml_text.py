@@ -63,10 +63,10 @@ class _Input:
 
     def events(self, loader: Any) -> Iterator[Any]:
         for event in yaml.parse(self, loader):
-            self._read_bytes, self._line = 0, event.end_mark.line
+            self._read_bytes, self._line = 0, event.end_mark.line if event.end_mark else 0
             yield event
 
-    def read(self, size: int) -> bytes:
+    def read(self, size: int = -1) -> bytes:
         data = self._stream.read(size) or b""
         self._read_bytes += len(data)
         if self._read_bytes > RECORD_SIZE_MAX:
