@@ -28,9 +28,13 @@ LOG_WRAPPERS = ("Records", "records", "Events")
 _Command = Callable[..., Any]
 _FILE_OPTIONS: dict[str, tuple[str, dict[str, Any]]] = {
     "format": ("--input-format", {"metavar": "NAME", "help": "ndjson, json, csv, ... [default: detected]."}),
-    "encoding": ("--encoding", {"metavar": "NAME", "help": "Text encoding [default: detected]."}),
+    "encoding": ("--encoding", {"metavar": "NAME", "help": "Text encoding, like cp1252 [default: UTF-8]."}),
     "records": ("--records", {"metavar": "PATH", "help": "JSON: read the list at this dotted path."}),
     "separator": ("--separator", {"metavar": "CHAR", "help": "CSV: field separator, or `tab`."}),
+    "quotes": (
+        "--quotes",
+        {"metavar": "STYLE", "help": "CSV: double, backslash or none [default: detected]."},
+    ),
     "header_line": ("--header-line", {"type": int, "metavar": "N", "help": "Line of the column names."}),
     "sheet": ("--sheet", {"metavar": "NAME", "help": "Excel: the sheet to read [default: the first table]."}),
     "expansion_max": (
@@ -88,6 +92,7 @@ _PARAMETER_SETTINGS: dict[str, Any] = {
     "help": "Templates: the value of a parameter or reference, like AWS::Region=eu-west-1; repeatable.",
 }
 _PARAMETER_OPTIONS = {"parameters": ("--parameter", _PARAMETER_SETTINGS)}
+encoding_option = click.option("--encoding", **_FILE_OPTIONS["encoding"][1])
 parameter_option = click.option("--parameter", "parameters", **_PARAMETER_SETTINGS)
 
 
@@ -112,7 +117,7 @@ def event_options(command: _Command) -> _Command:
 
 def csv_options(command: _Command, with_separator: bool = True) -> _Command:
     """Add only the options for CSV events; the command receives them as `read_options`."""
-    names = ["encoding", "header_line", *(["separator"] if with_separator else [])]
+    names = ["encoding", "quotes", "header_line", *(["separator"] if with_separator else [])]
     return _with_options(command, {name: _FILE_OPTIONS[name] for name in names} | _VALUE_OPTIONS)
 
 

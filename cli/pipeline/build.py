@@ -9,7 +9,7 @@ import click
 
 from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, json_option, note
 from pubsub_cluster.cli.inline import FileOrJson, InlineJson, path_of
-from pubsub_cluster.cli.inputs import dialect_option, parameter_option, print_note
+from pubsub_cluster.cli.inputs import dialect_option, encoding_option, parameter_option, print_note
 from pubsub_cluster.cli.output.render import counted, size
 from pubsub_cluster.cli.pipeline.common import PathOrUri, cores_option, spark_session
 from pubsub_cluster.cli.pipeline.rule_options import rule_name_options, schema_of_rules
@@ -56,6 +56,7 @@ MEBIBYTE = 1 << 20
 @click.option("--strict", is_flag=True, help="Build nothing if any subscription is invalid.")
 @rule_name_options
 @dialect_option
+@encoding_option
 @parameter_option
 @cores_option
 @json_option
@@ -72,6 +73,7 @@ def build(
     name: str | None,
     owner_from_id: bool,
     dialect: str | None,
+    encoding: str | None,
     parameters: dict[str, str] | None,
     cores: int | None,
     as_json: bool,
@@ -119,6 +121,7 @@ def build(
                 parameters,
                 name=name,
                 owner_from_id=owner_from_id,
+                encoding=encoding,
             ),
             output,
             schema=schema,

@@ -15,7 +15,14 @@ import click
 from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, json_option, note
 from pubsub_cluster.cli.groups import CommandGroup
 from pubsub_cluster.cli.inline import InlineJson, path_of
-from pubsub_cluster.cli.inputs import SCHEMA_TYPE, csv_options, date_option, parameter_option, schema_in
+from pubsub_cluster.cli.inputs import (
+    SCHEMA_TYPE,
+    csv_options,
+    date_option,
+    encoding_option,
+    parameter_option,
+    schema_in,
+)
 from pubsub_cluster.cli.output.render import counted, printable
 from pubsub_cluster.cli.pipeline.common import format_options
 from pubsub_cluster.cli.pipeline.rule_options import rule_name_options, schema_of_rules
@@ -151,6 +158,7 @@ def events(
 @click.option("--replace", is_flag=True, help="For duplicate ids, keep the last instead of the first.")
 @rule_name_options
 @date_option
+@encoding_option
 @parameter_option
 @_shared_options
 @click.pass_context
@@ -163,6 +171,7 @@ def subscriptions(
     replace: bool,
     name: str | None,
     owner_from_id: bool,
+    encoding: str | None,
     parameters: dict[str, str] | None,
     read_options: ReadOptions,
     output: str,
@@ -197,7 +206,8 @@ def subscriptions(
 
         found = prepare_subscriptions(
             spark, paths, schema, output, form=form, owner=owner, replace=replace, overwrite=overwrite,
-            date_format=read_options.date_format, parameters=parameters, on_stage=stages.say,
+            date_format=read_options.date_format, encoding=encoding, parameters=parameters,
+            on_stage=stages.say,
             on_warning=_print_warning, name=name, owner_from_id=owner_from_id,
         )  # fmt: skip
     _report_subscriptions(found, as_json, stages.seconds)

@@ -32,7 +32,7 @@ from pubsub_cluster.readers import BadLine, ReadOptions, SubscriptionReader
 from pubsub_cluster.readers.blocks import OnNote
 from pubsub_cluster.readers.containers import UNREADABLE
 from pubsub_cluster.readers.csv_dialect import SAMPLE_SIZE_BYTES
-from pubsub_cluster.readers.encodings import detect_encoding
+from pubsub_cluster.readers.encodings import encoding_of
 from pubsub_cluster.readers.rules.file_kinds import YAML_SUFFIXES, is_sigma_text
 from pubsub_cluster.registry.clear_conditions import ClearConditions
 from pubsub_cluster.sigma_rules.events import Normaliser
@@ -218,7 +218,7 @@ def _is_sigma_file(name: str, open_file: Callable[[], IO[bytes]]) -> bool:
         return False
     with open_file() as file:
         head = file.read(SAMPLE_SIZE_BYTES)
-    head = head.decode(detect_encoding(head), errors="replace").lstrip("\ufeff").encode()
+    head = head.decode(encoding_of(head), errors="replace").lstrip("\ufeff").encode()
     is_incomplete = re.match(rb"title: *[^\s\[{]", head) is not None and b"expr:" not in head
     return is_incomplete or is_sigma_text(head)
 

@@ -14,6 +14,7 @@ ENVELOPES: Final = {
     "kinesis": "a Kinesis record",
     "lambda": "a Lambda delivery",
     "put-events": "a PutEvents entry",
+    "kcat": "a Kafka record from kcat -J",
 }
 """In the order in which ``auto`` tries them. `readers.envelopes` opens them."""
 ENVELOPE_CHOICES: Final = ("auto", "none", *ENVELOPES)

@@ -1,4 +1,4 @@
-"""Detects how a CSV file was saved: encoding, separator and title rows.
+"""Detects how a CSV file was saved: its separator, and the lines above its header.
 
 `csv.Sniffer` is not used because title rows and decimal commas mislead it.
 """
@@ -9,30 +9,30 @@ import contextlib
 import csv
 import io
 import re
+from collections import Counter
 from dataclasses import dataclass, replace
-from itertools import islice
 from typing import NamedTuple
 
 from pubsub_cluster.base.errors import EventError
-from pubsub_cluster.readers.encodings import detect_encoding
+from pubsub_cluster.readers.csv_quotes import Splitter
 
 SAMPLE_SIZE_BYTES = 1 << 18
 SAMPLE_ROWS = 200
 SEPARATORS = "\t;,|"
 REGULAR_SHARE_MIN = 0.8
+NOTE_ROWS_MAX = 30
 
 _VALUE = re.compile(r"[-+]?\d[-+\d.,:/ TZ]*")
+_NO_NAME = re.compile(r"(?i)\W*(n/?a|nan|null|none|\\N)?")
 _EXCEL_HINT = re.compile(r'"?sep=(.)"?\r?\n', re.IGNORECASE)
 
 
 @dataclass(frozen=True, slots=True)
 class CsvDialect:
-    """The layout of a CSV file. Fields are quoted with ``"``, which is doubled inside them.
+    """The layout of a CSV file.
 
     Attributes
     ----------
-    encoding : str
-        A Python codec; ``cp1252`` is a guess for anything that is not Unicode.
     separator : str
     header_line, data_line : int
         The first line of the header and the line after it, from 1.
@@ -46,9 +46,10 @@ class CsvDialect:
         There are several columns, and nearly all rows have as many as the header.
     has_names : bool
         False if the header has numbers or dates, and so is probably data.
+    rival_line : int
+        A later line that may as well be the header, or 0.
     """
 
-    encoding: str
     separator: str
     header_line: int
     data_line: int
@@ -57,6 +58,7 @@ class CsvDialect:
     is_padded: bool
     is_regular: bool
     has_names: bool
+    rival_line: int = 0
 
 
 class Row(NamedTuple):
@@ -70,19 +72,18 @@ class Row(NamedTuple):
 def detect_dialect(
     sample: bytes,
     *,
-    encoding: str | None = None,
+    quotes: str | None = None,
     separator: str | None = None,
     header_line: int | None = None,
 ) -> CsvDialect:
-    """Detect the dialect from a file's first `SAMPLE_SIZE_BYTES`; the other arguments override detection.
+    """Detect the dialect from the first `SAMPLE_SIZE_BYTES` of UTF-8; other arguments override detection.
 
     Raises
     ------
     EventError
         The sample has no row that could be the header.
     """
-    encoding = encoding or detect_encoding(sample)
-    text = sample.decode(encoding, "replace").removeprefix("\ufeff")
+    text = sample.decode(errors="replace")
     if len(sample) >= SAMPLE_SIZE_BYTES:
         text = text[: text.rfind("\n") + 1] or text
     first_line = header_line or 1
@@ -90,23 +91,23 @@ def detect_dialect(
         separator, first_line = separator or hint[1], max(first_line, 2)
     lines = io.StringIO(text, newline="").readlines()
     candidates = separator or [each for each in SEPARATORS if each in text] or ","
-    tables = {each: _rows(lines, each, first_line) for each in candidates}
-    separator = max(tables, key=lambda each: _score(tables[each]))
+    tables = {each: _rows(lines, Splitter(each, 0, True, quotes), first_line) for each in candidates}
+    separator = _best_separator(tables, has_header_first=header_line is not None)
     rows = tables[separator]
     if not rows:
         raise EventError("the CSV file has no header", remedy="Check the file and --header-line.")
     found = dialect_of_rows(rows, separator, has_header_first=header_line is not None)
     is_padded = 0 < len(found.columns) - 1 <= lines[found.header_line - 1].count(f"{separator} ")
-    return replace(found, encoding=encoding, is_padded=is_padded)
+    return replace(found, is_padded=is_padded)
 
 
 def dialect_of_rows(rows: list[Row], separator: str, has_header_first: bool) -> CsvDialect:
     """Find the header among the first rows of a table that are not empty."""
-    header, *body = rows if has_header_first else rows[_header_idx(rows) :]
+    header_idx, rival_line = (0, 0) if has_header_first else _header_place(rows)
+    header, *body = rows[header_idx:]
     width = len(header.cells)
-    regular_count = sum(len(row.cells) == width for row in body)
+    regular_count = sum(len(row.cells) >= width and not any(row.cells[width:]) for row in body)
     return CsvDialect(
-        "utf-8",
         separator,
         header.line,
         header.next_line,
@@ -115,29 +116,85 @@ def dialect_of_rows(rows: list[Row], separator: str, has_header_first: bool) -> 
         is_padded=False,
         is_regular=width > 1 and regular_count >= int(REGULAR_SHARE_MIN * len(body) + 0.5),
         has_names=has_header_first or _is_names(header),
+        rival_line=rival_line,
     )
 
 
-def _rows(lines: list[str], separator: str, first_line: int) -> list[Row]:
-    """Parse the first rows, leaving out empty ones."""
-    reader = csv.reader(lines[first_line - 1 :], delimiter=separator, skipinitialspace=True)
-    rows, line = [], first_line
+def _rows(lines: list[str], splitter: Splitter, line: int) -> list[Row]:
+    """Parse the first rows from `line` on, leaving out empty ones."""
+    rows: list[Row] = []
     with contextlib.suppress(csv.Error):  # a huge field ends the sample
-        for cells in islice(reader, SAMPLE_ROWS):
-            row = Row(line, first_line + reader.line_num, [cell.strip() for cell in cells])
-            if any(row.cells):
-                rows.append(row)
-            line = row.next_line
+        while line <= len(lines) and len(rows) < SAMPLE_ROWS:
+            reader = splitter.reader(lines[i] for i in range(line - 1, len(lines)))
+            cells, count = next(reader), reader.line_num
+            if count > 1 and rows:
+                text = "".join(lines[line - 1 : line - 1 + min(count, SAMPLE_ROWS)])
+                if splitter._replace(width=len(rows[-1].cells)).spans_rows(text):
+                    cells, count = lines[line - 1].split(splitter.separator), 1
+            if any(cells := [cell.strip() for cell in cells]):
+                rows.append(Row(line, line + count, cells))
+            line += count
     return rows
 
 
-def _score(rows: list[Row]) -> tuple[bool, int, int]:
-    """Rate a separator: it should split a header, and many rows into as many fields."""
-    if not rows:
-        return False, 0, 0
-    header = rows[_header_idx(rows)]
-    width = len(header.cells)
-    return width > 1, sum(len(row.cells) == width for row in rows), width
+def _best_separator(tables: dict[str, list[Row]], has_header_first: bool) -> str:
+    """Choose the separator that splits a header, and most rows into no more cells than that has."""
+    fitting: dict[str, list[Row]] = {}
+    for separator, rows in tables.items():
+        below = rows if has_header_first or not rows else rows[_header_place(rows)[0] :]
+        if below and (width := len(below[0].cells)) > 1:
+            fitting[separator] = [row for row in below if len(row.cells) > 1 and not any(row.cells[width:])]
+    if not fitting:
+        return max(tables, key=lambda each: sum(len(row.cells) == 1 for row in tables[each]))
+    # Notes above the table have commas too, so the lines from the last likely header on count first.
+    most = max(map(len, fitting.values()))
+    likely = {separator: rows for separator, rows in fitting.items() if 2 * len(rows) >= most}
+    start = max(rows[0].line for rows in likely.values())
+
+    def score(separator: str) -> tuple[int, int, int]:
+        rows = likely[separator]
+        return sum(row.line >= start for row in rows), len(rows), len(rows[0].cells)
+
+    return max(likely, key=score)
+
+
+def _header_place(rows: list[Row]) -> tuple[int, int]:
+    """Return the header's index and `CsvDialect.rival_line`. Notes may be as wide as the table."""
+    first = _header_idx(rows)
+    for i in range(first + 1, min(len(rows) - 1, first + NOTE_ROWS_MAX)):
+        row, above, below = rows[i], rows[first:i], rows[i + 1 : i + NOTE_ROWS_MAX]
+        width = _filled_count(row)
+        if width < max(2, *map(_filled_count, below)) - (not row.cells[0]) or not _is_names(row):
+            continue
+        if row.cells == above[0].cells:
+            break
+        counts = Counter(at for each in below for at in _value_columns(each))
+        typed = {at for at, count in counts.items() if 2 * count > len(below)}
+        if any(at >= len(row.cells) or _NO_NAME.fullmatch(row.cells[at]) for at in typed):
+            continue
+        # Above values, ``#note`` needs no space to be a comment; above words, ``#id,name`` is the header.
+        is_note = re.compile(r"#.|.*:$" if typed else r"#[# ]|.*:$").match
+        is_apart = row.line > above[-1].next_line and below[0].line == row.next_line
+        if all(is_note(each.cells[0]) for each in above) and not is_note(row.cells[0]):
+            return i, 0
+        if is_apart and not _is_names(above[0]):
+            return i, 0
+        if typed and not _is_names(below[0]):
+            has_like_rows = any(typed <= _value_columns(each) for each in above)
+            is_narrow = max(map(_filled_count, above)) < min(map(_filled_count, below))
+            if is_narrow or (not has_like_rows and (is_apart or not _is_names(above[0]))):
+                return i, 0
+            if is_apart:
+                return first, row.line
+    return first, 0
+
+
+def _filled_count(row: Row) -> int:
+    return sum(map(bool, row.cells))
+
+
+def _value_columns(row: Row) -> set[int]:
+    return {i for i, cell in enumerate(row.cells) if _VALUE.fullmatch(cell)}
 
 
 def _header_idx(rows: list[Row]) -> int:

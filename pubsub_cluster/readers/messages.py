@@ -21,7 +21,7 @@ from pubsub_cluster.protocol.batch.payload import DECODE_ERRORS
 from pubsub_cluster.readers import framing
 from pubsub_cluster.readers.compression import Allowance
 from pubsub_cluster.readers.csv_dialect import SAMPLE_SIZE_BYTES
-from pubsub_cluster.readers.encodings import decode_text, detect_encoding
+from pubsub_cluster.readers.encodings import decode_text, encoding_of, is_unmarked_utf16
 from pubsub_cluster.readers.envelopes.cloudevents import (
     OPENING_CLOUDEVENTS,
     Headers,
@@ -135,10 +135,12 @@ def _json_text(body: bytes, headers: Headers) -> bytes:
     """Return the JSON in a body, as UTF-8."""
     if framing.is_registry_json(body):
         return b"".join(framing.without_registry_prefixes([body]))
-    if b"\0" in body[:4] and detect_encoding(body).startswith(("utf-16", "utf-32")):
+    if encoding_of(body) != "utf-8":
         with suppress(UnicodeDecodeError):
             if (text := decode_text(body)).lstrip().startswith(("{", "[")):
                 return text.encode()
+    if is_unmarked_utf16(body):
+        raise EventError("the message seems to be UTF-16 without a byte order mark", remedy="Send UTF-8.")
     if body.startswith(b"\0") and len(body) >= framing.REGISTRY_PREFIX_BYTES:
         raise EventError(
             "the data after Schema Registry's prefix is not a JSON object; it may be Avro or Protobuf",

@@ -26,9 +26,11 @@ class ReadOptions:
     format : str, optional
         ``ndjson``, ``json``, ``csv``, ``xlsx``, ``parquet``, ``arrow`` or the name of a registered format.
     encoding : str, optional
-        A Python codec name.
+        A Python codec name, for files without a byte order mark. The default is UTF-8.
     separator, decimal : str, optional
         The CSV field separator and decimal mark.
+    quotes : str, optional
+        How a quoted CSV cell holds a quote: ``double`` or ``backslash``. With ``none``, quotes are text.
     header_line : int, optional
         The line of a CSV file or a sheet with the column names, from 1.
     sheet : str, optional
@@ -69,6 +71,7 @@ class ReadOptions:
     encoding: str | None = None
     separator: str | None = None
     decimal: str | None = None
+    quotes: str | None = None
     header_line: int | None = None
     sheet: str | None = None
     date_format: str | Sequence[str] | None = None
@@ -106,6 +109,8 @@ class ReadOptions:
             raise CallerError(
                 "invalid separator", seen=self.separator, limit="one character, not a quote or line end"
             )
+        if self.quotes not in (None, "double", "backslash", "none"):
+            raise CallerError("invalid style of quotes", seen=self.quotes, limit="double, backslash or none")
         if self.decimal not in (None, ".", ","):
             raise CallerError("invalid decimal mark", seen=self.decimal, limit=[".", ","])
         if self.header_line is not None and self.header_line < 1:

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import IO, Any, TypeAlias, cast
 
 from pubsub_cluster.base.errors import EventError, PubSubError
+from pubsub_cluster.protocol.envelopes import unopened_warning
 from pubsub_cluster.readers.blocks import BadLine, Block, Note, OnBad, OnNote, parse_line
 from pubsub_cluster.readers.containers import (
     Input,
@@ -21,6 +22,7 @@ from pubsub_cluster.readers.containers import (
     reporting,
 )
 from pubsub_cluster.readers.dates import DateReader
+from pubsub_cluster.readers.envelopes.dumps import is_log_table, opened_log_table
 from pubsub_cluster.readers.envelopes.files import detect_envelope, opened_blocks
 from pubsub_cluster.readers.fields import SAMPLE_EVENTS, FieldReader
 from pubsub_cluster.readers.formats.registry import (
@@ -190,6 +192,11 @@ class Reader:
 
 
 def _opened(block: Block, source: Source, envelope: str | None) -> Iterable[Block]:
+    if block.format == CSV.name and is_log_table(source.head) and b'"{' in source.head:
+        if envelope in ("auto", "cloudwatch-logs"):
+            return [opened_log_table(with_lines(block))]
+        if envelope is None:
+            source.note(unopened_warning("cloudwatch-logs", "--envelope "))
     envelope = envelope or detect_envelope(block, source)
     return (
         [block]

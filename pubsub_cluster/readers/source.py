@@ -16,7 +16,7 @@ from pubsub_cluster.readers.blocks import BadLine, Block, Note, OnBad, OnNote
 from pubsub_cluster.readers.containers import Place
 from pubsub_cluster.readers.csv_dialect import SAMPLE_SIZE_BYTES
 from pubsub_cluster.readers.dates import DateReader
-from pubsub_cluster.readers.encodings import to_utf8
+from pubsub_cluster.readers.encodings import encoding_of, invalid_line, is_unmarked_utf16, to_utf8
 from pubsub_cluster.readers.options import ReadOptions
 from pubsub_cluster.readers.streams import CHUNK_SIZE_BYTES, Stream
 
@@ -46,7 +46,7 @@ class Source:
         The first 256 KiB; from a pipe, at least one line.
     stream : Stream
         The content, with `chunks()` and `random_access()`. For a text format, it and `head` are UTF-8
-        without a byte order mark.
+        without a byte order mark, but may have invalid bytes, which `line_blocks` and `text_chunks` refuse.
     """
 
     def __init__(
@@ -63,6 +63,7 @@ class Source:
         self.options = options
         self.dates = DateReader(options.date_formats)
         self.is_live = is_live
+        self._encoding = "utf-8"
         self.holds_rules = False
         self.stream = stream
         self._on_bad, self._on_note = on_bad, on_note
@@ -71,7 +72,14 @@ class Source:
 
     def decode(self) -> None:
         """Convert `stream` and `head` to UTF-8. The reader calls this once no binary format applies."""
-        text = Stream(to_utf8(self.stream.chunks(), self.head, self.options.encoding, self.note))
+        if self.options.encoding is None and is_unmarked_utf16(self.head):
+            raise EventError(
+                "line 1 seems to be UTF-16 without a byte order mark",
+                remedy=f"Save the file as UTF-8, or use --encoding utf-16-{'le' if self.head[0] else 'be'}.",
+            )
+        self._encoding = encoding_of(self.head, self.options.encoding)
+        chunks = self.stream.chunks()
+        text = Stream(chunks if self._encoding == "utf-8" else to_utf8(chunks, self._encoding))
         head = text.head(self._is_enough)
         if head.startswith(codecs.BOM_UTF8):
             text.read(len(codecs.BOM_UTF8))
@@ -80,6 +88,27 @@ class Source:
             chunks = (chunk.replace(b"\r\n", b"\n").replace(b"\r", b"\n") for chunk in chunks)
         self.stream = Stream(chunks)
         self.head = self.stream.head(self._is_enough)[:SAMPLE_SIZE_BYTES]
+
+    def not_text(self, what: str) -> EventError:
+        """Return the error for invalid bytes."""
+        return EventError(
+            f"{what} is not valid {self._encoding.upper()}",
+            remedy="Save the file as UTF-8, or name its encoding, such as --encoding cp1252 for Excel's CSV "
+            "in Western Europe and the Americas.",
+        )
+
+    def text_chunks(self) -> Iterator[bytes]:
+        """Yield a document in chunks of whole characters. Raises `EventError` at the first invalid byte."""
+        line = 1
+        for text in codecs.iterdecode(self.stream.chunks(), "utf-8", "surrogateescape"):
+            try:
+                yield text.encode()
+            except UnicodeEncodeError as error:
+                if error.start:
+                    yield text[: error.start].encode()
+                line += text.count("\n", 0, error.start)
+                raise self.not_text(f"line {line}") from None
+            line += text.count("\n")
 
     def wait_for_lines(self, count: int) -> None:
         """Extend the `head` of a pipe to `count` lines."""
@@ -110,15 +139,24 @@ class Source:
             yield b"".join(rest)
 
     def line_blocks(self) -> Iterator[Block]:
-        """Yield the lines as they arrive, with their carriage returns; report those that are too long."""
+        """Yield the lines as they arrive, with their carriage returns; report too long and invalid ones."""
         number = 1
         for text in self.whole_lines():
             if text is None:
                 self.bad(number, too_long("line"))
                 number += 1
                 continue
-            lines = text.split(b"\n")
-            yield self.block(range(number, number + len(lines)), lines)
+            lines, start = text.split(b"\n"), 0
+            for i, line in enumerate(() if invalid_line(text) is None else lines):
+                if invalid_line(line) is not None:
+                    if start < i:
+                        yield self.block(range(number + start, number + i), lines[start:i])
+                    self.bad(number + i, self.not_text("the line"))
+                    start = i + 1
+            if start < len(lines):
+                yield self.block(
+                    range(number + start, number + len(lines)), lines[start:] if start else lines
+                )
             number += len(lines)
 
     def blocks(

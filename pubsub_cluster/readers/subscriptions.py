@@ -21,6 +21,7 @@ from pubsub_cluster.protocol.subscription_lines import COMMENT_STARTS, content_i
 from pubsub_cluster.readers.blocks import BadLine, Block, Note, OnBad, OnNote, parse_line
 from pubsub_cluster.readers.columns import column_key
 from pubsub_cluster.readers.containers import Place, UnsupportedFormatError
+from pubsub_cluster.readers.encodings import invalid_line, is_unmarked_utf16
 from pubsub_cluster.readers.fields import FieldReader
 from pubsub_cluster.readers.formats.columnar import read_arrow
 from pubsub_cluster.readers.formats.registry import XLSX, Format
@@ -49,7 +50,7 @@ from pubsub_cluster.readers.rules.other_files import (
 from pubsub_cluster.readers.rules.parameters import Parameters
 from pubsub_cluster.readers.rules.standby import without_disabled_copies
 from pubsub_cluster.readers.rules.validity import advise_format, bound_of_cell, with_iso_bounds
-from pubsub_cluster.readers.source import Source, encode_record
+from pubsub_cluster.readers.source import LINE_SIZE_BYTES_MAX, Source, encode_record
 
 Entry: TypeAlias = tuple[Block, int, dict[str, Any]]
 OnQueue: TypeAlias = Callable[[Block, int, str, dict[str, Any]], None]
@@ -86,10 +87,10 @@ class SubscriptionReader(Reader):
 
     `dialect` applies to those that name none. `on_queue` takes the block, number, name and settings of each
     record that declares a queue; without it, such a record is skipped with a note. `event_options` are those
-    of a command's events, in place of `options`: their date formats and sheet apply if they fit. With
-    `keeps_sets`, an item has the member ``set`` that `list` printed for it. `shared_parameters` is for a
-    caller that has one reader for each file, and reports the unused names itself. The other parameters are
-    those of `Reader`.
+    of a command's events, in place of `options`: their date formats and sheet apply if they fit, and
+    their encoding to a file that is not UTF-8. With `keeps_sets`, an item has the member ``set`` that `list`
+    printed for it. `shared_parameters` is for a caller that has one reader for each file, and reports the
+    unused names itself. The other parameters are those of `Reader`.
 
     Whatever part of the input is not understood, or seems to be missing, reaches `on_bad`.
 
@@ -128,7 +129,11 @@ class SubscriptionReader(Reader):
         self._own_parameters = Parameters((event_options or options or ReadOptions()).parameters)
         self._parameters = shared_parameters or self._own_parameters
         if event_options is not None:
-            options = ReadOptions(date_format=event_options.date_format, sheet=event_options.sheet)
+            options = ReadOptions(
+                date_format=event_options.date_format,
+                sheet=event_options.sheet,
+                encoding=event_options.encoding,
+            )
         options = replace(options or ReadOptions(), text_columns=("*",), envelope="none", sns=False)
         super().__init__(inputs, options, on_bad=on_bad, on_note=on_note)
         self._tell, self._on_note = self._on_note, self._sort_note
@@ -270,6 +275,11 @@ class SubscriptionReader(Reader):
 
     def _format(self, source: Source) -> Format:
         source.holds_rules = True
+        if self._is_for_events and self.options.encoding:
+            start = source.stream.head(lambda data: len(data) >= LINE_SIZE_BYTES_MAX)
+            whole = start if len(start) < LINE_SIZE_BYTES_MAX else start.rpartition(b"\n")[0]
+            if invalid_line(whole) is None and not is_unmarked_utf16(start):
+                source.options = replace(source.options, encoding=None)
         chosen = super()._format(source)
         if chosen.read is read_arrow:
             return chosen._replace(read=partial(read_arrow, validates=True))

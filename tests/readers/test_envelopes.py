@@ -213,3 +213,17 @@ def test_the_schema_of_kafka_connect_is_not_taken_for_a_list_of_records():
     wrapped = {"schema": {"type": "struct", "fields": [{"field": "id"}]}, "payload": {"id": 1}}
     assert "--records" not in str(Read(encoded(wrapped)).notes)
     assert "--records payload.rows" in str(Read(encoded(wrapped | {"payload": {"rows": [{"id": 1}]}})).notes)
+
+
+def test_a_download_from_the_cloudwatch_console_is_opened_on_request():
+    text = '@timestamp,@message\n7,"{""kg"":25}\n"\n8,started\n'
+    first, second = Read(text, envelope="auto").events
+    assert first == {"kg": 25, "$cloudwatch": {"timestamp": 7}} and second["message"] == "started"
+    assert "--envelope cloudwatch-logs" in Read(text).notes
+
+
+@pytest.mark.parametrize("separator", ["\t", " "])
+def test_json_after_a_key_needs_no_option(separator):
+    read = Read(f'a/b{separator}{{"kg":25,"n":1}}\nc{separator}online\nd{separator}{{"kg":1}}\n')
+    assert read.events == [{"kg": 25, "n": 1, "$key": "a/b"}, {"kg": 1, "$key": "d"}]
+    assert "data:2: the line is not JSON" in read.errors

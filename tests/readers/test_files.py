@@ -63,11 +63,11 @@ def test_every_format_is_read_in_every_container(packer: str) -> None:
 @pytest.mark.usefixtures("chunk_size")
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32", "cp1252"])
 def test_all_encodings_and_line_ends_are_read(encoding: str) -> None:
+    has_mark = bool("".encode(encoding))
     for text in TEXTS.values():
         for end in ("\n", "\r\n", "\r"):
-            read = Read(text.replace("\n", end).encode(encoding))
+            read = Read(text.replace("\n", end).encode(encoding), encoding=None if has_mark else encoding)
             assert (read.events, read.errors) == (EVENTS, "")
-            assert ("Windows-1252" in read.notes) == (encoding == "cp1252" and "ö" in text)
 
 
 def test_explicit_encoding_and_lone_surrogate_are_handled() -> None:
@@ -230,8 +230,8 @@ def test_a_pipe_is_read_before_it_ends(text: str) -> None:
 def test_python_raises_and_warns_by_default() -> None:
     with pytest.raises(EventError, match=r"^<stream>/e\.csv:2: the row has more"):
         list(read_events(io.BytesIO(zipped({"e.csv": b"a,b\n1,2,3\n4,5\n"}))))
-    with pytest.warns(UserWarning, match="Windows-1252"):
-        list(read_events(io.BytesIO(b'{"a": "\xe4"}')))
+    with pytest.warns(UserWarning, match="line 2 is the header"):
+        list(read_events(io.BytesIO(b"Title\na,b\n1,2\n")))
 
 
 def test_a_registered_format_gets_unpacked_text(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -2,8 +2,13 @@
 
 from __future__ import annotations
 
+import io
+from typing import Any
+
 import pytest
 
+from pubsub_cluster import read_subscriptions
+from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.readers import source, streams
 from pubsub_cluster.readers.formats import csv_rows
 from tests.readers.reading import Read
@@ -30,3 +35,127 @@ def test_quoted_line_breaks_may_span_chunks(monkeypatch: pytest.MonkeyPatch) -> 
 def test_malformed_csv_is_reported(text: str, message: str) -> None:
     read = Read(text, "e.csv")
     assert message in read.errors and not read.events
+
+
+@pytest.fixture(params=["csv", "pyarrow"])
+def parser(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(csv_rows, "ARROW_SIZE_BYTES_MIN", 0 if request.param == "pyarrow" else 1 << 30)
+
+
+def table(titles: list[str], separator: str) -> str:
+    rows = [f"{n}{separator}{title}{separator}5\n" for n, title in enumerate(titles)]
+    return separator.join(["id", "title", "price\n"]) + "".join(rows)
+
+
+def rules(text: str, **options: Any) -> list[Any]:
+    return [item["expr"] for item in read_subscriptions(io.BytesIO(text.encode()), **options)]
+
+
+@pytest.mark.usefixtures("parser")
+@pytest.mark.parametrize(
+    ("separator", "written", "meant"),
+    [
+        ("\t", ['"Classic oak', "Lamp", 'Monitor 27"', "Chair"], None),
+        ("\t", ['"Classic oak', "Lamp, red", "Chair, blue"], None),
+        ("\t", ['"Heroes"', '"Weird Al" live', "Lamp"], None),
+        (",", ['"Classic" oak', 'Monitor 27"'], None),
+        (",", [r'"27\" wide"', r'"a\\b, \d"', r'"27\""'], ['27" wide', r"a\b, \d", '27"']),
+        (",", [r'"a\",b"'], ['a",b']),
+        (",", ['"C:\\temp\\"', '"a, b"  '], ["C:\\temp\\", "a, b"]),
+        ("\t", ['"two\nlines"', '"27"""'], ["two\nlines", '27"']),
+        (",", ['"Main St, 4\nSpringfield, IL"'], ["Main St, 4\nSpringfield, IL"]),
+    ],
+)
+def test_the_style_of_quotes_is_found(separator: str, written: list[str], meant: list[str] | None) -> None:
+    read = Read(table(written, separator), "e.csv")
+    assert ([event["title"] for event in read.events], read.errors) == (meant or written, "")
+
+
+@pytest.mark.usefixtures("parser")
+@pytest.mark.parametrize("late", [['"Oak', "Lamp", '27"'], ['"Oak', "Lamp"], ['"Oak" table']])
+def test_a_late_stray_quote_loses_no_row(late: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(source, "SAMPLE_SIZE_BYTES", 64)
+    monkeypatch.setattr(streams, "CHUNK_SIZE_BYTES", 64)
+    titles = ["Desk"] * 40 + late + ["Desk"] * 40
+    read = Read(table(titles, "\t"))
+    assert ([event["title"] for event in read.events], read.errors) == (titles, "")
+    # The first title has lost its quotes by then, which the user has to learn.
+    titles[0] = '"Heroes"'
+    assert "--quotes" in Read(table(titles, "\t")).errors
+    assert [event["title"] for event in Read(table(titles, "\t"), quotes="none").events] == titles
+
+
+@pytest.mark.usefixtures("parser")
+def test_ambiguous_quotes_are_refused_and_the_option_settles_them() -> None:
+    text = table(['"Oak', "Lamp", '27"', "Chair"], ",")
+    assert "look like rows" in Read(text).errors and "--quotes" in Read(text).errors
+    assert [len(Read(text, quotes=style).events) for style in ("none", "double")] == [4, 2]
+    read = Read(table(['"Lamp"', '"Monitor 27" wide"', '"Desk"'], ","))
+    assert [event["title"] for event in read.events] == ["Lamp", "Desk"] and "line 3" in read.errors
+
+
+def test_rules_keep_their_quotes_and_rows() -> None:
+    for texts in (['"road bike', "lamp", 'monitor 27"'], ['"road bike" -kids']):
+        text = "id\texpr\n" + "".join(f"{n}\t{each}\n" for n, each in enumerate(texts))
+        assert rules(text) == texts
+    with pytest.raises(EventError, match="part of the expression"):
+        rules('id\texpr\n1\t"road bike"\n')
+    assert rules('"id"\t"expr"\n1\t"a AND b"\n') == ["a AND b"]
+    assert rules("id;expr;note\na;n IN (1, 2, 3)\nb;n IN (4, 5, 6)\n") == ["n IN (1, 2, 3)", "n IN (4, 5, 6)"]
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "item;price\nlamp;4,0;\ndesk;70,0;\n",
+        "item;price;note\nlamp;4,0\ndesk;70,0\n",
+        "Shop, north\nSales, May\n\nitem;price\nlamp;4,0\ndesk;70,0\n",
+        "# Export\n# sites: north, south\nitem,price\nlamp,4\ndesk,70\n",
+        "#sites: north, south\nitem,price\nlamp,4\ndesk,70\n",
+        "Account,1234\nPeriod,January\n\nitem,price\nlamp,4\ndesk,70\n",
+        "Account,Main\nPeriod,January\n\nitem,price\nlamp,4\ndesk,70\n",
+        "Account:,Main\nPeriod:,January\nitem,price\nlamp,4\ndesk,70\n",
+        "One\nTwo\nThree\nFour\nFive\nSix\nitem,price\nlamp,4\ndesk,70\n",
+        "#,item,price\n1,lamp,4\n2,desk,70\n",
+    ],
+)
+def test_separator_and_header_are_found(text: str) -> None:
+    read = Read(text, "e.csv")
+    found = [(event.get("item"), event.get("price")) for event in read.events]
+    assert (found, read.errors) == ([("lamp", 4), ("desk", 70)], "")
+
+
+def test_a_row_of_words_is_no_header_and_two_headers_are_refused() -> None:
+    for text in ("item,price\nlamp,unknown\ndesk,70\n", "item,price\n\nlamp,n/a\ndesk,70\n"):
+        assert [event["item"] for event in Read(text, "e.csv").events] == ["lamp", "desk"]
+    read = Read("Report,Sales\nYear,2026\n\nitem,price\nlamp,4\n", "e.csv")
+    assert "line 1 or line 4" in read.errors and "--header-line" in read.errors
+
+
+@pytest.mark.usefixtures("parser")
+@pytest.mark.parametrize(
+    ("rows", "kept"),
+    [
+        ("a;1;40 b;2;70 Total;3;110", "a b"),
+        ("Total;3;110 a;1;40 b;2;70", "a b"),
+        ("a;1;40 b;2;70 Subtotal;;110 c;1;5 Subtotal;;5 TOTAL:;;115 d;1;2", "a b c d"),
+        ("a;1;1.000,50€ b;2;-0,25€ Summe;;1.000,25€", "a b"),
+        ("a;10;40 b;20;70 Total;30;55", "a b"),
+        ("Shell;1;40 BP;2;50 Total;3;70", "Shell BP Total"),
+        ("Shell;;40 Total;;40", "Shell Total"),
+        ("Shell;;40 Total;;70 Total;;5 BP;;5 Sum;;120", "Shell Total Total BP"),
+    ],
+)
+def test_a_row_is_a_total_only_if_it_adds_up(rows: str, kept: str) -> None:
+    text = "name;count;price\n" + rows.replace(" ", "\n")
+    assert [event["name"] for event in Read(text, "e.csv").events] == kept.split()
+    assert len(Read(text, "e.csv", text_columns="*").events) == len(rows.split())
+
+
+@pytest.mark.usefixtures("parser")
+@pytest.mark.parametrize("form", ["{}", "${}"])
+def test_a_total_adds_up_all_stretches(form: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(source, "SAMPLE_SIZE_BYTES", 64)
+    monkeypatch.setattr(streams, "CHUNK_SIZE_BYTES", 64)
+    read = Read("name,price\n" + f"a,{form.format(1.5)}\n" * 100 + f"Total,{form.format(150)}\n")
+    assert len(read.events) == 100 and "line 102" in read.notes

@@ -108,6 +108,12 @@ ENVELOPES = {
         [1, 25],
     ),
     "PutEvents": ("put-events", {"Entries": [put_entry(LIGHT), put_entry(HEAVY)]}, "detail.kg", [1, 25]),
+    "kcat": (
+        "kcat",
+        {"topic": "t", "partition": 0, "offset": 7, "tstype": "create", "key": None, "payload": HEAVY},
+        "kg",
+        [25],
+    ),
     "PutEvents entries": ("put-events", [put_entry(HEAVY)], "detail.kg", [25]),
     "logs": ("cloudwatch-logs", json.loads(LOGS), "kg", [25, None]),
     "logs in Lambda": ("cloudwatch-logs", lambda_logs(LOGS), "kg", [25, None]),

@@ -2853,7 +2853,7 @@ export interface operations {
             query?: {
                 answer?: "ids" | "counts" | "none";
                 /** @description Take the events out of this envelope. Without it, an envelope is one event, with a warning. */
-                envelope?: "auto" | "none" | "cloudevents" | "cloudwatch-logs" | "sns" | "sqs" | "kinesis" | "lambda" | "put-events";
+                envelope?: "auto" | "none" | "cloudevents" | "cloudwatch-logs" | "sns" | "sqs" | "kinesis" | "lambda" | "put-events" | "kcat";
                 /** @description Retain the events until this time. */
                 valid_until?: string;
             };

@@ -55,6 +55,7 @@ from pubsub_cluster.protocol.subscription_lines import read_item
 from pubsub_cluster.readers import BadLine, SubscriptionReader
 from pubsub_cluster.readers.blocks import Note, OnNote
 from pubsub_cluster.readers.formats.json_text import is_documents
+from pubsub_cluster.readers.options import ReadOptions
 from pubsub_cluster.readers.rules.parameters import Parameters
 
 LINE_ENDINGS = (".ndjson", ".jsonl", ".json", ".txt")
@@ -77,6 +78,7 @@ def read_subscriptions(
     *,
     name: str | None = None,
     owner_from_id: bool = False,
+    encoding: str | None = None,
 ) -> DataFrame:
     """Read subscriptions, adding the source file of each.
 
@@ -95,6 +97,8 @@ def read_subscriptions(
         For templates, as for `ReadOptions`.
     name, owner_from_id : optional
         As for `RuleFiles`. With either, all files but Parquet tables are read on the driver.
+    encoding : str, optional
+        As for `ReadOptions`; it has the same effect on where files are read.
 
     Raises
     ------
@@ -102,11 +106,14 @@ def read_subscriptions(
         There is no such file, or it cannot be read.
     """
     found: DataFrame | None = None
-    values = Parameters(parameters)
+    values, options = Parameters(parameters), ReadOptions(encoding=encoding)
+    has_options = name or owner_from_id or encoding
     for path in map(absolute, paths):
         with reading_errors(path):
-            if needs_driver(path) or ((name or owner_from_id) and not is_parquet_table(locate(path, spark))):
-                rows = _on_driver(spark, RuleFiles(path, name, owner_from_id, dialect), on_note, values)
+            if needs_driver(path) or (has_options and not is_parquet_table(locate(path, spark))):
+                rows = _on_driver(
+                    spark, RuleFiles(path, name, owner_from_id, dialect), on_note, values, options
+                )
                 rows = rows if len(paths) == 1 else rows.drop("handle")  # the other files have none
             elif DOCUMENT_NAME.fullmatch(path) or (is_line_file(path) and _has_documents(spark, path)):
                 rows = _documents(spark, path, dialect, on_note, values)
@@ -175,13 +182,17 @@ def _is_parquet(file: Path) -> bool:
 
 
 def _on_driver(
-    spark: SparkSession, files: RuleFiles, on_note: OnNote | None, parameters: Parameters
+    spark: SparkSession,
+    files: RuleFiles,
+    on_note: OnNote | None,
+    parameters: Parameters,
+    options: ReadOptions,
 ) -> DataFrame:
     with local_copy(locate(files.path, spark)) as local:
         if is_backup(local):
             rows, columns = read_backup(local).rows, COLUMNS
         else:
-            found = read_files(local, files, parameters)
+            found = read_files(local, files, parameters, options)
             rows, columns = rows_of_files(found), LINE_COLUMNS
             for note in found.notes:
                 _report(note, on_note)
@@ -287,7 +298,7 @@ def _documents(
 
 def _lines(spark: SparkSession, path: str, dialect: str | None) -> DataFrame:
     lines = spark.read.text(escape_existing(path)).select(
-        F.encode("value", "utf-8"), F.col("_metadata.file_path")
+        F.col("value").cast("binary"), F.col("_metadata.file_path")
     )
 
     def rows(batches: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:

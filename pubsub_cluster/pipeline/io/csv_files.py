@@ -27,8 +27,7 @@ from pubsub_cluster.pipeline.io.positions import BLOCK, FILE, INDEX
 from pubsub_cluster.readers.blocks import Note, OnBad, OnNote
 from pubsub_cluster.readers.columns import column_names
 from pubsub_cluster.readers.containers import Place
-from pubsub_cluster.readers.formats.csv_rows import dialect_of, read_csv
-from pubsub_cluster.readers.formats.table_rows import check_header
+from pubsub_cluster.readers.formats.csv_rows import checked_dialect, read_csv
 from pubsub_cluster.readers.options import ReadOptions
 from pubsub_cluster.readers.source import Source
 from pubsub_cluster.readers.streams import Stream
@@ -108,8 +107,7 @@ def _survey(options: ReadOptions, batches: Iterable[pa.RecordBatch]) -> Iterator
             source = file.source(options, on_note=notes.append)
             if not source.head.strip():
                 continue
-            dialect = dialect_of(source)
-            check_header(source, dialect)
+            dialect = checked_dialect(source)
         except EventError as error:
             bad.append(BadFile(file.path, str(error)))
             continue

@@ -40,7 +40,7 @@ ROUTES = ("auto", "spark")
 TRANSPORT_KEY = "pubsub_cluster.transport"
 """In the metadata of a column that a source has made for the JSON text or the id, and that is no data."""
 _NAMES_SHOWN_MAX = 20
-_CSV_ONLY = ("encoding", "separator", "decimal", "header_line")
+_CSV_ONLY = ("encoding", "separator", "quotes", "decimal", "header_line")
 
 
 class Feed(NamedTuple):

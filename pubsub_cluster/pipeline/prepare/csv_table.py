@@ -6,8 +6,6 @@ blank lines, and one with another number of fields than the header is rejected.
 
 from __future__ import annotations
 
-import csv
-import io
 import itertools
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
@@ -17,16 +15,17 @@ import pyarrow as pa
 from pyspark.sql import DataFrame
 from pyspark.sql import types as T
 
-from pubsub_cluster.base.errors import PubSubError
+from pubsub_cluster.base.errors import EventError, PubSubError
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, DomainKind
 from pubsub_cluster.pipeline.io.csv_files import CsvFile, csv_files, whole_files
 from pubsub_cluster.pipeline.io.positions import FILE, ROW
 from pubsub_cluster.pipeline.prepare.tables import CORRUPT
 from pubsub_cluster.readers.csv_dialect import CsvDialect
 from pubsub_cluster.readers.formats.csv_cells import CellReader, Column
-from pubsub_cluster.readers.formats.csv_rows import dialect_of
+from pubsub_cluster.readers.formats.csv_rows import CsvParser, dialect_of
+from pubsub_cluster.readers.formats.table_totals import Totals
 from pubsub_cluster.readers.options import ReadOptions
-from pubsub_cluster.readers.source import LINE_SIZE_BYTES_MAX, Source
+from pubsub_cluster.readers.source import Source
 
 STAND_IN_SEPARATOR = "\x01"
 """Replaces a separator of several characters, which `csv` does not take."""
@@ -66,7 +65,8 @@ class CsvTable(NamedTuple):
             source = file.source(self.options)
             if source.head.strip():
                 dialect = dialect_of(source)
-                cells, records, first = CellReader(source, dialect), _records(source, dialect), 1
+                cells = CellReader(source, dialect)
+                records, first = _records(source, dialect, cells), 1
                 while some := list(itertools.islice(records, _ROWS_PER_BATCH)):
                     yield self._batch(file, some, cells, first)
                     first += len(some)
@@ -110,23 +110,21 @@ class CsvTable(NamedTuple):
             return f"{value} (out of range)" if isinstance(value, int) else str(value)
 
 
-def _records(source: Source, dialect: CsvDialect) -> Iterator[list[str] | str]:
+def _records(source: Source, dialect: CsvDialect, cells: CellReader) -> Iterator[list[str] | str]:
     """Yield the cells of each row, or a text to report in place of a malformed one."""
-    csv.field_size_limit(max(csv.field_size_limit(), LINE_SIZE_BYTES_MAX))
-    text = io.TextIOWrapper(io.BufferedReader(source.stream), "utf-8", newline="")
-    above = dialect.data_line - 1
-    lines = itertools.islice(text, above, None)
-    reader = csv.reader(lines, delimiter=dialect.separator, skipinitialspace=dialect.is_padded, strict=True)
+    found: list[tuple[int, list[str] | str]] = []
+
+    def reject(line: int, error: EventError) -> None:
+        found.append((line, f"line {line}: {error.condition}. {error.remedy}"))
+
+    parser, totals = CsvParser(source, dialect, reject), Totals(source, cells.columns)
     named_count = max(at + 1 for at, name in enumerate(dialect.columns) if name)
-    while True:
-        first_line = above + reader.line_num + 1
-        try:
-            cells = next(reader, None)
-        except csv.Error as error:
-            yield f"lines {first_line} to {above + reader.line_num}: {error}"
-            continue
-        if cells is None:
-            return
-        if len(cells) > 1 or "".join(cells).strip():
-            fits = len(cells) >= named_count and not any(cells[len(dialect.columns) :])
-            yield cells if fits else dialect.separator.join(cells)
+    try:
+        for text in parser.stretches():
+            for line, row in totals.without_totals(list(parser.rows(text))):
+                fits = len(row) >= named_count and not any(row[len(dialect.columns) :])
+                found.append((line, row if fits else dialect.separator.join(row)))
+            yield from (record for _, record in sorted(found, key=lambda pair: pair[0]))
+            found.clear()
+    except EventError as error:
+        yield f"{error.condition}. {error.remedy}"

@@ -131,8 +131,9 @@ class SubscriptionPreparer:
         limits: Limits = DEFAULT_LIMITS,
         owner: str | None = None,
         date_format: str | Sequence[str] | None = None,
+        encoding: str | None = None,
     ) -> None:
-        self._options = ReadOptions(date_format=date_format)
+        self._options = ReadOptions(date_format=date_format, encoding=encoding)
         self._dates = DateReader(self._options.date_formats)
         self._schema = schema
         self._limits = limits
@@ -440,6 +441,7 @@ def prepare_subscriptions(
     on_warning: Callable[[str], None] = _warn,
     name: str | None = None,
     owner_from_id: bool = False,
+    encoding: str | None = None,
 ) -> PreparedSubscriptions:
     """Read subscription files and write valid and rejected subscriptions separately.
 
@@ -472,6 +474,8 @@ def prepare_subscriptions(
         Called once for each kind of likely mistake. The default issues a `SubscriptionWarning`.
     name, owner_from_id : optional
         As for `RuleFiles`. With either, all but Parquet tables are read on the driver, as by ``apply``.
+    encoding : str, optional
+        As for `ReadOptions`; it has the same effect on where files are read.
 
     Raises
     ------
@@ -481,7 +485,9 @@ def prepare_subscriptions(
     on_stage("listing files")
     paths = list(paths)
     as_applied = [
-        path for path in paths if _is_read_as_applied(spark, path, form, bool(name or owner_from_id))
+        path
+        for path in paths
+        if _is_read_as_applied(spark, path, form, bool(name or owner_from_id or encoding))
     ]
     rest = [path for path in paths if path not in as_applied]
     listing = _listing(spark, rest, form) if rest or not as_applied else Listing("ndjson", (), {})
@@ -497,7 +503,7 @@ def prepare_subscriptions(
     listing = listing.without([BadFile(file, f"it is not named as {form}") for file in foreign])
     split = {file: listing.files[file] for file in sorted(listing.files.keys() - set(documents))}
     listing = listing._replace(files=split, ignored=(*foreign, *documents))
-    mine = SubscriptionPreparer(schema, limits, owner, date_format)
+    mine = SubscriptionPreparer(schema, limits, owner, date_format, encoding)
     values = Parameters(parameters)
     on_driver = _prepared_documents(spark, documents, mine, on_warning, values)
     if owner_from_id and rest:

@@ -102,7 +102,7 @@ def open_sqs(entry: Event, _: Context) -> list[Event] | None:
         return None
     event = _renamed(entry, _SQS_NAMES)
     if isinstance(body := event.get("body"), str):
-        event["body"] = _object_in(body.encode(), body)
+        event["body"] = object_in(body.encode(), body)
     if isinstance(attributes := entry.get("MessageAttributes"), dict):
         event["messageAttributes"] = {name: _in_both_spellings(each) for name, each in attributes.items()}
     return [event]
@@ -135,7 +135,7 @@ def open_put_events(entry: Event, context: Context) -> list[Event] | None:
         raise EventError(f"the PutEvents entry has no {missing[0]}", limit=list(_PUT_REQUIRED))
     event: Event = {"resources": []} | _renamed(entry, _PUT_NAMES)
     if isinstance(detail := entry["Detail"], str):
-        event["detail"] = _object_in(detail.encode(), None)
+        event["detail"] = object_in(detail.encode(), None)
     if not isinstance(event["detail"], dict):
         raise EventError("the Detail of a PutEvents entry is not a JSON object", seen=str(detail)[:80])
     if type(seconds := entry.get("Time")) in (int, float):  # as the SDKs send it
@@ -159,11 +159,11 @@ def open_cloudwatch_logs(entry: Event, context: Context) -> Iterable[Any] | None
         entry = event["data"]
     if _is_log_batch(entry) or (context.is_named and _has_log_events(entry.get("logEvents"))):
         shared = {name: value for name, value in entry.items() if name != "logEvents"}
-        return (_log_event(each, shared) for each in entry["logEvents"])
+        return (log_event(each, shared) for each in entry["logEvents"])
     if _has_log_events(entry.get("events")) and (
         context.is_named or not entry["events"][0].keys().isdisjoint(("logStreamName", "ingestionTime"))
     ):
-        return (_log_event(each, {}) for each in entry["events"])
+        return (log_event(each, {}) for each in entry["events"])
     return None
 
 
@@ -237,12 +237,13 @@ def _has_log_events(found: Any) -> bool:
     return isinstance(found, list) and bool(found) and isinstance(found[0], dict) and "message" in found[0]
 
 
-def _log_event(logged: Any, shared: Event) -> Any:
+def log_event(logged: Any, shared: Event) -> Any:
+    """Return the fields of a log event's message, and the rest under `LOG_CONTEXT`."""
     if not isinstance(logged, dict):
         return logged
     rest = shared | logged
     message = rest.pop("message", None)
-    fields = _object_in(message.encode(), None) if isinstance(message, str) else None
+    fields = object_in(message.encode(), None) if isinstance(message, str) else None
     return (fields or {"message": message}) | {LOG_CONTEXT: rest}
 
 
@@ -261,11 +262,12 @@ def _with_payload(record: Event, member: str, context: Context) -> Event:
         return record
     with suppress(ValueError):
         payload = context.allowance.unpacked(base64.b64decode(encoded, validate=True))
-        return record | {member: _object_in(payload, payload.decode())}
+        return record | {member: object_in(payload, payload.decode())}
     return record
 
 
-def _object_in(text: bytes, otherwise: Any) -> Any:
+def object_in(text: bytes, otherwise: Any) -> Any:
+    """Return the JSON object that `text` is, or else `otherwise`."""
     with suppress(EventError):
         if (found := parse_line(text)) is not None:
             return found

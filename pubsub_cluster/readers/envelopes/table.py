@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 from pubsub_cluster.base.errors import EventError, LimitError
 from pubsub_cluster.readers.blocks import parse_line
 from pubsub_cluster.readers.compression import UNPACKED_SIZE_BYTES_MAX, Allowance
-from pubsub_cluster.readers.envelopes import aws, control
+from pubsub_cluster.readers.envelopes import aws, control, dumps
 from pubsub_cluster.readers.source import encode_record
 
 
@@ -73,6 +73,7 @@ TABLE = {
         "Detail DetailType",
         "Entries EndpointId EventBusName Source Time Resources TraceHeader",
     ),
+    "kcat": Envelope(dumps.open_kcat, "tstype", "topic"),
 }
 """In the order in which ``auto`` tries them: the innermost envelope comes first."""
 

@@ -5,28 +5,35 @@ from __future__ import annotations
 import csv
 import io
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from importlib.util import find_spec
-from typing import Any
+from itertools import pairwise
+from typing import TYPE_CHECKING
 
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.readers.blocks import Block
 from pubsub_cluster.readers.columns import TABLE_COLUMNS_MAX, table_rows_max
 from pubsub_cluster.readers.csv_dialect import SAMPLE_SIZE_BYTES, CsvDialect, detect_dialect
-from pubsub_cluster.readers.formats.table_rows import NumberedRows, TableRows, check_header, note_totals
+from pubsub_cluster.readers.csv_quotes import OPEN, Parsed, Splitter
+from pubsub_cluster.readers.encodings import invalid_line
+from pubsub_cluster.readers.formats.table_rows import TableRows, check_header
 from pubsub_cluster.readers.source import LINE_SIZE_BYTES_MAX, Source, too_long
+
+if TYPE_CHECKING:
+    from pubsub_cluster.readers.formats.csv_arrow import Rows
 
 ARROW_SIZE_BYTES_MIN = 1 << 17
 """A smaller file is read in less time than pyarrow takes to import."""
 HEADER_SIZE_BYTES_MAX = 1 << 20
 """The header ends within so many bytes of the start."""
+_QUOTES_REMEDY = "Correct the quotes, or name their style with --quotes double, backslash or none."
 
 
 def is_table(head: bytes) -> bool:
     """Return whether the text has a header and rows of the same width."""
     try:
-        dialect = detect_dialect(head, encoding="utf-8")
+        dialect = detect_dialect(head)
     except EventError:
         return False
     # Prose and log lines have commas too, but column names are short and have no time of day.
@@ -41,7 +48,7 @@ def dialect_of(source: Source) -> CsvDialect:
     source.wait_for_lines(options.header_line or 1)
     detect = partial(
         detect_dialect,
-        encoding="utf-8",
+        quotes=options.quotes,
         separator=options.separator,
         header_line=options.header_line,
     )
@@ -64,13 +71,34 @@ def _may_be_cut(dialect: CsvDialect, head: bytes) -> bool:
     return head.count(b"\n") < last_line + (last_line > dialect.header_line)
 
 
+def checked_dialect(source: Source) -> CsvDialect:
+    """Return the dialect, or raise `EventError` if the header cannot name the columns."""
+    dialect = dialect_of(source)
+    head = source.stream.head(bool)
+    lines = head.split(b"\n", dialect.data_line - 1)[: dialect.data_line - 1]
+    if (idx := invalid_line(b"\n".join(lines))) is not None:
+        raise source.not_text(f"line {idx + 1}")
+    check_header(source, dialect)
+    return dialect
+
+
 def read_csv(source: Source) -> Iterator[Block]:
     """Read one event per row, numbered by the line on which the row starts."""
-    if source.head.strip():
-        csv.field_size_limit(max(csv.field_size_limit(), 2 * LINE_SIZE_BYTES_MAX))
-        dialect = dialect_of(source)
-        check_header(source, dialect)
-        yield from _CsvFile(source, dialect).blocks()
+    if not source.head.strip():
+        return
+    dialect = checked_dialect(source)
+    table, parser = TableRows(source, dialect), CsvParser(source, dialect, source.bad)
+    is_large = len(source.head) >= ARROW_SIZE_BYTES_MIN
+    uses_arrow = is_large and len(dialect.columns) <= TABLE_COLUMNS_MAX and find_spec("pyarrow")
+    for text in parser.stretches():
+        if uses_arrow and (found := parser.arrow_rows(text, table)):
+            step = table_rows_max(dialect.columns)
+            for at in range(0, len(found.numbers), step):
+                yield source.block(found.numbers[at : at + step], [], table=found.table[at : at + step])
+        else:
+            yield from table.blocks(
+                [(line, cells) for line, cells in parser.rows(text) if table.fits(cells, line)]
+            )
 
 
 def _open_row_pattern(dialect: CsvDialect) -> re.Pattern[str]:
@@ -84,84 +112,155 @@ def _open_row_pattern(dialect: CsvDialect) -> re.Pattern[str]:
     )
 
 
-class _CsvFile:
-    def __init__(self, source: Source, dialect: CsvDialect) -> None:
-        self._source = source
-        self._dialect = dialect
-        self._table = TableRows(source, dialect)
+class CsvParser:
+    """Splits the lines below a header into rows of cells.
+
+    Quotes are read as Excel writes them until a row contradicts that. Another style then takes over if it
+    explains the row and would have changed no earlier one. Otherwise the row goes to `on_bad`.
+    """
+
+    def __init__(
+        self, source: Source, dialect: CsvDialect, on_bad: Callable[[int, EventError], None]
+    ) -> None:
+        csv.field_size_limit(max(csv.field_size_limit(), 2 * LINE_SIZE_BYTES_MAX))
+        self._source, self._dialect, self._on_bad = source, dialect, on_bad
+        self._splitter = Splitter(
+            dialect.separator, len(dialect.columns), dialect.is_padded, source.options.quotes
+        )
+        self._ruled_out: set[str] = set()  # styles in which the text so far would have had other cells
         self._line = 1
         self._open_row = b""  # lines from `_line` on, whose closing quote has not come yet
         self._stays_open = _open_row_pattern(dialect).fullmatch
-        is_large = len(source.head) >= ARROW_SIZE_BYTES_MIN
-        self._uses_arrow = is_large and len(dialect.columns) <= TABLE_COLUMNS_MAX and find_spec("pyarrow")
 
-    def blocks(self) -> Iterator[Block]:
-        last = b""
-        for text in self._source.whole_lines():
+    def stretches(self) -> Iterator[bytes]:
+        """Yield whole lines for `rows` or `arrow_rows`, and no lines once an open quote has to end."""
+        runs = self._source.whole_lines()
+        for text in runs if self._source.is_live else _with_last_line(runs):
+            if text is not None and len(self._open_row) > LINE_SIZE_BYTES_MAX and self._may_be_stray():
+                yield b""
             if text is None or len(self._open_row) > LINE_SIZE_BYTES_MAX:
-                raise too_long(f"row on line {self._line}", "Check its quotes. Nothing after it was read.")
-            header_count = max(self._dialect.data_line - self._line, 0)
-            parts = text.split(b"\n", header_count)
-            self._line += min(len(parts), header_count)
-            if len(parts) > header_count:
-                last = parts[-1][-4096:].rstrip().rpartition(b"\n")[2] or last
-                yield from self._stretch(parts[-1] + b"\n")
+                raise too_long(f"row on line {self._line}", f"{_QUOTES_REMEDY} Nothing after it was read.")
+            if header_count := max(self._dialect.data_line - self._line, 0):
+                parts = text.split(b"\n", header_count)
+                self._rule_out(
+                    b"\n".join(parts[max(self._dialect.header_line - self._line, 0) : header_count])
+                )
+                self._line += min(len(parts), header_count)
+                if len(parts) <= header_count:
+                    continue
+                text = parts[-1]
+            text += b"\n"
+            if self._open_row and self._splitter.quotes != "backslash" and self._stays_open(_decoded(text)):
+                self._open_row += text  # parsing the row again for each stretch would be quadratic
+            else:
+                yield text
+        if self._open_row and self._may_be_stray():
+            yield b""
         if self._open_row:
             raise EventError(
                 f"a quote in the row on line {self._line} is never closed",
                 seen=self._open_row[:80].decode(errors="replace"),
-                remedy="Close or double it. Nothing after it was read.",
+                remedy=f"{_QUOTES_REMEDY} Nothing after it was read.",
             )
-        note_totals(self._source, last.decode(errors="replace"))
 
-    def _stretch(self, text: bytes) -> Iterator[Block]:
-        if self._open_row and self._stays_open(text.decode()):
-            self._open_row += text  # parsing the row again for each stretch would be quadratic
-            return
-        if self._uses_arrow:
-            from pubsub_cluster.readers.formats.csv_arrow import read_table
+    def rows(self, text: bytes) -> Iterator[tuple[int, list[str]]]:
+        """Parse the open row and those after it, and keep the lines of an incomplete last one."""
+        whole = self._open_row + text
+        lines = io.StringIO(_decoded(whole), newline="\n").readlines()
+        rows = list(self._splitter.rows(lines))
+        closed = rows[:-1] if text and rows[-1].fault == OPEN else rows
+        if self._splitter.quotes is None and any(row.fault for row in closed):
+            style = self._splitter.other_quotes(lines, closed)
+            if style and style not in self._ruled_out:
+                self._splitter = self._splitter._replace(quotes=style)
+                rows = list(self._splitter.rows(lines))
+        stop = rows.pop().start if rows[-1].fault == OPEN else len(lines)
+        first_line, self._line = self._line, self._line + stop
+        self._open_row = "".join(lines[stop:]).encode(errors="surrogateescape")
+        self._rule_out(whole[: len(whole) - len(self._open_row)])
+        needs_look = invalid_line(whole) is not None or self._may_lose_phrase(whole)
+        for row in rows:
+            line = first_line + row.start
+            if (row.fault or needs_look) and (error := self._error(row, lines, first_line)):
+                self._on_bad(line, error)
+            elif any(map(str.strip, row.cells)):
+                yield line, row.cells
 
-            found = read_table(self._open_row + text, self._line, self._dialect, self._table.cells)
-            if found is not None:
-                self._line, self._open_row = found.next_line, found.rest
-                step = table_rows_max(self._dialect.columns)
-                for at in range(0, len(found.numbers), step):
-                    yield self._source.block(
-                        found.numbers[at : at + step], [], table=found.table[at : at + step]
-                    )
-                return
-        rows = self._rows([line.decode() for line in io.BytesIO(text)])
-        yield from self._table.blocks(rows)
+    def arrow_rows(self, text: bytes, table: TableRows) -> Rows | None:
+        """Read a stretch with pyarrow; return None if it needs `rows`."""
+        from pubsub_cluster.readers.formats.csv_arrow import read_table
 
-    def _reader(self, lines: list[str], strict: bool = False) -> Any:
-        dialect = self._dialect
-        return csv.reader(
-            lines, delimiter=dialect.separator, skipinitialspace=dialect.is_padded, strict=strict
-        )
+        whole, quotes = self._open_row + text, self._splitter.quotes
+        if (quotes == "none" and b'"' in whole) or (quotes == "backslash" and b"\\" in whole):
+            return None
+        if not text or invalid_line(whole) is not None or self._may_lose_phrase(whole):
+            return None
+        found = read_table(whole, self._line, self._dialect, table.cells)
+        if found is None or self._joins_rows(whole, found.numbers, found.next_line):
+            return None
+        if not table.totals.takes(found.table):
+            return None
+        self._line, self._open_row = found.next_line, found.rest
+        self._rule_out(whole[: len(whole) - len(found.rest)])
+        return found
 
-    def _rows(self, lines: list[str]) -> NumberedRows:
-        """Parse the open row and the complete rows after it, and keep the lines of an incomplete last one."""
-        first_line = self._line
-        if self._open_row:  # as one item, because it may have millions of lines
-            lines.insert(0, self._open_row.decode())
-            self._line += self._open_row.count(b"\n") - 1
-        reader = self._reader([*lines, ""])  # only an open quote reads the extra line
-        rows: NumberedRows = []
-        start = 0
-        while start < len(lines):
-            line = self._line + start if start else first_line
-            try:
-                cells = next(reader)
-                if reader.line_num > len(lines):
-                    break
-                if reader.line_num > start + 1:  # a stray quote must not swallow rows unnoticed
-                    next(self._reader(lines[start : reader.line_num], strict=True))
-                if any(map(str.strip, cells)) and self._table.fits(cells, line):
-                    rows.append((line, cells))
-            except csv.Error as error:
-                condition = f"the row up to line {self._line + reader.line_num - 1} is not valid CSV: {error}"
-                self._source.bad(line, EventError(condition, remedy="Check its quotes and line ends."))
-            start = reader.line_num
-        self._line = self._line + start if start else first_line
-        self._open_row = "".join(lines[start:]).encode()
-        return rows
+    def _joins_rows(self, text: bytes, numbers: Sequence[int], next_line: int) -> bool:
+        if self._splitter.quotes is not None or len(numbers) == next_line - self._line:
+            return False
+        lines = text.decode().split("\n")
+        spans = pairwise(number - self._line for number in (*numbers, next_line))
+        return any(self._splitter.spans_rows("\n".join(lines[a:b])) for a, b in spans if b > a + 1)
+
+    def _may_be_stray(self) -> bool:
+        start = [_decoded(self._open_row[: self._open_row.index(b"\n") + 1])]
+        style = self._splitter.other_quotes(start, [Parsed(0, 1, [], OPEN)])
+        return self._splitter.quotes is None and style not in (None, *self._ruled_out)
+
+    def _rule_out(self, text: bytes) -> None:
+        if b'"' in text and "none" not in self._ruled_out and self._splitter.has_quoted_cell(_decoded(text)):
+            self._ruled_out.add("none")
+        if b"\\" in text and re.search(rb'\\["\\\n%b]' % re.escape(self._dialect.separator.encode()), text):
+            self._ruled_out.add("backslash")
+
+    def _error(self, row: Parsed, lines: list[str], first_line: int) -> EventError | None:
+        text, fault = "".join(lines[row.start : row.stop]), row.fault
+        if invalid_line(text.encode(errors="surrogateescape")) is not None:
+            return self._source.not_text(
+                "the row" if row.stop == row.start + 1 else f"the row up to line {first_line + row.stop - 1}"
+            )
+        if not fault and self._may_lose_phrase(text.encode()):
+            fault = "its quotes may be part of the expression"
+        if not fault:
+            return None
+        condition = f"the row up to line {first_line + row.stop - 1} is not valid CSV: {fault}"
+        return EventError(condition, seen=text[:80], remedy=_QUOTES_REMEDY)
+
+    def _may_lose_phrase(self, text: bytes) -> bool:
+        """Return whether a rule has quotes that no spreadsheet would add, as around a search's phrase."""
+        if not self._source.holds_rules or self._dialect.separator != "\t" or self._splitter.quotes:
+            return False
+        idx = [*map(str.lower, self._dialect.columns), "expr"].index("expr")
+        phrase = rb'(?m)^([^\t\n]*\t){%d}"[-\w\x80-\xff]+( [-\w\x80-\xff]+)+"(\t|\r?$)' % idx
+        return re.search(phrase, text) is not None and not re.search(rb'(?i)"expr"', self._source.head)
+
+
+def _with_last_line(runs: Iterator[bytes | None]) -> Iterator[bytes | None]:
+    """Join a last line without a line end to the others, so that totals above them still add up."""
+    held: list[bytes] = []
+    try:
+        for text in runs:
+            if held and text is not None and b"\n" not in text:
+                yield held.pop() + b"\n" + text
+                continue
+            yield from held
+            held = [] if text is None else [text]
+            if text is None:
+                yield None
+    except EventError:
+        yield from held
+        raise
+    yield from held
+
+
+def _decoded(text: bytes) -> str:
+    return text.decode(errors="surrogateescape")

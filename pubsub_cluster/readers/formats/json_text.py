@@ -80,7 +80,7 @@ def _documents(source: Source, path: list[str]) -> Iterator[Block]:
         if gap := page_gap(name, json.loads(value, parse_int=len)):
             source.note(gap)
 
-    cursor = JsonCursor(source.stream.chunks(), on_other=note_page if source.holds_rules else None)
+    cursor = JsonCursor(source.text_chunks(), on_other=note_page if source.holds_rules else None)
     try:
         for record in cursor.records(path):
             if record is None:

@@ -9,7 +9,8 @@ from typing import NamedTuple
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.readers.blocks import Block
 from pubsub_cluster.readers.containers import STDIN_NAME, UnsupportedFormatError
-from pubsub_cluster.readers.encodings import detect_encoding
+from pubsub_cluster.readers.encodings import encoding_of, is_unmarked_utf16
+from pubsub_cluster.readers.envelopes import dumps
 from pubsub_cluster.readers.formats import columnar, csv_rows, forms, json_text, workbook
 from pubsub_cluster.readers.framing import is_payload_form
 from pubsub_cluster.readers.logs.formats import LOG_FORMATS
@@ -49,6 +50,7 @@ _formats = {
     **{fields[0]: Format(*fields) for fields in LOG_FORMATS},  # before JSON, which a message may contain
     "json": JSON,
     "ndjson": NDJSON,
+    "keyed": Format("keyed", lambda _: False, dumps.read_keyed),
 }
 _UNSUPPORTED_BINARY = {
     rb"\xd0\xcf\x11\xe0": "an Excel 97 workbook or another Office file",
@@ -101,10 +103,10 @@ def choose_format(source: Source, choose_text: Callable[[Source], Format]) -> Fo
             return each
     _refuse(source.head, _UNSUPPORTED_BINARY)
     start = source.head[:4096]
-    if not (source.options.encoding or detect_encoding(start).startswith(("utf-16", "utf-32"))):
+    if not source.options.encoding and encoding_of(start) == "utf-8" and not is_unmarked_utf16(start):
         is_binary = len(_CONTROL.findall(start)) > max(_CONTROL_SHARE_MAX * len(start), 2)
         if is_binary and start.strip(b"\0") and not NDJSON.detect(source.head):
-            raise UnsupportedFormatError("binary data")
+            raise UnsupportedFormatError("binary data", "Convert it. If it is text, name its --encoding.")
     source.decode()
     return choose_text(source)
 
@@ -121,7 +123,10 @@ def event_text_format(source: Source) -> Format:
             if not each.is_binary and each.detect(source.head):
                 return each
     refuse_markup(source.head)
-    if is_csv_name or options.separator or options.header_line or CSV.detect(source.head):
+    is_table = options.separator or options.header_line
+    if not is_table and not options.plain_text and dumps.is_keyed(source.head):
+        return _formats["keyed"]
+    if is_csv_name or is_table or CSV.detect(source.head):
         return CSV
     if options.plain_text and source.suffix not in (".json", ".ndjson", ".jsonl"):
         return _formats["text"]

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Sequence
-from typing import TypeAlias
 
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.language.record import ITEM_KEYS
@@ -12,12 +10,10 @@ from pubsub_cluster.readers.blocks import Block
 from pubsub_cluster.readers.columns import check_columns, column_key, column_names
 from pubsub_cluster.readers.csv_dialect import CsvDialect
 from pubsub_cluster.readers.formats.csv_cells import CellReader
+from pubsub_cluster.readers.formats.table_totals import NumberedRows as NumberedRows
+from pubsub_cluster.readers.formats.table_totals import Totals
 from pubsub_cluster.readers.names import other_case_note
 from pubsub_cluster.readers.source import Source
-
-NumberedRows: TypeAlias = list[tuple[int, list[str]]]
-
-_TOTALS = re.compile(r'\W*(grand total|totals?|sum|summe|gesamt):?"?[,;\t|]', re.IGNORECASE)
 
 
 def check_header(source: Source, dialect: CsvDialect) -> None:
@@ -29,6 +25,11 @@ def check_header(source: Source, dialect: CsvDialect) -> None:
             f"the table seems to have no header: line {line} has numbers or dates",
             seen=list(dialect.columns),
             remedy="Add a line of column names, or name that line with --header-line.",
+        )
+    if dialect.rival_line:
+        raise EventError(
+            f"the header may be line {line} or line {dialect.rival_line}",
+            remedy="Name it with --header-line. Keep each table in a file of its own.",
         )
     if line > 1 and options.header_line is None:
         source.note(
@@ -46,17 +47,12 @@ def check_header(source: Source, dialect: CsvDialect) -> None:
         source.note(text)
 
 
-def note_totals(source: Source, last_row: str) -> None:
-    """Say so if the last row, as a line of CSV, seems to add up the others."""
-    if _TOTALS.match(last_row):
-        source.note("the last row looks like totals but was read like the others. Remove it if it is.")
-
-
 class TableRows:
     """The rows below one header."""
 
     def __init__(self, source: Source, dialect: CsvDialect) -> None:
         self.cells = CellReader(source, dialect)
+        self.totals = Totals(source, self.cells.columns)
         self._source = source
         self._dialect = dialect
         self._unnamed = [i for i, name in enumerate(dialect.columns) if i and not name]
@@ -101,5 +97,5 @@ class TableRows:
         return True
 
     def blocks(self, rows: NumberedRows) -> Iterator[Block]:
-        """Convert rows that fit."""
-        return self._source.blocks(self.cells.events(rows))
+        """Convert rows that fit, except totals."""
+        return self._source.blocks(self.cells.events(self.totals.without_totals(rows)))

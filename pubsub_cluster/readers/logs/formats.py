@@ -90,9 +90,11 @@ def _read_lines(parse: LineParser, what: str, source: Source) -> Iterator[Block]
 
 def _parsed(source: Source, texts: Iterator[tuple[int, bytes]], parse: LineParser, what: str) -> Records:
     for number, data in texts:
-        text = data.decode(errors="replace").rstrip("\r")
         try:
-            event = parse(text)
+            event = parse(text := data.decode().rstrip("\r"))
+        except UnicodeDecodeError:
+            source.bad(number, source.not_text("the event"))
+            continue
         except EventError as error:
             source.bad(number, error)
             continue

@@ -258,7 +258,7 @@ def _yaml_records(source: Source) -> Iterator[tuple[int, bytes]]:
     from pubsub_cluster.readers.rules.yaml_text import yaml_records
 
     path = [part for part in (source.options.records or "").split(".") if part]
-    records = yaml_records(source.stream, source.note)
+    records = yaml_records(Stream(source.text_chunks()), source.note)
     for count, (line, document, tag) in enumerate(records):
         if count == 0:
             _refuse_other_yaml(document, line, records)

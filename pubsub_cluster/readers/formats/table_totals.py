@@ -1,0 +1,139 @@
+"""Finds rows of totals and subtotals: they are labelled so, and they add up. A firm may be named Total."""
+
+from __future__ import annotations
+
+import math
+import re
+from collections import Counter, deque
+from collections.abc import Sequence
+from contextlib import suppress
+from itertools import islice, pairwise, zip_longest
+from typing import Any, TypeAlias
+
+from pubsub_cluster.readers.formats.csv_cells import Column
+from pubsub_cluster.readers.source import Source
+
+NumberedRows: TypeAlias = list[tuple[int, list[str]]]
+_Sums: TypeAlias = list[float]
+"""The sum of each column, and then the number of rows."""
+
+_LABEL_COLUMNS, _COLUMNS_MAX, _GROUPS_MAX, _SAMPLE_CELLS = 4, 100, 30, 20
+_WORD = (
+    "(grand |sub[- ]?|sous-|zwischen|gesamt|end)?(total(s|e|es)?|totaal|sum(me|a|ma)?|gesamt|ergebnis)"
+    "|итого|всего|razem|[合小総]計|[合小总]计"
+)
+_LABEL = rf"(?i)^\W*({_WORD})([ :*(]|$)| ({_WORD}):? *$"  # also for pyarrow
+_find_label, _is_bare_label = re.compile(_LABEL).search, re.compile(rf"(?i)\W*({_WORD})\W*").fullmatch
+_UNIT = r"(?:[-+()\s\u2212%$€£¥₹]|\b[A-Z]{1,2}\$|\b[^\W\d]{1,3}\b)*"
+_AMOUNT = re.compile(rf"{_UNIT}(\d[\d.,'\u2019\s]*|[.,]\d+){_UNIT}")
+
+
+class Totals:
+    """The running sums of a table's columns."""
+
+    def __init__(self, source: Source, columns: Sequence[Column]) -> None:
+        self._source = source
+        self._is_active = "*" not in source.options.text_columns
+        self._columns = {column.idx: column for column in columns if column.idx < _COLUMNS_MAX}
+        self._width = max(self._columns, default=0) + 1
+        self._zero = self._sums = [0.0] * (self._width + 1)
+        self._starts: deque[_Sums] = deque(maxlen=_GROUPS_MAX)  # the sums at the last rows of totals
+
+    def without_totals(self, rows: NumberedRows) -> NumberedRows:
+        """Return the rows that are events."""
+        if not self._is_active:
+            return rows
+        firsts = {cell for _, cells in rows for cell in cells[:_LABEL_COLUMNS]}
+        labels = set(filter(_find_label, firsts))
+        places = [i for i, (_, cells) in enumerate(rows) if labels and labels & {*cells[:_LABEL_COLUMNS]}]
+        groups = [self._summed(rows[a + 1 : b]) for a, b in pairwise([-1, *places, len(rows)])]
+        below = [sum(each) for each in zip(*groups, strict=True)]
+        dropped = set()
+        for i, (before, after) in zip(places, pairwise(groups), strict=True):
+            line, cells = rows[i]
+            self._sums, below = _plus(self._sums, before), _plus(below, before, -1)
+            label_idx = next(at for at, cell in enumerate(cells) if cell in labels)
+            above = [_plus(self._sums, start, -1) for start in (self._zero, *self._starts)]
+            if self._adds_up(cells, label_idx, [*above, after, below]):
+                dropped.add(i)
+                self._starts.append(self._sums)
+                self._source.note(f"rows of totals were skipped, the first on line {line}.", "totals")
+                continue
+            self._sums = _plus(self._sums, self._summed([rows[i]]))
+            if _is_bare_label(label := cells[label_idx]):
+                text = f"line {line} has {label!r} but is not the sum of other rows, so it is an event."
+                self._source.note(text, "no totals")
+        self._sums = _plus(self._sums, groups[-1])
+        return [row for i, row in enumerate(rows) if i not in dropped] if dropped else rows
+
+    def takes(self, table: Any) -> bool:
+        """Add the rows of an Arrow table, unless one of them has a label."""
+        import pyarrow as pa
+        import pyarrow.compute as pc
+
+        sums = [*self._zero[:-1], len(table)]
+        for idx, column in self._columns.items() if self._is_active else ():
+            array = table[column.name]
+            if pa.types.is_integer(array.type) or pa.types.is_floating(array.type):
+                sums[idx] = pc.sum(array).as_py() or 0
+            elif pa.types.is_string(array.type):
+                if idx < _LABEL_COLUMNS and pc.any(pc.match_substring_regex(array.unique(), _LABEL)).as_py():
+                    return False
+                if self._has_amounts(array[:_SAMPLE_CELLS].drop_null().to_pylist(), idx):
+                    sums[idx] = self._sum(array.drop_null().to_pylist(), idx)
+        self._sums = _plus(self._sums, sums)
+        return True
+
+    def _adds_up(self, cells: list[str], label_idx: int, candidates: list[_Sums]) -> bool:
+        own = {i: self._amount(cells[i], i) for i in range(label_idx + 1, min(len(cells), self._width))}
+        amounts = {i: amount for i, amount in own.items() if amount}
+        # That a row repeats one other row is weak evidence.
+        is_sure = self._starts or re.search(r"(?i)(\w |sub-?)total\W*$|zwischen", cells[label_idx])
+        for sums in candidates:
+            if sums[-1] >= (1 if is_sure else 2):
+                # Others may be averages. Small counts and ranks add up by chance: 1, 2, 3.
+                equal = [amount for i, amount in amounts.items() if _is_close(amount, sums[i])]
+                if 2 * len(equal) > len(amounts) or (sums[-1] > 1 and any(abs(n) >= 10 for n in equal)):
+                    return True
+        return False
+
+    def _summed(self, rows: NumberedRows) -> _Sums:
+        sums = [*self._zero[:-1], len(rows)]
+        for i, column in enumerate(islice(zip_longest(*(cells for _, cells in rows)), self._width)):
+            if self._has_amounts(cells := list(filter(None, column)), i):
+                sums[i] = self._sum(cells, i)
+        return sums
+
+    def _has_amounts(self, cells: list[str], idx: int) -> bool:
+        """Codes with a leading zero are not added up."""
+        sample = cells[:_SAMPLE_CELLS]
+        is_code = any(cell[0] == "0" and cell[1:2].isdecimal() for cell in sample)
+        return not is_code and any(self._amount(cell, idx) is not None for cell in sample)
+
+    def _sum(self, cells: list[str], idx: int) -> float:
+        with suppress(ValueError):
+            if self._columns[idx].decimal != "," and math.isfinite(total := sum(map(float, cells))):
+                return total
+        return sum((self._amount(cell, idx) or 0) * count for cell, count in Counter(cells).items())
+
+    def _amount(self, cell: str, idx: int) -> float | None:
+        """Return a cell's number, whatever unit or currency it has."""
+        if idx not in self._columns:
+            return None
+        if (stored := getattr(cell, "number", None)) is not None:
+            return float(stored)
+        if len(cell) > 40 or (found := _AMOUNT.fullmatch(cell)) is None:
+            return None
+        last = re.search(r"[.,](?!\d{3}\s*$)(?=\d*\s*$)", found[1])  # it cannot separate thousands
+        mark = last[0] if last else self._columns[idx].decimal or "."
+        whole, _, fraction = (re.sub(r"\D", "", part) for part in found[1].partition(mark))
+        return float(f"{whole}.{fraction}0") * (-1 if re.search("[-(\u2212]", cell) else 1)
+
+
+def _plus(first: _Sums, second: _Sums, sign: int = 1) -> _Sums:
+    return [a + sign * b for a, b in zip(first, second, strict=True)]
+
+
+def _is_close(total: float, exact: float) -> bool:
+    """Allow for cents that were rounded in each row."""
+    return math.isclose(total, exact, abs_tol=min(0.021, abs(total) / 1_000))
