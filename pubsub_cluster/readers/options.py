@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Container, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
@@ -45,6 +45,9 @@ class ReadOptions:
         Gives the types of the CSV columns that it declares.
     attributes : collection of str
         Names that subscriptions use. A column or field that differs from one only in case is noted.
+    readings : container of str, optional
+        The hidden names of the further readings of cells (`language.cells`) to add to events: `ALL_READINGS`,
+        or a frozenset of those that the rules use.
     records : str, optional
         Dotted path of the list of records in each JSON document; ``.`` is the document itself.
     detected_envelopes : sequence of str
@@ -79,6 +82,7 @@ class ReadOptions:
     text_columns: Sequence[str] = ()
     schema: Schema | None = None
     attributes: Collection[str] = ()
+    readings: Container[str] | None = None
     records: str | None = None
     wrappers: Sequence[str] = ()
     plain_text: bool = False

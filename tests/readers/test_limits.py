@@ -52,8 +52,8 @@ def peak_bytes(work: Callable[[], object]) -> int:
 
 @pytest.mark.parametrize("line", ["a\n", 'a""\n', '",b,"\n'])
 def test_an_open_quote_is_not_parsed_again_and_again(line: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    parse, calls = csv_rows._CsvFile._rows, []
-    monkeypatch.setattr(csv_rows._CsvFile, "_rows", lambda *given: calls.append(None) or parse(*given))
+    parse, calls = csv_rows.CsvParser.rows, []
+    monkeypatch.setattr(csv_rows.CsvParser, "rows", lambda *given: calls.append(None) or parse(*given))
     read = Read('x,y\n1,2\n1,"' + line * ((18 << 20) // len(line)), "data.csv")
     assert read.events == [{"x": 1, "y": 2}] and "the row on line 3 is too long" in read.errors
     assert len(calls) <= 1
@@ -76,7 +76,7 @@ def test_rows_do_not_depend_on_where_chunks_end(
     monkeypatch.setattr(streams, "CHUNK_SIZE_BYTES", 9)
     monkeypatch.setattr(csv_rows, "ARROW_SIZE_BYTES_MIN", 0 if arrow else 1 << 30)
     monkeypatch.setattr("pubsub_cluster.readers.source.SAMPLE_SIZE_BYTES", 20)
-    read = Read(text, "data.csv", separator=separator[0], header_line=1, text_columns=["*"])
+    read = Read(text, "data.csv", separator=separator[0], quotes="double", header_line=1, text_columns=["*"])
     assert (read.errors, read.events) == ("", [event for _, event in rows])
     assert read.numbers == [next_line for next_line, _ in (header, *rows[:-1])]
 

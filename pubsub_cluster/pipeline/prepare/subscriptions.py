@@ -123,6 +123,8 @@ class SubscriptionPreparer:
         Default owner.
     date_format : str or sequence of str, optional
         Formats of ``valid_from`` and ``valid_until``, as for `ReadOptions`.
+    encoding : str, optional
+        Of files that are read whole.
     """
 
     def __init__(

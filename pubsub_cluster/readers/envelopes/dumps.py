@@ -28,7 +28,8 @@ def open_kcat(entry: Event, _: Context) -> list[Event] | None:
 def opened_log_table(block: Block) -> Block:
     """Give the rows of a download from CloudWatch's console the form of its other log events."""
     rows = (parse_line(line) or {} for line in block.lines)
-    named = ({name.removeprefix("@"): cell for name, cell in row.items()} for row in rows)
+    # The hidden readings of cells have names that are not printable.
+    named = ({key.removeprefix("@"): cell for key, cell in row.items() if key.isprintable()} for row in rows)
     return replace(block, lines=[encode_record(log_event(row, {})) for row in named])
 
 
