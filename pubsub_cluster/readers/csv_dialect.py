@@ -24,6 +24,7 @@ NOTE_ROWS_MAX = 30
 
 _VALUE = re.compile(r"[-+]?\d[-+\d.,:/ TZ]*")
 _NO_NAME = re.compile(r"(?i)\W*(n/?a|nan|null|none|\\N)?")
+_UNIT = re.compile(r"[\[(]\D[^\])]{0,20}[\])]|[^\d#\s]{1,4}(/\D{1,3}\d?)?")
 _EXCEL_HINT = re.compile(r'"?sep=(.)"?\r?\n', re.IGNORECASE)
 
 
@@ -46,8 +47,8 @@ class CsvDialect:
         There are several columns, and nearly all rows have as many as the header.
     has_names : bool
         False if the header has numbers or dates, and so is probably data.
-    rival_line : int
-        A later line that may as well be the header, or 0.
+    rival_line, units_line : int
+        A later line that may as well be the header, and a line of units that ends the header; or 0.
     """
 
     separator: str
@@ -59,6 +60,7 @@ class CsvDialect:
     is_regular: bool
     has_names: bool
     rival_line: int = 0
+    units_line: int = 0
 
 
 class Row(NamedTuple):
@@ -105,18 +107,20 @@ def dialect_of_rows(rows: list[Row], separator: str, has_header_first: bool) -> 
     """Find the header among the first rows of a table that are not empty."""
     header_idx, rival_line = (0, 0) if has_header_first else _header_place(rows)
     header, *body = rows[header_idx:]
+    units = body.pop(0) if body and _is_units(body[0], body[1:NOTE_ROWS_MAX]) else None
     width = len(header.cells)
     regular_count = sum(len(row.cells) >= width and not any(row.cells[width:]) for row in body)
     return CsvDialect(
         separator,
         header.line,
-        header.next_line,
+        (units or header).next_line,
         tuple(map(str, header.cells)),
         [row.cells for row in body],
         is_padded=False,
         is_regular=width > 1 and regular_count >= int(REGULAR_SHARE_MIN * len(body) + 0.5),
         has_names=has_header_first or _is_names(header),
         rival_line=rival_line,
+        units_line=units.line if units else 0,
     )
 
 
@@ -168,8 +172,7 @@ def _header_place(rows: list[Row]) -> tuple[int, int]:
             continue
         if row.cells == above[0].cells:
             break
-        counts = Counter(at for each in below for at in _value_columns(each))
-        typed = {at for at, count in counts.items() if 2 * count > len(below)}
+        typed = _typed_columns(below)
         if any(at >= len(row.cells) or _NO_NAME.fullmatch(row.cells[at]) for at in typed):
             continue
         # Above values, ``#note`` needs no space to be a comment; above words, ``#id,name`` is the header.
@@ -187,6 +190,19 @@ def _header_place(rows: list[Row]) -> tuple[int, int]:
             if is_apart:
                 return first, row.line
     return first, 0
+
+
+def _is_units(row: Row, below: list[Row]) -> bool:
+    """Return whether a row has only short words or signs, and has them only above numbers and dates."""
+    typed = _typed_columns(below) if len(row.cells) > 1 else ()
+    filled = {i: cell for i, cell in enumerate(row.cells) if cell.strip("-[]()")}
+    has_unit = any(cell in "$€£¥%" or not _NO_NAME.fullmatch(cell) for cell in filled.values())
+    return has_unit and all(i in typed and _UNIT.fullmatch(cell) for i, cell in filled.items())
+
+
+def _typed_columns(rows: list[Row]) -> set[int]:
+    counts = Counter(i for row in rows for i in _value_columns(row))
+    return {i for i, count in counts.items() if 2 * count > len(rows)}
 
 
 def _filled_count(row: Row) -> int:

@@ -116,6 +116,8 @@ def test_rules_keep_their_quotes_and_rows() -> None:
         "Account,Main\nPeriod,January\n\nitem,price\nlamp,4\ndesk,70\n",
         "Account:,Main\nPeriod:,January\nitem,price\nlamp,4\ndesk,70\n",
         "One\nTwo\nThree\nFour\nFive\nSix\nitem,price\nlamp,4\ndesk,70\n",
+        "item,price\n,$\nlamp,4\ndesk,70\n",
+        "item,price\n[-],[EUR]\nlamp,4\ndesk,70\n",
         "#,item,price\n1,lamp,4\n2,desk,70\n",
     ],
 )

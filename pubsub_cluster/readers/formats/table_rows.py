@@ -35,6 +35,8 @@ def check_header(source: Source, dialect: CsvDialect) -> None:
         source.note(
             f"line {line} is the header and the lines above were skipped. --header-line overrides this."
         )
+    if dialect.units_line:
+        source.note(f"line {dialect.units_line} has units and was skipped.")
     names = column_names(dialect.columns, options.lower_names)
     if repeats := [
         new for old, new in zip(dialect.columns, names, strict=True) if new.lower() != old.lower()
