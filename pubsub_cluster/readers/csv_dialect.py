@@ -143,21 +143,25 @@ def _rows(lines: list[str], splitter: Splitter, line: int) -> list[Row]:
 
 def _best_separator(tables: dict[str, list[Row]], has_header_first: bool) -> str:
     """Choose the separator that splits a header, and most rows into no more cells than that has."""
-    fitting: dict[str, list[Row]] = {}
+    fitting: dict[str, list[int]] = {}  # lines, because a wrong separator makes several rows of one
+    widths: dict[str, int] = {}
     for separator, rows in tables.items():
         below = rows if has_header_first or not rows else rows[_header_place(rows)[0] :]
         if below and (width := len(below[0].cells)) > 1:
-            fitting[separator] = [row for row in below if len(row.cells) > 1 and not any(row.cells[width:])]
+            kept = (row for row in below if len(row.cells) > 1 and not any(row.cells[width:]))
+            fitting[separator] = [line for row in kept for line in range(row.line, row.next_line)]
+            widths[separator] = width
     if not fitting:
         return max(tables, key=lambda each: sum(len(row.cells) == 1 for row in tables[each]))
     # Notes above the table have commas too, so the lines from the last likely header on count first.
     most = max(map(len, fitting.values()))
-    likely = {separator: rows for separator, rows in fitting.items() if 2 * len(rows) >= most}
-    start = max(rows[0].line for rows in likely.values())
+    likely = [separator for separator, lines in fitting.items() if 2 * len(lines) >= most]
+    start = max(fitting[separator][0] for separator in likely)
+    stop = min(tables[separator][-1].next_line for separator in likely)
 
     def score(separator: str) -> tuple[int, int, int]:
-        rows = likely[separator]
-        return sum(row.line >= start for row in rows), len(rows), len(rows[0].cells)
+        lines = [line for line in fitting[separator] if line < stop]
+        return sum(line >= start for line in lines), len(lines), widths[separator]
 
     return max(likely, key=score)
 

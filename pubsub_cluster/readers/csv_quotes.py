@@ -64,7 +64,7 @@ class Splitter(NamedTuple):
         if self.separator == "\t":
             encloses_tab = text.count("\t") >= self.width
             fitting = [encloses_tab and line.count("\t") >= self.width // 2 for line in lines]
-        elif '""' in text:
+        elif '""' in text or (len(lines) == 2 and text.count('"') > 2):  # its writer knows how to quote
             return False
         else:  # in an address or a sentence, a space follows the comma
             prose = "\n" if self.is_padded else f"{self.separator} "

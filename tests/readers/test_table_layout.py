@@ -118,6 +118,7 @@ def test_rules_keep_their_quotes_and_rows() -> None:
         "One\nTwo\nThree\nFour\nFive\nSix\nitem,price\nlamp,4\ndesk,70\n",
         "item,price\n,$\nlamp,4\ndesk,70\n",
         "item,price\n[-],[EUR]\nlamp,4\ndesk,70\n",
+        'item;price;at\nlamp;4,0;"Main St\nBonn, DE"\ndesk;70,0;"Elm St\nUlm, DE"\n',
         "#,item,price\n1,lamp,4\n2,desk,70\n",
     ],
 )

@@ -77,7 +77,7 @@ class Totals:
             if pa.types.is_integer(array.type) or pa.types.is_floating(array.type):
                 sums[idx] = pc.sum(array).as_py() or 0
             elif pa.types.is_string(array.type):
-                if idx < _LABEL_COLUMNS and pc.any(pc.match_substring_regex(array.unique(), _LABEL)).as_py():
+                if idx < _LABEL_COLUMNS and any(map(_has_label, array.chunks)):
                     return False
                 if self._has_amounts(array[:_SAMPLE_CELLS].drop_null().to_pylist(), idx):
                     sums[idx] = self._sum(array.drop_null().to_pylist(), idx)
@@ -128,6 +128,16 @@ class Totals:
         mark = last[0] if last else self._columns[idx].decimal or "."
         whole, _, fraction = (re.sub(r"\D", "", part) for part in found[1].partition(mark))
         return float(f"{whole}.{fraction}0") * (-1 if re.search("[-(\u2212]", cell) else 1)
+
+
+def _has_label(array: Any) -> bool:
+    import pyarrow as pa
+    import pyarrow.compute as pc
+
+    # One search through all the text takes a fraction of the time of one for each cell.
+    text = pa.scalar(bytes(array.buffers()[2] or b""))
+    has_word = pc.match_substring_regex(text.cast(pa.string(), safe=False), f"(?i){_WORD}").as_py()
+    return bool(has_word and pc.any(pc.match_substring_regex(array, _LABEL)).as_py())
 
 
 def _plus(first: _Sums, second: _Sums, sign: int = 1) -> _Sums:
