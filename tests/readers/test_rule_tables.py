@@ -37,6 +37,7 @@ def test_an_error_cell_stops_apply_unless_it_is_metadata(tmp_path: Path, error: 
 def test_a_date_that_lost_its_format_is_refused(tmp_path: Path) -> None:
     for name, data in (
         ("r.csv", b"expr,valid_until\na > 1,51166\n"),
+        ("r.csv", b"expr,valid_until\na > 1,2958465\n"),
         ("r.xlsx", saved(Rules=[["expr", "Valid from"], ["a > 1", 51166.5]])),
     ):
         files = files_of(tmp_path / name, data)

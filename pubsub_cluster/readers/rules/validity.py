@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import re
+
 from pubsub_cluster.base.errors import EventError, ExpressionError, WindowError
 from pubsub_cluster.language.date_formats import date_advice
 from pubsub_cluster.language.record import WINDOW_KEYS
 from pubsub_cluster.readers.blocks import parse_line
 from pubsub_cluster.readers.dates import DateReader
-from pubsub_cluster.readers.formats.csv_cells import DAY_NUMBER
 from pubsub_cluster.readers.source import encode_record
+
+_DAY_NUMBER = re.compile(r"\d{5,7}([.,]\d+)?")  # up to 9999-12-31, which often stands for "never"
 
 
 def with_iso_bounds(line: bytes, dates: DateReader) -> bytes:
@@ -26,7 +29,7 @@ def with_iso_bounds(line: bytes, dates: DateReader) -> bytes:
 
 def bound_of_cell(key: str, cell: str, is_workbook: bool) -> str:
     """Return a table's cell as a bound. Raises `ExpressionError` for a date that lost its format."""
-    if DAY_NUMBER.fullmatch(cell):  # as microseconds, it would be a moment of 1970
+    if _DAY_NUMBER.fullmatch(cell):  # as microseconds, it would be a moment of 1970
         remedy = "Format the column as dates, or write it like 2026-01-31."
         raise ExpressionError(f"{key} is a spreadsheet's day number", seen=cell, remedy=remedy)
     return cell.removesuffix("T00:00:00") if is_workbook else cell  # pandas shows a date with a time
