@@ -18,7 +18,7 @@ is_unmarked_utf16 = re.compile(rb"(?:[\t-~]\0){3}|(?:\0[\t-~]){3}").match
 
 # Unlike ``surrogateescape``, this also takes the bytes below 128 that a multibyte encoding may refuse.
 _KEEP_INVALID = "pubsub_cluster.keep_invalid"
-codecs.register_error(_KEEP_INVALID, lambda error: ("\udcff", error.end))  # type: ignore[attr-defined]
+codecs.register_error(_KEEP_INVALID, lambda error: ("\udcff", error.end))
 
 
 def encoding_of(start: bytes, given: str | None = None) -> str:
