@@ -2,8 +2,7 @@
 
 The gateway has a server of its own because uvicorn, Granian and Hypercorn all keep a connection whose client
 has stopped reading, and uvicorn also one that never completes its headers. With httptools, uvicorn loses the
-body of a request that offers an upgrade, as Java's client does. None lets a single event skip the framework
-as cheaply as `Admissions`.
+body of a request that offers an upgrade, as Java's client does.
 """
 
 from __future__ import annotations
