@@ -204,7 +204,10 @@ def _text(line: bytes) -> str:
     try:
         return line.decode()
     except UnicodeDecodeError as error:
-        raise ExpressionError(f"the line is not UTF-8: {error.reason} at byte {error.start}") from None
+        raise ExpressionError(
+            f"the line is not UTF-8: {error.reason} at byte {error.start}",
+            remedy="Save the file as UTF-8, or name its encoding, such as --encoding cp1252.",
+        ) from None
 
 
 def _json(line: bytes) -> Any:

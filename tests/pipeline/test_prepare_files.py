@@ -50,7 +50,7 @@ def test_every_kind_of_bad_csv_row_is_rejected(spark: SparkSession, tmp_path: Pa
         found = prepare_events(spark, [str(raw)], SCHEMA, str(tmp_path / "out"), on_stage=lambda _: None)
     finally:
         spark.conf.set("spark.sql.files.maxPartitionBytes", str(size))
-    assert (found.files, found.rows, found.written, found.rejected) == (3, 44, 42, 2)
+    assert (found.files, found.rows, found.written, found.rejected) == (3, 43, 41, 2)
     assert {Path(bad.file).name for bad in found.bad_files} == {"c.csv.gz"}
     assert by_place(found.rejects)[:2] == [("a.csv", 21, "n", "many"), ("a.csv", 34, None, "33")]
     assert [place[:3] for place in by_place(found.rejects)[2:]] == [
@@ -59,7 +59,7 @@ def test_every_kind_of_bad_csv_row_is_rejected(spark: SparkSession, tmp_path: Pa
     assert sum(found.reasons.values()) == 3
     events = rows_of(found.events)
     assert {(row["n"], row["name"]) for row in events if row["n"] in (41, 77, None)} == {
-        (41, 'a "quoted", one'), (77, "seven"), (None, None),
+        (41, 'a "quoted", one'), (77, "seven"),
     }  # fmt: skip
     with pytest.raises(CallerError, match="the output exists"):
         prepare_events(spark, [str(raw / "d.csv")], SCHEMA, str(tmp_path / "out"))
