@@ -1,7 +1,7 @@
 """The structure of an event, for the predicates that flattened values cannot decide.
 
-A node is a canonical value, None, a list of nodes, or an object. Dotted keys are expanded, so an object maps
-each key to a list of *members*: ``{"a.b": 1, "a": {"b": 2}}`` has two at ``a.b``.
+A node is a canonical value, a `Cell`, None, a list of nodes, or an object. Dotted keys are expanded, so an
+object maps each key to a list of *members*: ``{"a.b": 1, "a": {"b": 2}}`` has two at ``a.b``.
 """
 
 from __future__ import annotations
@@ -11,11 +11,12 @@ from functools import cached_property, partial
 from typing import Any, TypeAlias
 
 from pubsub_cluster.base.deadline import CHECK_STEP, check_deadline
+from pubsub_cluster.language.cells import Cell
 from pubsub_cluster.language.documents import repair_key
 from pubsub_cluster.language.expression import Path, full_name, relative
 from pubsub_cluster.language.values import Value
 
-Node: TypeAlias = "Value | list[Node] | dict[str, list[Node]] | None"
+Node: TypeAlias = "Value | Cell | list[Node] | dict[str, list[Node]] | None"
 
 
 class DocumentValues(dict[str, tuple[Value, ...]]):
@@ -38,6 +39,8 @@ def tree_of(values: Mapping[str, tuple[Value, ...]]) -> Node:
 
 def tree_of_document(value: Any, canonical: Callable[[str, Any], Value], name: str | None = None) -> Node:
     """Return the tree of an accepted event; `canonical` converts a scalar, given its attribute."""
+    if isinstance(value, Cell):
+        return value
     if isinstance(value, list | tuple):
         return [tree_of_document(each, canonical, name) for each in value]
     if not isinstance(value, dict):
@@ -79,8 +82,9 @@ def flattened(nodes: Iterable[Node]) -> Iterator[Node]:
 
 
 def values_at(root: Node, path: Path, scope: str | None) -> list[Value]:
-    """Return the scalar values at a path."""
-    return [node for node in flattened(members_at(root, path, scope)) if isinstance(node, Value)]
+    """Return the scalar values at a path, with the first reading of a cell."""
+    nodes = (node[0] if isinstance(node, Cell) else node for node in flattened(members_at(root, path, scope)))
+    return [node for node in nodes if isinstance(node, Value)]
 
 
 def element_values(
@@ -103,6 +107,8 @@ def _values_of(name: str, element: Node) -> DocumentValues:
         elif isinstance(node, Value):
             found.setdefault(name, []).append(node)
     values = DocumentValues((name, tuple(each)) for name, each in found.items())
+    if isinstance(element, Cell):
+        values[name] = element
     values.tree = element
     return values
 

@@ -253,9 +253,9 @@ class _DenseRows:
 
     def __init__(self, plan: ColumnPlan, attribute_of: Mapping[str, int]) -> None:
         self.plan = plan
-        known = sorted(
-            (attribute_of[name], one) for name, one in plan.readings().items() if name in attribute_of
-        )
+        known = [(attribute_of[name], one) for name, one in plan.readings() if name in attribute_of]
+        # The labels of one attribute must ascend, from booleans over numbers to texts.
+        known.sort(key=lambda pair: (pair[0], pair[1].kind != columns.BOOLEANS, pair[1].kind))
         self.attributes: I4 = frozen(np.array([attribute for attribute, _ in known], np.int32))
         self.picked = PickedColumns([place for _, place in known], self.attributes.tolist())
         self._full: tuple[I8, I4] = (np.zeros(0, np.int64), np.zeros(0, np.int32))

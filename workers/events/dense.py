@@ -15,8 +15,10 @@ import numpy as np
 from pubsub_cluster.base.arrays import I8, U1
 from pubsub_cluster.base.errors import ProtocolError
 from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.language.cells import MARKS, NUMBER_MARK, TEXT_MARK, TRUTH_MARK
 from pubsub_cluster.language.instants import TIME_PREFIX
 from pubsub_cluster.language.schema import DomainKind, Schema
+from pubsub_cluster.protocol.batch.decode_columns import has_cells
 from pubsub_cluster.protocol.batch.payload import Buffer
 from pubsub_cluster.protocol.batch.raw_batch import TextEntries
 from pubsub_cluster.protocol.batch.validation import INTEGER_BYTES
@@ -38,6 +40,7 @@ _KERNEL_TYPES = {
     "bool": kernels.BOOLEANS,
     "utf8": kernels.TEXTS,
 }
+_MARK_OF_TYPE = {"utf8": TEXT_MARK, "bool": TRUTH_MARK}
 _ANY_SIZE = -1
 _ITEM_BYTES = {kernels.INTEGERS: 8, kernels.DOUBLES: 8, kernels.BOOLEANS: 1, kernels.TEXTS: _ANY_SIZE}
 _has_nan = FixedSignature(kernels.has_nan)
@@ -63,10 +66,13 @@ class _ColumnBuffers(NamedTuple):
 
 
 class ColumnPlan:
-    """The names and buffers of a validated header's columns, none of which needs conversion."""
+    """The attributes and buffers of a validated header's columns, none of which needs conversion.
+
+    The further readings of cells (`language.cells`) are columns of the same attribute.
+    """
 
     def __init__(self, columns: Sequence[Mapping[str, Any]]) -> None:
-        self.names = [column["name"] for column in columns]
+        self.names = [_attribute_of(column["name"]) for column in columns]
         self.places: list[_ColumnBuffers] = []
         self._size_of: list[tuple[int, int]] = []  # bytes per event, and bytes more, of each buffer
         for column in columns:
@@ -77,14 +83,12 @@ class ColumnPlan:
             self.places.append(_ColumnBuffers(kind, item, valid, self._add(item, 0), offsets))
         self._known: tuple[int, Sequence[int]] = (-1, [])
 
-    def readings(self) -> dict[str, _ColumnBuffers]:
-        """Return the columns by name, and the texts again under the names of their instants."""
+    def readings(self) -> list[tuple[str, _ColumnBuffers]]:
+        """Return the columns with their attributes, and the texts again under the names of their instants."""
         columns = list(zip(self.names, self.places, strict=True))
-        found = {name: place for name, place in columns if not name.startswith(TIME_PREFIX)}
-        for name, place in columns:
-            if place.kind == kernels.TEXTS:
-                found[TIME_PREFIX + name] = place._replace(kind=kernels.INSTANTS)
-        return found
+        found = [(name, place) for name, place in columns if not name.startswith(TIME_PREFIX)]
+        texts = [(name, place) for name, place in columns if place.kind == kernels.TEXTS]
+        return found + [(TIME_PREFIX + name, place._replace(kind=kernels.INSTANTS)) for name, place in texts]
 
     def _add(self, per_event: int, more: int) -> int:
         self._size_of.append((per_event, more))
@@ -151,11 +155,13 @@ class PickedColumns:
     Attributes
     ----------
     has_gaps : bool
-        Whether one of them may lack values.
+        Whether an event may have no value of an attribute, or several.
     """
 
     def __init__(self, places: Sequence[_ColumnBuffers], attributes: Sequence[int]) -> None:
-        self.has_gaps = any(one.valid != kernels.NO_BUFFER or one.kind == kernels.INSTANTS for one in places)
+        self.has_gaps = len(set(attributes)) < len(attributes) or any(
+            one.valid != kernels.NO_BUFFER or one.kind == kernels.INSTANTS for one in places
+        )
         self._places = list(zip(places, attributes, strict=True))
         self._buffers = sorted({buffer for place in places for buffer in place[2:]} - {kernels.NO_BUFFER})
         self._known: dict[tuple[int, ...], I8] = {}
@@ -260,7 +266,7 @@ class ColumnReader:
         if self._columns != columns:
             self._columns = [dict(column) for column in columns]
             self._read_plan = None
-            if all(map(self._is_plain, columns)):
+            if all(map(self._is_plain, columns)) and self._has_plain_cells(columns):
                 plan = ColumnPlan(columns)
                 times = [
                     one["name"] for one in columns if "time" in one and not self._schema.get(one["name"])
@@ -284,6 +290,15 @@ class ColumnReader:
             return False
         return declared is None or column["type"] in _UNCHANGED_TYPES.get(declared.domain, frozenset())
 
+    def _has_plain_cells(self, columns: Sequence[Mapping[str, Any]]) -> bool:
+        """Return whether each hidden column gives an undeclared attribute a reading of another kind."""
+        marks = {one["name"]: _MARK_OF_TYPE.get(one["type"], NUMBER_MARK) for one in columns}
+        return all(
+            name[0] == mark != marks.get(name[1:], mark) and has_cells(name[1:], self._schema)
+            for name, mark in marks.items()
+            if name.startswith(MARKS)
+        )
+
     def _has_long_text(self, dense: DenseColumns) -> bool:
         for place in dense.plan.places:
             if place.kind == kernels.TEXTS and dense.sizes[place.values] > self._text_size_max:
@@ -291,6 +306,10 @@ class ColumnReader:
                 if int(np.diff(offsets).max(initial=0)) > self._text_size_max:
                     return True
         return False
+
+
+def _attribute_of(column: str) -> str:
+    return column[1:] if column.startswith(MARKS) else column
 
 
 def _floats_of(plan: ColumnPlan) -> PickedColumns | None:

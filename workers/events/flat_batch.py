@@ -18,7 +18,7 @@ from pubsub_cluster.protocol.batch.raw_batch import (
     WideInteger,
 )
 from pubsub_cluster.workers.events.names import NameTable
-from pubsub_cluster.workers.kernels.parsing.entries import KIND_BOOLEAN, KIND_NUMBER
+from pubsub_cluster.workers.kernels.parsing.entries import FURTHER_READING, KIND_BOOLEAN, KIND_NUMBER
 
 
 class FlatBatch(NamedTuple):
@@ -38,7 +38,7 @@ class FlatBatch(NamedTuple):
     whole : int64[m]
         Number key, 0 or 1, or where a text starts in `data`.
     part : float64[m]
-        Number key; undefined for texts.
+        Number key; for texts and booleans, 0 or `FURTHER_READING`.
     stop : int64[m]
         Where a text stops; undefined for others.
     data : uint8[]
@@ -82,7 +82,11 @@ def raw_of(flat: FlatBatch, names: NameTable) -> RawBatch:
             for at in np.flatnonzero(is_wide[first:stop]).tolist():
                 position = at - int(events.searchsorted(events[at]))
                 wide.setdefault(name, []).append(WideInteger(int(events[at]), position, flat.wide[rows[at]]))
-    return RawBatch(flat.event_count, attributes, dict(flat.refused), wide or None)
+    cells = None
+    if (is_further := (flat.part[row] == FURTHER_READING) & (key & 3 != KIND_NUMBER)).any():
+        numbers, events = key[is_further] >> 2, event[is_further]
+        cells = {names.name_of(one): np.unique(events[numbers == one]) for one in np.unique(numbers).tolist()}
+    return RawBatch(flat.event_count, attributes, dict(flat.refused), wide or None, cells)
 
 
 def _with_rows(found: AttributeEntries, kind: int, event: I4, flat: FlatBatch, row: I8) -> AttributeEntries:

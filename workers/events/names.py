@@ -26,6 +26,7 @@ from pubsub_cluster.workers.kernels.parsing.scan import (
     STRUCTURE,
     TIMES,
     TIMES_SHIFT,
+    UNDECLARED,
     UNIQUE,
     WANTED,
 )
@@ -43,7 +44,6 @@ _CANONICAL = {
     DomainKind.BOOLEAN: tokens.BOOLEAN,
     DomainKind.TIMESTAMP: tokens.INTEGER,
 }
-_UNDECLARED = tokens.BOOLEAN | tokens.INTEGER | tokens.DOUBLE | STRINGS
 
 
 class NameTable:
@@ -53,7 +53,7 @@ class NameTable:
         self.schema = schema
         self.limits = limits
         self.epoch = 0
-        self._default_flags = FORBIDDEN if schema.closed else _UNDECLARED
+        self._default_flags = FORBIDDEN if schema.closed else UNDECLARED
         self._flags = {
             each.name: WANTED
             | (0 if each.is_scaled else _CANONICAL.get(each.domain, 0))

@@ -14,6 +14,7 @@ from pubsub_cluster.workers.events.flat_batch import FlatBatch
 from pubsub_cluster.workers.kernels.checks.instructions import Outline, Values
 from pubsub_cluster.workers.kernels.parsing.entries import (
     FALLBACK,
+    FURTHER_READING,
     KIND_ARRAY,
     KIND_BOOLEAN,
     KIND_NUMBER,
@@ -56,6 +57,7 @@ def outline_of_columns(
     names = sorted(numbers.keys() & raw.attributes.keys() | below.keys(), key=lambda name: name.split("."))
     last_below = {parent: at for at, name in enumerate(names) for parent in _parents(name)}
     pieces, texts = [np.zeros(0, _ENTRY)], _Texts()
+    cell_keys = []
 
     def add(events: I4, rank: int, kind: int, **fields: Any) -> None:
         piece = np.zeros(len(events), _ENTRY)
@@ -69,13 +71,15 @@ def outline_of_columns(
         keys, strings, booleans = entries = raw.attributes.get(name, AttributeEntries())
         if name in structured and (events := _events(entries)):
             add(np.unique(np.concatenate(events)), 2 * at, KIND_ARRAY, stop=2 * at + 1)
-        if booleans is not None:
-            add(booleans.event, 2 * at, KIND_BOOLEAN, whole=booleans.value)
         if keys is not None:
             add(keys.event, 2 * at, KIND_NUMBER, whole=keys.whole, part=keys.part)
         if strings is not None:
             shift = texts.place(strings.data)
             add(strings.event, 2 * at, KIND_TEXT, whole=strings.start + shift, stop=strings.end + shift)
+        if booleans is not None:
+            add(booleans.event, 2 * at, KIND_BOOLEAN, whole=booleans.value)
+        if raw.cells and name in raw.cells:
+            cell_keys.append((raw.cells[name].astype(np.int64) << _RANK_BITS) + 2 * at)
         if events := below.get(name, []):
             add(
                 np.unique(np.concatenate(events)),
@@ -87,6 +91,9 @@ def outline_of_columns(
     order = np.argsort(table["key"], kind="stable")
     key, numbered, kind, whole, part, stop = (table[field][order] for field in _ENTRY.names or ())
     stop[kind >= KIND_OBJECT] = key.searchsorted(stop[kind >= KIND_OBJECT])
+    if cell_keys:
+        follows = (key[1:] == key[:-1]) & (kind[:-1] <= KIND_TEXT) & (kind[1:] != KIND_NUMBER)
+        part[1:][follows & np.isin(key[1:], np.concatenate(cell_keys))] = FURTHER_READING
     bounds = key.searchsorted(np.arange(raw.event_count + 1) << _RANK_BITS)
     first = bounds[:-1].copy()
     first[[each.event for wide in (raw.wide or {}).values() for each in wide]] = FALLBACK

@@ -9,6 +9,7 @@ import numpy as np
 
 from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.base.errors import EventError
+from pubsub_cluster.language.cells import Cell
 from pubsub_cluster.language.events import FlatEvent, event_reader
 from pubsub_cluster.language.instants import TIME_PREFIX, instant_of
 from pubsub_cluster.language.values import is_wide, nearest_float, number_key
@@ -19,6 +20,7 @@ from pubsub_cluster.workers.events.flat_batch import FlatBatch
 from pubsub_cluster.workers.events.names import NameTable
 from pubsub_cluster.workers.kernels.parsing.entries import (
     FALLBACK,
+    FURTHER_READING,
     KIND_BOOLEAN,
     KIND_NUMBER,
     KIND_TEXT,
@@ -101,13 +103,14 @@ def _append_events(
     for event, attributes in events.items():
         first[event] = len(flat.name) + len(rows)
         for name, values in attributes.items():
-            for value in values:
+            for at, value in enumerate(values):
+                part = FURTHER_READING if at and type(values) is Cell else 0.0
                 if isinstance(value, bool):
-                    rows.append((number[name], KIND_BOOLEAN, value, 0.0, 0))
+                    rows.append((number[name], KIND_BOOLEAN, value, part, 0))
                 elif isinstance(value, str):
                     start = len(data)
                     data += value.encode()
-                    rows.append((number[name], KIND_TEXT, start, 0.0, len(data)))
+                    rows.append((number[name], KIND_TEXT, start, part, len(data)))
                 else:
                     rows.append(
                         (number[name], KIND_NUMBER, *_key(value, len(flat.name) + len(rows), wide), 0)

@@ -13,11 +13,14 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import I4
+from pubsub_cluster.language.cells import TEXT_MARK
 from pubsub_cluster.protocol.batch import BooleanEntries, NumberEntries, RawBatch, TextEntries
 
 Mask: TypeAlias = npt.NDArray[np.bool_]
 Whole: TypeAlias = npt.NDArray[Any]
 
+IS_CELL_PREFIX = TEXT_MARK
+"""Before an attribute, it names the column that has a value where the attribute's values are one cell."""
 _NARROW: tuple[Any, ...] = (np.int8, np.int16, np.int32)
 
 
@@ -93,6 +96,9 @@ def block_of(raw: RawBatch) -> Block:
             None if booleans is None else _booleans(booleans, raw.event_count),
             wide,
         )
+    for name, events in (raw.cells or {}).items():
+        flags = BooleanEntries(events, np.ones(len(events), np.uint8))
+        columns[IS_CELL_PREFIX + name] = Column(booleans=_booleans(flags, raw.event_count))
     return Block(raw.event_count, columns)
 
 

@@ -12,12 +12,13 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import I4, I8
+from pubsub_cluster.language.cells import Cell
 from pubsub_cluster.language.instants import instant_of
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.reference.normal_form import predicate_holds
 from pubsub_cluster.language.strings.match import compile_text
 from pubsub_cluster.language.values import number_key, number_of_key
-from pubsub_cluster.workers.retained.columns import Block, Column, Mask, Whole
+from pubsub_cluster.workers.retained.columns import IS_CELL_PREFIX, Block, Column, Mask, Whole
 
 FEW_MEMBERS = 8
 
@@ -209,6 +210,9 @@ def _compared(block: Block, predicate: Predicate, events: I8) -> Mask:
     """Compare two attributes event by event. This is slow, so it comes last in a clause."""
     names = [str(predicate.attribute), str(predicate.other)]
     values = {name: _values(block.columns.get(name, Column()), events) for name in names}
+    for name, own in values.items():
+        for event in _values(block.columns.get(IS_CELL_PREFIX + name, Column()), events):
+            own[event] = Cell.of(own.get(event, ()))
     none: tuple[Any, ...] = ()
     found = (
         predicate_holds(predicate, {name: values[name].get(event, none) for name in names})

@@ -17,6 +17,7 @@ from typing import Any, NoReturn, TypeAlias
 from pubsub_cluster.base.errors import DomainError, DuplicateIdError, UnknownIdError, WindowError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN, Limits
 from pubsub_cluster.language.arithmetic import COMPARE, KIND_OF, some_pair_compares
+from pubsub_cluster.language.cells import comparable_readings
 from pubsub_cluster.language.checks.domains import check_domains
 from pubsub_cluster.language.event_tree import element_values, tree_of
 from pubsub_cluster.language.events import flatten_event
@@ -283,13 +284,14 @@ def _comparison_of_attributes(atom: Atom, left_name: str, right_name: str, schem
     prepare = _preparation(atom)
     as_text = prepare is not str or atom.compares == "text" or schema.has_string(left_name, right_name)
 
-    def side(values: Values, name: str) -> Sequence[Value]:
-        found = values.get(name, ())
-        return found if prepare is str else [prepare(one) if isinstance(one, str) else one for one in found]
+    def prepared(side: Sequence[Value]) -> Sequence[Value]:
+        return side if prepare is str else [prepare(one) if isinstance(one, str) else one for one in side]
 
-    return lambda values: some_pair_compares(
-        atom.operator, side(values, left_name), side(values, right_name), as_text
-    )
+    def test(values: Values) -> bool:
+        left, right = comparable_readings(values.get(left_name, ()), values.get(right_name, ()))
+        return some_pair_compares(atom.operator, prepared(left), prepared(right), as_text)
+
+    return test
 
 
 # -- what a schema refuses ----------------------------------------------------------------------------------

@@ -11,6 +11,7 @@ from functools import cache, partial
 from typing import Any
 
 from pubsub_cluster.language.arithmetic import some_pair_compares
+from pubsub_cluster.language.cells import comparable_readings
 from pubsub_cluster.language.checks.storage import check_of
 from pubsub_cluster.language.expression import Operator
 from pubsub_cluster.language.instants import instant_of
@@ -33,7 +34,11 @@ def typed(value: Any) -> tuple[ValueKind, Any]:
 def predicate_holds(predicate: Predicate, values: Values) -> bool:
     """Return whether some value satisfies a predicate; `values` as `flatten_event` gives them."""
     if predicate.kind is PredicateKind.COMPARE:
-        sides = [values.get(str(name), ()) for name in (predicate.attribute, predicate.other)]
+        sides = [
+            *comparable_readings(
+                *(values.get(str(name), ()) for name in (predicate.attribute, predicate.other))
+            )
+        ]
         if any(ignored := (predicate.ignore_case, predicate.ignore_accents)):
             sides = [
                 tuple(comparable(one, *ignored) if isinstance(one, str) else one for one in side)

@@ -15,6 +15,7 @@ import numpy as np
 
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
+from pubsub_cluster.language.cells import MARK_START, is_reading, shown
 from pubsub_cluster.language.documents import DECODERS, repair_json
 from pubsub_cluster.language.events import FlatEvent, event_reader
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
@@ -24,6 +25,8 @@ from pubsub_cluster.protocol.batch.payload import Buffer, Payload
 from pubsub_cluster.protocol.batch.raw_batch import RawBatch, event_values
 from pubsub_cluster.protocol.batch.row_times import with_times
 from pubsub_cluster.protocol.batch.validation import ColumnView, split_columns
+
+_decode_members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
 
 def decode_payload(
@@ -136,8 +139,13 @@ def events_as_json(
     offsets, data = memoryview(buffers[0]).cast("B").cast("q"), memoryview(buffers[1])
     documents = [data[offsets[event_idx] : offsets[event_idx + 1]] for event_idx in event_idxs]
     if header["format"] == "json":  # strict decoders refuse a lone surrogate
-        return [repair_json(bytes(one).rstrip()) for one in documents]
-    return list(map(_as_json, map(DECODERS["msgpack"], documents)))
+        return [shown_json(repair_json(bytes(one).rstrip())) for one in documents]
+    return [shown_json(_as_json(DECODERS["msgpack"](one))) for one in documents]
+
+
+def shown_json(event: bytes) -> bytes:
+    """Return a valid event without the further readings of its cells."""
+    return msgspec.json.encode(shown(_decode_members(event))) if MARK_START in event else event
 
 
 def _as_json(event: Any) -> bytes:
@@ -153,7 +161,7 @@ def column_views(header: Mapping[str, Any], buffers: Sequence[Buffer]) -> list[C
 
 def event_of_columns(views: Sequence[ColumnView], event_idx: int) -> dict[str, Any]:
     """Return one event of `column_views` as the publisher gave it; times are microseconds."""
-    found = ((view, _values_of_event(view, event_idx)) for view in views)
+    found = ((view, _values_of_event(view, event_idx)) for view in views if not is_reading(view.name))
     return {
         view.name: values if view.list_offsets is not None else values[0] for view, values in found if values
     }

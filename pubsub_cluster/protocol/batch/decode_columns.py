@@ -16,8 +16,9 @@ import numpy.typing as npt
 
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
+from pubsub_cluster.language.cells import MARKS
 from pubsub_cluster.language.events import EventReader, refuse_count, refuse_several
-from pubsub_cluster.language.schema import Attribute, DomainKind
+from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
 from pubsub_cluster.language.timestamps import UNIT_NS, wall_clock_us
 from pubsub_cluster.language.values import Value, encode_texts, number_keys_float64, number_keys_int64
 from pubsub_cluster.protocol.batch.datetimes import iso_texts
@@ -65,8 +66,11 @@ def decode_columns(
     attributes: dict[str, AttributeEntries] = {}
     entry_count = np.zeros(event_count, dtype=np.int64)
     has_many = False
+    readings: dict[str, AttributeEntries] = {}
     for view in split_columns(header, buffers):
-        if names is not None and view.name not in names:
+        is_hidden = view.name.startswith(MARKS)
+        name = view.name[1:] if is_hidden else view.name
+        if (names is not None and name not in names) or (is_hidden and not has_cells(name, reader.schema)):
             continue
         if picked is not None:
             view = pick_events(view, np.asarray(picked, np.int64))
@@ -75,19 +79,39 @@ def decode_columns(
             continue
         if view.list_offsets is not None:
             has_many = True
-        entry_count += np.bincount(event, minlength=event_count)
+        if not is_hidden:
+            entry_count += np.bincount(event, minlength=event_count)
         entries = _Column(view, event, row, reader, refused).entries()
         if entries is not None:
-            attributes[view.name] = entries
+            (readings if is_hidden else attributes)[view.name] = entries
     entry_count_max = reader.limits.event_values_max
     if has_many or len(attributes) > entry_count_max:
         for event_idx in np.flatnonzero(entry_count > entry_count_max).tolist():
             _refuse(refused, event_idx, partial(refuse_count, int(entry_count[event_idx]), reader.limits))
+    cells = _add_readings(attributes, readings, event_count)
     if refused:
         attributes = without_events(attributes, refused, event_count)
-    raw = RawBatch(event_count, attributes, refused)
+    raw = RawBatch(event_count, attributes, refused, cells=cells or None)
     types = reader.schema.types
     return raw if types is None or names is not None else checked_batch(raw, types)
+
+
+def has_cells(name: str, schema: Schema) -> bool:
+    """Return whether the further readings of a column count. A declared attribute has only one type."""
+    return schema.get(name) is None and not schema.closed
+
+
+def _add_readings(
+    attributes: dict[str, AttributeEntries], readings: Mapping[str, AttributeEntries], event_count: int
+) -> dict[str, npt.NDArray[np.int32]]:
+    """Add the entries of hidden columns to their attributes; return `RawBatch.cells`."""
+    is_cell: dict[str, npt.NDArray[np.bool_]] = {}
+    for hidden, entries in readings.items():
+        name, kind = hidden[1:], MARKS.index(hidden[0])  # the order of `AttributeEntries` too
+        if name in attributes and attributes[name][kind] is None and (added := entries[kind]) is not None:
+            attributes[name] = attributes[name]._replace(**{AttributeEntries._fields[kind]: added})  # type: ignore[arg-type]
+            is_cell.setdefault(name, np.zeros(event_count, np.bool_))[added.event] = True
+    return {name: np.flatnonzero(mask).astype(np.int32) for name, mask in is_cell.items()}
 
 
 def pick_events(view: ColumnView, picked: IndexArray) -> ColumnView:

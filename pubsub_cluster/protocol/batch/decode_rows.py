@@ -16,6 +16,7 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.base.errors import EventError
+from pubsub_cluster.language.cells import Cell, is_reading
 from pubsub_cluster.language.documents import DECODERS, non_finite_remedy
 from pubsub_cluster.language.events import EventReader
 from pubsub_cluster.language.values import (
@@ -114,8 +115,9 @@ def transpose_events(
         elif not special and (entries := column.entries(len(events))):
             attributes[name] = entries
     wide: dict[str, list[WideInteger]] = {}
+    cells: dict[str, list[int]] = {}
     if special:
-        flattened = _flatten_special(events, special, reader, refused, wide)
+        flattened = _flatten_special(events, special, reader, refused, wide, cells)
         for name in sorted(columns.keys() | flattened.keys(), key=str):
             column = _merged(columns.get(name), flattened.get(name), special)
             entries = column.entries(len(events))
@@ -123,7 +125,8 @@ def transpose_events(
                 attributes.pop(name, None)
             else:
                 attributes[name] = entries
-    raw = RawBatch(len(events), attributes, refused, wide or None)
+    cell_events = {name: np.array(event_idxs, np.int32) for name, event_idxs in cells.items()}
+    raw = RawBatch(len(events), attributes, refused, wide or None, cell_events or None)
     return raw if reader.schema.types is None else checked_batch(raw, reader.schema.types)
 
 
@@ -174,6 +177,8 @@ class _Column:
 
     def suspects(self, name: str, reader: EventReader) -> list[int]:
         """Return the events whose value needs a closer look; leave the canonical values of the others."""
+        if is_reading(name):
+            return self.event_idxs
         try:
             reader.check_name(name)
         except EventError:
@@ -327,6 +332,7 @@ def _flatten_special(
     reader: EventReader,
     refused: dict[int, EventError],
     wide: dict[str, list[WideInteger]],
+    cells: dict[str, list[int]],
 ) -> dict[str, _Column]:
     """Flatten special events one by one; return their canonical values by attribute, or refuse them."""
     columns = _Columns()
@@ -339,6 +345,8 @@ def _flatten_special(
             continue
         for name, values in flat.items():
             add_event, add_value = columns.add[name]
+            if type(values) is Cell:
+                cells.setdefault(name, []).append(event_idx)
             position = 0
             for value in values:
                 if type(value) is int and is_wide(value):

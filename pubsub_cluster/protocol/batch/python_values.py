@@ -14,6 +14,7 @@ from typing import Any
 
 import numpy as np
 
+from pubsub_cluster.language.cells import Row
 from pubsub_cluster.language.timestamps import base_time
 from pubsub_cluster.language.values import as_doubles, base_value, python_scalar
 from pubsub_cluster.protocol.batch.from_pandas import is_missing, is_pandas
@@ -48,7 +49,7 @@ def fields_of(record: Any) -> dict[str, Any] | None:
     """Return the fields of a mapping, pydantic model, dataclass, named tuple or pandas row; else None."""
     kind = type(record)
     if isinstance(record, Mapping):
-        return dict(record)
+        return record.with_readings() if isinstance(record, Row) else dict(record)
     if hasattr(kind, "model_dump"):
         dumped = record.model_dump()
         return dumped if isinstance(dumped, dict) else None

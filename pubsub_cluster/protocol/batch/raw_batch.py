@@ -15,6 +15,7 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.base.errors import EventError
+from pubsub_cluster.language.cells import Cell
 from pubsub_cluster.language.instants import NO_INSTANT, TIME_PREFIX, instant_of
 from pubsub_cluster.language.values import Value, number_of_key
 
@@ -97,12 +98,15 @@ class RawBatch(NamedTuple):
         By event index; each error has ``fields["event_index"]``.
     wide : dict of str to list of WideInteger, optional
         Exact values, by attribute, of the integers whose keys are rounded.
+    cells : dict of str to int32[], optional
+        By attribute, the events whose values are the readings of one `Cell`, ascending.
     """
 
     event_count: int
     attributes: dict[str, AttributeEntries]
     refused: dict[int, EventError]
     wide: dict[str, list[WideInteger]] | None = None
+    cells: dict[str, npt.NDArray[np.int32]] | None = None
 
     def wide_rows(self, name: str) -> dict[int, int]:
         """Return the wide integers of an attribute, by their row in its `NumberEntries`."""
@@ -184,7 +188,8 @@ def event_values(raw: RawBatch, event_idx: int) -> dict[str, tuple[Value, ...]]:
             ):
                 values.append(texts.data[start:end].tobytes().decode())
         if values:
-            found[name] = tuple(values)
+            is_cell = raw.cells and name in raw.cells and range(*_event_rows(raw.cells[name], event_idx))
+            found[name] = Cell.of(values) if is_cell else tuple(values)
     return found
 
 

@@ -53,6 +53,7 @@ from pubsub_cluster.workers.kernels.parsing.entries import (
     KIND_NUMBER,
     KIND_OBJECT,
     KIND_TEXT,
+    is_further_reading,
 )
 from pubsub_cluster.workers.kernels.parsing.instants import instant_at
 from pubsub_cluster.workers.kernels.prefetch import prefetch
@@ -63,9 +64,19 @@ _PREFETCH_AHEAD = 8
 
 
 @leaf
-def _after(outline: Outline, entry: int) -> int:
-    """Return the entry that follows a value or a whole container."""
-    return outline.values.stop[entry] if outline.values.kind[entry] >= KIND_OBJECT else entry + 1
+def _continues_cell(outline: Outline, entry: int) -> bool:
+    return is_further_reading(outline.values.kind[Index(entry)], outline.values.part[Index(entry)])
+
+
+@leaf
+def _after(outline: Outline, entry: int, stop: int) -> int:
+    """Return the entry that follows a value, a cell or a whole container; the scope ends at `stop`."""
+    if outline.values.kind[entry] >= KIND_OBJECT:
+        return int64(outline.values.stop[entry])
+    entry += 1
+    while entry < stop and _continues_cell(outline, entry):
+        entry += 1
+    return entry
 
 
 @leaf
@@ -115,6 +126,8 @@ def _load(step: I4, start: int, stop: int, outline: Outline, scratch: Scratch) -
     for entry in range(start, stop):
         if outline.name[Index(entry)] == step[op.NAME] and outline.values.kind[Index(entry)] <= KIND_TEXT:
             if found >= 0:
+                if _continues_cell(outline, entry):
+                    continue
                 return FAILS if mode == op.AS_OPERAND else UNDECIDED
             found = entry
     if found < 0:
@@ -136,14 +149,14 @@ def _advance(step: I4, outline: Outline, scopes: I8) -> int:
         picked = _find(outline, name, entry, stop)
         if picked == stop:
             return FAILS
-        kind, entry = outline.values.kind[picked], _after(outline, picked)
+        kind, entry = outline.values.kind[picked], _after(outline, picked, stop)
         if step[op.OPERATION] == op.NEXT_POSITION:
             if step[op.SECOND] and _find(outline, name, entry, stop) < stop:
                 return UNDECIDED
             picked += int(kind == KIND_ARRAY)
             skipped = 0
             while skipped < step[op.FIRST] and picked < entry:
-                picked, skipped = _after(outline, picked), skipped + 1
+                picked, skipped = _after(outline, picked, stop), skipped + 1
             if picked < entry:
                 break
         elif kind == KIND_ARRAY:
@@ -151,7 +164,7 @@ def _advance(step: I4, outline: Outline, scopes: I8) -> int:
         elif kind != KIND_NULL:
             break
     scopes[depth, CURSOR] = entry
-    scopes[depth + 1, START], scopes[depth + 1, STOP] = picked, _after(outline, picked)
+    scopes[depth + 1, START], scopes[depth + 1, STOP] = picked, _after(outline, picked, stop)
     return HOLDS
 
 
@@ -179,8 +192,10 @@ def _follow(step: I4, outline: Outline, scopes: I8, table: op.ValueTable) -> tup
     )
     if picked == op.NO_ENTRY:
         return int64(FAILS), steps
+    while _continues_cell(outline, picked):
+        picked -= 1
     scopes[1, START] = picked
-    scopes[0, CURSOR] = scopes[1, STOP] = _after(outline, picked)
+    scopes[0, CURSOR] = scopes[1, STOP] = _after(outline, picked, scopes[0, STOP])
     return int64(HOLDS), steps
 
 

@@ -19,7 +19,13 @@ from pubsub_cluster.workers.kernels.checks.instructions import (
     Outline,
 )
 from pubsub_cluster.workers.kernels.checks.values import Value, order_of, order_of_values, value_at
-from pubsub_cluster.workers.kernels.parsing.entries import FALLBACK, KIND_BOOLEAN, KIND_NUMBER, KIND_TEXT
+from pubsub_cluster.workers.kernels.parsing.entries import (
+    FALLBACK,
+    KIND_BOOLEAN,
+    KIND_NUMBER,
+    KIND_TEXT,
+    is_further_reading,
+)
 from pubsub_cluster.workers.kernels.parsing.instants import instant_at
 from pubsub_cluster.workers.kernels.scalars import int64
 from pubsub_cluster.workers.kernels.strings.automaton import Folding, folded_char
@@ -245,6 +251,31 @@ def _compare_lists(
 
 
 @leaf
+def _is_one_cell(outline: Outline, run: tuple[int, int]) -> bool:
+    """Return whether each entry of a run continues the one before it; so is a run of one entry."""
+    for entry in range(run[0] + 1, run[1]):
+        if not is_further_reading(outline.values.kind[entry], outline.values.part[entry]):
+            return False
+    return True
+
+
+@routine
+def _compare_cells(
+    outline: Outline, left: tuple[int, int], right: tuple[int, int], mode: int, folding: Folding
+) -> tuple[int, int]:
+    """Compare two runs of entries, of which at least one is a cell; as `cells.comparable_readings`."""
+    kinds = outline.values.kind
+    kind = KIND_NUMBER if kinds[left[0]] == KIND_NUMBER and kinds[right[0]] == KIND_NUMBER else KIND_TEXT
+    for start, stop in (left, right):
+        if stop - start == 1:
+            kind = kinds[start]
+    for entry in range(left[0], left[1]):
+        if kinds[entry] == kind:
+            return _compare_one(outline, entry, right, int64(outline.name[right[0]]), mode, folding)
+    return int64(FAILS), int64(0)
+
+
+@leaf
 def compare_pairs(
     outline: Outline, scope: tuple[int, int], names: tuple[int, int], mode: int, folding: Folding, table: I8
 ) -> tuple[int, int]:
@@ -263,7 +294,11 @@ def compare_pairs(
     if left_count == 1 and right_count == 1:
         verdict, steps = _compare_one(outline, left, (right, right + 1), names[1], mode, folding)
     elif left_count > 0 and right_count > 0:
-        verdict, steps = _compare_lists(outline, scope, names, mode, folding, table)
+        runs = (left + 1 - left_count, left + 1), (right + 1 - right_count, right + 1)
+        if _is_one_cell(outline, runs[0]) and _is_one_cell(outline, runs[1]):
+            verdict, steps = _compare_cells(outline, runs[0], runs[1], mode, folding)
+        else:
+            verdict, steps = _compare_lists(outline, scope, names, mode, folding, table)
     return verdict, steps + scope[1] - scope[0]
 
 

@@ -18,6 +18,9 @@ KIND_NULL, KIND_OBJECT, KIND_ARRAY = 4, 5, 6
 FALLBACK = -1
 """In `event_first`: the event is left to the plain decoder."""
 
+FURTHER_READING = 1.0
+"""The `part` of a text or boolean that continues the `language.cells.Cell` of the entry before it."""
+
 _TWO_63 = 2.0**63
 
 
@@ -30,10 +33,16 @@ class Entries(NamedTuple):
     name: I4  # [m]
     kind: I1  # [m]
     whole: I8  # [m]
-    part: F8  # [m], numbers only
+    part: F8  # [m], of a number; or `FURTHER_READING`
     stop: I8  # [m], texts only
     event_first: I8  # [n], or FALLBACK
     event_stop: I8  # [n]
+
+
+@leaf
+def is_further_reading(kind: int, part: float) -> bool:
+    """Return whether an entry belongs to the same cell as the one before it."""
+    return kind in (KIND_TEXT, KIND_BOOLEAN) and part == FURTHER_READING
 
 
 @leaf

@@ -12,11 +12,13 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from pubsub_cluster.base.arrays import I8, U1
+from pubsub_cluster.language.cells import MARKS
 from pubsub_cluster.language.instants import NO_INSTANT
 from pubsub_cluster.workers.kernels._jit import kernel, leaf, routine
 from pubsub_cluster.workers.kernels.parsing import json, msgpack, names, tokens
 from pubsub_cluster.workers.kernels.parsing.entries import (
     FALLBACK,
+    FURTHER_READING,
     KIND_ARRAY,
     KIND_BOOLEAN,
     KIND_NULL,
@@ -25,6 +27,7 @@ from pubsub_cluster.workers.kernels.parsing.entries import (
     KIND_TEXT,
     KIND_UNCONVERTED,
     Entries,
+    is_further_reading,
     key_of_double,
 )
 from pubsub_cluster.workers.kernels.parsing.instants import instant_at
@@ -47,7 +50,10 @@ TIMES_SHIFT = 16
 STRINGS = tokens.STRING | tokens.ESCAPED_STRING
 FRAME_WORDS = 6
 _OPEN_ENTRY = 5  # the word of a frame that has its container's entry, or -1
+UNDECLARED = tokens.BOOLEAN | tokens.INTEGER | tokens.DOUBLE | STRINGS
 _DOT = ord(".")
+_MARK_0, _MARK_1, _NUMBER_MARK = MARKS[0].encode()
+_MARK_BYTES = 3
 
 
 class ScanRules(NamedTuple):
@@ -108,6 +114,42 @@ def _implies_structure(trie: Trie, node: int, data: U1, start: int, stop: int) -
 
 
 @leaf
+def _is_reading(data: U1, start: int, stop: int) -> bool:
+    """Return whether a key begins with one of `cells.MARKS`."""
+    return bool(
+        data[Index(start)] == _MARK_0
+        and stop - start >= _MARK_BYTES
+        and data[Index(start + 1)] == _MARK_1
+        and _NUMBER_MARK <= data[Index(start + 2)] <= _NUMBER_MARK + 2
+    )
+
+
+@leaf
+def _mark_of(kind: int) -> int:
+    """Return the position in `cells.MARKS` of an entry's kind. Only numbers stay unconverted in a cell."""
+    return 1 if kind == KIND_TEXT else 2 if kind == KIND_BOOLEAN else 0
+
+
+@routine
+def _join_cell(entries: Entries, row: int, first_row: int, mark: int) -> bool:
+    """Join an entry to the cell before it, in the order of `cells.MARKS`; return False if it cannot be."""
+    kind, last = entries.kind[row], row - 1
+    if last < first_row or entries.name[last] != entries.name[row] or entries.kind[last] > KIND_UNCONVERTED:
+        return False
+    if mark != _mark_of(kind) or mark == _mark_of(entries.kind[last]):
+        return False
+    if mark < _mark_of(entries.kind[last]):
+        if is_further_reading(entries.kind[last], entries.part[last]):
+            return False
+        entries.kind[row], entries.kind[last] = entries.kind[last], kind
+        entries.whole[row], entries.whole[last] = entries.whole[last], entries.whole[row]
+        entries.stop[row], entries.stop[last] = entries.stop[last], entries.stop[row]
+        entries.part[last] = entries.part[row]
+    entries.part[row] = FURTHER_READING
+    return True
+
+
+@leaf
 def _scan_event(
     data: U1, at: int, stop: int, row: int, trie: Trie, rules: ScanRules, stack: I8, entries: Entries
 ) -> tuple[int, int]:
@@ -125,6 +167,7 @@ def _scan_event(
     # The innermost container: the same two, a serial number (0 for an array), members read and announced.
     parent = parent_size = serial = position = length = 0
     last_key = names.ROOT
+    first_row, mark = row, -1  # the next value is a further reading with this position in `cells.MARKS`
     if is_json:
         at = json.skip_space(data, at)
     while True:
@@ -136,6 +179,12 @@ def _scan_event(
             token, at, whole, part = msgpack.read_value(data, at, stop)
         if token == tokens.INVALID or (depth == 0 and token != tokens.OBJECT):
             return FALLBACK, 0
+        if mark >= 0:
+            if token >= tokens.NULL:
+                return FALLBACK, 0
+            value_count -= 1
+            if flags & UNDECLARED != UNDECLARED:  # a declared attribute has only one type
+                flags = 0
         if flags & STRUCTURE and token >= tokens.NULL:
             if row == len(entries.name):
                 return ENTRIES_FULL, 0
@@ -181,7 +230,10 @@ def _scan_event(
                 entries.name[to], entries.kind[to] = node, kind
                 entries.whole[to], entries.part[to], entries.stop[to] = whole, part, end
                 row += 1
-                if flags & TIMES and kind == KIND_TEXT:
+                if mark >= 0:
+                    if not _join_cell(entries, row - 1, first_row, mark):
+                        return FALLBACK, 0
+                elif flags & TIMES and kind == KIND_TEXT:
                     if row == len(entries.name):
                         return ENTRIES_FULL, 0
                     to = Index(row)
@@ -212,7 +264,7 @@ def _scan_event(
                 return FALLBACK, 0
             at = json.skip_space(data, at + 1)
         position += 1
-        node, name_size = parent, parent_size
+        node, name_size, mark = parent, parent_size, -1
         if serial and is_json and parent != NOT_FOUND:
             # Events mostly have their keys in the same order, and comparing a key is quicker than finding it.
             expected = int64(trie.follower[Index(last_key + 1)])
@@ -228,6 +280,10 @@ def _scan_event(
             at, key_start, key_stop, is_plain = _read_key(data, at, stop, is_json)
             if at < 0:
                 return FALLBACK, 0
+            if depth == 1 and _is_reading(data, key_start, key_stop):
+                mark = data[Index(key_start + 2)] - _NUMBER_MARK
+                node = names.descend(trie, parent, data, key_start + _MARK_BYTES, key_stop, False)
+                continue
             name_size += 1 + key_stop - key_start
             if name_size > rules.name_size_max:
                 return FALLBACK, 0
