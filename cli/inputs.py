@@ -181,7 +181,9 @@ def options_for(options: ReadOptions, is_sigma: bool, schema: Schema | None = No
         return replace(
             options, text_columns=("*",), wrappers=LOG_WRAPPERS, detected_envelopes=("cloudwatch-logs",)
         )
-    return replace(options, schema=schema)
+    from pubsub_cluster.language.cells import ALL_READINGS
+
+    return replace(options, schema=schema, readings=ALL_READINGS)
 
 
 def with_envelope_for(options: ReadOptions, is_sns: bool, has_filter_criteria: bool) -> ReadOptions:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -83,7 +84,8 @@ def check(
 
     A running cluster supplies the schema and a sample of its recent events; --schema and --events replace
     them. No cluster is needed, unless an option or $PUBSUB_CLUSTER_ENDPOINT names one. The exit code is 1
-    if a subscription is invalid or an event is unreadable.
+    if a subscription is invalid, or if the given events are unreadable, have no field of the subscriptions,
+    or have dates in another format than theirs.
 
     \b
     Example:
@@ -91,6 +93,7 @@ def check(
       pubsub-cluster check 'price > 100' --events '[{"price": 120}, {"price": "80"}]'
       pubsub-cluster check alerts.ndjson --events listings.csv --strict
     """
+    from pubsub_cluster.detection.readings import readings_of
     from pubsub_cluster.language.lint.findings import ADVICE_CODES
     from pubsub_cluster.preview.run import preview_all
     from pubsub_cluster.protocol.disabled_rules import is_disabled_rule
@@ -120,7 +123,9 @@ def check(
         all(origin.get("dialect", dialect) == "sns" for origin, _ in candidates),
         any(is_filter_criteria(origin.get("metadata")) for origin, _ in candidates),
     )
-    reader = Reader(events, options_for(read_options, False, schema), on_bad=print_bad, on_note=print_note)
+    trees = [tree for _, each in candidates for tree in (each.tree, *each.conditions)]
+    read_options = replace(options_for(read_options, False, schema), readings=readings_of(trees))
+    reader = Reader(events, read_options, on_bad=print_bad, on_note=print_note)
     if events:
         payloads = _payloads(reader)
     elif not payloads:
@@ -141,9 +146,18 @@ def check(
         invalid_count
         or reader.bad_count
         or (events and previews[0].refused_count)
+        or (events and any(one.code == "date_format" for each in judged for one in each.warnings))
+        or (events and _lacks_all_fields(previews))
         or (strict and any(one.code not in ADVICE_CODES for each in judged for one in each.warnings))
     ):
         raise SystemExit(EXIT_ERROR)
+
+
+def _lacks_all_fields(previews: Sequence[Preview]) -> bool:
+    """Return whether nothing matched because the events have no field that the rules read."""
+    kinds = [counts for each in previews for counts in each.attributes.values()]
+    is_idle = previews[0].event_count and not any(each.match_count for each in previews)
+    return bool(is_idle and kinds and not any(kinds))
 
 
 def _is_file(subject: str) -> bool:

@@ -40,10 +40,13 @@ class IdleRules:
                 self._bytes_left -= len(line)
                 self._lines.append(line)
 
+    def misread_dates(self, book: RuleBook, form: EventForm) -> Iterator[str]:
+        """Yield a message for each attribute whose dates a rule compares with those of another format."""
+        for name, finding in _date_findings(book, _events(form, filter(_YEAR.search, self._lines))):
+            yield f"{name} may match the wrong events: {finding}"
+
     def causes(self, book: RuleBook, form: EventForm, matched: Container[str]) -> Iterator[str]:
         """Yield a message for each distinct cause; `matched` has the ids of the other rules."""
-        dates = dict(_date_findings(book, _events(form, filter(_YEAR.search, self._lines))))
-        yield from (f"{name} may match the wrong events: {finding}" for name, finding in dates.items())
         pairs = zip(book.rules, book.expressions, strict=True)
         idle = dict(islice(((rule.id, tree) for rule, tree in pairs if rule.id not in matched), RULES_MAX))
         profile = EventProfile({name for tree in idle.values() for name in names_in(tree)}, book.schema)
@@ -59,7 +62,7 @@ class IdleRules:
             for finding in profile.findings(tree):
                 # Beside rules that match, a rule for another kind of event is normal.
                 is_normal = matched and finding.code == "unknown_attribute" and "?" not in finding.message
-                is_told = finding.code == "timestamp_unit" or finding in dates.values()
+                is_told = finding.code in ("timestamp_unit", "date_format")
                 if finding not in reported and not is_normal and not is_told:
                     reported.add(finding)
                     yield f"{name} never matched. At the start of the input, {finding}"

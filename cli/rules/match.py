@@ -145,8 +145,6 @@ def read_rules(
 @click.option("--min-level", type=click.Choice(LEVELS), help="Leave out Sigma rules below this level.")
 @click.option("--csv", "as_csv", is_flag=True, help="Print a line per match as CSV.")
 @click.option("--with-event", is_flag=True, help="Add the event to each match of --json or --csv.")
-@click.option("--require-fields", is_flag=True,
-              help="Exit with 1 if nothing matches and no event has a field of the rules.")  # fmt: skip
 @sigma_options
 @dialect_option
 @schema_option
@@ -161,7 +159,6 @@ def match(
     min_level: str | None,
     as_csv: bool,
     with_event: bool,
-    require_fields: bool,
     assumed: tuple[str, ...],
     pipelines: tuple[Path, ...],
     dialect: str | None,
@@ -180,9 +177,9 @@ def match(
     their owner and metadata.
 
     Bad lines are skipped and reported by file and line. The exit code is 1 if a line or file is unreadable,
-    a rule is refused, a file has no event of a known log source, or no rule applies to the input. If no
-    event has any field that the rules read, there is a warning; for Sigma rules or with --require-fields, the
-    exit code is then 1 unless something matched.
+    a rule is refused, a file has no event of a known log source, or no rule applies to the input. It is
+    also 1 if nothing matches and no event has a field that the rules read, or if a rule compares dates of
+    different formats.
 
     \b
     Example:
@@ -195,6 +192,7 @@ def match(
     gc.set_threshold(ALLOCATIONS_PER_COLLECTION)
     from pubsub_cluster.cli.rules.detections import DetectionPrinter
     from pubsub_cluster.cli.rules.match_run import MatchRun
+    from pubsub_cluster.detection.readings import readings_of
 
     if with_event and not (as_csv or as_json):
         raise click.UsageError("--with-event needs --json or --csv")
@@ -217,8 +215,8 @@ def match(
     if not book.is_sigma:
         options = with_envelope_for(options, book.is_sns, book.has_filter_criteria)
         names = attribute_names(book.expressions).difference(renamed.values()).union(renamed)
-        options = replace(options, attributes=names)
-    run = MatchRun(book, table, renamed, events, options, require_fields or book.is_sigma)
+        options = replace(options, attributes=names, readings=readings_of(book.expressions, renamed))
+    run = MatchRun(book, table, renamed, events, options)
     _print_refused(book)
     note_some("Warning", book.warnings)
     note_unused_sources(table, (each.logsource for each in book.not_applicable))

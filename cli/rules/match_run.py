@@ -24,6 +24,7 @@ from pubsub_cluster.detection.matching import EngineMatcher
 from pubsub_cluster.detection.report import Totals
 from pubsub_cluster.detection.rules import RuleBook
 from pubsub_cluster.detection.warm_up import WarmUpMatcher, match_parts
+from pubsub_cluster.language.cells import shown
 from pubsub_cluster.readers import BadLine, Block, Reader, ReadOptions, parse_line
 from pubsub_cluster.readers.containers import Input
 from pubsub_cluster.readers.logs.exports import advice, omissions
@@ -44,8 +45,6 @@ _UNKNOWN_ADVICE = "Name the log source with --logsource, or rename the fields wi
 class MatchRun:
     """Matches the files `events` against `book`.
 
-    With `require_fields`, it is a gap if nothing matches and no event has a field that the rules read.
-
     Attributes
     ----------
     totals : Totals
@@ -53,7 +52,7 @@ class MatchRun:
     coverage : Coverage
         Of all files.
     has_gaps : bool
-        A whole file or the whole input was not checked.
+        A whole file or the whole input was not checked, or dates were compared wrongly.
     """
 
     def __init__(
@@ -63,9 +62,8 @@ class MatchRun:
         renamed: dict[str, str],
         events: Sequence[Input],
         options: ReadOptions,
-        require_fields: bool = False,
     ) -> None:
-        self.book, self._require_fields = book, require_fields
+        self.book = book
         self.reader = Reader(events, options, on_bad=self._on_bad, on_note=print_note)
         self.totals = Totals(book.rules)
         self.coverage = Coverage()
@@ -114,11 +112,14 @@ class MatchRun:
                     bar.advance(block.stored_bytes, f"{tally.event_count:,} events")
                 file.event_count = tally.event_count - self.coverage.event_count
                 self._account_for(path, file)
+        for cause in idle.misread_dates(self.book, self._form):
+            note(printable(f"Error: {cause}"))
+            self.has_gaps = True
         for cause in idle.causes(self.book, self._form, {each.rule.id for each in self.totals.sorted()}):
             _warn(cause)
         if tally.event_count and not fields.is_found and not self.coverage.uncovered_count:
             _warn(fields.warning())
-            self.has_gaps |= self._require_fields and not self.totals.detection_count
+            self.has_gaps |= not self.totals.detection_count
         for old in sorted(self._form.unused):
             _warn(f"the mapping {old}={self._form.renamed[old]} applied to no event.")
         if not (self.reader.file_count or self.reader.bad_count):
@@ -157,7 +158,7 @@ class MatchRun:
 
     def _event(self, block: Block, record_idx: int) -> Event:
         text = with_lines(block).lines[record_idx]
-        event = self._form.unwrapped(parse_line(text) or {})
+        event = self._form.unwrapped(shown(parse_line(text) or {}))
         try:
             return self._form.flattened(event) if self._form.renamed else event
         except EventError:  # a field that no rule reads exceeds a limit

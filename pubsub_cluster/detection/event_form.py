@@ -12,6 +12,7 @@ from pubsub_cluster.detection.projection import (
     roots_of,
 )
 from pubsub_cluster.detection.renaming import renamed_event
+from pubsub_cluster.language.cells import MARKS
 from pubsub_cluster.language.events import EventReader
 from pubsub_cluster.language.reference.naive import Values
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
@@ -177,6 +178,7 @@ class EventForm:
             self.unused.discard(mapping)
             if event.get(new) is None:
                 event[new] = event.pop(old)
+                event |= {mark + new: event.pop(mark + old) for mark in MARKS if mark + old in event}
 
     def _without_objects(self, event: Event) -> Event:
         if self._normaliser is not None:

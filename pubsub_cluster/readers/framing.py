@@ -8,7 +8,10 @@ from typing import Any
 from urllib.parse import parse_qsl
 
 from pubsub_cluster.base.errors import EventError
+from pubsub_cluster.language.cells import NUMBER_MARK, TRUTH_MARK
+from pubsub_cluster.language.numeric_text import as_number
 from pubsub_cluster.readers.blocks import parse_line
+from pubsub_cluster.readers.truth_values import TRUTH_VALUES
 
 REGISTRY_PREFIX_BYTES = 5
 """A zero, and the schema's id as four bytes."""
@@ -47,8 +50,10 @@ def is_form(body: bytes) -> bool:
     return _FORM.fullmatch(body) is not None
 
 
-def form_event(form: bytes) -> dict[str, Any]:
+def form_event(form: bytes, has_readings: bool = True) -> dict[str, Any]:
     """Return the JSON object in a form's only field ``payload``, or else its fields as text.
+
+    Like a cell, a field has no type. With `has_readings`, it is also the number or truth value it spells.
 
     Raises
     ------
@@ -71,4 +76,10 @@ def form_event(form: bytes) -> dict[str, Any]:
             raise EventError("the form's payload is not valid JSON", seen=text[:80], remedy=remedy) from None
         if len(pairs) == 1:
             return payload
-    return {name: values[0] if len(values) == 1 else values for name, values in fields.items()}
+    event: dict[str, Any] = {}
+    for name, values in fields.items():
+        value = event[name] = values[0] if len(values) == 1 else values
+        if has_readings and isinstance(value, str):
+            readings = {NUMBER_MARK: as_number(value), TRUTH_MARK: TRUTH_VALUES.get(value.lower())}
+            event |= {mark + name: one for mark, one in readings.items() if one is not None}
+    return event

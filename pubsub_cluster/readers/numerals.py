@@ -1,10 +1,12 @@
-"""Numbers as people write them, with a decimal point or comma and with marks between thousands."""
+"""Numbers as people write them: with a decimal point or comma, marks between thousands, and a currency."""
 
 from __future__ import annotations
 
+import math
 import re
 from collections import Counter
 from collections.abc import Iterable
+from decimal import Decimal
 
 AMBIGUOUS_NUMBER = re.compile(r"[-+]?[1-9][0-9]{0,2}[.,][0-9]{3}")
 """``1,234`` and ``1.234``: the mark may separate decimals or thousands."""
@@ -14,33 +16,65 @@ NUMBER_LENGTH_MAX = 400
 _GROUPING = " '\u00a0\u202f\u2019"
 _NUMBERS = {
     mark: re.compile(
-        rf"[-+]?(?=[{mark}]?\d)(\d*|[1-9]\d{{0,2}}([{other}{_GROUPING}]\d{{3}})+)([{mark}]\d*)?([eE][-+]?\d+)?"
+        rf"[-+]?(?=[{mark}]?\d)(?:\d*|[1-9]\d{{0,2}}(?:[{other}{_GROUPING}]\d{{3}})+{lakhs})"
+        rf"([{mark}]\d*)?([eE][-+]?\d+)?"
     )
-    for mark, other in (".,", ",.")
+    for mark, other, lakhs in ((".", ",", r"|[1-9]\d?(?:,\d\d)+,\d{3}(?![,\d])"), (",", ".", ""))
 }
 _TO_PYTHON = {mark: str.maketrans(mark, ".", other + _GROUPING) for mark, other in (".,", ",.")}
+# Any three capitals would also take units and months.
+_CODES = (
+    "AED ARS AUD BDT BGN BHD BOB BRL BTC BYN CAD CHF CLP CNY COP CRC CZK DKK DOP DZD EGP ETB ETH EUR GBP GEL "
+    "GHS GTQ HKD HRK HUF IDR ILS INR IQD IRR ISK JOD JPY KES KHR KRW KWD KZT LBP LKR MAD MMK MUR MXN MYR NGN "
+    "NOK NPR NZD OMR PAB PEN PHP PKR PLN PYG QAR RMB RON RSD RUB SAR SEK SGD THB TND TRY TWD TZS UAH UGX USD "
+    "UYU UZS VES VND XAF XOF ZAR ZMW"
+)
+_CURRENCY = (
+    rf"[A-Z]{{0,3}}[$£¥฿\u20a0-\u20c0￥￡]|{_CODES.replace(' ', '|')}"
+    r"|(?:[Kk]r|Fr|Rs|Rp|руб|грн|лв)\.?|zł|Kč|Ft|lei|TL|RM|円|元|원"  # noqa: RUF001
+)
+_AMOUNT = re.compile(
+    rf"([-+(\s]*+)(?:({_CURRENCY})([-+(\s]*+))?([.,]?\d(?:[.,{_GROUPING}]?\d)*+)(?:[.,][-\u2013]{{1,2}})?"
+    rf"([-)\s]*+)(?:({_CURRENCY}|%)([-)\s]*+))?"
+)
+_ACCOUNTING_ZERO = re.compile(rf"({_CURRENCY})\s*+-|-\s*+({_CURRENCY})")
+_SIGNS = {"": "", "+": "", "-": "-", "()": "-"}
 
 
-def parse_number(cell: str, mark: str) -> int | float | None:
-    """Return the number that `cell` is with this decimal mark, or None."""
+def split_amount(cell: str) -> tuple[str, str]:
+    """Return a cell as a signed numeral and its currency or ``%``; a debit may be in brackets."""
+    if len(cell) > NUMBER_LENGTH_MAX:
+        return "", ""
     cell = cell.replace("\u2212", "-")
-    if len(cell) > NUMBER_LENGTH_MAX or (found := _NUMBERS[mark].fullmatch(cell)) is None:
+    if (found := _AMOUNT.fullmatch(cell)) is None:
+        zero = _ACCOUNTING_ZERO.fullmatch(cell)
+        return ("0", zero[1] or zero[2]) if zero else (cell, "")
+    before, prefix, between, digits, after, suffix, end = found.groups("")
+    sign = _SIGNS.get("".join((before + between + after + end).split()))
+    return (cell, "") if sign is None else (sign + digits, suffix or prefix)
+
+
+def parse_number(numeral: str, mark: str, unit: str = "") -> int | float | None:
+    """Return the finite number that `numeral` is with this decimal mark. 15% is 0.15, as in a workbook."""
+    if (found := _NUMBERS[mark].fullmatch(numeral)) is None:
         return None
-    text = cell.translate(_TO_PYTHON[mark])
-    return float(text) if found[3] or found[4] else int(text)
+    text = numeral.translate(_TO_PYTHON[mark])
+    if unit != "%" and not (found[1] or found[2]):
+        return int(text)
+    number = float(Decimal(text).scaleb(-2) if unit == "%" else text)
+    return number if math.isfinite(number) else None
 
 
-def marks_of(cell: str) -> str:
-    """Return the decimal marks with which `cell` is a number."""
-    cell = cell.replace("\u2212", "-")
-    point = "." if _NUMBERS["."].fullmatch(cell) else ""
+def marks_of(numeral: str) -> str:
+    """Return the decimal marks with which `numeral` is a number."""
+    point = "." if _NUMBERS["."].fullmatch(numeral) else ""
     # Three points make an IP address more often than a billion.
-    return f"{point}," if cell.count(".") != 3 and _NUMBERS[","].fullmatch(cell) else point
+    return f"{point}," if numeral.count(".") != 3 and _NUMBERS[","].fullmatch(numeral) else point
 
 
-def detect_decimal(cells: Iterable[str], separator: str) -> str | None:
+def detect_decimal(numerals: Iterable[str], separator: str) -> str | None:
     """Return the decimal mark that most unambiguous numbers use; None if there is no majority."""
-    votes = Counter(marks_of(cell) for cell in cells if "." in cell or "," in cell)
+    votes = Counter(marks_of(each) for each in numerals if "." in each or "," in each)
     if votes["."] == votes[","]:
         # Between commas, a quoted "1,2" is more likely a list than a reason to read 1.5 as text.
         return "." if votes["."] and separator == "," else None

@@ -12,6 +12,7 @@ from typing import IO, Any, TypeAlias, cast
 
 from pubsub_cluster.base.errors import EventError, PubSubError
 from pubsub_cluster.protocol.envelopes import unopened_warning
+from pubsub_cluster.language.cells import ALL_READINGS, Row
 from pubsub_cluster.readers.blocks import BadLine, Block, Note, OnBad, OnNote, parse_line
 from pubsub_cluster.readers.containers import (
     Input,
@@ -111,7 +112,11 @@ class Reader:
     def events(self) -> Iterator[dict[str, Any]]:
         """Yield each event as a dictionary."""
         for block in self.blocks():
-            yield from (event for _, event in self.decoded(block))
+            yield from self._events_of(block)
+
+    def _events_of(self, block: Block) -> Iterator[dict[str, Any]]:
+        events = (event for _, event in self.decoded(block))
+        return map(Row.of, events) if block.format in (CSV.name, XLSX.name, "form") else events
 
     def decoded(self, block: Block) -> Iterator[tuple[int, dict[str, Any]]]:
         """Yield the number and event of each line of a block, reporting those that are no JSON object."""
@@ -230,16 +235,16 @@ def read_events(inputs: Inputs, *, on_bad: OnBad | None = None, **options: Any) 
     `options` are the fields of `ReadOptions`. An unreadable record raises `EventError`, unless `on_bad`
     takes it.
     """
-    return Reader(inputs, ReadOptions(**options), on_bad=on_bad).events()
+    return Reader(inputs, ReadOptions(**options, readings=ALL_READINGS), on_bad=on_bad).events()
 
 
 def read_batches(inputs: Inputs, *, on_bad: OnBad | None = None, **options: Any) -> Iterator[Any]:
     """Yield the same events as `read_events` in batches for `publish`: Arrow tables or lists."""
-    reader = Reader(inputs, ReadOptions(**options), on_bad=on_bad)
+    reader = Reader(inputs, ReadOptions(**options, readings=ALL_READINGS), on_bad=on_bad)
     for block in reader.blocks(tables=True):
         if block.table is not None:
             yield block.table
-        elif events := [event for _, event in reader.decoded(block)]:
+        elif events := list(reader._events_of(block)):
             yield events
 
 

@@ -144,12 +144,3 @@ def test_an_enabled_rule_with_an_unsupported_pattern_is_still_refused(source, tm
 def test_a_pause_in_our_own_format_is_passed_on(name, text, tmp_path):
     (tmp_path / name).write_text(text)
     assert states(read(tmp_path / name)[0]) == {"a": False}
-
-
-def test_input_without_the_fields_of_the_rules_fails_only_on_request(tmp_path):
-    (tmp_path / "rules.txt").write_text("error_code > 0\n")
-    match = ("match", "--rules", tmp_path / "rules.txt", "-")
-    result = run(*match, given='{"status":"ok"}\n')
-    assert result.stdout == "No rule matched any event.\n" and "no event has any field" in result.stderr
-    run(*match, "--require-fields", given='{"status":"ok"}\n', code=1)
-    run(*match, "--require-fields", given='{"error_code":0}\n')

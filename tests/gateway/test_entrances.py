@@ -273,7 +273,22 @@ def test_unpacking_over_http_is_limited(http):
     assert post(http, b"{}" * 70_000).status_code == 413
 
 
-def test_a_form_is_an_event_of_text_fields(http):
+def test_cells_match_as_numbers_and_as_text_and_notify_with_one_value(http):
+    rule = "hour >= 9 AND hour = '09' AND hour * 2 = 18 AND zip = '10115' AND hour < zip AND sold = TRUE"
+    http.put("/v1/queues/cells", json={"key": "hour"}).raise_for_status()
+    http.post("/v1/subscriptions", json={"id": "cells", "expr": rule}).raise_for_status()
+    table, form = {"content-type": "text/csv"}, {"content-type": "application/x-www-form-urlencoded"}
+    reply = post(http, "hour;zip;sold\n09;10115;ja\n9;1.250;ja\n9;10115;ja\n", **table).json()
+    assert reply["matches"] == [["cells"], [], []]
+    assert [(one["index"], one["line"]) for one in reply["refused"]] == [(1, 3)]
+    assert post(http, "hour=09&zip=10115&sold=on", **form).json()["matches"] == [["cells"]]
+    items = http.post("/v1/queues/cells/receive").json()["items"]
+    assert [one["event"] for one in items] == [{"hour": "09", "zip": 10115, "sold": "ja"}]
+    http.delete("/v1/queues/cells")
+    assert post(http, "a,b\n" + "1,2\n" * 70_000, **table).status_code == 413
+
+
+def test_a_form_is_an_event_of_its_fields(http):
     http.post("/v1/subscriptions", json={"id": "form", "expr": 'to = "a b" AND n = "2"'})
     form = {"content-type": "application/x-www-form-urlencoded"}
     assert post(http, "to=a+b&n=1&n=2", **form).json()["matches"] == [["form"]]

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from pubsub_cluster import Schema
+from pubsub_cluster.language.cells import ALL_READINGS
 from pubsub_cluster.readers.formats import csv_arrow, csv_rows
 from tests.readers.reading import Read
 
@@ -73,7 +74,9 @@ def test_pyarrow_agrees_with_the_standard_library(monkeypatch: pytest.MonkeyPatc
         ["0.5", "1e3", "NA"],
         ['"1,5"', "2"],
         ["x", "ö y"],
-        ["true", "False"],
+        ["true", "False", "1"],
+        ["$5", "($1.50)", "-$7"],
+        ["08", "10", "t"],
         [""],
     ]
     odd = ["007", "0x1F", "+5", "inf", "NAN", " 3 ", " ", "-", "1.234", "9007199254740993", "9" * 20, "1e999"]
@@ -96,6 +99,7 @@ def test_pyarrow_agrees_with_the_standard_library(monkeypatch: pytest.MonkeyPatc
         '"=""7"""',
         '"1,250"',
         "a\rb",
+        *("12E3", "5 €", "15%", "$ -", "WAHR", "1 000", "٣"),
     ]
     chance, tables, read_table = random.Random(1), [], csv_arrow.read_table
     monkeypatch.setattr(csv_arrow, "read_table", lambda *args: tables.append(read_table(*args)) or tables[-1])
@@ -108,7 +112,7 @@ def test_pyarrow_agrees_with_the_standard_library(monkeypatch: pytest.MonkeyPatc
         results = []
         for size in (0, 1 << 30):
             monkeypatch.setattr(csv_rows, "ARROW_SIZE_BYTES_MIN", size)
-            read = Read(text, separator=separator, header_line=1)
+            read = Read(text, separator=separator, header_line=1, readings=ALL_READINGS)
             results.append((read.events, read.numbers, read.errors, sorted(read.notes.splitlines())))
         assert results[0] == results[1], text
     assert sum(table is not None for table in tables) > 200

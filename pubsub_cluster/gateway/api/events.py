@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import logging
 import re
@@ -18,12 +19,14 @@ from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.client.transport.connection import Request as ClusterRequest
 from pubsub_cluster.gateway.api.documents import documents_of
 from pubsub_cluster.gateway.api.models import Published, raw_body
+from pubsub_cluster.gateway.api.tables import decode_table, is_table
 from pubsub_cluster.gateway.http.bodies import EXEMPT_BYTES, PIECE_BYTES, Exchange
 from pubsub_cluster.gateway.http.callers import CurrentCaller
 from pubsub_cluster.gateway.http.idempotency import IdempotencyKey
 from pubsub_cluster.gateway.http.publishing import PublishingClient
 from pubsub_cluster.gateway.http.responses import REPORTED_MAX, json_body, problem_of
 from pubsub_cluster.gateway.http.rights import body_needs
+from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.timestamps import validity_us
 from pubsub_cluster.protocol.batch.payload import payload_from_documents
 from pubsub_cluster.protocol.envelopes import ENVELOPE_CHOICES, check_envelope, unopened_warning
@@ -32,6 +35,7 @@ from pubsub_cluster.readers.envelopes.cloudevents import OPENING_CLOUDEVENTS, He
 from pubsub_cluster.readers.envelopes.control import ControlLog
 from pubsub_cluster.readers.messages import (
     ARRAY_START,
+    Decoded,
     decode_message,
     is_plain,
     is_plain_array,
@@ -58,11 +62,12 @@ async def publish(
     answer: Literal["ids", "counts", "none"] = "ids",
     valid_until: Annotated[str, Query(description="Retain the events until this time.")] = "",
     envelope: Annotated[str | None, _ENVELOPE] = None,
+    decimal: Annotated[Literal[".", ","] | None, Query(description="The decimal mark of CSV.")] = None,
     idempotency_key: IdempotencyKey = "",
 ) -> Response:
     """Publish one object, an array or NDJSON as one batch.
 
-    The body may also be concatenated JSON or a form, and compressed with gzip or zstd.
+    The body may also be concatenated JSON, a form or `text/csv`, and compressed with gzip or zstd.
     Invalid events do not affect the others; `refused` lists the first 1,000. If none is valid, it fails.
     """
     options: dict[str, Any] = {"batch_id": idempotency_key} if idempotency_key else {}
@@ -73,8 +78,13 @@ async def publish(
     # Only the HTTP binding's names: the short path does not look for others.
     sent = request.state.sent_headers
     headers = {name.decode(): value for name, value in sent if name.startswith((b"ce-", b"content-type"))}
-    publisher = _Publisher(caller.client, _ANSWERS[answer], options, await caller.limits(), envelope, headers)
-    response = await publisher.start(await request.body(), exchange=request.state.exchange).response()
+    limits, body, exchange = await caller.limits(), await request.body(), request.state.exchange
+    publisher = _Publisher(caller.client, _ANSWERS[answer], options, limits, envelope, headers)
+    if is_table(headers) and not is_binary_mode(headers):
+        schema = Schema.from_json((await caller.client.hello())["schema"])
+        decoded = await asyncio.to_thread(decode_table, body, headers, schema, limits, decimal)
+        return await publisher.send(decoded, len(body), None, exchange).response()
+    response = await publisher.start(body, exchange=exchange).response()
     request.app.state.admissions.add(request.scope, publisher)
     return response
 
@@ -142,13 +152,22 @@ class _Publisher:
         if exchange is None:
             size_bytes_max = min(size_bytes_max, EXEMPT_BYTES)
         decoded = decode_message(body, self._headers, self._envelope, size_bytes_max, events_max)
+        return self.send(decoded, len(body), on_finish, exchange)
+
+    def send(
+        self,
+        decoded: Decoded,
+        body_size_bytes: int,
+        on_finish: Callable[[], object] | None,
+        exchange: Exchange | None,
+    ) -> _Post:
         refused = {at: entry.error for at, entry in enumerate(decoded.entries) if entry.error is not None}
         for event_idx, error in refused.items():
             error.fields["event_index"] = event_idx
         texts = [b"null" if entry.error else entry.text for entry in decoded.entries]
         payload = payload_from_documents("json", texts)
         if exchange is not None:
-            exchange.reserve(max(0, payload.size_bytes - len(body)))
+            exchange.reserve(max(0, payload.size_bytes - body_size_bytes))
         options = self._options
         extras: dict[str, Any] = {} if decoded.documents is None else {"documents": decoded.documents}
         if (name := decoded.unopened) is not None:

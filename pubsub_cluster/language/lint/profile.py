@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterator
 from itertools import islice
 from typing import Any, assert_never
 
+from pubsub_cluster.language.cells import Cell
 from pubsub_cluster.language.dialects.lambda_filters import OPTIONAL_NAMES
 from pubsub_cluster.language.dialects.sns_messages import ENVELOPE
 from pubsub_cluster.language.events import FlatEvent
@@ -74,7 +75,7 @@ class EventProfile:
                 self._not_points.setdefault(self._typed[member], finding)
         for name in event.keys() & self._kinds.keys():
             self._kinds[name][kinds_of(event[name])] += 1
-            if len(event[name]) > 1:
+            if len(event[name]) > 1 and type(event[name]) is not Cell:
                 self._several.add(name)
             for value in event[name]:
                 # A few odd texts must not be crowded out by many others.

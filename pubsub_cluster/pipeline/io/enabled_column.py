@@ -7,7 +7,8 @@ from pyspark.sql import functions as F
 
 from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.pipeline.io.records import with_standard_names
-from pubsub_cluster.readers.rules.enabled_column import CELL_BOOLEANS, EMPTY_CELLS
+from pubsub_cluster.readers.rules.enabled_column import EMPTY_CELLS
+from pubsub_cluster.readers.truth_values import TRUTH_VALUES
 
 
 def with_text_enabled(table: DataFrame) -> DataFrame:
@@ -19,7 +20,7 @@ def with_text_enabled(table: DataFrame) -> DataFrame:
     text = (F.col("enabled").cast("double") if is_decimal else F.col("enabled")).cast("string")
     word = F.lower(F.trim(text))
     is_true, is_false = (
-        word.isin([one for one, meant in CELL_BOOLEANS.items() if meant is value]) for value in (True, False)
+        word.isin([one for one, meant in TRUTH_VALUES.items() if meant is value]) for value in (True, False)
     )
     is_other = ~word.isin(*EMPTY_CELLS)
     return table.withColumn("enabled", F.when(is_true, "true").when(is_false, "false").when(is_other, text))

@@ -9,6 +9,7 @@ import numpy as np
 import pyarrow as pa
 
 from pubsub_cluster.base.errors import EventError, PubSubError
+from pubsub_cluster.language.cells import MARKS
 from pubsub_cluster.pipeline.io.csv_files import CsvFile, csv_files
 from pubsub_cluster.pipeline.io.rejects import Rejects
 from pubsub_cluster.pipeline.matching.documents import NdjsonReader, members_as_text, with_members
@@ -54,17 +55,18 @@ class CsvReader:
 
     def _events(self, file: CsvFile, block: Block, rejects: Rejects) -> Iterator[Events]:
         ids = pa.array(np.array(block.numbers) - 1 + (self.file_numbers.get(file.path, 0) << FILE_SHIFT))
+        unused = {mark + name for name in self.unused for mark in ("", *MARKS)}
         if block.table is None:
             lines = with_members(block.lines, file.partition)
             events = NdjsonReader(self.event_id).events(lines, ids, file.path)
-            payload = without_members(events.payload, self.unused)
+            payload = without_members(events.payload, unused)
             yield events._replace(payload=payload, kept=members_as_text(lines, self.keep))
             return
         columns = {name: block.table.column(name).combine_chunks() for name in block.table.schema.names}
         columns |= {name: pa.repeat(value, len(ids)) for name, value in file.partition.items()}
         if self.event_id is not None:
             ids = columns.get(self.event_id, pa.nulls(len(ids))).cast(pa.string())
-        attributes = {name: values for name, values in columns.items() if name not in self.unused}
+        attributes = {name: values for name, values in columns.items() if name not in unused}
         kept = {name: columns[name] for name in self.keep if name in columns}
         for events in table_events(attributes, ids, file.path, None, rejects):
             yield events._replace(kept=kept)

@@ -18,6 +18,7 @@ from pyspark.sql import functions as F
 from pyspark.sql import types as T
 
 from pubsub_cluster.base.errors import CallerError
+from pubsub_cluster.language.cells import ALL_READINGS
 from pubsub_cluster.pipeline.io.bad_files import UNREADABLE, BadFile
 from pubsub_cluster.pipeline.io.csv_files import survey_csv, whole_files
 from pubsub_cluster.pipeline.io.dates import with_dates
@@ -304,6 +305,10 @@ def _csv_input(frames: list[DataFrame], listing: Listing, needs: Needs, options:
         raise CallerError("a column to keep is missing", seen=min(missing), limit=list(survey.columns))
     unused = needs.drop | {column.name for column in columns if not needs.keeps(column)}
     numbers = listing.file_numbers() if name is None else {}
+    # As text, the columns that no rule reads cost the least, and cannot get a row refused.
+    options = dataclasses.replace(
+        options, text_columns=(*texts, *unused.difference(needs.keep)), readings=ALL_READINGS
+    )
     read = CsvReader(options, name, unused, tuple(needs.keep), numbers)
     feeds = [Feed(whole_files(frame, len(listing.files)), read) for frame in frames]
     return EventInput(feeds, _id_type(columns, needs), needs, columns, notes=tuple(survey.notes))

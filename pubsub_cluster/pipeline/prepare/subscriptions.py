@@ -58,9 +58,9 @@ from pubsub_cluster.pipeline.storage.sharing import check_shared
 from pubsub_cluster.protocol.subscription_lines import read_item
 from pubsub_cluster.readers import BadLine, ReadOptions, SubscriptionReader
 from pubsub_cluster.readers.dates import DateReader
-from pubsub_cluster.readers.rules.file_kinds import BOOLEANS
 from pubsub_cluster.readers.rules.parameters import Parameters
 from pubsub_cluster.readers.rules.validity import with_iso_bounds
+from pubsub_cluster.readers.truth_values import TRUTH_VALUES
 from pubsub_cluster.registry.clear_conditions import ClearConditions
 
 SUBSCRIPTIONS_FOLDER, REJECTS_FOLDER = "subscriptions", "rejects"
@@ -270,7 +270,7 @@ class SubscriptionPreparer:
             if isinstance(item.get(name), str):
                 item[name] = self._dates.iso(item[name]) or item[name]
         if "enabled" in item:
-            item["enabled"] = BOOLEANS.get(str(item["enabled"]).lower(), item["enabled"])
+            item["enabled"] = TRUTH_VALUES.get(str(item["enabled"]).lower(), item["enabled"])
         if isinstance(item.get("metadata"), str):
             item["metadata"] = _metadata(item["metadata"])
         if self._owner is not None:

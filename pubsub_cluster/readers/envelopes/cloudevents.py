@@ -31,6 +31,15 @@ def media_type(headers: Headers) -> bytes:
     return headers.get("content-type", b"").partition(b";")[0].strip().lower()
 
 
+def charset_of(content_type: str) -> str | None:
+    """Return the character set that a content type names, or raise `EventError` if it is unknown."""
+    if (found := _CHARSET.search(content_type)) and found[1].lower().replace("-", "_") not in _CHARSETS:
+        raise EventError(
+            "the charset is unknown", seen=found[1], remedy="Send UTF-8, or correct the charset."
+        )
+    return found and found[1]
+
+
 def is_binary_mode(headers: Headers) -> bool:
     """Return whether the attributes are in the headers alone; structured mode may repeat them there."""
     has_attributes = f"{_HTTP}specversion" in headers or f"{_KAFKA}specversion" in headers
@@ -67,17 +76,16 @@ def _data(body: bytes, kind: bytes, content_type: str) -> dict[str, Any]:
             if not is_undeclared:
                 raise
     if is_undeclared or kind.startswith(b"text/") or kind.endswith((b"/xml", b"+xml")):
-        if charset := _CHARSET.search(content_type):
-            return {"data": _declared_text(body, charset[1])}
+        if charset := charset_of(content_type):
+            return {"data": _declared_text(body, charset)}
         with suppress(UnicodeDecodeError):
             return {"data": body.decode()}
     return {"data_base64": base64.b64encode(body).decode()}
 
 
 def _declared_text(body: bytes, charset: str) -> str:
-    if (codec := charset.lower().replace("-", "_")) in _CHARSETS:
-        with suppress(LookupError, UnicodeError):
-            return repair_text(body.decode(codec))
+    with suppress(LookupError, UnicodeError):
+        return repair_text(body.decode(charset))
     raise EventError(
         "the CloudEvent's data cannot be read in the charset of its content type",
         seen=charset,

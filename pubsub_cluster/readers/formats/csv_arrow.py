@@ -7,7 +7,8 @@ Without this module, `match` takes 4.2 times the CPU time on the flights as CSV.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -15,6 +16,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from pyarrow import csv as arrow_csv
 
+from pubsub_cluster.base.errors import EventError
+from pubsub_cluster.language.cells import NUMBER_MARK, TEXT_MARK, TRUTH_MARK
 from pubsub_cluster.readers.csv_dialect import CsvDialect
 from pubsub_cluster.readers.formats.csv_cells import (
     GUARD_STARTS,
@@ -24,8 +27,11 @@ from pubsub_cluster.readers.formats.csv_cells import (
     Column,
     Kind,
 )
+from pubsub_cluster.readers.truth_values import TRUTH_VALUES
 
 _EXACT_FLOAT_MAX = 2.0**53
+_MAY_BE_NUMBER = r"^\PN{0,12}\pN[\pN.,'\pZ\x{2019}]*([eE][-+]?\pN+)?\PN{0,12}$|^\PN{0,5}-\PN{0,5}$"
+"""Spares most texts the slower test of `numerals`."""
 
 
 class _IrregularError(Exception):
@@ -49,8 +55,8 @@ def read_table(text: bytes, first_line: int, dialect: CsvDialect, cells: CellRea
         line_ends, last_lines = _row_ends(text, dialect.separator)
         stop = line_ends[last_lines[-1]] + 1
         texts = _split(text[:stop], len(last_lines), dialect)
-        columns = {column.name: _typed(texts[column.idx], column, cells) for column in cells.columns}
-    except (pa.ArrowInvalid, _IrregularError):
+        columns = dict(pair for each in cells.columns for pair in _members(texts[each.idx], each, cells))
+    except (pa.ArrowInvalid, EventError, _IrregularError):
         return None
     next_line = first_line + int(last_lines[-1]) + 1
     numbers: Sequence[int] = range(first_line, next_line)
@@ -128,11 +134,43 @@ def _without(array: Any, missing: list[str]) -> Any:
     return pc.if_else(pc.is_in(array, pa.array(missing)), None, array)
 
 
+def _members(texts: Any, column: Column, cells: CellReader) -> Iterator[tuple[str, Any]]:
+    """Yield the values of a column and its further readings, as `CellReader.members` does for one cell."""
+    if column.kind not in (Kind.VERBATIM, Kind.STRING):
+        texts = _trimmed(texts)
+    values = _typed(texts, column, cells)
+    yield column.name, values
+    if not column.marks or values.null_count == len(values):
+        return
+    is_text = pa.types.is_string(values.type)
+    if values.null_count > texts.null_count:
+        texts = pc.if_else(values.is_valid(), texts, None)
+    if NUMBER_MARK in column.marks and is_text:
+        numbers = _by_distinct(texts, partial(cells.reading, column, NUMBER_MARK), _MAY_BE_NUMBER)
+        if numbers.null_count < len(numbers):
+            yield NUMBER_MARK + column.name, numbers
+    if TEXT_MARK in column.marks and not is_text:
+        yield TEXT_MARK + column.name, texts
+    if TRUTH_MARK in column.marks and not pa.types.is_boolean(values.type):
+        found = pc.index_in(pc.utf8_lower(texts) if is_text else texts, pa.array(TRUTH_VALUES))
+        if found.null_count < len(found):
+            yield TRUTH_MARK + column.name, pa.array(TRUTH_VALUES.values()).take(found)
+
+
+def _by_distinct(texts: Any, number_of: Callable[[str], Any], pattern: str = "") -> Any:
+    """Convert each distinct text that has a pattern to a number or None, in Python."""
+    coded = texts.dictionary_encode()
+    distinct = pc.if_else(pc.match_substring_regex(coded.dictionary, pattern), coded.dictionary, None)
+    if distinct.null_count == len(distinct):
+        return pa.nulls(len(texts))
+    numbers = [text and number_of(text) for text in distinct.to_pylist()]
+    _require(all(type(one) is not str and abs(one or 0) < _EXACT_FLOAT_MAX for one in numbers))
+    return pa.array(numbers).take(coded.indices)
+
+
 def _typed(array: Any, column: Column, cells: CellReader) -> Any:
     if column.kind is Kind.VERBATIM or array.null_count == len(array):
         return array
-    if column.kind is not Kind.STRING:
-        array = _trimmed(array)
     offsets, data = _buffers(array)
     if len(data):
         first = data.take(offsets[:-1], mode="clip")
@@ -146,7 +184,10 @@ def _typed(array: Any, column: Column, cells: CellReader) -> Any:
     if column.kind is Kind.TEXT:
         return array
     if column.kind is Kind.NUMBER:
-        return _numbers(array, column, cells)
+        try:
+            return _numbers(array, column, cells)
+        except (pa.ArrowInvalid, _IrregularError):  # such as amounts with a currency
+            return _by_distinct(array, partial(cells.plain_number, column))
     array = _without(array, list(MISSING))
     if column.kind is Kind.BOOLEAN:
         _require(column.domain or _buffers(array)[1].min(initial=255) > ord("9"))
@@ -163,6 +204,7 @@ def _numbers(array: Any, column: Column, cells: CellReader) -> Any:
     if data.max(initial=0) > ord("9"):
         array = _without(array, list(MISSING))
         offsets, data = _buffers(array)
+        _require(column.domain or not (data == ord("E")).any())  # 12E3 is a code
     if not len(data):
         return array
     first = data.take(offsets[:-1], mode="clip")
@@ -174,7 +216,9 @@ def _numbers(array: Any, column: Column, cells: CellReader) -> Any:
     has_point, has_comma = ((data == ord(mark)).any() for mark in ".,")
     if not has_point and not has_comma and data.max() <= ord("9"):
         return array.cast(pa.int64())
-    _require(not has_point or column.decimal == "." or (column.decimal is None and cells.is_point_plain))
+    _require(
+        not has_point or column.decimal == "." or (column.decimal is None and cells.is_point_plain(column))
+    )
     if has_comma:
         _require(column.decimal == ",")
         array = pc.replace_substring(array, ",", ".")

@@ -20,6 +20,6 @@ def read_forms(source: Source) -> Iterator[Block]:
 def _events(block: Block, source: Source) -> Iterator[tuple[int, dict[str, Any]]]:
     for number, line in block.numbered():
         try:
-            yield number, form_event(line)
+            yield number, form_event(line, source.options.readings is not None)
         except EventError as error:
             source.bad(number, error)

@@ -30,12 +30,11 @@ from pubsub_cluster.readers.gaps import header_gap, page_gap, watch_last_row
 from pubsub_cluster.readers.rules.other_files import FORMATS_REMEDY, DoubtfulFileError, NoRulesError
 from pubsub_cluster.readers.source import LINE_SIZE_BYTES_MAX, Source, encode_record
 from pubsub_cluster.readers.streams import Stream
+from pubsub_cluster.readers.truth_values import TRUTH_VALUES
 
 YAML_SUFFIXES = (".yaml", ".yml")
 DOCUMENT_SUFFIXES = (".json", *YAML_SUFFIXES)
 LINES = NDJSON._replace(read=Source.line_blocks)
-BOOLEANS = dict.fromkeys(("true", "t", "yes", "y", "on", "1"), True)
-BOOLEANS |= dict.fromkeys(("false", "f", "no", "n", "off", "0"), False)
 SAMPLE_LINES_MAX = 100
 
 _RULE_SUFFIXES = (
@@ -289,7 +288,7 @@ def _yaml_item(record: Any) -> bytes:
             remedy=remedy,
         )
     if isinstance(record, dict) and isinstance(enabled := record.get("enabled"), str):
-        record = record | {"enabled": BOOLEANS.get(enabled.lower(), enabled)}
+        record = record | {"enabled": TRUTH_VALUES.get(enabled.lower(), enabled)}
     return encode_record(record)
 
 

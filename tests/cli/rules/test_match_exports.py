@@ -130,7 +130,7 @@ def test_input_without_any_of_the_rules_fields_is_no_all_clear(match, tmp_path):
         ("a.csv", "n,m\n1,2\n"),
         ("events.parquet", None),
     ):
-        assert "no event has any field" in match("price > 1", name, text, "--require-fields", code=1)[1]
+        assert "no event has any field" in match("price > 1", name, text, code=1)[1]
     assert match("NOT price EXISTS", "events.ndjson", None)[0] == 3
 
 
