@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import IO, Any, TypeAlias, cast
 
 from pubsub_cluster.base.errors import EventError, PubSubError
-from pubsub_cluster.protocol.envelopes import unopened_warning
 from pubsub_cluster.language.cells import ALL_READINGS, Row
+from pubsub_cluster.protocol.envelopes import unopened_warning
 from pubsub_cluster.readers.blocks import BadLine, Block, Note, OnBad, OnNote, parse_line
 from pubsub_cluster.readers.containers import (
     Input,

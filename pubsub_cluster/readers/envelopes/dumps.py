@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from pubsub_cluster.base.errors import EventError
+from pubsub_cluster.language.cells import shown
 from pubsub_cluster.readers.blocks import Block, parse_line
 from pubsub_cluster.readers.envelopes.aws import Context, Event, log_event, object_in
 from pubsub_cluster.readers.source import Source, encode_record
@@ -28,8 +29,7 @@ def open_kcat(entry: Event, _: Context) -> list[Event] | None:
 def opened_log_table(block: Block) -> Block:
     """Give the rows of a download from CloudWatch's console the form of its other log events."""
     rows = (parse_line(line) or {} for line in block.lines)
-    # The hidden readings of cells have names that are not printable.
-    named = ({key.removeprefix("@"): cell for key, cell in row.items() if key.isprintable()} for row in rows)
+    named = ({key.removeprefix("@"): cell for key, cell in shown(row).items()} for row in rows)
     return replace(block, lines=[encode_record(log_event(row, {})) for row in named])
 
 

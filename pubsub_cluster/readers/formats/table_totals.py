@@ -11,6 +11,7 @@ from itertools import islice, pairwise, zip_longest
 from typing import Any, TypeAlias
 
 from pubsub_cluster.readers.formats.csv_cells import Column
+from pubsub_cluster.readers.numerals import marks_of, parse_number, split_amount
 from pubsub_cluster.readers.source import Source
 
 NumberedRows: TypeAlias = list[tuple[int, list[str]]]
@@ -24,8 +25,6 @@ _WORD = (
 )
 _LABEL = rf"(?i)^\W*({_WORD})([ :*(]|$)| ({_WORD}):? *$"  # also for pyarrow
 _find_label, _is_bare_label = re.compile(_LABEL).search, re.compile(rf"(?i)\W*({_WORD})\W*").fullmatch
-_UNIT = r"(?:[-+()\s\u2212%$€£¥₹]|\b[A-Z]{1,2}\$|\b[^\W\d]{1,3}\b)*"
-_AMOUNT = re.compile(rf"{_UNIT}(\d[\d.,'\u2019\s]*|[.,]\d+){_UNIT}")
 
 
 class Totals:
@@ -117,17 +116,14 @@ class Totals:
         return sum((self._amount(cell, idx) or 0) * count for cell, count in Counter(cells).items())
 
     def _amount(self, cell: str, idx: int) -> float | None:
-        """Return a cell's number, whatever unit or currency it has."""
+        """Return a cell's number, whatever currency it has."""
         if idx not in self._columns:
             return None
         if (stored := getattr(cell, "number", None)) is not None:
             return float(stored)
-        if len(cell) > 40 or (found := _AMOUNT.fullmatch(cell)) is None:
-            return None
-        last = re.search(r"[.,](?!\d{3}\s*$)(?=\d*\s*$)", found[1])  # it cannot separate thousands
-        mark = last[0] if last else self._columns[idx].decimal or "."
-        whole, _, fraction = (re.sub(r"\D", "", part) for part in found[1].partition(mark))
-        return float(f"{whole}.{fraction}0") * (-1 if re.search("[-(\u2212]", cell) else 1)
+        numeral, unit = split_amount(cell.strip())
+        marks = marks_of(numeral)
+        return parse_number(numeral, marks if len(marks) == 1 else self._columns[idx].decimal or ".", unit)
 
 
 def _has_label(array: Any) -> bool:
