@@ -8,7 +8,9 @@ and ``a < b`` must not hold because of the order of two texts.
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from functools import lru_cache
+from itertools import compress
 from typing import Any, Final
 
 from pubsub_cluster.language.values import Value
@@ -34,24 +36,41 @@ class Cell(tuple[Value, ...]):
 class Row(dict[str, Any]):
     """An event that looks like a plain dictionary, and keeps the further readings of its cells."""
 
-    __slots__ = ("_whole",)
+    __slots__ = ("_names", "_values")
+    _names: Sequence[str]
+    _values: Sequence[Any]
 
     @classmethod
-    def of(cls, event: dict[str, Any]) -> Row:
+    def of(cls, event: Mapping[str, Any]) -> Row:
         """Hide the readings of an event."""
-        row = cls(shown(event))
-        row._whole = event
-        return row
+        return next(cls.many(tuple(event), [tuple(event.values())]))
+
+    @classmethod
+    def many(cls, names: tuple[str, ...], rows: Iterable[Sequence[Any]]) -> Iterator[Row]:
+        """Yield the events of rows that have a value or None for each name, hidden ones included."""
+        is_shown, shown_names = _shown_of(names)
+        for values in rows:
+            row = cls(zip(shown_names, compress(values, is_shown), strict=True))
+            if None in row.values():
+                row = cls({name: value for name, value in row.items() if value is not None})
+            row._names, row._values = names, values
+            yield row
 
     def with_readings(self) -> dict[str, Any]:
         """Return the event to publish. A value that the program has changed has no further readings."""
-        whole: dict[str, Any] = getattr(self, "_whole", {})
+        pairs = zip(getattr(self, "_names", ()), getattr(self, "_values", ()), strict=True)
+        whole = {name: value for name, value in pairs if value is not None}
         event = {}
         for name, value in self.items():
             event[name] = value
             if name in whole and whole[name] == value:
                 event |= {mark + name: whole[mark + name] for mark in MARKS if mark + name in whole}
         return event
+
+
+@lru_cache(256)
+def _shown_of(names: tuple[str, ...]) -> tuple[list[bool], list[str]]:
+    return [not is_reading(name) for name in names], [name for name in names if not is_reading(name)]
 
 
 class _Everything:

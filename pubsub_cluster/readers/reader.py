@@ -111,11 +111,14 @@ class Reader:
 
     def events(self) -> Iterator[dict[str, Any]]:
         """Yield each event as a dictionary."""
-        for block in self.blocks():
+        for block in self.blocks(tables=True):
             yield from self._events_of(block)
 
     def _events_of(self, block: Block) -> Iterator[dict[str, Any]]:
-        events = (event for _, event in self.decoded(block))
+        if block.format == CSV.name and block.table is not None:
+            columns = (column.to_pylist() for column in block.table.columns)
+            return Row.many(tuple(block.table.column_names), zip(*columns, strict=True))
+        events = (event for _, event in self.decoded(with_lines(block)))
         return map(Row.of, events) if block.format in (CSV.name, XLSX.name, "form") else events
 
     def decoded(self, block: Block) -> Iterator[tuple[int, dict[str, Any]]]:

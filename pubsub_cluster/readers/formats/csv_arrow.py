@@ -135,7 +135,7 @@ def _without(array: Any, missing: list[str]) -> Any:
 
 
 def _members(texts: Any, column: Column, cells: CellReader) -> Iterator[tuple[str, Any]]:
-    """Yield the values of a column and its further readings, as `CellReader.members` does for one cell."""
+    """Yield the values of a column and its further readings."""
     if column.kind not in (Kind.VERBATIM, Kind.STRING):
         texts = _trimmed(texts)
     values = _typed(texts, column, cells)

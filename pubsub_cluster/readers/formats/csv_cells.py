@@ -12,8 +12,10 @@ import shlex
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from itertools import islice
+from itertools import groupby, islice
 from typing import Any
+
+import msgspec
 
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.language.cells import MARK_OF, MARKS, NUMBER_MARK, TEXT_MARK, TRUTH_MARK
@@ -45,6 +47,8 @@ _GUARD = re.compile(r"""="(?P<text>[^"]*)"|'(?P<digits>\d+)|'(?P<signed>[-+=@].*
 _CODE = re.compile(r"""0\d+|\+\d{8,}|\d+E\d+|'\d+|=".*""")
 _QUANTITY = re.compile(r"[-+]?\d[\d.,]*\s[^\d\s]{1,4}")
 _DATE_NAME = re.compile(r"(?i)(\b|_)(date|day|datum|timestamp)(\b|_)")
+_NOT_PLAIN = re.compile(r"[^-\d.,nul]|\d{19}")
+_decode_numbers = msgspec.json.Decoder(list[int | float | None]).decode
 _USUAL_MARKS = {";": ",", ",": "."}  # by separator
 _POINT_CURRENCIES = ("$", "£", "¥", "₹")  # whoever writes $1,200 means more than a thousand
 
@@ -124,18 +128,20 @@ class CellReader:
                 reaching = [cells for cells in reaching if len(cells) > column.idx]
                 self.infer(column, [cells[column.idx] for cells in reaching])
         idxs = [column.idx for column in self.columns]
-        columns = [(column, column.idx, dict[str, dict[str, Any]]()) for column in self.columns]
-        for line, cells in rows:
-            event: dict[str, Any] = {}
-            try:
-                for column, idx, known in columns[: bisect_left(idxs, len(cells))]:
-                    if (members := known.get(cell := cells[idx])) is None or type(cell) is NumberCell:
-                        members = known[cell] = self.members(column, cell, line)
-                    event |= members
-            except EventError as error:
-                self._source.bad(line, error)
-            else:
-                yield line, event
+        for width, run in groupby(rows, lambda row: len(row[1])):
+            lines, table = zip(*run, strict=True)
+            by_column, members, errors = list(zip(*table, strict=True)), {}, dict[int, EventError]()
+            for column in self.columns[: bisect_left(idxs, width)]:
+                cells = by_column[column.idx]
+                members |= self._plain_numbers(column, cells) or self._members(column, cells, lines, errors)
+            for line, *values in zip(lines, *members.values(), strict=True):
+                if line in errors:
+                    self._source.bad(line, errors[line])
+                else:
+                    yield (
+                        line,
+                        {name: one for name, one in zip(members, values, strict=True) if one is not None},
+                    )
 
     def infer(self, column: Column, cells: Sequence[str]) -> None:
         """Choose the type of an undeclared column, if `cells` has values."""
@@ -154,16 +160,6 @@ class CellReader:
         else:
             column.kind = Kind.TEXT
             self._note_text(column, list(map(_bare, sample)))
-
-    def members(self, column: Column, cell: str, line: int) -> dict[str, Any]:
-        """Return a cell's value and its further readings by name. Raises `EventError` as `value` does."""
-        if (value := self.value(column, cell, line)) is None:
-            return {}
-        members = {column.name: value}
-        for mark in column.marks:
-            if mark != MARK_OF[type(value)] and (reading := self.reading(column, mark, cell)) is not None:
-                members[mark + column.name] = reading
-        return members
 
     def reading(self, column: Column, mark: str, cell: str) -> Any:
         """Return a cell's reading of one kind, or None if it has none."""
@@ -220,6 +216,55 @@ class CellReader:
         # Semicolons suggest a locale in which it is over a thousand.
         is_usual = self._separator != ";" and "," not in self._examples
         return is_usual and (bool(self._examples) or not column.may_have_thousands)
+
+    def _members(
+        self, column: Column, cells: Sequence[str], lines: Sequence[int], errors: dict[int, EventError]
+    ) -> dict[str, list[Any]]:
+        """Return a column's values and further readings by name, converting each distinct cell once."""
+        known: dict[str, list[Any]] = {}
+        rows, missing = [], [None] * (1 + len(column.marks))
+        for cell, line in zip(cells, lines, strict=True):
+            if (found := known.get(cell)) is None or type(cell) is NumberCell:
+                try:
+                    shown = MARK_OF.get(type(value := self.value(column, cell, line)))
+                    further = [
+                        None if not shown or m == shown else self.reading(column, m, cell)
+                        for m in column.marks
+                    ]
+                    found = known[cell] = [value, *further]
+                except EventError as error:
+                    found = missing
+                    errors.setdefault(line, error)
+            rows.append(found)
+        names = [mark + column.name for mark in ("", *column.marks)]
+        return {
+            name: list(one)
+            for name, one in zip(names, zip(*rows, strict=True), strict=True)
+            if one.count(None) < len(one)
+        }
+
+    def _plain_numbers(self, column: Column, cells: Sequence[str]) -> dict[str, list[Any]] | None:
+        """As `_members`, ten times as fast, if the cells are numbers as JSON writes them."""
+        if column.kind is not Kind.NUMBER or column.domain == "integer":
+            return None
+        text = ",".join([cell or "null" for cell in cells])
+        if (
+            _NOT_PLAIN.search(text)
+            or ("." in text and column.decimal != ".")
+            or text.count(",") >= len(cells)
+        ):
+            return None
+        try:
+            members = {column.name: (values := _decode_numbers(f"[{text}]"))}
+        except msgspec.DecodeError:
+            return None
+        if TEXT_MARK in column.marks:
+            members[TEXT_MARK + column.name] = [
+                None if one is None else str(cell) for one, cell in zip(values, cells, strict=True)
+            ]
+        if TRUTH_MARK in column.marks and not TRUTH_VALUES.keys().isdisjoint(cells):
+            members[TRUTH_MARK + column.name] = list(map(TRUTH_VALUES.get, cells))
+        return members
 
     def _detect_marks(self, rows: Sequence[Sequence[str]]) -> dict[str, str]:
         """Set the marks that the first rows show, and return a column of numbers for each of them."""
