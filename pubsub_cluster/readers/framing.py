@@ -78,8 +78,8 @@ def form_event(form: bytes, has_readings: bool = True) -> dict[str, Any]:
             return payload
     event: dict[str, Any] = {}
     for name, values in fields.items():
-        value = event[name] = values[0] if len(values) == 1 else values
-        if has_readings and isinstance(value, str):
-            readings = {NUMBER_MARK: as_number(value), TRUTH_MARK: TRUTH_VALUES.get(value.lower())}
+        event[name] = values[0] if len(values) == 1 else values
+        if has_readings and isinstance(text := event[name], str):
+            readings = {NUMBER_MARK: as_number(text), TRUTH_MARK: TRUTH_VALUES.get(text.lower())}
             event |= {mark + name: one for mark, one in readings.items() if one is not None}
     return event

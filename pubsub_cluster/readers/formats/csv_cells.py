@@ -130,7 +130,8 @@ class CellReader:
         idxs = [column.idx for column in self.columns]
         for width, run in groupby(rows, lambda row: len(row[1])):
             lines, table = zip(*run, strict=True)
-            by_column, members, errors = list(zip(*table, strict=True)), {}, dict[int, EventError]()
+            by_column = list(zip(*table, strict=True))
+            members, errors = dict[str, list[Any]](), dict[int, EventError]()
             for column in self.columns[: bisect_left(idxs, width)]:
                 cells = by_column[column.idx]
                 members |= self._plain_numbers(column, cells) or self._members(column, cells, lines, errors)
@@ -255,9 +256,10 @@ class CellReader:
         ):
             return None
         try:
-            members = {column.name: (values := _decode_numbers(f"[{text}]"))}
+            values = _decode_numbers(f"[{text}]")
         except msgspec.DecodeError:
             return None
+        members: dict[str, list[Any]] = {column.name: values}
         if TEXT_MARK in column.marks:
             members[TEXT_MARK + column.name] = [
                 None if one is None else str(cell) for one, cell in zip(values, cells, strict=True)
