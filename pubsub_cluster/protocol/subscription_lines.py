@@ -206,7 +206,7 @@ def _text(line: bytes) -> str:
     except UnicodeDecodeError as error:
         raise ExpressionError(
             f"the line is not UTF-8: {error.reason} at byte {error.start}",
-            remedy="Save the file as UTF-8, or name its encoding, such as --encoding cp1252.",
+            remedy="Use UTF-8. Commands read other files with an option such as --encoding cp1252.",
         ) from None
 
 
