@@ -18,6 +18,7 @@ from pyarrow import csv as arrow_csv
 
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.language.cells import NUMBER_MARK, TEXT_MARK, TRUTH_MARK
+from pubsub_cluster.readers.columns import TABLE_COLUMNS_MAX
 from pubsub_cluster.readers.csv_dialect import CsvDialect
 from pubsub_cluster.readers.formats.csv_cells import (
     GUARD_STARTS,
@@ -56,6 +57,7 @@ def read_table(text: bytes, first_line: int, dialect: CsvDialect, cells: CellRea
         stop = line_ends[last_lines[-1]] + 1
         texts = _split(text[:stop], len(last_lines), dialect)
         columns = dict(pair for each in cells.columns for pair in _members(texts[each.idx], each, cells))
+        _require(len(columns) <= TABLE_COLUMNS_MAX)
     except (pa.ArrowInvalid, EventError, _IrregularError):
         return None
     next_line = first_line + int(last_lines[-1]) + 1
