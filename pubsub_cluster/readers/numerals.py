@@ -30,7 +30,7 @@ _CODES = (
     "UYU UZS VES VND XAF XOF ZAR ZMW"
 )
 _CURRENCY = (
-    rf"[A-Z]{{0,3}}[$£¥฿\u20a0-\u20c0￥￡]|{_CODES.replace(' ', '|')}"
+    f"[A-Z]{{0,3}}[$£¥฿\u20a0-\u20c0￥￡]|{_CODES.replace(' ', '|')}"
     r"|(?:[Kk]r|Fr|Rs|Rp|руб|грн|лв)\.?|zł|Kč|Ft|lei|TL|RM|円|元|원"  # noqa: RUF001
 )
 _AMOUNT = re.compile(
@@ -38,6 +38,12 @@ _AMOUNT = re.compile(
     rf"([-)\s]*+)(?:({_CURRENCY}|%)([-)\s]*+))?"
 )
 _ACCOUNTING_ZERO = re.compile(rf"({_CURRENCY})\s*+-|-\s*+({_CURRENCY})")
+_AROUND = f"[-+()\u2212\u2013%.,{_GROUPING}]*"
+MAY_BE_NUMBER = (
+    rf"^{_AROUND}({_CURRENCY})?{_AROUND}(\d+(,\d\d)*([.,{_GROUPING}]\d{{3}})*([.,]\d*)?([eE][-+]?\d+)?)?"
+    rf"{_AROUND}({_CURRENCY})?{_AROUND}$|^.{{0,9}}[^\P{{Nd}}0-9]"
+)
+"""For RE2. It is found in every cell that is a number, and in few others."""
 _SIGNS = {"": "", "+": "", "-": "-", "()": "-"}
 
 
@@ -45,6 +51,8 @@ def split_amount(cell: str) -> tuple[str, str]:
     """Return a cell as a signed numeral and its currency or ``%``; a debit may be in brackets."""
     if len(cell) > NUMBER_LENGTH_MAX:
         return "", ""
+    if cell[:1].isdecimal() and cell[-1].isdecimal():
+        return cell, ""
     cell = cell.replace("\u2212", "-")
     if (found := _AMOUNT.fullmatch(cell)) is None:
         zero = _ACCOUNTING_ZERO.fullmatch(cell)

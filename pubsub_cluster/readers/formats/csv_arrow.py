@@ -28,11 +28,10 @@ from pubsub_cluster.readers.formats.csv_cells import (
     Column,
     Kind,
 )
+from pubsub_cluster.readers.numerals import MAY_BE_NUMBER
 from pubsub_cluster.readers.truth_values import TRUTH_VALUES
 
 _EXACT_FLOAT_MAX = 2.0**53
-_MAY_BE_NUMBER = r"^\PN{0,12}\pN[\pN.,'\pZ\x{2019}]*([eE][-+]?\pN+)?\PN{0,12}$|^\PN{0,5}-\PN{0,5}$"
-"""Spares most texts the slower test of `numerals`."""
 
 
 class _IrregularError(Exception):
@@ -148,7 +147,7 @@ def _members(texts: Any, column: Column, cells: CellReader) -> Iterator[tuple[st
     if values.null_count > texts.null_count:
         texts = pc.if_else(values.is_valid(), texts, None)
     if NUMBER_MARK in column.marks and is_text:
-        numbers = _by_distinct(texts, partial(cells.reading, column, NUMBER_MARK), _MAY_BE_NUMBER)
+        numbers = _by_distinct(texts, partial(cells.reading, column, NUMBER_MARK), MAY_BE_NUMBER)
         if numbers.null_count < len(numbers):
             yield NUMBER_MARK + column.name, numbers
     if TEXT_MARK in column.marks and not is_text:
@@ -161,10 +160,12 @@ def _members(texts: Any, column: Column, cells: CellReader) -> Iterator[tuple[st
 
 def _by_distinct(texts: Any, number_of: Callable[[str], Any], pattern: str = "") -> Any:
     """Convert each distinct text that has a pattern to a number or None, in Python."""
+    if not pc.any(pc.match_substring_regex(texts, pattern)).as_py():
+        return pa.nulls(len(texts))
     coded = texts.dictionary_encode()
     distinct = pc.if_else(pc.match_substring_regex(coded.dictionary, pattern), coded.dictionary, None)
-    if distinct.null_count == len(distinct):
-        return pa.nulls(len(texts))
+    if pattern and pc.all(pc.match_substring_regex(distinct, "^[0-9]{1,15}$")).as_py():  # codes
+        return distinct.cast(pa.int64()).take(coded.indices)
     numbers = [text and number_of(text) for text in distinct.to_pylist()]
     _require(all(type(one) is not str and abs(one or 0) < _EXACT_FLOAT_MAX for one in numbers))
     return pa.array(numbers).take(coded.indices)
