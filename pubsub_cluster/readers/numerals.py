@@ -48,7 +48,10 @@ _SIGNS = {"": "", "+": "", "-": "-", "()": "-"}
 
 
 def split_amount(cell: str) -> tuple[str, str]:
-    """Return a cell as a signed numeral and its currency or ``%``; a debit may be in brackets."""
+    """Return a cell as a signed numeral and its currency or ``%``; a debit may be in brackets.
+
+    ``PEN15`` is more likely an article number than an amount.
+    """
     if len(cell) > NUMBER_LENGTH_MAX:
         return "", ""
     if cell[:1].isdecimal() and cell[-1].isdecimal():
@@ -59,7 +62,8 @@ def split_amount(cell: str) -> tuple[str, str]:
         return ("0", zero[1] or zero[2]) if zero else (cell, "")
     before, prefix, between, digits, after, suffix, end = found.groups("")
     sign = _SIGNS.get("".join((before + between + after + end).split()))
-    return (cell, "") if sign is None else (sign + digits, suffix or prefix)
+    is_article = len(cell) == len(digits) + 3 and digits.isdecimal() and (prefix or suffix) in _CODES.split()
+    return (cell, "") if sign is None or is_article else (sign + digits, suffix or prefix)
 
 
 def parse_number(numeral: str, mark: str, unit: str = "") -> int | float | None:

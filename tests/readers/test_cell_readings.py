@@ -34,6 +34,7 @@ CASES = {
     "WAHR": "v = TRUE AND v = 'WAHR'",
     "F": "v = FALSE AND v = 'F'",
     "true": "v = TRUE AND v = 'true'",
+    "PEN15": "v = 'PEN15' AND NOT v > 0",
     "5 PCS": "v = '5 PCS' AND NOT v > 0",
 }
 
@@ -93,6 +94,7 @@ def test_the_commands_read_a_column_as_the_rules_compare_it(tmp_path):
     }.items():
         assert [one["line"] for one in run(tmp_path, "match", rule, text)[0]] == lines, rule
         assert run(tmp_path, "check", rule, text)[0][0]["match_count"] == len(lines), rule
+    assert not run(tmp_path, "check", "hour + 1 = 10 AND zip != ''", text)[0][0]["warnings"]
     (found,), _ = run(
         tmp_path, "match", "h * 2 = 18 AND zip = '80331'", text, "--map", "hour=h", "--with-event"
     )

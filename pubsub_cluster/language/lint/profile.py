@@ -61,7 +61,7 @@ class EventProfile:
         self._names: dict[str, None] = {}
         self._several: set[str] = set()
         self._kinds: dict[str, Counter[frozenset[str]]] = {name: Counter() for name in wanted}
-        self._values: dict[str, dict[object, dict[Any, None]]] = {name: {} for name in wanted}
+        self._values: dict[str, dict[tuple[object, ...], dict[Any, None]]] = {name: {} for name in wanted}
         self._typed = {f"{name}.type": name for name in wanted}  # if they hold GeoJSON
         self._not_points: dict[str, Finding] = {}
 
@@ -75,11 +75,12 @@ class EventProfile:
                 self._not_points.setdefault(self._typed[member], finding)
         for name in event.keys() & self._kinds.keys():
             self._kinds[name][kinds_of(event[name])] += 1
-            if len(event[name]) > 1 and type(event[name]) is not Cell:
+            is_cell = type(event[name]) is Cell
+            if len(event[name]) > 1 and not is_cell:
                 self._several.add(name)
-            for value in event[name]:
+            for at, value in enumerate(event[name]):
                 # A few odd texts must not be crowded out by many others.
-                form = type(value), is_numeric_text(value), is_unreadable_text(value)
+                form = is_cell and at > 0, type(value), is_numeric_text(value), is_unreadable_text(value)
                 if len(known := self._values[name].setdefault(form, {})) < VALUES_MAX:
                     known[value] = None
 
@@ -131,12 +132,16 @@ class EventProfile:
             elif not isinstance(predicate, Atom | Quantified | Is):
                 assert_never(predicate)
 
-    def _seen(self, name: str) -> list[Any]:
-        return [value for known in self._values[name].values() for value in known]
+    def _seen(self, name: str, by_terms: bool = False) -> list[Any]:
+        """Return values of an attribute. Terms do not see the further readings of cells."""
+        forms = self._values[name].items()
+        return [
+            value for (is_further, *_), known in forms if not (by_terms and is_further) for value in known
+        ]
 
     def _of_text(self, node: Comparison | Spatial, scope: str | None) -> Finding | None:
         names = [full_name(path, scope) for path in paths_of(node)]
-        return numeric_text_finding(node, {name: self._seen(name) for name in names}, scope)
+        return numeric_text_finding(node, {name: self._seen(name, by_terms=True) for name in names}, scope)
 
     def _of_point(self, node: Spatial, scope: str | None) -> Finding | None:
         for coordinate in point_references(node):
