@@ -66,10 +66,7 @@ ENVELOPE_SETTINGS: dict[str, Any] = {
     "metavar": "NAME",
     "help": f"Take the events out of this envelope: {', '.join(ENVELOPE_CHOICES)}.",
 }
-_ENVELOPE_OPTIONS: dict[str, tuple[str, dict[str, Any]]] = {
-    "envelope": ("--envelope", ENVELOPE_SETTINGS),
-    "sns": ("--sns", {"is_flag": True, "help": "The same as --envelope sns."}),
-}
+_ENVELOPE_OPTIONS: dict[str, tuple[str, dict[str, Any]]] = {"envelope": ("--envelope", ENVELOPE_SETTINGS)}
 
 
 def _parameters(

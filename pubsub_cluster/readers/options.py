@@ -59,8 +59,6 @@ class ReadOptions:
     envelope : str, optional
         The envelope to take events out of: ``auto`` for any, ``none``, or a name such as ``sqs``. By default
         an envelope is one event, with a note.
-    sns : bool
-        The same as ``envelope="sns"``.
     member : str, optional
         Read only the files whose path ends with these components.
     expansion_max : int
@@ -87,7 +85,6 @@ class ReadOptions:
     wrappers: Sequence[str] = ()
     plain_text: bool = False
     envelope: str | None = None
-    sns: bool = False
     member: str | None = None
     expansion_max: int = EXPANSION_MAX
     detected_envelopes: Sequence[str] = ()
@@ -120,9 +117,5 @@ class ReadOptions:
         if self.header_line is not None and self.header_line < 1:
             raise CallerError("invalid header line", seen=self.header_line, limit="1 or more")
         check_envelope(self.envelope)
-        if self.sns:
-            if self.envelope not in (None, "sns"):
-                raise CallerError("sns and envelope disagree", seen=self.envelope, remedy="Give one of them.")
-            object.__setattr__(self, "envelope", "sns")
         if isinstance(self.text_columns, str):
             object.__setattr__(self, "text_columns", (self.text_columns,))

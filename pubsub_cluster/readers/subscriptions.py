@@ -134,7 +134,7 @@ class SubscriptionReader(Reader):
                 sheet=event_options.sheet,
                 encoding=event_options.encoding,
             )
-        options = replace(options or ReadOptions(), text_columns=("*",), envelope="none", sns=False)
+        options = replace(options or ReadOptions(), text_columns=("*",), envelope="none")
         super().__init__(inputs, options, on_bad=on_bad, on_note=on_note)
         self._tell, self._on_note = self._on_note, self._sort_note
 

@@ -173,11 +173,9 @@ def test_an_envelope_does_not_grow_beyond_the_limit(document):
         tracemalloc.stop()
 
 
-def test_sns_is_an_alias():
-    assert Read(encoded(NOTIFICATION), sns=True).events == [sns_event(NOTIFICATION)]
-    for options in ({"sns": True, "envelope": "sqs"}, {"envelope": "SNS"}):
-        with pytest.raises(CallerError, match="envelope"):
-            ReadOptions(**options)
+def test_an_unknown_envelope_is_refused():
+    with pytest.raises(CallerError, match="envelope"):
+        ReadOptions(envelope="SNS")
 
 
 @pytest.mark.parametrize(
