@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import codecs
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import PurePosixPath
 from typing import Any
 
@@ -22,6 +22,9 @@ from pubsub_cluster.readers.streams import CHUNK_SIZE_BYTES, Stream
 
 LINE_SIZE_BYTES_MAX = 16 << 20
 NOTES_PER_FILE_MAX = 20
+
+Parse = Callable[[bytes], Mapping[str, Any] | None]
+"""Returns the event of a text, or None if it is to be skipped. Raises `EventError`."""
 
 encode_record = msgspec.json.Encoder(decimal_format="number", enc_hook=str).encode
 _WHOLE_LINE = re.compile(rb"\s*+[^\n]++\n")
@@ -164,24 +167,38 @@ class Source:
     ) -> Iterator[Block]:
         """Group numbered records, dictionaries or JSON, into blocks.
 
-        To follow a pipe without delay, call this once for each of `line_blocks`.
+        To follow a pipe without delay, call this once for each of `line_blocks`, as `parsed_lines` does.
         """
-        block, size_bytes = [], 0
+        numbers, lines, size_bytes = list[int](), list[bytes](), 0
         failure = None
         try:
             for number, record in records:
-                line = record if isinstance(record, bytes) else encode_record(record)
-                block.append((number, line))
-                size_bytes += len(line)
+                numbers.append(number)
+                lines.append(record if isinstance(record, bytes) else encode_record(record))
+                size_bytes += len(lines[-1])
                 if size_bytes >= CHUNK_SIZE_BYTES:
-                    yield self._block_of(block, has_line_numbers)
-                    block, size_bytes = [], 0
+                    yield self.block(numbers, lines, has_line_numbers)
+                    numbers, lines, size_bytes = [], [], 0
         except EventError as error:
             failure = error
-        if block:
-            yield self._block_of(block, has_line_numbers)
+        if lines:
+            yield self.block(numbers, lines, has_line_numbers)
         if failure is not None:
             raise failure
+
+    def parsed_lines(self, parse: Parse) -> Iterator[Block]:
+        """Read a format with one event per line."""
+        for block in self.line_blocks():
+            yield from self.blocks(self.parsed(block.numbered(), parse))
+
+    def parsed(self, texts: Iterable[tuple[int, bytes]], parse: Parse) -> Iterator[tuple[int, Any]]:
+        """Yield the event of each numbered text, and report those that `parse` refuses."""
+        for number, text in texts:
+            try:
+                if (event := parse(text)) is not None:
+                    yield number, event
+            except EventError as error:
+                self.bad(number, error)
 
     def block(
         self, numbers: Sequence[int], lines: list[bytes], has_line_numbers: bool = True, table: Any = None
@@ -203,9 +220,6 @@ class Source:
             self._noted.add(topic or text)
             is_shown = len(self._noted) <= NOTES_PER_FILE_MAX
             self._on_note(Note(self.path, text if is_shown else "further notes are not shown."))
-
-    def _block_of(self, records: list[tuple[int, bytes]], has_line_numbers: bool) -> Block:
-        return self.block([number for number, _ in records], [line for _, line in records], has_line_numbers)
 
     def _is_enough(self, data: bytes) -> bool:
         return len(data) >= SAMPLE_SIZE_BYTES or (self.is_live and _WHOLE_LINE.match(data) is not None)

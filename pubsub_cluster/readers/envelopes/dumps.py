@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
 from dataclasses import replace
 
-from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.language.cells import shown
 from pubsub_cluster.readers.blocks import Block, parse_line
 from pubsub_cluster.readers.envelopes.aws import Context, Event, log_event, object_in
-from pubsub_cluster.readers.source import Source, encode_record
+from pubsub_cluster.readers.source import encode_record
 
 is_log_table = re.compile(rb'"?@?timestamp"?,"?@?message"?[,\r\n]').match
 _KEYED = re.compile(rb'([^{"\n]*)[\t ](\{\s*".*\})\s*$', re.MULTILINE)
@@ -38,16 +36,7 @@ def is_keyed(head: bytes) -> bool:
     return _KEYED.match(head.lstrip()) is not None
 
 
-def read_keyed(source: Source) -> Iterator[Block]:
-    """Read lines as Kafka's console consumer and ``mosquitto_sub -v`` print them."""
-    for block in source.line_blocks():
-        yield from source.blocks(_keyed_events(block, source))
-
-
-def _keyed_events(block: Block, source: Source) -> Iterator[tuple[int, Event]]:
-    for number, line in block.numbered():
-        key, brace, rest = line.partition(b"{")
-        try:
-            yield number, (parse_line(brace + rest or line) or {}) | {"$key": key.decode().strip()}
-        except EventError as error:
-            source.bad(number, error)
+def keyed_event(line: bytes) -> Event:
+    """Parse a line as Kafka's console consumer and ``mosquitto_sub -v`` print it."""
+    key, brace, rest = line.partition(b"{")
+    return (parse_line(brace + rest or line) or {}) | {"$key": key.decode().strip()}

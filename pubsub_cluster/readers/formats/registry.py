@@ -11,8 +11,8 @@ from pubsub_cluster.readers.blocks import Block
 from pubsub_cluster.readers.containers import STDIN_NAME, UnsupportedFormatError
 from pubsub_cluster.readers.encodings import encoding_of, is_unmarked_utf16
 from pubsub_cluster.readers.envelopes import dumps
-from pubsub_cluster.readers.formats import columnar, csv_rows, forms, json_text, workbook
-from pubsub_cluster.readers.framing import is_payload_form
+from pubsub_cluster.readers.formats import columnar, csv_rows, json_text, workbook
+from pubsub_cluster.readers.framing import form_event, is_payload_form
 from pubsub_cluster.readers.logs.formats import LOG_FORMATS
 from pubsub_cluster.readers.source import Source
 
@@ -38,6 +38,10 @@ class Format(NamedTuple):
     is_binary: bool = False
 
 
+def _read_forms(source: Source) -> Iterable[Block]:
+    return source.parsed_lines(lambda line: form_event(line, source.options.readings is not None))
+
+
 JSON = Format("json", json_text.is_documents, json_text.read_documents)
 NDJSON = Format("ndjson", json_text.is_lines, json_text.read_lines)
 CSV = Format("csv", csv_rows.is_table, csv_rows.read_csv)
@@ -46,11 +50,11 @@ _formats = {
     "xlsx": XLSX,
     "parquet": Format("parquet", columnar.is_parquet, columnar.read_parquet, is_binary=True),
     "arrow": Format("arrow", columnar.is_arrow, columnar.read_arrow, is_binary=True),
-    "form": Format("form", is_payload_form, forms.read_forms),
+    "form": Format("form", is_payload_form, _read_forms),
     **{fields[0]: Format(*fields) for fields in LOG_FORMATS},  # before JSON, which a message may contain
     "json": JSON,
     "ndjson": NDJSON,
-    "keyed": Format("keyed", lambda _: False, dumps.read_keyed),
+    "keyed": Format("keyed", lambda _: False, lambda source: source.parsed_lines(dumps.keyed_event)),
 }
 _UNSUPPORTED_BINARY = {
     rb"\xd0\xcf\x11\xe0": "an Excel 97 workbook or another Office file",

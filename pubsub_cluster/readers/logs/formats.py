@@ -17,7 +17,6 @@ from pubsub_cluster.readers.logs import auditd, syslog, web, zeek
 from pubsub_cluster.readers.logs.windows import EVENT_END, EVENT_START, Event, as_object, from_tree, from_xml
 from pubsub_cluster.readers.source import LINE_SIZE_BYTES_MAX, Source, too_long
 
-Records = Iterator[tuple[int, Event]]
 LineParser = Callable[[str], Event | None]
 """Returns a line's fields, no fields for a line without an event, and None for a malformed line."""
 
@@ -35,7 +34,7 @@ def _read_evtx(source: Source) -> Iterator[Block]:
     return source.blocks(_evtx_records(source), has_line_numbers=False)
 
 
-def _evtx_records(source: Source) -> Records:
+def _evtx_records(source: Source) -> Iterator[tuple[int, Event]]:
     try:
         from evtx import PyEvtxParser
     except ImportError:
@@ -75,7 +74,8 @@ def _read_xml(source: Source) -> Iterator[Block]:
         # The next start tag may be split between two chunks.
         rest = pieces.pop() if pieces and _XML_END not in pieces[-1] else data[-len("<Event") :]
         texts = ((next(numbers), b"".join(piece.partition(_XML_END)[:2])) for piece in pieces)
-        yield from source.blocks(_parsed(source, texts, from_xml, "XML"), has_line_numbers=False)
+        events = source.parsed(texts, partial(_event, source, from_xml, "XML"))
+        yield from source.blocks(events, has_line_numbers=False)
         if len(rest) > LINE_SIZE_BYTES_MAX:
             source.bad(next(numbers), too_long("event"))
             rest = rest[-len("<Event") :]
@@ -84,25 +84,18 @@ def _read_xml(source: Source) -> Iterator[Block]:
 
 
 def _read_lines(parse: LineParser, what: str, source: Source) -> Iterator[Block]:
-    for block in source.line_blocks():
-        yield from source.blocks(_parsed(source, block.numbered(), parse, what))
+    return source.parsed_lines(partial(_event, source, parse, what))
 
 
-def _parsed(source: Source, texts: Iterator[tuple[int, bytes]], parse: LineParser, what: str) -> Records:
-    for number, data in texts:
-        try:
-            event = parse(text := data.decode().rstrip("\r"))
-        except UnicodeDecodeError:
-            source.bad(number, source.not_text("the event"))
-            continue
-        except EventError as error:
-            source.bad(number, error)
-            continue
-        if event is None:
-            remedy = "To search the lines as they are, use --input-format text."
-            source.bad(number, EventError(f"the line is not {what}", seen=text[:80], remedy=remedy))
-        elif event:
-            yield number, event
+def _event(source: Source, parse: LineParser, what: str, data: bytes) -> Event | None:
+    try:
+        event = parse(text := data.decode().rstrip("\r"))
+    except UnicodeDecodeError:
+        raise source.not_text("the event") from None
+    if event is None:
+        remedy = "To search the lines as they are, use --input-format text."
+        raise EventError(f"the line is not {what}", seen=text[:80], remedy=remedy)
+    return event or None
 
 
 def _audit_line(line: str) -> Event | None:
