@@ -128,3 +128,11 @@ def parse_line(line: bytes) -> dict[str, Any] | None:
             remedy="Write one JSON object per line.",
         )
     return found
+
+
+def object_in(text: bytes, otherwise: Any = None) -> Any:
+    """Return the JSON object that `text` is, or else `otherwise`."""
+    try:
+        return otherwise if (found := parse_line(text)) is None else found
+    except EventError:
+        return otherwise

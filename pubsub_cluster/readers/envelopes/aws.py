@@ -14,7 +14,7 @@ from typing import Any, NamedTuple, TypeAlias
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.language.dialects.lambda_filters import BINARY, BROKER_CONTEXT, JSON, TEXT
 from pubsub_cluster.language.dialects.sns_messages import converted, is_notification, is_queued
-from pubsub_cluster.readers.blocks import parse_line
+from pubsub_cluster.readers.blocks import object_in
 from pubsub_cluster.readers.compression import Allowance
 
 Event: TypeAlias = dict[str, Any]
@@ -135,7 +135,7 @@ def open_put_events(entry: Event, context: Context) -> list[Event] | None:
         raise EventError(f"the PutEvents entry has no {missing[0]}", limit=list(_PUT_REQUIRED))
     event: Event = {"resources": []} | _renamed(entry, _PUT_NAMES)
     if isinstance(detail := entry["Detail"], str):
-        event["detail"] = object_in(detail.encode(), None)
+        event["detail"] = object_in(detail.encode())
     if not isinstance(event["detail"], dict):
         raise EventError("the Detail of a PutEvents entry is not a JSON object", seen=str(detail)[:80])
     if type(seconds := entry.get("Time")) in (int, float):  # as the SDKs send it
@@ -243,7 +243,7 @@ def log_event(logged: Any, shared: Event) -> Any:
         return logged
     rest = shared | logged
     message = rest.pop("message", None)
-    fields = object_in(message.encode(), None) if isinstance(message, str) else None
+    fields = object_in(message.encode()) if isinstance(message, str) else None
     return (fields or {"message": message}) | {LOG_CONTEXT: rest}
 
 
@@ -264,14 +264,6 @@ def _with_payload(record: Event, member: str, context: Context) -> Event:
         payload = context.allowance.unpacked(base64.b64decode(encoded, validate=True))
         return record | {member: object_in(payload, payload.decode())}
     return record
-
-
-def object_in(text: bytes, otherwise: Any) -> Any:
-    """Return the JSON object that `text` is, or else `otherwise`."""
-    with suppress(EventError):
-        if (found := parse_line(text)) is not None:
-            return found
-    return otherwise
 
 
 def _renamed(entry: Event, names: dict[str, str]) -> Event:

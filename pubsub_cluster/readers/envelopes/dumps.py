@@ -6,8 +6,8 @@ import re
 from dataclasses import replace
 
 from pubsub_cluster.language.cells import shown
-from pubsub_cluster.readers.blocks import Block, parse_line
-from pubsub_cluster.readers.envelopes.aws import Context, Event, log_event, object_in
+from pubsub_cluster.readers.blocks import Block, object_in, parse_line
+from pubsub_cluster.readers.envelopes.aws import Context, Event, log_event
 from pubsub_cluster.readers.source import encode_record
 
 is_log_table = re.compile(rb'"?@?timestamp"?,"?@?message"?[,\r\n]').match
@@ -20,7 +20,7 @@ def open_kcat(entry: Event, _: Context) -> list[Event] | None:
         return None
     rest = dict(entry)
     payload = rest.pop("payload")
-    fields = object_in(payload.encode(), None) if isinstance(payload, str) else payload
+    fields = object_in(payload.encode()) if isinstance(payload, str) else payload
     return [fields | {"$kafka": rest}] if isinstance(fields, dict) else None
 
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Any, NamedTuple
 
 from pubsub_cluster.base.errors import EventError, LimitError
-from pubsub_cluster.readers.blocks import parse_line
+from pubsub_cluster.readers.blocks import object_in
 from pubsub_cluster.readers.compression import UNPACKED_SIZE_BYTES_MAX, Allowance
 from pubsub_cluster.readers.envelopes import aws, control, dumps
 from pubsub_cluster.readers.source import encode_record
@@ -120,7 +120,7 @@ def may_hold(text: bytes, envelope: str | None) -> bool:
 
 def envelope_of(document: bytes) -> str | None:
     """Return the name of the envelope that a document is, judging by `may_hold` without the option."""
-    if not may_hold(document, None) or (found := _decoded(document)) is None:
+    if not may_hold(document, None) or (found := object_in(document)) is None:
         return None
     context = aws.Context(False, Allowance(_LOOK_SIZE_BYTES_MAX))
     for entry in aws.entries_of(found)[:_LOOK_ENTRIES_MAX]:
@@ -156,8 +156,8 @@ class Opener:
         messages and empty pages give no events. Entries that follow `entries_max` events are left out, so
         give one more than is acceptable.
         """
-        if not may_hold(document, self._envelope) or (found := _decoded(document)) is None:
-            return None
+        if not may_hold(document, self._envelope) or (found := object_in(document)) is None:
+            return None  # malformed JSON is reported where it is matched
         if control.is_empty_page(found, self._context.is_named):
             return []
         entries = aws.entries_of(found)
@@ -202,13 +202,6 @@ class Opener:
                     raise LimitError("the envelope is nested too deeply") from None
                 self._output.spend(len(text))
                 yield Entry(text, error if isinstance(event, dict) else _not_an_object(text))
-
-
-def _decoded(document: bytes) -> aws.Event | None:
-    try:
-        return parse_line(document)
-    except EventError:  # reported where it is matched
-        return None
 
 
 def _not_an_object(text: bytes) -> EventError:

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import re
 
-from pubsub_cluster.base.errors import EventError, ExpressionError, WindowError
+from pubsub_cluster.base.errors import ExpressionError, WindowError
 from pubsub_cluster.language.date_formats import date_advice
 from pubsub_cluster.language.record import WINDOW_KEYS
-from pubsub_cluster.readers.blocks import parse_line
+from pubsub_cluster.readers.blocks import object_in
 from pubsub_cluster.readers.dates import DateReader
 from pubsub_cluster.readers.source import encode_record
 
@@ -18,10 +18,7 @@ def with_iso_bounds(line: bytes, dates: DateReader) -> bytes:
     """Return an item with its bounds converted; any other line stays as it is."""
     if not dates.formats or b'"valid_' not in line:
         return line
-    try:
-        item = parse_line(line) or {}
-    except EventError:
-        return line
+    item = object_in(line, {})
     texts = {name: item[name] for name in WINDOW_KEYS if isinstance(item.get(name), str)}
     found = {name: date for name, text in texts.items() if (date := dates.iso(text))}
     return encode_record(item | found) if found and "expr" in item else line
