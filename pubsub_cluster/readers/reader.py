@@ -64,6 +64,8 @@ class Reader:
         Files read, files of folders and archives skipped for their format, and calls of `on_bad`.
     """
 
+    _holds_events = True
+
     def __init__(
         self,
         inputs: Inputs,
@@ -150,13 +152,14 @@ class Reader:
                 chosen = self._format(source)
                 self.file_count += 1
                 is_empty = True
-                fields = self._field_reader(source, chosen)
+                has_fields = self._holds_events and chosen not in (CSV, XLSX)  # cells are converted already
+                fields = FieldReader(self.options, source.dates, source.note)
                 for block in chosen.read(source):
                     block.format, block.stored_bytes = chosen.name, unpacker.stored_bytes() - done_bytes
                     block.folder = place.folder
                     done_bytes += block.stored_bytes
                     for each in _opened(block, source, self.options.envelope):
-                        if fields is not None:
+                        if has_fields:
                             _apply(fields, each, is_first=is_empty)
                         is_empty = False
                         yield each if tables else with_lines(each)
@@ -167,10 +170,6 @@ class Reader:
 
     def _format(self, source: Source) -> Format:
         return choose_format(source, self._text_format)
-
-    def _field_reader(self, source: Source, chosen: Format) -> FieldReader | None:
-        """Cells have been converted already."""
-        return None if chosen in (CSV, XLSX) else FieldReader(self.options, source.dates, source.note)
 
     def _note_unused_dates(self) -> None:
         if self.file_count and (text := self._dates.unused_note()):
@@ -206,11 +205,9 @@ def _opened(block: Block, source: Source, envelope: str | None) -> Iterable[Bloc
         if envelope is None:
             source.note(unopened_warning("cloudwatch-logs", "--envelope "))
     envelope = envelope or detect_envelope(block, source)
-    return (
-        [block]
-        if envelope is None or envelope == "none"
-        else opened_blocks(with_lines(block), source, envelope)
-    )
+    if envelope is None or envelope == "none":
+        return [block]
+    return opened_blocks(with_lines(block), source, envelope)
 
 
 def _apply(fields: FieldReader, block: Block, is_first: bool) -> None:

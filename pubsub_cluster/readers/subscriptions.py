@@ -22,7 +22,6 @@ from pubsub_cluster.readers.blocks import BadLine, Block, Note, OnBad, OnNote, p
 from pubsub_cluster.readers.columns import column_key
 from pubsub_cluster.readers.containers import Place, UnsupportedFormatError
 from pubsub_cluster.readers.encodings import invalid_line, is_unmarked_utf16
-from pubsub_cluster.readers.fields import FieldReader
 from pubsub_cluster.readers.formats.columnar import read_arrow
 from pubsub_cluster.readers.formats.registry import XLSX, Format
 from pubsub_cluster.readers.gaps import comment_gap
@@ -70,6 +69,8 @@ _SEARCH_OPTIONS_NOTE = (
 class LineReader(Reader):
     """Reads any text as plain lines, such as a list of ids."""
 
+    _holds_events = False
+
     def _text_format(self, source: Source) -> Format:
         return LINES
 
@@ -77,9 +78,6 @@ class LineReader(Reader):
         if (chosen := super()._format(source)) is XLSX:
             raise UnsupportedFormatError("an Excel workbook", "Save the column as text.")
         return chosen
-
-    def _field_reader(self, source: Source, chosen: Format) -> FieldReader | None:
-        return None
 
 
 class SubscriptionReader(Reader):
@@ -99,6 +97,8 @@ class SubscriptionReader(Reader):
     omissions : Omissions
         Complete once `items` has ended.
     """
+
+    _holds_events = False
 
     def __init__(
         self,
@@ -231,9 +231,8 @@ class SubscriptionReader(Reader):
                     self._used_paths.add(block.path)
                     yield block, number, item
                 elif documents:
-                    step = int(
-                        block.format != "yaml"
-                    )  # the rules of a JSON document are numbered by position
+                    # The rules of a JSON document are numbered by position.
+                    step = int(block.format != "yaml")
                     numbers = itertools.count(number, step)
                     count = yield from self._collection(block, numbers, documents.pop(), owner)
                     shift = shifts[block.path] = shift + step * (count - 1)
@@ -284,9 +283,6 @@ class SubscriptionReader(Reader):
         if chosen.read is read_arrow:
             return chosen._replace(read=partial(read_arrow, validates=True))
         return rule_workbook(source, self._is_for_events) if chosen is XLSX else chosen
-
-    def _field_reader(self, source: Source, chosen: Format) -> FieldReader | None:
-        return None
 
     def _note_unused_dates(self) -> None:
         if not self._is_for_events:

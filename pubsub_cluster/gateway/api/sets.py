@@ -25,10 +25,11 @@ from pubsub_cluster.gateway.http.responses import (
     status_of,
 )
 from pubsub_cluster.gateway.http.rights import body_needs
+from pubsub_cluster.language.dialects.exports import Incomplete
 from pubsub_cluster.protocol.batch.payload import DECODE_ERRORS, json_bytes
 from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.protocol.subscription_lines import read_item
-from pubsub_cluster.readers.rules.collections import Incomplete, items_of
+from pubsub_cluster.readers.rules.collections import items_of
 
 router = APIRouter(prefix="/v1/sets", tags=["sets"])
 _BODY = {

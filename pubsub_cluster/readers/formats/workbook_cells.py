@@ -10,6 +10,7 @@ from typing import Any
 from openpyxl.utils.datetime import from_excel
 from openpyxl.utils.escape import unescape
 
+from pubsub_cluster.language.documents import repair_text
 from pubsub_cluster.readers.formats.csv_cells import NumberCell
 
 SIGNIFICANT_DIGITS = 15
@@ -32,7 +33,7 @@ def cell_text(cell: Any, epoch: datetime.datetime) -> str:
         if "_x" not in value:
             return value
         # Escapes such as _x000D_ stand for UTF-16 code units.
-        return str(unescape(value)).encode("utf-16-le", "surrogatepass").decode("utf-16-le", "replace")
+        return repair_text(unescape(value))
     if isinstance(value, bool):
         return str(value).lower()
     code = ""

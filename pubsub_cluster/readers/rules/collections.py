@@ -7,7 +7,7 @@ from itertools import starmap
 from typing import Any
 
 from pubsub_cluster.base.errors import CallerError
-from pubsub_cluster.language.dialects.exports import Collection, Incomplete, collection_of
+from pubsub_cluster.language.dialects.exports import Collection, collection_of
 from pubsub_cluster.protocol.disabled_rules import unless_disabled_and_invalid
 from pubsub_cluster.protocol.subscription_lines import read_item
 from pubsub_cluster.readers.gaps import page_gap
@@ -15,8 +15,6 @@ from pubsub_cluster.readers.rules.cloudformation import has_other_resources, tem
 from pubsub_cluster.readers.rules.parameters import Parameters
 from pubsub_cluster.readers.rules.terraform import has_resources, terraform_items
 from pubsub_cluster.readers.source import encode_record
-
-__all__ = ["Incomplete", "declares_other_things", "items_of"]
 
 
 def items_of(
@@ -39,13 +37,10 @@ def items_of(
     for each in found:
         is_empty = False
         try:
-            yield (
-                each
-                if isinstance(each, CallerError)
-                else unless_disabled_and_invalid(
-                    read_item(encode_record(each), owner, on_skip=on_note), on_note
-                )
-            )
+            if not isinstance(each, CallerError):
+                item = read_item(encode_record(each), owner, on_skip=on_note)
+                each = unless_disabled_and_invalid(item, on_note)
+            yield each
         except CallerError as error:
             yield error
     if is_empty:
