@@ -40,6 +40,7 @@ from pubsub_cluster.language.dialects import item_fields
 from pubsub_cluster.protocol.paths import default_endpoint
 
 if TYPE_CHECKING:
+    from pubsub_cluster.cli.rules.field_search import FieldSearch
     from pubsub_cluster.client import Client
     from pubsub_cluster.language.schema import Schema
     from pubsub_cluster.preview.report import Preview
@@ -93,6 +94,8 @@ def check(
       pubsub-cluster check 'price > 100' --events '[{"price": 120}, {"price": "80"}]'
       pubsub-cluster check alerts.ndjson --events listings.csv --strict
     """
+    from pubsub_cluster.cli.rules.field_search import FieldSearch
+    from pubsub_cluster.detection.event_form import EventForm
     from pubsub_cluster.detection.readings import readings_of
     from pubsub_cluster.language.lint.findings import ADVICE_CODES
     from pubsub_cluster.preview.run import preview_all
@@ -126,13 +129,16 @@ def check(
     trees = [tree for _, each in candidates for tree in (each.tree, *each.conditions)]
     read_options = replace(options_for(read_options, False, schema), readings=readings_of(trees))
     reader = Reader(events, read_options, on_bad=print_bad, on_note=print_note)
+    fields = FieldSearch(trees, EventForm())
     if events:
-        payloads = _payloads(reader)
+        payloads = _payloads(reader, fields)
     elif not payloads:
         note("Note: there are no events to test on. Pass --events, or publish some to a running cluster.")
     previews = preview_all([each for _, each in candidates], payloads, schema, limits, examples, time_limit_s)
     for (origin, _), preview in zip(candidates, previews, strict=True):
         _print(origin, preview, as_json)
+    if no_fields := fields.warning(reader.columns):
+        note(printable(f"Warning: {no_fields}"))
     judged = [
         each for (origin, _), each in zip(candidates, previews, strict=True) if not is_disabled_rule(origin)
     ]
@@ -147,17 +153,10 @@ def check(
         or reader.bad_count
         or (events and previews[0].refused_count)
         or (events and any(one.code == "date_format" for each in judged for one in each.warnings))
-        or (events and _lacks_all_fields(previews))
+        or (no_fields and not any(each.match_count for each in previews))
         or (strict and any(one.code not in ADVICE_CODES for each in judged for one in each.warnings))
     ):
         raise SystemExit(EXIT_ERROR)
-
-
-def _lacks_all_fields(previews: Sequence[Preview]) -> bool:
-    """Return whether nothing matched because the events have no field that the rules read."""
-    kinds = [counts for each in previews for counts in each.attributes.values()]
-    is_idle = previews[0].event_count and not any(each.match_count for each in previews)
-    return bool(is_idle and kinds and not any(kinds))
 
 
 def _is_file(subject: str) -> bool:
@@ -221,10 +220,11 @@ def _read_candidates(
     return found, reader.bad_count
 
 
-def _payloads(reader: Reader) -> Iterator[Payload]:
+def _payloads(reader: Reader, fields: FieldSearch) -> Iterator[Payload]:
     from pubsub_cluster.protocol.batch.payload import payload_from_documents
 
     for block in reader.blocks():
+        fields.add(block)
         yield payload_from_documents("json", [line for _, line in block.numbered()])
 
 

@@ -74,11 +74,14 @@ class FieldSearch:
         }  # JSON may escape the rest
         return re.compile("|".join(map(re.escape, sorted(words))).encode())
 
-    def warning(self) -> str:
-        """Return the message for a run in which none was found."""
+    def warning(self, columns: Iterable[str]) -> str | None:
+        """Return a message if there were events, but neither they nor the `columns` of tables had a field."""
+        names = (self._form.renamed.get(name, name) for name in columns)
+        if self.is_found or self._first_names is None or not self._fields.isdisjoint(names):
+            return None
         return (
             f"no event has any field that the rules read ({_listed(sorted(self._fields))}). "
-            f"The first event has {_listed(self._first_names or []) or 'none'}. "
+            f"The first event has {_listed(self._first_names) or 'none'}. "
             "Check the input; --envelope and --records open wrappers, and --map renames fields."
         )
 

@@ -117,8 +117,8 @@ class MatchRun:
             self.has_gaps = True
         for cause in idle.causes(self.book, self._form, {each.rule.id for each in self.totals.sorted()}):
             _warn(cause)
-        if tally.event_count and not fields.is_found and not self.coverage.uncovered_count:
-            _warn(fields.warning())
+        if not self.coverage.uncovered_count and (warning := fields.warning(self.reader.columns)):
+            _warn(warning)
             self.has_gaps |= not self.totals.detection_count
         for old in sorted(self._form.unused):
             _warn(f"the mapping {old}={self._form.renamed[old]} applied to no event.")

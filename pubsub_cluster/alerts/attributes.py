@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import operator
+import re
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from itertools import islice, pairwise
 from typing import Any
@@ -15,6 +16,7 @@ from pubsub_cluster.base.arrays import I8, U8
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.base.grouping import lengths_of
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN
+from pubsub_cluster.language.cells import MARK_START, MARKS
 from pubsub_cluster.language.documents import DECODERS
 from pubsub_cluster.language.expression import Path
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
@@ -25,6 +27,7 @@ from pubsub_cluster.protocol.batch.payload import DECODE_ERRORS
 from pubsub_cluster.protocol.batch.validation import ColumnView
 from pubsub_cluster.protocol.queues import Key
 
+_find_mark = re.compile(MARK_START).search
 _MSGPACK_ARRAY = b"\xdd"
 _first = operator.attrgetter("m0")
 
@@ -39,6 +42,33 @@ def values_of(
         others = read(header, buffers, refused, path)
         values = [other if one is None else one for one, other in zip(values, others, strict=True)]
     return values
+
+
+def cell_keys(
+    header: Mapping[str, Any], buffers: Sequence[Buffer], refused: Collection[int], name: str
+) -> list[Any] | None:
+    """Return each event's value as a key if the attribute may have cells (`language.cells`); else None.
+
+    What a cell shows depends on its column, so its key is its text: ``1.10`` is not ``1.1``. Only where JSON
+    writes a reading in the same way is that reading the key, as it is for an event from JSON.
+    """
+    if header["format"] == "columns":
+        if not any(one["name"][1:] == name and one["name"][0] in MARKS for one in header["columns"]):
+            return None
+    elif _find_mark(buffers[1]) is None:
+        return None
+    shown, *readings = (values_of(header, buffers, refused, mark + name) for mark in ("", *MARKS))
+    return list(map(_cell_key, shown, *readings))
+
+
+def _cell_key(shown: Any, number: Any, text: Any, truth: Any) -> Any:
+    text = shown if text is None else text
+    for reading in (shown, number, truth):
+        if type(reading) in (int, float, bool) and type(text) is str:
+            written = str(reading).lower()
+            if text.removesuffix(".0") == written.removesuffix(".0"):
+                return reading
+    return text
 
 
 def key_values(event: bytes, key: Key) -> dict[str, Any]:

@@ -16,7 +16,7 @@ from typing import Any
 
 import numpy as np
 
-from pubsub_cluster.alerts.attributes import name_of, of_events, path_of, row_values
+from pubsub_cluster.alerts.attributes import cell_keys, name_of, of_events, path_of, row_values
 from pubsub_cluster.base.arrays import I8, U8
 from pubsub_cluster.base.grouping import lengths_of, mixed
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
@@ -66,6 +66,8 @@ def event_keys(
     """Return a hash of each event's key; 0 if it lacks any part, or was refused."""
     if not isinstance(key, str):
         return functools.reduce(_joined, (event_keys(header, buffers, refused, one, spelling) for one in key))
+    if (cells := cell_keys(header, buffers, refused, key)) is not None:
+        return _of_values(cells, spelling)
     # An attribute may be called ``a[0]``, as a column of a file can.
     keys = _of_path(header, buffers, refused, (key,), spelling)
     if (path := path_of(key)) != (key,) and not keys.all():

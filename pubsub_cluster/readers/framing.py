@@ -9,8 +9,8 @@ from urllib.parse import parse_qsl
 
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.language.cells import NUMBER_MARK, TRUTH_MARK
-from pubsub_cluster.language.numeric_text import as_number
 from pubsub_cluster.readers.blocks import parse_line
+from pubsub_cluster.readers.numerals import marks_of, parse_number, split_amount
 from pubsub_cluster.readers.truth_values import TRUTH_VALUES
 
 REGISTRY_PREFIX_BYTES = 5
@@ -80,6 +80,9 @@ def form_event(form: bytes, has_readings: bool = True) -> dict[str, Any]:
     for name, values in fields.items():
         event[name] = values[0] if len(values) == 1 else values
         if has_readings and isinstance(text := event[name], str):
-            readings = {NUMBER_MARK: as_number(text), TRUTH_MARK: TRUTH_VALUES.get(text.lower())}
+            numeral, unit = split_amount(text.strip())
+            marks = marks_of(numeral)  # browsers and programs write a point, if the mark is ambiguous
+            number = parse_number(numeral, marks[0], unit) if marks else None
+            readings = {NUMBER_MARK: number, TRUTH_MARK: TRUTH_VALUES.get(text.strip().lower())}
             event |= {mark + name: one for mark, one in readings.items() if one is not None}
     return event

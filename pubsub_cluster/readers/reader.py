@@ -62,6 +62,8 @@ class Reader:
     ----------
     file_count, skipped_count, bad_count : int
         Files read, files of folders and archives skipped for their format, and calls of `on_bad`.
+    columns : set of str
+        The names of the columns of the tables read so far, even if all their cells are empty.
     """
 
     _holds_events = True
@@ -82,6 +84,7 @@ class Reader:
         self.on_bad = on_bad or _raise
         self._on_note = on_note or _warn
         self._dates, self._first_path = DateReader(self.options.date_formats), ""
+        self.columns: set[str] = set()
         self.file_count = self.skipped_count = self.bad_count = 0
 
     def size_bytes(self) -> int | None:
@@ -157,6 +160,7 @@ class Reader:
                 for block in chosen.read(source):
                     block.format, block.stored_bytes = chosen.name, unpacker.stored_bytes() - done_bytes
                     block.folder = place.folder
+                    self.columns.update(source.columns if block.table is None else block.table.column_names)
                     done_bytes += block.stored_bytes
                     for each in _opened(block, source, self.options.envelope):
                         if has_fields:

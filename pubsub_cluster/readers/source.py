@@ -43,6 +43,8 @@ class Source:
         For the date formats of the options.
     is_live : bool
         It comes through a pipe.
+    columns : sequence of str
+        The names in a table's header. Events leave out their empty cells.
     holds_rules : bool
         A part that may be missing is then an error, because `apply` would remove or reset it.
     head : bytes
@@ -67,6 +69,7 @@ class Source:
         self.dates = DateReader(options.date_formats)
         self.is_live = is_live
         self._encoding = "utf-8"
+        self.columns: Sequence[str] = ()
         self.holds_rules = False
         self.stream = stream
         self._on_bad, self._on_note = on_bad, on_note

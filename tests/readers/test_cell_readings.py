@@ -7,8 +7,10 @@ import pytest
 from click.testing import CliRunner
 
 from pubsub_cluster import Engine, read_batches, read_events
+from pubsub_cluster.alerts.keys import event_keys
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.cli.main import cli
+from pubsub_cluster.protocol.batch.inputs import payload_of
 from pubsub_cluster.readers.formats import csv_rows
 from tests.readers.reading import Read
 
@@ -128,3 +130,25 @@ def test_a_result_that_proves_nothing_fails(tmp_path, command):
     run(tmp_path, command, "day > '2026-02-01'", text, "--date-format", "%d.%m.%Y")
     assert "price" in run(tmp_path, command, "price > 1", text, code=1)[1]
     run(tmp_path, command, "n > 5", text)
+    run(tmp_path, command, "error > 0", "error,n\n,1\n,2\n")
+
+
+@pytest.mark.filterwarnings("ignore:e.csv")
+@pytest.mark.usefixtures("_either_reader")
+def test_a_cell_is_the_same_key_in_every_column():
+    def keys(batch):
+        return event_keys(*payload_of(batch)[:2], (), "v").tolist()
+
+    cells = ["1.1", "1.10", "7.0", "TRUE", "true"]
+    expected = keys([{"v": one} for one in (1.1, "1.10", 7, "TRUE", True)])
+    for cell, key in zip(cells, expected, strict=True):
+        for others in NEIGHBOURS.values():
+            (batch,) = read_batches(file_of(table([*others, cell])))
+            assert keys(batch)[-1] == key, (cell, others)
+
+
+def test_explain_shows_the_reading_that_a_rule_compares(tmp_path):
+    (tmp_path / "e.csv").write_text("hour,ok\n09,yes\n")
+    rule = "hour >= 9 AND hour = '09' AND ok = TRUE AND hour * 2 = 18"
+    output = CliRunner().invoke(cli, ["explain", rule, "--event", str(tmp_path / "e.csv")]).output
+    assert output.count("hour is 9") == 2 and 'hour is "09"' in output and "[" not in output

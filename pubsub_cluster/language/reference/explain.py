@@ -15,6 +15,7 @@ from itertools import islice
 from typing import Any, Generic, TypeVar
 
 from pubsub_cluster.language.areas import corner_count
+from pubsub_cluster.language.cells import MARK_OF, Cell
 from pubsub_cluster.language.event_tree import element_values, flattened, members_at, tree_of
 from pubsub_cluster.language.expression import (
     TEXT_OPERATORS,
@@ -35,6 +36,7 @@ from pubsub_cluster.language.expression import (
 from pubsub_cluster.language.geometry import coordinate_paths
 from pubsub_cluster.language.lint.areas import point_finding
 from pubsub_cluster.language.lint.mismatches import (
+    constants_of,
     date_finding,
     missing_finding,
     numeric_text_finding,
@@ -165,17 +167,25 @@ def _seen(predicate: Atom | Computed, values: Values, scope: str | None) -> dict
     """Return what a predicate reads. Computed ones also see nulls and containers, which are shown empty."""
     paths = paths_of(predicate)
     if isinstance(predicate, Atom):
-        return {str(path[0]): tuple(values.get(full_name(path, scope), ())) for path in paths}
+        marks = {MARK_OF[type(one)] for one in constants_of(predicate)}
+        return {str(path[0]): _compared(values.get(full_name(path, scope), ()), marks) for path in paths}
     tree, seen = tree_of(values), {}
     if pairs := coordinate_paths(predicate):
         paths = next((pair for pair in pairs if members_at(tree, pair[0], scope)), pairs[0])
     for path in paths:
         members = members_at(tree, path, scope)
-        found = list(flattened(members)) or members
+        found = [one[0] if isinstance(one, Cell) else one for one in flattened(members)] or members
         seen[format_path(path)] = tuple(
             type(each)() if isinstance(each, dict | list) else each for each in found
         )
     return seen
+
+
+def _compared(values: tuple[Value, ...], marks: set[str]) -> tuple[Value, ...]:
+    """Of a cell, show one reading: that of the constants' kind, if it has one."""
+    if not isinstance(values, Cell):
+        return tuple(values)
+    return (next((one for one in values if MARK_OF[type(one)] in marks), values[0]),)
 
 
 _NEVER = 1 << 40

@@ -11,7 +11,7 @@ import msgspec
 import numpy as np
 import pyarrow as pa
 
-from pubsub_cluster.alerts.attributes import values_of
+from pubsub_cluster.alerts.attributes import cell_keys, values_of
 from pubsub_cluster.alerts.columns import NO_KEY
 from pubsub_cluster.alerts.keys import Spelling, event_keys
 from pubsub_cluster.alerts.ordering import positions_in, repeats_hours
@@ -70,7 +70,9 @@ class EventRows:
         }
         columns |= {
             KEY_COLUMN: pa.array(
-                _texts([values_of(*batch, name) for name in names]), pa.string(), mask=~has_key
+                _texts([cell_keys(*batch, name) or values_of(*batch, name) for name in names]),
+                pa.string(),
+                mask=~has_key,
             ),
             BUCKET: pa.array(np.where(has_key, buckets_of(hashes), -1 - valid)),
             HASH: pa.array(hashes.view(np.int64)),

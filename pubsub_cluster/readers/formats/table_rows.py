@@ -37,7 +37,7 @@ def check_header(source: Source, dialect: CsvDialect) -> None:
         )
     if dialect.units_line:
         source.note(f"line {dialect.units_line} has units and was skipped.")
-    names = column_names(dialect.columns, options.lower_names)
+    names = source.columns = column_names(dialect.columns, options.lower_names)
     if repeats := [
         new for old, new in zip(dialect.columns, names, strict=True) if new.lower() != old.lower()
     ]:
