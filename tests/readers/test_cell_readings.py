@@ -151,4 +151,4 @@ def test_explain_shows_the_reading_that_a_rule_compares(tmp_path):
     (tmp_path / "e.csv").write_text("hour,ok\n09,yes\n")
     rule = "hour >= 9 AND hour = '09' AND ok = TRUE AND hour * 2 = 18"
     output = CliRunner().invoke(cli, ["explain", rule, "--event", str(tmp_path / "e.csv")]).output
-    assert output.count("hour is 9") == 2 and 'hour is "09"' in output and "[" not in output
+    assert output.count("hour is 9") == 2 and 'hour is "09"' in output and "ok is True" in output
