@@ -288,6 +288,22 @@ def test_cells_match_as_numbers_and_as_text_and_notify_with_one_value(http):
     assert post(http, "a,b\n" + "1,2\n" * 70_000, **table).status_code == 413
 
 
+@pytest.mark.parametrize(
+    ("body", "advice"),
+    [
+        (b"a,b\nK\xf6ln,1\n", "charset="),
+        (b"a,2023,2024\nx,1,2\n", "first line"),
+        (b'a,b\n1,"x"y"\n', "quote"),
+        (b"a,b\n$1,x\n2 EUR,y\n", "schema"),
+        (b"a;b\n1.250;x\n", "decimal="),
+        (b"a,b\n1,2\n1,2,3\n", "separator"),
+    ],
+)
+def test_remedies_for_a_table_name_no_option_of_the_commands(http, body, advice):
+    reply = post(http, body, **{"content-type": "text/csv"}).text
+    assert advice in reply and "--" not in reply
+
+
 def test_a_form_is_an_event_of_its_fields(http):
     http.post("/v1/subscriptions", json={"id": "form", "expr": 'to = "a b" AND n = "2"'})
     form = {"content-type": "application/x-www-form-urlencoded"}

@@ -15,6 +15,15 @@ from pubsub_cluster.readers.envelopes.table import Entry
 from pubsub_cluster.readers.messages import Decoded, too_many_events
 
 _MEDIA_TYPES = (b"text/csv", b"text/tab-separated-values")
+# The reader's remedies name options of the commands, which a request lacks. The first that fits applies.
+_REMEDIES = {
+    "--encoding": "Send UTF-8, or name the encoding in the content type, as in text/csv; charset=cp1252.",
+    "--decimal": "Name the decimal mark with the parameter decimal=, or decimal=.",
+    "--quotes": "Put a value that has a quote in quotes, and double the quote within it.",
+    "--separator": "Quote values that contain the separator, and give each column a name.",
+    "--header-line": "Send one table, whose first line has column names that are not numbers or dates.",
+    "--text": "Use one currency in the column, or declare it as a string or a float in the schema.",
+}
 
 
 def is_table(headers: Headers) -> bool:
@@ -39,6 +48,8 @@ def decode_table(
         check_limit("batch_size_bytes_max", size_bytes, limits.batch_size_bytes_max, what, remedy)
 
     def on_bad(bad: BadLine) -> None:
+        remedy = bad.error.remedy or ""
+        bad.error.remedy = next((new for old, new in _REMEDIES.items() if old in remedy), bad.error.remedy)
         if not bad.line or not isinstance(bad.error, EventError):
             raise bad.error
         bad.error.fields["line"] = bad.line
