@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator
 from typing import Any, NamedTuple
 
 OPEN = "a quote is never closed"
+_NESTED = re.compile(r"\([^()]*\)|\[[^\[\]]*\]|'[^'\n]*'")
 
 
 class Parsed(NamedTuple):
@@ -26,6 +27,7 @@ class Splitter(NamedTuple):
     width: int
     is_padded: bool
     quotes: str | None
+    rule_width: int = 0  # in a table of rules, the cells up to the expression, and at least two
 
     def reader(self, lines: Iterable[str], strict: bool = False) -> Any:
         """Return a `csv.reader`."""
@@ -61,6 +63,8 @@ class Splitter(NamedTuple):
         lines = list(filter(str.strip, text.split("\n")))
         if len(lines) < 2 or self.width < 2:
             return False
+        if self.rule_width and '""' not in text and any(map(self._has_rule, text.split('"')[1::2])):
+            return True
         if self.separator == "\t":
             encloses_tab = text.count("\t") >= self.width
             fitting = [encloses_tab and line.count("\t") >= self.width // 2 for line in lines]
@@ -68,8 +72,17 @@ class Splitter(NamedTuple):
             return False
         else:  # in an address or a sentence, a space follows the comma
             prose = "\n" if self.is_padded else f"{self.separator} "
-            fitting = [line.count(self.separator) - line.count(prose) == self.width - 1 for line in lines]
+            counts = [line.count(self.separator) - line.count(prose) for line in lines]
+            fitting = [count == self.width - 1 for count in counts]
+            if fitting[0] and fitting[-1] and all(counts):  # the rows between may be short
+                return True
         return sum(fitting) * 3 > len(lines) * 2
+
+    def _has_rule(self, cell: str) -> bool:
+        """Return whether a later line of a cell has enough separators, outside lists, texts and prose."""
+        find = re.compile(rf"{re.escape(self.separator)}(?! |$)").findall
+        lines = _NESTED.sub("x", cell).split("\n")[1:]
+        return any(len(find(line.strip())) >= self.rule_width - 1 for line in lines)
 
     def other_quotes(self, lines: list[str], rows: list[Parsed]) -> str | None:
         """Return the style that explains all faults of `rows`, if there is one."""

@@ -225,3 +225,38 @@ def test_json_after_a_key_needs_no_option(separator):
     read = Read(f'a/b{separator}{{"kg":25,"n":1}}\nc{separator}online\nd{separator}{{"kg":1}}\n')
     assert read.events == [{"kg": 25, "n": 1, "$key": "a/b"}, {"kg": 1, "$key": "d"}]
     assert "data:2: the line is not JSON" in read.errors
+
+
+@pytest.mark.parametrize("separator", "\t:|;-")
+@pytest.mark.parametrize(("written", "key"), [("k-1", "k-1"), ('{"id":1}', {"id": 1}), ('"k"', "k")])
+def test_keys_may_be_json_and_values_null(separator, written, key):
+    pairs = [('{"kg":25,"n":{"a":1}}', {"kg": 25, "n": {"a": 1}, "$key": key}), ("null", {"$key": key})]
+    for values, events in zip(*pairs, strict=True), zip(*pairs[::-1], strict=True):
+        text = "".join(f"{written}{separator}{value}\n" for value in values)
+        for read in Read(text), Read(text, format="keyed"):
+            assert (read.events, read.errors) == (list(events), "")
+
+
+def test_keyed_lines_are_told_from_tables_and_concatenated_json():
+    read = Read('home/status online\nhome/a {"kg":1,"n":2}\n')
+    assert read.events == [{"kg": 1, "n": 2, "$key": "home/a"}] and "data:1" in read.errors
+    assert Read('k,{"kg":1,"n":2}\n').events == [{"kg": 1, "n": 2, "$key": "k"}]
+    assert Read('Struct{id=1}\t{"kg":1}\n').events == [{"kg": 1, "$key": "Struct{id=1}"}]
+    assert Read('id\tbody\n1\t{"kg":1}\n').events == [{"id": 1, "body": '{"kg":1}'}]
+    assert Read('{"a":1} {"a":2}\n').events == [{"a": 1}, {"a": 2}]
+
+
+@pytest.mark.parametrize(
+    ("payload", "events"),
+    [
+        ('[{"kg":1},{"kg":2}]', [{"kg": 1}, {"kg": 2}]),
+        ("[INFO] up", [{"payload": "[INFO] up"}]),
+        (None, [{}]),
+        ('{"kg":', []),
+    ],
+)
+def test_every_record_of_kcat_is_opened(payload, events):
+    rest = {"topic": "t", "partition": 0, "offset": 7, "tstype": "create"}
+    read = Read(encoded(rest | {"payload": payload}), envelope="auto")
+    assert read.events == [each | {"$kafka": rest} for each in events]
+    assert ("not JSON" in read.errors) == (not events)

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import io
+import random
 from typing import Any
 
 import pytest
 
 from pubsub_cluster import read_subscriptions
 from pubsub_cluster.base.errors import EventError
-from pubsub_cluster.readers import source, streams
+from pubsub_cluster.readers import Reader, ReadOptions, source, streams
 from pubsub_cluster.readers.formats import csv_rows
 from tests.readers.reading import Read
 
@@ -162,3 +163,45 @@ def test_a_total_adds_up_all_stretches(form: str, monkeypatch: pytest.MonkeyPatc
     monkeypatch.setattr(streams, "CHUNK_SIZE_BYTES", 64)
     read = Read("name,price\n" + f"a,{form.format(1.5)}\n" * 100 + f"Total,{form.format(150)}\n")
     assert len(read.events) == 100 and "line 102" in read.notes
+
+
+@pytest.mark.parametrize(
+    "rows",
+    [
+        'a,p > 1,"see\nb,p > 2\nc,p > 3,28"',
+        'a,p > 1,"see\nb,p > 2\nc,p > 3\nd,p > 4\ne,28"',
+        'a,"road bike\nb,monitor 27"',
+    ],
+)
+def test_stray_quotes_around_short_rules_are_refused(rows: str) -> None:
+    with pytest.raises(EventError, match="look like rows"):
+        rules(f"id,expr,note\n{rows}\n")
+
+
+@pytest.mark.parametrize("expr", ["p IN (\n1,2,\n3)", "p = 1 AND\nq = 'a,b'"])
+def test_a_rule_and_its_note_may_have_several_lines(expr: str) -> None:
+    assert rules(f'id,expr,note,team\na,"{expr}","Hello,\nsee this, please",x\n') == [expr]
+
+
+@pytest.mark.usefixtures("parser")
+def test_stray_quotes_around_short_events_are_refused() -> None:
+    assert "look like rows" in Read('id,n,note\n1,5,"see\n2,6\n3,7,28"\n', "e.csv").errors
+
+
+def test_only_a_label_that_adds_up_needs_the_row_reader(monkeypatch: pytest.MonkeyPatch) -> None:
+    draw, kinds = random.Random(0), set()
+    names, amounts = ["a", "b", "c", "Total Recall", "Total", "Subtotal"], ["", "10", "20", "30"]
+    for _ in range(150):
+        rows = [[draw.choice(names), *draw.choices(amounts, k=2)] for _ in range(6)]
+        text = "name,code,price\n" + "".join(",".join(row) + "\n" for row in [["a", "10", "10"], *rows])
+        options: dict[str, Any] = {"format": "csv", "text_columns": draw.choice([(), ("code",)])}
+        monkeypatch.setattr(csv_rows, "ARROW_SIZE_BYTES_MIN", 1 << 30)
+        expected = Read(text, **options)
+        monkeypatch.setattr(csv_rows, "ARROW_SIZE_BYTES_MIN", 0)
+        read = Read(text, **options)
+        assert (read.events, read.notes) == (expected.events, expected.notes)
+        reader = Reader(io.BytesIO(text.encode()), ReadOptions(**options), on_note=lambda _: None)
+        (block,) = reader.blocks(tables=True)
+        assert (block.table is not None) == (len(read.events) == 7)
+        kinds.add(block.table is None)
+    assert len(kinds) == 2

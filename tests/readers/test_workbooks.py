@@ -198,3 +198,23 @@ def test_midnight_in_a_rule_is_that_date() -> None:
     assert item["valid_until"] == 4_102_444_800_000_000
     with pytest.raises(WindowError, match="write text like 2100-01-01T09:30:00Z"):
         list(read_subscriptions(rules(datetime(2100, 1, 1, 9, 30))))
+
+
+def merged(rows: list[list[Any]], *ranges: str) -> bytes:
+    book, file = Workbook(), io.BytesIO()
+    sheet = book.create_sheet("Data")
+    for row in rows:
+        sheet.append(row)
+    for each in ranges:
+        sheet.merge_cells(each)
+    book.save(file)
+    return file.getvalue()
+
+
+def test_a_merged_cell_holds_for_each_of_its_rows() -> None:
+    rows: list[list[Any]] = [["id", "expr", "enabled"], ["a", "p > 1", False], ["b", "p > 2"], ["c", "p > 3"]]
+    items = read_subscriptions(io.BytesIO(merged(rows, "C2:C3")))
+    assert [item.get("enabled", True) for item in items] == [False, False, True]
+    rows = [["item", "fee"], ["a", 20], ["b"], ["c", 30], [], ["Total", 50]]
+    read = Read(merged(rows, "B2:B3", "A4:A5", "B4:B5"))
+    assert [(event["item"], event["fee"]) for event in read.events] == [("a", 20), ("b", 20), ("c", 30)]

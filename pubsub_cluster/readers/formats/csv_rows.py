@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.readers.blocks import Block
-from pubsub_cluster.readers.columns import TABLE_COLUMNS_MAX, table_rows_max
+from pubsub_cluster.readers.columns import TABLE_COLUMNS_MAX, column_key, table_rows_max
 from pubsub_cluster.readers.csv_dialect import SAMPLE_SIZE_BYTES, CsvDialect, detect_dialect
 from pubsub_cluster.readers.csv_quotes import OPEN, Parsed, Splitter
 from pubsub_cluster.readers.encodings import invalid_line
@@ -127,6 +127,9 @@ class CsvParser:
         self._splitter = Splitter(
             dialect.separator, len(dialect.columns), dialect.is_padded, source.options.quotes
         )
+        if source.holds_rules:
+            own = (i for i, name in enumerate(dialect.columns, 1) if column_key(name) == "expr")
+            self._splitter = self._splitter._replace(rule_width=max(next(own, 0), 2))
         self._ruled_out: set[str] = set()  # styles in which the text so far would have had other cells
         self._line = 1
         self._open_row = b""  # lines from `_line` on, whose closing quote has not come yet
@@ -198,7 +201,7 @@ class CsvParser:
         found = read_table(whole, self._line, self._dialect, table.cells)
         if found is None or self._joins_rows(whole, found.numbers, found.next_line):
             return None
-        if not table.totals.takes(found.table):
+        if not table.totals.takes(found.table, found.numbers):
             return None
         self._line, self._open_row = found.next_line, found.rest
         self._rule_out(whole[: len(whole) - len(found.rest)])

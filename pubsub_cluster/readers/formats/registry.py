@@ -52,9 +52,9 @@ _formats = {
     "arrow": Format("arrow", columnar.is_arrow, columnar.read_arrow, is_binary=True),
     "form": Format("form", is_payload_form, _read_forms),
     **{fields[0]: Format(*fields) for fields in LOG_FORMATS},  # before JSON, which a message may contain
+    "keyed": Format("keyed", dumps.has_json_key, lambda source: source.parsed_lines(dumps.keyed_event)),
     "json": JSON,
     "ndjson": NDJSON,
-    "keyed": Format("keyed", lambda _: False, lambda source: source.parsed_lines(dumps.keyed_event)),
 }
 _UNSUPPORTED_BINARY = {
     rb"\xd0\xcf\x11\xe0": "an Excel 97 workbook or another Office file",
@@ -134,6 +134,8 @@ def event_text_format(source: Source) -> Format:
         return CSV
     if options.plain_text and source.suffix not in (".json", ".ndjson", ".jsonl"):
         return _formats["text"]
+    if dumps.has_keyed_lines(source.head):
+        return _formats["keyed"]
     # The lines that follow may still be good.
     if source.is_live or source.name == STDIN_NAME or source.suffix in (".ndjson", ".jsonl"):
         return NDJSON

@@ -5,12 +5,12 @@ from __future__ import annotations
 import math
 import re
 from collections import Counter, deque
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from itertools import islice, pairwise, zip_longest
 from typing import Any, TypeAlias
 
-from pubsub_cluster.readers.formats.csv_cells import Column
+from pubsub_cluster.readers.formats.csv_cells import Column, NumberCell
 from pubsub_cluster.readers.numerals import marks_of, parse_number, split_amount
 from pubsub_cluster.readers.source import Source
 
@@ -46,42 +46,63 @@ class Totals:
         labels = set(filter(_find_label, firsts))
         places = [i for i, (_, cells) in enumerate(rows) if labels and labels & {*cells[:_LABEL_COLUMNS]}]
         groups = [self._summed(rows[a + 1 : b]) for a, b in pairwise([-1, *places, len(rows)])]
+        dropped = set(self._total_lines([rows[i] for i in places], groups))
+        return [row for row in rows if row[0] not in dropped] if dropped else rows
+
+    def takes(self, table: Any, lines: Sequence[int]) -> bool:
+        """Add the rows of an Arrow table, unless one of them is a total."""
+        if not self._is_active:
+            return True
+        arrays = {idx: table[column.name] for idx, column in self._columns.items()}
+        before = self._sums
+        if places := sorted({i for idx in arrays if idx < _LABEL_COLUMNS for i in _labelled(arrays[idx])}):
+            cells = {idx: list(map(_cell, array.take(places).to_pylist())) for idx, array in arrays.items()}
+            rows = [
+                (lines[i], [cells[idx][at] if idx in cells else "" for idx in range(self._width)])
+                for at, i in enumerate(places)
+            ]
+            # Only the columns in which these rows have numbers can decide.
+            used = {idx: arrays[idx] for idx in arrays if any(self._amount(one, idx) for one in cells[idx])}
+            groups = [self._summed_arrays(used, a + 1, b) for a, b in pairwise([-1, *places, len(table)])]
+            if any(self._total_lines(rows, groups)):
+                self._sums = before
+                return False
+        self._sums = _plus(before, self._summed_arrays(arrays, 0, len(table)))
+        return True
+
+    def _total_lines(self, labelled: NumberedRows, groups: list[_Sums]) -> Iterator[int]:
+        """Add labelled rows and the groups around them, and yield the lines of totals instead."""
         below = [sum(each) for each in zip(*groups, strict=True)]
-        dropped = set()
-        for i, (before, after) in zip(places, pairwise(groups), strict=True):
-            line, cells = rows[i]
+        for (line, cells), (before, after) in zip(labelled, pairwise(groups), strict=True):
             self._sums, below = _plus(self._sums, before), _plus(below, before, -1)
-            label_idx = next(at for at, cell in enumerate(cells) if cell in labels)
+            label_idx = next(at for at, cell in enumerate(cells) if _find_label(cell))
             above = [_plus(self._sums, start, -1) for start in (self._zero, *self._starts)]
             if self._adds_up(cells, label_idx, [*above, after, below]):
-                dropped.add(i)
+                yield line  # before the row is recorded, because `takes` stops here
                 self._starts.append(self._sums)
-                self._source.note(f"rows of totals were skipped, the first on line {line}.", "totals")
+                text = f"rows of totals were skipped, the first on line {line}. --text '*' keeps them."
+                self._source.note(text, "totals")
                 continue
-            self._sums = _plus(self._sums, self._summed([rows[i]]))
+            self._sums = _plus(self._sums, self._summed([(line, cells)]))
             if _is_bare_label(label := cells[label_idx]):
                 text = f"line {line} has {label!r} but is not the sum of other rows, so it is an event."
                 self._source.note(text, "no totals")
         self._sums = _plus(self._sums, groups[-1])
-        return [row for i, row in enumerate(rows) if i not in dropped] if dropped else rows
 
-    def takes(self, table: Any) -> bool:
-        """Add the rows of an Arrow table, unless one of them has a label."""
+    def _summed_arrays(self, arrays: dict[int, Any], start: int, stop: int) -> _Sums:
         import pyarrow as pa
         import pyarrow.compute as pc
 
-        sums = [*self._zero[:-1], len(table)]
-        for idx, column in self._columns.items() if self._is_active else ():
-            array = table[column.name]
+        sums = [*self._zero[:-1], stop - start]
+        for idx, whole in arrays.items():
+            array = whole[start:stop]
             if pa.types.is_integer(array.type) or pa.types.is_floating(array.type):
                 sums[idx] = pc.sum(array).as_py() or 0
             elif pa.types.is_string(array.type):
-                if idx < _LABEL_COLUMNS and any(map(_has_label, array.chunks)):
-                    return False
-                if self._has_amounts(array[:_SAMPLE_CELLS].drop_null().to_pylist(), idx):
-                    sums[idx] = self._sum(array.drop_null().to_pylist(), idx)
-        self._sums = _plus(self._sums, sums)
-        return True
+                array = array.drop_null()
+                if self._has_amounts(array[:_SAMPLE_CELLS].to_pylist(), idx):
+                    sums[idx] = self._sum(array.to_pylist(), idx)
+        return sums
 
     def _adds_up(self, cells: list[str], label_idx: int, candidates: list[_Sums]) -> bool:
         own = {i: self._amount(cells[i], i) for i in range(label_idx + 1, min(len(cells), self._width))}
@@ -126,14 +147,28 @@ class Totals:
         return parse_number(numeral, marks if len(marks) == 1 else self._columns[idx].decimal or ".", unit)
 
 
-def _has_label(array: Any) -> bool:
+def _labelled(column: Any) -> list[int]:
+    """Return the positions of the labels in a column of an Arrow table."""
     import pyarrow as pa
     import pyarrow.compute as pc
 
     # One search through all the text takes a fraction of the time of one for each cell.
-    text = pa.scalar(bytes(array.buffers()[2] or b""))
-    has_word = pc.match_substring_regex(text.cast(pa.string(), safe=False), f"(?i){_WORD}").as_py()
-    return bool(has_word and pc.any(pc.match_substring_regex(array, _LABEL)).as_py())
+    chunks = column.chunks if pa.types.is_string(column.type) else ()
+    text = pa.scalar(b"".join(chunk.buffers()[2] or b"" for chunk in chunks))
+    if not pc.match_substring_regex(text.cast(pa.string(), safe=False), f"(?i){_WORD}").as_py():
+        return []
+    found = pc.indices_nonzero(pc.match_substring_regex(column, _LABEL)).to_pylist()
+    return [
+        i for i in found if _find_label(column[i].as_py())
+    ]  # for pyarrow, an accented letter is no letter
+
+
+def _cell(value: Any) -> str:
+    if type(value) not in (int, float):
+        return value if isinstance(value, str) else ""
+    cell = NumberCell(value)
+    cell.number = value
+    return cell
 
 
 def _plus(first: _Sums, second: _Sums, sign: int = 1) -> _Sums:

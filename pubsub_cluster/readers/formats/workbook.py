@@ -93,6 +93,7 @@ class Sheet:
         self._source, self._book = source, book
         self._columns: list[int] = []  # the sheet's number of each column of the dialect
         self._stray: tuple[int, int] | None = None  # the row and column of a cell under no name
+        self._merged: dict[int, tuple[int, str]] = {}  # by column, the last row and text of a merged cell
         self._has_gap = False  # an error in such a column was reported
         self._has_results = False  # a formula with a result other than 0 was seen
 
@@ -131,7 +132,13 @@ class Sheet:
         table, width = TableRows(self._source, dialect), len(dialect.columns)
         columns = set(self._columns)
         rows: NumberedRows = []
+        whole: dict[int, list[str]] = {}
         size_bytes = 0
+
+        def flush() -> Iterator[Block]:
+            kept = table.totals.without_totals(rows)  # in a total, a merged cell counts once
+            return self._source.blocks(table.cells.events([(line, whole[line]) for line, _ in kept]))
+
         for line, filled in self._rows(is_sample=False):
             if line < dialect.data_line:
                 continue
@@ -139,16 +146,19 @@ class Sheet:
                 self._stray = line, min(filled.keys() - columns)
             if columns.isdisjoint(filled):
                 continue
-            cells = [filled.get(at, "") for at in self._columns]
+            own = cells = [filled.get(at, "") for at in self._columns]
+            if self._merged:
+                cells = [filled.get(at) or self._merged.get(at, (0, ""))[1] for at in self._columns]
             if not self._is_computed(cells, line, dialect):
                 continue
             if table.fits(cells, line):
-                rows.append((line, cells))
+                rows.append((line, own))
+                whole[line] = cells
                 size_bytes += width + sum(map(len, cells))
             if len(rows) >= 2 * SAMPLE_CELLS or size_bytes > LINE_SIZE_BYTES_MAX:
-                yield from table.blocks(rows)
-                rows, size_bytes = [], 0
-        yield from table.blocks(rows)
+                yield from flush()
+                rows, whole, size_bytes = [], {}, 0
+        yield from flush()
         if self._stray:
             self._source.note(
                 f"cells like {_reference(*self._stray)} are in a column without a name, and were ignored. "
@@ -184,6 +194,7 @@ class Sheet:
         width = None if is_sample else self._columns[-1] + MARGIN_COLUMNS
         values, *others = (sheet.iter_rows(max_col=width) for sheet in self._sheets)
         size_bytes, empty_row = 0, None
+        last_rows = {} if is_sample else self._last_merged_rows()
         for line, (row, formulas) in enumerate(
             zip(values, others[0] if others else repeat(()), strict=False), 1
         ):
@@ -208,6 +219,12 @@ class Sheet:
                 if text.strip():
                     cells[cell.column] = text
             row_bytes = len(row) + sum(map(len, cells.values()))
+            if last_rows:
+                self._merged = {at: held for at, held in self._merged.items() if held[0] >= line}
+                row_bytes += sum(len(text) for _, text in self._merged.values())
+                self._merged |= {
+                    at: (last_rows[line, at], cells[at]) for at in cells if (line, at) in last_rows
+                }
             if row_bytes > LINE_SIZE_BYTES_MAX:
                 raise too_long(f"row on line {line}", "Nothing after it was read.")
             if (size_bytes := size_bytes + row_bytes) > UNPACKED_SIZE_BYTES_MAX:  # cells share their strings
@@ -216,6 +233,15 @@ class Sheet:
                 )
             if cells:
                 yield line, cells
+
+    def _last_merged_rows(self) -> dict[tuple[int, int], int]:
+        """Return the last row of each merged cell below the header, by its first row and column."""
+        from openpyxl.worksheet.cell_range import CellRange
+
+        # In read-only mode, openpyxl has neither the merged cells nor a public name of the sheet's part.
+        ranges = map(CellRange, self._book.merged[self._sheets[0]._worksheet_path])
+        first = self.dialect.data_line if self.dialect else 0
+        return {(one.min_row, one.min_col): one.max_row for one in ranges if one.min_row >= first}
 
     def _note_error(self, value: str, cell: Any, line: int) -> None:
         text = f"errors like {value} in cell {cell.coordinate} were read as missing values"

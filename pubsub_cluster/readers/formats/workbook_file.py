@@ -40,6 +40,7 @@ class Book(NamedTuple):
     values: Any
     formulas: Any
     asks_for_calculation: bool
+    merged: dict[str, list[str]]  # ranges such as C2:C3, by the name of the sheet's part
 
 
 @contextlib.contextmanager
@@ -56,7 +57,7 @@ def open_workbook(file: IO[bytes]) -> Iterator[Book]:
             if len(values.worksheets) < max(check.sheet_count, 1):
                 raise ValueError("a sheet is missing")
             formulas = load_workbook(copy, read_only=True, keep_links=False) if check.lacks_results else None
-        yield Book(values, formulas, check.asks_for_calculation)
+        yield Book(values, formulas, check.asks_for_calculation, check.merged)
 
 
 @contextlib.contextmanager
@@ -79,6 +80,7 @@ class _Check:
     def __init__(self) -> None:
         self.sheet_count = self._held_bytes = 0
         self.lacks_results = False
+        self.merged: dict[str, list[str]] = {}
         self.asks_for_calculation = False  # openpyxl reports True also if the file does not say so
         self._awaits_result = self._is_text = False
 
@@ -88,10 +90,11 @@ class _Check:
             condition = "the workbook unpacks to too many bytes"
             raise EventError(condition, seen=size_bytes, limit=UNPACKED_SIZE_BYTES_MAX, remedy=SPLIT_REMEDY)
         for entry in sorted(parts, key=lambda each: "sheets/" in each.filename):  # calcPr before formulas
+            name = entry.filename.replace("\\", "/")
+            self._merged = self.merged[name] = []
             with open_member(archive, entry) as part:
                 pieces = self._pieces(part)
                 if first := next(pieces, b""):
-                    name = entry.filename.replace("\\", "/")
                     is_styles = self._root.endswith("styleSheet")  # openpyxl looks for them in one place
                     with checked.open("xl/styles.xml" if is_styles else name, "w") as target:
                         target.write(first)
@@ -159,6 +162,8 @@ class _Check:
             self._line, self._column = line, ""
         elif tag.endswith(" Relationship"):
             self.sheet_count += given.get("Type", "").endswith("/worksheet")
+        elif tag == f"{_MAIN}mergeCell" and ":" in given.get("ref", ""):
+            self._merged.append(given["ref"])
         elif tag.endswith(" calcPr"):
             self.asks_for_calculation = given.get("fullCalcOnLoad") in ("1", "true")
         elif tag == "http://purl.oclc.org/ooxml/spreadsheetml/main workbook":
