@@ -1,0 +1,65 @@
+"""Sets of forms agree with the naive matcher, over the whole language."""
+
+import random
+
+import pytest
+from hypothesis import HealthCheck, given, settings
+
+from pubsub_cluster.language.compiler.normalise import normalise
+from pubsub_cluster.language.events import flatten_event
+from pubsub_cluster.language.form_set import FormSet, members
+from pubsub_cluster.language.reference.naive import compile_expression
+from pubsub_cluster.language.schema import EMPTY_SCHEMA
+from pubsub_cluster.language.syntax.json_form import expression_from_any
+from tests.support import computed, full_searches, mixed_catalogue, searches, strategies, times
+from tests.support.scale import scaled
+
+
+def check(expressions, documents, schema=EMPTY_SCHEMA):
+    """Compare all events at once, and the first ones alone. Return the number of matches."""
+    forms, events = FormSet(), [flatten_event(one, schema) for one in documents]
+    expected = {}
+    for key, expression in enumerate(expressions):
+        forms.add(key, normalise(expression, schema))
+        test = compile_expression(expression, schema)
+        expected[key] = [at for at, event in enumerate(events) if test(event)]
+    found = forms.matches(events)
+    for key, holders in expected.items():
+        assert list(members(found.get(key, 0))) == holders, expressions[key]
+    for at, event in enumerate(events[:5]):
+        assert sorted(forms.matches([event])) == [key for key, holders in expected.items() if at in holders]
+    return sum(map(len, expected.values()))
+
+
+def full_search(draw):
+    how = draw.choice([{}, {"stemmed": "english"}, {"match_case": True}])
+    search = {"text": full_searches.random_query(draw)[0], "fields": full_searches.FIELDS}
+    return {"dialect": "search", "filter": search | how}
+
+
+@pytest.mark.parametrize(
+    ("rule", "event"),
+    [
+        (searches.random_rule, searches.random_offer),
+        (full_search, full_searches.random_article),
+        (computed.expression, computed.event),
+        (times.rule, lambda draw: times.event(draw, is_flat=False)),
+    ],
+    ids=["words", "searches", "structure", "times"],
+)
+def test_seeded_rules_match_as_in_the_naive_matcher(rule, event):
+    draw = random.Random(68)
+    rules = [expression_from_any(rule(draw)) for _ in range(scaled(150))]
+    assert check(rules, [event(draw) for _ in range(40)]) > 100
+
+
+def test_patterns_lists_and_pairs_match_as_in_the_naive_matcher():
+    draw = random.Random(68)
+    rules = list(map(expression_from_any, mixed_catalogue.mixed_rules(draw).values()))
+    assert check(rules, mixed_catalogue.mixed_events(draw, 30)) > 100
+
+
+@settings(max_examples=scaled(60), deadline=None, suppress_health_check=list(HealthCheck))
+@given(case=strategies.cases())
+def test_every_domain_matches_as_in_the_naive_matcher(case):
+    check(case.expressions, case.events, case.schema)
