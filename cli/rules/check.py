@@ -153,7 +153,7 @@ def check(
         or reader.bad_count
         or (events and previews[0].refused_count)
         or (events and any(one.code == "date_format" for each in judged for one in each.warnings))
-        or (no_fields and not any(each.match_count for each in previews))
+        or (no_fields and judged and not any(each.match_count for each in previews))
         or (strict and any(one.code not in ADVICE_CODES for each in judged for one in each.warnings))
     ):
         raise SystemExit(EXIT_ERROR)

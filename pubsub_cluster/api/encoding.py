@@ -118,7 +118,7 @@ def bounded_payload(batch: Batch, size_bytes_max: int, events_max: int) -> Paylo
 
     Splitting or encoding a batch takes many times its size. The caller still has to check the result.
     """
-    if isinstance(batch, (list, tuple)):
+    if type(batch) in (list, tuple):  # a named tuple is a payload or one event
         check_event_count(len(batch), events_max)
     if not isinstance(batch, (bytes, str, bytearray, memoryview)):
         return payload_of(batch)
