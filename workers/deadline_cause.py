@@ -26,7 +26,7 @@ from pubsub_cluster.workers.checks import deferred
 from pubsub_cluster.workers.checks.checker import owner_of
 from pubsub_cluster.workers.matching.costs import CostScan
 from pubsub_cluster.workers.reached import first_reached
-from pubsub_cluster.workers.strings import accents, comparisons
+from pubsub_cluster.workers.strings import accents, comparisons, hits
 from pubsub_cluster.workers.strings.words import search
 from pubsub_cluster.workers.tasks import TaskMatcher
 from pubsub_cluster.workers.upkeep import ForkObserver, observer
@@ -39,7 +39,7 @@ RANKING_INTERVAL_S_PER_ROW = 4e-6
 DOMINANT_SHARE = 0.5
 _NO_ROW = -1
 _COMPARE = PredicateKind.COMPARE
-_KINDS_OF_TEST = {CHECK_STEP, deferred.STEP_NAME, comparisons.STEP_NAME, accents.STEP_NAME, search.STEP_NAME}
+_KINDS_OF_TEST = {CHECK_STEP, *(one.STEP_NAME for one in (deferred, comparisons, accents, hits, search))}
 """Names of steps that show nothing of any subscription."""
 _NUMBERS = struct.Struct("<dq")
 log = logging.getLogger("pubsub_cluster.worker")

@@ -23,7 +23,7 @@ from pubsub_cluster.protocol.batch.decode import decode_payload
 from pubsub_cluster.protocol.batch.decode_rows import decode_event
 from pubsub_cluster.protocol.batch.event_types import checked_batch
 from pubsub_cluster.protocol.batch.payload import Buffer
-from pubsub_cluster.protocol.batch.raw_batch import RawBatch, TextEntries, event_values
+from pubsub_cluster.protocol.batch.raw_batch import RawBatch, TextEntries, event_values, raw_part
 from pubsub_cluster.protocol.batch.row_times import with_times
 from pubsub_cluster.protocol.batch.tenants import raw_with_tenants
 from pubsub_cluster.workers.events.dense import ColumnReader, DenseColumns
@@ -177,6 +177,14 @@ class EventBatch:
         data, offsets, batch_format = self.documents
         event = decode_event(memoryview(data)[offsets[event_idx] : offsets[event_idx + 1]], batch_format)
         return flatten_event(event, self.names.schema, self.names.limits)
+
+    def part(self, first: int, stop: int) -> EventBatch:
+        """Return consecutive events as a batch of their own."""
+        part = EventBatch.of_raw(raw_part(self.raw, first, stop), self.names)
+        if self.tenants is not None:  # `raw` has their attribute already
+            part.tenants = self.tenants[first:stop]
+            part.tenant_set = frozenset(part.tenants.tolist())
+        return part
 
     def set_tenants(self, keys: I8) -> None:
         """Give each event its tenant's key as an attribute, and keep the keys as `tenants`."""

@@ -10,12 +10,14 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from typing import Any, NamedTuple
 from weakref import WeakKeyDictionary
 
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8, U1
+from pubsub_cluster.base.deadline import check_deadline, check_matches
 from pubsub_cluster.base.errors import ClusterError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
@@ -42,6 +44,7 @@ from pubsub_cluster.workers.matching.layout_index import LayoutIndex, Observatio
 from pubsub_cluster.workers.matching.single_event import SingleEventMatcher, delta_share
 from pubsub_cluster.workers.matching.warm_up import one_event, warm_up_encoder
 from pubsub_cluster.workers.spent import Spent
+from pubsub_cluster.workers.strings.hits import STEP_NAME, TooManyHits
 from pubsub_cluster.workers.strings.words.search import warm_up_words
 
 EMPTY_GENERATION = 0
@@ -232,11 +235,14 @@ class MatchEngine:
         return self._scanner(counts, catalogue).names
 
     def encode(self, batch: EventBatch, generation: int) -> EncodedBatch | None:
-        """Encode a batch ahead of `match_batch` and return its labels; None if the layout is empty."""
-        base = self._generations[generation].base
-        if not len(base.row_catalogue):
-            return None
-        encoded = batch.layout_labels = base.encode(batch)
+        """Encode a batch ahead of `match_batch` and return its labels.
+
+        Returns None if the layout is empty, or if the batch has to be matched in parts.
+        """
+        base, encoded = self._generations[generation].base, None
+        if len(base.row_catalogue):
+            with suppress(TooManyHits):
+                encoded = batch.layout_labels = base.encode(batch)
         return encoded
 
     def _scanner(self, counts: CatalogueCounts | None, catalogue: CatalogueReader) -> Scanner:
@@ -306,7 +312,11 @@ class MatchEngine:
             raise ClusterError(
                 "no layout of this generation is attached", seen=generation, limit=sorted(self._generations)
             )
-        found = self._candidates(batch, known, counts, (shard_idx, shard_count), version)
+        how = known, counts, (shard_idx, shard_count), version
+        try:
+            found = self._candidates(batch, *how)
+        except TooManyHits:
+            found = self._candidates_in_parts(batch, lambda part: self._candidates(part, *how))
         if keep is not None:
             found = keep(found)
         known.confirmer.meter.event_count += batch.event_count
@@ -348,6 +358,28 @@ class MatchEngine:
             raise too_many_matches(total, limit)
         return self._merge(found, base.row_catalogue, pairs, delta_us)
 
+    def _candidates_in_parts(
+        self, batch: EventBatch, candidates_of: Callable[[EventBatch], MatchResult]
+    ) -> MatchResult:
+        """Match as many events at a time as their hits allow."""
+        offsets, rows, delta_us = np.zeros(batch.event_count + 1, np.int64), [], 0
+        first, step = 0, batch.event_count // 2
+        while first < batch.event_count:
+            check_deadline(STEP_NAME)
+            check_matches(int(offsets[first]))
+            stop = min(first + step, batch.event_count)
+            try:
+                found = candidates_of(batch.part(first, stop))
+            except TooManyHits:
+                step = (stop - first) // 2
+                continue
+            offsets[first : stop + 1] = offsets[first] + found.event_offsets
+            if (total := int(offsets[stop])) > self._limits.matches_per_batch_max:
+                raise too_many_matches(total, self._limits.matches_per_batch_max)
+            rows.append(found.rows)
+            first, delta_us = stop, delta_us + found.delta_us
+        return MatchResult(offsets, np.concatenate(rows), delta_us)
+
     def single_event_matcher(self, generation: int, shard: tuple[int, int] = (0, 1)) -> SingleEventMatcher:
         """Return the quickest matcher of single events for an attached layout; `shard` is (index, count)."""
         known = self._generations[generation]
@@ -360,7 +392,12 @@ class MatchEngine:
     def observe(self, batch: EventBatch, generation: int, event_count: int) -> Observation:
         """Count the layout's work for the first `event_count` events of a batch."""
         base = self._generations[generation].base
-        return base.observe(base.encode(batch), event_count)
+        try:
+            return base.observe(base.encode(batch), event_count)
+        except TooManyHits:
+            return self.observe(
+                batch.part(0, min(event_count, batch.event_count // 2)), generation, event_count
+            )
 
     def costs(self, generation: int, counts: CatalogueCounts, version: int) -> MeasuredCosts:
         """Return what the patterns, comparisons and checks of a generation's live rows have cost so far."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Container
+from collections.abc import Container, Iterator
 from typing import Any
 
 import numpy as np
@@ -16,6 +16,7 @@ from pubsub_cluster.workers.kernels._jit import FixedSignature
 from pubsub_cluster.workers.kernels.parsing.names import Trie
 from pubsub_cluster.workers.kernels.strings.bits import NO_GROUP, TextRows, select_texts
 from pubsub_cluster.workers.spent import Spent
+from pubsub_cluster.workers.strings import hits
 from pubsub_cluster.workers.strings.sources import Selection
 
 NO_BITS: tuple[I4, I4] = frozen(np.zeros(0, np.int32)), frozen(np.zeros(0, np.int32))
@@ -59,6 +60,7 @@ class Search(ABC):
         self._buffers = _RowBuffers(ROWS_KEPT)
         self._trie: Trie | None = None
         self._group_by_number: I4 = np.zeros(0, np.int32)
+        self._is_one_text = False  # its hits are bounded by the predicates
 
     @property
     def wanted_names(self) -> Container[str] | None:
@@ -80,9 +82,13 @@ class Search(ABC):
     def find(self, rows: TextRows, selection: Selection | None = None) -> tuple[I4, I4]:
         """Return read-only (event int32[], bit int32[]) for every bit that a selected text sets.
 
-        Repeats are possible, and negative bits, which mean nothing.
+        Repeats are possible, and negative bits, which mean nothing. May raise `TooManyHits` if
+        the texts are of several events.
         """
-        event, bit = self.search(rows, selection, None)
+        try:
+            event, bit = self.search(rows, selection, None)
+        except hits.TooManyHits:
+            return self._find_in_parts(rows, selection)
         return frozen(event.copy()), frozen(bit.copy())
 
     def find_flat(self, batch: EventBatch, flat: FlatBatch, selection: Selection | None) -> tuple[I4, I4]:
@@ -97,7 +103,31 @@ class Search(ABC):
         if count > ROWS_KEPT:
             buffers = _RowBuffers(count)
             _select_texts.call(flat[1:8], group_of, wants_all, buffers.columns)
-        return self.search(buffers.rows(count, flat.data), selection, batch) if count else NO_BITS
+        try:
+            return self.search(buffers.rows(count, flat.data), selection, batch) if count else NO_BITS
+        except hits.TooManyHits:
+            return self._find_in_parts(buffers.rows(count, flat.data), selection)
+
+    def _find_in_parts(self, rows: TextRows, selection: Selection | None) -> tuple[I4, I4]:
+        if rows.event[0] != rows.event[-1]:
+            raise hits.TooManyHits
+        return hits.joined(hits.gathered(self._parts(rows, selection), 1))
+
+    def _parts(self, rows: TextRows, selection: Selection | None) -> Iterator[tuple[I4, I4]]:
+        """Yield the hits of as many texts at a time as fit."""
+        first, step = 0, len(rows.event) // 2 or 1
+        while first < len(rows.event):
+            part = TextRows._make((*(column[first : first + step] for column in rows[:4]), rows.data))
+            self._is_one_text = step == 1
+            try:
+                event, bit = self.search(part, selection, None)
+            except hits.TooManyHits:
+                step //= 2
+                continue
+            finally:
+                self._is_one_text = False
+            yield frozen(event.copy()), frozen(bit.copy())
+            first += step
 
     def _any_group_for(self, selection: Selection | None) -> int:
         return self._any_group if selection is None or selection.needs_any_attribute else NO_GROUP
@@ -105,6 +135,12 @@ class Search(ABC):
     def _use_out(self, event: I4, bit: I4) -> None:
         self._out, self._found = (event, bit), (frozen(event), frozen(bit))
 
-    def _grow_out(self, more: int) -> None:
+    def _check_hits(self, count: int) -> None:
+        if count > hits.HITS_MAX and not self._is_one_text:
+            raise hits.TooManyHits
+
+    def _grow_out(self, count: int, more: int) -> None:
+        """Enlarge the output, which has `count` pairs."""
+        self._check_hits(count)
         extra = np.empty(len(self._out[0]) + more, np.int32)
         self._use_out(np.concatenate((self._out[0], extra)), np.concatenate((self._out[1], extra)))

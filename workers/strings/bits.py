@@ -8,7 +8,7 @@ A bit is set if any value satisfies the predicate. A negated literal reads its c
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -28,6 +28,7 @@ from pubsub_cluster.workers.kernels.strings.bits import TextRows
 from pubsub_cluster.workers.spent import Spent
 from pubsub_cluster.workers.strings.attributes import NO_BITS, Search
 from pubsub_cluster.workers.strings.comparisons import Comparisons
+from pubsub_cluster.workers.strings.hits import gathered, joined
 from pubsub_cluster.workers.strings.search import TextSearch
 from pubsub_cluster.workers.strings.search_plan import SearchPlan, plan_search
 from pubsub_cluster.workers.strings.sources import Needed, Selection, Sources, mask_of, number_sources
@@ -141,13 +142,19 @@ class TextBits:
         bit_start : int64[n+1]
         bit : int32[]
             Distinct within an event, in no particular order. May have unused items at the end.
+
+        Raises
+        ------
+        TooManyHits
+            Only for several events.
         """
-        parts = []
-        for search in self._searches:
-            names = search.wanted_names
-            for name, entries in raw.attributes.items():
-                if entries.texts is not None and (names is None or name in names):
-                    parts.append(search.find(_rows_of(entries.texts, search.group_of(name))))
+        found = (
+            search.find(_rows_of(entries.texts, search.group_of(name)))
+            for search in self._searches
+            for name, entries in raw.attributes.items()
+            if entries.texts is not None and (search.wanted_names is None or name in search.wanted_names)
+        )
+        parts = gathered(found, raw.event_count)
         if self._comparisons is not None:
             parts += self._comparisons.find_raw(raw)
         return self._arranged(raw.event_count, parts)
@@ -159,8 +166,7 @@ class TextBits:
             if batch.flat is not None:
                 parts.append(search.find_flat(batch, batch.flat, selection))
             else:
-                for name, texts in batch.named_texts(search.wanted_names):
-                    parts.append(search.find(_rows_of(texts, search.group_of(name)), selection))
+                parts += gathered(_found_by_attribute(search, selection, batch), batch.event_count)
         if self._comparisons is not None:
             parts += self._comparisons.find(batch)
         return self._arranged(batch.event_count, parts)
@@ -182,11 +188,7 @@ class TextBits:
         ]
 
     def _arranged(self, event_count: int, parts: list[tuple[I4, I4]]) -> tuple[I8, I4]:
-        if len(parts) <= 1:
-            pairs = parts[0] if parts else NO_BITS
-        else:
-            event, value = (frozen(np.concatenate(column)) for column in zip(*parts, strict=True))
-            pairs = event, value
+        pairs = joined(parts) if parts else NO_BITS
         stamp, self._stamp = self._stamp, self._stamp + event_count
         if event_count == 1 and len(pairs[1]) <= _BITS_KEPT:
             _arrange_bits.call(pairs, self._seen, stamp, *self._one_out)
@@ -194,6 +196,13 @@ class TextBits:
         bit_start, bits = np.empty(event_count + 1, np.int64), np.empty(len(pairs[1]), np.int32)
         kept = _arrange_bits.call(pairs, self._seen, stamp, bit_start, bits)
         return frozen(bit_start), frozen(bits[:kept])
+
+
+def _found_by_attribute(
+    search: Search, selection: Selection | None, batch: EventBatch
+) -> Iterator[tuple[I4, I4]]:
+    for name, texts in batch.named_texts(search.wanted_names):
+        yield search.find(_rows_of(texts, search.group_of(name)), selection)
 
 
 def _rows_of(texts: TextEntries, group: int) -> TextRows:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from time import perf_counter_ns
 
@@ -24,6 +24,7 @@ from pubsub_cluster.workers.kernels.checks.pairs import compare_events
 from pubsub_cluster.workers.kernels.parsing.names import Trie
 from pubsub_cluster.workers.spent import Spent
 from pubsub_cluster.workers.strings.automata import folding
+from pubsub_cluster.workers.strings.hits import gathered
 
 VERDICTS_MAX = 1 << 20
 STEP_NAME = "a comparison of two attributes"
@@ -64,12 +65,14 @@ class Comparisons:
             self._of_rows = self._of_columns.copy()
             self._of_rows[:, :2] = batch.names.numbers_of(list(self._numbers))[self._of_columns[:, :2]]
             self._trie = batch.names.trie
-        return self._find(outline_of_rows(batch.flat), self._of_rows, needed, lambda: batch.raw)
+        parts = self._find(outline_of_rows(batch.flat), self._of_rows, needed, lambda: batch.raw)
+        return gathered(parts, batch.event_count)
 
     def find_raw(self, raw: RawBatch, needed: I8 | None = None) -> list[tuple[I4, I4]]:
         """As `find`, for values by attribute; by default with all comparisons."""
         needed = np.arange(len(self._bits)) if needed is None else needed
-        return self._find(outline_of_columns(raw, self._numbers), self._of_columns, needed, lambda: raw)
+        parts = self._find(outline_of_columns(raw, self._numbers), self._of_columns, needed, lambda: raw)
+        return gathered(parts, raw.event_count)
 
     def spent(self) -> Spent:
         """Return the tests run so far, and their time by bit."""
@@ -79,9 +82,9 @@ class Comparisons:
 
     def _find(
         self, outline: op.Outline, comparisons: I4, needed: I8, raw: Callable[[], RawBatch]
-    ) -> list[tuple[I4, I4]]:
+    ) -> Iterator[tuple[I4, I4]]:
         event_count, step = len(outline.event_stop), max(VERDICTS_MAX // len(needed), 1)
-        parts, first = [], 0
+        first = 0
         while first < event_count:
             if first:
                 check_deadline(STEP_NAME)
@@ -93,10 +96,9 @@ class Comparisons:
             if is_undecided:
                 self._decide_rest(verdict, needed, raw(), first)
             rows, held = (verdict == op.HOLDS).nonzero()
-            parts.append((frozen(np.add(rows, first, dtype=np.int32)), frozen(self._bits[needed[held]])))
+            yield frozen(np.add(rows, first, dtype=np.int32)), frozen(self._bits[needed[held]])
             first += done
             self._test_count += verdict.size
-        return parts
 
     def _decide_rest(self, verdict: I1, needed: I8, raw: RawBatch, first: int) -> None:
         values_of = lru_cache(1)(lambda row: event_values(raw, first + row))

@@ -9,7 +9,7 @@ in `language.values`.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -117,6 +117,33 @@ class RawBatch(NamedTuple):
             for event, position, value in self.wide.get(name, ())
             if event not in self.refused
         }
+
+
+def raw_part(raw: RawBatch, first: int, stop: int) -> RawBatch:
+    """Return consecutive events, numbered from 0."""
+
+    def rows_of(event: npt.NDArray[np.int32]) -> slice:
+        return slice(*event.searchsorted(np.array([first, stop], np.int32)).tolist())
+
+    def cut(entries: Any) -> Any:
+        if entries is None or (rows := rows_of(entries.event)).start == rows.stop:
+            return None
+        own = {name: getattr(entries, name)[rows] for name in entries._fields if name != "data"}
+        return entries._replace(**own | {"event": own["event"] - np.int32(first)})
+
+    attributes = {name: AttributeEntries(*map(cut, kinds)) for name, kinds in raw.attributes.items()}
+    wide = {
+        name: [one._replace(event=one.event - first) for one in integers if first <= one.event < stop]
+        for name, integers in (raw.wide or {}).items()
+    }
+    cells = {name: event[rows_of(event)] - np.int32(first) for name, event in (raw.cells or {}).items()}
+    return RawBatch(
+        stop - first,
+        {name: kinds for name, kinds in attributes.items() if any(kinds)},
+        {at - first: error for at, error in raw.refused.items() if first <= at < stop},
+        {name: integers for name, integers in wide.items() if integers} or None,
+        {name: event for name, event in cells.items() if len(event)} or None,
+    )
 
 
 def without_events(

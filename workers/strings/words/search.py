@@ -138,7 +138,7 @@ class WordSearch(Search):
             if status == kernels.DONE:
                 return int(count), int(steps)
             if status == kernels.OUTPUT_FULL:
-                self._grow_out(0)
+                self._grow_out(count, 0)
             elif status == kernels.STREAM_FULL:
                 self._reserve(2 * max(len(self._scratch.stream), int(np.diff(words[0]).max())))
             else:
