@@ -252,15 +252,14 @@ class _Build:
         index._build_version, index._renew_at_us = registry.version, INT64_MAX
         index._policy.built(*self._indexed, index._policy.build_cpu_s)
 
+    @collection_paused()  # the build's temporary objects would set off full ones, which stop all threads
     def prepare(self, reader: CatalogueReader, counts: CatalogueCounts, version: int) -> None:
         started_s, table = time.thread_time(), self._index._table
-        with collection_paused():  # its short-lived objects could set off a full one, which stops callers
-            events = self._sample.decoded(reader, counts)
         self._layout = build_layout(
             reader,
             counts,
             version,
-            events,
+            self._sample.decoded(reader, counts),
             ATTACHED,
             self._partition_count,
             now_us=self._now_us,

@@ -77,6 +77,17 @@ def start_compaction(engine):
 JOBS = pytest.mark.parametrize("start", [start_build, start_compaction])
 
 
+def test_a_build_sets_off_no_garbage_collection(monkeypatch):
+    engine, build, states = indexed_engine(), index.build_layout, []
+    monkeypatch.setattr(
+        index, "build_layout", lambda *a, **k: states.append(gc.isenabled()) or build(*a, **k)
+    )
+    engine.update_many({"id": f"r{n}", "expr": f"b = {n}"} for n in range(25))
+    engine.match({"b": 7})
+    join_upkeep()
+    assert states == [False] and gc.isenabled()
+
+
 @JOBS
 def test_calls_go_on_during_a_job(start):
     engine = indexed_engine()
