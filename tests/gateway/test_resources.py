@@ -151,6 +151,21 @@ def test_a_set_is_applied_read_and_deleted(http):
     assert http.delete("/v1/sets/s").json()["removed"] == ["a", "big"] and matching(http, n=2) == []
 
 
+@pytest.mark.parametrize(
+    ("body", "cause"),
+    [
+        (b'{"rules": [%b{}]}' % (b"{}," * 2_000_000), "too many rules"),
+        (b'{"rules": [[%b{}]]}' % (b"{}," * 1_500_000), "bytes in an item"),
+        (b'{"rules": [], "queues": {%b"q":{}}}' % (b'"q":{},' * 700_000), "bytes in the queues"),
+        (b'{"rules": {}}', "not an array"),
+    ],
+    ids=["rules", "item", "queues", "object"],
+)
+def test_a_set_is_measured_before_it_is_decoded(http, body, cause):
+    reply = http.put("/v1/sets/s?dry_run=true", content=body)
+    assert reply.status_code in (413, 422) and cause in reply.text
+
+
 def test_a_refused_set_lists_every_error_and_changes_nothing(http):
     http.put("/v1/sets/s", json={"rules": [{"id": "a", "expr": "n = 1"}]})
     problem = http.put("/v1/sets/s", json={"rules": [{"id": f"b{n}", "expr": "n >"} for n in range(60)]})

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Iterator
+from itertools import islice
 from typing import Annotated, Any, Literal
 
 import msgspec
@@ -13,6 +14,8 @@ from pydantic import BaseModel, Field
 
 from pubsub_cluster.api.plans import refusal
 from pubsub_cluster.base.errors import CallerError, PubSubError, UnknownIdError, error_from_dict
+from pubsub_cluster.base.limits import check_limit
+from pubsub_cluster.gateway.api.documents import documents_of
 from pubsub_cluster.gateway.api.models import Finding
 from pubsub_cluster.gateway.http.callers import Caller, CurrentCaller
 from pubsub_cluster.gateway.http.idempotency import IdempotencyKey
@@ -31,6 +34,9 @@ from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.protocol.subscription_lines import read_item
 from pubsub_cluster.readers.rules.collections import items_of
 
+RULES_MAX = 2_000_000
+"""Items of one definition. Only items too short to be rules could be more, in a body of the default size."""
+
 router = APIRouter(prefix="/v1/sets", tags=["sets"])
 _BODY = {
     "type": "object",
@@ -43,8 +49,10 @@ _BODY = {
 
 
 class _Definition(msgspec.Struct, forbid_unknown_fields=True):
-    rules: list[msgspec.Raw]
-    queues: dict[str, dict[str, Any]] = {}
+    """The parts of a body, undecoded until their sizes have been checked."""
+
+    rules: msgspec.Raw
+    queues: msgspec.Raw = msgspec.Raw(b"{}")
 
 
 class RuleFinding(Finding):
@@ -138,17 +146,14 @@ async def apply_set(
     idempotency_key: IdempotencyKey = "",
 ) -> Response:
     """Make a set equal to `rules` in one atomic step. If any is refused, the problem lists `errors`."""
-    try:
-        body = msgspec.json.decode(json_bytes(await request.body()), type=_Definition)
-    except DECODE_ERRORS as error:
-        remedy = 'Send {"rules": [...]}, and optionally "queues" by name.'
-        raise CallerError("the body is not a set's definition", seen=str(error), remedy=remedy) from None
+    size_bytes_max = (await caller.client.hello())["limits"]["batch_size_bytes_max"]
+    documents, queues = await asyncio.to_thread(_parts, await request.body(), size_bytes_max)
     skipped: list[str] = []
-    rules = _rules(body.rules, dialect or None, skipped)
+    rules = _rules(documents, dialect or None, skipped, size_bytes_max)
     try:
         async with _lock(request, caller, name):
             plan, tag = await caller.client.change_set(
-                name, rules, conditions, owner=owner or None, queues=body.queues,
+                name, rules, conditions, owner=owner or None, queues=queues,
                 dry_run=dry_run, allow_empty=allow_empty, adopt=adopt,
             )  # fmt: skip
     except CallerError as error:
@@ -189,11 +194,31 @@ def _lock(request: Request, caller: Caller, name: str) -> asyncio.Lock:
     return lock
 
 
-def _rules(documents: list[msgspec.Raw], dialect: str | None, skipped: list[str]) -> Iterator[dict[str, Any]]:
+def _parts(body: bytes, size_bytes_max: int) -> tuple[Iterator[bytes], dict[str, dict[str, Any]]]:
+    """Return the undecoded rules and the queues of a definition."""
+    remedy = 'Send {"rules": [...]}, and optionally "queues" by name.'
+    try:
+        parts = msgspec.json.decode(json_bytes(body), type=_Definition)
+        what = "bytes in the queues of a set"
+        check_limit("batch_size_bytes_max", len(parts.queues), size_bytes_max, what, "Split the set.")
+        queues = msgspec.json.decode(parts.queues, type=dict[str, dict[str, Any]])
+    except DECODE_ERRORS as error:
+        raise CallerError("the body is not a set's definition", seen=str(error), remedy=remedy) from None
+    if not (rules := bytes(parts.rules)).startswith(b"["):
+        raise CallerError("the body is not a set's definition: `rules` is not an array", remedy=remedy)
+    if rules.count(b",") >= RULES_MAX:
+        count = sum(1 for _ in islice(documents_of(rules, malformed_status=400), RULES_MAX + 1))
+        check_limit("set_rules_max", count, RULES_MAX, "rules in one request", "Split the set.")
+    return documents_of(rules, malformed_status=400), queues
+
+
+def _rules(
+    documents: Iterator[bytes], dialect: str | None, skipped: list[str], size_bytes_max: int
+) -> Iterator[dict[str, Any]]:
     """Yield the items, then raise if any could not be read."""
     errors: list[dict[str, Any]] = []
     for index, document in enumerate(documents):
-        for found in _items(bytes(document), dialect, skipped):
+        for found in _items(document, dialect, skipped, size_bytes_max):
             if isinstance(found, PubSubError):
                 errors.append({"id": None, "error": found.to_dict() | {"index": index}})
             elif found is not None:
@@ -205,12 +230,13 @@ def _rules(documents: list[msgspec.Raw], dialect: str | None, skipped: list[str]
 
 
 def _items(
-    document: bytes, dialect: str | None, notes: list[str]
+    document: bytes, dialect: str | None, notes: list[str], size_bytes_max: int
 ) -> list[dict[str, Any] | PubSubError | None]:
     """Return the items or errors of one rule, template or exported list."""
     collections: list[dict[str, Any]] = []
     first = len(notes)
     try:
+        check_limit("batch_size_bytes_max", len(document), size_bytes_max, "bytes in an item", "Split it.")
         item = read_item(
             document, None, dialect=dialect, on_skip=notes.append, on_collection=collections.append
         )
