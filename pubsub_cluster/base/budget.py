@@ -24,7 +24,10 @@ SPELLINGS_PER_NODE: Final = 25
 """Terms that searches may add to the typed ones. A phrase of three words in capitals adds 19."""
 PATTERN_COST_MAX: Final = 2_000_000
 """RE2 instructions in all patterns of a subscription: about a second of compilation."""
+PATTERN_LENGTH_MAX: Final = 65_536
+"""Characters of a regular expression. RE2 parses it without releasing the interpreter lock."""
 UNICODE_CLASS_COST: Final = 1_000
+SEARCHED_CHARACTERS_PER_COST: Final = 4_000
 QUICK_COST_MAX: Final = 2_000
 """About a millisecond of work."""
 
@@ -85,6 +88,9 @@ class Budget:
 
     def pattern(self, pattern: str, instructions: int) -> None:
         """Count a pattern once, at the higher of its estimated and its compiled size."""
+        remedy = "Split it into several patterns, or use IN or CONTAINS for a list of texts."
+        what = "characters in a regular expression"
+        check_limit("pattern_length_max", len(pattern), PATTERN_LENGTH_MAX, what, remedy)
         counted = self._patterns.get(pattern, 0)
         self._patterns[pattern] = cost = max(counted, instructions, _parsing_cost(pattern))
         self._cost += cost - counted
@@ -155,4 +161,6 @@ def spend_pattern(pattern: str, instructions: int = 0) -> None:
 
 
 def _parsing_cost(pattern: str) -> int:
-    return len(pattern) + UNICODE_CLASS_COST * (pattern.count(r"\p") + pattern.count(r"\P"))
+    classes = UNICODE_CLASS_COST * (pattern.count(r"\p") + pattern.count(r"\P"))
+    # At each `[:`, RE2 searches the rest of the pattern for `:]`.
+    return len(pattern) + classes + pattern.count("[:") * len(pattern) // SEARCHED_CHARACTERS_PER_COST

@@ -10,7 +10,7 @@ import pytest
 
 from pubsub_cluster import Engine
 from pubsub_cluster.base import budget
-from pubsub_cluster.base.errors import LimitError
+from pubsub_cluster.base.errors import LimitError, PubSubError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.coordinator.subscriptions.compiler_process import Outcome
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
@@ -40,6 +40,23 @@ def test_only_new_subscriptions_are_refused(
             engine.subscribe(expression)
         assert caught.value.fields["limit_name"] == name
     assert ExpressionReader(limits=LIMITS).form_of(msgspec.json.encode(expression)).predicates
+
+
+@pytest.mark.parametrize(
+    ("patterns", "cause"),
+    [
+        (["[" + "[:" * 40_000 + "x]"], "characters in a regular expression"),
+        ([f"[{'[:' * 3_000}{n}]" for n in "ab"], "instructions in the regular expressions"),
+        (["(" + "a" * 10_000], "does not compile"),
+    ],
+)
+def test_a_long_pattern_is_refused_briefly(
+    patterns: list[str], cause: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(budget, "PATTERN_COST_MAX", 15_000)
+    with pytest.raises(PubSubError, match=cause) as caught:
+        Engine().subscribe({"or": [{"attr": "a", "op": "matches", "value": one} for one in patterns]})
+    assert len(str(caught.value)) < 1_000
 
 
 def test_a_long_string_is_parsed_in_little_memory() -> None:

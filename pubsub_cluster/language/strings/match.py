@@ -414,7 +414,7 @@ def _compile_re2(pattern: str, ignore_case: bool) -> Any:
         said = refused.args[0] if refused.args else ""
         reason = said.decode(errors="replace") if isinstance(said, bytes) else str(said)
         raise ExpressionError(
-            f"the pattern does not compile: {reason}",
+            f"the pattern does not compile: {reason[:200]}",
             seen=pattern,
             remedy="The syntax is RE2's: no back references, no look-around, bounded size.",
         ) from None
