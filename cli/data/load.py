@@ -7,7 +7,6 @@ streamed, so it may be larger than memory.
 from __future__ import annotations
 
 import contextlib
-import gc
 import time
 from collections import deque
 from collections.abc import Callable, Iterator
@@ -45,7 +44,6 @@ if TYPE_CHECKING:
     from pubsub_cluster.readers.subscriptions import Entry
 
 RESULTS_PER_CHUNK = 20_000
-GC_THRESHOLD = 100_000
 ERRORS_SHOWN_MAX = 20
 ERRORS_KEPT_MAX = 10_000
 
@@ -261,6 +259,7 @@ def load(
         if isinstance(path, str) and path != "-" and not Path(path).exists():
             raise click.UsageError(f"cannot read {path}: No such file or directory")
     from pubsub_cluster.readers import SubscriptionReader
+    from pubsub_cluster.system.memory import rare_collections
 
     begin, tally = time.monotonic(), LoadTotals()
     reader = SubscriptionReader(
@@ -274,7 +273,7 @@ def load(
             stack.enter_context(_report_partial_load(tally, reader))
         with (
             Progress("Checking" if dry_run else "Loading", reader.size_bytes(), "B") as bar,
-            _rare_collections(),
+            rare_collections(),
         ):
             load_items(
                 client,
@@ -337,17 +336,6 @@ def _report_partial_load(tally: LoadTotals, reader: SubscriptionReader) -> Itera
             "duplicate-id errors)."
         )
         raise
-
-
-@contextlib.contextmanager
-def _rare_collections() -> Iterator[None]:
-    """Run the garbage collector less often: a load creates no cycles, yet GC took a quarter of it."""
-    usual = gc.get_threshold()
-    gc.set_threshold(GC_THRESHOLD, *usual[1:])
-    try:
-        yield
-    finally:
-        gc.set_threshold(*usual)
 
 
 def _report(tally: LoadTotals, reader: SubscriptionReader, others: str) -> None:

@@ -101,6 +101,7 @@ def check(
     from pubsub_cluster.preview.run import preview_all
     from pubsub_cluster.protocol.disabled_rules import is_disabled_rule
     from pubsub_cluster.readers import Reader
+    from pubsub_cluster.system.memory import rare_collections
 
     if len(subject) > 1 and not all(map(_is_file, subject)):
         raise click.UsageError(
@@ -116,6 +117,7 @@ def check(
         with connect() as client:
             cluster_schema, limits, payloads = client.sample()
         schema = schema if schema_file else cluster_schema
+    click.get_current_context().with_resource(rare_collections())
     candidates, invalid_count = _read_candidates(subject, dialect, schema, limits, as_json, read_options)
     if not candidates:
         raise CallerError("there is no valid subscription to check", seen=" ".join(subject))
@@ -173,6 +175,7 @@ def _read_candidates(
 ) -> tuple[list[tuple[dict[str, Any], Candidate]], int]:
     """Return the valid subscriptions with their origins, and how many others were reported."""
     from pubsub_cluster.api.changes import expression_json
+    from pubsub_cluster.language.lint.linter import Linter
     from pubsub_cluster.language.record import record_of
     from pubsub_cluster.preview.run import Candidate
     from pubsub_cluster.readers import BadLine, SubscriptionReader
@@ -191,7 +194,7 @@ def _read_candidates(
     reader = SubscriptionReader(
         subjects, on_bad=on_bad, on_note=print_note, dialect=dialect, event_options=event_options
     )
-    found = []
+    found, linter = [], Linter(schema)
     ids: set[str | None] = set()
     for block, number, item in reader.items():
         origin = {"file": block.path, "line": number, "id": item.get("id"), **item_fields(item["expr"])}
@@ -206,7 +209,7 @@ def _read_candidates(
             if record.metadata is not None:
                 origin["metadata"] = item["metadata"]
             window = record.valid_from, record.valid_until
-            candidate = Candidate(expression_json(item["expr"]), schema, limits, window)
+            candidate = Candidate(expression_json(item["expr"]), schema, limits, window, linter=linter)
             if record.clear_when is not None:
                 candidate.findings = [
                     *candidate.findings,
@@ -233,11 +236,10 @@ def _print(origin: dict[str, Any], preview: Preview, as_json: bool) -> None:
     if as_json:
         emit_json(origin | preview.to_json())
     else:
-        if origin:
-            click.echo(printable(f"{place}{origin['id'] or origin['expr']}"))
+        lines = [f"{place}{origin['id'] or origin['expr']}"] if origin else []
         if not origin.get("enabled", True):
-            click.echo("  It is paused and matches nothing. If it were enabled:")
-        for line in preview.lines():
-            click.echo(printable(f"  {line}" if origin else line))
+            lines.append("  It is paused and matches nothing. If it were enabled:")
+        lines += [f"  {line}" if origin else line for line in preview.lines()]
+        click.echo("\n".join(map(printable, lines)))
     for finding in preview.warnings:
         note(printable(f"Warning: {place}{finding}"))

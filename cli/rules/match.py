@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import gc
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -43,8 +41,6 @@ if TYPE_CHECKING:
     from pubsub_cluster.readers import ReadOptions
 
 LEVELS = ("critical", "high", "medium", "low", "informational")
-ALLOCATIONS_PER_COLLECTION = 50_000
-"""Rules are many small objects that live until exit; the default makes the collector rescan them often."""
 
 
 def rules_options(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -188,8 +184,9 @@ def match(
       pubsub-cluster match --rules rules/ --min-level high --json events.ndjson.gz | jq .title
       tail -F events.ndjson | pubsub-cluster match --rules rules/ --csv -
     """
-    ctx.call_on_close(partial(gc.set_threshold, *gc.get_threshold()))
-    gc.set_threshold(ALLOCATIONS_PER_COLLECTION)
+    from pubsub_cluster.system.memory import rare_collections
+
+    ctx.with_resource(rare_collections())
     from pubsub_cluster.cli.rules.detections import DetectionPrinter
     from pubsub_cluster.cli.rules.match_run import MatchRun
     from pubsub_cluster.detection.readings import readings_of

@@ -90,6 +90,18 @@ class Watch(ABC):
         """Take the arguments of `check_deadline`."""
 
 
+class TimeLimit(Watch):
+    """Raises `OutOfTime` at the first step after `deadline_s`, a time of the monotonic clock."""
+
+    def __init__(self, deadline_s: float) -> None:
+        self._deadline_s = deadline_s
+
+    def step(self, name: str, worst_s: float) -> None:
+        """Raise `OutOfTime` unless the step may run."""
+        if time.monotonic() > self._deadline_s:
+            raise OutOfTime(name)
+
+
 class TimeSlice(Watch):
     """Raises `OutOfTime` after `slice_s` of CPU time from the first step, or before a longer step."""
 

@@ -1,25 +1,29 @@
-"""Counts the events that subscriptions gain and lose by a change, with the naive matcher."""
+"""Counts the events that subscriptions gain and lose by a change."""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import islice
 from typing import Any, TypeAlias
 
 from pubsub_cluster.api.changes import expression_json
+from pubsub_cluster.base.deadline import OutOfTime, TimeLimit
 from pubsub_cluster.base.errors import EventError
-from pubsub_cluster.base.limits import Limits, for_stored_rules
+from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.language.compiler.vocabulary import unnumbered
 from pubsub_cluster.language.dialects import in_dialect
+from pubsub_cluster.language.events import FlatEvent
+from pubsub_cluster.language.form_set import EVENTS_AT_ONCE, FormSet
 from pubsub_cluster.language.record import state_of
-from pubsub_cluster.language.reference.naive import Test, compile_expression
 from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.language.subscription import decoded
-from pubsub_cluster.language.syntax.json_form import expression_from_any
+from pubsub_cluster.language.subscription import ExpressionReader
 from pubsub_cluster.language.timestamps import validity_us
 from pubsub_cluster.protocol.batch.decode import flat_events
 from pubsub_cluster.protocol.batch.payload import Payload
 
 TIME_LIMIT_S = 10.0
+RULES_AT_ONCE = 1_024
 Item: TypeAlias = Mapping[str, Any] | None
 
 
@@ -34,23 +38,36 @@ def effects(
     events = [event for event in all_events if not isinstance(event, EventError)]
     deadline_s, now_us = time.monotonic() + TIME_LIMIT_S, time.time_ns() // 1_000
     found: dict[str, dict[str, int]] = {}
-    for id, pair in versions.items() if events else ():
-        before, after = (_test_of(item, schema, limits, now_us) for item in pair)
-        gained = lost = 0
-        for event in events:
-            if time.monotonic() > deadline_s:
-                return found, len(events)
-            matched, matches = before(event), after(event)
-            gained += matches and not matched
-            lost += matched and not matches
-        found[id] = {"gained": gained, "lost": lost}
+    reader, rest = ExpressionReader(schema, limits), iter(versions.items() if events else ())
+    # The groups of rules start small, so that slow rules leave some results.
+    while time.monotonic() <= deadline_s and (
+        group := dict(islice(rest, min(1 + len(found), RULES_AT_ONCE)))
+    ):
+        forms = FormSet()
+        for key, item in enumerate(item for pair in group.values() for item in pair):
+            if item is not None and _is_active(item, now_us):
+                written = expression_json(in_dialect(item["expr"], item.get("dialect")))
+                forms.add(key, unnumbered(reader.stored_form_of(written)))
+        try:
+            with TimeLimit(deadline_s):
+                holders = _holders(forms, events)
+        except OutOfTime:
+            break
+        for at, id in enumerate(group):
+            before, after = holders.get(2 * at, 0), holders.get(2 * at + 1, 0)
+            found[id] = {"gained": (after & ~before).bit_count(), "lost": (before & ~after).bit_count()}
     return found, len(events)
 
 
-def _test_of(item: Item, schema: Schema, limits: Limits, now_us: int) -> Test:
-    if item is not None:
-        window = (validity_us(name, item.get(name)) for name in ("valid_from", "valid_until"))
-        if state_of(item.get("enabled", True), next(window), next(window), now_us) == "active":
-            written = decoded(expression_json(in_dialect(item["expr"], item.get("dialect"))))
-            return compile_expression(expression_from_any(written, for_stored_rules(limits), schema), schema)
-    return lambda event: False
+def _holders(forms: FormSet, events: Sequence[FlatEvent]) -> dict[int, int]:
+    """Do what `FormSet.matches` does, for any number of events."""
+    found: dict[int, int] = {}
+    for first in range(0, len(events), EVENTS_AT_ONCE):
+        for key, holders in forms.matches(events[first : first + EVENTS_AT_ONCE]).items():
+            found[key] = found.get(key, 0) | holders << first
+    return found
+
+
+def _is_active(item: Mapping[str, Any], now_us: int) -> bool:
+    window = (validity_us(name, item.get(name)) for name in ("valid_from", "valid_until"))
+    return state_of(item.get("enabled", True), next(window), next(window), now_us) == "active"

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import islice
+from operator import itemgetter
 
+from pubsub_cluster.base.deadline import CHECK_STEP, check_deadline
 from pubsub_cluster.language.event_tree import element_values, tree_of
 from pubsub_cluster.language.expression import And, Expression, Not, Or, Path, Quantified, Spatial, full_name
 from pubsub_cluster.language.geometry import Box, bounding_box
@@ -29,25 +32,54 @@ class _Place:
             scope = full_name(path, scope)
         return [point for one in elements for point in points_of(self.node, tree_of(one), scope)]
 
-    def has(self, latitude: float, longitude: float) -> bool:
-        south, north = self.box.latitudes
-        return south <= latitude <= north and has_point(latitude, longitude, self.node)
+
+class Points:
+    """The points of some events, read once for all places that look for them in the same attributes."""
+
+    def __init__(self, events: Sequence[Values]) -> None:
+        self._events = events
+        self._sorted: dict[object, list[tuple[float, float, int]]] = {}
+
+    def events_in(self, place: _Place, is_exchanged: bool) -> Iterator[int]:
+        """Yield the number of the event of each point that is in a place."""
+        check_deadline(CHECK_STEP)
+        points, (south, north) = self._by_latitude(place, is_exchanged), place.box.latitudes
+        first, stop = (
+            bisect_left(points, south, key=itemgetter(0)),
+            bisect_right(points, north, key=itemgetter(0)),
+        )
+        return (
+            at for latitude, longitude, at in points[first:stop] if has_point(latitude, longitude, place.node)
+        )
+
+    def _by_latitude(self, place: _Place, is_exchanged: bool) -> list[tuple[float, float, int]]:
+        source = place.arrays, place.node.point, place.node.as_numbers
+        if (source, False) not in self._sorted:
+            points = [(*one, at) for at, event in enumerate(self._events) for one in place.points_in(event)]
+            self._sorted[source, False] = sorted(points)
+            self._sorted[source, True] = sorted((second, first, at) for first, second, at in points)
+        return self._sorted[source, is_exchanged]
 
 
 class ExchangeCounter:
     """Counts the events that would be in a place of an expression, until one really is."""
 
     def __init__(self, expression: Expression) -> None:
-        self._places = list(islice(_places_of(expression, ()), PLACES_MAX))
+        self.places = list(islice(_places_of(expression, ()), PLACES_MAX))
         self._count = 0
 
-    def add(self, event: Values) -> None:
-        """Count an event."""
-        points = [(place, *point) for place in self._places for point in place.points_in(event)]
-        if any(place.has(latitude, longitude) for place, latitude, longitude in points):
-            self._places, self._count = [], 0
+    def count_in(self, points: Points) -> int | None:
+        """Return how many events would be in a place; None if one really is."""
+        if any(True for place in self.places for _ in points.events_in(place, False)):
+            return None
+        return len({at for place in self.places for at in points.events_in(place, True)})
+
+    def add(self, count: int | None) -> None:
+        """Add a result of `count_in`."""
+        if count is None:
+            self.places, self._count = [], 0
         else:
-            self._count += any(place.has(longitude, latitude) for place, latitude, longitude in points)
+            self._count += count
 
     def findings(self) -> list[Finding]:
         """Return the warning, if there is one."""

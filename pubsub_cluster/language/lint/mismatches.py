@@ -5,9 +5,10 @@ from __future__ import annotations
 import difflib
 import re
 import unicodedata
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
-from itertools import islice
+from functools import cached_property
+from itertools import islice, product
 from typing import Any
 
 from pubsub_cluster.base.errors import ExpressionError, shown
@@ -47,6 +48,25 @@ _ISO_START = re.compile(r"\d{4}-\d\d(-\d\d(?!\d)|-?$)")
 _FOREIGN_DATE = re.compile(r"\d\d?\.? \w{3,10}\.? \d{4}")  # 5. März 2026
 _CLOCK = re.compile(r"\d:\d\d|\dT\d{4}")
 _FLOAT32_ERROR = 2.0**-24
+
+
+class SeenValues(tuple[Any, ...]):
+    """Values of an attribute that many predicates are compared with."""
+
+    def resembling(self, constant: Any) -> Sequence[Any]:
+        """Return those of the first values that may be near misses of a constant, in order."""
+        if type(constant) is not str:
+            return self[:_COMPARED_MAX]
+        positions = {at for one in _likenesses(constant) for at in self._positions.get(one, ())}
+        return [self[at] for at in sorted(positions)]
+
+    @cached_property
+    def _positions(self) -> dict[str, list[int]]:
+        found: dict[str, list[int]] = {}
+        for at, value in enumerate(self[:_COMPARED_MAX]):
+            for one in _likenesses(value) if type(value) is str else ():
+                found.setdefault(one, []).append(at)
+        return found
 
 
 def nearest_name(name: str, names: Collection[str]) -> str | None:
@@ -101,8 +121,9 @@ def value_finding(
     if declared is None and (finding := _unread_time(atom, values)) is not None:
         return finding
     if atom.operator in (Operator.EQ, Operator.IN) and atom.other is None:
+        searched = values if isinstance(values, SeenValues) else SeenValues(islice(values, _COMPARED_MAX))
         for constant in islice(constants, _COMPARED_MAX):
-            for value in islice(values, _COMPARED_MAX):
+            for value in searched.resembling(constant):
                 if (cause := _difference(value, constant, atom)) and value not in constants:
                     return Finding(
                         "near_miss", f"{name} holds {_described(value)}, which differs only by {cause}"
@@ -265,6 +286,12 @@ def _texts(values: Collection[Any]) -> list[str]:
 def kinds_of(values: Collection[Any]) -> frozenset[str]:
     """Return the kinds among some values."""
     return frozenset([KIND_NAMES[type(value)] for value in values])
+
+
+def _likenesses(text: str) -> set[str]:
+    """Return all that `_difference` makes of a text to compare it."""
+    ways = product({text, " ".join(text.split())}, (False, True), (False, True))
+    return {unicodedata.normalize("NFC", text), *(comparable(*way) for way in ways)}
 
 
 def _difference(value: Any, constant: Any, atom: Atom) -> str | None:

@@ -29,6 +29,7 @@ from pubsub_cluster.language.expression import (
 from pubsub_cluster.language.lint.areas import point_finding
 from pubsub_cluster.language.lint.findings import UNREAD_CODE, Finding
 from pubsub_cluster.language.lint.mismatches import (
+    SeenValues,
     constants_of,
     kinds_of,
     missing_finding,
@@ -64,10 +65,15 @@ class EventProfile:
         self._values: dict[str, dict[tuple[object, ...], dict[Any, None]]] = {name: {} for name in wanted}
         self._typed = {f"{name}.type": name for name in wanted}  # if they hold GeoJSON
         self._not_points: dict[str, Finding] = {}
+        # Many expressions share attributes and predicates. These hold until the next event:
+        self._seen_values: dict[tuple[str, bool], SeenValues] = {}
+        self._atom_findings: dict[tuple[object, ...], Finding | None] = {}
+        self._missing: dict[str, Finding | None] = {}
 
     def add(self, event: FlatEvent) -> None:
         """Count an event."""
         self.event_count += 1
+        self._seen_values, self._atom_findings, self._missing = {}, {}, {}
         if len(self._names) < NAMES_MAX:
             self._names.update(dict.fromkeys(islice(event, NAMES_MAX)))
         for member in event.keys() & self._typed.keys():
@@ -100,8 +106,9 @@ class EventProfile:
         for predicate, scope in islice(predicates_of(expression), PREDICATES_MAX):
             for name in (full_name(path, scope) for path in paths_of(predicate)):
                 if not (self._kinds[name] or name in OPTIONAL_NAMES or self._is_other_sns_form(name)):
-                    finding = missing_finding(name, self._names)
-                    if finding is None:
+                    if name not in self._missing:
+                        self._missing[name] = missing_finding(name, self._names)
+                    if (finding := self._missing[name]) is None:
                         yield Finding("unknown_attribute", f"no event has a value for {cited(name)}.")
                     elif finding.code != "object_attribute" or isinstance(predicate, Atom | Comparison):
                         yield finding
@@ -110,7 +117,10 @@ class EventProfile:
                 if as_text.code != UNREAD_CODE:  # mere advice must not hide a fault
                     continue
             if isinstance(predicate, Atom) and predicate.attribute is not None:
-                yield self._of_atom(with_full_names(predicate, scope), scope)
+                key = predicate, scope, *map(type, constants_of(predicate))  # 1 equals TRUE
+                if key not in self._atom_findings:
+                    self._atom_findings[key] = self._of_atom(with_full_names(predicate, scope), scope)
+                yield self._atom_findings[key]
             elif isinstance(predicate, Comparison):
                 terms = [
                     term for term in (predicate.left, predicate.right) if not isinstance(term, Reference)
@@ -132,12 +142,14 @@ class EventProfile:
             elif not isinstance(predicate, Atom | Quantified | Is):
                 assert_never(predicate)
 
-    def _seen(self, name: str, by_terms: bool = False) -> list[Any]:
+    def _seen(self, name: str, by_terms: bool = False) -> SeenValues:
         """Return values of an attribute. Terms do not see the further readings of cells."""
-        forms = self._values[name].items()
-        return [
-            value for (is_further, *_), known in forms if not (by_terms and is_further) for value in known
-        ]
+        if (name, by_terms) not in self._seen_values:
+            forms = self._values[name].items()
+            self._seen_values[name, by_terms] = SeenValues(
+                value for (is_further, *_), known in forms if not (by_terms and is_further) for value in known
+            )
+        return self._seen_values[name, by_terms]
 
     def _of_text(self, node: Comparison | Spatial, scope: str | None) -> Finding | None:
         names = [full_name(path, scope) for path in paths_of(node)]
