@@ -10,7 +10,6 @@ import hashlib
 import pickle
 import sys
 from collections.abc import Callable
-from pathlib import Path
 from typing import Any
 
 import llvmlite
@@ -21,7 +20,7 @@ from llvmlite import ir
 from numba.core import caching, compiler, config, serialize, sigutils, types
 
 from pubsub_cluster.workers.compilation.store import KernelStore, cache_roots
-from pubsub_cluster.workers.kernels._sources import source_digest
+from pubsub_cluster.workers.kernels._digest import code_digest
 
 STORE = KernelStore(cache_roots())
 NUMBA_TESTED = (0, 68)
@@ -34,17 +33,15 @@ _SETTINGS = ("BOUNDSCHECK", "OPT", "LOOP_VECTORIZE", "SLP_VECTORIZE", "DEBUGINFO
 class KernelCache(caching.NullCache):
     """Numba's cache interface for one kernel, over `STORE`."""
 
-    def __init__(self, function: Callable[..., Any]) -> None:
-        self._function = function
-        # Read at import: by the first call, an upgrade may have replaced the files.
-        self._sources = source_digest(Path(function.__code__.co_filename))
+    def __init__(self, function: Callable[..., Any], options: dict[str, Any]) -> None:
+        self._function, self._options = function, sorted(options.items())
 
     def file_name(self, signature: Any, context: Any) -> str:
         """Return the name of the file for some argument types and the processor of a target context."""
         function = self._function
         key = (
-            (function.__module__, function.__qualname__, function.__code__.co_firstlineno, self._sources),
-            [serialize.dumps(cell.cell_contents) for cell in function.__closure__ or ()],
+            code_digest(function),
+            self._options,
             [_describe(argument) for argument in sigutils.normalize_signature(signature)[0]],
             context.codegen().magic_tuple(),
             [getattr(config, name) for name in _SETTINGS],
@@ -88,7 +85,9 @@ def _stored_form(result: Any) -> tuple[list[str] | None, tuple[Any, ...]]:
 
 
 def _describe(argument: Any) -> object:
-    """Describe a type with the field names of its tuples, which may be defined outside the hashed sources."""
+    """Describe a type with the field names of its tuples, which the kernel's code does not show."""
+    if isinstance(argument, types.EnumMember):
+        return str(argument), list(argument.instance_class)
     if not isinstance(argument, types.BaseTuple):
         return str(argument)
     members = [_describe(member) for member in argument]

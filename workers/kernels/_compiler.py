@@ -135,7 +135,7 @@ class Kernel(registry.CPUDispatcher):
     def __init__(self, function: Callable[..., Any], options: dict[str, Any]) -> None:
         self._helper = Helper(function, options)
         super().__init__(function, targetoptions=dict(options), pipeline_class=_if_tested(_KernelCompiler))
-        self._cache: _cache.KernelCache = _cache.KernelCache(function)
+        self._cache: _cache.KernelCache = _cache.KernelCache(function, options)
         KERNELS.append(self)
 
     @property

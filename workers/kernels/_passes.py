@@ -2,7 +2,8 @@
 
 The results are those of Numba's own passes, without the instructions that LLVM would have to remove again.
 
-Without this module, the first start of a cluster takes 1.3 times as long.
+Without this module, compiling all kernels takes 1.5 times the CPU time, which is why it is worth its reliance
+on internals of Numba.
 """
 
 from __future__ import annotations

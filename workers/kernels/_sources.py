@@ -1,6 +1,6 @@
 """A digest of a module's source and of every project module that it imports, directly or not.
 
-Compiled code contains the helpers and constants of other files, so it is stale when any of them changes.
+What a module has computed and stored is stale when any of them changes.
 """
 
 from __future__ import annotations
