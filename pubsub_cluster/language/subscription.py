@@ -59,8 +59,9 @@ class ExpressionReader:
         in_run = self._templated_count >= RUN_RULES and self._templated_count % RETRY_RULES
         if in_run and (templated := self._templated(decoded(expression))):
             return templated
-        if expression.find(b'"eventbridge"') >= 0 and (pattern := self._patterns.read(expression)):
-            return pattern
+        may_be_pattern = expression.find(b'"eventbridge"') >= 0 or expression.find(b'"sns"') >= 0
+        if may_be_pattern and (pattern := self._patterns.read(expression)):
+            return self._conditions.numbered(pattern, len(expression))
         if form := self._conditions.read(expression):
             self._templated_count = 0
             return form

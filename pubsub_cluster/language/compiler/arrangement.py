@@ -23,10 +23,10 @@ from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 ATOM: Final = "a"
 """A predicate that the rule spells out."""
 DERIVED: Final = "d"
-"""Any other predicate: a term of a search, a phrase in several fields, or a side of a circle's box."""
+"""Any other predicate: a term of a search, a phrase in several fields, or one that a check implies."""
 NOT, AND, OR, END = "!", "&", "|", ")"
-CIRCLE: Final = "o"
-"""A marker, not an operand: the rule's check is one circle."""
+CHECK, ARRAY = "o", "e"
+"""Markers, not operands: the rule has a check, and a third carrier names the array of its ANY."""
 SYNTAX: Final = "?"
 """A marker, not an operand: a search of the rule has unusual syntax, so the linter must read its text."""
 
@@ -45,7 +45,7 @@ class Arrangement:
     has_syntax : bool
         See `SYNTAX`.
     carrier_at : int
-        The position of the carrier of a circle's constants, or -1.
+        The position of the carrier of a check's constants, or -1.
     required : list of list of int
         For each clause, the positions of the predicates that must hold.
     always_at : int
@@ -60,7 +60,7 @@ class Arrangement:
         self.has_syntax = SYNTAX in outline
         self.has_negation = NOT in outline
         roles = [one.text_operator for one in form.predicates]
-        self.carrier_at = roles.index(CONSTANTS) if CIRCLE in outline else -1
+        self.carrier_at = roles.index(CONSTANTS) if CHECK in outline else -1
         self.required = [[code >> 1 for code in clause if not code & 1] for clause in form.clauses or ()]
         first, *others = self.required or [[]]
         self.always_at = min(set(first).intersection(*others), default=-1)
@@ -81,7 +81,9 @@ def arrangement_of(limits: Limits, outline: str, positions: tuple[int, ...] = ()
     form = normalise_outline(outline, map(_stand_in, positions), EMPTY_SCHEMA, limits)
     if not count or len(form.predicates) < count:
         return None
-    return Arrangement(with_carriers(form, b"", (), ()) if CIRCLE in outline else form, outline)
+    if CHECK in outline:
+        form = with_carriers(form, b"", (), ("array", "0") if ARRAY in outline else ())
+    return Arrangement(form, outline)
 
 
 def normalise_outline(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final, cast
 
 from pubsub_cluster.base.limits import INT64_MAX, Limits
-from pubsub_cluster.language.compiler.arrangement import CIRCLE, DERIVED
+from pubsub_cluster.language.compiler.arrangement import CHECK, DERIVED
 from pubsub_cluster.language.compiler.canonical import NUMBER, between, with_members
 from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.compiler.parts import Declined, Part
@@ -15,7 +15,7 @@ from pubsub_cluster.language.geometry import around_circle, on_grid
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.syntax.wellformed import check_computed
 
-_OUTLINE: Final = 2 * DERIVED + CIRCLE
+_OUTLINE: Final = 2 * DERIVED + CHECK
 _SIDES_AND_CARRIERS: Final = ((0, 2, 5, 7),)
 
 
@@ -33,7 +33,7 @@ class CircleParts:
         latitudes, longitudes, shape, self._carrier = form.predicates
         self._latitudes = _Sides(cast(str, latitudes.attribute), schema, vocabulary)
         self._longitudes = _Sides(cast(str, longitudes.attribute), schema, vocabulary)
-        self._shape = vocabulary.add(shape)
+        self._shape = [vocabulary.add(shape)]
 
     def part(self, latitude: float, longitude: float, meters: float) -> Part:
         """Compile a circle."""

@@ -10,7 +10,7 @@ is remembered only after it has parsed as a whole condition. The outlines of the
 clauses (`arrangement`), so no tree is built.
 
 This module raises no error. It declines invalid rules, unsatisfiable atoms, tags, dialects other than
-searches, and all checks but one required circle.
+searches and SQL, and all checks but one required circle or ANY.
 """
 
 from __future__ import annotations
@@ -26,9 +26,10 @@ from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.compiler.arrangement import ATOM, arrangement_of, normalise_outline
 from pubsub_cluster.language.compiler.canonical import RANGE
 from pubsub_cluster.language.compiler.json_parts import JsonParts, json_conditions
-from pubsub_cluster.language.compiler.parts import Declined, Part, Spellings
+from pubsub_cluster.language.compiler.parts import MEMBERS_PER_ENTRY, Declined, Part, Spellings
 from pubsub_cluster.language.compiler.text_parts import TextParts, text_conditions
 from pubsub_cluster.language.compiler.vocabulary import Form, NumberedForm, Vocabulary
+from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 
 SPELLINGS_MAX = 65_536
@@ -105,7 +106,7 @@ class ConditionCompiler:
             return [None] * len(expressions)
 
     def _joined(self, spellings: list[_Spelling], compile_new: Callable[[_Spelling], Part]) -> Form | None:
-        outline, circle, look_up = "", None, self._spellings.get
+        outline, check, look_up = "", None, self._spellings.get
         numbers: list[int] = []
         for spelling in spellings:
             known = look_up(spelling)
@@ -116,10 +117,10 @@ class ConditionCompiler:
             part = known or compile_new(spelling)
             outline += part.outline
             numbers += part.numbers
-            if part.circle:
-                if circle:
+            if part.check:
+                if check:
                     return None
-                circle = part.circle
+                check = part.check
         if len(outline) > OUTLINE_SIZE_MAX:
             return None
         if self._has_unique and self._may_intersect(numbers):
@@ -132,12 +133,29 @@ class ConditionCompiler:
             numbers = distinct if arrangement else numbers
         if arrangement is None:
             predicates = map(self._vocabulary.predicates.__getitem__, numbers)
-            return None if circle else normalise_outline(outline, predicates, self._schema, self._limits)
-        if circle is None:
+            return None if check else normalise_outline(outline, predicates, self._schema, self._limits)
+        if check is None:
             return NumberedForm(self._vocabulary, numbers, arrangement)
-        shape, carrier = circle
-        numbers.append(shape)
-        return NumberedForm(self._vocabulary, numbers, arrangement, carrier)
+        carriers, constants = check
+        if len(carriers) > 1:
+            listed = self._vocabulary.predicates
+            if listed[carriers[1]].attribute in [listed[number].attribute for number in numbers]:
+                return None  # another condition names the array, so it has no carrier
+        return NumberedForm(self._vocabulary, numbers + carriers, arrangement, constants)
+
+    def numbered(self, form: NormalForm, size_bytes: int) -> Form:
+        """Return a form from another compiler as a numbered one, if it is an AND of atoms."""
+        predicates = form.predicates
+        arrangement = self._arrangement(ATOM * len(predicates))
+        if arrangement is None or arrangement.clauses != form.clauses or size_bytes > KNOWN_SIZE_BYTES_MAX:
+            return form
+        if self._vocabulary.room <= 0:
+            self._renew()
+        vocabulary, count = self._vocabulary, len(self._vocabulary.predicates)
+        numbers = list(map(vocabulary.add, predicates))
+        for new in vocabulary.predicates[count:]:
+            vocabulary.room -= len(new.constants) // MEMBERS_PER_ENTRY
+        return NumberedForm(vocabulary, numbers, arrangement)
 
     def _may_intersect(self, numbers: list[int]) -> bool:
         """Return whether an attribute has two ranges, which become one if it is unique."""

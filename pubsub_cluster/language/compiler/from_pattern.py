@@ -1,4 +1,4 @@
-"""Fast path for EventBridge patterns: compiles each member of a pattern once, and joins the results.
+"""Fast path for EventBridge patterns and SNS policies: compiles each member once, and joins the results.
 
 The members of the outermost object are independent conditions, and they recur as predicates do::
 
@@ -39,7 +39,7 @@ COMPOUND_KEPT_MAX = 4_096
 
 
 class _Wrapped(msgspec.Struct, forbid_unknown_fields=True, gc=False):
-    dialect: Literal["eventbridge"]
+    dialect: Literal["eventbridge", "sns"]
     filter: str | dict[str, Any]
 
 
@@ -61,7 +61,7 @@ _encode: Final = msgspec.json.Encoder().encode
 
 
 class PatternCompiler:
-    """Compiles EventBridge patterns of one clause for one schema and set of limits. Not thread-safe."""
+    """Compiles patterns of one clause for one schema and set of limits. Not thread-safe."""
 
     def __init__(self, schema: Schema, limits: Limits) -> None:
         self._schema = schema
@@ -103,7 +103,7 @@ class PatternCompiler:
         """Compile and cache the only member of a pattern."""
         if pattern in self._compound:
             return self._compound[pattern]
-        if "." in key or '"' in key:
+        if "." in key or '"' in key or key == "FilterPolicy":  # the last may wrap a policy
             return None
         try:
             lone = self._older.get(pattern) or self._lone_predicate(pattern)

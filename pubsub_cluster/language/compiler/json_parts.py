@@ -6,12 +6,14 @@ The spelling of a condition is its object without the outer braces. msgspec vali
 from __future__ import annotations
 
 import re
-from typing import Annotated, Any, ClassVar, Final, Literal, cast
+from functools import cached_property, partial
+from typing import TYPE_CHECKING, Annotated, Any, ClassVar, Final, Literal, cast
 
 import msgspec
 from msgspec.structs import astuple
 
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN, Limits
+from pubsub_cluster.language.compiler.any_parts import AnyParts
 from pubsub_cluster.language.compiler.arrangement import ATOM
 from pubsub_cluster.language.compiler.canonical import THRESHOLDS, canonical_literal, threshold
 from pubsub_cluster.language.compiler.circle_parts import CircleParts
@@ -26,10 +28,13 @@ from pubsub_cluster.language.compiler.parts import (
 from pubsub_cluster.language.compiler.search_parts import SearchParts
 from pubsub_cluster.language.compiler.vocabulary import Vocabulary
 from pubsub_cluster.language.dialects.search_box import Search
-from pubsub_cluster.language.expression import COMPARISONS, Atom, Operator
+from pubsub_cluster.language.expression import COMPARISONS, Atom, Expression, Operator
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.syntax.json_form import expression_from_json
 from pubsub_cluster.language.syntax.wellformed import WITH_LIST
+
+if TYPE_CHECKING:
+    from pubsub_cluster.language.compiler.sql_parts import SqlParts
 
 DEPTH_MAX = 8
 """Levels of new connectives in a condition."""
@@ -57,8 +62,14 @@ class _Circle(msgspec.Struct, forbid_unknown_fields=True, gc=False):
     lon: int | float
 
 
-class _Search(msgspec.Struct, forbid_unknown_fields=True, gc=False):
-    dialect: Literal["search"]
+class _Any(msgspec.Struct, forbid_unknown_fields=True, gc=False):
+    attr: str
+    op: Literal["any"]
+    where: msgspec.Raw
+
+
+class _Filter(msgspec.Struct, forbid_unknown_fields=True, gc=False):
+    dialect: Literal["search", "sql"]
     filter: Search | str
 
 
@@ -71,7 +82,8 @@ _connective: Final = re.compile(rb'[ \t\r\n]*"(and|or|not)"[ \t\r\n]*:').match
 _is_no_atom: Final = re.compile(rb'"(?:where|left|area|dialect)":|"op": ?"is |\{\s*"(?!\$attr")').search
 _decode_atom: Final = msgspec.json.Decoder(_PlainAtom).decode
 _decode_circle: Final = msgspec.json.Decoder(_Circle).decode
-_decode_search: Final = msgspec.json.Decoder(_Search).decode
+_decode_any: Final = msgspec.json.Decoder(_Any).decode
+_decode_filter: Final = msgspec.json.Decoder(_Filter).decode
 _decode_list: Final = msgspec.json.Decoder(list[msgspec.Raw]).decode
 
 
@@ -95,17 +107,31 @@ class JsonParts:
         self._plain_size_bytes_max = min(limits.name_size_bytes_max, limits.string_size_bytes_max)
         self._searches: dict[tuple[Any, ...], SearchParts] = {}  # by their options
         self._circles: dict[tuple[str, str], CircleParts] = {}
+        self._any = AnyParts[bytes](schema, limits, vocabulary, partial(_parsed_atom, limits), _tree_of)
+
+    @cached_property
+    def _sql(self) -> SqlParts:
+        from pubsub_cluster.language.compiler.sql_parts import SqlParts  # few processes need the dialect
+
+        return SqlParts(self._schema, self._limits, self._vocabulary)
 
     def part(self, spelling: bytes, depth: int = 0) -> Part:
         """Compile a new condition, which is `depth` levels below the outer AND."""
         start = spelling[:6]
         if start == b'"diale':
-            return self._search(_decode_search(b"{%b}" % spelling).filter)
+            given = _decode_filter(b"{%b}" % spelling)
+            if given.dialect == "search":
+                return self._search(given.filter)
+            if not self._depth_max or not isinstance(given.filter, str):
+                raise Declined
+            return self._sql.part(given.filter)
         if start != b'"attr"':
             if found := _connective(spelling):
                 return self._compound(spelling, found[1], spelling[found.end() :], depth + 1)
             if not depth and spelling.find(b'"meters"') >= 0:
                 return self._circle(_decode_circle(b"{%b}" % spelling))
+        elif not depth and spelling.find(b'"where"') >= 0 and spelling.endswith(b"}"):
+            return self._quantified(spelling, _decode_any(b"{%b}" % spelling))
         atom = self._atom(spelling)
         if (
             type(atom) is _PlainAtom
@@ -118,25 +144,18 @@ class JsonParts:
         return self._spellings.keep_atom(spelling, canonical_literal(cast(Atom, atom), self._schema))
 
     def _atom(self, spelling: bytes) -> Atom | _PlainAtom:
-        data = b"{%b}" % spelling
         if len(spelling) <= self._plain_size_bytes_max:
             try:
-                plain = _decode_atom(data)
+                plain = _decode_atom(b"{%b}" % spelling)
             except msgspec.ValidationError:
                 pass
             else:
                 if plain.operator in (WITH_LIST if type(plain.value) is tuple else COMPARISONS):
                     return plain
-        if _is_no_atom(spelling):
-            raise Declined
-        obj = msgspec.json.decode(data)
-        atom = expression_from_json(obj, self._limits) if "op" in obj else None
-        if type(atom) is not Atom:
-            raise Declined
-        return atom
+        return _parsed_atom(self._limits, spelling)
 
     def _compound(self, spelling: bytes, connective: bytes, body: bytes, depth: int) -> Part:
-        # A search has levels that its size does not show, and an OR may join its word with a neighbour.
+        # A filter has levels that its size does not show, and an OR may join a search's word with another.
         has_search = spelling.find(b'"diale') >= 0
         if depth > self._depth_max or (has_search and connective == b"or"):
             raise Declined
@@ -158,6 +177,13 @@ class JsonParts:
             )
         return parts.part(search)
 
+    def _quantified(self, spelling: bytes, given: _Any) -> Part:
+        where = bytes(given.where)
+        atoms = json_conditions(where)
+        if len(atoms) == 1 and _connective(where, 1):  # an AND of one has another shape than its atom
+            raise Declined
+        return self._any.part(spelling, given.attr, atoms)
+
     def _circle(self, circle: _Circle) -> Part:
         parts = self._circles.get(circle.point)
         if parts is None:
@@ -165,6 +191,20 @@ class JsonParts:
             parts = CircleParts(point, self._schema, self._limits, self._vocabulary)
             self._circles[circle.point] = parts
         return parts.part(circle.lat, circle.lon, circle.meters)
+
+
+def _parsed_atom(limits: Limits, spelling: bytes) -> Atom:
+    if _is_no_atom(spelling):
+        raise Declined
+    obj = msgspec.json.decode(b"{%b}" % spelling)
+    atom = expression_from_json(obj, limits) if "op" in obj else None
+    if type(atom) is not Atom:
+        raise Declined
+    return atom
+
+
+def _tree_of(spelling: bytes, limits: Limits) -> Expression:
+    return expression_from_json(msgspec.json.decode(b"{%b}" % spelling), limits)
 
 
 def _operands(data: bytes) -> list[bytes]:

@@ -34,14 +34,14 @@ class Part(msgspec.Struct, gc=False):
         See `arrangement`. It is `ATOM` only for an atom, because an OR joins the phrases of atoms only.
     numbers : sequence of int
         Of its predicates in a vocabulary, from left to right.
-    circle : tuple or None
-        A circle's exact test is stored as two pseudo-predicates, its *carriers*. This has the vocabulary's
-        number for the one that describes the test, and the other one, which holds centre and radius.
+    check : tuple or None
+        The exact test of a circle or an ANY is stored as pseudo-predicates, its *carriers*. This has the
+        vocabulary's numbers for those that describe the test, and the one that holds its constants.
     """
 
     outline: str
     numbers: Sequence[int]
-    circle: tuple[int, Predicate] | None = None
+    check: tuple[list[int], Predicate] | None = None
 
 
 class Spellings(dict[bytes | str, int | Part]):
@@ -63,12 +63,16 @@ class Spellings(dict[bytes | str, int | Part]):
 
     def keep_atom(self, spelling: bytes | str, literal: Literal | None) -> Part:
         """Number and remember the meaning of an atom; raises `Declined` if it has none."""
+        return self.keep(spelling, self.atom(literal, len(spelling)))
+
+    def atom(self, literal: Literal | None, size: int) -> Part:
+        """Only number it, given the size of its spelling."""
         if literal is None:
             raise Declined
         predicate, is_negated = literal
         vocabulary = self._vocabulary
-        vocabulary.room -= len(spelling) // SPELLING_SIZE_MAX + len(predicate.constants) // MEMBERS_PER_ENTRY
-        return self.keep(spelling, Part(NOT + ATOM if is_negated else ATOM, (vocabulary.add(predicate),)))
+        vocabulary.room -= size // SPELLING_SIZE_MAX + len(predicate.constants) // MEMBERS_PER_ENTRY
+        return Part(NOT + ATOM if is_negated else ATOM, (vocabulary.add(predicate),))
 
 
 def negation(part: Part) -> Part:

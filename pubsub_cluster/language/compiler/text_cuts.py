@@ -106,13 +106,16 @@ class TextCutter:
     def literal(self, spelling: str) -> Literal | None:
         """Return the meaning of one predicate; None if it is wrong, unusual or can never hold."""
         try:
-            atom = self._atom(spelling)
-            if atom is None:
-                return None
-            check_atom(atom, self._limits)
-            return canonical_literal(atom, self._schema)
+            atom = self.atom(spelling)
+            return None if atom is None else canonical_literal(atom, self._schema)
         except PubSubError:
             return None
+
+    def atom(self, spelling: str) -> Atom | None:
+        """Return one predicate; None if it is unusual. Raises `CallerError` if it is not well formed."""
+        if (atom := self._atom(spelling)) is not None:
+            check_atom(atom, self._limits)
+        return atom
 
     def _atom(self, spelling: str) -> Atom | None:
         parts = _parts(spelling)

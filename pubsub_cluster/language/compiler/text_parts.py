@@ -8,6 +8,7 @@ from itertools import islice
 from typing import Final, cast
 
 from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.language.compiler.any_parts import AnyParts
 from pubsub_cluster.language.compiler.canonical import TEXT, with_phrase
 from pubsub_cluster.language.compiler.circle_parts import CircleParts
 from pubsub_cluster.language.compiler.parts import (
@@ -23,13 +24,14 @@ from pubsub_cluster.language.compiler.text_cuts import Shape, TextCutter
 from pubsub_cluster.language.compiler.vocabulary import Vocabulary
 from pubsub_cluster.language.expression import WORD_OPERATORS, And, Atom, Expression, Not, Or, Within
 from pubsub_cluster.language.geometry import METERS_PER_UNIT
-from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.syntax.text_form import parse_text
 
 _DECIMAL: Final = r"(-?[0-9]{1,12}(?:\.[0-9]+)?)"
 _circle: Final = re.compile(
     rf"(POINT\([\w.]+, ?[\w.]+\)) WITHIN {_DECIMAL} ?(m|km|mi) OF \({_DECIMAL}, ?{_DECIMAL}\)"
 ).fullmatch
+_any: Final = re.compile(r"ANY ([\w.]+) ?\((.+)\)").fullmatch
 _first_phrase: Final = re.compile(r""" WORDS ('\w[\w ]*'|"\w[\w ]*")""").search
 
 
@@ -38,10 +40,17 @@ def text_conditions(text: str) -> list[str]:
     if " OR " in text and "(" not in text:
         raise Declined
     pieces = text.split(" AND ")
-    if " BETWEEN " not in text:
+    if " BETWEEN " not in text and "ANY " not in text:
         return pieces
-    rest = iter(pieces)
-    return [" AND ".join([one, *islice(rest, 1)]) if " BETWEEN " in one else one for one in rest]
+    rest, conditions = iter(pieces), []
+    for one in rest:
+        if one.startswith("ANY "):
+            while one.count("(") > one.count(")") and (following := next(rest, None)):
+                one = f"{one} AND {following}"
+        elif " BETWEEN " in one:
+            one = " AND ".join([one, *islice(rest, 1)])
+        conditions.append(one)
+    return conditions
 
 
 class TextParts:
@@ -52,6 +61,10 @@ class TextParts:
         self._vocabulary, self._spellings = vocabulary, spellings
         self._cutter = TextCutter(schema, limits)
         self._circles: dict[str, CircleParts] = {}  # by the text of their point
+        atom_of = TextCutter(EMPTY_SCHEMA, limits).atom  # the schema has other names than those inside ANY
+        self._any = AnyParts[str](
+            schema, limits, vocabulary, atom_of, lambda text, within: parse_text(text, schema, within)
+        )
         self._models: dict[tuple[str, ...], Part] = {}  # conditions with one phrase, by the text around it
         self._phrased_size_max = min(SPELLING_SIZE_MAX, limits.string_size_bytes_max // 4)  # as UTF-8
 
@@ -59,6 +72,8 @@ class TextParts:
         """Compile a new condition. It is declined unless it means the same between two ANDs."""
         if found := _circle(spelling):
             return self._circle(*found.groups())
+        if found := _any(spelling):
+            return self._any.part(spelling, found[1], text_conditions(found[2]))
         found = _first_phrase(spelling)
         if found and len(spelling) <= self._phrased_size_max and "`" not in spelling:
             return self._with_phrase(spelling, found[0], found[1][1:-1])

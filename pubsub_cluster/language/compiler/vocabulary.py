@@ -69,7 +69,7 @@ class NumberedForm(msgspec.Struct, frozen=True, gc=False):
         The numbers of all predicates except `carrier`: distinct, in order of first use, and never empty.
     arrangement : Arrangement
     carrier : Predicate or None
-        Has the constants of its circle. These hardly repeat, and would only fill the vocabulary.
+        Has the constants of its check. These hardly repeat, and would only fill the vocabulary.
     stored_carrier : tuple or None
         A catalogue's numbering and the carrier's literal in it, if that was stored ahead of the row.
     """

@@ -108,4 +108,5 @@ def test_only_independent_members_of_one_clause_are_joined(pattern: str, is_read
     compiler = PatternCompiler(EMPTY_SCHEMA, DEFAULT_LIMITS)
     for _ in range(2):
         assert (check(compiler, wrapped(pattern), EMPTY_SCHEMA, DEFAULT_LIMITS) is not None) is is_read
-    assert compiler.read(wrapped(pattern).replace(b"eventbridge", b"sns")) is None
+    policy = wrapped(pattern).replace(b"eventbridge", b"sns")
+    assert compiler.read(policy) == compiler.read(wrapped(pattern))

@@ -156,6 +156,6 @@ def test_caches_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(template, "MEANINGS_MAX", 4)
     reader = ExpressionReader()
     for number in range(100):
-        text = f"ANY a{number // 10} (b = {number % 7})"
+        text = f"ALL a{number // 10} (b = {number % 7})"
         assert reader.form_of(orjson.dumps(text)) == normalise(parse_text(text))
         assert len(reader._templates._templates) <= 4 and len(reader._templates._meanings) <= 4

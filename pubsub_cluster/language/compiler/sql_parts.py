@@ -1,0 +1,133 @@
+"""Compiles SQL selectors condition by condition: an AND is true if each of its operands is."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+from typing import Final
+
+from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.language.compiler.arrangement import ATOM
+from pubsub_cluster.language.compiler.canonical import canonical_literal
+from pubsub_cluster.language.compiler.parts import (
+    Declined,
+    Part,
+    Spellings,
+    conjunction,
+    disjunction,
+    negation,
+)
+from pubsub_cluster.language.compiler.text_parts import text_conditions
+from pubsub_cluster.language.compiler.vocabulary import Vocabulary
+from pubsub_cluster.language.dialects.sql import translate_selector
+from pubsub_cluster.language.dialects.sql_lexer import tokens_of
+from pubsub_cluster.language.expression import And, Atom, Constant, Expression, Not, Operator, Or
+from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.language.syntax.wellformed import check_atom, check_tree
+
+LEVELS_MAX = 16
+"""Of one condition."""
+SPELLINGS_MAX = 65_536
+
+_NAME: Final = r"(?!(?i:and|or|not|between|in|like|escape|is|null|true|false)\b)[A-Za-z_]\w*"
+_STRING, _NUMBER = r"'[^']*'", r"(?:0|[1-9]\d{0,17})(?:\.\d{1,18})?"
+_LIST: Final = "|".join(rf"{one}(?:, ?{one})*" for one in (_STRING, _NUMBER))
+_plain: Final = re.compile(
+    rf"({_NAME})(?: ?(=|<=?|>=?) ?({_STRING}|{_NUMBER})| IN ?\(({_LIST})\))", re.ASCII
+).fullmatch
+_members: Final = re.compile(rf"{_STRING}|{_NUMBER}", re.ASCII).findall
+# A computed predicate needs a check. The linter reads the text of a division and of a scope.
+_DECLINED_KINDS: Final = frozenset({"IS", "*", "/", "%", "scope"})
+_DECLINED_WORDS: Final = "user.", "sys.", "exists"
+_DEPTH_CHANGES: Final = {"(": 1, ")": -1}
+
+
+class SqlParts:
+    """Compiles selectors of the dialect ``sql``; raises `Declined` or `CallerError`."""
+
+    def __init__(self, schema: Schema, limits: Limits, vocabulary: Vocabulary) -> None:
+        self._schema, self._vocabulary = schema, vocabulary
+        self._limits = replace(limits, nesting_depth_max=LEVELS_MAX)
+        self._spellings = Spellings(vocabulary)  # apart, because the text form reads some differently
+
+    def part(self, selector: str) -> Part:
+        """Compile a selector."""
+        spellings = self._spellings
+        if len(spellings) >= SPELLINGS_MAX:
+            spellings.clear()
+        outline = ""
+        numbers: list[int] = []
+        for spelling in selector.split(" AND ") if " OR " in selector else text_conditions(selector):
+            known = spellings.get(spelling)
+            if isinstance(known, int):
+                outline += ATOM
+                numbers.append(known)
+            elif part := known or self._plain_atom(spelling):
+                outline += part.outline
+                numbers += part.numbers
+            else:
+                return self._tokenised(selector)
+        return Part(outline, numbers)
+
+    def _plain_atom(self, spelling: str) -> Part | None:
+        """Compile the usual comparisons and lists without the parser."""
+        if (found := _plain(spelling)) is None:
+            return None
+        name, sign, value, members = found.groups()
+        if sign:
+            atom = Atom(name, Operator(sign), _constant(value))
+        else:
+            atom = Atom(name, Operator.IN, tuple(map(_constant, _members(members))))
+        check_atom(atom, self._limits)
+        return self._spellings.keep_atom(spelling, canonical_literal(atom, self._schema))
+
+    def _tokenised(self, selector: str) -> Part:
+        spellings, keep = self._spellings, self._spellings.keep
+        operands = _operands(selector)
+        if operands is None:  # it would mean something else beside an AND, so it is not remembered
+            return self._parsed(selector)
+        return conjunction(
+            [spellings.part(one) or self._plain_atom(one) or keep(one, self._parsed(one)) for one in operands]
+        )
+
+    def _parsed(self, spelling: str) -> Part:
+        tree = translate_selector(spelling, self._limits)
+        if check_tree(tree, self._limits) > len(spelling):  # the rule's size must bound its nodes
+            raise Declined
+        return self._of_tree(tree, len(spelling))
+
+    def _of_tree(self, tree: Expression, size: int) -> Part:
+        if isinstance(tree, Atom) and tree.other is None:
+            return self._spellings.atom(canonical_literal(tree, self._schema), size)
+        if isinstance(tree, Not):
+            return negation(self._of_tree(tree.child, size))
+        if not isinstance(tree, And | Or) or not tree.children:
+            raise Declined
+        parts = [self._of_tree(child, size // len(tree.children)) for child in tree.children]
+        return conjunction(parts) if isinstance(tree, And) else disjunction(parts, self._vocabulary)
+
+
+def _operands(selector: str) -> list[str] | None:
+    """Return the spellings of the operands of the outer AND; None for an outer OR."""
+    if "--" in selector or "/*" in selector:  # a comment
+        raise Declined
+    operands, start, depth, has_or, is_between = [], 0, 0, False, False
+    for kind, value, position in tokens_of(selector):
+        if kind in _DECLINED_KINDS or (kind == "word" and value.lower().startswith(_DECLINED_WORDS)):
+            raise Declined
+        depth += _DEPTH_CHANGES.get(kind, 0)
+        if depth:
+            continue
+        has_or |= kind == "OR"
+        if kind == "BETWEEN" or (kind == "AND" and is_between):
+            is_between = kind == "BETWEEN"
+        elif kind in ("AND", "end"):
+            operands.append(selector[start:position].strip())
+            start = position + len(kind)
+    if depth:
+        raise Declined
+    return None if has_or else operands
+
+
+def _constant(lexeme: str) -> Constant:
+    return lexeme[1:-1] if lexeme[0] == "'" else float(lexeme) if "." in lexeme else int(lexeme)
