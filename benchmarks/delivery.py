@@ -29,8 +29,7 @@ from pubsub_cluster.benchmarks.runner import (
 )
 from pubsub_cluster.benchmarks.workloads.rules import Rules
 from pubsub_cluster.benchmarks.workloads.stock import Stock
-from pubsub_cluster.coordinator.delivery.multicast.calibration_process import measure_costs
-from pubsub_cluster.coordinator.delivery.multicast.distribution import Members, MulticastRule, decide
+from pubsub_cluster.coordinator.delivery.multicast.distribution import Members, decide
 from pubsub_cluster.coordinator.delivery.multicast.membership import EVERYBODY, UNICAST
 from pubsub_cluster.coordinator.notifications.notifications import NotificationBatch
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
@@ -44,7 +43,8 @@ EVENTS, CLUSTER_EVENTS = 5_000, 500
 MODES, NARROWING = (9, 4, 1), 8.0
 GROUPS_DEFAULT = GroupOptions().group_count
 GROUPS = (20, GROUPS_DEFAULT, 200)
-THRESHOLDS = (None, 0.0, 0.15, 0.5)
+THRESHOLD = 0.5
+THRESHOLDS = (0.0, 0.15, THRESHOLD)
 TARGETS = {"messages, of unicast's": "<= 35", "receipts wasted, of all": "<= 30"}
 
 
@@ -193,19 +193,17 @@ class Outcome(NamedTuple):
             results.add(f"{setting}: {name}", "%", 100 * share)
 
 
-def outcome(
-    groups: Groups, stock: Stock, batch: NotificationBatch, events: int, rule: MulticastRule
-) -> Outcome:
+def outcome(groups: Groups, stock: Stock, batch: NotificationBatch, events: int, threshold: float) -> Outcome:
     """Route the events that follow the sampled ones."""
     formed = groups.built.formed.groups
     cell = formed.grid.locate(stock.events(events, SAMPLE_EVENTS_MAX).raw())[batch.events]
     group = np.where((cell >= 0) & (formed.of_cell[cell] >= 0), 1 + formed.of_cell[cell], UNICAST)
-    route = decide(batch, groups.members, group.astype(np.int32), rule)
+    route = decide(batch, groups.members, group.astype(np.int32), threshold)
     return Outcome.of(batch, account(batch, groups.members, route))
 
 
-def offline(results: Results, stock: Stock, rule: MulticastRule) -> None:
-    """Form groups and route events without a cluster: by cost, and by fixed thresholds."""
+def offline(results: Results, stock: Stock) -> None:
+    """Form groups and route events without a cluster."""
     interest = interested(stock, SAMPLE_EVENTS_MAX, EVENTS)
     batch = interest.notifications()
     name = f"{stock.modes} mode{'s' * (stock.modes > 1)}" + (
@@ -219,10 +217,9 @@ def offline(results: Results, stock: Stock, rule: MulticastRule) -> None:
         shape = " x ".join(f"{one.attribute} {one.cell_count}" for one in formed.grid.dimensions)
         note(f"{name}: {len(formed.size)} groups over {shape}")
         results.add(f"{name}, {count} groups: formed, CPU", "s", groups.seconds)
-        for threshold in THRESHOLDS if count == GROUPS_DEFAULT else (None,):
-            found = outcome(groups, stock, batch, EVENTS, rule._replace(threshold=threshold))
-            when = "by cost" if threshold is None else f"from {threshold:.0%} on"
-            found.add_to(results, f"{name}, {count} groups, {when}")
+        for threshold in THRESHOLDS if count == GROUPS_DEFAULT else (THRESHOLD,):
+            found = outcome(groups, stock, batch, EVENTS, threshold)
+            found.add_to(results, f"{name}, {count} groups, from {threshold:.0%} on")
 
 
 @benchmark(
@@ -234,18 +231,18 @@ def offline(results: Results, stock: Stock, rule: MulticastRule) -> None:
 def main(options: Options) -> Iterator[Results]:
     """Run the offline sweep, then the cluster."""
     stock = Stock(subscriptions=options.subscriptions, receivers=options.receivers)
-    default = f"{stock.modes} modes, {GROUPS_DEFAULT} groups, by cost"
+    default = f"{stock.modes} modes, {GROUPS_DEFAULT} groups, from {THRESHOLD:.0%} on"
     targets = {f"{default}: {name}": target for name, target in TARGETS.items()}
-    results, costs = Results("STOCK", stock.subscriptions, stock.seed, targets), measure_costs()
-    for name, cost_ns in zip(("a push", "a record to a group", "a wasted receipt"), costs, strict=True):
-        results.add(name, "us", cost_ns / 1e3)
+    results = Results("STOCK", stock.subscriptions, stock.seed, targets)
     for modes in MODES:
-        offline(results, replace(stock, modes=modes), MulticastRule(None, costs))
-    offline(results, replace(stock, narrowing=NARROWING, fraction_bits=8), MulticastRule(None, costs))
+        offline(results, replace(stock, modes=modes))
+    offline(results, replace(stock, narrowing=NARROWING, fraction_bits=8))
     if not options.offline:
         expected = interested(stock, SAMPLE_EVENTS_MAX, CLUSTER_EVENTS).is_interested
-        live = deliver(stock, [receiver_name(number) for number in range(stock.receivers)], expected)
-        setting = f"in a cluster, {live.groups} groups, by cost (from {live.threshold:.0%} on)"
+        live = deliver(
+            stock, [receiver_name(number) for number in range(stock.receivers)], expected, THRESHOLD
+        )
+        setting = f"in a cluster, {live.groups} groups, from {THRESHOLD:.0%} on"
         Outcome(live.messages_share, live.wasted_share).add_to(results, setting)
     yield results
 

@@ -42,8 +42,6 @@ class Delivered(NamedTuple):
         Notifications to owners, by brute force and by the listeners' own count.
     unicasts, records, receipts, wasted : int
         As the cluster counts them.
-    threshold : float
-        The interested share of a large group at which multicast was used.
     groups : int
     grid : dict of str to int
         Cells of each attribute.
@@ -54,7 +52,6 @@ class Delivered(NamedTuple):
     records: int
     receipts: int
     wasted: int
-    threshold: float
     groups: int
     grid: dict[str, int]
 
@@ -150,7 +147,9 @@ def load(client: Client, stock: Stock, names: Sequence[str]) -> None:
         raise_first(client.subscribe_many(items))
 
 
-def deliver(stock: Stock, names: Sequence[str], interested: npt.NDArray[np.bool_]) -> Delivered:
+def deliver(
+    stock: Stock, names: Sequence[str], interested: npt.NDArray[np.bool_], threshold: float
+) -> Delivered:
     """Publish events after the sampled ones to a cluster whose listeners are in groups.
 
     Parameters
@@ -171,10 +170,8 @@ def deliver(stock: Stock, names: Sequence[str], interested: npt.NDArray[np.bool_
         _publish_until_sampled(client, stock)
         _have_layout_built(client)
         with listening(str(cluster.data_dir), owners) as listeners:
-            forming = _wait_for_groups(client, len(owners))
-            # The threshold for one process per owner; these few processes would get bulk pushes.
-            threshold = float(client.tune_show()["delivery"]["threshold"])
             client.tune_set("multicast_threshold", threshold)
+            forming = _wait_for_groups(client, len(owners))
             before = client.status()["multicast"]
             for first in range(0, len(interested), BATCH_EVENTS):
                 last = min(first + BATCH_EVENTS, len(interested))
@@ -191,7 +188,6 @@ def deliver(stock: Stock, names: Sequence[str], interested: npt.NDArray[np.bool_
                 spent["records"],
                 spent["receipts"],
                 spent["wasted_receipts"],
-                threshold,
                 int(forming["groups"]),
                 dict(forming["grid"]),
             )

@@ -211,6 +211,7 @@ def measure(results: Results, receiver_count: int, processes: int, events: int, 
         cluster.client(timeout_s=WAIT_S_MAX) as client,
         contextlib.ExitStack() as stack,
     ):
+        client.tune_set("multicast_threshold", 1.0)
         client.subscribe_many([{"expr": "price > 0", "id": owner, "owner": owner} for owner in owners])
         parts = [Part(str(cluster.data_dir), owners[place]) for place in places]
         bench = Bench(client, parts, [stack.enter_context(child_process(receive, part)) for part in parts])

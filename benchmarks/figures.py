@@ -224,13 +224,13 @@ BLOCKS: dict[str, Callable[[], str]] = {
     ),
     "delivery": Table(
         "delivery",
-        _module("delivery --keep"),
+        _module("delivery --offline --keep"),
         {
             "9 modes: interested in an event, of receivers": "listeners interested in an event, %",
-            "9 modes, 100 groups, by cost: messages, of unicast's": "messages, % of unicast",
-            "9 modes, 100 groups, by cost: receipts wasted, of all": "receipts wasted, %",
+            "9 modes, 100 groups, from 50% on: messages, of unicast's": "messages, % of unicast",
+            "9 modes, 100 groups, from 50% on: receipts wasted, of all": "receipts wasted, %",
             "9 modes, 1/8 as wide: interested in an event, of receivers": "narrow: listeners interested, %",
-            "9 modes, 1/8 as wide, 100 groups, by cost: messages, of unicast's": "narrow: messages, %",
+            "9 modes, 1/8 as wide, 100 groups, from 50% on: messages, of unicast's": "narrow: messages, %",
         },
     ),
     "systems": _systems,

@@ -4,7 +4,7 @@
 
 Every owner wants every event, which is multicast's best case. The connections are spread over a few
 processes, and `--owners` are those of one connection. A batch is published once the previous one has reached
-every owner. The figures are the CPU time of all processes.
+every owner. The figures are the CPU time of all processes, and of the coordinator alone.
 """
 
 from __future__ import annotations
@@ -51,8 +51,10 @@ async def _listen(parts: list[Part], pipe: Connection, mode: str, batch_size: in
         await asyncio.to_thread(pipe.recv)
 
 
-def one_round(client: Client, listeners: list[Child], owner_count: int, batch_size: int, route: str) -> float:
-    """Return the CPU microseconds per notification."""
+def one_round(
+    client: Client, listeners: list[Child], owner_count: int, batch_size: int, route: str
+) -> list[float]:
+    """Return the CPU microseconds per notification: of all processes, and of the coordinator."""
     mode, threshold = ROUTES[route]
     client.tune_set("multicast_threshold", threshold)
     for listener in listeners:
@@ -69,16 +71,22 @@ def one_round(client: Client, listeners: list[Child], owner_count: int, batch_si
             client.publish(batch, answer="none")
             for listener in listeners:
                 listener.receive()
-        cpu_s = spent_s(before, usage_of(pids))
+        after = usage_of(pids)
     for listener in listeners:
         listener.send(None)
-    return 1e6 * cpu_s / (count * batch_size * owner_count)
+    pid = client.status()["pid"]
+    spent = spent_s(before, after), after[pid].own_s - before[pid].own_s
+    return [1e6 * cpu_s / (count * batch_size * owner_count) for cpu_s in spent]
 
 
 def measure(results: Results, connection_count: int, owners_each: int, options: Options) -> None:
     """Add the figures of each batch size."""
     owners = [f"owner {idx}" for idx in range(connection_count * owners_each)]
-    with Cluster() as cluster, cluster.client(timeout_s=WAIT_S_MAX) as client, contextlib.ExitStack() as stack:
+    with (
+        Cluster() as cluster,
+        cluster.client(timeout_s=WAIT_S_MAX) as client,
+        contextlib.ExitStack() as stack,
+    ):
         client.subscribe_many([{"expr": "price > 0", "owner": owner} for owner in owners])
         parts = [Part(str(cluster.data_dir), owners[at::connection_count]) for at in range(connection_count)]
         listeners = [
@@ -87,18 +95,24 @@ def measure(results: Results, connection_count: int, owners_each: int, options: 
         ]
         for size in options.batches:
             run = partial(one_round, client, listeners, len(owners), size)
-            cpu_us = alternate({route: partial(run, route) for route in ROUTES}, options.rounds)
+            rounds = alternate({route: partial(run, route) for route in ROUTES}, options.rounds)
+            cpu_us, own_us = (
+                {route: [one[at] for one in rounds[route]] for route in ROUTES} for at in (0, 1)
+            )
             name = f"{connection_count} connections of {owners_each} owners, batches of {size}"
             results.add(f"{name}: a pushed notification", "us", *cpu_us["pushes"])
             for route in "default", "multicast":
                 results.add_ratio(f"{name}: {route} / pushes", cpu_us[route], cpu_us["pushes"])
+            results.add_ratio(
+                f"{name}: coordinator, multicast / pushes", own_us["multicast"], own_us["pushes"]
+            )
 
 
 @benchmark(
     "live_routes",
-    option("--connections", type=positive, nargs="+", default=(4, 16, 300), help="listening clients"),
+    option("--connections", type=positive, nargs="+", default=(4, 300), help="listening clients"),
     option("--owners", type=positive, nargs="+", default=(1, 25), help="owners of each connection"),
-    option("--batches", type=positive, nargs="+", default=(1, 20), help="events in one publication"),
+    option("--batches", type=positive, nargs="+", default=(1, 10), help="events in one publication"),
     rounds=3,
 )
 def main(options: Options) -> Iterator[Results]:

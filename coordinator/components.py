@@ -385,7 +385,6 @@ class Components:
             runtime_settings=self.runtime_settings,
             maintenance=self.maintenance,
             layouts=self.layouts,
-            multicast=self.multicast,
         )
 
     def skip_lost_changes(self) -> None:

@@ -59,12 +59,6 @@ class Measured(msgspec.Struct, tag="measured", frozen=True):
     constants: dict[str, float]
 
 
-class DeliveryMeasured(msgspec.Struct, tag="delivery_measured", frozen=True):
-    """Tuner: measured costs of the delivery methods in nanoseconds; empty if measuring failed."""
-
-    costs: dict[str, float]
-
-
 class Check(msgspec.Struct, frozen=True):
     """A self-check request: the rows that one event matched, and the catalogue state at that time.
 
@@ -327,7 +321,6 @@ FromTuner: TypeAlias = (
     TunerHello
     | TunerReady
     | Measured
-    | DeliveryMeasured
     | SampleTaken
     | ReportsTaken
     | FeedFaults

@@ -34,7 +34,6 @@ from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.catalogue.store import rows_for
 from pubsub_cluster.shm.index.layout import is_worth_preparing, layout_lengths, move_layout
 from pubsub_cluster.shm.segments.owner import Owner, unlink_segment
-from pubsub_cluster.system.entry_points import DELIVERY_MEASURE_MODULE
 from pubsub_cluster.system.fault_points import fault_point
 from pubsub_cluster.system.log_setup import configure_logging
 from pubsub_cluster.system.memory import collection_paused, release_memory, use_one_heap
@@ -94,8 +93,6 @@ class TunerLoop:
         self._is_worth_measuring = False
         self._measurement: Measurement | None = None
         self._constants: CostConstants | None = None
-        self._delivery: Measurement | None = None  # started by the first grouping request
-        self._delivery_reported = False
         self._random = np.random.default_rng()
         self._tune = wire.Tune(wire.Thresholds())
         self._imported: Frequencies | None = None
@@ -144,7 +141,6 @@ class TunerLoop:
                     self._build(message)
                 run_at_low_priority(release_memory)
             case wire.FormGroups():
-                self._delivery = self._delivery or Measurement(DELIVERY_MEASURE_MODULE)  # at normal priority
                 run_at_low_priority(functools.partial(self._form_groups, message))
                 run_at_low_priority(release_memory)
             case wire.DropSegment(segment):
@@ -374,10 +370,7 @@ class TunerLoop:
         return samples[0] if len(samples) == 1 else EventSample.mixed(samples)
 
     def _measure(self) -> None:
-        """Start or poll the background cost measurements and report finished ones."""
-        if self._delivery is not None and not self._delivery_reported and self._delivery.is_done():
-            self._delivery_reported = True
-            self._send(wire.DeliveryMeasured(self._delivery.values()))
+        """Start or poll the background cost measurement, and report its result."""
         if self._constants is not None or time.monotonic() < self._measure_at_s:
             return
         if self._measurement is not None:

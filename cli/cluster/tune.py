@@ -39,7 +39,6 @@ LABELS = {
     "sampled_events": "events sampled",
     "statistics": "statistics source",
     "constants": "measured nanoseconds per step",
-    "delivery": "nanoseconds per delivery",
     "partitions_per_shard": "partitions per shard",
     "reason": "reason",
     "seconds": "elapsed time",
@@ -157,8 +156,8 @@ def set_value(connect: Callable[[], Client], name: str, value: str, as_json: boo
     """Change a tuner setting of a running cluster.
 
     The setting is saved in the data directory and survives restarts. VALUE is a number, or `default` (also
-    `auto`) for the value the cluster was started with. By default bm_max, b_min, rp_min and
-    multicast_threshold are derived from measured costs. A change of one of the first three starts a rebuild.
+    `auto`) for the value the cluster was started with. By default bm_max, b_min and rp_min
+    are derived from measured costs, and a change of one of them starts a rebuild.
     A setting that has no effect on the current index is marked `not in use`, with the reason.
 
     \b
@@ -167,7 +166,7 @@ def set_value(connect: Callable[[], Client], name: str, value: str, as_json: boo
       rp_min               minimum subscriptions to create a hash table
       retune_interval_s    minimum seconds between rebuilds caused only by new statistics
       self_check_rows      subscriptions that a sampled event is checked against (0: off)
-      multicast_threshold  minimum fraction of interested members for multicast
+      multicast_threshold  minimum fraction of interested members for multicast (default: no multicast)
       multicast_groups     maximum number of multicast groups (0: off)
       tree                 accepted for compatibility; has no effect (see `start --engine s-tree`)
 

@@ -192,11 +192,10 @@ class Dispatcher:
         locate: GroupLocator | None,
         may_multicast: bool,
     ) -> None:
-        """Multicast where that pays, and push what it does not cover."""
+        """Multicast what reaches the threshold, and push what it does not cover."""
         gone = None
         if may_multicast:
-            in_bulk = not self.listeners.json_count
-            gone = self.multicast.send(notified, source, fields, locate, self.counters, in_bulk)
+            gone = self.multicast.send(notified, source, fields, locate, self.counters)
         if gone is None or not gone.any():
             self._unicast(Runs(source, notified, np.arange(len(notified.event))), fields, None)
             return

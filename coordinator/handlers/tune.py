@@ -6,7 +6,6 @@ from dataclasses import dataclass
 from typing import Any
 
 from pubsub_cluster.coordinator.config import ClusterConfig
-from pubsub_cluster.coordinator.delivery.multicast.sender import Multicast
 from pubsub_cluster.coordinator.maintenance.jobs import MaintenanceService
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
 from pubsub_cluster.coordinator.subscriptions.engine_support import needs_layout_engine
@@ -25,7 +24,6 @@ class TuneHandler:
     runtime_settings: RuntimeSettings
     maintenance: MaintenanceService
     layouts: LayoutReports
-    multicast: Multicast
 
     def answer(self, request: str, action: str, name: object, value: object, path: object) -> dict[str, Any]:
         """Carry out ``pubsub-cluster tune ACTION``; return what it prints, or the job that it is."""
@@ -70,16 +68,7 @@ class TuneHandler:
             "unused_settings": self.runtime_settings.unused(),
             "statistics": self.runtime_settings.statistics(),
             "constants": self.tuner.constants,
-            "delivery": _delivery(self.multicast),
             "partitions_per_shard": {str(shard): count for shard, count in sorted(shard_cost.items())},
             "layout": self.layouts.priced(self.tuner.summary),
             "history": self.tuner.history,
         }
-
-
-def _delivery(multicast: Multicast) -> dict[str, Any]:
-    """Return the delivery costs and the multicast threshold for a large group."""
-    costs = multicast.rule.costs
-    share = costs.wasted_ns / (costs.unicast_ns + costs.wasted_ns)
-    threshold = share if multicast.rule.threshold is None else multicast.rule.threshold
-    return {**costs._asdict(), "measured": multicast.costs_measured, "threshold": round(threshold, 4)}

@@ -91,8 +91,6 @@ class Listeners:
     ----------
     count : int
         Pairs of a connection and an owner.
-    json_count : int
-        Those of them that take JSON pushes.
     sequences : uint64[numbers]
         Next sequence for each owner number.
     listener_counts : int32[numbers]
@@ -106,7 +104,7 @@ class Listeners:
         self._absent: dict[str, float] = {}  # owners whose connection has vanished, with when; oldest first
         self._tenant_counts: Counter[str] = Counter()
         self._streams: dict[str, ListenedOwner] = {}  # by tenant
-        self.count = self.json_count = 0
+        self.count = 0
         self.sequences = np.zeros(_NUMBERS_AT_FIRST, np.uint64)
         self.listener_counts = np.zeros(_NUMBERS_AT_FIRST, np.int32)
         # Lazy map from catalogue owner index to number; valid for one epoch.
@@ -151,7 +149,6 @@ class Listeners:
         """
         heard = self._by_owner.get(owner)
         if heard is not None and (known := heard.listeners.get(identity)) is not None:
-            self.json_count += known.takes_bulk - takes_bulk
             known.takes_bulk = takes_bulk
             return heard
         if self.is_full:
@@ -167,7 +164,6 @@ class Listeners:
         self._tenant_counts[tenant] += 1
         heard = heard or self._enter(owner)
         heard.listeners[identity] = Listener(identity, owner, takes_bulk=takes_bulk)
-        self.json_count += not takes_bulk
         self.listener_counts[heard.number] += 1
         self.count += 1
         return heard
@@ -175,9 +171,8 @@ class Listeners:
     def remove(self, identity: bytes, owner: str) -> int:
         """Remove a listener; return the owner's number, or `NO_OWNER` if it was not registered."""
         heard = self._by_owner.get(owner)
-        if heard is None or (listener := heard.listeners.pop(identity, None)) is None:
+        if heard is None or heard.listeners.pop(identity, None) is None:
             return NO_OWNER
-        self.json_count -= not listener.takes_bulk
         self.listener_counts[heard.number] -= 1
         self._tenant_counts[tenant_of(owner)] -= 1
         self.count -= 1

@@ -14,7 +14,6 @@ import msgspec
 from pubsub_cluster.base.errors import SegmentError, error_from_dict
 from pubsub_cluster.base.limits import INT64_MIN
 from pubsub_cluster.coordinator.config import LAYOUT_ENGINE
-from pubsub_cluster.coordinator.delivery.multicast.distribution import DeliveryCosts
 from pubsub_cluster.coordinator.delivery.multicast.groups import GroupingInput, GroupManager
 from pubsub_cluster.coordinator.delivery.multicast.sender import Multicast
 from pubsub_cluster.coordinator.events.open_batch import OpenBatch
@@ -119,8 +118,6 @@ class LayoutBuildService:
                 self._built(message)
             case wire.BuildFailed():
                 self._failed(message)
-            case wire.DeliveryMeasured(costs):
-                self._measured(costs)
             case wire.GroupsFormed():
                 self.groups.formed(message, now_s)
             case wire.GroupsFailed():
@@ -194,7 +191,8 @@ class LayoutBuildService:
     def form_groups(self, now_s: float) -> None:
         """Request multicast groups if due, and offer finished ones."""
         tuner = self.tuner
-        if tuner.ready and tuner.building is None and not self.epochs.busy:
+        is_used = self.multicast.threshold is not None
+        if is_used and tuner.ready and tuner.building is None and not self.epochs.busy:
             registry, layout = self.registry, self.scheduler.current
             situation = GroupingInput(registry.catalogue, registry.version, layout, tuner.policy.sample_count)
             request = self.groups.wanted(situation, now_s)
@@ -202,13 +200,6 @@ class LayoutBuildService:
                 self.backend.send_tuner(request)
         tuner.grouping_since_s = self.groups.asked_at_s
         self.multicast.invite(self.groups.offer(now_s), now_s)
-
-    def _measured(self, costs: dict[str, float]) -> None:
-        """Apply the measured delivery costs, if any."""
-        multicast = self.multicast
-        multicast.costs_measured = bool(costs)
-        if costs:
-            multicast.rule = multicast.rule._replace(costs=DeliveryCosts(**costs))
 
     def published(self, generation: int) -> None:
         """Record that a generation became active."""

@@ -143,8 +143,8 @@ class RuntimeSettings:
         self.tuner.policy.retune_interval_s = float(self._value("retune_interval_s"))
         self.tuner.policy.samples_count = self._settings.statistics is None
         self.self_check.row_count = int(self._value("self_check_rows"))
-        multicast, values = self.multicast, self._settings.values
-        multicast.rule = multicast.rule._replace(threshold=values.get("multicast_threshold"))
+        values = self._settings.values
+        self.multicast.threshold = values.get("multicast_threshold")
         self.groups.group_count = int(values.get("multicast_groups", GROUPS_DEFAULT))
 
     def _value(self, name: str) -> float:
@@ -164,7 +164,7 @@ class RuntimeSettings:
         ``auto`` means derived from measured costs.
         """
         thresholds = asdict(_thresholds(self._settings))
-        thresholds["multicast_threshold"] = self.multicast.rule.threshold
+        thresholds["multicast_threshold"] = self.multicast.threshold
         thresholds["tree"] = self._settings.values.get("tree")
         return {
             **{name: "auto" if value is None else value for name, value in thresholds.items()},
@@ -191,6 +191,8 @@ class RuntimeSettings:
             unused["tree"] = "layouts have no trees"
         if not self.groups.group_count:
             unused["multicast_threshold"] = "multicast_groups is 0"
+        elif "multicast_groups" in self._settings.values and self.multicast.threshold is None:
+            unused["multicast_groups"] = "multicast_threshold is not set"
         return unused
 
 

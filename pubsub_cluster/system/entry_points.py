@@ -20,7 +20,6 @@ MAINTENANCE_MODULE = "pubsub_cluster.coordinator.maintenance.process"
 VERIFIER_MODULE = "pubsub_cluster._verification"
 COMPILER_MODULE = "pubsub_cluster.workers.precompile_process"
 MEASURE_MODULE = "pubsub_cluster.workers.calibration.process"
-DELIVERY_MEASURE_MODULE = "pubsub_cluster.coordinator.delivery.multicast.calibration_process"
 ENGINE_PLUGIN_MODULE = "pubsub_cluster.algorithms.engine_plugin"
 
 

@@ -8,7 +8,6 @@ from benchmarks.delivery import TARGETS, Account, Outcome, groups_of, interested
 from pubsub_cluster.benchmarks.runner import Results
 from pubsub_cluster.benchmarks.workloads.rules import matching
 from pubsub_cluster.benchmarks.workloads.stock import Stock
-from pubsub_cluster.coordinator.delivery.multicast.distribution import MulticastRule
 from pubsub_cluster.tuner.multicast.groups import GroupOptions
 
 STOCK = Stock(subscriptions=600, receivers=30)
@@ -27,7 +26,7 @@ def test_interested_receivers_are_the_owners_of_matching_rules() -> None:
 def test_higher_threshold_gives_more_messages_and_less_waste() -> None:
     batch = interested(STOCK, 2_048, EVENTS).notifications()
     groups = groups_of(STOCK, GroupOptions(group_count=8))
-    found = [outcome(groups, STOCK, batch, EVENTS, MulticastRule(threshold)) for threshold in (0.0, 0.5, 1.0)]
+    found = [outcome(groups, STOCK, batch, EVENTS, threshold) for threshold in (0.0, 0.5, 1.0)]
     assert [one.messages for one in found] == sorted(one.messages for one in found)
     assert [one.wasted for one in found] == sorted((one.wasted for one in found), reverse=True)
     assert found[0].messages < 0.5 < found[2].messages <= 1.0

@@ -84,8 +84,6 @@ def test_owners_with_equal_interests_share_a_group(publisher: Publisher) -> None
     assert after["unicasts"] == before["unicasts"] and after["wasted_receipts"] == 0
     assert after["receipts"] - before["receipts"] == wanted * OWNERS // 3
     assert after["forming"]["groups"] == 3 and "x" in after["forming"]["grid"]
-    delivery = publisher.client.tune_show()["delivery"]
-    assert delivery["threshold"] == 0.5 and delivery["wasted_ns"] > 0.0
 
 
 def test_groups_can_be_changed_while_listeners_are_connected(publisher: Publisher) -> None:
@@ -118,4 +116,3 @@ def test_restarted_tuner_forms_groups(publisher: Publisher) -> None:
     publisher.client.tune_set("multicast_groups", 2)
     publisher.wait_for_groups(2)
     publisher.publish()
-    assert {"measured", "unicast_ns"} <= publisher.client.tune_show()["delivery"].keys()

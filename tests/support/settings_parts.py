@@ -8,7 +8,6 @@ from typing import Any
 
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.coordinator.config import ClusterConfig
-from pubsub_cluster.coordinator.delivery.multicast.distribution import MulticastRule
 from pubsub_cluster.coordinator.tuning.settings import RuntimeSettings
 from pubsub_cluster.tuner.messages import Tune
 
@@ -21,7 +20,7 @@ class Parts:
         self.config = ClusterConfig(data_dir=data_dir, **settings)
         self.tuner = SimpleNamespace(policy=SimpleNamespace(retune_interval_s=0.0, asked=False), summary={})
         self.self_check = SimpleNamespace(row_count=0)
-        self.multicast = SimpleNamespace(rule=MulticastRule())
+        self.multicast = SimpleNamespace(threshold=None)
         self.groups = SimpleNamespace(group_count=0)
         self.backend = SimpleNamespace(send_tuner=self.sent.append)
         self.settings = RuntimeSettings(

@@ -78,16 +78,10 @@ log = logging.getLogger("pubsub_cluster.tuner")
 
 
 class Measurement:
-    """Measures cost constants in a subprocess that exits with this process.
+    """Measures cost constants in a subprocess that exits with this process."""
 
-    Parameters
-    ----------
-    module : str, optional
-        Module to run, which prints the constants as a JSON object. Defaults to the matching calibration.
-    """
-
-    def __init__(self, module: str | None = None) -> None:
-        command = [sys.executable, "-m", module or MEASURE_MODULE, "--parent", str(os.getpid())]
+    def __init__(self) -> None:
+        command = [sys.executable, "-m", MEASURE_MODULE, "--parent", str(os.getpid())]
         self._process: subprocess.Popen[bytes] | None = None
         try:
             self._process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)

@@ -7,12 +7,11 @@
     otherwise                                     multicast to the group; other members discard it
 
 "Few" means a fraction of the members below a threshold t (the paper prints #S_q for #M_q in this fraction).
-The operator sets t, or it is derived from measured costs. With s of m members interested, unicast costs s *
-u, and multicast costs g plus w for each of the m - s unwanted receipts. Multicast therefore wins when s * (u
-+ w) >= g + m * w. A wanted receipt costs the same either way.
 
-A bulk push carries all of a publication's notifications for one connection. They share its u, so multicast
-seldom wins for a batch, or where few connections listen for many owners.
+The operator sets t, and without it every notification is pushed. The paper's network copies a message to the
+members for free. On one host each member must still be woken, and reads a record for each event, where one
+push carries a whole publication. So multicast saves only the coordinator's time, at a higher cost to the
+listeners (`benchmarks/live_routes.py`).
 
 Groups can be stale. An interested owner outside the group is notified by unicast and does not count in s.
 """
@@ -20,7 +19,7 @@ Groups can be stale. An interested owner outside the group is notified by unicas
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, NamedTuple
+from typing import Any
 
 import numpy as np
 import numpy.typing as npt
@@ -30,64 +29,6 @@ from pubsub_cluster.coordinator.delivery.multicast.membership import EVERYBODY, 
 from pubsub_cluster.coordinator.notifications.notifications import NotificationBatch
 
 Bools = npt.NDArray[np.bool_]
-
-
-class DeliveryCosts(NamedTuple):
-    """Delivery costs on this machine, in nanoseconds.
-
-    Attributes
-    ----------
-    unicast_ns : float
-        u: to send one notification over a connection.
-    group_ns : float
-        g: to send one record to a group of any size.
-    wasted_ns : float
-        w: to receive and discard an unwanted record.
-    """
-
-    unicast_ns: float = 8_000.0
-    group_ns: float = 30_000.0
-    wasted_ns: float = 10_000.0
-
-
-DEFAULT_COSTS = DeliveryCosts()
-"""A measurement on a 2.3 GHz Xeon."""
-RUN_COST, ROW_COST = 0.1, 0.025
-"""What each owner and each notification add to a bulk push, as fractions of u."""
-
-
-class MulticastRule(NamedTuple):
-    """Decides when multicast is cheaper than unicast.
-
-    Attributes
-    ----------
-    threshold : float, optional
-        Minimum fraction of interested members; None derives it from the costs.
-    costs : DeliveryCosts
-    """
-
-    threshold: float | None = None
-    costs: DeliveryCosts = DEFAULT_COSTS
-
-    def beside_bulk(self, notification_count: int, owner_count: int, connection_count: int) -> MulticastRule:
-        """Return the rule for a publication that would otherwise go to its connections in bulk pushes."""
-        if self.threshold is not None:
-            return self
-        pushes, runs = min(connection_count, notification_count), min(owner_count, notification_count)
-        share = min(1.0, (pushes + RUN_COST * runs) / notification_count + ROW_COST)
-        return MulticastRule(None, self.costs._replace(unicast_ns=self.costs.unicast_ns * share))
-
-    def least(self, members: I8) -> npt.NDArray[np.float64]:
-        """Return the minimum number of interested members for each group size."""
-        if self.threshold is not None:
-            return np.asarray(self.threshold * members, np.float64)
-        unicast_ns, group_ns, wasted_ns = self.costs
-        return np.asarray((group_ns + wasted_ns * members) / (unicast_ns + wasted_ns), np.float64)
-
-    def pays(self, interested: I8, members: I8) -> Bools:
-        """Return a mask of the cases in which to multicast."""
-        found: Bools = (interested > 0) & (interested >= self.least(members))
-        return found
 
 
 class Members:
@@ -127,13 +68,13 @@ class Members:
         return found
 
 
-def least_interested(members: Members, rule: MulticastRule) -> float:
+def least_interested(members: Members, threshold: float) -> float:
     """Return the fewest interested owners that justify multicast to any group."""
     sizes = members.size[members.size > 0]
-    return max(1.0, float(rule.least(sizes).min(initial=np.inf)))
+    return max(1.0, float((threshold * sizes).min(initial=np.inf)))
 
 
-def decide(notified: NotificationBatch, members: Members, group: I4, rule: MulticastRule) -> I4:
+def decide(notified: NotificationBatch, members: Members, group: I4, threshold: float) -> I4:
     """Choose the delivery path of each notified event.
 
     Parameters
@@ -142,7 +83,8 @@ def decide(notified: NotificationBatch, members: Members, group: I4, rule: Multi
     members : Members
     group : int32[e]
         The group of each of ``notified.events``, by its cell; `UNICAST` where it lies in S_0.
-    rule : MulticastRule
+    threshold : float
+        The least fraction of a group's members that must be interested.
 
     Returns
     -------
@@ -150,12 +92,13 @@ def decide(notified: NotificationBatch, members: Members, group: I4, rule: Multi
         A group, `EVERYBODY` or `UNICAST`. Interested non-members always get a unicast.
     """
     everybody = notified.counts(members.holds(EVERYBODY, notified.number))
-    to_all = (everybody == members.size[EVERYBODY]) & rule.pays(everybody, everybody)
+    to_all = (everybody == members.size[EVERYBODY]) & (everybody > 0)
     if to_all.all():
         return np.full(len(group), EVERYBODY, np.int32)
     group = np.where((group > EVERYBODY) & (group < members.group_count), group, UNICAST).astype(np.int32)
     interested = notified.counts(members.holds(notified.of_entries(group), notified.number))
-    way = np.where(rule.pays(interested, members.size[group]), group, UNICAST).astype(np.int32)
+    is_enough = (interested > 0) & (interested >= threshold * members.size[group])
+    way = np.where(is_enough, group, UNICAST).astype(np.int32)
     way[to_all] = EVERYBODY
     return way
 

@@ -110,11 +110,6 @@ class Membership:
         self._tokens = itertools.count(1)
         self._joined_count = np.zeros(64, np.int32)  # listeners that have joined `current`, by number
 
-    @property
-    def connection_count(self) -> int:
-        """Connections that accept multicast."""
-        return len(self._connections)
-
     def listens(self, identity: bytes, number: int, now_s: float) -> None:
         """Add an owner to a multicast connection."""
         connection = self._connections.setdefault(identity, _Connection())

@@ -22,7 +22,6 @@ from pubsub_cluster.coordinator.delivery.multicast.broadcast import Broadcast
 from pubsub_cluster.coordinator.delivery.multicast.distribution import (
     DecisionCounters,
     Members,
-    MulticastRule,
     decide,
     least_interested,
 )
@@ -63,10 +62,8 @@ class Multicast:
     Attributes
     ----------
     membership : Membership
-    rule : MulticastRule
-        Chooses between multicast and unicast.
-    costs_measured : bool
-        Whether the rule's costs were measured on this machine.
+    threshold : float or None
+        The least fraction of a group's members that must be interested. None: nothing is multicast.
     tally : DecisionCounters
         Totals of its decisions.
     broadcast : Broadcast or None
@@ -81,12 +78,10 @@ class Multicast:
         self._unavailable: str | None = None
         self._life = os.urandom(LIFE_SIZE_BYTES)
         self.membership = Membership(self._life)
-        self.rule = MulticastRule()
-        self.costs_measured = False
+        self.threshold: float | None = None
         self.tally = DecisionCounters()
         self._members = Members({EVERYBODY: self.membership.members(EVERYBODY)})
         self._members_revision = self.membership.revision
-        self._least: tuple[tuple[int, MulticastRule], float] = (-1, self.rule), 1.0
 
     def listens(self, identity: bytes, number: int, now_s: float) -> dict[str, Any] | None:
         """Register a multicast listener; return its connection details, or None if it gets unicast."""
@@ -140,13 +135,6 @@ class Multicast:
             self._members_revision = membership.revision
         return self._members
 
-    def _least_interested(self, rule: MulticastRule) -> float:
-        """Return the fewest interested owners that justify looking up an event's cell."""
-        key = self.membership.revision, rule
-        if self._least[0] != key:
-            self._least = key, least_interested(self.members, rule)
-        return self._least[1]
-
     def send(
         self,
         notified: NotificationBatch,
@@ -154,7 +142,6 @@ class Multicast:
         fields: dict[str, Any],
         locate: GroupLocator | None,
         counters: DeliveryCounters,
-        in_bulk: bool,
     ) -> Bools:
         """Multicast where worthwhile; return a mask of the notifications sent, bool[k].
 
@@ -168,17 +155,14 @@ class Multicast:
         locate : GroupLocator or None
             None: there are no groups.
         counters : DeliveryCounters
-        in_bulk : bool
-            Whether the alternative is bulk pushes, whose cost the notifications of a connection share.
         """
         gone = np.zeros(len(notified.event), np.bool_)
         if self.broadcast is None or not self.members.size[EVERYBODY]:
             return gone
-        rule = self.rule
-        if in_bulk:
-            owner_count = int(self.members.size[EVERYBODY])
-            rule = rule.beside_bulk(len(notified.event), owner_count, self.membership.connection_count)
-        least = self._least_interested(rule)
+        if self.threshold is None:
+            self.tally.unicasts += len(gone)
+            return gone
+        least = least_interested(self.members, self.threshold)
         first = notified.starts
         last = np.append(first[1:], len(notified.event))
         events, interested = notified.event[first], last - first
@@ -191,7 +175,7 @@ class Multicast:
             joined = notified.counts(self.members.holds(EVERYBODY, notified.number))
             worthy = worthy[joined[worthy] < self.members.size[EVERYBODY]]
             groups[worthy] = locate(events[worthy].tolist()) if len(worthy) else UNICAST
-        ways = decide(notified, self.members, groups, rule)
+        ways = decide(notified, self.members, groups, self.threshold)
         counters.of_generation(self.membership.current.number)
         for place in np.flatnonzero(ways != UNICAST).tolist():
             group = int(ways[place])

@@ -8,7 +8,6 @@ import pytest
 
 from pubsub_cluster.base.errors import LimitError, ProtocolError, StoreError
 from pubsub_cluster.cli.cluster.tune import describe_settings
-from pubsub_cluster.coordinator.delivery.multicast.distribution import MulticastRule
 from pubsub_cluster.coordinator.delivery.multicast.groups import GROUPS_DEFAULT
 from pubsub_cluster.coordinator.storage.settings_file import SETTINGS_FILE
 from pubsub_cluster.coordinator.tuning import settings as settings_module
@@ -43,17 +42,15 @@ def test_group_count_and_multicast_threshold_can_be_set(tmp_path: Path) -> None:
     first = Parts(tmp_path)
     status = first.settings.status()
     assert status["multicast_threshold"] == "auto" and status["multicast_groups"] == GROUPS_DEFAULT
-    assert first.groups.group_count == GROUPS_DEFAULT and first.multicast.rule == MulticastRule()
+    assert first.groups.group_count == GROUPS_DEFAULT and first.multicast.threshold is None
     first.settings.set("multicast_threshold", 0.15)
     first.settings.set("multicast_groups", 7)
-    assert first.multicast.rule == MulticastRule(0.15) and first.groups.group_count == 7
+    assert first.multicast.threshold == 0.15 and first.groups.group_count == 7
 
     second = Parts(tmp_path)
     assert second.settings.status()["multicast_threshold"] == 0.15 and second.groups.group_count == 7
     second.settings.set("multicast_threshold", None)
-    assert (
-        second.multicast.rule == MulticastRule() and second.settings.status()["multicast_threshold"] == "auto"
-    )
+    assert second.multicast.threshold is None and second.settings.status()["multicast_threshold"] == "auto"
     for name, value in (("multicast_threshold", 1.5), ("multicast_groups", -1), ("multicast_groups", 2_000)):
         with pytest.raises(LimitError, match=name):
             second.settings.set(name, value)

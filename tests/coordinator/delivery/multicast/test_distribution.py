@@ -5,15 +5,12 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 
 import numpy as np
-import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from benchmarks.delivery import account
 from pubsub_cluster.coordinator.delivery.multicast.distribution import (
-    DeliveryCosts,
     Members,
-    MulticastRule,
     decide,
     least_interested,
 )
@@ -42,35 +39,26 @@ def members_of(members: dict[int, set[int]]) -> Members:
     return Members({group: np.array(sorted(numbers), np.int32) for group, numbers in members.items()})
 
 
-def reference_method(
-    interested: set[int], members: dict[int, set[int]], group: int, rule: MulticastRule
-) -> int:
+def reference_method(interested: set[int], members: dict[int, set[int]], group: int, threshold: float) -> int:
     """The method for one event, step by step as the paper states it."""
     everybody = members[EVERYBODY]
     if (
         everybody
         and interested & everybody == everybody
-        and multicast_pays(len(everybody), len(everybody), rule)
+        and multicast_pays(len(everybody), len(everybody), threshold)
     ):
         return EVERYBODY
     if group not in members or group == EVERYBODY:
         return UNICAST
     interested_count = len(interested & members[group])
-    return group if multicast_pays(interested_count, len(members[group]), rule) else UNICAST
+    return group if multicast_pays(interested_count, len(members[group]), threshold) else UNICAST
 
 
-def multicast_pays(interested_count: int, size: int, rule: MulticastRule) -> bool:
-    if not interested_count:
-        return False
-    if rule.threshold is not None:
-        return interested_count >= rule.threshold * size
-    costs = rule.costs
-    return interested_count * (costs.unicast_ns + costs.wasted_ns) >= costs.group_ns + size * costs.wasted_ns
+def multicast_pays(interested_count: int, size: int, threshold: float) -> bool:
+    return interested_count > 0 and interested_count >= threshold * size
 
 
 numbers = st.sets(st.integers(0, NUMBERS - 1), max_size=NUMBERS)
-costs = st.builds(DeliveryCosts, *[st.sampled_from((1.0, 2.0, 4.0, 16.0))] * 3)
-rules = st.builds(MulticastRule, st.none() | st.sampled_from((0.0, 0.25, 0.5, 0.75, 1.0)), costs)
 
 
 @given(
@@ -78,24 +66,24 @@ rules = st.builds(MulticastRule, st.none() | st.sampled_from((0.0, 0.25, 0.5, 0.
         st.integers(0, 9), st.tuples(numbers.filter(bool), st.integers(-1, 4)), min_size=1
     ),
     groups=st.lists(numbers, min_size=1, max_size=4),
-    rule=rules,
+    threshold=st.sampled_from((0.0, 0.25, 0.5, 0.75, 1.0)),
 )
 def test_delivery_method_follows_the_papers_definition(
-    events: dict[int, tuple[set[int], int]], groups: list[set[int]], rule: MulticastRule
+    events: dict[int, tuple[set[int], int]], groups: list[set[int]], threshold: float
 ) -> None:
     members = dict(enumerate(groups))
     interested = {event: interested_count for event, (interested_count, _) in events.items()}
     notifications, looked_up = notifications_of(interested), members_of(members)
     group = np.array([events[event][1] for event in sorted(events)], np.int32)
-    way = decide(notifications, looked_up, group, rule)
+    way = decide(notifications, looked_up, group, threshold)
     assert way.dtype == np.int32
     expected = {
-        event: reference_method(interested_count, members, number, rule)
+        event: reference_method(interested_count, members, number, threshold)
         for event, (interested_count, number) in sorted(events.items())
     }
     assert dict(zip(notifications.events.tolist(), way.tolist(), strict=True)) == expected
 
-    least = least_interested(looked_up, rule)
+    least = least_interested(looked_up, threshold)
     assert all(len(interested[event]) >= least for event, chosen in expected.items() if chosen != UNICAST)
 
     records: Counter[int] = Counter()
@@ -119,24 +107,11 @@ def test_threshold_extremes_give_pure_multicast_and_pure_unicast() -> None:
     notifications = notifications_of({0: {1}, 1: {1, 2, 3}, 2: {9}})
     members = members_of({0: {1, 2, 3, 4}, 1: {1, 2, 3, 4}})
     group = np.array([1, 1, 1], np.int32)
-    assert decide(notifications, members, group, MulticastRule(0.0)).tolist() == [1, 1, UNICAST], (
-        "9 is no member"
-    )
-    assert decide(notifications, members, group, MulticastRule(1.0)).tolist() == [UNICAST] * 3
-
-
-@pytest.mark.parametrize(("interested_count", "way"), [(4, UNICAST), (5, 1)])
-def test_multicast_is_used_by_default_where_it_is_cheaper(interested_count: int, way: int) -> None:
-    """With u = 10, g = 20 and w = 2: 12 s >= 20 + 2 * 20 from 5 of 20 members on."""
-    notifications = notifications_of({0: set(range(interested_count))})
-    members = members_of({0: set(range(40)), 1: set(range(20))})
-    rule = MulticastRule(None, DeliveryCosts(10.0, 20.0, 2.0))
-    assert decide(notifications, members, np.array([1], np.int32), rule).tolist() == [way]
+    assert decide(notifications, members, group, 0.0).tolist() == [1, 1, UNICAST], "9 is no member"
+    assert decide(notifications, members, group, 1.0).tolist() == [UNICAST] * 3
 
 
 def test_events_go_by_unicast_if_no_member_has_joined() -> None:
     notifications = notifications_of({3: {0, 1}})
-    assert decide(notifications, Members({}), np.array([1], np.int32), MulticastRule(0.0)).tolist() == [
-        UNICAST
-    ]
+    assert decide(notifications, Members({}), np.array([1], np.int32), 0.0).tolist() == [UNICAST]
     assert account(notifications, Members({}), np.array([UNICAST], np.int32)).unicasts == 2

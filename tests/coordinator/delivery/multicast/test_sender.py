@@ -25,7 +25,6 @@ from pubsub_cluster.client.notifications import (
 )
 from pubsub_cluster.client.transport.ordering import ReorderBuffer
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
-from pubsub_cluster.coordinator.delivery.multicast.distribution import MulticastRule
 from pubsub_cluster.coordinator.delivery.multicast.membership import (
     INVITE_AFTER_S,
     JOIN_S_MAX,
@@ -158,9 +157,9 @@ class DeliveryMachine(RuleBasedStateMachine):
             del peer.orderings[name]
             peer.numbers = {number: one for number, one in peer.numbers.items() if one != name}
 
-    @rule(events=EVENTS, threshold=st.sampled_from([0.0, 0.5, 1.0]))
+    @rule(events=EVENTS, threshold=st.sampled_from([0.0, 0.5, 1.0, None]))
     def publish(self, events: list[tuple[set[int], int]], threshold: float) -> None:
-        self.multicast.rule = MulticastRule(threshold)
+        self.multicast.threshold = threshold
         self.batches += 1
         batch_id = f"b{self.batches}"
         groups = [group for _, group in events]
@@ -304,13 +303,8 @@ def test_invitation_to_a_full_connection_is_repeated() -> None:
     assert machine.multicast.membership.has_joined(b"c1", 0)
 
 
-@pytest.mark.parametrize(
-    ("connection_count", "event_count", "in_bulk", "record_count"),
-    [(10, 1, True, 1), (1, 1, True, 0), (10, 100, True, 0), (1, 1, False, 1)],
-)
-def test_by_default_records_are_used_only_where_they_cost_less_than_pushes(
-    connection_count: int, event_count: int, in_bulk: bool, record_count: int
-) -> None:
+@pytest.mark.parametrize(("threshold", "record_count"), [(None, 0), (1.0, 1)])
+def test_records_are_used_only_with_a_threshold(threshold: float | None, record_count: int) -> None:
     tokens, wire = [], Wire([])
 
     def send(_identity: bytes, frames: list[Any]) -> bool:
@@ -318,12 +312,13 @@ def test_by_default_records_are_used_only_where_they_cost_less_than_pushes(
         return True
 
     multicast = Multicast(send, lambda _life: wire)
+    multicast.threshold = threshold
     dispatcher = Dispatcher(send, multicast)
     for owner in range(10):
-        dispatcher.listen(b"c%d" % (owner % connection_count), f"o{owner}", 0.0, True, in_bulk)
+        dispatcher.listen(b"c%d" % owner, f"o{owner}", 0.0, True, True)
     multicast.tick(INVITE_AFTER_S)
     for token in tokens:
         multicast.membership.token_seen(bytes.fromhex(token))
-    matches = merged_of([list(range(10))] * event_count)
+    matches = merged_of([list(range(10))])
     dispatcher.notify(matches, Rows(list(range(10))), 10, "p", "b", lambda idxs: [b"{}" for _ in idxs])
-    assert (multicast.tally.sent, dispatcher.sent) == (record_count, 10 * event_count)
+    assert (multicast.tally.sent, dispatcher.sent) == (record_count, 10)
