@@ -224,7 +224,7 @@ BLOCKS: dict[str, Callable[[], str]] = {
     ),
     "delivery": Table(
         "delivery",
-        _module("delivery --offline --keep"),
+        _module("delivery --keep"),
         {
             "9 modes: interested in an event, of receivers": "listeners interested in an event, %",
             "9 modes, 100 groups, from 50% on: messages, of unicast's": "messages, % of unicast",
