@@ -288,6 +288,16 @@ def test_csv_with_quoted_line_breaks_is_read_whole(spark: SparkSession, tmp_path
         spark.conf.unset("spark.sql.files.maxPartitionBytes")
 
 
+def test_a_csv_cell_is_read_as_each_rule_compares_it(spark: SparkSession, tmp_path: Path) -> None:
+    put(tmp_path / "t/a.csv", b'event_id,hour,amount\n1,08,"-$1,200.00"\n2,09,$5.00\n3,10,$7.50\n')
+    rules = {"late": "hour >= 9", "nine": "hour = '09'", "other": "hour != 9", "debit": "amount < -1000"}
+    found, rejects = matched(spark, tmp_path / "t", layout_of(tmp_path, rules))
+    assert (found, rejects) == (
+        [(1, "debit"), (1, "other"), (2, "late"), (2, "nine"), (3, "late"), (3, "other")],
+        [],
+    )
+
+
 def test_csv_options_resolve_ambiguity(spark: SparkSession, tmp_path: Path) -> None:
     put(tmp_path / "a.csv", b'ts||price||note\n20260101||1.234||"a||b"\n')
     given = (spark, [str(tmp_path / "a.csv")], declare(ts="timestamp", price="float", note="string"))
