@@ -87,7 +87,7 @@ def _stored_form(result: Any) -> tuple[list[str] | None, tuple[Any, ...]]:
 def _describe(argument: Any) -> object:
     """Describe a type with the field names of its tuples, which the kernel's code does not show."""
     if isinstance(argument, types.EnumMember):
-        return str(argument), list(argument.instance_class)
+        return str(argument), list(argument.instance_class)  # type: ignore[call-overload]
     if not isinstance(argument, types.BaseTuple):
         return str(argument)
     members = [_describe(member) for member in argument]
