@@ -22,10 +22,11 @@ from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.protocol.batch.decode_columns import decode_columns
 from pubsub_cluster.protocol.batch.decode_rows import decode_event, decode_rows
 from pubsub_cluster.protocol.batch.payload import Buffer, Payload
-from pubsub_cluster.protocol.batch.raw_batch import RawBatch, event_values
+from pubsub_cluster.protocol.batch.raw_batch import RawBatch, event_values, values_of_events
 from pubsub_cluster.protocol.batch.row_times import with_times
 from pubsub_cluster.protocol.batch.validation import ColumnView, split_columns
 
+_ROWS_AT_ONCE = 256
 _decode_members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
 
@@ -106,7 +107,9 @@ def flat_events(payload: Payload, schema: Schema, limits: Limits) -> Iterator[Fl
     header, buffers, _ = payload
     if header["format"] == "columns":
         raw = decode_payload(header, buffers, schema, limits)
-        yield from (raw.refused.get(at) or event_values(raw, at) for at in range(raw.event_count))
+        for first in range(0, raw.event_count, _ROWS_AT_ONCE):
+            events = values_of_events(raw, first, min(first + _ROWS_AT_ONCE, raw.event_count))
+            yield from (raw.refused.get(at) or event for at, event in enumerate(events, first))
         return
     buffers = with_times(header, buffers, schema)
     reader, data = event_reader(schema, limits), memoryview(buffers[1])

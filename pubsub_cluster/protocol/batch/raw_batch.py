@@ -122,11 +122,8 @@ class RawBatch(NamedTuple):
 def raw_part(raw: RawBatch, first: int, stop: int) -> RawBatch:
     """Return consecutive events, numbered from 0."""
 
-    def rows_of(event: npt.NDArray[np.int32]) -> slice:
-        return slice(*event.searchsorted(np.array([first, stop], np.int32)).tolist())
-
     def cut(entries: Any) -> Any:
-        if entries is None or (rows := rows_of(entries.event)).start == rows.stop:
+        if entries is None or (rows := _rows_of(entries.event, first, stop)).start == rows.stop:
             return None
         own = {name: getattr(entries, name)[rows] for name in entries._fields if name != "data"}
         return entries._replace(**own | {"event": own["event"] - np.int32(first)})
@@ -136,7 +133,10 @@ def raw_part(raw: RawBatch, first: int, stop: int) -> RawBatch:
         name: [one._replace(event=one.event - first) for one in integers if first <= one.event < stop]
         for name, integers in (raw.wide or {}).items()
     }
-    cells = {name: event[rows_of(event)] - np.int32(first) for name, event in (raw.cells or {}).items()}
+    cells = {
+        name: event[_rows_of(event, first, stop)] - np.int32(first)
+        for name, event in (raw.cells or {}).items()
+    }
     return RawBatch(
         stop - first,
         {name: kinds for name, kinds in attributes.items() if any(kinds)},
@@ -192,33 +192,40 @@ def event_values(raw: RawBatch, event_idx: int) -> dict[str, tuple[Value, ...]]:
     Integral numbers come back as int whatever the publisher wrote. A refused event is empty. Order of the
     values of one attribute: booleans, numbers, texts, each in the order of the event.
     """
-    found: dict[str, tuple[Value, ...]] = {}
+    return values_of_events(raw, event_idx, event_idx + 1)[0]
+
+
+def values_of_events(raw: RawBatch, first: int, stop: int) -> list[dict[str, tuple[Value, ...]]]:
+    """Return `event_values` for consecutive events."""
+    found: list[dict[str, tuple[Value, ...]]] = [{} for _ in range(first, stop)]
     for name, (numbers, texts, booleans) in raw.attributes.items():
-        values: list[Value] = []
-        if booleans is not None:
-            first, stop = _event_rows(booleans.event, event_idx)
-            values += (bool(value) for value in booleans.value[first:stop].tolist())
+        values: dict[int, list[Value]] = {}
         if numbers is not None:
-            first, stop = _event_rows(numbers.event, event_idx)
-            exact = list(
-                map(number_of_key, numbers.whole[first:stop].tolist(), numbers.part[first:stop].tolist())
-            )
-            if raw.wide and exact:
-                for event, position, value in raw.wide.get(name, ()):
-                    if event == event_idx:
-                        exact[position] = value
-            values += exact
+            rows = _rows_of(numbers.event, first, stop)
+            exact = map(number_of_key, numbers.whole[rows].tolist(), numbers.part[rows].tolist())
+            for at, number in zip(numbers.event[rows].tolist(), exact, strict=True):
+                values.setdefault(at, []).append(number)
+            for at, position, number in raw.wide.get(name, ()) if raw.wide else ():
+                if at in values:
+                    values[at][position] = number
+        if booleans is not None:
+            rows = _rows_of(booleans.event, first, stop)
+            truths: dict[int, list[Value]] = {}
+            for at, truth in zip(booleans.event[rows].tolist(), booleans.value[rows].tolist(), strict=True):
+                truths.setdefault(at, []).append(bool(truth))
+            values |= {at: own + values.get(at, []) for at, own in truths.items()}
         if texts is not None:
-            first, stop = _event_rows(texts.event, event_idx)
-            for start, end in zip(
-                texts.start[first:stop].tolist(), texts.end[first:stop].tolist(), strict=True
-            ):
-                values.append(texts.data[start:end].tobytes().decode())
-        if values:
-            is_cell = raw.cells and name in raw.cells and range(*_event_rows(raw.cells[name], event_idx))
-            found[name] = Cell.of(values) if is_cell else tuple(values)
+            rows = _rows_of(texts.event, first, stop)
+            columns = (column[rows].tolist() for column in (texts.event, texts.start, texts.end))
+            for at, start, end in zip(*columns, strict=True):
+                values.setdefault(at, []).append(texts.data[start:end].tobytes().decode())
+        cells = raw.cells.get(name) if raw.cells else None
+        in_cells = () if cells is None else set(cells[_rows_of(cells, first, stop)].tolist())
+        for at, own in values.items():
+            found[at - first][name] = Cell.of(own) if at in in_cells else tuple(own)
     return found
 
 
-def _event_rows(event: npt.NDArray[np.int32], event_idx: int) -> tuple[int, int]:
-    return int(event.searchsorted(event_idx, "left")), int(event.searchsorted(event_idx, "right"))
+def _rows_of(event: npt.NDArray[np.int32], first: int, stop: int) -> slice:
+    """Return the entries of consecutive events. Bounds of another type would convert the whole column."""
+    return slice(*event.searchsorted(np.array([first, stop], np.int32)).tolist())
