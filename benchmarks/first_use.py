@@ -54,9 +54,12 @@ def seconds_of(program: str, checkout: Path, cache: str) -> tuple[float, float]:
 
 def first_uses_s(program: str, checkout: Path, also_warm: bool) -> list[tuple[float, float]]:
     """Return the times of a run with an empty cache, and if asked, of one with a full cache."""
-    with tempfile.TemporaryDirectory() as cache:
-        caches = [cache, str(precompile().folder.parent)] if also_warm else [cache]
-        return [seconds_of(program, checkout.absolute(), each) for each in caches]
+    # A background compiler writes to the cache until it is removed.
+    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as cache:
+        cold = seconds_of(program, checkout.absolute(), cache)
+    if not also_warm:
+        return [cold]
+    return [cold, seconds_of(program, checkout.absolute(), str(precompile().folder.parent))]
 
 
 @benchmark(

@@ -457,7 +457,7 @@ class Coordinator:
         parts = self.parts
         if not self._serving:
             return
-        self.carry_out(parts.compilation.tick(parts.registry.live_count, now_s))
+        self.carry_out(parts.compilation.tick(now_s))
         if self.was_ready or not parts.scheduler.pool_manager.has_started:
             return
         self.was_ready = parts.durable.has_started = True

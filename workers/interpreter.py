@@ -6,22 +6,11 @@ shards already use their kernels, because merging the shards' results removes re
 
 from __future__ import annotations
 
-import functools
-import time
-from collections.abc import Iterator
 from weakref import WeakKeyDictionary
 
-import numpy as np
-
-from pubsub_cluster.base.deadline import OutOfTime, TimeSlice, check_deadline
-from pubsub_cluster.base.errors import EventError
+from pubsub_cluster.base.deadline import Storm
 from pubsub_cluster.base.limits import Limits
-from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE
-from pubsub_cluster.language.events import FlatEvent
-from pubsub_cluster.language.reference.naive import Test
-from pubsub_cluster.language.reference.normal_form import compile_form
 from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.protocol.batch.decode import flat_events
 from pubsub_cluster.protocol.batch.payload import Payload
 from pubsub_cluster.protocol.batch.tenants import TENANTS_FIELD, event_tenants
 from pubsub_cluster.shm.buffers.results import matches_of
@@ -30,14 +19,12 @@ from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.workers import messages as wire
 from pubsub_cluster.workers.catalogues import Catalogue
 from pubsub_cluster.workers.clear_when import ClearTester
-from pubsub_cluster.workers.matching import plain
+from pubsub_cluster.workers.matching.plain import Batch, PlainMatcher, Steps
 from pubsub_cluster.workers.results import ResultWriter
 from pubsub_cluster.workers.tasks import Matched, check_match_count, payload_of
 
-TASK_S_MAX = 2.0
-"""CPU time after which a task is left to the kernels."""
 MATCHES_MAX = 50_000
-"""Writing more of them with their ids would take Python longer than `TASK_S_MAX`."""
+"""Writing more of them with their ids would take Python over 2 s, in which it serves nobody else."""
 
 
 class TaskInterpreter:
@@ -48,68 +35,42 @@ class TaskInterpreter:
         self._limits = Limits(**setup.limits)
         self._clear_tester = ClearTester(self._limits)
         self._slab = SlabReader.attach(setup.slab_segment)
-        self._task_s_max = min(TASK_S_MAX, setup.batch_deadline_s / 4)  # the compiler takes half of the CPU
-        self._tests: WeakKeyDictionary[CatalogueReader, dict[int, Test]] = WeakKeyDictionary()  # by row
+        self._matchers: WeakKeyDictionary[CatalogueReader, PlainMatcher] = WeakKeyDictionary()
 
-    def match(self, task: wire.Task, catalogue: Catalogue) -> Matched | None:
-        """Do what `TaskMatcher.match` does; return None if it is too much work for Python."""
-        if isinstance(task.source, wire.ShardResults):
-            matched = _merged(task.source, catalogue.reader)
-        else:
-            try:
-                with TimeSlice(self._task_s_max):
-                    if isinstance(task.source, wire.ClearTests):
-                        return Matched(*self._clear_tester.answer(task.source, self.schema))
-                    matched = self._match_events(task, catalogue)
-            except OutOfTime:
-                return None
-        if matched is None:
-            return None
-        check_match_count(len(matched.rows), self._limits.matches_per_batch_max)
-        return matched if len(matched.rows) <= MATCHES_MAX else None
+    def steps(self, task: wire.Task, catalogue: Catalogue) -> Steps[Matched]:
+        """Do what `TaskMatcher.match` does. Raises `OutOfTime` if it is too much work for Python."""
+        source, reader = task.source, catalogue.reader
+        if isinstance(source, wire.ClearTests):
+            return Matched(*self._clear_tester.answer(source, self.schema))
+        if isinstance(source, wire.ShardResults):
+            _check_size(max(len(matches_of(result, source.event_count)[1]) for result in source.results))
+            merged = ResultWriter(reader, is_compiled=False).merge(source.results, source.event_count)
+            self._check_count(len(merged[1]))
+            return Matched(*merged)
+        matcher = self._matchers.setdefault(reader, PlainMatcher())
+        offsets, rows, refused = yield from matcher.steps(self._batch(task, catalogue), self._check_count)
+        return Matched(offsets, rows, {event_idx: error.to_dict() for event_idx, error in refused.items()})
 
-    def _match_events(self, task: wire.Task, catalogue: Catalogue) -> Matched | None:
+    def _batch(self, task: wire.Task, catalogue: Catalogue) -> Batch:
         header, buffers = payload_of(task, self._slab)
-        payload = Payload(dict(header), list(buffers), {})
-        if payload.size_bytes > plain.BATCH_SIZE_BYTES_MAX:
-            return None
-        reader, counts = catalogue.reader, CatalogueCounts(*task.counts)
-        tenants = catalogue.visibility.tenants
-        has_tenants = tenants.follow(counts.owners) or TENANTS_FIELD in header
-        rows = np.flatnonzero(catalogue.visibility.mask(counts, task.version, task.now_us))
-        rows = rows[reader.columns.handle[rows].argsort()]
-
-        @functools.cache
-        def tests_of(tenant_key: int) -> dict[int, Test]:
-            return self._tests_of(reader, rows[tenants.of(rows) == tenant_key].tolist())
-
-        found = plain.match_plainly(
-            self._events(payload, has_tenants),
-            lambda event: tests_of(event[TENANT_ATTRIBUTE][0] if has_tenants else 0),
-            time.thread_time() + self._task_s_max,
+        counts, of_rows = CatalogueCounts(*task.counts), catalogue.visibility.tenants
+        has_tenants = of_rows.follow(counts.owners) or TENANTS_FIELD in header
+        return Batch(
+            Payload(dict(header), list(buffers), {}),
+            self.schema,
+            self._limits,
+            catalogue.reader,
+            counts,
+            task.version,
+            task.now_us,
+            (of_rows, event_tenants(header).tolist()) if has_tenants else None,
         )
-        if found is None:
-            return None
-        refused = {event_idx: error.to_dict() for event_idx, error in found.refused.items()}
-        return Matched(found.offsets, found.rows, refused)
 
-    def _events(self, payload: Payload, has_tenants: bool) -> Iterator[FlatEvent | EventError]:
-        events = flat_events(payload, self.schema, self._limits)
-        for event, tenant_key in zip(events, event_tenants(payload.header).tolist(), strict=True):
-            if has_tenants and not isinstance(event, EventError):
-                event[TENANT_ATTRIBUTE] = (tenant_key,)  # replaces any that the publisher supplied
-            yield event
-
-    def _tests_of(self, reader: CatalogueReader, rows: list[int]) -> dict[int, Test]:
-        known = self._tests.setdefault(reader, {})
-        for row in rows:
-            if row not in known:
-                check_deadline("reading subscriptions")
-                known[row] = compile_form(reader.normal_form(row))
-        return {row: known[row] for row in rows}
+    def _check_count(self, count: int) -> None:
+        check_match_count(count, self._limits.matches_per_batch_max)
+        _check_size(count)
 
 
-def _merged(shards: wire.ShardResults, reader: CatalogueReader) -> Matched | None:
-    if any(len(matches_of(result, shards.event_count)[1]) > MATCHES_MAX for result in shards.results):
-        return None
-    return Matched(*ResultWriter(reader, is_compiled=False).merge(shards.results, shards.event_count))
+def _check_size(match_count: int) -> None:
+    if match_count > MATCHES_MAX:
+        raise Storm("a very large number of matches")

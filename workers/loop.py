@@ -250,6 +250,7 @@ class WorkerLoop:
             catalogues=catalogues,
             pages=self._pages,
             counters=self._counters,
+            batch_deadline_s=self._setup.batch_deadline_s,
         )
         # Not at low priority: a starved thread would hold the interpreter lock that tasks need.
         self._running = cold.serve_during(warm_up)
@@ -263,6 +264,8 @@ class WorkerLoop:
                 self._send(attached)
         for message in cold.postponed:
             self._handle(message)
+        for task_id in cold.unfinished:  # the coordinator sends it again, for the kernels
+            self._send(wire.TaskReady(task_id))
 
     def _catch_up(self, message: wire.CatchUp) -> None:
         shard = self._setup.shard_idx, self._setup.shard_count

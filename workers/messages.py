@@ -210,13 +210,15 @@ class LayoutRefused(_Message, tag="refused", frozen=True):
 class Compiling(_Message, tag="compiling", frozen=True):
     """Worker: `done` of `total` kernels are compiled, and tasks can be interpreted. Repeated until `Ready`.
 
-    `is_awaited` says that a task waits for the kernels, and `note` tells the user about the cache.
+    `is_awaited` says that a task waits for the kernels, and `note` tells the user about the cache. `folder`
+    is where the kernels are stored; empty if nowhere.
     """
 
     done: int
     total: int
     is_awaited: bool
     note: str
+    folder: str = ""
 
 
 class Ready(_Message, tag="ready", frozen=True):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import os
 from collections.abc import Callable, Iterable
 from contextlib import closing
@@ -25,6 +26,8 @@ from pubsub_cluster.workers.matching.visibility import Visibility
 from pubsub_cluster.workers.matching.warm_up import one_event_payloads
 from pubsub_cluster.workers.results import ResultWriter
 from pubsub_cluster.workers.shared_scan import warm_up_shared_scan
+
+_IMPORTED_KERNELS = [one for one in _compiler.KERNELS if ".workers." in one.py_func.__module__]
 
 
 class Precompiled(NamedTuple):
@@ -57,7 +60,7 @@ def precompile(matchers: Iterable[str] = ()) -> Precompiled:
     if not _compiler.runs_from_cache(partial(run_all_kernels, matchers)):
         with closing(Compilers(free_cores(busy_count=1), matchers)):
             run_all_kernels(matchers)
-    files = sorted(name for kernel in _compiler.KERNELS for name in kernel.cache_files())
+    files = _used_files()
     if not files:
         raise StartError("compilation is switched off", remedy="Unset NUMBA_DISABLE_JIT.")
     if missing := [name for name in files if _cache.STORE.read(name) is None]:
@@ -66,8 +69,28 @@ def precompile(matchers: Iterable[str] = ()) -> Precompiled:
             seen=f"{len(missing)} of {len(files)} are missing from {folder}",
             remedy=f"Free some disk space, or set {CACHE_VARIABLE} to another folder.",
         )
+    for run in run_matching_kernels, run_line_kernels:
+        are_cached(run)  # for when the cache is read-only
     compiled = sum(name in files for name, _ in _stored_files(folder) - stored_before)
     return Precompiled(folder, _compiler.target_cpu(), files, compiled)
+
+
+def are_cached(run: Callable[[], None]) -> bool:
+    """Return whether the cache has all the kernels of a function of this module.
+
+    Finding that out loads them, which takes 0.2 s, so the answer is stored with the names of their files.
+    """
+    any_signature = sorted(kernel._cache.file_name((), kernel.targetctx) for kernel in _IMPORTED_KERNELS)
+    name = f"{run.__name__}-{hashlib.sha256(repr(any_signature).encode()).hexdigest()[:24]}.txt"
+    if (listed := _cache.STORE.read(name)) and all(map(_cache.STORE.read, listed.decode().split())):
+        return True
+    if is_cached := _compiler.runs_from_cache(run):
+        _cache.STORE.write(name, " ".join(_used_files()).encode())
+    return is_cached
+
+
+def _used_files() -> list[str]:
+    return sorted(name for kernel in _compiler.KERNELS for name in kernel.cache_files())
 
 
 def _stored_files(folder: Path) -> set[tuple[str, int]]:
@@ -87,7 +110,7 @@ def run_all_kernels(matchers: Iterable[str]) -> None:
         "calibration": _calibrate,
         "results": _write_results,
         "single": _match_one,
-        "lines": _scan_lines,
+        "lines": run_line_kernels,
     }
     compile_cooperatively(parts)
 
@@ -113,7 +136,8 @@ def _calibrate() -> None:
     measure_steps(scale=0.01)
 
 
-def _scan_lines() -> None:
+def run_line_kernels() -> None:
+    """Compile or load the kernels that scan lines for several readers, as ``match`` does for Sigma rules."""
     warm_up_shared_scan()
     LineProjector(["a"], ["a"], [], lambda _: SimpleNamespace(fields=("a",))).project([b'{"a":"text"}'])
 

@@ -140,7 +140,5 @@ def check_depth(depth: int, limits: Limits) -> None:
     )
 
 
-INTERPRETED_SUBSCRIPTIONS_MAX = 1_000
-"""An engine or a cluster with at most so many subscriptions matches in Python until it has its kernels."""
 WORKER_START_S_MAX = 300.0
 """How long a starting worker may show no progress, and how long a request may wait for its kernels."""

@@ -203,7 +203,7 @@ class Detector:
         if self._projection.prepare(len(lines)):  # the cached digests are those of other fields
             self._line_projector, self._newer, self._older = None, {}, {}
         use_kernels = self.tally.event_count + len(lines) > self._decoded_max
-        if use_kernels:
+        if use_kernels and not _lacks_kernels():
             sources, bounds, text = self._projector.project(lines)
             for i, source in enumerate(sources):
                 if source is not None and not source.is_windows and self._form.may_have_object(lines[i]):
@@ -368,3 +368,11 @@ def _line_error(event: Event | bytes, error: PubSubError) -> PubSubError:
     except EventError as malformed:
         return malformed
     return error
+
+
+def _lacks_kernels() -> bool:
+    """Return whether another process still compiles those of `LineProjector`."""
+    from pubsub_cluster.embedded.compiling import is_compiling  # imports Numba
+    from pubsub_cluster.workers.precompile import run_line_kernels
+
+    return is_compiling(run_line_kernels)

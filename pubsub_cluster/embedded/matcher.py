@@ -1,7 +1,9 @@
-"""Samples events and routes them: to the interpreter while an engine is small and new, then to the index."""
+"""Samples events and routes them: to the interpreter while that answers sooner, then to the index."""
 
 from __future__ import annotations
 
+import math
+from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from pubsub_cluster.base.arrays import I4, I8
@@ -14,20 +16,27 @@ from pubsub_cluster.protocol.batch.recent import RecentEvents
 from pubsub_cluster.registry.clock import Clock
 from pubsub_cluster.tuner.policy import SAMPLE_INTERVAL, calls_per_sample
 from pubsub_cluster.tuner.statistics.payload_sample import PayloadSample
-from pubsub_cluster.workers.matching.plain import MatchedRows
+from pubsub_cluster.workers.matching.plain import COMPILING_S, Batch, MatchedRows
 
 if TYPE_CHECKING:
     from pubsub_cluster.embedded.index import Index
     from pubsub_cluster.shm.index.layout import LayoutView
 
 INTERPRETED_S_MAX = 0.25
-"""CPU time in the interpreter after which the kernels are worth loading."""
+"""CPU time of all calls in the interpreter after which the kernels are worth loading."""
+LOADING_S, INDEXING_S = 0.5, 0.025
+"""About what the first index of a process takes, with the import of Numba, and what a later one takes."""
 
 
-def keeps_interpreting(spent_s: float) -> bool:
-    """Return whether the kernels are not yet worth loading, or not yet compiled."""
+def time_limits(spent_s: float) -> Iterator[float]:
+    """Yield how long the interpreter may take for a call: what loading the kernels takes, then compiling."""
     if spent_s < INTERPRETED_S_MAX:
-        return True
+        yield INDEXING_S if Matcher.has_kernels else LOADING_S
+    if _is_compiling():
+        yield COMPILING_S
+
+
+def _is_compiling() -> bool:
     from pubsub_cluster.embedded.compiling import is_compiling  # imports Numba
 
     return is_compiling()
@@ -35,6 +44,8 @@ def keeps_interpreting(spent_s: float) -> bool:
 
 class Matcher:
     """Finds the catalogue rows that match events. Not thread-safe."""
+
+    has_kernels = False  # whether any engine of this process has opened an index
 
     def __init__(self, table: SubscriptionTable, clock: Clock, sampling: bool) -> None:
         self._table, self._clock = table, clock
@@ -44,13 +55,14 @@ class Matcher:
         self.recent = RecentEvents()
         self._calls_to_skip = 0
         self._document_bytes_max = table.limits.batch_size_bytes_max - 16  # a batch of one has two offsets
-        self._interpreter = Interpreter(table)
+        self._interpreter = Interpreter()
+        self._postponed_count = 0  # builds that were left to the first match with kernels
         self._index: Index | None = None
 
     @property
     def generation(self) -> int:
-        """Layouts built so far."""
-        return 0 if self._index is None else self._index.generation
+        """Layouts built or postponed so far."""
+        return self._postponed_count + (0 if self._index is None else self._index.generation)
 
     def _opened_index(self) -> Index:
         """Return the index; the interpreter is not used again."""
@@ -60,11 +72,15 @@ class Matcher:
             self._index = Index(self._table, self._clock, self.sample, self.loaded_layout)
             self.loaded_layout = None
             del self._interpreter
+            Matcher.has_kernels = True
         return self._index
 
     def rebuild(self, partition_count: int) -> None:
-        """Index all subscriptions that have not expired."""
+        """Index all subscriptions that have not expired; while kernels are missing, as soon as they come."""
         self._clock.at(None)
+        if self._index is None and partition_count == 1 and _is_compiling():
+            self._postponed_count += 1
+            return
         try:
             self._opened_index().rebuild(partition_count)
         except BaseException as error:
@@ -81,10 +97,8 @@ class Matcher:
             self.sample.add(payload.header, payload.buffers)
         if self._sampling and self.recent.is_due:
             self.recent.add(payload.header, payload.buffers)
-        if self._index is None and keeps_interpreting(self._interpreter.spent_s):
-            found = self._interpreter.match(payload, now_us)
-            if found is not None:
-                return found
+        if self._index is None and (found := self._interpreted(payload, now_us)) is not None:
+            return found
         try:
             return self._opened_index().match(payload, now_us)
         except BaseException as error:
@@ -112,6 +126,15 @@ class Matcher:
         if refused:
             raise refused.pop(0)  # a local reference would form a cycle with its traceback
         return rows
+
+    def _interpreted(self, payload: Payload, now_us: int) -> MatchedRows | None:
+        table, registry = self._table, self._table.registry
+        counts = registry.catalogue.counts()
+        batch = Batch(payload, table.schema, table.limits, table.reader, counts, registry.version, now_us)
+        for limit_s in time_limits(math.inf if self._postponed_count else self._interpreter.spent_s):
+            if (found := self._interpreter.match(batch, limit_s, table.epoch)) is not None:
+                return found
+        return None
 
     def _recover_from(self, error: BaseException) -> None:
         """Anything but a refusal, Ctrl-C for example, may have left the index half updated."""

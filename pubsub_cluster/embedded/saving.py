@@ -15,7 +15,7 @@ import msgspec
 import orjson
 
 from pubsub_cluster.base.errors import CallerError, StartError, StoreError
-from pubsub_cluster.base.limits import DEFAULT_LIMITS, INTERPRETED_SUBSCRIPTIONS_MAX, Limits, check_limit
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits, check_limit
 from pubsub_cluster.base.tenants import DEFAULT_TENANT, tenant_of, unqualified
 from pubsub_cluster.embedded.table import SubscriptionTable
 from pubsub_cluster.language.schema import Schema
@@ -36,6 +36,9 @@ from pubsub_cluster.tuner.statistics.payload_sample import PayloadSample
 
 if TYPE_CHECKING:
     from pubsub_cluster.embedded.cache import CacheWriter
+
+UNCACHED_SUBSCRIPTIONS_MAX = 1_000
+"""So few are compiled again sooner than the builder is imported."""
 
 
 class Snapshot(NamedTuple):
@@ -78,7 +81,7 @@ def _live_changes(table: SubscriptionTable) -> Iterator[Change]:
 
 def cache_of(table: SubscriptionTable, sample: PayloadSample) -> CacheWriter | None:
     """Return a writer of the table's present state, compiled; None if the file gets no cache."""
-    if table.registry.live_count <= INTERPRETED_SUBSCRIPTIONS_MAX:
+    if table.registry.live_count <= UNCACHED_SUBSCRIPTIONS_MAX:
         return None
     from pubsub_cluster.embedded.cache import CacheWriter, can_be_cached  # loads the builder
 

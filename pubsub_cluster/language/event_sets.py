@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import cache, partial, reduce
 from itertools import accumulate
 from operator import or_
 from typing import Any, NamedTuple, TypeAlias
 
+from pubsub_cluster.base.deadline import check_deadline
 from pubsub_cluster.language.events import FlatEvent
 from pubsub_cluster.language.instants import instant_of
 from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
@@ -24,6 +25,7 @@ Table: TypeAlias = tuple[Any, ...]
 Lookup: TypeAlias = tuple[Table, Any]
 """A table that maps keys to sets of events, and a key."""
 
+STEP_NAME = "testing subscriptions"
 _TYPES = {ValueKind.BOOLEAN: (bool,), ValueKind.NUMBER: (int, float), ValueKind.TEXT: (str,)}
 
 
@@ -141,6 +143,27 @@ def _texts(sets: EventSets, name: str | None, reading: Reading, is_folded: bool)
     ]
 
 
+class _Joined(NamedTuple):
+    """Texts end to end, so that one search finds a needle in all of them."""
+
+    texts: list[_Text]
+    searched: bytes
+    stops: list[int]
+
+    def having(self, needle: bytes) -> Iterator[_Text]:
+        """Yield the texts in which a needle begins."""
+        start = 0
+        while start < len(self.searched) and (start := self.searched.find(needle, start)) >= 0:
+            yield self.texts[at := bisect_right(self.stops, start)]
+            start = self.stops[at]
+
+
+def _joined(sets: EventSets, *how: Any) -> _Joined:
+    texts = sets.table((_texts, *how))
+    searched = [text.searched for text in texts]
+    return _Joined(texts, b"".join(searched), list(accumulate(map(len, searched))))
+
+
 def _texts_by_word(sets: EventSets, *how: Any) -> dict[bytes, list[_Text]]:
     texts = defaultdict(list)
     for text in sets.table((_texts, *how)):
@@ -166,12 +189,12 @@ def _text_finder(predicate: Predicate) -> Finder:
     def find(sets: EventSets) -> int:
         found = 0
         for how in hows:
-            for needle, word in wanted:
-                texts = (
-                    sets.table((_texts_by_word, *how)).get(word, ()) if word else sets.table((_texts, *how))
-                )
+            table = sets.table((_joined, *how))
+            for needle, word in wanted if table.texts else ():
+                check_deadline(STEP_NAME)
+                texts = sets.table((_texts_by_word, *how)).get(word, ()) if word else table.having(needle)
                 for searched, tested, events in texts:
-                    if needle in searched and events & ~found and compiled()(tested):
+                    if events & ~found and needle in searched and compiled()(tested):
                         found |= events
         return found
 

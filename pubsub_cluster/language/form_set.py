@@ -15,7 +15,7 @@ from typing import Any, TypeAlias
 
 from pubsub_cluster.base.deadline import CHECK_STEP, check_deadline
 from pubsub_cluster.language.checks.storage import CARRIERS, check_of, has_check
-from pubsub_cluster.language.event_sets import EventSets, Finder, Lookup, finder_of, value_lookups
+from pubsub_cluster.language.event_sets import STEP_NAME, EventSets, Finder, Lookup, finder_of, value_lookups
 from pubsub_cluster.language.events import FlatEvent
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind
 from pubsub_cluster.language.reference.naive import Test, compile_expression
@@ -71,7 +71,7 @@ class FormSet:
 
         def holding(literal: int) -> int:
             if (holders := known.get(literal >> 1)) is None:
-                check_deadline("testing subscriptions")
+                check_deadline(STEP_NAME)
                 holders = known[literal >> 1] = self._finder(literal >> 1).find(sets)
             return sets.everything ^ holders if literal & 1 else holders
 
@@ -127,7 +127,7 @@ class FormSet:
     ) -> Iterator[tuple[list[_Clause], int]]:
         """Yield groups of clauses, each with the events that they may hold on."""
         for table, clauses_of in self._filed.items():
-            check_deadline("testing subscriptions")
+            check_deadline(STEP_NAME)
             events_of = sets.table(table)
             yield from ((clauses_of[key], events_of[key]) for key in clauses_of.keys() & events_of.keys())
         for first, clauses in self._unfiled.items():

@@ -6,6 +6,7 @@ a child is repeated, and reported, there.
 
 from __future__ import annotations
 
+import atexit
 import logging
 import os
 import subprocess
@@ -20,6 +21,8 @@ from pubsub_cluster.system.memory_limit import usable_memory_bytes
 PROCESSES_MAX = 5
 """The largest part that one process compiles is more than a fifth of the work."""
 MEMORY_PER_PROCESS_BYTES = 768 << 20
+BACKGROUND_LOCK = "background"
+"""In a cache; held by the one process that `compile_in_background` has started for it."""
 log = logging.getLogger("pubsub_cluster.engine")
 
 
@@ -33,15 +36,7 @@ class Compilers:
     """Up to `count` processes of `workers.precompile_process`. They end with this process at the latest."""
 
     def __init__(self, count: int, arguments: Sequence[str] = ()) -> None:
-        self._children: list[subprocess.Popen[bytes]] = []
-        # In an application that embeds Python, `sys.executable` may be that application.
-        if not os.path.basename(sys.executable or "").startswith("python"):
-            return
-        try:
-            for _ in range(count):
-                self._children.append(_start(arguments))
-        except OSError as error:
-            log.warning("cannot compile kernels in the background: %s", error)
+        self._children = list(filter(None, [_start(arguments, False) for _ in range(count)]))
 
     def running(self) -> list[int]:
         """Return the pids of the processes that have not ended."""
@@ -54,12 +49,33 @@ class Compilers:
                 child.kill()
 
 
-def _start(arguments: Sequence[str]) -> subprocess.Popen[bytes]:
-    import_path = os.pathsep.join(map(os.path.abspath, sys.path))
-    return subprocess.Popen(
-        [sys.executable, "-P", "-m", COMPILER_MODULE, *arguments],
-        env={**os.environ, **dict.fromkeys(THREAD_COUNTS, "1"), "PYTHONPATH": import_path},
-        stdin=subprocess.PIPE,
-        stdout=subprocess.DEVNULL,
-        stderr=subprocess.DEVNULL,
-    )
+def compile_in_background(folder: str) -> subprocess.Popen[bytes] | None:
+    """Start a process that fills a cache's folder even if this one ends; None if that is impossible.
+
+    It exits at once if another one does this already, and as soon as the folder is removed.
+    """
+    if (child := _start(["--background", folder], True)) is not None:
+        atexit.register(setattr, child, "returncode", 0)  # or `Popen` would warn that it still runs
+    return child
+
+
+def _start(arguments: Sequence[str], is_detached: bool) -> subprocess.Popen[bytes] | None:
+    # In an application that embeds Python, `sys.executable` may be that application.
+    if not os.path.basename(sys.executable or "").startswith("python"):
+        return None
+    variables = dict.fromkeys(THREAD_COUNTS, "1") | {
+        "PYTHONPATH": os.pathsep.join(map(os.path.abspath, sys.path)),
+        "PYTHONOPTIMIZE": str(sys.flags.optimize or ""),  # it changes the kernels' digests
+    }
+    try:
+        return subprocess.Popen(
+            [sys.executable, "-P", "-m", COMPILER_MODULE, *arguments],
+            env=os.environ | variables,
+            stdin=subprocess.DEVNULL if is_detached else subprocess.PIPE,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+            start_new_session=is_detached,
+        )
+    except OSError as error:
+        log.warning("cannot compile kernels in the background: %s", error)
+        return None

@@ -20,8 +20,13 @@ log = logging.getLogger("pubsub_cluster.worker")
 
 
 def wait_for_kernels_at_start() -> None:
-    """Have the clusters that this process starts compile before they are ready, as a measurement needs."""
+    """Have the clusters and engines of this process wait for their kernels, as a measurement needs."""
     os.environ[WAIT_VARIABLE] = "1"
+
+
+def waits_for_kernels() -> bool:
+    """Return whether missing kernels are to be compiled at once, and not in the background."""
+    return os.environ.get(WAIT_VARIABLE, "0") not in ("", "0")
 
 
 def progress_bar(done: int, total: int) -> str:

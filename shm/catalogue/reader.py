@@ -119,7 +119,7 @@ class CatalogueReader:
         return [known[number] for number in wanted]
 
     def remembering(self) -> CatalogueReader:
-        """Return a reader that keeps what `predicates` has decoded, for the steps of one build."""
+        """Return a reader that keeps what `predicates` and `normal_form` have decoded, for one job."""
         reader = copy.copy(self)
         reader._remembered = {}
         return reader
@@ -204,7 +204,8 @@ class CatalogueReader:
             self._family.close()
 
     def _predicates(self, numbers: dict[int, int]) -> tuple[Predicate, ...]:
-        return tuple(self.predicate(number) for number in numbers)
+        known = {} if self._remembered is None else self._remembered
+        return tuple([known.get(one) or known.setdefault(one, self.predicate(one)) for one in numbers])
 
     def _text(self, start: np.int64, size: np.int32) -> str:
         return self.columns.heap[int(start) : int(start) + int(size)].tobytes().decode()

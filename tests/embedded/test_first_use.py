@@ -1,9 +1,9 @@
-"""A small engine answers without the compiler, and exactly as the kernels would."""
+"""A new engine answers without the compiler, and exactly as the kernels would."""
 
 from __future__ import annotations
 
+import math
 import os
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -14,11 +14,14 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from pubsub_cluster import Engine
-from pubsub_cluster.embedded import interpreter
-from pubsub_cluster.workers.kernels import _cache
-from pubsub_cluster.workers.precompile import run_matching_kernels
-from tests.support import strategies
+from pubsub_cluster import Engine, LimitError
+from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.embedded import matcher
+from pubsub_cluster.system.compiling import WAIT_VARIABLE
+from pubsub_cluster.workers.compilation.store import CACHE_VARIABLE, KernelStore
+from pubsub_cluster.workers.matching import plain
+from tests.support import kernel_caches, strategies, whole_language
+from tests.support.clusters import wait_until
 from tests.support.scale import scaled
 
 pytestmark = pytest.mark.long
@@ -45,9 +48,19 @@ assert not (compiled := [kernel for kernel in KERNELS if kernel.stats.cache_miss
 needs_jit = pytest.mark.skipif(os.environ.get("NUMBA_DISABLE_JIT") == "1", reason="nothing is compiled")
 
 
-def run(code: str, cache: Path) -> str:
-    environment = {**os.environ, "PUBSUB_CLUSTER_CACHE": str(cache)}
-    return subprocess.check_output([sys.executable, "-c", START + code], env=environment, text=True)
+LARGE = """
+engine.subscribe_many([{"expr": f"b = {n}"} for n in range(3_000)])
+assert engine.rebuild() == 1
+assert engine.publish([{"a": 1, "b": 7, "c": "x" * 1_000}] * 3_000).counts.tolist() == [1] * 3_000
+assert len(engine.match({"b": list(range(2_000))})) == 2_000
+"""
+WORTH_KERNELS = "matcher.INTERPRETED_S_MAX = 0; engine.match({}); assert not engine.generation"
+
+
+def run(code: str, cache: Path, waits: str = "0") -> str:
+    environment = {**os.environ, CACHE_VARIABLE: str(cache), WAIT_VARIABLE: waits}
+    command = [sys.executable, "-W", "error::ResourceWarning", "-c", START + code]
+    return subprocess.check_output(command, env=environment, text=True, stderr=subprocess.STDOUT)
 
 
 def test_a_short_script_does_not_import_the_compiler(tmp_path: Path) -> None:
@@ -56,28 +69,78 @@ def test_a_short_script_does_not_import_the_compiler(tmp_path: Path) -> None:
 
 @needs_jit
 def test_child_process_compiles_missing_kernels(tmp_path: Path) -> None:
-    run_matching_kernels()
-    left_out = shutil.ignore_patterns("keep_visible-*", "*.tmp")
-    for folder in _cache.STORE.folders:
-        shutil.copytree(folder, tmp_path / "kernels", ignore=left_out, dirs_exist_ok=True)
+    kernel_caches.copy_all_but("keep_visible", store := KernelStore([tmp_path]))
     assert "compiling kernels in process" in run(SWITCH, tmp_path)
+    kernel_caches.wait_for_background_compilers(store)
     assert run(SWITCH, tmp_path) == ""
 
 
 @needs_jit
-def test_the_child_ends_with_its_parent(tmp_path: Path) -> None:
-    output = run("matcher.INTERPRETED_S_MAX = 0; engine.match({}); assert not engine.generation", tmp_path)
-    assert not Path("/proc", output.split("process ")[1].split(";")[0]).exists()
+def test_one_compiler_outlasts_short_scripts_and_fills_the_cache(tmp_path: Path) -> None:
+    [missing] = kernel_caches.copy_all_but("keep_visible", store := KernelStore([tmp_path]))
+    with store.lock(name := os.path.basename(missing)):  # holds the compiler up
+        assert run(WORTH_KERNELS, tmp_path).count("\n") == 1
+        wait_until((tmp_path / "kernels" / "background.lock").exists, "the compiler's start")
+        assert run(WORTH_KERNELS, tmp_path) == ""
+        assert len(kernel_caches.background_compilers(store)) == 1
+    kernel_caches.wait_for_background_compilers(store)
+    assert store.read(name) is not None
 
 
-@pytest.mark.usefixtures("interpreted")
-@pytest.mark.parametrize("bound", ["INTERPRETED_SUBSCRIPTIONS_MAX", "BATCH_SIZE_BYTES_MAX", "CALL_S_MAX"])
-def test_expensive_matching_switches_to_the_kernels(bound: str, monkeypatch: pytest.MonkeyPatch) -> None:
+@needs_jit
+def test_large_work_does_not_wait_and_the_compiler_ends_with_its_folder(tmp_path: Path) -> None:
+    store = KernelStore([tmp_path])
+    output = run(LARGE + "assert 'pubsub_cluster.embedded.index' not in sys.modules", tmp_path)
+    assert "compiling kernels in process" in output
+    (tmp_path / "kernels").rename(tmp_path / "gone")
+    kernel_caches.wait_for_background_compilers(store)
+    assert len(list(tmp_path.rglob("*.nbc"))) < len(kernel_caches.precompiled()) // 2
+
+
+@needs_jit
+def test_the_variable_makes_an_engine_compile_for_itself(tmp_path: Path) -> None:
+    kernel_caches.copy_all_but("keep_visible", KernelStore([tmp_path]))
+    assert (
+        run("matcher.INTERPRETED_S_MAX = 0; engine.match({}); print(engine.generation)", tmp_path, "1")
+        == "1\n"
+    )
+
+
+@pytest.mark.parametrize("cost", ["ROW_S", "EVENT_S", "BYTE_S"])
+def test_work_that_is_estimated_to_be_long_goes_to_the_kernels(
+    cost: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(matcher, "time_limits", lambda _: [1_000.0])
     engine = Engine()
     engine.subscribe("a = 1", id="s")
     assert (engine.match({"a": 1}), engine.generation) == (["s"], 0)
-    monkeypatch.setattr(interpreter, bound, -1)
+    monkeypatch.setattr(plain, cost, 1_001.0)
+    engine.subscribe("a = 2")
     assert (engine.match({"a": 1}), engine.generation) == (["s"], 1)
+
+
+@pytest.mark.usefixtures("interpreted")
+def test_too_many_matches_are_refused_and_the_next_batch_is_matched() -> None:
+    engine = Engine(limits=Limits(matches_per_batch_max=100))
+    engine.subscribe_many([{"expr": "a = 1"}] * 10)
+    with pytest.raises(LimitError, match="too many"):
+        engine.publish([{"a": 1}] * 11)
+    assert (engine.publish([{"a": 1}] * 10).counts.tolist(), engine.generation) == ([10] * 10, 0)
+
+
+@pytest.mark.filterwarnings("ignore::pubsub_cluster.SubscriptionWarning")
+@pytest.mark.parametrize("seed", range(scaled(2)))
+def test_the_whole_language_matches_as_in_the_naive_matcher_across_the_switch(
+    seed: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(plain, "EVENTS_AT_ONCE", 19)
+    monkeypatch.setattr(plain, "ROWS_AT_ONCE", 50)
+    case, engine = whole_language.case(seed), Engine()
+    engine.subscribe_many(case.items)
+    for generation, limits in enumerate([[math.inf], []]):
+        monkeypatch.setattr(matcher, "time_limits", lambda _, limits=limits: limits)
+        case.check(engine.publish)
+        assert engine.generation == generation
 
 
 def outcome(engine: Engine, batch: Any) -> tuple[object, ...]:

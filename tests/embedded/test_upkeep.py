@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import itertools
 import random
 import signal
 from concurrent.futures import ThreadPoolExecutor
-from types import SimpleNamespace
 from typing import Any
 from unittest import mock
 
@@ -14,7 +12,7 @@ import pytest
 
 from pubsub_cluster import Engine, PubSubError
 from pubsub_cluster.base.errors import LimitError
-from pubsub_cluster.embedded import index, interpreter, table
+from pubsub_cluster.embedded import index, table
 from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.shm.catalogue import store
@@ -163,22 +161,3 @@ def test_threads_get_their_own_answers(background, request, monkeypatch) -> None
     with ThreadPoolExecutor(4) as pool:
         list(pool.map(work, range(4)))
     assert engine.generation >= (1 if background else 3)
-
-
-@pytest.mark.usefixtures("interpreted")
-def test_a_large_event_goes_to_the_index() -> None:
-    engine = Engine()
-    engine.subscribe("a = `b`", id="s")
-    for size, generation in ((10, 0), (3_000, 1)):
-        assert engine.match({"a": list(range(size)), "b": list(range(0, -size, -1))}) == ["s"]
-        assert engine.generation == generation
-
-
-@pytest.mark.usefixtures("interpreted")
-def test_the_interpreter_gives_up_within_an_event(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(interpreter, "time", SimpleNamespace(thread_time=itertools.count().__next__))
-    monkeypatch.setattr("pubsub_cluster.workers.matching.plain.time", interpreter.time)
-    monkeypatch.setattr(interpreter, "CALL_S_MAX", 5)
-    engine = Engine()
-    engine.subscribe_many([{"expr": "a = 99"}] * 20)
-    assert len(engine.match({"a": list(range(100))})) == 20 and engine.generation == 1

@@ -1,7 +1,6 @@
 """A cluster without compiled kernels interprets, and then switches to them with the same answers."""
 
 import asyncio
-import json
 import os
 import shutil
 import signal
@@ -9,6 +8,7 @@ import subprocess
 import sys
 from concurrent.futures import FIRST_COMPLETED, ThreadPoolExecutor, wait
 from contextlib import ExitStack
+from pathlib import Path
 from random import Random
 
 import numpy as np
@@ -18,7 +18,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from pubsub_cluster import AsyncClient, Cluster, LimitError, QuotaError
-from pubsub_cluster.base.limits import INTERPRETED_SUBSCRIPTIONS_MAX, Limits
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.protocol.health import health
 from pubsub_cluster.system.compilers import free_cores
@@ -26,8 +26,7 @@ from pubsub_cluster.system.compiling import PREFIX, PROGRESS_VARIABLE, WAIT_VARI
 from pubsub_cluster.system.entry_points import COMPILER_MODULE
 from pubsub_cluster.workers.cold_start import KERNEL_COUNT
 from pubsub_cluster.workers.compilation.store import CACHE_VARIABLE, KernelStore
-from pubsub_cluster.workers.matching.plain import ATTRIBUTE_VALUES_MAX
-from tests.support import computed, strategies
+from tests.support import computed, kernel_caches, strategies, whole_language
 from tests.support.clusters import ClusterAdapter, next_generation, wait_until
 from tests.support.gateways import tenant_client
 from tests.support.mixed_catalogue import mixed_events, mixed_rules, naive_matches
@@ -37,33 +36,26 @@ from tests.support.vectors import load_vectors, run_vector
 
 pytestmark = [pytest.mark.cluster, pytest.mark.filterwarnings("ignore::pubsub_cluster.SubscriptionWarning")]
 LAST_KERNEL = "gather_visible"
-NEEDS_KERNELS = {"a": list(range(ATTRIBUTE_VALUES_MAX + 1))}
-
-
-@pytest.fixture(scope="module")
-def precompiled():
-    command = [sys.executable, "-m", "pubsub_cluster.cli", "precompile", "--json"]
-    return json.loads(subprocess.check_output(command))
+RULE = 'a = 1 OR t MATCHES "x[a-z]{500}y"'
+NEEDS_KERNELS = {"a": 1, "t": "xy".ljust(900_000, ".")}  # Python might take too long for the pattern
 
 
 @pytest.fixture
 def empty_cache(tmp_path, monkeypatch):
+    kernel_caches.precompiled()
     monkeypatch.setenv(CACHE_VARIABLE, str(tmp_path))
     monkeypatch.delenv(WAIT_VARIABLE)
-    return KernelStore([tmp_path])
+    with kernel_caches.as_background_compiler(store := KernelStore([tmp_path])):
+        yield store
 
 
 @pytest.fixture
-def finish_compiling(precompiled, empty_cache):
+def finish_compiling(empty_cache):
     """Act as a process that compiles the workers' last kernel; the function returned delivers it."""
     with ExitStack() as stack:
-        for name in precompiled["files"]:
-            paths = os.path.join(precompiled["folder"], name), empty_cache.writable
-            if name.startswith(f"{LAST_KERNEL}-"):
-                stack.enter_context(empty_cache.lock(name))
-                stack.callback(shutil.copy, *paths)
-            else:
-                shutil.copy(*paths)
+        for path in kernel_caches.copy_all_but(LAST_KERNEL, empty_cache):
+            stack.enter_context(empty_cache.lock(os.path.basename(path)))
+            stack.callback(shutil.copy, path, empty_cache.writable)
         yield stack.close
 
 
@@ -109,9 +101,9 @@ def test_a_lone_worker_gets_help_and_nothing_is_said_until_a_batch_waits(
 
     monkeypatch.setenv(PROGRESS_VARIABLE, "1")
     with Cluster(shards=1, replicas=1) as cluster, cluster.client() as client:
-        client.subscribe("a = 1", id="kept")
+        client.subscribe(RULE, id="kept")
         assert client.publish({"a": 1}, ids=True).ids == ["kept"]
-        assert len(compilers()) == free_cores(busy_count=1)
+        wait_until(lambda: len(compilers()) == free_cores(busy_count=1), "the further compilers")
         assert PREFIX not in capfd.readouterr().err
         with cluster.client() as other, ThreadPoolExecutor(1) as pool:
             waiting = pool.submit(other.publish, [NEEDS_KERNELS], ids=True)
@@ -126,7 +118,13 @@ def test_answers_and_refusals_are_the_same_before_and_after_the_switch(finish_co
     odd = [computed.event(random, is_odd=True) for _ in range(30)]
     lines = b'{"a":9223372036854775809,"b":"\\ud800","":1}\n{"a":\n3\n{"d":{"e":1},"d.e":2}\n{"a":1,"a":2}'
     batches = [events, events[:1], odd, lines, {"a": [1, 2.5, None], "b": np.array(["x", "y", "z"])}]
-    with Cluster(shards=2) as cluster, cluster.client() as first, cluster.client(tenant="other") as second:
+    case = whole_language.case(68)
+    with (
+        Cluster(shards=2) as cluster,
+        cluster.client() as first,
+        cluster.client(tenant="other") as second,
+        cluster.client(tenant="third") as third,
+    ):
         first.subscribe_many([{"id": name, "expr": text} for name, text in rules.items()])
         first.subscribe("NOT z = 1", enabled=False)
         first.subscribe("NOT z = 1", valid_from=2**53)
@@ -135,11 +133,14 @@ def test_answers_and_refusals_are_the_same_before_and_after_the_switch(finish_co
         next_generation(first)
         second.subscribe_many([{"expr": parse_text(computed.expression(random))} for _ in range(150)])
         second.update("updated", "NOT z = 1")
+        third.subscribe_many(case.items)
+        case.check(third.publish)
         found = first.publish(events, ids=True)
         assert [sorted(found.ids_of(at)) for at in range(10)] == naive_matches(rules, events)
         interpreted = [outcome(client, batch) for client in (first, second) for batch in batches]
         switch(first, finish_compiling)
         assert [outcome(client, batch) for client in (first, second) for batch in batches] == interpreted
+        case.check(third.publish)
         assert first.status()["counters"]["worker_restarts"] == 0
 
 
@@ -193,7 +194,7 @@ def test_every_way_to_publish_outlasts_its_timeout_while_the_cluster_compiles(fi
         *[lambda client: client.publish(large)] * 3,  # more than there are chunks, so some are told `busy`
     ]
     with Cluster(slab_chunks=2) as cluster, cluster.client() as control, ThreadPoolExecutor(8) as pool:
-        control.subscribe("a = 1")
+        control.subscribe(RULE)
         calls = [*(pool.submit(blocking, way) for way in ways), pool.submit(asyncio.run, asynchronous())]
         ended_early, _ = wait(calls, timeout=7, return_when=FIRST_COMPLETED)
         next_generation(control)
@@ -202,7 +203,7 @@ def test_every_way_to_publish_outlasts_its_timeout_while_the_cluster_compiles(fi
         assert control.status()["counters"]["matches"] == len(calls)
 
 
-def test_http_verify_and_a_shared_index_wait_for_the_kernels(finish_compiling):
+def test_http_and_verify_wait_for_the_kernels(finish_compiling):
     def over_http():
         with tenant_client(cluster, "default") as http:
             return http.post("/v1/events", json=NEEDS_KERNELS).raise_for_status().text
@@ -211,18 +212,82 @@ def test_http_verify_and_a_shared_index_wait_for_the_kernels(finish_compiling):
         with cluster.client(timeout_s=2) as client:
             return client.verify(10)
 
-    def from_a_shared_index():
-        code = "import sys, pubsub_cluster; print(pubsub_cluster.SharedIndex(sys.argv[1]).match({'a': 1}))"
-        return subprocess.check_output([sys.executable, "-c", code, cluster.data_dir], text=True)
-
     with Cluster(http="127.0.0.1:0") as cluster, cluster.client() as control, ThreadPoolExecutor(3) as pool:
-        control.subscribe("a = 1", id="kept")
-        posted, verified, shared = (pool.submit(way) for way in (over_http, verify, from_a_shared_index))
+        control.subscribe(RULE, id="kept")
+        posted, verified = pool.submit(over_http), pool.submit(verify)
         ended_early, _ = wait([posted], timeout=3)
         switch(control, finish_compiling)
         assert not ended_early and '"kept"' in posted.result()
         assert verified.result()["differences"] == 0
-        assert shared.result() == "['kept']\n"
+
+
+SHARED_INDEX = """
+import sys, time
+from pubsub_cluster import EventError, SharedIndex
+from pubsub_cluster.embedded.compiling import is_compiling
+from tests.support.whole_language import case
+
+def check():
+    case(68, 10).check(index.match_many)
+    assert default.match({"hour": 9}) == ["own"]
+    try:
+        index.match(b"[")
+    except EventError:
+        print(is_compiling(), flush=True)
+
+index, default = SharedIndex(sys.argv[1], tenant="other"), SharedIndex(sys.argv[1])
+check()
+while is_compiling():
+    time.sleep(0.05)
+check()
+"""
+
+
+def test_a_shared_index_answers_before_and_after_the_switch(finish_compiling):
+    with Cluster() as cluster, cluster.client() as client, cluster.client(tenant="other") as other:
+        client.subscribe("NOT z = 1", id="own")
+        other.subscribe_many(whole_language.case(68, 10).items)
+        next_generation(client)
+        command, root = [sys.executable, "-c", SHARED_INDEX, cluster.data_dir], Path(__file__).parents[2]
+        with subprocess.Popen(command, cwd=root, stdout=subprocess.PIPE, text=True) as reader:
+            first_line = reader.stdout.readline()
+            finish_compiling()
+            assert (first_line, reader.stdout.read()) == ("True\n", "False\n")
+
+
+def test_a_quiet_tenant_is_served_while_the_batches_of_others_wait(finish_compiling):
+    def publish(batch):
+        with cluster.client() as client:
+            return client.publish(batch).counts.tolist()
+
+    with Cluster() as cluster, cluster.client(tenant="quiet") as quiet, ThreadPoolExecutor(4) as pool:
+        with cluster.client() as client:
+            client.subscribe_many([{"expr": RULE}, *({"expr": f"b = {n}"} for n in range(10_000))])
+        quiet.subscribe("a = 1", id="own")
+        waiting = [pool.submit(publish, [NEEDS_KERNELS]) for _ in range(4)]
+        assert publish([{"b": n} for n in range(15_000)]) == [1] * 10_000 + [0] * 5_000  # in several slices
+        assert quiet.publish({"a": 1}, ids=True).ids == ["own"]
+        assert not any(one.done() for one in waiting)
+        finish_compiling()
+        assert [one.result() for one in waiting] == [[1]] * 4
+
+
+def test_a_start_with_many_subscriptions_does_not_wait(finish_compiling, tmp_data_dir):
+    with Cluster(tmp_data_dir) as cluster, cluster.client() as client:
+        client.subscribe_many([{"id": f"s{n}", "expr": f"a = {n}"} for n in range(6_000)])
+    with Cluster(tmp_data_dir) as cluster, cluster.client() as client:
+        assert client.publish({"a": 5_999}, ids=True).ids == ["s5999"] and client.status()["compiling"]
+
+
+@pytest.mark.real_start
+def test_a_cluster_that_stops_early_leaves_the_cache_full(tmp_path, monkeypatch):
+    [missing] = kernel_caches.copy_all_but(LAST_KERNEL, store := KernelStore([tmp_path]))
+    monkeypatch.setenv(CACHE_VARIABLE, str(tmp_path))
+    monkeypatch.delenv(WAIT_VARIABLE)
+    with store.lock(name := os.path.basename(missing)), Cluster() as cluster, cluster.client() as client:
+        assert client.status()["compiling"]
+    kernel_caches.wait_for_background_compilers(store)
+    assert store.read(name) is not None
 
 
 def test_compaction_a_resize_a_crash_and_a_restore_need_no_kernels(finish_compiling, tmp_path):
@@ -252,13 +317,8 @@ def test_compaction_a_resize_a_crash_and_a_restore_need_no_kernels(finish_compil
 
 
 @pytest.mark.real_start
-@pytest.mark.parametrize("reason", ["many subscriptions", "the variable"])
-def test_a_start_that_waits_shows_one_bar(reason, finish_compiling, tmp_data_dir, monkeypatch, capfd):
-    if reason == "the variable":
-        monkeypatch.setenv(WAIT_VARIABLE, "1")
-    else:
-        with Cluster(tmp_data_dir) as cluster, cluster.client() as client:
-            client.subscribe_many([{"expr": "a = 1"}] * (INTERPRETED_SUBSCRIPTIONS_MAX + 1))
+def test_a_start_that_waits_shows_one_bar(finish_compiling, tmp_data_dir, monkeypatch, capfd):
+    monkeypatch.setenv(WAIT_VARIABLE, "1")
     monkeypatch.setenv(PROGRESS_VARIABLE, "1")
     cluster, shown = Cluster(tmp_data_dir, shards=2), []
 

@@ -61,9 +61,7 @@ class Expected:
 def test_an_engine_agrees_after_changes_and_with_a_saved_index(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    monkeypatch.setattr(
-        saving, "INTERPRETED_SUBSCRIPTIONS_MAX", 0
-    )  # a small engine is saved without its index
+    monkeypatch.setattr(saving, "UNCACHED_SUBSCRIPTIONS_MAX", 0)  # a small engine is saved without its index
     engine, expected = Engine(), Expected(1)
     expected.subscribe(engine)
     engine.rebuild()

@@ -11,8 +11,9 @@ from pubsub_cluster.language.form_set import FormSet, members
 from pubsub_cluster.language.reference.naive import compile_expression
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.language.syntax.json_form import expression_from_any
-from tests.support import computed, full_searches, mixed_catalogue, searches, strategies, times
+from tests.support import mixed_catalogue, strategies
 from tests.support.scale import scaled
+from tests.support.whole_language import KINDS
 
 
 def check(expressions, documents, schema=EMPTY_SCHEMA):
@@ -31,22 +32,7 @@ def check(expressions, documents, schema=EMPTY_SCHEMA):
     return sum(map(len, expected.values()))
 
 
-def full_search(draw):
-    how = draw.choice([{}, {"stemmed": "english"}, {"match_case": True}])
-    search = {"text": full_searches.random_query(draw)[0], "fields": full_searches.FIELDS}
-    return {"dialect": "search", "filter": search | how}
-
-
-@pytest.mark.parametrize(
-    ("rule", "event"),
-    [
-        (searches.random_rule, searches.random_offer),
-        (full_search, full_searches.random_article),
-        (computed.expression, computed.event),
-        (times.rule, lambda draw: times.event(draw, is_flat=False)),
-    ],
-    ids=["words", "searches", "structure", "times"],
-)
+@pytest.mark.parametrize(("rule", "event"), KINDS.values(), ids=KINDS)
 def test_seeded_rules_match_as_in_the_naive_matcher(rule, event):
     draw = random.Random(68)
     rules = [expression_from_any(rule(draw)) for _ in range(scaled(150))]

@@ -16,7 +16,6 @@ from pubsub_cluster.tuner import process as tuner_process
 from pubsub_cluster.workers import interpreter
 from pubsub_cluster.workers import messages as wire
 from pubsub_cluster.workers.catalogues import Catalogues
-from pubsub_cluster.workers.matching import plain
 from pubsub_cluster.workers.results import ResultPages, ResultWriter
 from pubsub_cluster.workers.retained import messages as retainer_wire
 from pubsub_cluster.workers.retained import process as retainer_process
@@ -62,8 +61,6 @@ def install(patch):
     """Lift the interpreter's limits, and keep the real loops from making sockets, threads and processes."""
     for module, name in (
         (interpreter, "MATCHES_MAX"),
-        (plain, "BATCH_SIZE_BYTES_MAX"),
-        (plain, "ATTRIBUTE_VALUES_MAX"),
         (tuner_process, "MEASURE_FROM_CLAUSES"),
         (tuner_process, "MEASURED_FROM_CLAUSES"),
     ):
@@ -124,6 +121,14 @@ class Child:
         """Show a sign of life."""
 
 
+def _result_of(steps):
+    try:
+        while True:
+            next(steps)
+    except StopIteration as end:
+        return end.value
+
+
 class Worker(Child):
     """Matches with the interpreter, which ignores layouts and shards."""
 
@@ -152,7 +157,6 @@ class Worker(Child):
                 self.send(wire.Page(task_id, *self._pages.write_next(task_id)))
             case wire.Setup():
                 self._interpreter = interpreter.TaskInterpreter(message)
-                self._interpreter._task_s_max = math.inf
                 self._catalogues = Catalogues(message.catalogue_segment)
                 self._pages = ResultPages(ResultSlots.attach(message.results_segment))
                 self._counters = CounterWriter.attach(message.counters_segment, message.counter_slot)
@@ -201,7 +205,7 @@ class Worker(Child):
     def _answer(self, task):
         catalogue = self._catalogues.of(task.generation)
         try:
-            matched = self._interpreter.match(task, catalogue)
+            matched = _result_of(self._interpreter.steps(task, catalogue))
             writer = ResultWriter(catalogue.reader, is_compiled=False)
             page = self._pages.write_first(task, writer, matched.offsets, matched.rows)
         except PubSubError as error:

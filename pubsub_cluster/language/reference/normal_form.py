@@ -1,7 +1,7 @@
 """Evaluates normal forms in plain Python.
 
 Tests and the tuner's self-check use this as the oracle for kernels, layouts and the delta, so it shares only
-the string operators with them. Workers match with it while their kernels compile.
+the string operators with them.
 """
 
 from __future__ import annotations
