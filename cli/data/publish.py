@@ -2,15 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
+from itertools import pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from pubsub_cluster.base.errors import EventError, LimitError, PubSubError, error_from_dict
-from pubsub_cluster.cli.common import EXIT_ERROR, cluster_options, emit_json, error_text, json_option, note
+from pubsub_cluster.cli.common import (
+    EXIT_ERROR,
+    cluster_options,
+    emit_json,
+    emit_lines,
+    error_text,
+    json_option,
+    note,
+)
 from pubsub_cluster.cli.data.batches import Batch, Batcher
 from pubsub_cluster.cli.inline import FileOrJson
 from pubsub_cluster.cli.inputs import event_options, options_for
@@ -140,12 +149,7 @@ def publish_all(
     try:
         for batch in batches:
             matches = _published(client, batch, **how)
-            for at, record in enumerate(event_records(matches, done.event_count, batch.lines)):
-                if batch.entries and batch.entries[at] is not None:
-                    record["entry"] = batch.entries[at]
-                if "error" in record and batch.path not in obvious_paths:
-                    record["path"] = batch.path
-                _print(record, as_json)
+            _print(batch, matches, done.event_count, batch.path in obvious_paths, as_json)
             done.event_count += matches.event_count
             done.match_count += matches.match_count
             done.refused_count += len(matches.refused)
@@ -181,38 +185,52 @@ def _span(one: str, first: int, last: int) -> str:
     return f"{one} {first}" if first == last else f"{one}s {first} to {last}"
 
 
-def event_records(matches: Matches, first_event: int, lines: Sequence[int]) -> Iterator[dict[str, Any]]:
-    """Return one object per event of a batch: its index and its matches, their number, or its error.
-
-    A refused event also has the number of its line, when the file has one event per line.
-    """
-    for i in range(matches.event_count):
-        record: dict[str, Any] = {"event_index": first_event + i}
-        if i in matches.refused:
-            if lines:
-                record["line"] = lines[i]
-            record["error"] = matches.refused[i].to_dict()
-        elif matches.ids is not None and matches.offsets is not None:
-            record["matches"] = matches.ids[matches.offsets[i] : matches.offsets[i + 1]]
-        elif matches.counts is not None:
-            record["match_count"] = int(matches.counts[i])
-        yield record
-
-
-def _print(record: dict[str, Any], as_json: bool) -> None:
-    if as_json:
-        emit_json(record)
-        return
-    name = f"event {record['event_index']}"
-    if "error" in record:
-        place = f" (line {record['line']})" if "line" in record else ""
-        place += f", entry {record['entry']} of its envelope" if "entry" in record else ""
-        place += f" in {record['path']}" if "path" in record else ""
-        note(error_text(error_from_dict(record["error"]), title=f"Error: {name}{place}"))
-    elif "match_count" in record:
-        click.echo(f"{name}: {counted(record['match_count'], 'match', 'matches')}")
+def _print(batch: Batch, matches: Matches, first_event: int, is_path_obvious: bool, as_json: bool) -> None:
+    """Print the events between refusals with one call; one for each takes longer than matching."""
+    found: Sequence[Any]
+    line_of: Callable[[Any], str]
+    if matches.ids is not None and matches.offsets is not None:
+        ids = matches.ids
+        key, line_of = "matches", _line_of_ids
+        found = [ids[start:stop] for start, stop in pairwise(matches.offsets.tolist())]
     else:
-        ids = record["matches"]
-        more = f" and {len(ids) - IDS_SHOWN_MAX:,} more" if len(ids) > IDS_SHOWN_MAX else ""
-        names = ": " + ", ".join(map(printable, ids[:IDS_SHOWN_MAX])) + more if ids else ""
-        click.echo(f"{name}: {counted(len(ids), 'match', 'matches')}{names}")
+        key, line_of = "match_count", _line_of_count
+        found = [] if matches.counts is None else matches.counts.tolist()
+
+    def record(at: int, fields: dict[str, Any]) -> dict[str, Any]:
+        fields = {"event_index": first_event + at, **fields}
+        if batch.entries and batch.entries[at] is not None:
+            fields["entry"] = batch.entries[at]
+        return fields
+
+    start = 0
+    for stop in *sorted(matches.refused), matches.event_count:
+        if as_json:
+            emit_lines([record(at, {key: found[at]}) for at in range(start, stop)])
+        elif lines := [f"event {first_event + at}: {line_of(found[at])}" for at in range(start, stop)]:
+            click.echo("\n".join(lines))
+        if stop in matches.refused:
+            line = {"line": batch.lines[stop]} if batch.lines else {}
+            refusal = record(stop, {**line, "error": matches.refused[stop].to_dict()})
+            (emit_json if as_json else _note_refusal)(
+                refusal if is_path_obvious else refusal | {"path": batch.path}
+            )
+        start = stop + 1
+
+
+def _note_refusal(record: dict[str, Any]) -> None:
+    place = f" (line {record['line']})" if "line" in record else ""
+    place += f", entry {record['entry']} of its envelope" if "entry" in record else ""
+    place += f" in {record['path']}" if "path" in record else ""
+    note(error_text(error_from_dict(record["error"]), title=f"Error: event {record['event_index']}{place}"))
+
+
+def _line_of_count(count: int) -> str:
+    return counted(count, "match", "matches")
+
+
+def _line_of_ids(ids: Sequence[str]) -> str:
+    if not ids:
+        return "0 matches"
+    more = f" and {len(ids) - IDS_SHOWN_MAX:,} more" if len(ids) > IDS_SHOWN_MAX else ""
+    return f"{_line_of_count(len(ids))}: {printable(', '.join(ids[:IDS_SHOWN_MAX]))}{more}"
