@@ -43,7 +43,7 @@ class EraseHandler:
                     self.schedule.request()  # last, so that a scrub that has begun meanwhile does not count
                 result = dict(erased)
                 durable.outbox.carried_out(Command(digest, result))
-                yield from awaited(durable.after_checkpoint)
+                yield from awaited(durable.checkpoint_now)
             self.queues.reply(identity, Reply(result).frames(request))
 
         def refuse(error: PubSubError) -> None:

@@ -1,5 +1,6 @@
 """`erase_owner` and `scrub`: nothing of an owner is left, and nothing of the others is lost."""
 
+import math
 import random
 import sqlite3
 from contextlib import closing
@@ -10,6 +11,7 @@ from pubsub_cluster import search
 from pubsub_cluster.base.errors import CallerError, StoreError
 from pubsub_cluster.client.client import run
 from pubsub_cluster.coordinator.maintenance import jobs
+from pubsub_cluster.coordinator.queues import service
 from pubsub_cluster.coordinator.queues.consuming import erasure
 from pubsub_cluster.coordinator.queues.consuming.gathering import Gathering
 from pubsub_cluster.coordinator.queues.store import chunk_cache, outbox_format
@@ -53,6 +55,20 @@ def subscribe_leaver(client):
 def cluster():
     with SimulatedCluster(has_tuner=False, workers=1) as cluster:
         yield cluster
+
+
+def test_an_erasure_is_stored_without_waiting_for_the_next_checkpoint(monkeypatch):
+    with SimulatedCluster(has_tuner=False, workers=1) as cluster:
+        client = cluster.client()
+        client.queue_put("mail")
+        client.subscribe_many({"expr": "n = 1", "owner": owner} for owner in (LEAVER, "u1"))
+        client.publish({"n": 1})
+        cluster.advance(1)
+        monkeypatch.setattr(service, "CHECKPOINT_S", math.inf)
+        assert client.erase_owner(LEAVER) == {"subscriptions": 1, "notifications": 1, "queues_kept": []}
+        cluster.crash()
+        cluster.start()
+        assert [one.owner for one in cluster.client().queue_waiting("mail")] == ["u1"]
 
 
 @pytest.mark.long
