@@ -1,6 +1,6 @@
 """``list``: print subscriptions in the format that ``load`` reads.
 
-Ids and descriptions are fetched page by page, so memory does not grow with the catalogue.
+Descriptions are fetched page by page, so memory does not grow with the catalogue.
 """
 
 from __future__ import annotations
@@ -14,25 +14,12 @@ import click
 from pubsub_cluster.base.errors import LimitError, PubSubError, UnknownIdError
 from pubsub_cluster.cli.common import EXIT_ERROR, cluster_options, emit_lines, error_text, json_option, note
 from pubsub_cluster.language.dialects import item_fields
-from pubsub_cluster.protocol.messages import DESCRIBED_EXPRESSIONS_MAX
+from pubsub_cluster.protocol.messages import DESCRIBED_AT_LEAST
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from pubsub_cluster.client import Client
-
-LINE_KEYS = (
-    "id",
-    "owner",
-    "dialect",
-    "expr",
-    "clear_when",
-    "valid_from",
-    "valid_until",
-    "metadata",
-    "enabled",
-    "set",
-)
 
 
 @click.command("list")
@@ -74,16 +61,16 @@ def list_(
     if expired and ids:
         raise click.UsageError("--expired cannot be combined with ids.")
     from pubsub_cluster.cli.data.stored_mistakes import Confirmer  # imports NumPy
+    from pubsub_cluster.system.memory import rare_collections
 
     is_complete = True
-    with connect() as client:
+    with connect() as client, rare_collections():
         confirmer = Confirmer(client)
-        asked: Iterable[str] = ids
-        if not ids and set_name is not None and not expired:
-            asked = client.set_members(set_name)
-        elif not ids:
-            asked = (listed.id for listed in client.subscriptions(owner=owner or None, expired=expired))
-        for found in described(client, asked):
+        if ids or (set_name is not None and not expired):
+            pages = described(client, ids or client.set_members(set_name or ""))
+        else:
+            pages = _listed(client, owner or None, expired)
+        for found in pages:
             lines = []
             for name, description in found:
                 if not isinstance(description, PubSubError):
@@ -101,10 +88,17 @@ def list_(
         raise SystemExit(EXIT_ERROR)
 
 
+def _listed(client: Client, owner: str | None, expired: bool) -> Iterator[list[tuple[str, Any]]]:
+    after: int | None = 0
+    while after is not None:
+        items, after = client.description_page(after, owner=owner, expired=expired)
+        yield [(item["id"], item) for item in items]
+
+
 def described(client: Client, ids: Iterable[str]) -> Iterator[list[tuple[str, dict[str, Any] | PubSubError]]]:
     """Yield pages of ``(id, description or error)``."""
     coming = iter(ids)
-    while some := list(islice(coming, DESCRIBED_EXPRESSIONS_MAX)):
+    while some := list(islice(coming, DESCRIBED_AT_LEAST)):
         results = client.describe_many(some, expressions=True)
         for i, result in enumerate(results):
             if isinstance(result, LimitError):  # the reply was full; each fits on its own
@@ -114,7 +108,13 @@ def described(client: Client, ids: Iterable[str]) -> Iterator[list[tuple[str, di
 
 def line_of(description: dict[str, Any]) -> dict[str, Any]:
     """Return the fields of an output line, omitting the handle and unset values."""
-    fields = description | item_fields(description["expr"], description.get("clear_when"))
-    if fields["enabled"] and fields.get("set") is None:  # all readers accept `set` if it comes with `enabled`
-        del fields["enabled"]
-    return {key: fields[key] for key in LINE_KEYS if fields.get(key) is not None}
+    line = {"id": description["id"], "owner": description["owner"]}
+    line |= item_fields(description["expr"], description.get("clear_when"))
+    for key in "valid_from", "valid_until", "metadata":
+        if description[key] is not None:
+            line[key] = description[key]
+    if description["set"] is not None:  # all readers accept `set` if it comes with `enabled`
+        line["enabled"], line["set"] = description["enabled"], description["set"]
+    elif not description["enabled"]:
+        line["enabled"] = False
+    return line

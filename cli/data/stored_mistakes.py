@@ -16,7 +16,7 @@ from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.subscription import ExpressionReader
 from pubsub_cluster.language.syntax.json_form import expression_from_any, expression_to_json
 from pubsub_cluster.language.syntax.mistakes import MISREAD_EPOCH_US
-from pubsub_cluster.language.syntax.written import confirm
+from pubsub_cluster.language.syntax.written import confirm, needs_no_confirming
 
 if TYPE_CHECKING:
     from pubsub_cluster.client import Client
@@ -30,6 +30,7 @@ class Confirmer:
     def __init__(self, client: Client) -> None:
         greeting = client.hello()
         self._schema = Schema.from_json(greeting["schema"])
+        self._tags_times = bool(self._schema.attributes)
         self._checks_windows = not greeting.get("injected_clock")
         self._reader, self._linter = ExpressionReader(self._schema), Linter(self._schema)
         self._note_count = 0
@@ -39,6 +40,8 @@ class Confirmer:
         for key in EXPRESSION_KEYS:
             if (given := description.get(key)) is None or dialect_of(given):
                 continue
+            if needs_no_confirming(given, self._tags_times):
+                continue
             encoded = msgspec.json.encode(given)
             form = self._reader.stored_form_of(encoded)
             try:
@@ -47,7 +50,7 @@ class Confirmer:
                 self._note(description["id"], error.condition)
                 if isinstance(given, str):
                     given = expression_to_json(expression_from_any(given, for_stored_rules(DEFAULT_LIMITS)))
-                description[key] = confirm(given, tags_times=bool(self._schema.attributes))
+                description[key] = confirm(given, self._tags_times)
         start, end = description.get("valid_from"), description.get("valid_until")
         if self._checks_windows and (mistake := window_mistake(start, end)):
             self._note(description["id"], mistake.condition)

@@ -15,12 +15,13 @@ import orjson
 
 from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.base.errors import LimitError, ProtocolError, PubSubError, StoreError
-from pubsub_cluster.base.tenants import DEFAULT_SCOPE, Scope, qualified, unqualified
+from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
+from pubsub_cluster.base.tenants import DEFAULT_SCOPE, MARK, Scope, prefix_of, qualified, unqualified
 from pubsub_cluster.coordinator.access.rules import LOCAL_OWNER, Principal
 from pubsub_cluster.coordinator.access.scoped_changes import unqualify_results
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog
 from pubsub_cluster.protocol.messages import (
-    DESCRIBED_EXPRESSIONS_MAX,
+    DESCRIBED_AT_LEAST,
     DESCRIBED_IDS_MAX,
     LISTED_MAX,
     LISTED_SIZE_BYTES_MAX,
@@ -37,6 +38,7 @@ ROWS_PER_PAGE_MAX = 1 << 16
 """Rows scanned per page. A page may be short or empty if most are removed."""
 LOG_ROWS_PER_PAGE_MAX = 64
 """Roughly the rows of the change log that a page reads; each takes up to 0.2 ms."""
+FEW_IDS = 8  # looked up singly, which is quicker than with arrays
 
 
 def describe(
@@ -46,59 +48,100 @@ def describe(
     with_expressions: bool = False,
     who: Principal = LOCAL_OWNER,
 ) -> list[dict[str, Any]]:
-    """Return a description or an error for each id.
+    """Return a description or an error for each id; `with_expressions`, perhaps only for the first ids.
 
     Raises
     ------
     ProtocolError
         `ids` is too long.
     """
-    limit = DESCRIBED_EXPRESSIONS_MAX if with_expressions else DESCRIBED_IDS_MAX
-    if len(ids) > limit:
-        raise ProtocolError("too many ids in one request", seen=len(ids), limit=limit)
-    found = [_live(registry, subscription_id, who) for subscription_id in ids]
-    results = [description for _, description, _ in found]
-    unqualify_results(results)
-    if not with_expressions:
-        return results
-    versions = [version for version, _, _ in found if version is not None]
-    try:
-        # Read in bulk: subscriptions created together share a change log row.
-        written = store.expressions(versions)
-    except StoreError:  # a damaged row must not hide the others
-        written = {}
-    size_bytes = 0
-    for i, (version, description, condition) in enumerate(found):
-        if version is None:
-            continue
-        try:
-            here = written or store.expressions([version])
-            expression = written_expression(here, version, description["id"])
-            own_size_bytes = len(expression) + len(condition or b"")
-            size_bytes += own_size_bytes
-            _check_room(size_bytes, own_size_bytes, registry.limits.batch_size_bytes_max)
-            description["expr"] = orjson.Fragment(expression)
-            if condition is not None:
-                description["clear_when"] = orjson.Fragment(condition)
-        except PubSubError as error:
-            results[i] = _refused(error)
-    return results
+    if len(ids) > DESCRIBED_IDS_MAX:
+        raise ProtocolError("too many ids in one request", seen=len(ids), limit=DESCRIBED_IDS_MAX)
+    if with_expressions:
+        return _from_log(registry, store, ids, who)
+    return [_live(registry, subscription_id, who) for subscription_id in ids]
 
 
-def _live(
-    registry: Registry, subscription_id: Any, who: Principal
-) -> tuple[int | None, dict[str, Any], bytes | None]:
-    """Return a subscription's version, description and ``clear_when``; an error has only a description."""
+def _live(registry: Registry, subscription_id: Any, who: Principal) -> dict[str, Any]:
+    """Return a subscription's description without its expressions, or an error."""
     try:
         name, row, live = registry.live(qualified(who.scope.tenant, subscription_id))
         who.check_owner(live.owner)
     except PubSubError as error:
-        return None, _refused(error), None
-    # Pass the stored JSON through: older versions accepted values that cannot be re-encoded.
-    metadata = None if live.metadata is None else orjson.Fragment(live.metadata)
-    version = registry.row_versions.version_of(row)
-    description = {"ok": True, "id": name, **live.described(), "metadata": metadata, "revision": version}
-    return version, description, live.clear_when
+        description = _refused(error)
+    else:
+        # Pass the stored JSON through: older versions accepted values that cannot be re-encoded.
+        metadata = None if live.metadata is None else orjson.Fragment(live.metadata)
+        version = registry.row_versions.version_of(row)
+        description = {"ok": True, "id": name, **live.described(), "metadata": metadata, "revision": version}
+    unqualify_results([description])
+    return description
+
+
+def _from_log(registry: Registry, store: ChangeLog, ids: list[Any], who: Principal) -> list[dict[str, Any]]:
+    """Describe at least `DESCRIBED_AT_LEAST` ids with expressions, and more while they fit in a page."""
+    versions = _versions_of(registry, ids, who.scope) if len(ids) > FEW_IDS else [0] * len(ids)
+    singly = {at: _live(registry, ids[at], who) for at, version in enumerate(versions) if not version}
+    for at, found in singly.items():
+        versions[at] = found.get("revision", 0)
+    del versions[max(_page_length(versions), DESCRIBED_AT_LEAST) :]
+    try:
+        stored = {one.version: one for one in store.changes_at(filter(None, versions))}
+    except StoreError:  # a damaged row must not hide the others
+        stored = {}
+        del versions[DESCRIBED_AT_LEAST:]
+    results: list[dict[str, Any]] = []
+    size_bytes, room_bytes = 0, registry.limits.batch_size_bytes_max
+    page_bytes = min(LISTED_SIZE_BYTES_MAX, room_bytes)
+    for at, version in enumerate(versions):
+        if not version:
+            results.append(singly[at])
+            continue
+        try:
+            change = stored.get(version) or next(store.changes_at([version]), None)
+            if change is None:
+                raise _not_logged(ids[at])
+            size_bytes += (own_size_bytes := text_size_bytes(change))
+            if size_bytes > page_bytes:
+                if at >= DESCRIBED_AT_LEAST:
+                    break
+                _check_room(size_bytes, own_size_bytes, room_bytes)
+            results.append(_description(change))
+        except PubSubError as error:
+            results.append(_refused(error))
+    return results
+
+
+def _versions_of(registry: Registry, ids: list[Any], scope: Scope) -> list[int]:
+    """Return the version of each subscription of a scope; 0 for an id that must be looked at singly."""
+    prefix = prefix_of(scope.tenant)
+    names = [prefix + one if type(one) is str and not one.startswith(MARK) else "" for one in ids]
+    rows = np.array(registry.rows_of(names), np.int64)
+    visible = registry.live_rows(scope, rows[(rows >= 0) & (rows < registry.catalogue.counts().rows)])
+    versions = np.zeros(len(rows), np.int64)
+    versions[np.isin(rows, visible)] = registry.row_versions.versions_of(visible)
+    return list(versions.tolist())
+
+
+def _description(change: Change) -> dict[str, Any]:
+    """Return what `_live` does, and the expressions. The change that made a live row has all its fields."""
+    assert change.expression is not None
+    description = {
+        "ok": True,
+        "id": unqualified(change.subscription_id),
+        "handle": change.handle,
+        "owner": unqualified(change.owner),
+        "valid_from": None if change.valid_from == INT64_MIN else change.valid_from,
+        "valid_until": None if change.valid_until == INT64_MAX else change.valid_until,
+        "metadata": change.metadata and orjson.Fragment(change.metadata),
+        "enabled": change.enabled,
+        "set": change.member and change.member[0],
+        "revision": change.version,
+        "expr": orjson.Fragment(change.expression),
+    }
+    if change.clear_when is not None:
+        description["clear_when"] = orjson.Fragment(change.clear_when)
+    return description
 
 
 def _refused(error: PubSubError) -> dict[str, Any]:
@@ -112,6 +155,7 @@ def list_page(
     scope: Scope = DEFAULT_SCOPE,
     limit: int | None = None,
     expired_by_us: int | None = None,
+    is_described: bool = False,
 ) -> Listed:
     """Return a page of live subscriptions in handle order, and the next cursor.
 
@@ -121,36 +165,28 @@ def list_page(
         ``next`` of the page before; None for the first.
     expired_by_us : int, optional
         List only subscriptions whose validity has ended by this time.
+    is_described : bool
+        The items are those of `describe` with expressions.
 
     Raises
     ------
     StoreError
         An expression cannot be read.
     """
-    first, limit = after or 0, limit or LISTED_MAX
-    version, handle = registry.version, registry.catalogue.columns.handle
-    rows, following = rows_from(registry, first, scope)
+    version = registry.version
+    rows, following = rows_from(registry, after or 0, scope)
     if expired_by_us is not None:
         rows = expired_among(
             registry.catalogue.columns, registry.catalogue.counts().windows, rows, expired_by_us
         )
-    reader, versions = CatalogueReader.of(registry.catalogue), _page_versions(registry, rows, limit)
-    if len(versions) < len(rows):
-        following = int(handle[rows[len(versions)]])
-    page = rows[: len(versions)].tolist()
-    written = store.expressions(versions)
-    items: list[dict[str, Any]] = []
-    size_bytes = 0
-    for row, made in zip(page, versions, strict=True):
-        name = unqualified(reader.subscription_id(row))
-        expression = written_expression(written, made, name)
-        size_bytes += len(expression) + len(name)
-        if items and size_bytes > LISTED_SIZE_BYTES_MAX:
-            following = int(handle[row])
-            break
-        expr = orjson.Fragment(expression)
-        items.append({"id": name, "handle": int(handle[row]), "expr": expr, "revision": made})
+    changes, following = _page(registry, store, rows, limit or LISTED_MAX, following)
+    items = list(map(_description if is_described else _item, changes))
     return {"items": items, "next": following, "version": version}
+
+
+def _item(change: Change) -> dict[str, Any]:
+    name, expression = unqualified(change.subscription_id), orjson.Fragment(change.expression or b"")
+    return {"id": name, "handle": change.handle, "expr": expression, "revision": change.version}
 
 
 def rows_page(
@@ -158,21 +194,13 @@ def rows_page(
 ) -> tuple[ListedRows, bytes]:
     """Like `list_page`, but return catalogue rows, and the group of the changes that made them."""
     rows, following = rows_from(registry, first, scope)
-    versions = _page_versions(registry, rows, limit)
-    stored = {one.version: one for one in store.changes_at(versions)}
-    changes: list[Change] = []
-    size_bytes = 0
-    for version in versions:
-        if (change := stored.get(version)) is None:
-            reader = CatalogueReader.of(registry.catalogue)
-            raise _not_logged(unqualified(reader.subscription_id(rows[len(changes)])))
-        name, owner = unqualified(change.subscription_id), unqualified(change.owner)
-        size_bytes += text_size_bytes(change) + len(name) + len(owner)
-        if changes and size_bytes > LISTED_SIZE_BYTES_MAX:
-            break
-        changes.append(msgspec.structs.replace(change, subscription_id=name, owner=owner, member=None))
-    if len(changes) < len(rows):
-        following = int(registry.catalogue.columns.handle[rows[len(changes)]])
+    stored, following = _page(registry, store, rows, limit, following)
+    changes = [
+        msgspec.structs.replace(
+            one, subscription_id=unqualified(one.subscription_id), owner=unqualified(one.owner), member=None
+        )
+        for one in stored
+    ]
     segment = parse_name(registry.catalogue.name)
     page: ListedRows = {
         "rows": rows[: len(changes)].tolist(),
@@ -183,16 +211,37 @@ def rows_page(
     return page, encode_changes(changes)
 
 
-def _page_versions(registry: Registry, rows: I8, limit: int) -> list[int]:
-    """Return the versions that made the first rows, as many as a page may read from the log."""
-    versions: list[int] = []
-    log_rows: set[int] = set()
-    for made in map(registry.row_versions.version_of, rows[:limit].tolist()):
-        log_rows.add(made // GROUP_CHANGES)
-        if len(log_rows) > LOG_ROWS_PER_PAGE_MAX:
+def _page(
+    registry: Registry, store: ChangeLog, rows: I8, limit: int, following: int | None
+) -> tuple[list[Change], int | None]:
+    """Return the changes that made a page of rows, and the next handle: `following` after the last row."""
+    versions = registry.row_versions.versions_of(rows[:limit]).tolist()
+    del versions[_page_length(versions) :]
+    stored = {one.version: one for one in store.changes_at(versions)}
+    changes: list[Change] = []
+    size_bytes = 0
+    for version in versions:
+        if (change := stored.get(version)) is None or change.expression is None:
+            reader = CatalogueReader.of(registry.catalogue)
+            raise _not_logged(unqualified(reader.subscription_id(rows[len(changes)])))
+        size_bytes += text_size_bytes(change) + len(change.subscription_id) + len(change.owner)
+        if changes and size_bytes > LISTED_SIZE_BYTES_MAX:
             break
-        versions.append(made)
-    return versions
+        changes.append(change)
+    if len(changes) < len(rows):
+        following = int(registry.catalogue.columns.handle[rows[len(changes)]])
+    return changes, following
+
+
+def _page_length(versions: list[int]) -> int:
+    """Return how many of the first versions a page may read from the log."""
+    log_rows = [version // GROUP_CHANGES for version in versions]
+    distinct = list(dict.fromkeys(log_rows))
+    return (
+        log_rows.index(distinct[LOG_ROWS_PER_PAGE_MAX])
+        if len(distinct) > LOG_ROWS_PER_PAGE_MAX
+        else len(versions)
+    )
 
 
 def rows_from(registry: Registry, first: int, scope: Scope) -> tuple[I8, int | None]:

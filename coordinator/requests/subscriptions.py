@@ -117,11 +117,12 @@ class List(Request[replies.Listed], frozen=True):
     owner: object = None
     limit: Annotated[int | None, or_null(_page_size)] = None
     expired: Annotated[bool, boolean("expired")] = False
+    described: Annotated[bool, boolean("described")] = False
 
     def handle(self, call: Call) -> replies.Listed:
         parts, scope = call.parts, call.who.narrowed(self.owner)
         by_us = parts.batches.clock.certain_us() if self.expired else None
-        return list_page(parts.registry, parts.store, self.after, scope, self.limit, by_us)
+        return list_page(parts.registry, parts.store, self.after, scope, self.limit, by_us, self.described)
 
 
 @Declaration(Op.SEARCH, rules.READER, Effect.REPEATABLE)

@@ -38,7 +38,7 @@ from pubsub_cluster.client.session import Sender, Session, ask_in_order
 from pubsub_cluster.client.transport.connection import Request
 from pubsub_cluster.language.record import name_text
 from pubsub_cluster.protocol.messages import (
-    DESCRIBED_EXPRESSIONS_MAX,
+    DESCRIBED_AT_LEAST,
     DESCRIBED_IDS_MAX,
     LISTED_MAX,
     RETAINED_DEFAULT,
@@ -247,11 +247,13 @@ class CatalogueCalls:
         """Return what the cluster knows of each subscription, in order."""
         wanted = _listed(ids)
         results: list[dict[str, Any] | PubSubError] = []
-        step = DESCRIBED_EXPRESSIONS_MAX if expressions else DESCRIBED_IDS_MAX
         more = {"expressions": True} if expressions else {}
-        for first in range(0, len(wanted), step):
-            part = wanted[first : first + step]
-            results += results_of(await self._session.ask(Op.DESCRIBE, {"ids": part, **more}), len(part))
+        step = DESCRIBED_IDS_MAX
+        while part := wanted[len(results) : len(results) + step]:
+            reply = await self._session.ask(Op.DESCRIBE, {"ids": part, **more})
+            answered_count = max(len(reply.header.get("results") or ()), DESCRIBED_AT_LEAST)
+            results += results_of(reply, min(len(part), answered_count))
+            step = min(2 * answered_count, DESCRIBED_IDS_MAX)
         return results
 
     async def await_given_up(self) -> None:
@@ -292,9 +294,11 @@ class CatalogueCalls:
             yield items
 
     async def page(
-        self, after: int, limit: int, owner: str | None, expired: bool = False
+        self, after: int, limit: int, owner: str | None, expired: bool = False, described: bool = False
     ) -> tuple[list[dict[str, Any]], int | None]:
         """Return the items of one page, and where the next begins."""
+        if limit < 1:
+            raise CallerError("`limit` must be at least 1", seen=limit)
         fields: dict[str, Any] = {"after": after}
         if limit < LISTED_MAX:
             fields["limit"] = limit
@@ -302,6 +306,8 @@ class CatalogueCalls:
             fields["owner"] = name_text(owner)
         if expired:
             fields["expired"] = True
+        if described:
+            fields["described"] = True
         while True:
             page = (await self._session.ask(Op.LIST, fields)).header
             if page["items"] or page["next"] != after:  # else the cluster is still indexing its rows

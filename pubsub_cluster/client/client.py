@@ -203,6 +203,7 @@ class Client:
     explain_queues = _blocking(Calls.explain_queues)
     describe_many = _bulk(_blocking(Calls.describe_many))
     subscription_page = _blocking(Calls.subscription_page)
+    description_page = _blocking(Calls.description_page)
     subscriptions = _iterating(Calls.subscriptions)
     apply = _bulk(_blocking(Calls.apply))
     sets = _blocking(Calls.sets)

@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import Any, Self
 
 import numpy as np
-import orjson
 
 from pubsub_cluster.api.changes import (
     KEEP,
@@ -36,6 +35,7 @@ from pubsub_cluster.base.flags import flag
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.base.tenants import DEFAULT_TENANT
 from pubsub_cluster.embedded import saving
+from pubsub_cluster.embedded.describing import describe
 from pubsub_cluster.embedded.inputs import (
     Event,
     change_items,
@@ -487,26 +487,20 @@ class Engine:
         ------
         UnknownIdError
         """
-        with self._locks.state:
-            name, row, live = self._table.registry.live(name_text(id))
-            written = {"expr": decoded(self._table.sources.take([row])[0])} if expression else {}
-        if expression and live.clear_when is not None:
-            written["clear_when"] = decoded(live.clear_when)
-        metadata = None if live.metadata is None else orjson.loads(live.metadata)
-        return {"id": name, **live.described(), "metadata": metadata, **written}
+        [found] = self._described([id], expression)
+        if isinstance(found, PubSubError):
+            raise found
+        return found
 
     def describe_many(
         self, ids: Iterable[str], *, expressions: bool = False
     ) -> list[dict[str, Any] | PubSubError]:
         """Return what `describe` returns or raises, for each id."""
-        results: list[dict[str, Any] | PubSubError] = []
-        for chunk in chunks_of(ids):
-            for id in chunk:
-                try:
-                    results.append(self.describe(id, expression=expressions))
-                except CallerError as error:
-                    results.append(error.detached())
-        return results
+        return [found for chunk in chunks_of(ids) for found in self._described(chunk, expressions)]
+
+    def _described(self, ids: list[str], expressions: bool) -> list[dict[str, Any] | PubSubError]:
+        with self._locks.state:
+            return describe(self._table, ids, expressions)
 
     # -- files -------------------------------------------------------------------------------------
 

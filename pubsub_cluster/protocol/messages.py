@@ -111,8 +111,8 @@ RETAINED_DEFAULT, RETAINED_PER_REPLY_MAX = 100, 1_000
 """Default and maximum number of retained events returned for a new subscription."""
 DESCRIBED_IDS_MAX = 1_000
 """Maximum ids per ``describe`` request, so that their metadata fits one reply."""
-DESCRIBED_EXPRESSIONS_MAX = 100
-"""The same with expressions, each of which is looked up on the disk."""
+DESCRIBED_AT_LEAST = 100
+"""Expressions are looked up on the disk, so a reply with them may end after this many ids."""
 STATS_KINDS = ("subscription", "owner", "group")
 COUNTED_ITEMS, COUNTED_ITEMS_MAX = 20, 1_000
 """Default and maximum number of items in a ``stats`` reply."""

@@ -13,7 +13,7 @@ from collections.abc import Sequence
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.base.arrays import I4
+from pubsub_cluster.base.arrays import I4, I8
 
 
 class RowVersions:
@@ -45,7 +45,7 @@ class RowVersions:
         self._first_row.frombytes((row + first).astype(np.int64).tobytes())
         self._distance.frombytes(distance[first].astype(np.int64).tobytes())
 
-    def versions_of(self, rows: I4) -> npt.NDArray[np.int64]:
+    def versions_of(self, rows: I4 | I8) -> npt.NDArray[np.int64]:
         """Return the versions that made rows which were added."""
         run = np.searchsorted(np.frombuffer(self._first_row, np.int64), rows, side="right") - 1
         return np.frombuffer(self._distance, np.int64)[run] + rows

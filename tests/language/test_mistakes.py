@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import contextlib
+import random
 import re
 import time
 
 import pytest
 
 from pubsub_cluster import Attribute, Engine, ExpressionError, Schema, WindowError, attr, search
+from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.lint.linter import lint
 from pubsub_cluster.language.syntax.json_form import expression_from_any, expression_to_json
+from pubsub_cluster.language.syntax.mistakes import is_mistake
 from pubsub_cluster.language.syntax.text_form import format_text, parse_text
-from pubsub_cluster.language.syntax.written import confirm
+from pubsub_cluster.language.syntax.written import confirm, needs_no_confirming
 from tests.support.manual import section
 from tests.support.stored_mistakes import accepting_mistakes
 
@@ -115,6 +119,41 @@ def test_the_error_names_the_spelling_that_works(around):
     for typed, spelling in REMEDIES.items():
         for error in engine.subscribe_many([{"expr": around.format(typed)}] * 3, strict=False):
             assert spelling in getattr(error, "remedy", ""), typed
+
+
+def test_the_quick_test_passes_no_mistake():
+    rng = random.Random(1)
+    names = ["t", "seen", "a.b", "a:", "$.a", "Paris", "ip"]
+    operators = ["=", "!=", ">", "<=", "IN ({}, {})", "IN ({},{})", "BETWEEN {} AND {}", "CONTAINS", "LIKE"]
+    values = [
+        "1",
+        "007",
+        "000",
+        "99999999",
+        "1800000000",
+        "TRUE",
+        "u",
+        "'x y'",
+        "'10'",
+        "'%a'",
+        "'1.0.0.0/8'",
+    ]
+    drawn = [
+        f"{rng.choice(names)} {(one if '{' in one else one + ' {}').format(*rng.choices(values, k=2))}"
+        for one in operators * 120
+    ]
+    typed = [*(one[1] for one in DOCUMENTED), *REMEDIES, *drawn]
+    passed_count = 0
+    for text in [*typed, *(f"a = 'b' OR {one}" for one in typed)]:
+        with contextlib.suppress(CallerError):
+            for written in text, expression_to_json(parse_text(text)):
+                if needs_no_confirming(written, tags_times=True):
+                    passed_count += 1
+                    try:
+                        lint(written, SCHEMA)
+                    except CallerError as error:
+                        assert not is_mistake(error), written
+    assert passed_count > 300
 
 
 @pytest.mark.parametrize("around", AROUND)

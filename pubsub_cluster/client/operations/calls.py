@@ -449,10 +449,14 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
 
         A page may be short or empty without being the last.
         """
-        if limit < 1:
-            raise CallerError("`limit` must be at least 1", seen=limit)
         items, following = await self._catalogue.page(after, limit, owner, expired)
         return _listed(items), following
+
+    async def description_page(
+        self, after: int = 0, limit: int = 1_000, *, owner: str | None = None, expired: bool = False
+    ) -> tuple[list[dict[str, Any]], int | None]:
+        """Do what `subscription_page` does, with the items that `describe_many` gives with `expressions`."""
+        return await self._catalogue.page(after, limit, owner, expired, described=True)
 
     # -- events ------------------------------------------------------------------------------------
 

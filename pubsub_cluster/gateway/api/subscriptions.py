@@ -14,10 +14,8 @@ from pubsub_cluster.api.plans import joining
 from pubsub_cluster.base.errors import (
     BusyError,
     CallerError,
-    ForbiddenError,
     PreconditionError,
     PubSubError,
-    UnknownIdError,
 )
 from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.client.aio import AsyncClient
@@ -74,17 +72,8 @@ async def list_subscriptions(
     expired: Expired = False,
 ) -> Response:
     """Return a page of subscriptions. One that exists throughout is on exactly one page."""
-    listed, following = await caller.client.subscription_page(after, limit, owner=owner, expired=expired)
-    items = []
-    # The expressions are read again, so that each belongs to the revision beside it.
-    for found in await caller.client.describe_many([one.id for one in listed], expressions=True):
-        if isinstance(found, UnknownIdError | ForbiddenError):  # removed meanwhile
-            continue
-        if isinstance(found, PubSubError):
-            raise found
-        if owner in (None, found["owner"]):
-            items.append(representation(found))
-    return json_response({"items": items, "next": following})
+    items, following = await caller.client.description_page(after, limit, owner=owner, expired=expired)
+    return json_response({"items": list(map(representation, items)), "next": following})
 
 
 @router.delete("", response_model=Removed)
@@ -234,9 +223,11 @@ async def describe(client: AsyncClient, id: str) -> dict[str, Any]:
 
 def representation(description: dict[str, Any]) -> dict[str, Any]:
     """Return the client's description of a subscription as a `Subscription`."""
-    fields = {name: value for name, value in description.items() if name != "ok"}
-    written = item_fields(fields["expr"], fields.pop("clear_when", None))
-    return with_times(fields, *WINDOW_KEYS) | written | {"state": present_state(fields)}
+    fields = with_times(description, *WINDOW_KEYS)
+    fields.pop("ok", None)
+    fields |= item_fields(fields["expr"], fields.pop("clear_when", None))
+    fields["state"] = present_state(fields)
+    return fields
 
 
 def present_state(found: dict[str, Any]) -> State:

@@ -7,6 +7,8 @@ from collections.abc import Iterator
 from itertools import pairwise
 from typing import Any, Final
 
+import msgspec
+
 from pubsub_cluster.language.expression import ELEMENT, full_name
 from pubsub_cluster.language.syntax.mistakes import MISREAD_EPOCH_US, Mistake, string_mistake
 from pubsub_cluster.language.syntax.text_lexer import TokenKind, cited, tokens_of
@@ -14,6 +16,7 @@ from pubsub_cluster.language.syntax.text_lexer import TokenKind, cited, tokens_o
 QUOTED: Final = "|".join(rf"\br{q}[^{q}]*+{q}|{q}(?:[^{q}\\]|\\.)*+{q}" for q in "\"'`")
 """Patterns for the text form match strings too, so that nothing is found inside one."""
 
+_NEAR_MISREAD_US: Final = range(MISREAD_EPOCH_US.start - 1, MISREAD_EPOCH_US.stop + 1)  # open ends too
 _CONSTANT_KEYS: Final = ("value", "lo", "hi")
 _NUMBERS: Final = re.compile(
     rf"{QUOTED}|(?<![\w.$@:-])IN\s*+\((?P<list>(?:{QUOTED}|[^][)\"'`]|(?!))*+)\)"
@@ -22,6 +25,21 @@ _NUMBERS: Final = re.compile(
 )
 _PADDED: Final = re.compile(rf"{QUOTED}|(?<![\w.+-])(0[0-9]{{2,}}+)(?![.eE])", re.DOTALL)
 _GROUPED: Final = re.compile(r"-?[1-9][0-9]{0,2}(?:,[0-9]{3})*(?:\.[0-9]+)?")
+_STRING: Final = r"""(?:'[\w .,@-]*+'|"[\w .,@-]*+")"""
+_NUMBER: Final = r"-?(?:0|[1-9][0-9]{0,6})(?:\.[0-9]+)?"  # a larger one may be a time in the wrong unit
+_VALUE: Final = rf"(?:{_STRING}|{_NUMBER}|(?i:true|false))"
+_PLAIN_TEST: Final = (
+    rf"(?:\(|NOT )*[^\W\d][\w.]*+ (?:!?= {_VALUE}|[<>]=? {_NUMBER}|(?:NOT )?IN \({_VALUE}(?:, {_VALUE})*\)"
+    rf"|BETWEEN {_NUMBER} AND {_NUMBER}|(?:PREFIX|SUFFIX|CONTAINS(?: WORDS)?) {_STRING})\)*"
+)
+_PLAIN: Final = rf"{_PLAIN_TEST}(?: (?:AND|OR) {_PLAIN_TEST})*"  # compiled at its first use
+
+
+def needs_no_confirming(written: Any, tags_times: bool) -> bool:
+    """Return True if a valid text or JSON form surely has no mistake; much quicker than the linter."""
+    if isinstance(written, str):
+        return re.fullmatch(_PLAIN, written) is not None
+    return bool(confirm(msgspec.json.decode(msgspec.json.encode(written)), tags_times) == written)
 
 
 def plain_constants(written: Any) -> set[Any]:
@@ -66,9 +84,11 @@ def confirm(written: dict[str, Any], tags_times: bool = False) -> dict[str, Any]
         def tagged(one: Any, full: str = full, operator: str = node["op"]) -> Any:
             if type(one) is list:
                 return list(map(tagged, one))
-            if type(one) is str and string_mistake(full, operator, one):
+            # Two equal ends are compiled to an equality.
+            operators = (operator, "=") if operator in ("between", "<=", ">=") else (operator,)
+            if type(one) is str and any(string_mistake(full, each, one) for each in operators):
                 return {"$str": one}
-            is_time = tags_times and type(one) in (int, float) and int(one) in MISREAD_EPOCH_US
+            is_time = tags_times and type(one) in (int, float) and int(one) in _NEAR_MISREAD_US
             return {f"${type(one).__name__}": repr(one)} if is_time else one
 
         node.update({key: tagged(node[key]) for key in _CONSTANT_KEYS if key in node})

@@ -16,15 +16,17 @@ import pytest
 
 from pubsub_cluster.base.errors import ProtocolError, StoreError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
-from pubsub_cluster.client.blocking import each
+from pubsub_cluster.base.tenants import MARK, Scope
+from pubsub_cluster.client.blocking import each, run
 from pubsub_cluster.client.operations.calls import Calls
+from pubsub_cluster.coordinator.access.rules import LOCAL_OWNER, Principal
 from pubsub_cluster.coordinator.handlers import describe as describe_module
 from pubsub_cluster.coordinator.handlers.describe import describe, list_page
 from pubsub_cluster.coordinator.requests import DECLARATIONS
 from pubsub_cluster.coordinator.storage import change_log
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE, ChangeLog
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
-from pubsub_cluster.protocol.messages import DESCRIBED_EXPRESSIONS_MAX, Op
+from pubsub_cluster.protocol.messages import DESCRIBED_AT_LEAST, DESCRIBED_IDS_MAX, Op
 from pubsub_cluster.registry import handle_order
 from pubsub_cluster.registry.handle_order import HandleOrder
 from pubsub_cluster.registry.registry import Registry
@@ -92,7 +94,7 @@ def test_expression_is_returned_as_written(harness: Harness) -> None:
     again.replay(harness.store.replay)
     assert plain(describe(again, harness.store, ["a"], True))[0]["expr"] == "y > 2"
     with pytest.raises(ProtocolError, match="too many ids"):
-        describe(harness.registry, harness.store, ["a"] * (DESCRIBED_EXPRESSIONS_MAX + 1), True)
+        describe(harness.registry, harness.store, ["a"] * (DESCRIBED_IDS_MAX + 1), True)
 
 
 def test_pages_show_the_live_subscriptions_once(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -130,13 +132,13 @@ def test_pages_show_the_live_subscriptions_once(harness: Harness, monkeypatch: p
 
 
 class Written:
-    """A change log that returns expressions by version, except compacted ones."""
+    """A change log that returns changes by version, except compacted ones."""
 
     def __init__(self) -> None:
-        self.by_version: dict[int, bytes] = {}
+        self.by_version: dict[int, Change] = {}
 
-    def expressions(self, versions: list[int]) -> dict[int, bytes]:
-        return {version: self.by_version[version] for version in versions if version in self.by_version}
+    def changes_at(self, versions: list[int]) -> list[Change]:
+        return [self.by_version[version] for version in versions if version in self.by_version]
 
 
 class ChangingCatalogue:
@@ -161,7 +163,7 @@ class ChangingCatalogue:
         if change.expression is None:
             del self.live[change.subscription_id]
             return
-        self.written.by_version[change.version] = change.expression
+        self.written.by_version[change.version] = change
         self.live[change.subscription_id] = change.handle, change.version
         self.history.setdefault(change.handle, set()).add(orjson.loads(change.expression))
 
@@ -175,12 +177,21 @@ class ChangingCatalogue:
 
     def compact(self) -> None:
         kept = {version for _, version in self.live.values()}
-        self.written.by_version = {v: text for v, text in self.written.by_version.items() if v in kept}
+        self.written.by_version = {v: one for v, one in self.written.by_version.items() if v in kept}
 
     def restart(self) -> None:
         before, self.registry = self.registry, self.empty()
         changes = [
-            Change(version, SUBSCRIBE, handle, name, "default", self.written.by_version[version], None, None)
+            Change(
+                version,
+                SUBSCRIBE,
+                handle,
+                name,
+                "default",
+                self.written.by_version[version].expression,
+                None,
+                None,
+            )
             for name, (handle, version) in sorted(self.live.items(), key=lambda each: each[1][1])
         ]
         self.registry.replay(lambda: iter(changes))
@@ -223,7 +234,7 @@ def test_listing_has_each_surviving_subscription_once(monkeypatch: pytest.Monkey
         catalogue = ChangingCatalogue(seed)
         before = {handle for handle, _ in catalogue.live.values()}
         catalogue.history = {
-            handle: {orjson.loads(catalogue.written.by_version[version])}
+            handle: {orjson.loads(catalogue.written.by_version[version].expression or b"")}
             for handle, version in catalogue.live.values()
         }
         session: Any = catalogue
@@ -244,6 +255,46 @@ def test_subscriptions_that_were_made_together_are_read_at_once(harness: Harness
         described = plain(describe(harness.registry, harness.store, [f"s{i}" for i in range(20)], True))
     assert [one["expr"] for one in described] == [f"x = {i}" for i in range(20)]
     assert decoded.call_count == 1
+
+
+def test_the_log_gives_the_descriptions_that_the_registry_has(harness: Harness) -> None:
+    extras: list[dict[str, Any]] = [
+        {}, {"owner": "ann", "metadata": {"a": [1]}}, {"metadata": {}, "enabled": False},
+        {"clear_when": "x = 0"}, {"valid_from": 0, "valid_until": 1 << 52}, {"valid_until": (1 << 63) - 1},
+    ]  # fmt: skip
+    names = [f"s{i}" for i in range(60)]
+    for name, extra in zip(names, extras * 10, strict=True):
+        harness.keep(harness.registry.stage_subscribe({"id": name, "expr": "x = 1", **extra}))
+    harness.keep(harness.registry.stage_update({"id": "s1", "expr": "x = 2", "metadata": {"b": 2}}))
+    harness.flush()
+    registry, store, ids = harness.registry, harness.store, [*names, "none", "", 7, f"{MARK}t"]
+    for who in LOCAL_OWNER, Principal(scope=Scope(owner="ann")), Principal(scope=Scope("other")):
+        full = plain(describe(registry, store, ids, True, who))
+        listed = plain(list_page(registry, store, None, who.scope, is_described=True))["items"]
+        assert listed == [one for one in full if one["ok"]]
+        short = [{key: one[key] for key in one if key not in ("expr", "clear_when")} for one in full]
+        assert short == plain(describe(registry, store, ids, False, who))
+
+
+@pytest.mark.parametrize("limits", [{}, {"LISTED_SIZE_BYTES_MAX": 1_200}, {"GROUP_CHANGES": 2}])
+def test_the_client_asks_again_for_what_a_reply_left_out(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch, limits: dict[str, int]
+) -> None:
+    names, counts = [f"s{i}" for i in range(300)], []
+    harness.keep(*(harness.registry.stage_subscribe({"id": one, "expr": f"{one} = 1"}) for one in names))
+    harness.flush()
+    for name, value in limits.items():
+        monkeypatch.setattr(describe_module, name, value)
+
+    async def ask(op: Op, fields: dict[str, Any]) -> Any:
+        results = plain(describe(harness.registry, harness.store, fields["ids"], fields["expressions"]))
+        counts.append(len(results))
+        return SimpleNamespace(header={"results": results})
+
+    session: Any = SimpleNamespace(ask=ask)
+    found: Any = run(Calls(session, None).describe_many(names, expressions=True))
+    assert [one["expr"] for one in found] == [f"{one} = 1" for one in names]
+    assert len(counts) == (3 if limits else 1) and counts[0] > DESCRIBED_AT_LEAST
 
 
 def test_a_damaged_record_hides_no_others(harness: Harness, tmp_path: Path) -> None:
