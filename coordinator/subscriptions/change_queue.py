@@ -331,28 +331,30 @@ class ChangeQueue:
             identity = next(key for key, queue in self._queues.items() if not queue[0].is_compiling)
         self._queues.move_to_end(identity)
         request = self._queues[identity][0]
+        is_alone = len(self._queues) == 1 and not self.has_publishers(time.monotonic())
         if (pace := self._pace) is not None:
-            is_alone = len(self._queues) == 1 and not self.has_publishers(time.monotonic())
             self._registry.set_pace(pace._replace(pass_s=LONE_PASSES * pace.pass_s) if is_alone else pace)
         staging, position = self._registry.staging, request.position
         general_count = staging.general_count
         if request.set_change is not None:
             self._work_on_set(identity, request, request.set_change)
         else:
-            self._work_on_items(identity, request)
+            self._work_on_items(identity, request, is_alone)
         if (compiled_count := staging.general_count - general_count) > (request.position - position) // 4:
             self._work_ahead(identity, compiled_count)
 
-    def _work_on_items(self, identity: bytes, request: ChangeRequest) -> None:
+    def _work_on_items(self, identity: bytes, request: ChangeRequest, is_alone: bool) -> None:
         if not self._recall_slice(request):
             begin_s, first = time.thread_time(), request.position
             self._current = request
-            self._stage_slice(request)
+            self._stage_slice(request, SLICE_ITEMS_MOST if is_alone else self._slice_items[request.op])
             self._current = None
             # Work on items beyond a cut is wasted, so the next slice does not look much further.
             request.slice_items_max = 2 * (request.position - first + 1)
             took_s = time.thread_time() - begin_s
-            if request.position - first == self._slice_items[request.op] or took_s > SLICE_S:
+            if not is_alone and (
+                request.position - first == self._slice_items[request.op] or took_s > SLICE_S
+            ):
                 self._fit_slices(request.op, took_s)
         request.ahead[0].position = request.position
         if request.position == len(request.items):
@@ -430,11 +432,11 @@ class ChangeQueue:
         least = HELD_SLICE_ITEMS_LEAST if is_held else SLICE_ITEMS_LEAST
         self._slice_items[op] = min(max(int(fitting), least), SLICE_ITEMS_MOST)
 
-    def _stage_slice(self, request: ChangeRequest) -> None:
+    def _stage_slice(self, request: ChangeRequest, items_max: int) -> None:
         first_result = len(request.results)
         changes: list[Change] = []
         unsure: list[int] = []  # results that depend on uncommitted changes
-        count = min(self._slice_items[request.op], request.slice_items_max)
+        count = min(items_max, request.slice_items_max)
         stop = min(request.position + count, len(request.items))
         if self._recalled is not None:
             stop = self._recalled.stop_before_known(request.op.value, request.key[-1], request.position, stop)

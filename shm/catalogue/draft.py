@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from array import array
 from collections.abc import Iterator, Sequence
 from itertools import chain, groupby
 from operator import attrgetter
@@ -11,7 +12,9 @@ import numpy as np
 import numpy.typing as npt
 from msgspec.structs import replace
 
+from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
+from pubsub_cluster.language.compiler.form_columns import FORMS_MIN, FormColumns, taken
 from pubsub_cluster.language.compiler.vocabulary import UNNUMBERED, Form, NumberedForm, Vocabulary
 from pubsub_cluster.language.instants import TIME_PREFIX
 from pubsub_cluster.language.predicate import NormalForm, Predicate, ValueKind
@@ -31,7 +34,6 @@ from pubsub_cluster.shm.catalogue.store import CatalogueColumns, CatalogueCounts
 Slices: TypeAlias = list[tuple[npt.NDArray[Any], int, npt.NDArray[Any]]]
 _Table: TypeAlias = tuple[Sequence[str], int, Sequence[Record]]  # columns, first item, a record per item
 _numbers_of, _carrier_of = attrgetter("numbers"), attrgetter("carrier")
-_is_plain = attrgetter("arrangement.is_plain")
 
 _TIME = ValueKind.TIME
 
@@ -287,7 +289,7 @@ class Draft:
 
     def write_shared(
         self, owner: str | None, form: Form, store: CatalogueStore
-    ) -> tuple[int, list[int], list[int], CatalogueCounts]:
+    ) -> tuple[int, Sequence[int], Sequence[int], CatalogueCounts]:
         """Write what one row adds to the predicates and names, value by value, beyond the counts.
 
         Return the owner's number, the literals per clause, the literals, and the counts without the row.
@@ -329,24 +331,25 @@ class Draft:
             counts.owners + len(owners),
         )
 
-    def _number_forms(self, forms: Sequence[Form]) -> tuple[list[int], list[int], list[int], list[int]]:
+    def _number_forms(self, forms: Sequence[Form]) -> tuple[array[int], array[int], array[int], list[int]]:
         """Return clauses per row, literals per clause, literals, rows with a program; numbered for good."""
-        clause_counts: list[int] = []
-        literal_counts: list[int] = []
-        literals: list[int] = []
+        clause_counts, literal_counts, literals = columns = array("i"), array("i"), array("i")
         program_rows: list[int] = []
         for vocabulary, run in _runs(forms):
             if vocabulary is None:
                 rows = [(self.number_predicates(form.predicates), form) for form in run]
-            else:
-                numbers = list(map(_numbers_of, run))
-                flat = self._number_spelled(vocabulary, list(chain.from_iterable(numbers)))
-                if all(map(_is_plain, run)):
-                    clause_counts += [1] * len(run)
-                    literal_counts += map(len, numbers)
-                    literals += flat
-                    continue
+            elif len(run) < FORMS_MIN:
+                flat = self._number_spelled(vocabulary, list(chain.from_iterable(map(_numbers_of, run))))
                 rows = self._by_row(run, flat)
+            else:
+                given = FormColumns(run)
+                program_rows += (len(clause_counts) + np.flatnonzero(given.field("is_program"))).tolist()
+                found = given.clauses(
+                    self._number_column(vocabulary, given.numbers), self._number_carriers(run)
+                )
+                for column, values in zip(columns, found, strict=True):
+                    column.frombytes(np.asarray(values, np.int32).tobytes())
+                continue
             for positive, arrangement in rows:
                 clauses = arrangement.clauses
                 if clauses is None:
@@ -355,7 +358,9 @@ class Draft:
                 clause_counts.append(len(clauses))
                 for clause in clauses:
                     literal_counts.append(len(clause))
-                    literals += [code if code < 0 else positive[code >> 1] + (code & 1) for code in clause]
+                    literals.fromlist(
+                        [code if code < 0 else positive[code >> 1] + (code & 1) for code in clause]
+                    )
         return clause_counts, literal_counts, literals, program_rows
 
     def _by_row(self, forms: list[NumberedForm], flat: list[int]) -> list[tuple[list[int], Any]]:
@@ -388,6 +393,12 @@ class Draft:
         for number, literal in zip(new, positive, strict=True):
             known[number] = literal
         return [known[number] for number in numbers]
+
+    def _number_column(self, vocabulary: Vocabulary, numbers: I8) -> I4:
+        """Do what `_number_spelled` does for an array."""
+        known = vocabulary.literals(self._literals)
+        self._number_spelled(vocabulary, numbers[taken(known, numbers) == UNNUMBERED].tolist())
+        return taken(known, numbers)
 
     def number_predicates(self, predicates: Sequence[Predicate]) -> list[int]:
         """Return the positive literal of each predicate."""

@@ -181,7 +181,7 @@ class CatalogueWriter:
         owner_idx = -1 if owner is None else self._owners.get(owner)
         if owner_idx is not None and isinstance(form, NumberedForm) and form.arrangement.is_plain:
             known = form.vocabulary.literals(self._literals)
-            literals = [known[number] for number in form.numbers]
+            literals: Sequence[int] = [known[number] for number in form.numbers]
             if UNNUMBERED not in literals:  # nothing to intern, and so nothing to undo
                 row = handle, subscription_id, owner_idx, valid_from, valid_until
                 return self._write_row(self._counts, row, (len(literals),), literals, False)
@@ -204,7 +204,7 @@ class CatalogueWriter:
         counts: CatalogueCounts,
         fields: tuple[int, str, int, int | None, int | None],
         literal_counts: Sequence[int],
-        literals: list[int],
+        literals: Sequence[int],
         is_program: bool,
     ) -> int:
         """Write a row after `counts` value by value, which is much faster than slices, and count it."""

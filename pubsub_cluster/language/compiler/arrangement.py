@@ -9,8 +9,10 @@ Outlines are strings because joining two and looking one up then take no Python 
 
 from __future__ import annotations
 
+from array import array
 from collections.abc import Iterable, Iterator
 from functools import cache, cached_property
+from itertools import chain
 from typing import Final
 
 from pubsub_cluster.base.limits import Limits
@@ -42,6 +44,7 @@ class Arrangement:
         As in `NormalForm`.
     is_plain : bool
         One clause of distinct atoms without a negation.
+    is_program : bool
     has_syntax : bool
         See `SYNTAX`.
     carrier_at : int
@@ -51,12 +54,16 @@ class Arrangement:
     always_at : int
         A position that all clauses require, or -1.
     has_negation : bool
+    codes, clause_sizes : bytes
+        All literals, or the program, and how many each clause has; as int32, so that those of many rules
+        join into an array. A program counts as one clause.
     """
 
     def __init__(self, form: NormalForm, outline: str) -> None:
         self._form, self._outline = form, outline
         self.clauses, self.program = form.clauses, form.program
         self.is_plain = outline == ATOM * len(form.predicates)
+        self.is_program = form.clauses is None
         self.has_syntax = SYNTAX in outline
         self.has_negation = NOT in outline
         roles = [one.text_operator for one in form.predicates]
@@ -64,6 +71,9 @@ class Arrangement:
         self.required = [[code >> 1 for code in clause if not code & 1] for clause in form.clauses or ()]
         first, *others = self.required or [[]]
         self.always_at = min(set(first).intersection(*others), default=-1)
+        stored = (form.program,) if form.clauses is None else form.clauses
+        self.codes = array("i", chain.from_iterable(stored)).tobytes()
+        self.clause_sizes = array("i", map(len, stored)).tobytes()
 
     @cached_property
     def with_one_more(self) -> Arrangement:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from array import array
 from typing import Final, TypeAlias
 
 import msgspec
@@ -30,7 +31,7 @@ class Vocabulary:
         self.predicates: list[Predicate] = []
         self.room = PREDICATES_MAX
         self._numbers: dict[Predicate, int] = {}
-        self._literals: list[int] = []
+        self._literals = array("i")
         self._numberer: object = None
 
     def add(self, predicate: Predicate) -> int:
@@ -42,16 +43,16 @@ class Vocabulary:
             self.room -= 1
         return number
 
-    def literals(self, numberer: object) -> list[int]:
+    def literals(self, numberer: object) -> array[int]:
         """Return the number that `numberer` assigned to each predicate, or `UNNUMBERED`.
 
-        The caller fills in the list. It is cached for the most recent `numberer` only.
+        The caller fills in the array. It is cached for the most recent `numberer` only.
         """
         if numberer is not self._numberer:
-            self._literals, self._numberer = [], numberer
+            self._literals, self._numberer = array("i"), numberer
         missing = len(self.predicates) - len(self._literals)
         if missing:
-            self._literals += [UNNUMBERED] * missing
+            self._literals += array("i", [UNNUMBERED]) * missing
         return self._literals
 
     def forget_literals(self) -> None:

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import re
 import time
+from array import array
 from collections.abc import Callable, Iterator, Sequence
 from functools import lru_cache
-from itertools import count, filterfalse, islice
+from itertools import compress, count, filterfalse, islice
 from typing import Any, TypeAlias, cast
 
 import msgspec
+import numpy as np
+import numpy.typing as npt
 
 from pubsub_cluster.base.errors import CallerError, WindowError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
@@ -22,6 +25,7 @@ from pubsub_cluster.language.checks.storage import (
     expression_of_shape,
 )
 from pubsub_cluster.language.compiler.canonical import canonical_literal
+from pubsub_cluster.language.compiler.form_columns import FORMS_MIN, FormColumns, taken
 from pubsub_cluster.language.compiler.normalise import never, normalise
 from pubsub_cluster.language.compiler.vocabulary import NumberedForm, Vocabulary, unnumbered
 from pubsub_cluster.language.dialects import SQL_DIALECTS, filters_in
@@ -62,6 +66,7 @@ _Subject: TypeAlias = str | bytes | int | None
 
 Any other predicate has its own number. None stands for one that is suspect, or not checked yet.
 """
+_KEYS = (1 << 30) - 1  # a collision only makes a rule doubtful
 _Found: TypeAlias = Iterator[Finding | Mistake | None]
 _RANGE, _NUMBER = PredicateKind.RANGE, ValueKind.NUMBER
 # Each begins with a plain character, which makes the search several times as fast as one for either.
@@ -89,6 +94,7 @@ class Linter:
         self._vocabulary: Vocabulary | None = None
         # By predicate number in the vocabulary:
         self._subjects: list[_Subject] = []
+        self._keys = array("i")  # twice a hash of the subject, plus 1 if it is weak; 0 for None
         self._span: Callable[[int], rules.Span | None]
         self._suspects: set[int] = set()  # those with a finding about a constant
         self._weak: set[int] = set()  # those that may give the index nothing
@@ -152,66 +158,74 @@ class Linter:
 
     def doubtful(self, forms: Sequence[Form]) -> list[int]:
         """Return the positions of the forms that need `check`; the others need it only for a window."""
-        vocabulary = next((form.vocabulary for form in forms if isinstance(form, NumberedForm)), None)
-        if vocabulary is not None:
-            self._follow(vocabulary)
-        subject_of, weak, positions = self._subjects.__getitem__, self._weak, []
-        for position, form in enumerate(forms):
-            if type(form) is not NumberedForm or form.vocabulary is not vocabulary:
-                positions.append(position)
-                continue
-            numbers, arrangement = form.numbers, form.arrangement
-            subjects = set(map(subject_of, numbers))
-            if None in subjects:
-                subjects = self._checked_subjects(form)
-            if (
-                None in subjects
-                or len(subjects) < len(numbers)
-                or arrangement.has_syntax
-                or arrangement.always_at < 0
-                or numbers[arrangement.always_at] in weak
-            ):
-                positions.append(position)
-        return positions
+        vocabularies = [form.vocabulary if type(form) is NumberedForm else None for form in forms]
+        vocabulary = next(filter(None, vocabularies), None)
+        if vocabulary is None or vocabularies.count(vocabulary) < FORMS_MIN:
+            return list(range(len(forms)))
+        are_known = [one is vocabulary for one in vocabularies]
+        known = FormColumns(cast("list[NumberedForm]", list(compress(forms, are_known))))
+        is_doubtful = ~np.array(are_known)
+        is_doubtful[np.flatnonzero(are_known)] = self._doubtful_among(vocabulary, known)
+        return np.flatnonzero(is_doubtful).tolist()
+
+    def _doubtful_among(self, vocabulary: Vocabulary, forms: FormColumns) -> npt.NDArray[np.bool_]:
+        self._follow(vocabulary)
+        numbers, always_at = forms.numbers, forms.field("always_at")
+        self._check_new(vocabulary, numbers[taken(self._keys, numbers) == 0].tolist())
+        keys, form = taken(self._keys, numbers), np.arange(len(always_at)).repeat(forms.sizes)
+        is_doubtful: npt.NDArray[np.bool_] = (always_at < 0) | (
+            keys[forms.starts + always_at.clip(0)] & 1 == 1
+        )
+        is_doubtful |= forms.field("has_syntax") == 1
+        is_doubtful[form[keys == 0]] = True
+        subjects = np.sort(form << 32 | keys >> 1)
+        is_doubtful[subjects[1:][subjects[1:] == subjects[:-1]] >> 32] = True
+        return is_doubtful
 
     def _follow(self, vocabulary: Vocabulary) -> None:
         if vocabulary is not self._vocabulary:
             self._vocabulary, self._subjects, self._suspects = vocabulary, [], set()
-            self._weak, self._clean_names = set(), set()
+            self._keys, self._weak, self._clean_names = array("i"), set(), set()
             predicates, schema = vocabulary.predicates, self.schema
             self._span = lru_cache(SPANS_MAX)(lambda number: rules.span_of(predicates[number], schema))
-        self._subjects += [None] * (len(vocabulary.predicates) - len(self._subjects))
+        if missing := len(vocabulary.predicates) - len(self._subjects):
+            self._keys.frombytes(bytes(self._keys.itemsize * missing))
+            self._subjects += [None] * missing
 
-    def _checked_subjects(self, form: NumberedForm) -> set[_Subject]:
-        """Check the predicates that are new here, and return the subjects of all."""
+    def _check_new(self, vocabulary: Vocabulary, numbers: list[int]) -> None:
+        """Check the predicates that are new here."""
         subjects = self._subjects
-        for number in form.numbers:
-            if subjects[number] is None and number not in self._suspects:
-                predicate = form.vocabulary.predicates[number]
-                is_numeric = predicate.kind is _RANGE and predicate.value_kind is _NUMBER
-                if is_numeric and predicate.attribute in self._clean_names:
-                    subjects[number] = predicate.attribute
-                    continue
+        for number in numbers:
+            if subjects[number] is not None or number in self._suspects:
+                continue
+            predicate = vocabulary.predicates[number]
+            subject: _Subject = predicate.attribute
+            is_numeric = predicate.kind is _RANGE and predicate.value_kind is _NUMBER
+            if not is_numeric or subject not in self._clean_names:
                 if not unindexed.is_key(predicate):
                     self._weak.add(number)
                 if rules.constant_findings(predicate, self.schema):
                     self._suspects.add(number)
-                elif rules.has_doubtful_name(predicate):
                     continue
-                elif predicate.text_operator in WORD_OPERATORS:
-                    subjects[number] = cast(bytes, predicate.constants[0][1])
-                else:
-                    is_range = predicate.kind is _RANGE and not predicate.text_operator
-                    subjects[number] = predicate.attribute if is_range else number
-                    if is_numeric and self.schema.get(predicate.attribute or "") is None:
-                        self._clean_names.add(predicate.attribute)
-        return set(map(subjects.__getitem__, form.numbers))
+                if rules.has_doubtful_name(predicate):
+                    continue
+                if predicate.text_operator in WORD_OPERATORS:
+                    subject = cast(bytes, predicate.constants[0][1])
+                elif predicate.kind is not _RANGE or predicate.text_operator:
+                    subject = number
+                if is_numeric and self.schema.get(predicate.attribute or "") is None:
+                    self._clean_names.add(predicate.attribute)
+            self._keys[number] = (hash(subject) % _KEYS + 1) << 1 | (number in self._weak)
+            subjects[number] = subject
 
     def _of_numbered(self, form: NumberedForm, expression: bytes) -> Sequence[Finding]:
         """Return what the normal form would get, which is made only if the numbers leave a doubt."""
         self._follow(form.vocabulary)
         numbers, arrangement = form.numbers, form.arrangement
-        subjects = self._checked_subjects(form)
+        subjects = set(map(self._subjects.__getitem__, numbers))
+        if None in subjects:
+            self._check_new(form.vocabulary, numbers)
+            subjects = set(map(self._subjects.__getitem__, numbers))
         has_repeats = len(subjects) < len(numbers)
         found: Sequence[Finding] = ()
         if None in subjects and self._is_simple_conjunction(form):

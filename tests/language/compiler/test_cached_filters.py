@@ -16,6 +16,7 @@ from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.base.tenants import qualified
 from pubsub_cluster.language.compiler import vocabulary
+from pubsub_cluster.language.compiler.form_columns import FORMS_MIN
 from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.compiler.vocabulary import Form, NumberedForm, unnumbered
 from pubsub_cluster.language.lint.linter import Linter
@@ -156,7 +157,7 @@ def outcome(form_of: Callable[[bytes], Form], linter: Linter, data: bytes) -> An
     try:
         form = form_of(data)
         findings = list(linter.check(form, data))
-        assert not findings or linter.doubtful([form]), data
+        assert not findings or linter.doubtful([form] * FORMS_MIN), data
         return repr(unnumbered(form)), repr(unnumbered(owned_form(form, qualified("acme", "ann")))), findings
     except CallerError as error:
         return error.to_dict()

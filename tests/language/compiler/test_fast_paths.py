@@ -15,6 +15,7 @@ from pubsub_cluster.api.changes import expression_json
 from pubsub_cluster.base.errors import ExpressionError, PubSubError
 from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE, qualified
 from pubsub_cluster.language.compiler import vocabulary
+from pubsub_cluster.language.compiler.form_columns import FORMS_MIN
 from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.compiler.vocabulary import NumberedForm, unnumbered
 from pubsub_cluster.language.lint.linter import Linter
@@ -23,7 +24,7 @@ from pubsub_cluster.language.syntax.json_form import expression_from_any
 from pubsub_cluster.language.syntax.python_form import to_json
 from pubsub_cluster.language.syntax.text_form import format_text
 from pubsub_cluster.registry.capacity import rows_bound
-from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter, NewRow
+from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter, NewRow, draft
 from tests.support.built_rules import SETTINGS, built_rule, spellings
 from tests.support.compiled_text import outcome
 
@@ -50,7 +51,7 @@ def test_forms_warnings_and_errors_are_those_of_the_general_compiler(setting):
             if isinstance(form := reader.known.read(data), NumberedForm):
                 expected = general(data)
                 findings, found = linted(expected, data), linted(form, data)
-                assert linter.doubtful([form]) or not findings, data
+                assert linter.doubtful([form] * FORMS_MIN) or not findings, data
                 # A plain conjunction gets its warnings in the order of its predicates.
                 assert (
                     sorted(found) == sorted(findings) if form.arrangement.is_plain else found == findings
@@ -58,9 +59,10 @@ def test_forms_warnings_and_errors_are_those_of_the_general_compiler(setting):
                 assert unnumbered(owned_form(form, OWNER)) == owned_form(expected, OWNER), data
 
 
-@pytest.mark.parametrize("way", ["one by one", "together", "predicates first"])
+@pytest.mark.parametrize("way", ["one by one", "together", "as columns", "predicates first"])
 def test_numbered_forms_are_stored_like_others_and_within_their_bound(way, monkeypatch):
     monkeypatch.setattr(vocabulary, "PREDICATES_MAX", 50)
+    monkeypatch.setattr(draft, "FORMS_MIN", FORMS_MIN if way == "together" else 1)
     rng, reader = Random(1), ExpressionReader(*SETTINGS[3])
     writer, expected = CatalogueWriter.in_memory(1 << 12), CatalogueWriter.in_memory(1 << 12)
     for _ in range(12):
@@ -72,7 +74,7 @@ def test_numbered_forms_are_stored_like_others_and_within_their_bound(way, monke
             for form in forms:
                 writer.append(1, "i", "o", form)
         else:
-            forms = forms if way == "together" else writer.store_predicates(forms)
+            forms = writer.store_predicates(forms) if way == "predicates first" else forms
             writer.append_many([NewRow(1, "i", "o", form) for form in forms])
         assert all(map(le, map(sub, writer.counts(), before), bound))
     assert writer.counts() == expected.counts()

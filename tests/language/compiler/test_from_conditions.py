@@ -146,11 +146,11 @@ def test_literal_numbers_are_kept_per_numbering() -> None:
     assert found is not None
     one, other = object(), object()
     found.vocabulary.literals(one)[0] = 6
-    assert found.vocabulary.literals(one) == [6]
-    assert found.vocabulary.literals(other) == [UNNUMBERED]
+    assert found.vocabulary.literals(one).tolist() == [6]
+    assert found.vocabulary.literals(other).tolist() == [UNNUMBERED]
     found.vocabulary.literals(other)[0] = 8
     found.vocabulary.forget_literals()
-    assert found.vocabulary.literals(other) == [UNNUMBERED]
+    assert found.vocabulary.literals(other).tolist() == [UNNUMBERED]
 
 
 @pytest.mark.parametrize(

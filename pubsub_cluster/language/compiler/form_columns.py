@@ -1,0 +1,68 @@
+"""Many numbered forms as columns, so that the linter and the catalogue need no Python code for each."""
+
+from __future__ import annotations
+
+from array import array
+from collections.abc import Iterable, Sequence
+from itertools import chain
+from operator import attrgetter
+
+import numpy as np
+
+from pubsub_cluster.base.arrays import I4, I8
+from pubsub_cluster.language.compiler.vocabulary import NumberedForm
+
+FORMS_MIN = 32
+"""Fewer forms are faster one by one."""
+
+_numbers_of, _arrangement_of = attrgetter("numbers"), attrgetter("arrangement")
+
+
+def taken(values: array[int], positions: I4 | I8) -> I4:
+    """Return a copy of some values. A view that outlived the call would keep the array from growing."""
+    return np.frombuffer(values, np.int32).take(positions)
+
+
+class FormColumns:
+    """Forms of one vocabulary.
+
+    Attributes
+    ----------
+    numbers : int64[]
+        Those of all forms, one form after the other.
+    sizes, starts : int64[forms]
+        How many numbers each form has, and where they begin.
+    """
+
+    def __init__(self, forms: Sequence[NumberedForm]) -> None:
+        numbers = list(map(_numbers_of, forms))
+        self.numbers, self.sizes = _column(chain.from_iterable(numbers)), _column(map(len, numbers))
+        self.starts: I8 = self.sizes.cumsum() - self.sizes
+        self._arrangements = list(map(_arrangement_of, forms))
+
+    def field(self, name: str) -> I8:
+        """Return a number or a flag of each form's arrangement."""
+        return _column(map(attrgetter(name), self._arrangements))
+
+    def clauses(self, positive: I4, carriers: Sequence[int]) -> tuple[I8, I4, I8]:
+        """Return the clauses of each form, the literals of each clause, and the literals.
+
+        `positive` has the literal of each of `numbers`, and `carriers` that of each form's carrier, if any.
+        """
+        starts = self.starts
+        if carriers:
+            carrier_at = self.field("carrier_at")
+            has_carrier = carrier_at >= 0
+            positive = np.insert(positive, (starts + carrier_at)[has_carrier], carriers)
+            starts = starts + has_carrier.cumsum() - has_carrier
+        (code_counts, codes), (clause_counts, sizes) = self._joined("codes"), self._joined("clause_sizes")
+        literals = positive[starts.repeat(code_counts) + (codes.clip(0) >> 1)] + (codes & 1)
+        return clause_counts, sizes, np.where(codes < 0, codes, literals)
+
+    def _joined(self, name: str) -> tuple[I8, I4]:
+        pieces = list(map(attrgetter(name), self._arrangements))
+        return _column(map(len, pieces)) // 4, np.frombuffer(b"".join(pieces), np.int32)
+
+
+def _column(values: Iterable[int]) -> I8:
+    return np.fromiter(values, np.int64)
