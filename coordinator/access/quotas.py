@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import math
 from collections import Counter, OrderedDict
+from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import partial
 from operator import attrgetter
 from typing import Any, NamedTuple
 
@@ -56,6 +58,12 @@ class _Ledger:
         self.count += bool(after_bytes) - bool(before_bytes)
         self.size_bytes += after_bytes - before_bytes
 
+    def restore(self, handle: int, staged: _Staged | None, size_bytes: int) -> None:
+        """Go back to a subscription's entry and size from before its last change."""
+        self.resize(self.staged.pop(handle).size_bytes, size_bytes)
+        if staged is not None:
+            self.staged[handle] = staged
+
     def forget_applied(self, version: int) -> None:
         while self.staged and next(iter(self.staged.values())).version <= version:
             self.staged.popitem(last=False)
@@ -78,11 +86,14 @@ class SubscriptionQuotas:
         limits = self._accounts.quotas.get(tenant, ())
         return tenant in self._ledgers or "subscriptions" in limits or "bytes" in limits
 
-    def charge(self, tenant: str, change: Change) -> None:
-        """Count a change that is about to be staged; raise `QuotaError` if it grows beyond a quota."""
-        self._charge(self._ledger(tenant), change, self._accounts.quotas.get(tenant, {}))
+    def charge(self, tenant: str, change: Change) -> Callable[[], None]:
+        """Count a change that is about to be staged; raise `QuotaError` if it grows beyond a quota.
 
-    def _charge(self, ledger: _Ledger, change: Change, limits: dict[str, int]) -> None:
+        The result undoes this, if the change cannot be staged after all.
+        """
+        return self._charge(self._ledger(tenant), change, self._accounts.quotas.get(tenant, {}))
+
+    def _charge(self, ledger: _Ledger, change: Change, limits: dict[str, int]) -> Callable[[], None]:
         ledger.forget_applied(self._registry.version)
         if (staged := ledger.staged.get(change.handle)) is not None:
             _, before, earlier = staged
@@ -98,6 +109,7 @@ class SubscriptionQuotas:
         ledger.resize(before, after)
         ledger.staged[change.handle] = _Staged(change.version, after, earlier)
         ledger.staged.move_to_end(change.handle)
+        return partial(ledger.restore, change.handle, staged, before)
 
     def refund(self, tenant: str, discarded: list[Change]) -> None:
         """Undo `charge` for changes that were the only staged ones."""

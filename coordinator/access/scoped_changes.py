@@ -17,7 +17,7 @@ from pubsub_cluster.language.record import DEFAULT_OWNER
 from pubsub_cluster.protocol.change_items import ChangeItem
 from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.registry.registry import Registry
-from pubsub_cluster.registry.staging import Answer
+from pubsub_cluster.registry.staging import Answer, Undo
 from pubsub_cluster.shm.files.change_groups import EDITED, Change
 
 
@@ -61,7 +61,7 @@ class ScopedChanges:
             return error.detached()
         return msgspec.structs.replace(item, **names) if type(item) is ChangeItem else body | names
 
-    def admit(self, change: Change) -> None:
+    def admit(self, change: Change) -> Undo:
         """Count a change against the quotas; raise if they or the principal's rights forbid it."""
         try:
             self.who.check_owner(change.owner)
@@ -72,8 +72,8 @@ class ScopedChanges:
         except ForbiddenError as error:
             self.audit.denied(self.who.label, "a subscription change", error.condition)
             raise
-        if self.quotas.applies_to(self.who.scope.tenant):
-            self.quotas.charge(self.who.scope.tenant, change)
+        tenant = self.who.scope.tenant
+        return self.quotas.charge(tenant, change) if self.quotas.applies_to(tenant) else None
 
 
 def unqualify_results(results: list[dict[str, Any]]) -> None:

@@ -46,8 +46,6 @@ BULK_STEPS_S = 10 * STEPS_S  # a compaction has to gain on bulk changes
 ROOM_ROWS_FIRST = 1 << 13
 """The size of a new catalogue. Its pages count towards `ulimit -d` even while they are untouched."""
 ROOM_FACTOR = 8
-BULK_ROOM_ROWS = 6
-"""For each new subscription: staging reserves space as if it shared no predicate or name."""
 
 
 class _Mark(NamedTuple):
@@ -145,7 +143,7 @@ class SubscriptionTable:
         """Apply changes of one kind in order; a refused one has its error in its place."""
         self._compact_if_due(BULK_STEPS_S)
         if op is Op.SUBSCRIBE:  # growing now saves staging them twice
-            self.reserve(min(self._row_count + BULK_ROOM_ROWS * len(items), self.live_max))
+            self.reserve(min(self._row_count + len(items), self.live_max))
         mark, needs_growth = self._mark(), False
         changes: list[Change] = []
         results: list[Answer | PubSubError] = []

@@ -1,4 +1,4 @@
-"""Upper bounds on the catalogue space of changes, which is reserved before they are committed."""
+"""Upper bounds on the catalogue space of a set's changes, which is reserved before they are committed."""
 
 from __future__ import annotations
 

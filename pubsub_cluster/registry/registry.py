@@ -32,7 +32,7 @@ from pubsub_cluster.registry.owner_rows import OwnerRows
 from pubsub_cluster.registry.row_summaries import RowSummaries
 from pubsub_cluster.registry.row_versions import RowVersions
 from pubsub_cluster.registry.snapshots import Snapshot
-from pubsub_cluster.registry.staging import Answer, LiveSubscription, Pace, Staging
+from pubsub_cluster.registry.staging import Answer, Guard, LiveSubscription, Pace, Staging
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.catalogue.cutover import CatalogueCutover, Copy
 from pubsub_cluster.shm.catalogue.id_index import MANY_IDS, IdIndex
@@ -114,7 +114,7 @@ class Registry:
             self._live_row,
             lambda row: self.row_versions.version_of(row),
             lambda row: self.expression_of(row),
-            self._ensure_capacity,
+            lambda: self.catalogue,
             self._live.__len__,
             make_reader,
         )
@@ -139,7 +139,7 @@ class Registry:
     def subscribe_now(self, item: Any) -> tuple[Change, Answer]:
         """Validate and apply a new subscription, where nothing is staged and no commit is awaited.
 
-        It reserves no space, because a failed append changes nothing. The caller updates `details`.
+        The caller updates `details`.
 
         Raises
         ------
@@ -150,7 +150,8 @@ class Registry:
         change, form = staging.new_subscription(item)
         version, handle, name = change.version, change.handle, change.subscription_id
         stored, answer = owned_form(form, change.owner), staging.answer_of(change, form)
-        row = self._append_one(change, stored if change.enabled else PAUSED)
+        stored = stored if change.enabled else PAUSED
+        row = self.catalogue.append(handle, name, change.owner, stored, change.valid_from, change.valid_until)
         self.row_versions.add(row, version)
         self._live.add(name, row)
         staging.next_version, staging.next_handle = version + 1, handle + 1
@@ -159,7 +160,7 @@ class Registry:
         return change, answer
 
     def stage_many(
-        self, op: Op, items: Sequence[Any], guard: Callable[[Change], None] | None = None
+        self, op: Op, items: Sequence[Any], guard: Guard | None = None
     ) -> list[tuple[Change, Answer] | Exception]:
         """Stage a request's items; return a result or an exception for each that the pace allows."""
         self.staging.guard = guard
@@ -277,7 +278,7 @@ class Registry:
         return RegistryCutover(self.catalogue, copy, self.row_versions, self._summaries)
 
     def ready_move(self, move: CatalogueCutover) -> None:
-        """Reserve space in the copy for staged changes, to keep `finish_move` short.
+        """Reserve space in the copy for a staged set, to keep `finish_move` short.
 
         Raises
         ------
@@ -296,6 +297,7 @@ class Registry:
         """
         assert isinstance(move, RegistryCutover)
         new_row = move.finish()
+        self.staging.write_staged(move.new, self.catalogue.rows_ahead)
         self.ready_move(move)
         self.switch_to(move.new)
         self._live.renumber(new_row, self._reader.id_bytes)
@@ -311,9 +313,6 @@ class Registry:
     def renumber_some(self, bucket_count: int) -> bool:
         """Renumber a slice of the id index after a cutover; return False when done."""
         return self._live.renumber_some(bucket_count)
-
-    def _ensure_capacity(self, needed: CatalogueCounts) -> None:
-        self.catalogue.ensure_capacity(needed)
 
     def store_predicates(self, forms: Sequence[Form], needed: CatalogueCounts) -> list[Form]:
         """Do `CatalogueWriter.store_predicates`, if there is room for `needed` beside the staged changes.
@@ -403,7 +402,7 @@ class Registry:
         if form is None:
             self._forget(change)
         else:
-            self._apply_one(change, self._append_one(change, form))
+            self._apply_one(change, self._add_rows([change], [form]))
         self.version = change.version
         self.staging.drop_applied((change,))
         self.live_count = len(self._live)
@@ -430,13 +429,17 @@ class Registry:
         self.staging.drop_applied(written)
         self.live_count = len(self._live)
 
-    def _append_one(self, change: Change, form: Form) -> int:
-        return self.catalogue.append(
-            change.handle, change.subscription_id, change.owner, form, change.valid_from, change.valid_until
-        )
+    def _add_rows(self, changes: list[Change], forms: Sequence[Form]) -> int:
+        """Count the rows that were written ahead, and append those of a set or a replay; return the first."""
+        catalogue = self.catalogue
+        first_row, ahead = catalogue.written_rows, min(catalogue.rows_ahead, len(changes))
+        catalogue.show(ahead)
+        if ahead < len(changes):
+            catalogue.append_rows(new_rows(changes[ahead:], forms[ahead:]))
+        return first_row
 
     def _append(self, changes: list[Change], forms: Sequence[Form]) -> None:
-        first_row = self.catalogue.append_rows(new_rows(changes, forms))
+        first_row = self._add_rows(changes, forms)
         names, has_updates = column_of(changes, "subscription_id"), UPDATE in column_of(changes, "operation")
         if has_updates and (len(names) < MANY_IDS or len(set(names)) < len(names)):
             for row, change in enumerate(changes, first_row):

@@ -3,17 +3,19 @@
 A *staged* change has a version and a handle. Later requests are validated as if it were applied, but batches
 do not see it. The registry takes staged changes in version order as they become durable, or discards them all
 if a commit fails.
+
+A staged change's row is written at once, ahead of the catalogue's counts, so applying it needs no space.
+A set may be huge and is often staged only to be checked, so space is reserved for its rows instead.
 """
 
 from __future__ import annotations
 
 import math
 import time
-from collections import deque
 from collections.abc import Callable, MutableMapping, Sequence
 from functools import partial
-from itertools import compress, count, groupby, repeat
-from operator import add, attrgetter, sub
+from itertools import compress, count, groupby, islice, repeat
+from operator import add, attrgetter
 from typing import Any, NamedTuple, TypeAlias
 
 import msgspec
@@ -59,11 +61,19 @@ from pubsub_cluster.language.subscription import (
 from pubsub_cluster.language.syntax.mistakes import is_mistake
 from pubsub_cluster.protocol.change_items import ChangeItem
 from pubsub_cluster.protocol.sets import DIGEST_BITS
-from pubsub_cluster.registry.capacity import changes_bound, rows_bound
+from pubsub_cluster.registry.capacity import changes_bound
 from pubsub_cluster.registry.clear_conditions import ClearConditions
 from pubsub_cluster.registry.prepared import NEW, UNSETTLED, Prepared
-from pubsub_cluster.shm.catalogue import NO_COUNTS, CatalogueCounts
-from pubsub_cluster.shm.files.change_groups import ADDED, EDITED, SUBSCRIBE, UNSUBSCRIBE, UPDATE, Change
+from pubsub_cluster.shm.catalogue import NO_COUNTS, CatalogueCounts, CatalogueWriter
+from pubsub_cluster.shm.files.change_groups import (
+    ADDED,
+    EDITED,
+    SUBSCRIBE,
+    UNSUBSCRIBE,
+    UPDATE,
+    Change,
+    new_rows,
+)
 
 _UPDATE_KEYS = CHANGEABLE_KEYS | {"id", "if_revision", "join"}
 _UNSUBSCRIBE_KEYS = frozenset({"id", "if_revision"})
@@ -75,12 +85,12 @@ QUICK_SIZE_BYTES_MAX = 4_096  # a few milliseconds of parsing
 KEPT_FORMS_MAX, KEPT_SIZE_BYTES_MAX = 512, 1_024
 
 Answer: TypeAlias = dict[str, Any]
+Undo: TypeAlias = Callable[[], None] | None
+Guard: TypeAlias = Callable[[Change], Undo]
 
 _DEFAULT_RECORD = SubscriptionRecord()
 _id_of = attrgetter("subscription_id")
 _UNUSUAL = ChangeItem(msgspec.Raw())
-# This skips the constructor of the named tuple, which is a Python function.
-_new_counts = partial(tuple.__new__, CatalogueCounts)
 
 
 class Pace(NamedTuple):
@@ -209,8 +219,8 @@ class Staging:
         Returns the `LiveSubscription` for a row and id.
     revision_of, expression_of : callable
         Return the version of the change that made a row, and the expression of that change.
-    ensure_capacity : callable
-        Raises unless the catalogue can hold the given additional items.
+    catalogue : callable
+        Returns the present catalogue.
     count_live : callable
         Returns the number of live, applied subscriptions.
     make_reader : callable
@@ -227,7 +237,8 @@ class Staging:
     general_count : int
         Expressions so far that took more than looking their predicates up.
     guard : callable or None
-        Sees each valid change just before it is staged, and may raise to refuse it.
+        Sees each valid change just before it is staged, and may raise to refuse it. What it returns is
+        called if the change's row then cannot be written.
     has_set : callable
         Returns whether a set, by its qualified name, has applied members.
     leftovers : list
@@ -244,7 +255,7 @@ class Staging:
         live_of: Callable[[int, str], LiveSubscription],
         revision_of: Callable[[int], int],
         expression_of: Callable[[int], bytes],
-        ensure_capacity: Callable[[CatalogueCounts], None],
+        catalogue: Callable[[], CatalogueWriter],
         count_live: Callable[[], int],
         make_reader: Callable[[Schema, Limits], ExpressionReader] = ExpressionReader,
     ) -> None:
@@ -254,7 +265,7 @@ class Staging:
         self.next_handle = 1
         self.linter = Linter(schema, real_clock=False)
         self.conditions = ClearConditions(self.linter)
-        self.guard: Callable[[Change], None] | None = None
+        self.guard: Guard | None = None
         self.has_set: Callable[[str], bool] = lambda _: False
         self.pace = UNHURRIED
         self.general_count = 0
@@ -268,14 +279,13 @@ class Staging:
         self._named = named
         self._live_of = live_of
         self._revision_of, self._expression_of = revision_of, expression_of
-        self._ensure_capacity = ensure_capacity
+        self._catalogue = catalogue
         self._count_live, self._staged_live = count_live, 0  # applied; net staged
         self.leftovers: list[Any] = []
         self._overlay: MutableMapping[str, Change] = {}  # by id: the last staged change
         self._changes: list[Change] = []  # in version order
         self._forms: list[Form | None] = []  # of each change, as it is stored; None for a removal
-        self._reservations: deque[tuple[int, CatalogueCounts]] = deque()  # until a version is applied
-        self.reserved = NO_COUNTS  # upper bound of what the staged changes need
+        self.reserved = NO_COUNTS  # upper bound of what the staged changes of a set need
 
     def take_schema(self, schema: Schema) -> None:
         """Switch to an extended schema."""
@@ -341,10 +351,8 @@ class Staging:
         """
         plain = self._quickly(self._plain, items)
         until_s = time.monotonic() + self.pace.pass_s
-        reserved = self._reserve_plain(plain)
-        first_version = self.next_version
         are_new = [False] * len(plain.forms)
-        if reserved is not None:
+        if self._count_live() + self._staged_live + len(plain.forms) <= self.limits.subscriptions_max:
             rows = self._find_rows(plain.ids)
             are_new = [row < 0 and form is not None for row, form in zip(rows, plain.forms, strict=True)]
         results: list[tuple[Change, Answer] | Exception] = []
@@ -355,10 +363,6 @@ class Staging:
             self._add_each(self.subscribe, items[len(results) : stop], results, until_s)
             if len(results) < stop:
                 break
-        if reserved is not None and self.next_version > first_version:
-            self._reservations.append((self.next_version - 1, reserved))
-        elif reserved is not None:
-            self.reserved = CatalogueCounts(*map(sub, self.reserved, reserved))
         return results
 
     def unsubscribe_many(self, ids: Sequence[Any]) -> list[tuple[Change, Answer] | Exception]:
@@ -455,21 +459,8 @@ class Staging:
         self._budget.renew()
         return self._quick_form(msgspec.Raw(condition), condition)
 
-    def _reserve_plain(self, plain: _Plain) -> CatalogueCounts | None:
-        """Reserve space for the usual items in bulk; None if they do not all fit."""
-        if self._count_live() + self._staged_live + len(plain.forms) > self.limits.subscriptions_max:
-            return None
-        forms = list(filter(None, plain.owned))
-        ids, expressions = compress(plain.ids, plain.owned), compress(plain.expressions, plain.owned)
-        reserved = rows_bound(ids, {record.owner for record in plain.records}, len(forms), forms, expressions)
-        try:
-            self._reserve(reserved)
-        except (LimitError, SegmentError):
-            return None
-        return reserved
-
     def _subscribe_plain(self, plain: _Plain, part: slice) -> list[tuple[Change, Answer] | Exception]:
-        """Stage usual items whose ids are not applied, with space reserved; the last ones may be left."""
+        """Stage usual items whose ids are not applied; the last ones may be left."""
         ids, expressions, records = plain.ids[part], plain.expressions[part], plain.records[part]
         if len(set(ids)) < len(ids) or not self._overlay.keys().isdisjoint(ids):
             return []
@@ -486,11 +477,15 @@ class Staging:
             answers = self._answers_of(changes, forms, is_default)
         except Exception:
             return []  # one by one, a mistake or an internal error fails only its item
-        refusals = self._drop_refused(changes)
+        undos, refusals = self._drop_refused(changes)
         forms = list(filter(None, plain.owned[part]))
         del forms[len(changes) :], answers[len(changes) :]
         if not is_default:
             forms = [form if one.enabled else PAUSED for one, form in zip(changes, forms, strict=True)]
+        try:
+            self._write(changes, forms, undos)
+        except Exception:
+            return []  # one by one, those that fit are accepted
         self.next_handle += len(changes)
         self._staged_live += len(changes)
         self._stage_all(changes, forms)
@@ -515,23 +510,44 @@ class Staging:
             answers[number] = self.answer_of(changes[number], forms[number])
         return answers
 
-    def _drop_refused(self, changes: list[Change]) -> list[Exception]:
-        """Remove the changes from the first one on that the guard refuses, and return its error, if any."""
+    def _drop_refused(self, changes: list[Change]) -> tuple[list[Undo], list[Exception]]:
+        """Remove the changes from the first one on that the guard refuses; return its results and error."""
+        undos: list[Undo] = []
         if self.guard is not None:
-            for number, change in enumerate(changes):
+            for change in changes:
                 try:
-                    self.guard(change)
+                    undos.append(self.guard(change))
                 except Exception as error:
-                    del changes[number:]
-                    return [_stored(error)]
-        return []
+                    del changes[len(undos) :]
+                    return undos, [_stored(error)]
+        return undos, []
+
+    def _write(self, changes: Sequence[Change], forms: Sequence[Form], undos: Sequence[Undo]) -> None:
+        """Write the rows of the next changes ahead; if that fails, they have had no effect."""
+        catalogue = self._catalogue()
+        try:
+            if self.reserved is not NO_COUNTS:  # rows are in the order of their versions
+                self.write_staged(catalogue)
+                self.reserved = NO_COUNTS
+            if changes:
+                catalogue.append_ahead(new_rows(changes, forms))
+        except Exception:
+            for undo in filter(None, reversed(undos)):
+                undo()
+            raise
+
+    def write_staged(self, catalogue: CatalogueWriter, stop: int | None = None) -> None:
+        """Write ahead those of the first `stop` staged rows that a catalogue lacks."""
+        first = catalogue.rows_ahead
+        if changes := list(islice(compress(self._changes, self._forms), first, stop)):
+            catalogue.append_ahead(new_rows(changes, list(islice(filter(None, self._forms), first, stop))))
 
     def subscribe(
         self, item: Any, compiled: Compiled | None = None, member: tuple[str, int] | None = None
     ) -> tuple[Change, Answer]:
         """Stage a new subscription; return its change and the answer for its sender.
 
-        With `compiled`, the caller has compiled and linted its expressions. `member` is as in `Change`.
+        With `compiled`, it is part of a set, which has compiled and linted it. `member` is as in `Change`.
 
         Raises
         ------
@@ -539,7 +555,7 @@ class Staging:
             When the item is not well formed or its id exists; nothing is changed.
         """
         change, form = self.new_subscription(item, compiled, member)
-        answer = self._stage_row(change, form, is_linted=compiled is not None)
+        answer = self._stage_row(change, form, is_of_set=compiled is not None)
         if change.member and isinstance(item, dict) and "set" in item and "join" in item:
             name = change.member[0]
             if self.has_set(qualified(tenant_of(change.owner), name)):
@@ -590,7 +606,7 @@ class Staging:
 
         The next one then has to be staged by itself, for example because its id has been taken since.
         """
-        drafts, reserved = prepared.changes, prepared.capacity
+        drafts = prepared.changes
         ids, are_new = list(map(_id_of, drafts)), [one.operation == SUBSCRIBE for one in drafts]
         if (
             self._count_live() + self._staged_live + sum(are_new) > self.limits.subscriptions_max
@@ -601,7 +617,7 @@ class Staging:
         if [NEW if row < 0 else self._revision_of(row) for row in self._find_rows(ids)] != prepared.revisions:
             return []
         try:
-            self._reserve(reserved)
+            self.reserved = self._reserved_with(prepared.capacity)
         except (LimitError, SegmentError):
             return []
         handles = count(self.next_handle)
@@ -610,7 +626,6 @@ class Staging:
             for version, one, is_new in zip(count(self.next_version), drafts, are_new, strict=False)
         ]
         self._drop_refused(changes)
-        self._reservations.append((self.next_version + len(changes) - 1, reserved))
         self.next_handle += sum(are_new[: len(changes)])
         self._staged_live += sum([ADDED[change.operation] for change in changes])
         if len(self._overlay) >= LARGE_CHANGES and isinstance(self._overlay, dict):
@@ -623,7 +638,7 @@ class Staging:
     ) -> tuple[Change, Answer]:
         """Stage new values for some fields of a live subscription; it keeps its handle, owner and set."""
         change, form = self.changed_subscription(item, compiled, member)
-        return change, self._stage_row(change, form, is_linted=compiled is not None)
+        return change, self._stage_row(change, form, is_of_set=compiled is not None)
 
     def changed_subscription(
         self, item: Any, compiled: Compiled | None = None, member: tuple[str, int] | None = None
@@ -655,6 +670,7 @@ class Staging:
     def unsubscribe(self, item: Any) -> tuple[Change, Answer]:
         """Stage the removal of a live subscription, given its id, or ``id`` and ``if_revision``."""
         change = self.removal(item)
+        self._admit(change)
         self._stage(change, None)
         return change, {"ok": True, "id": change.subscription_id, "handle": change.handle}
 
@@ -664,24 +680,24 @@ class Staging:
         name, live = self._known(body.get("id"), body.get("if_revision"))
         return Change(self.next_version, UNSUBSCRIBE, live.handle, name, live.owner, None, None, None)
 
-    def _stage_row(self, change: Change, form: Form, is_linted: bool) -> Answer:
+    def _stage_row(self, change: Change, form: Form, is_of_set: bool) -> Answer:
         stored = owned_form(form, change.owner)  # also of a paused one, so that resuming it cannot fail
-        answer = {} if is_linted else self.answer_of(change, form)
+        answer = {} if is_of_set else self.answer_of(change, form)
         if not change.enabled:
             stored = PAUSED
-        reserved = changes_bound([change], [stored])
-        self._reserve(reserved)
-        try:
-            self._stage(change, stored)
-        except Exception:
-            self.reserved = CatalogueCounts(*map(sub, self.reserved, reserved))
-            raise
-        self._reservations.append((change.version, reserved))
+        if is_of_set:
+            reserved = self._reserved_with(changes_bound([change], [stored]))
+            self._admit(change)
+            self.reserved = reserved
+        else:
+            self._write((change,), (stored,), (self._admit(change),))
+        self._stage(change, stored)
         return answer
 
+    def _admit(self, change: Change) -> Undo:
+        return None if self.guard is None else self.guard(change)
+
     def _stage(self, change: Change, form: Form | None) -> None:
-        if self.guard is not None:
-            self.guard(change)
         self.next_version += 1
         self._staged_live += ADDED[change.operation]
         self._overlay[change.subscription_id] = change
@@ -794,11 +810,11 @@ class Staging:
             self._with_check[expression] = form
         return form
 
-    def _reserve(self, needed: CatalogueCounts) -> None:
-        """Reserve catalogue space before the commit, so that applying the changes cannot fail."""
-        total = needed if self.reserved is NO_COUNTS else _new_counts(map(add, self.reserved, needed))
-        self._ensure_capacity(total)
-        self.reserved = total
+    def _reserved_with(self, needed: CatalogueCounts) -> CatalogueCounts:
+        """Reserve space for more rows of a set, so that writing them cannot fail; return the total."""
+        total = CatalogueCounts._make(map(add, self.reserved, needed))
+        self._catalogue().ensure_capacity(total)
+        return total
 
     def changes(self) -> list[Change]:
         """Return the staged changes in version order."""
@@ -815,21 +831,15 @@ class Staging:
 
     def drop_applied(self, changes: Sequence[Change]) -> None:
         """Drop applied changes, at least one, from the staging state."""
-        overlay, reservations, version = self._overlay, self._reservations, changes[-1].version
+        overlay, version = self._overlay, changes[-1].version
         if version == self.next_version - 1:  # nothing else is staged
             self._clear_overlay()
-            reservations.clear()
             self.reserved, self._staged_live = NO_COUNTS, 0
             return
         self._staged_live -= sum([ADDED[change.operation] for change in changes])
         for change in changes:
             if overlay.get(change.subscription_id) is change:
                 del overlay[change.subscription_id]
-        released = []
-        while reservations and reservations[0][0] <= version:
-            released.append(reservations.popleft()[1])
-        taken = map(sum, zip(NO_COUNTS, *released, strict=True))
-        self.reserved = CatalogueCounts(*map(sub, self.reserved, taken))
 
     def _clear_overlay(self) -> None:
         if type(self._overlay) is SplitDict:
@@ -839,7 +849,7 @@ class Staging:
     def forget(self, version: int) -> None:
         """Discard all staged changes; `version` is the last applied one."""
         self._changes, self._forms = [], []
-        self._reservations.clear()
+        self._catalogue().take_back()
         self.reserved = NO_COUNTS
         self._staged_live = 0
         self._clear_overlay()

@@ -9,6 +9,7 @@ index finds rules by them and handles each one in Python. Copies of lists could 
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from copy import copy
 
 import numpy as np
 
@@ -78,6 +79,16 @@ class PredicateNumbers:
         for predicate in new:
             for known in (self._shards[hash(predicate) % SHARDS], self._recent, self._older):
                 known.pop(predicate, None)
+
+    def before(self, count: int) -> PredicateNumbers:
+        """Return the successor that knows only the first `count` predicates.
+
+        It is another object, because vocabularies and forms cache literals by the object that gave them.
+        """
+        self.forget(filter(None, self.listed[count:]))
+        del self.listed[count:]
+        self._recent, self._older = {}, {}
+        return copy(self)
 
     def know(self, predicates: Iterable[Predicate | None]) -> None:
         """Remember for good the next predicates that are stored already; None skips one."""

@@ -57,6 +57,14 @@ class OwnerNumbers:
             self._others.add_many(names[room:], self._count + room)
         self._count += len(names)
 
+    def forget_from(self, first: int) -> None:
+        """Forget the last owners, whose names must still be in the columns."""
+        for number in range(first, self._count):
+            name = _owner_text(self._columns, number).decode()
+            if self._first.pop(name, None) is None:
+                self._others.remove(name)
+        self._count = first
+
     def read(self, stop: int) -> None:
         """Take note of the next owners in the columns, up to `stop`."""
         for first in range(self._count, stop, READ_AT_ONCE):

@@ -6,11 +6,14 @@ reach readers in messages and are never stored in the segment, so a crash cannot
 
 Equal attributes and owners are stored once, and so are most predicates (`interning`). An append that fails
 changes nothing.
+
+Rows may be written *ahead* of their commit. They stay beyond the counts until `show` or `take_back`.
 """
 
 from __future__ import annotations
 
 from array import array
+from bisect import bisect_left
 from collections.abc import Callable, Iterable, Sequence
 from operator import add, gt
 from typing import Any
@@ -77,6 +80,7 @@ class CatalogueWriter:
         self._attributes: dict[str, int] = attributes or {}
         self._owners = OwnerNumbers(store.columns)
         self._noted: list[npt.NDArray[np.int64]] | None = None
+        self._shown: CatalogueCounts | None = None  # while rows are ahead
         self._held_counts: CatalogueCounts | None = None
         self._held_removals = array("q"), array("q")  # rows and versions
 
@@ -101,7 +105,10 @@ class CatalogueWriter:
 
     def owner_number(self, name: str) -> int | None:
         """Return the number of an owner; None: no subscription has had it."""
-        return self._owners.get(name)
+        number = self._owners.get(name)
+        if number is not None and self._shown is not None and number >= self._shown.owners:
+            return None  # after `take_back`, the number would be another owner's
+        return number
 
     def know_owners(self, stop: int) -> None:
         """Intern the next owners already stored in the columns, up to `stop`."""
@@ -123,13 +130,46 @@ class CatalogueWriter:
         return self._store.capacity
 
     def counts(self) -> CatalogueCounts:
-        """Return what has been appended so far, apart from what `hold` keeps back."""
-        return self._held_counts or self._counts
+        """Return what has been appended so far, apart from what is ahead or what `hold` keeps back."""
+        return self._held_counts or self._shown or self._counts
 
     @property
     def written_rows(self) -> int:
-        """The rows in the columns, including those that `hold` keeps back."""
-        return self._counts.rows
+        """The rows that are final, including those that `hold` keeps back."""
+        return (self._shown or self._counts).rows
+
+    @property
+    def rows_ahead(self) -> int:
+        """The rows that wait for `show`."""
+        return self._counts.rows - self._shown.rows if self._shown else 0
+
+    def append_ahead(self, rows: NewRows) -> None:
+        """Do what `append_rows` does, but leave `counts` as they are."""
+        shown = self._shown or self._counts
+        if len(rows.handles) == 1:
+            self.append(*next(zip(*rows, strict=True)))
+        else:
+            self.append_rows(rows)
+        self._shown = shown
+
+    def show(self, row_count: int) -> None:
+        """Count the next rows that are ahead, and all predicates and names. This cannot fail."""
+        stop, written, columns = self.written_rows + row_count, self._counts, self.columns
+        if stop == written.rows:
+            self._shown = None
+            return
+        windows = bisect_left(columns.window_row, stop, hi=written.windows)
+        clauses = columns.clause_start.item(stop) >> 1
+        own = stop, windows, columns.id_start.item(stop), clauses, columns.literal_start.item(clauses)
+        self._shown = CatalogueCounts._make(own + written[5:])
+
+    def take_back(self) -> None:
+        """Drop everything beyond `counts` that was written ahead."""
+        if (shown := self._shown) is not None:
+            self._literals = self._literals.before(shown.predicates)
+            self._owners.forget_from(shown.owners)
+            self._attributes = {name: at for name, at in self._attributes.items() if at < shown.attributes}
+            self._counts, self._shown = shown, None
 
     def hold(self) -> None:
         """Keep further appends out of `counts`, and removals out of the columns, until `release`."""

@@ -28,7 +28,7 @@ from pubsub_cluster.protocol.change_items import parse_change
 from pubsub_cluster.protocol.messages import MAGIC, Op
 from pubsub_cluster.registry import registry as registry_module
 from pubsub_cluster.registry.registry import Registry
-from pubsub_cluster.shm.catalogue import NO_COUNTS, CatalogueReader, CatalogueWriter
+from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter, interning, owners
 from pubsub_cluster.shm.catalogue.rows import window_of
 from pubsub_cluster.shm.files.change_groups import Change
 from tests.support.random_filters import random_pattern
@@ -104,7 +104,6 @@ def test_bulk_staging_equals_staging_one_by_one() -> None:
     one.apply(changes)
     many.apply(changes)
     assert content(many) == content(one)
-    assert many.staging.reserved == NO_COUNTS
     updates = [{**item, "id": "a"} for item in ITEMS]
     expected = decoded([staged_alone(one, item, "update") for item in updates])
     assert decoded(many.stage_many(Op.UPDATE, as_received(Op.UPDATE, updates))) == expected
@@ -170,7 +169,7 @@ def test_a_guard_refuses_single_items_of_a_request() -> None:
     assert seen == list("abcde")
     registry.apply(3)
     assert registry.rows_of(list("abcde")) == [0, -1, 1, -1, 2]
-    assert registry.staging.reserved == NO_COUNTS
+    assert registry.catalogue.counts().rows == 3
 
 
 def staged_alone(registry: Registry, item: Any, op: str = "subscribe") -> tuple[Change, Any] | Exception:
@@ -185,17 +184,34 @@ def staged_alone(registry: Registry, item: Any, op: str = "subscribe") -> tuple[
         return error
 
 
-def test_refused_items_use_no_capacity() -> None:
-    registry = new_registry()
-    items = as_received(Op.SUBSCRIBE, [{"id": "a", "expr": EXPR}])
-    for _ in range(2):
-        registry.stage_many(Op.SUBSCRIBE, items)
-        registry.rollback()
-    registry.stage_many(Op.SUBSCRIBE, items)
-    (refused,) = registry.stage_many(Op.SUBSCRIBE, items)
-    assert isinstance(refused, DuplicateIdError)
-    registry.apply(1)
-    assert registry.staging.reserved == NO_COUNTS
+@pytest.mark.parametrize("count", [1, 40])
+def test_a_failed_commit_leaves_nothing_in_the_catalogue(count: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(owners, "FIRST_OWNERS", 50)
+    monkeypatch.setattr(interning, "FIRST_KEPT", 2)
+
+    def stage(registry: Registry, *names: str) -> None:
+        for name in names:
+            items = [
+                {"id": f"{name}{n}", "owner": f"{name}{n}", "expr": f"{name} = {n % 3} AND x > {ord(name)}"}
+                for n in range(count)
+            ]
+            items[0] |= {"valid_until": ord(name)}
+            registry.stage_many(Op.SUBSCRIBE, as_received(Op.SUBSCRIBE, items))
+
+    failed, expected = new_registry(), new_registry()
+    for registry in (failed, expected):
+        stage(registry, "a")
+        registry.apply(count)
+    stage(failed, "b", "c")
+    assert content(failed) == content(expected) and failed.catalogue.owner_number("b0") is None
+    failed.rollback()
+    failed.staging.next_handle = expected.next_handle
+    for registry in (failed, expected):
+        stage(registry, "c", "b")
+        registry.apply(count)
+        assert registry.catalogue.counts()[:2] == (2 * count, 2)
+        registry.apply(count)
+    assert content(failed) == content(expected)
 
 
 def test_items_that_do_not_fit_together_are_staged_one_by_one() -> None:

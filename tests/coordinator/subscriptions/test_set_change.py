@@ -16,6 +16,7 @@ from random import Random
 from types import SimpleNamespace
 from typing import Any
 
+import msgspec
 import orjson
 import pytest
 
@@ -36,6 +37,7 @@ from pubsub_cluster.coordinator.subscriptions.change_queue import ChangeQueue
 from pubsub_cluster.coordinator.subscriptions.set_change import SetChange
 from pubsub_cluster.coordinator.tuning.catalogue_compaction import CatalogueCompactor
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
+from pubsub_cluster.protocol.change_items import ChangeItem
 from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.protocol.sets import ApplyFields
 from pubsub_cluster.registry import held
@@ -300,6 +302,34 @@ def test_a_set_that_only_just_fits_is_applied(loop: Loop, monkeypatch: pytest.Mo
 
     monkeypatch.setattr(catalogue, "ensure_capacity", limited)
     assert loop.apply(first_rules())["applied_count"] == SIZE
+    loop.assert_log_agrees()
+
+
+@pytest.mark.parametrize("rehearsal", [STEP], indirect=True)
+def test_a_change_is_staged_behind_a_small_set_that_is_not_durable_yet(loop: Loop) -> None:
+    loop.submit(dict(islice(first_rules().items(), 3)))
+    loop.run(until=lambda: bool(loop.registry.staged_changes()) and not loop.queue.busy)
+    loop.subscribe("next")
+    loop.queue.work()
+    assert len(loop.registry.staged_changes()) == 4 and not loop.registry.catalogue.counts().rows
+    loop.run()
+    loop.assert_log_agrees()
+
+
+@pytest.mark.parametrize("rehearsal", [STEP], indirect=True)
+def test_a_change_that_does_not_fit_is_not_charged(loop: Loop, monkeypatch: pytest.MonkeyPatch) -> None:
+    def full(counts: Any) -> None:
+        raise LimitError("the catalogue is full")
+
+    loop.subscribe("first")
+    loop.queue.work()
+    usage = loop.quotas.usage(loop.tenant)
+    monkeypatch.setattr(loop.registry.catalogue.store, "make_room", full)
+    items = [ChangeItem(msgspec.Raw(b'"y = 2"'), name) for name in "abc"]
+    refused = loop.scoped.stage_many(Op.SUBSCRIBE, items)
+    refused += loop.scoped.stage_many(Op.UPDATE, [{"id": "first", "expr": "longer = 1"}])
+    assert list(map(type, refused)) == [LimitError] * 4 and loop.quotas.usage(loop.tenant) == usage
+    loop.run()
     loop.assert_log_agrees()
 
 

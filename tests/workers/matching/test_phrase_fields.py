@@ -70,9 +70,10 @@ def test_stored_forms_agree_with_the_naive_matcher_and_fit_their_reservation():
 
 
 @pytest.mark.parametrize("fields", [["t"], list("abcdefghij")])
-def test_a_staged_search_fits_its_reservation(fields):
+def test_a_search_of_a_set_fits_its_reservation(fields):
     registry = new_registry()
-    registry.stage_subscribe({"expr": search(" ".join(map(str, range(99))), fields, "portuguese").written})
+    item = {"expr": search(" ".join(map(str, range(99))), fields, "portuguese").written}
+    registry.staging.subscribe(item, registry.staging.compile(item))
     reserved = registry.staging.reserved
     registry.apply(1)
     assert all(used <= room for used, room in zip(registry.catalogue.counts(), reserved, strict=True))
