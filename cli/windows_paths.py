@@ -14,8 +14,7 @@ from typing import Any
 import click
 
 from pubsub_cluster.cli.inline import FileOrJson
-
-IS_WINDOWS = os.name == "nt"
+from pubsub_cluster.system.platforms import SHELL_EXPANDS_PATHS
 
 _PATH_METAVAR = re.compile(r"\b(FILE|PATH|DIR)\b")
 _LIKE_A_PATH = re.compile(r"[/\\]|\.[\w*]+$")
@@ -23,7 +22,7 @@ _LIKE_A_PATH = re.compile(r"[/\\]|\.[\w*]+$")
 
 def with_expanded_paths(command: click.Command) -> click.Command:
     """Return a command whose paths are expanded before they are converted."""
-    if not IS_WINDOWS:
+    if SHELL_EXPANDS_PATHS:
         return command
     command = copy.copy(command)
     command.params = [_expanding(each) if _takes_paths(each) else each for each in command.params]

@@ -14,7 +14,6 @@ import sys
 
 REQUIRED = (
     "numpy>=1.26",
-    *(("numpy>=2",) if sys.platform == "win32" else ()),
     "numba>=0.62,<0.69",
     "pyzmq>=25.1",
     "psutil>=5.9",

@@ -14,7 +14,7 @@ from pubsub_cluster.cli import main, windows_paths
 
 @pytest.fixture(autouse=True)
 def windows(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(windows_paths, "IS_WINDOWS", True)
+    monkeypatch.setattr(windows_paths, "SHELL_EXPANDS_PATHS", False)
     monkeypatch.setattr("click.core.os", SimpleNamespace(**vars(os) | {"name": "nt"}))
     monkeypatch.setattr(main, "write_utf8", lambda: None)
     monkeypatch.setenv("HOME", str(tmp_path))

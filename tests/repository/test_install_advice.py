@@ -10,6 +10,7 @@ import pytest
 from packaging.requirements import Requirement
 
 from pubsub_cluster.base import extras
+from pubsub_cluster.system.platforms import ALSO_REQUIRED
 
 ROOT = Path(__file__).parents[2]
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
@@ -28,7 +29,7 @@ def expanded(requirements):
 
 
 def test_tables_equal_pyproject():
-    assert tuple(expanded(PROJECT["dependencies"])) == extras.REQUIRED
+    assert set(expanded(PROJECT["dependencies"])) == {*extras.REQUIRED, *ALSO_REQUIRED}
     for_users = DECLARED.keys() - {"dev", "docs", "integration"}
     assert {name: tuple(expanded(DECLARED[name])) for name in for_users} == extras.EXTRAS
 
