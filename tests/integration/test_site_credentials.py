@@ -5,18 +5,19 @@ import os
 import shutil
 import socket
 import stat
+from contextlib import closing
 
 import pytest
 from click.testing import CliRunner
 
-from pubsub_cluster import AuthenticationError, Client, Cluster, StartError
+from pubsub_cluster import AuthenticationError, Client, Cluster, ReplyTimeoutError, StartError
 from pubsub_cluster.cli.config_file import PATH_KEYS, command_config
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.coordinator.access.account_file import write_accounts
 from pubsub_cluster.coordinator.access.accounts import Accounts
 from pubsub_cluster.system import fault_points
 from tests.support.clusters import WAIT_S_MAX
-from tests.support.proxy import LOOPBACK, free_port
+from tests.support.proxy import LOOPBACK, Proxy, free_port
 
 pytestmark = pytest.mark.cluster
 
@@ -143,6 +144,18 @@ def test_a_file_that_cannot_be_written_refuses_the_start_and_keeps_the_old_key(s
         site.cluster().start()
     with Cluster(site.data_dir, pin=False, listen=site.endpoint):
         assert site.whoami(credentials)["account"] == "site"
+
+
+def test_a_client_without_a_key_is_told_so_although_the_clusters_greeting_is_lost(site):
+    with site.cluster(), closing(Proxy(site.endpoint, delay_s=0.03)) as network:
+        with pytest.raises(AuthenticationError, match="requires a key"), Client(network.endpoint) as client:
+            client.ping()
+        with (
+            network.down(),
+            Client(network.endpoint, timeout_s=0.5) as client,
+            pytest.raises(ReplyTimeoutError),
+        ):
+            client.ping()
 
 
 def test_a_port_without_an_account_is_refused(site):

@@ -6,6 +6,7 @@ import contextlib
 import socket
 import struct
 import threading
+import time
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any
@@ -29,9 +30,13 @@ def tcp_cluster(listen: str | None = None, **settings: Any) -> Cluster:
 
 
 class Proxy:
-    """Forwards `endpoint` to a port on loopback. Close it after use."""
+    """Forwards `endpoint` to a port on loopback. Close it after use.
 
-    def __init__(self, target: str) -> None:
+    With `delay_s`, a client's first bytes also arrive together with its connection, as over a network.
+    """
+
+    def __init__(self, target: str, delay_s: float = 0.0) -> None:
+        self._delay_s = delay_s
         self._target = LOOPBACK, int(target.rpartition(":")[2])
         self._server = socket.create_server((LOOPBACK, 0))
         self.endpoint = f"tcp://{LOOPBACK}:{self._server.getsockname()[1]}"
@@ -97,10 +102,12 @@ class Proxy:
         with contextlib.suppress(OSError):
             while True:
                 near, far = self._server.accept()[0], socket.socket()
+                first = near.recv(1 << 16) if self._delay_s else b""
                 if self._is_down or far.connect_ex(self._target):
                     near.close()
                     far.close()
                     continue
+                far.sendall(first)
                 self._open |= {near, far}
                 threading.Thread(target=self._forward, args=(near, far), daemon=True).start()
 
@@ -117,6 +124,10 @@ class Proxy:
         with contextlib.suppress(OSError):
             target.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             while data := source.recv(1 << 16):
+                if self._delay_s:
+                    time.sleep(self._delay_s)
+                    with contextlib.suppress(BlockingIOError):  # what was sent meanwhile travels with it
+                        data += source.recv(1 << 16, socket.MSG_DONTWAIT)
                 self._flowing.wait()
                 if source in self._held:
                     self._released.wait()
