@@ -7,6 +7,7 @@ from typing import Any
 import click
 
 from pubsub_cluster.cli.common import emit_json, json_option, note
+from pubsub_cluster.cli.output.terminal import echo, echo_lines
 from pubsub_cluster.system.platforms import require_linux
 
 
@@ -74,7 +75,7 @@ def bench(
     if as_json:
         emit_json(report)
     else:
-        click.echo(_text(report))
+        echo_lines(_text(report))
 
 
 def _list(as_json: bool) -> None:
@@ -95,7 +96,7 @@ def _list(as_json: bool) -> None:
         return
     width = max(map(len, WORKLOADS))
     for name, entry in WORKLOADS.items():
-        click.echo(f"{name:<{width}}  {entry.subscriptions:>9,}  {entry.about}")
+        echo(f"{name:<{width}}  {entry.subscriptions:>9,}  {entry.about}")
 
 
 def _text(report: dict[str, Any]) -> str:

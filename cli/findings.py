@@ -7,7 +7,6 @@ from collections.abc import Iterable
 from typing import Any
 
 from pubsub_cluster.cli.common import note
-from pubsub_cluster.cli.output.render import printable
 
 SHOWN_PER_CODE, KEPT_PER_CODE = 10, 1_000
 
@@ -32,7 +31,7 @@ class FindingLog:
     def show(self) -> None:
         """Print them to standard error."""
         for line in self._lines:
-            note(printable(f"Warning: {line}"))
+            note(f"Warning: {line}")
         for code, count in self.counts.items():
             if count > SHOWN_PER_CODE:
                 note(f"Warning: {count - SHOWN_PER_CODE:,} more of the kind [{code}].")

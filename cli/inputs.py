@@ -11,9 +11,8 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from pubsub_cluster.base.errors import CallerError
-from pubsub_cluster.cli.common import error_text, note
+from pubsub_cluster.cli.common import note, note_error
 from pubsub_cluster.cli.inline import FileOrJson, InlineJson
-from pubsub_cluster.cli.output.render import printable
 from pubsub_cluster.language.dialects import DIALECTS
 from pubsub_cluster.protocol.envelopes import ENVELOPE_CHOICES
 
@@ -198,9 +197,9 @@ def attribute_names(expressions: Iterable[Expression]) -> set[str]:
 
 def print_note(found: Note) -> None:
     """Print how a file was read, or that it was skipped."""
-    note(printable(f"Note: {found}"))
+    note(f"Note: {found}")
 
 
 def print_bad(bad: BadLine) -> None:
     """Print an unreadable record or file."""
-    note(error_text(bad.error, title=f"Error: {bad.place}"))
+    note_error(bad.error, title=f"Error: {bad.place}")

@@ -8,6 +8,7 @@ import click
 
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.cli.common import emit_json, json_option
+from pubsub_cluster.cli.output.terminal import echo_lines
 
 DOCS = Path(__file__).resolve().parent.parent / "docs"
 MERGED = {
@@ -88,4 +89,4 @@ def manual(page: str | None, as_json: bool) -> None:
     if as_json:
         emit_json({"pages": pages} if page is None else {"page": page, "text": text})
     else:
-        click.echo(text.rstrip())
+        echo_lines(text.rstrip())

@@ -9,6 +9,7 @@ import click
 
 from pubsub_cluster.base.extras import install_advice
 from pubsub_cluster.cli.common import emit_json, json_option, note
+from pubsub_cluster.cli.output.terminal import echo
 from pubsub_cluster.system.platforms import require_cluster_support, require_linux
 
 
@@ -60,7 +61,7 @@ def reproduce(
             return
         width = max(map(len, FIGURES))
         for name, experiment in FIGURES.items():
-            click.echo(f"{name:<{width}}  {experiment.about}")
+            echo(f"{name:<{width}}  {experiment.about}")
         return
     unknown = set(figures) - set(FIGURES)
     if unknown:
@@ -76,9 +77,9 @@ def reproduce(
         if as_json:
             continue
         for one in verdicts:
-            click.echo(f"{one.claim}  {one.verdict}: {one.ours}" + (f" ({one.why})" if one.why else ""))
+            echo(f"{one.claim}  {one.verdict}: {one.ours}" + (f" ({one.why})" if one.why else ""))
             if caveat := FIGURES[name].claims[one.claim].caveat:
-                click.echo(f"  {caveat}")
-        click.echo(f"{name}: " + ", ".join(files))
+                echo(f"  {caveat}")
+        echo(f"{name}: " + ", ".join(files))
     if as_json:
         emit_json(reports)

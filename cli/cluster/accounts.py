@@ -20,6 +20,7 @@ from pubsub_cluster.cli.common import (
 )
 from pubsub_cluster.cli.groups import CommandGroup
 from pubsub_cluster.cli.output.render import fields, table, terminal_width
+from pubsub_cluster.cli.output.terminal import echo, echo_lines
 from pubsub_cluster.protocol.access import QUOTAS, Role
 
 if TYPE_CHECKING:
@@ -79,7 +80,7 @@ def list_(data_dir: Path | None, as_json: bool) -> None:
     if as_json:
         emit_json(found)
     elif rows:
-        click.echo(table(("name", "tenant", "roles", "owner"), rows, width_max=terminal_width()))
+        echo_lines(table(("name", "tenant", "roles", "owner"), rows, width_max=terminal_width()))
     else:
         note("There are no accounts.")
 
@@ -116,10 +117,10 @@ def revoke(name: str, data_dir: Path | None, as_json: bool) -> None:
     if as_json:
         emit_json({**found, "revoked": True})
         return
-    click.echo(f"Revoked {name}.")
+    echo(f"Revoked {name}.")
     if suspended := found.get("suspended_queues"):
-        click.echo(f"Suspended its webhooks: {', '.join(suspended)}.")
-        click.echo("Remove each with `pubsub-cluster queue delete`, or keep it with `queue resume`.")
+        echo(f"Suspended its webhooks: {', '.join(suspended)}.")
+        echo("Remove each with `pubsub-cluster queue delete`, or keep it with `queue resume`.")
 
 
 @account.command()
@@ -134,7 +135,7 @@ def whoami(connect: Callable[[], Client], as_json: bool) -> None:
     """
     with connect() as client:
         found = client.whoami()
-    emit_json(found) if as_json else click.echo(fields(found))
+    emit_json(found) if as_json else echo_lines(fields(found))
 
 
 def _quota_options(command: Callable[..., R]) -> Callable[..., R]:
@@ -174,7 +175,7 @@ def quota(tenant: str, data_dir: Path | None, as_json: bool, **given: str | None
 
     found = _call(data_dir, apply)
     rows = [(name, limit, found.get("usage", {}).get(name)) for name, limit in found["quotas"].items()]
-    emit_json(found) if as_json else click.echo(table(("quota", "limit", "used"), rows))
+    emit_json(found) if as_json else echo_lines(table(("quota", "limit", "used"), rows))
 
 
 def _call(data_dir: Path | None, call: Callable[[AccountCalls], Coroutine[Any, Any, R]]) -> R:
@@ -198,5 +199,5 @@ def _call(data_dir: Path | None, call: Callable[[AccountCalls], Coroutine[Any, A
 def _print_credentials(found: dict[str, Any], as_json: bool) -> None:
     import json
 
-    emit_json(found) if as_json else click.echo(json.dumps(found, indent=2))
+    emit_json(found) if as_json else echo_lines(json.dumps(found, indent=2))
     note("Keep these credentials in a private file, for --credentials. They cannot be shown again.")

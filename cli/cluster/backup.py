@@ -22,6 +22,7 @@ from pubsub_cluster.cli.common import (
 )
 from pubsub_cluster.cli.output.progress import Progress
 from pubsub_cluster.cli.output.render import counted, size
+from pubsub_cluster.cli.output.terminal import echo
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -189,7 +190,7 @@ def verify(ctx: click.Context, connect: Callable[[], Client], sample: int | None
     if as_json:
         emit_json(found)
     else:
-        click.echo(
+        echo(
             f"{counted(found['in_store'], 'subscription')} in the store, {found['in_catalogue']:,} in the "
             f"catalogue, {found['in_layout']:,} of them in the layout; {found['compared']:,} compared, "
             f"{counted(found['events'], 'event')} with {counted(found['matches'], 'match', 'matches')}: "
@@ -233,7 +234,7 @@ def _print_result(found: dict[str, Any], verb: str, file: Path, as_json: bool) -
         emit_json({"file": str(file.absolute()), **found})
         return
     many = counted(found["subscriptions"], "subscription")
-    click.echo(f"{verb} {many}, version {found['version']:,}: {file}")
+    echo(f"{verb} {many}, version {found['version']:,}: {file}")
 
 
 @click.command()
@@ -253,4 +254,4 @@ def scrub(connect: Callable[[], Client], as_json: bool) -> None:
     if as_json:
         emit_json(found)
     else:
-        click.echo(f"Scrubbed the data directory in {found['seconds']:.1f} s.")
+        echo(f"Scrubbed the data directory in {found['seconds']:.1f} s.")

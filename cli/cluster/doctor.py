@@ -8,6 +8,7 @@ from typing import Any
 import click
 
 from pubsub_cluster.cli.common import EXIT_ERROR, data_option, emit_json, json_option
+from pubsub_cluster.cli.output.terminal import echo, echo_lines
 
 
 @click.command()
@@ -44,10 +45,10 @@ def doctor(config_file: Path | None, as_json: bool, **options: Any) -> None:
     else:
         for finding in findings:
             optional = "" if finding.required or finding.state == OK else " (optional)"
-            click.echo(f"  {finding.state:<8} {finding.name:<15} {finding.detail}{optional}")
+            echo(f"  {finding.state:<8} {finding.name:<15} {finding.detail}{optional}")
             if finding.remedy:
-                click.echo(f"  {'':<8} {'':<15} -> {finding.remedy}")
+                echo(f"  {'':<8} {'':<15} -> {finding.remedy}")
         verdict = "A cluster can start here." if startable else "A cluster cannot start here yet."
-        click.echo(f"\n{verdict}")
+        echo_lines(f"\n{verdict}")
     if not startable:
         raise SystemExit(EXIT_ERROR)

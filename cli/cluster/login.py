@@ -7,6 +7,7 @@ from pathlib import Path
 import click
 
 from pubsub_cluster.cli.common import data_option, emit_json, json_option, resolve_data_dir
+from pubsub_cluster.cli.output.terminal import echo_lines
 
 
 @click.command()
@@ -39,4 +40,4 @@ def login(data_dir: Path | None, as_token: bool, as_json: bool) -> None:
     if as_json:
         emit_json({"http": gateway["url"], **result})
     else:
-        click.echo(result["token" if as_token else "login"])
+        echo_lines(result["token" if as_token else "login"])

@@ -10,6 +10,7 @@ import click
 
 from pubsub_cluster.cli.common import emit_json, json_option
 from pubsub_cluster.cli.output.render import counted
+from pubsub_cluster.cli.output.terminal import echo
 
 
 @click.command()
@@ -51,7 +52,7 @@ def precompile(engines: tuple[str, ...], as_json: bool) -> None:
         emit_json({**result._asdict(), "folder": str(result.folder), "seconds": seconds})
     else:
         kernels = counted(len(result.files), "kernel")
-        click.echo(f"{kernels} for {result.cpu} in {result.folder}: {result.compiled} new, {seconds} s.")
+        echo(f"{kernels} for {result.cpu} in {result.folder}: {result.compiled} new, {seconds} s.")
 
 
 def _matchers(engines: tuple[str, ...]) -> list[str]:

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from pubsub_cluster.cli.common import cluster_options, continues_after_interrupt, emit_json, json_option
+from pubsub_cluster.cli.output.terminal import echo_lines
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -56,7 +57,7 @@ def resize(
         names = ("shards", "replicas", "resizing", "leaving", "workers")
         emit_json({name: found[name] for name in names})
     else:
-        click.echo(sentence(found))
+        echo_lines(sentence(found))
 
 
 def sentence(found: dict[str, Any]) -> str:

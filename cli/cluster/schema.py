@@ -9,6 +9,7 @@ import click
 from pubsub_cluster.cli.common import cluster_options, emit_json, json_option
 from pubsub_cluster.cli.groups import CommandGroup
 from pubsub_cluster.cli.output.render import printable
+from pubsub_cluster.cli.output.terminal import echo_lines
 from pubsub_cluster.language.timestamps import UNIT_NS
 
 if TYPE_CHECKING:
@@ -168,7 +169,7 @@ def _print_result(found: Schema, as_json: bool) -> None:
     if as_json:
         emit_json(found.to_json())
     else:
-        click.echo(page(found))
+        echo_lines(page(found))
 
 
 def page(found: Schema) -> str:

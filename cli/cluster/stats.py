@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from pubsub_cluster.cli.common import cluster_options, emit_json, json_option, note
+from pubsub_cluster.cli.output.terminal import echo_lines
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -55,7 +56,7 @@ def stats(
     if as_json:
         emit_json(items)
     elif items:
-        click.echo(_table(items))
+        echo_lines(_table(items))
     elif kind == "owner" and not names:
         note("No owner has had a listener. For matches, run `pubsub-cluster stats owner NAME`.")
     else:

@@ -8,6 +8,7 @@ import click
 
 from pubsub_cluster.cli.cluster.status_summary import headline, summary
 from pubsub_cluster.cli.common import EXIT_ERROR, cluster_options, emit_json, json_option
+from pubsub_cluster.cli.output.terminal import echo_lines
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -48,15 +49,15 @@ def status(
     if as_metrics:
         from pubsub_cluster.gateway.prometheus import exposition
 
-        click.echo(exposition(found), nl=False)
+        echo_lines(exposition(found), nl=False)
     elif "workers" not in found:  # a named tenant sees only its own figures
-        emit_json(found) if as_json else click.echo(page(found))
+        emit_json(found) if as_json else echo_lines(page(found))
     elif as_json:
         emit_json({**found, "health": health(found)._asdict()})
     elif show_all:
-        click.echo("\n".join([*headline(found), "", page(found)]))
+        echo_lines("\n".join([*headline(found), "", page(found)]))
     else:
-        click.echo(summary(found))
+        echo_lines(summary(found))
     if check and health(found).verdict == "unhealthy":
         raise SystemExit(EXIT_ERROR)
 

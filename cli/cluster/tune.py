@@ -12,6 +12,7 @@ from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE
 from pubsub_cluster.cli.cluster.tune_statistics import describe_statistics, import_statistics
 from pubsub_cluster.cli.common import cluster_options, continues_after_interrupt, emit_json, json_option
 from pubsub_cluster.cli.groups import CommandGroup
+from pubsub_cluster.cli.output.terminal import echo, echo_lines
 from pubsub_cluster.language.instants import TIME_PREFIX
 
 if TYPE_CHECKING:
@@ -119,7 +120,7 @@ def show(connect: Callable[[], Client], as_json: bool) -> None:
     if as_json:
         emit_json(found)
     else:
-        click.echo(page(found))
+        echo_lines(page(found))
 
 
 @tune.command()
@@ -142,9 +143,9 @@ def now(connect: Callable[[], Client], wait: bool, as_json: bool) -> None:
     if as_json:
         emit_json(asked if built is None else {**asked, "generation": built["generation"], "built": built})
     elif built is None:
-        click.echo(f"Rebuild requested; generation {asked['generation']} stays active until it finishes.")
+        echo(f"Rebuild requested; generation {asked['generation']} stays active until it finishes.")
     else:
-        click.echo(sentence(built))
+        echo_lines(sentence(built))
 
 
 @tune.command("set", context_settings={"ignore_unknown_options": True})  # a negative number is a value
@@ -224,7 +225,7 @@ def show_settings(client: Client, settings: dict[str, Any], as_json: bool) -> No
         emit_json(settings)
     else:
         unused = client.tune_show().get("unused_settings", {})
-        click.echo(fields(describe_settings(settings, unused), are_words=False))
+        echo_lines(fields(describe_settings(settings, unused), are_words=False))
 
 
 def describe_settings(settings: dict[str, Any], unused: dict[str, str]) -> dict[str, Any]:
@@ -267,7 +268,7 @@ def show_log(connect: Callable[[], Client], as_json: bool) -> None:
     if as_json:
         emit_json(decisions)
     else:
-        click.echo(decision_page(decisions, len(history)))
+        echo_lines(decision_page(decisions, len(history)))
 
 
 def decision_page(decisions: list[dict[str, Any]], build_count: int = 0) -> str:

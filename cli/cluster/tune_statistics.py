@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from pubsub_cluster.cli.common import cluster_options, emit_json, json_option
+from pubsub_cluster.cli.output.terminal import echo
 from pubsub_cluster.cli.output.timestamps import format_timestamp
 
 if TYPE_CHECKING:
@@ -41,7 +42,7 @@ def import_statistics(connect: Callable[[], Client], folder: Path | None, clear:
     if as_json:
         emit_json({"statistics": found})
     else:
-        click.echo(f"Rebuilding the index with {describe_statistics(found)}.")
+        echo(f"Rebuilding the index with {describe_statistics(found)}.")
 
 
 def describe_statistics(found: dict[str, Any] | None) -> str:

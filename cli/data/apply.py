@@ -10,11 +10,19 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from pubsub_cluster.base.errors import CallerError, DuplicateIdError, error_from_dict
-from pubsub_cluster.cli.common import EXIT_ERROR, cluster_options, emit_json, error_text, json_option, note
+from pubsub_cluster.cli.common import (
+    EXIT_ERROR,
+    cluster_options,
+    emit_json,
+    json_option,
+    note,
+    note_error,
+)
 from pubsub_cluster.cli.findings import FindingLog
 from pubsub_cluster.cli.inline import FileOrJson, InlineJson
 from pubsub_cluster.cli.inputs import dialect_option, print_note, subscription_options
 from pubsub_cluster.cli.output.render import counted, printable, table
+from pubsub_cluster.cli.output.terminal import echo_lines
 
 if TYPE_CHECKING:
     from pubsub_cluster.api.plans import Plan
@@ -144,7 +152,7 @@ def apply(
     if as_json:
         emit_json(plan.to_json())
     else:
-        click.echo("\n".join(map(printable, _plan_lines(plan))))
+        echo_lines("\n".join(map(printable, _plan_lines(plan))))
     if any("secret" in queue for queue in plan.queues):
         note(SECRET_NOTE)
 
@@ -155,7 +163,7 @@ def _note_doubt(client: Client, name: str, files: RuleFiles) -> None:
         kept = {str(rule["id"]) for rule in files.rules}
         removed = [id for id in client.set_members(name) if id not in kept]
         if doubt := files.omissions.removal_doubt(name, removed):
-            note(printable(f"{doubt.condition}. {doubt.remedy}"))
+            note(f"{doubt.condition}. {doubt.remedy}")
 
 
 def _apply(
@@ -190,14 +198,14 @@ def _print_warnings(files: RuleFiles, plan: Plan) -> None:
     removed = set(plan.removed)  # these have no place in the files
     others = [one for one in plan.warnings if one["id"] in removed]
     for one in others[:IDS_SHOWN_MAX]:
-        note(printable(f"Warning: {one['id']}: {one['message']} [{one['code']}]"))
+        note(f"Warning: {one['id']}: {one['message']} [{one['code']}]")
     if len(others) > IDS_SHOWN_MAX:
         note(f"Warning: {len(others) - IDS_SHOWN_MAX:,} more about removed rules; --json lists them.")
 
 
 def _print_errors(errors: list[BadLine], as_json: bool) -> None:
     for bad in errors[:ERRORS_SHOWN_MAX]:
-        note(error_text(bad.error, title=f"Error: {bad.place}"))
+        note_error(bad.error, title=f"Error: {bad.place}")
     more = f"; the first {ERRORS_SHOWN_MAX} are shown" if len(errors) > ERRORS_SHOWN_MAX else ""
     note(f"Nothing was applied, because of {counted(len(errors), 'error')}{more}.")
     if as_json:
@@ -262,6 +270,6 @@ def sets(connect: Callable[[], Client], as_json: bool) -> None:
     if as_json:
         emit_json([{"name": name, "size": size} for name, size in sizes.items()])
     elif sizes:
-        click.echo(table(["set", "subscriptions"], list(sizes.items()), indent=""))
+        echo_lines(table(["set", "subscriptions"], list(sizes.items()), indent=""))
     else:
         note("There are no sets. Make one with `pubsub-cluster apply PATH --name SET`.")

@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING
 import click
 
 from pubsub_cluster.cli.common import EXIT_ERROR, cluster_options, emit_json, json_option, note
-from pubsub_cluster.cli.output.render import counted, printable
+from pubsub_cluster.cli.output.render import counted
+from pubsub_cluster.cli.output.terminal import echo
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -77,7 +78,7 @@ def listen(
         connect() as client,
         _listener(client, owner, all_owners, idle_s, durable) as notifications,
     ):
-        note(printable(f"Listening for {whom}; press Ctrl-C to stop."))
+        note(f"Listening for {whom}; press Ctrl-C to stop.")
         for found in notifications:
             if found.dropped:
                 note(f"{counted(found.dropped, 'notification')} lost before this one.")
@@ -102,7 +103,7 @@ def listen(
                     matched = f"{found.owner}: {matched}"
                 event = msgspec.json.encode(found.event).decode()
                 place = f"{found.batch_id}[{found.event_index}]"
-                click.echo(printable(f"{place} -> {matched or 'unmatched'}  {event}"))
+                echo(f"{place} -> {matched or 'unmatched'}  {event}")
             seen_count += 1
             if seen_count == count:
                 break
@@ -147,8 +148,8 @@ def forget(ctx: click.Context, connect: Callable[[], Client], owner: str, name: 
     if as_json:
         emit_json({"owner": owner, "durable": name, "forgotten": forgotten})
     elif forgotten:
-        click.echo(printable(f"Forgot the durable receiver {name} of {owner}."))
+        echo(f"Forgot the durable receiver {name} of {owner}.")
     else:
-        note(printable(f"{owner} has no durable receiver {name}."))
+        note(f"{owner} has no durable receiver {name}.")
     if not forgotten:
         ctx.exit(EXIT_ERROR)

@@ -12,7 +12,13 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from pubsub_cluster.base.errors import LimitError, PubSubError, UnknownIdError
-from pubsub_cluster.cli.common import EXIT_ERROR, cluster_options, emit_lines, error_text, json_option, note
+from pubsub_cluster.cli.common import (
+    EXIT_ERROR,
+    cluster_options,
+    emit_lines,
+    json_option,
+    note_error,
+)
 from pubsub_cluster.language.dialects import item_fields
 from pubsub_cluster.protocol.messages import DESCRIBED_AT_LEAST
 
@@ -80,7 +86,7 @@ def list_(
                     description, UnknownIdError
                 ):  # else it was removed since it was listed
                     is_complete = False
-                    note(error_text(description, title=f"Error: {name}"))
+                    note_error(description, title=f"Error: {name}")
                     if as_json:
                         lines.append({"id": name, "error": description.to_dict()})
             emit_lines(lines)

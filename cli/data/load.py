@@ -20,7 +20,14 @@ import click
 from pubsub_cluster.base.errors import (
     PubSubError,
 )
-from pubsub_cluster.cli.common import EXIT_ERROR, cluster_options, emit_json, error_text, json_option, note
+from pubsub_cluster.cli.common import (
+    EXIT_ERROR,
+    cluster_options,
+    emit_json,
+    json_option,
+    note,
+    note_error,
+)
 from pubsub_cluster.cli.data.loaded_sets import restore_set
 from pubsub_cluster.cli.data.replacing import replace_existing
 from pubsub_cluster.cli.findings import FindingLog
@@ -35,6 +42,7 @@ from pubsub_cluster.cli.inputs import (
 )
 from pubsub_cluster.cli.output.progress import Progress
 from pubsub_cluster.cli.output.render import counted
+from pubsub_cluster.cli.output.terminal import echo
 from pubsub_cluster.cli.rules.sigma_options import sigma_options
 
 if TYPE_CHECKING:
@@ -315,11 +323,11 @@ def _print_totals(
             }
         )
     elif dry_run:
-        click.echo(f"{counted(tally.loaded_count, 'valid subscription')}; nothing was loaded.")
+        echo(f"{counted(tally.loaded_count, 'valid subscription')}; nothing was loaded.")
     else:
         replaced = f", {tally.replaced_count:,} of them replaced," if tally.replaced_count else ""
         loaded = counted(tally.loaded_count, "subscription")
-        click.echo(f"Loaded {loaded}{replaced} in {seconds:.1f} s ({rate:,.0f} per second).")
+        echo(f"Loaded {loaded}{replaced} in {seconds:.1f} s ({rate:,.0f} per second).")
 
 
 @contextlib.contextmanager
@@ -343,7 +351,7 @@ def _report(tally: LoadTotals, reader: SubscriptionReader, others: str) -> None:
     tally.findings.show()
     for bad in tally.errors[:ERRORS_SHOWN_MAX]:
         is_plain = bad.line and reader.file_count == 1
-        note(error_text(bad.error, title=f"Line {bad.line}" if is_plain else bad.place))
+        note_error(bad.error, title=f"Line {bad.line}" if is_plain else bad.place)
     if any(bad.line for bad in tally.errors):
         unseen = tally.refused_count - min(len(tally.errors), ERRORS_SHOWN_MAX)
         more = f" ({unseen:,} more not shown; --json lists them)" if unseen else ""

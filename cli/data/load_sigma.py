@@ -21,7 +21,8 @@ from pubsub_cluster.base.extras import install_advice
 from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, note
 from pubsub_cluster.cli.data.replacing import replace_existing
 from pubsub_cluster.cli.output.progress import Progress
-from pubsub_cluster.cli.output.render import counted, printable, table, terminal_width
+from pubsub_cluster.cli.output.render import counted, table, terminal_width
+from pubsub_cluster.cli.output.terminal import echo, echo_lines
 from pubsub_cluster.cli.rules.sigma_options import check_assumed, logsource_table, note_some
 
 if TYPE_CHECKING:
@@ -94,7 +95,7 @@ def show_rules(
     rows += [_unloaded_row("refused", each) for each in found.refused]
     if rows:
         width = terminal_width() if sys.stdout.isatty() else None  # a file has room for whole cells
-        click.echo(table(HEADERS, rows, indent="", width_max=width))
+        echo_lines(table(HEADERS, rows, indent="", width_max=width))
     note(_summary("Would load", len(found.rules), found))
     levels = Counter(rule.level for rule in found.rules)
     by_level = [f"{levels[level]:,} {level or 'without a level'}" for level in LEVELS if levels[level]]
@@ -173,12 +174,12 @@ def load_into(
         emit_json(_report(found, loaded, refused, time.monotonic() - begin, replaced_count))
     else:
         replaced = f" ({replaced_count:,} replaced)" if replaced_count else ""
-        click.echo(f"{_summary('Loaded', len(loaded), found)}{replaced}")
+        echo(f"{_summary('Loaded', len(loaded), found)}{replaced}")
     for each in found.refused:
-        note(printable(f"Refused {each.where}: {each.title or 'no title'}: {each.reason}"))
+        note(f"Refused {each.where}: {each.title or 'no title'}: {each.reason}")
     for rule in found.rules:
         if rule.id in refused:
-            note(printable(f"Refused {rule.where}: {rule.title}: {refused[rule.id]}"))
+            note(f"Refused {rule.where}: {rule.title}: {refused[rule.id]}")
     _note_others(found)
     if refused or found.refused:
         raise SystemExit(EXIT_ERROR)
@@ -188,7 +189,7 @@ def _note_others(found: RuleSet) -> None:
     """Report the most common unmapped log sources."""
     sources = Counter(str(each.logsource) for each in found.not_applicable)
     for source, count in sources.most_common(SOURCES_SHOWN_MAX):
-        note(printable(f"Not applicable: {counted(count, 'rule')} of {source}"))
+        note(f"Not applicable: {counted(count, 'rule')} of {source}")
     if sources:
         unseen = len(sources) - SOURCES_SHOWN_MAX
         more = f"{counted(unseen, 'more log source')} not shown; " if unseen > 0 else ""

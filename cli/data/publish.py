@@ -16,14 +16,15 @@ from pubsub_cluster.cli.common import (
     cluster_options,
     emit_json,
     emit_lines,
-    error_text,
     json_option,
     note,
+    note_error,
 )
 from pubsub_cluster.cli.data.batches import Batch, Batcher
 from pubsub_cluster.cli.inline import FileOrJson
 from pubsub_cluster.cli.inputs import event_options, options_for
 from pubsub_cluster.cli.output.render import counted, printable
+from pubsub_cluster.cli.output.terminal import echo_lines
 from pubsub_cluster.cli.rules.match import renames, rules_options
 from pubsub_cluster.language.timestamps import parse_timestamp
 
@@ -208,7 +209,7 @@ def _print(batch: Batch, matches: Matches, first_event: int, is_path_obvious: bo
         if as_json:
             emit_lines([record(at, {key: found[at]}) for at in range(start, stop)])
         elif lines := [f"event {first_event + at}: {line_of(found[at])}" for at in range(start, stop)]:
-            click.echo("\n".join(lines))
+            echo_lines("\n".join(lines))
         if stop in matches.refused:
             line = {"line": batch.lines[stop]} if batch.lines else {}
             refusal = record(stop, {**line, "error": matches.refused[stop].to_dict()})
@@ -222,7 +223,7 @@ def _note_refusal(record: dict[str, Any]) -> None:
     place = f" (line {record['line']})" if "line" in record else ""
     place += f", entry {record['entry']} of its envelope" if "entry" in record else ""
     place += f" in {record['path']}" if "path" in record else ""
-    note(error_text(error_from_dict(record["error"]), title=f"Error: event {record['event_index']}{place}"))
+    note_error(error_from_dict(record["error"]), title=f"Error: event {record['event_index']}{place}")
 
 
 def _line_of_count(count: int) -> str:

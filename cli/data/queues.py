@@ -18,6 +18,7 @@ from pubsub_cluster.cli.common import cluster_options, emit_json, json_option, n
 from pubsub_cluster.cli.groups import CommandGroup
 from pubsub_cluster.cli.output import queue_text
 from pubsub_cluster.cli.output.render import counted, printable
+from pubsub_cluster.cli.output.terminal import echo_lines, inert_json
 from pubsub_cluster.protocol.queues import (
     ATTEMPTS_DEFAULT,
     BACKLOG_DEFAULT,
@@ -83,7 +84,7 @@ def _print_result(result: Any, text: str, as_json: bool) -> None:
     if as_json:
         emit_json(result)
     else:
-        click.echo(text)
+        echo_lines(text)
 
 
 @_queue_command(
@@ -211,7 +212,7 @@ def list_(connect: Callable[[], Client], as_json: bool) -> None:
         found.sort(
             key=lambda one: (not one["suspended"], not one["dead_letters"], -one["backlog"], one["name"])
         )
-        click.echo(queue_text.listing(found[:QUEUES_SHOWN]))
+        echo_lines(queue_text.listing(found[:QUEUES_SHOWN]))
         if len(found) > QUEUES_SHOWN:
             note(f"{QUEUES_SHOWN} of {len(found):,} queues are shown; --json lists all.")
     else:
@@ -338,7 +339,7 @@ def _write(items: Sequence[QueueItem]) -> None:
 
     # Events are as published, so they may span lines. In JSON, a line break is never part of a value.
     lines = [msgspec.json.encode(item).translate(None, b"\r\n") for item in items]
-    stream, rest = sys.stdout.buffer, memoryview(b"\n".join([*lines, b""]))
+    stream, rest = sys.stdout.buffer, memoryview(inert_json(b"\n".join([*lines, b""])))
     while rest:  # an unbuffered stream may take only a part
         rest = rest[stream.write(rest) :]
     stream.flush()
@@ -458,7 +459,7 @@ def active(
             for alarm in islice(alarms, max_count):
                 emit_json(msgspec.structs.asdict(alarm))
         elif shown := list(islice(alarms, max_count or RECEIVE_DEFAULT)):
-            click.echo(queue_text.alarms(shown))
+            echo_lines(queue_text.alarms(shown))
         else:
             note("No alarm is open.")
         if next(alarms, None) is not None:
@@ -533,7 +534,7 @@ def _print_pages(
         if has_more:
             break
     if shown:
-        click.echo(queue_text.notifications(shown, with_errors=are_dead))
+        echo_lines(queue_text.notifications(shown, with_errors=are_dead))
     if page:
         note(f"There are more; continue with --after {after}.")
     elif not (shown or as_json):

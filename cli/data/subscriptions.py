@@ -11,13 +11,14 @@ from pubsub_cluster.cli.common import (
     EXIT_ERROR,
     cluster_options,
     emit_json,
-    error_text,
     json_option,
     note,
+    note_error,
     parse_expression,
 )
 from pubsub_cluster.cli.inputs import dialect_option, print_note
 from pubsub_cluster.cli.output.render import counted, printable
+from pubsub_cluster.cli.output.terminal import echo
 from pubsub_cluster.language.record import about_clear_when
 from pubsub_cluster.language.timestamps import parse_timestamp
 from pubsub_cluster.protocol.messages import RETAINED_DEFAULT, RETAINED_PER_REPLY_MAX
@@ -211,9 +212,9 @@ def _print_made(done: str, made: Subscription, as_json: bool) -> None:
         emit_json(shown)
         return
     form = f"{made.clauses} clause" + ("" if made.clauses == 1 else "s")
-    click.echo(f"{done} {printable(made.id)} (handle {made.handle}, {form}).")
+    echo(f"{done} {printable(made.id)} (handle {made.handle}, {form}).")
     if made.retained.error is not None:
-        note(error_text(made.retained.error, title="Warning"))
+        note_error(made.retained.error, title="Warning")
     for entry in made.retained.events:
         emit_json(entry["event"])
     if made.retained.count:
@@ -266,9 +267,7 @@ def unsubscribe(
             emit_json({"removed_count": count})
         else:
             removed = counted(count, "expired subscription" if expired else "subscription")
-            click.echo(
-                f"Removed {removed}." if owner is None else f"Removed {removed} of {printable(owner)}."
-            )
+            echo(f"Removed {removed}." if owner is None else f"Removed {removed} of {printable(owner)}.")
         return
     if discard:
         raise click.UsageError("--discard requires --all-of.")
@@ -290,9 +289,9 @@ def _print_results(ids: Sequence[str], results: Sequence[object], key: str, verb
         emit_json({key: done, "refused": {name: error.to_dict() for name, error in refused.items()}})
     else:
         for name in done:
-            click.echo(f"{verb} {printable(name)}.")
+            echo(f"{verb} {printable(name)}.")
     for name, error in refused.items():
-        note(error_text(error, title=f"Error: {name}"))
+        note_error(error, title=f"Error: {name}")
     if refused:
         raise SystemExit(EXIT_ERROR)
 
@@ -330,6 +329,6 @@ def erase(connect: Callable[[], Client], owner: str, as_json: bool) -> None:
         emit_json(found)
         return
     removed = counted(found["subscriptions"], "subscription"), counted(found["notifications"], "notification")
-    click.echo(f"Erased {' and '.join(removed)} of {printable(owner)}.")
+    echo(f"Erased {' and '.join(removed)} of {printable(owner)}.")
     for name in found["queues_kept"]:
         note(f"The queue {name} still lists this owner. Change or delete it, and erase again.")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -11,6 +12,7 @@ from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, json_option, note
 from pubsub_cluster.cli.inline import FileOrJson, InlineJson, path_of
 from pubsub_cluster.cli.inputs import dialect_option, encoding_option, parameter_option, print_note
 from pubsub_cluster.cli.output.render import counted, size
+from pubsub_cluster.cli.output.terminal import echo
 from pubsub_cluster.cli.pipeline.common import PathOrUri, cores_option, spark_session
 from pubsub_cluster.cli.pipeline.rule_options import rule_name_options, schema_of_rules
 from pubsub_cluster.cli.pipeline.stages import Stages
@@ -141,7 +143,7 @@ def build(
     if as_json:
         emit_json(facts_of(made, seconds))
     else:
-        click.echo(
+        echo(
             f"Built generation {made.generation} of {output} in {seconds:.1f} s: "
             f"{counted(made.subscriptions, 'subscription')} in {counted(len(made.parts), 'part')}, "
             f"{size(made.size_bytes)}."
@@ -151,7 +153,7 @@ def build(
         if refused:
             note(f"They are in {made.location}/refused, each with its error; the others are in the layout.")
         elif not has_scheme(output):
-            note(f"Start from it: pubsub-cluster start --layout {output}")
+            note(f"Start from it: pubsub-cluster start --layout {shlex.quote(str(output))}")
     if refused:
         raise SystemExit(EXIT_ERROR)
 

@@ -15,7 +15,6 @@ from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.base.extras import install_advice
 from pubsub_cluster.cli.common import note
 from pubsub_cluster.cli.inputs import ENVELOPE_SETTINGS
-from pubsub_cluster.cli.output.render import printable
 from pubsub_cluster.pipeline.io.paths import has_scheme
 
 REJECTS_SHOWN_MAX = 20
@@ -121,9 +120,9 @@ def print_rejects(rejects: Sequence[Mapping[str, Any]]) -> None:
     for entry in rejects[:REJECTS_SHOWN_MAX]:
         if "id" in entry:
             place = f" in {entry['file']}" if entry["file"] else ""
-            note(printable(f"Invalid rule {entry['id']!r}{place}: {entry['reason']}"))
+            note(f"Invalid rule {entry['id']!r}{place}: {entry['reason']}")
             continue
         place = entry["file"] or "the events"
         first = f", first {entry['first']}" if entry["first"] is not None else ""
         seen = f" ({entry['seen']})" if entry["seen"] is not None else ""
-        note(printable(f"Rejected: {place}: {entry['rows']:,} rows{first}: {entry['reason']}{seen}"))
+        note(f"Rejected: {place}: {entry['rows']:,} rows{first}: {entry['reason']}{seen}")

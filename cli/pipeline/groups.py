@@ -8,6 +8,7 @@ import click
 
 from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, json_option, note
 from pubsub_cluster.cli.output.render import counted, number, table
+from pubsub_cluster.cli.output.terminal import echo, echo_lines
 from pubsub_cluster.cli.pipeline.common import PathOrUri, cores_option, spark_session
 from pubsub_cluster.cli.pipeline.stages import Stages
 from pubsub_cluster.pipeline import output_kinds
@@ -118,12 +119,12 @@ def _print(found: Groups) -> None:
         )
         for group in order[:GROUPS_SHOWN_MAX]
     ]
-    click.echo(table(("group", "members", "cells", "events", "wasted"), rows))
+    echo_lines(table(("group", "members", "cells", "events", "wasted"), rows))
     if len(order) > GROUPS_SHOWN_MAX:
-        click.echo(f"  and {len(order) - GROUPS_SHOWN_MAX:,} more")
+        echo(f"  and {len(order) - GROUPS_SHOWN_MAX:,} more")
     alone = 1.0 - float(found.probability.sum())
     receivers, wasted = number(found.expected_receivers), number(found.expected_waste)
-    click.echo(
+    echo(
         f"  {100 * alone:.2f} % of events are in no group. On average an event reaches "
         f"{receivers} members through a group, {wasted} of them without a match."
     )

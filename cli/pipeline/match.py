@@ -13,7 +13,8 @@ from pubsub_cluster.base.errors import PubSubError, StartError
 from pubsub_cluster.cli.alert_options import alert_options
 from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, json_option, note
 from pubsub_cluster.cli.inputs import csv_options
-from pubsub_cluster.cli.output.render import counted, printable
+from pubsub_cluster.cli.output.render import counted
+from pubsub_cluster.cli.output.terminal import echo, echo_lines
 from pubsub_cluster.cli.pipeline.common import (
     PathOrUri,
     built_layout,
@@ -162,14 +163,14 @@ def match(
 
         summary, warnings = skipping_bad_files(listed, run)
     for text in warnings:
-        note(printable(f"Note: {text}"))
+        note(f"Note: {text}")
     seconds = stages.seconds
     if as_json:
         emit_json({**summary, "output": output, "generation": generation.generation, "seconds": seconds})
     else:
         nouns = ("matching event", "matching events") if shared["per_event"] else ("match", "matches")
         nouns = ("alert", "alerts") if alerts["key"] and not shared["per_event"] else nouns
-        click.echo(f"{counted(summary['matches'], *nouns)} in {output}/{MATCHES_FOLDER}")
+        echo(f"{counted(summary['matches'], *nouns)} in {output}/{MATCHES_FOLDER}")
         note(f"{seconds:.1f} s.")
     print_rejects(summary["rejects"])
     if summary["rejects"]:
@@ -220,16 +221,12 @@ def _explain(
     if as_json:
         emit_json({**plan._asdict(), "generation": generation.generation, "plan": plan.explain(), **route})
         return
-    click.echo(f"generation {generation.generation}, {generation.subscriptions:,} subscriptions")
-    click.echo(plan.explain())
-    click.echo(printable(f"route: {route['route'] or 'unknown'}, because {route['reason']}"))
+    echo(f"generation {generation.generation}, {generation.subscriptions:,} subscriptions")
+    echo_lines(plan.explain())
+    echo(f"route: {route['route'] or 'unknown'}, because {route['reason']}")
     for key in ("format", "files", "columns", "without_column", "notes"):
         if value := route.get(key):
-            click.echo(
-                printable(
-                    f"{key.replace('_', ' ')}: {', '.join(value) if isinstance(value, list) else value}"
-                )
-            )
+            echo(f"{key.replace('_', ' ')}: {', '.join(value) if isinstance(value, list) else value}")
 
 
 def _bytes(mib: int | None) -> int | None:

@@ -8,7 +8,8 @@ from pathlib import Path
 import click
 
 from pubsub_cluster.cli.common import emit_json, json_option, note
-from pubsub_cluster.cli.output.render import counted, printable, size
+from pubsub_cluster.cli.output.render import counted, size
+from pubsub_cluster.cli.output.terminal import echo_lines
 from pubsub_cluster.pipeline.io.paths import has_scheme
 
 
@@ -41,6 +42,6 @@ def pack(output: str, master: str | None, include: tuple[str, ...], as_json: boo
         emit_json({**packed._asdict(), "archive": str(packed.archive), "command": command})
         return
     kernels = counted(packed.kernels, "kernel")
-    note(printable(f"Packed {output}: {size(packed.size_bytes)}, with {kernels} for {packed.cpu}."))
+    note(f"Packed {output}: {size(packed.size_bytes)}, with {kernels} for {packed.cpu}.")
     note(f"Executors need {packed.python}. Add a step, such as `match events ...`, to this command:")
-    click.echo(shlex.join(command))
+    echo_lines(shlex.join(command))

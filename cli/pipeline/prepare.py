@@ -23,7 +23,8 @@ from pubsub_cluster.cli.inputs import (
     parameter_option,
     schema_in,
 )
-from pubsub_cluster.cli.output.render import counted, printable
+from pubsub_cluster.cli.output.render import counted
+from pubsub_cluster.cli.output.terminal import echo
 from pubsub_cluster.cli.pipeline.common import format_options
 from pubsub_cluster.cli.pipeline.rule_options import rule_name_options, schema_of_rules
 from pubsub_cluster.cli.pipeline.stages import Stages
@@ -305,19 +306,19 @@ def _report_events(found: Any, as_json: bool, seconds: float) -> None:
         emit_json({**_body(found), "seconds": seconds})
         return
     rows = f"{counted(found.rows, 'row')} of {counted(found.files, 'file')}"
-    click.echo(f"{rows}: {found.written:,} events, {found.rejected:,} rejected; {seconds:.1f} s.")
-    click.echo(f"Events: {found.events}")
+    echo(f"{rows}: {found.written:,} events, {found.rejected:,} rejected; {seconds:.1f} s.")
+    echo(f"Events: {found.events}")
     _print_rejected(found.reasons, found.rejects, found.bad_files)
     for text in found.notes:
-        note(printable(f"Note: {text}"))
+        note(f"Note: {text}")
     if found.left_out:
-        note(printable(f"Ignored undeclared columns: {', '.join(found.left_out)}"))
+        note(f"Ignored undeclared columns: {', '.join(found.left_out)}")
     if found.without_column:
         note(f"Attributes without a column: {', '.join(found.without_column)}")
 
 
 def _print_warning(summary: str) -> None:
-    note(printable(f"Warning: {summary}"))
+    note(f"Warning: {summary}")
 
 
 def _report_subscriptions(found: Any, as_json: bool, seconds: float) -> None:
@@ -325,19 +326,19 @@ def _report_subscriptions(found: Any, as_json: bool, seconds: float) -> None:
         emit_json({**_body(found), "seconds": seconds})
         return
     read = f"{counted(found.read, 'subscription')} of {counted(found.files, 'file')}"
-    click.echo(f"{read}: {found.written:,} written, {found.rejected:,} rejected; {seconds:.1f} s.")
-    click.echo(f"Subscriptions: {found.subscriptions}")
+    echo(f"{read}: {found.written:,} written, {found.rejected:,} rejected; {seconds:.1f} s.")
+    echo(f"Subscriptions: {found.subscriptions}")
     _print_rejected(found.codes, found.rejects, found.bad_files)
 
 
 def _print_rejected(reasons: dict[str, int], rejects: str, bad_files: tuple[BadFile, ...]) -> None:
     if not reasons:
         return
-    click.echo(f"Rejects: {rejects}")
+    echo(f"Rejects: {rejects}")
     for reason, count in list(reasons.items())[:REASONS_SHOWN_MAX]:
-        click.echo(f"  {count:>10,}  {reason}")
+        echo(f"  {count:>10,}  {reason}")
     if len(reasons) > REASONS_SHOWN_MAX:
-        click.echo(f"  and {len(reasons) - REASONS_SHOWN_MAX:,} more reasons")
+        echo(f"  and {len(reasons) - REASONS_SHOWN_MAX:,} more reasons")
     for bad in bad_files[:FILES_SHOWN_MAX]:
         note(f"Skipped unreadable file: {bad.file}: {bad.cause}")
     if len(bad_files) > FILES_SHOWN_MAX:

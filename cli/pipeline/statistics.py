@@ -11,6 +11,7 @@ from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, json_option, note
 from pubsub_cluster.cli.inline import FileOrJson, InlineJson, path_of
 from pubsub_cluster.cli.inputs import schema_in
 from pubsub_cluster.cli.output.render import counted, number, table, terminal_width
+from pubsub_cluster.cli.output.terminal import echo_lines
 from pubsub_cluster.cli.output.timestamps import format_timestamp
 from pubsub_cluster.cli.pipeline.common import PathOrUri, cores_option, print_rejects, spark_session
 from pubsub_cluster.cli.pipeline.stages import Stages
@@ -69,7 +70,7 @@ def statistics(
         facts = {"events": count, "output": str(path), "seconds": seconds}
         emit_json({**facts, "attributes": lines, "rejects": found.rejects})
     else:
-        click.echo(page(lines))
+        echo_lines(page(lines))
         note(f"{counted(count, 'event')} counted in {seconds:.1f} s: {path}")
     print_rejects(found.rejects)
     if found.rejects:

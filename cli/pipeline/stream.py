@@ -14,7 +14,8 @@ import click
 from pubsub_cluster.cli.alert_options import alert_options
 from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, json_option, note
 from pubsub_cluster.cli.inputs import csv_options
-from pubsub_cluster.cli.output.render import counted, printable
+from pubsub_cluster.cli.output.render import counted
+from pubsub_cluster.cli.output.terminal import echo
 from pubsub_cluster.cli.pipeline.common import (
     PathOrUri,
     built_layout,
@@ -201,7 +202,7 @@ def stream(
             rules = RuleFiles(rules_path, name, owner_from_id)
         query = match_stream(arriving, rules, output or cluster, checkpoint, **options)
     for text in options["files"].notes if "files" in options else ():
-        note(printable(f"Note: {text}"))
+        note(f"Note: {text}")
     if not once:
         note(f"Watching {events}; press Ctrl-C to stop.")
     try:
@@ -257,7 +258,7 @@ def _follow(
                 has_rejects |= bool(record.rejects)
                 if record.notes != noted:
                     for text in (noted := record.notes):
-                        note(printable(f"Note: {text}"))
+                        note(f"Note: {text}")
                 _print(record, as_json)
     return batches, has_rejects
 
@@ -271,4 +272,4 @@ def _print(record: BatchRecord, as_json: bool) -> None:
     found = f"{counted(record.events, 'event')}{rejected}, {counted(record.matches, 'match', 'matches')}"
     state = "" if record.state_bytes is None else f", state {record.state_bytes / 2**20:,.1f} MiB"
     found += f", {counted(record.invalid_rules, 'invalid rule')}" if record.invalid_rules else ""
-    click.echo(f"{record.batch_id}: {found}, generation {record.generation}, {record.seconds:.1f} s{state}")
+    echo(f"{record.batch_id}: {found}, generation {record.generation}, {record.seconds:.1f} s{state}")

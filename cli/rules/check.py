@@ -36,6 +36,7 @@ from pubsub_cluster.cli.inputs import (
     with_envelope_for,
 )
 from pubsub_cluster.cli.output.render import counted, printable
+from pubsub_cluster.cli.output.terminal import echo_lines
 from pubsub_cluster.language.dialects import item_fields
 from pubsub_cluster.protocol.paths import default_endpoint
 
@@ -140,7 +141,7 @@ def check(
     for (origin, _), preview in zip(candidates, previews, strict=True):
         _print(origin, preview, as_json)
     if no_fields := fields.warning(reader.columns):
-        note(printable(f"Warning: {no_fields}"))
+        note(f"Warning: {no_fields}")
     judged = [
         each for (origin, _), each in zip(candidates, previews, strict=True) if not is_disabled_rule(origin)
     ]
@@ -240,6 +241,6 @@ def _print(origin: dict[str, Any], preview: Preview, as_json: bool) -> None:
         if not origin.get("enabled", True):
             lines.append("  It is paused and matches nothing. If it were enabled:")
         lines += [f"  {line}" if origin else line for line in preview.lines()]
-        click.echo("\n".join(map(printable, lines)))
+        echo_lines("\n".join(map(printable, lines)))
     for finding in preview.warnings:
-        note(printable(f"Warning: {place}{finding}"))
+        note(f"Warning: {place}{finding}")

@@ -23,6 +23,7 @@ from pubsub_cluster.cli.inputs import (
     with_envelope_for,
 )
 from pubsub_cluster.cli.output.render import counted, fields, printable
+from pubsub_cluster.cli.output.terminal import echo, echo_lines
 from pubsub_cluster.cli.rules.match import read_rules, renames, rules_options
 from pubsub_cluster.cli.rules.sigma_options import sigma_options
 
@@ -312,14 +313,14 @@ def _explain_one(
         outcomes = queues.to_json() if queues else {}
         return {"title": title, **about, **details, **explanation_to_json(explained), **outcomes}
     if subject is not None:
-        click.echo(printable(str(subject)))
+        echo(str(subject))
         if subject.details:
-            click.echo(fields(subject.details))
-    click.echo("\n".join(map(printable, tree_lines(explained, None if full else CHILDREN_SHOWN_MAX))))
+            echo_lines(fields(subject.details))
+    echo_lines("\n".join(map(printable, tree_lines(explained, None if full else CHILDREN_SHOWN_MAX))))
     held = f"holds, but does not match: it is {subject.obstacle}" if subject and subject.obstacle else "holds"
-    click.echo(held if explained.holds else _missed_by(explained.misses))
+    echo_lines(held if explained.holds else _missed_by(explained.misses))
     for line in queues.lines() if queues else ():
-        click.echo(printable(line))
+        echo(line)
     return {}
 
 
@@ -355,11 +356,11 @@ def _nearest(source: Source, values: Values, count: int, as_json: bool) -> list[
         )
         if as_json:
             continue
-        click.echo(printable(f"{near.explained.misses:>3}  {subject}"))
+        echo(f"{near.explained.misses:>3}  {subject}")
         for atom in missed[:MISSED_SHOWN_MAX]:
-            click.echo(printable(f"       {'needs not' if atom.holds else 'needs'}: {atom_line(atom)}"))
+            echo(f"       {'needs not' if atom.holds else 'needs'}: {atom_line(atom)}")
         if len(missed) > MISSED_SHOWN_MAX:
-            click.echo(f"       ... and {len(missed) - MISSED_SHOWN_MAX:,} more")
+            echo(f"       ... and {len(missed) - MISSED_SHOWN_MAX:,} more")
     if not found:
         note("No near misses: every rule holds on this event.")
     return records

@@ -26,6 +26,7 @@ from pubsub_cluster.cli.inputs import (
     with_envelope_for,
 )
 from pubsub_cluster.cli.output.render import counted
+from pubsub_cluster.cli.output.terminal import echo, echo_lines
 from pubsub_cluster.cli.rules.sigma_options import (
     check_assumed,
     logsource_table,
@@ -265,12 +266,12 @@ def _print_table(run: MatchRun) -> None:
 
     if totals := run.totals.sorted():
         columns = _columns(run, totals)
-        click.echo(table(list(columns), list(zip(*columns.values(), strict=True)), "", terminal_width()))
+        echo_lines(table(list(columns), list(zip(*columns.values(), strict=True)), "", terminal_width()))
     elif run.has_gaps or run.reader.bad_count:
         results = "detections" if run.book.is_sigma else "matches"
-        click.echo(f"No {results}, but not all of the input was checked.")
+        echo(f"No {results}, but not all of the input was checked.")
     else:
-        click.echo("No rule matched any event.")
+        echo("No rule matched any event.")
 
 
 def _summary(run: MatchRun, seconds: float, inactive: str) -> None:

@@ -13,7 +13,7 @@ from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.cli.common import note
 from pubsub_cluster.cli.inputs import print_bad, print_note
 from pubsub_cluster.cli.output.progress import Progress
-from pubsub_cluster.cli.output.render import counted, printable
+from pubsub_cluster.cli.output.render import counted
 from pubsub_cluster.cli.rules.detections import DetectionPrinter
 from pubsub_cluster.cli.rules.field_search import FieldSearch
 from pubsub_cluster.cli.rules.idle_rules import IdleRules
@@ -113,7 +113,7 @@ class MatchRun:
                 file.event_count = tally.event_count - self.coverage.event_count
                 self._account_for(path, file)
         for cause in idle.misread_dates(self.book, self._form):
-            note(printable(f"Error: {cause}"))
+            note(f"Error: {cause}")
             self.has_gaps = True
         for cause in idle.causes(self.book, self._form, {each.rule.id for each in self.totals.sorted()}):
             _warn(cause)
@@ -183,7 +183,7 @@ class MatchRun:
 
 
 def _warn(text: str) -> None:
-    note(printable(f"Warning: {text}"))
+    note(f"Warning: {text}")
 
 
 def _indexed(book: RuleBook) -> EngineMatcher:

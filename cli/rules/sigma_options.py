@@ -59,7 +59,7 @@ def check_assumed(table: LogSources, sources: Iterable[LogSource]) -> None:
 def note_some(kind: str, messages: Sequence[str]) -> None:
     """Print the first messages of a kind, with control characters escaped."""
     for message in messages[:SHOWN_MAX]:
-        note(printable(f"{kind}: {message}"))
+        note(f"{kind}: {message}")
     if len(messages) > SHOWN_MAX:
         note(f"{kind}: {len(messages) - SHOWN_MAX:,} more rules.")
 
@@ -68,7 +68,7 @@ def note_unused_sources(table: LogSources, sources: Iterable[LogSource]) -> None
     """Name the log sources of the rules that are not used."""
     counts = Counter(sources)
     if names := sorted(source.name for source in counts if source.name in table.undetectable):
-        note(printable(f"Rules for these log sources are used only with --logsource: {', '.join(names)}."))
+        note(f"Rules for these log sources are used only with --logsource: {', '.join(names)}.")
     unknown = []
     for source, count in counts.most_common():
         if source.name not in table.undetectable:

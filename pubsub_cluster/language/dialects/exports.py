@@ -5,6 +5,7 @@ from __future__ import annotations
 import enum
 import json
 import re
+import shlex
 from collections.abc import Callable, Mapping
 from typing import Any
 
@@ -129,7 +130,8 @@ def criteria_item(
         case {"Filters": None | []} if given.get("KMSKeyArn") or given.get("FilterCriteriaError"):
             text = (
                 f"the filters of {name} are encrypted, and this export leaves them out. "
-                f"Replace it with the output of `aws lambda get-event-source-mapping --uuid {name}`, which "
+                "Replace it with the output of "
+                f"`aws lambda get-event-source-mapping --uuid {shlex.quote(str(name))}`, which "
                 "needs the permission kms:Decrypt. If the mapping has no filters, delete its KMSKeyArn."
             )
             _tell(on_note, Incomplete(text))

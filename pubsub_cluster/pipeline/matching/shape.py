@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from typing import NamedTuple
 
 import pyarrow as pa
@@ -79,7 +80,8 @@ class Shape(NamedTuple):
                 raise CallerError(
                     "a kept column has the same name as a column of the result",
                     seen=name,
-                    remedy=f'Rename it: keep={{"{source}": "its_{name}"}}, or --keep {source}=its_{name}',
+                    remedy=f'Rename it: keep={{"{source}": "its_{name}"}}, or --keep '
+                    + shlex.quote(f"{source}=its_{name}"),
                 )
             fields.append(T.StructField(name, events.kept_types.get(source, T.StringType())))
         fields.append(T.StructField(REJECT_COLUMN, T.StringType()))

@@ -12,6 +12,7 @@ positions (`pipeline.io.positions`). Undeclared attributes are dropped.
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable, Mapping, Sequence
 from functools import reduce
 from operator import or_
@@ -81,7 +82,7 @@ def map_columns(mapping: Mapping[str, str]) -> Transform:
             raise CallerError(
                 "two columns would have the same name",
                 seen=repeated[0],
-                remedy=f"Rename the other column: --map {repeated[0]}=OTHER",
+                remedy=f"Rename the other column: --map {shlex.quote(repeated[0])}=OTHER",
             )
         return raw.select([one.alias(new) for (one, _), new in zip(found.values(), names, strict=True)])
 
