@@ -1,26 +1,19 @@
 """The job board's own tests pass, and its processes deliver through a mail server that fails."""
 
 import contextlib
-import email
-import os
-import re
 import signal
 import subprocess
 import sys
-import threading
 from collections import Counter
-from pathlib import Path
 
-import httpx
+import psutil
 import pytest
-from aiosmtpd.controller import Controller
 
 from pubsub_cluster import Cluster
 from tests.support.clusters import WAIT_S_MAX, wait_until
-from tests.support.proxy import LOOPBACK, free_port
+from tests.support.job_board import SITE, Site
 
 pytestmark = pytest.mark.cluster
-SITE = Path(__file__).parents[2] / "examples/job_board"
 
 
 def test_the_sites_own_tests_pass():
@@ -29,86 +22,24 @@ def test_the_sites_own_tests_pass():
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-class Inboxes:
-    """An SMTP server's handler. It refuses one address and each QUIT, and can keep a sender waiting."""
-
-    def __init__(self):
-        self.titles, self.refused_count = Counter(), 0
-        self.may_answer = threading.Event()
-        self.may_answer.set()
-
-    async def handle_RCPT(self, server, session, envelope, address, options):
-        if address.startswith("nobody"):
-            self.refused_count += 1
-            return "550 5.1.1 no such mailbox"
-        envelope.rcpt_tos.append(address)
-        return "250 OK"
-
-    async def handle_DATA(self, server, session, envelope):
-        [address] = envelope.rcpt_tos
-        for title in email.message_from_bytes(envelope.content).get_payload().splitlines():
-            self.titles[address.partition("@")[0], title] += 1
-        self.may_answer.wait(WAIT_S_MAX)
-        return "250 OK"
-
-    async def handle_QUIT(self, server, session, envelope):
-        return "421 closing"
-
-
-class Site:
-    """The site's processes, a browser and a mail server."""
-
-    def __init__(self, stack, folder):
-        self._stack, self._smtp_port, self.port = stack, free_port(), str(free_port())
-        self._env = os.environ | {"JOB_BOARD_DATA": str(folder), "JOB_BOARD_SMTP_PORT": str(self._smtp_port)}
-        self._browser = stack.enter_context(
-            httpx.Client(base_url=f"http://{LOOPBACK}:{self.port}", trust_env=False)
-        )
-        self.inboxes = Inboxes()
-
-    def manage(self, *arguments):
-        process = subprocess.Popen([sys.executable, SITE / "manage.py", *arguments], env=self._env)
-        self._stack.enter_context(process)
-        self._stack.callback(process.terminate)
-        return process
-
-    @contextlib.contextmanager
-    def mail_server(self):
-        server = Controller(self.inboxes, hostname=LOOPBACK, port=self._smtp_port, ready_timeout=WAIT_S_MAX)
-        server.start()
-        try:
-            yield
-        finally:
-            self.inboxes.may_answer.set()
-            server.stop()
-
-    def is_up(self):
-        with contextlib.suppress(httpx.TransportError):
-            return self._browser.get("/").is_success
-
-    def post(self, path="/", **fields):
-        token = re.search(r'csrfmiddlewaretoken" value="(\w+)', self._browser.get("/").text)[1]
-        assert self._browser.post(path, data={"csrfmiddlewaretoken": token, **fields}).is_redirect
-
-    def save_search(self, user):
-        self.post(search="", email=f"{user}@example.com", words="python", rate="instant")
-
-
 @pytest.fixture
 def site(tmp_data_dir):
     with contextlib.ExitStack() as stack:
         yield Site(stack, tmp_data_dir)
 
 
-def test_one_command_starts_all_and_ctrl_c_ends_all(site):
+def test_one_command_starts_all_and_a_closed_terminal_ends_all(site):
     with site.mail_server():
         demo = site.manage("demo", site.port)
         wait_until(site.is_up, "the page")
         site.save_search("ann")
-        site.post(job="", title="Python developer")
+        site.post("/jobs/new", title="Python developer")
         wait_until(lambda: site.inboxes.titles == {("ann", "Python developer"): 1}, "the mail")
-    demo.send_signal(signal.SIGINT)
+    started = psutil.Process(demo.pid).children()
+    for _ in "the shell", "the kernel":
+        demo.send_signal(signal.SIGHUP)
     assert demo.wait(WAIT_S_MAX) == 0
+    assert len(started) >= 6 and not psutil.wait_procs(started, WAIT_S_MAX)[1]
 
 
 def test_every_due_mail_arrives_through_an_outage_a_restart_and_a_killed_mailer(site, tmp_data_dir):
@@ -126,12 +57,12 @@ def test_every_due_mail_arrives_through_an_outage_a_restart_and_a_killed_mailer(
 
         # No mail server runs. A job is closed meanwhile, and another is posted while the cluster is down.
         for title in "Python 1", "Python closed", "Cook":
-            site.post(job="", title=title)
+            site.post("/jobs/new", title=title)
         wait_until(lambda: queue()["backlog"] == 8 and queue()["last_error"], "a failed attempt")
         assert "ConnectionRefusedError" in queue()["last_error"]["message"]
         cluster.kill()
         site.post("/jobs/2/close")
-        site.post(job="", title="Python 2")
+        site.post("/jobs/new", title="Python 2")
         cluster.start()
         wait_until(lambda: any(one.event["id"] == 4 for one in client.queue_waiting("instant")), "the relay")
 

@@ -1,19 +1,25 @@
 """Everything between the site's models and the cluster."""
 
 import logging
+from datetime import timedelta
 from smtplib import SMTPRecipientsRefused
 from typing import Any
 
 from django import db
 from django.conf import settings
 from django.core.mail import send_mail
+from django.db import transaction
+from django.db.models import Q
 from django.db.models.signals import post_delete, post_save
 from django.dispatch import receiver
+from django.utils import timezone
 
 from board.models import Change, Job, Mailed, Search
-from pubsub_cluster import CallerError, Client, DuplicateIdError, UndeliverableError, attr, search
+from pubsub_cluster import CallerError, Client, DuplicateIdError, Engine, UndeliverableError, attr, search
 
 NO_SUCH_ADDRESS = (b"5.1.1 ", b"5.1.2 ", b"5.1.3 ", b"5.1.6 ", b"5.1.10 ")  # other refusals may be our fault
+CLAIM_TIME_MAX = timedelta(minutes=10)  # far longer than sending a mail can take
+WAITING_TIME_MAX = timedelta(days=9)  # a week for the digest, and a day or so for its retries
 
 
 @receiver([post_save, post_delete], sender=Job)
@@ -62,19 +68,33 @@ def event_of(job: Job | None) -> dict[str, Any]:
     return {"title": job.title, "text": job.text, "salary": job.salary, "listed": job.listed.timestamp()}
 
 
+def rule_of(words: str) -> Any:
+    """Return the rule for what a user has typed into the search box."""
+    return search(words, fields=["title", "text"], stemmed="english")
+
+
+def warnings_of(words: str) -> list[str]:
+    """Say where a search may not mean what was intended. An `Engine` needs no cluster for that."""
+    return [one.message for one in Engine().subscribe(rule_of(words)).warnings if one.code == "search_syntax"]
+
+
 def relay_search(client: Client, id: int) -> None:
     """Subscribe a search for the jobs that were listed after it, or remove a deleted one."""
     if (one := Search.objects.filter(pk=id).first()) is None:
         client.unsubscribe_many([id])
         return
-    rule = search(one.words, fields=["title", "text"], stemmed="english")
-    rule &= attr("listed") >= one.saved.timestamp()
+    rule = rule_of(one.words) & (attr("listed") >= one.saved.timestamp())
     if one.salary_min:
         rule &= attr("salary") >= one.salary_min
     options: dict[str, Any] = {"id": id, "owner": f"{one.rate}/{one.email}", "enabled": not one.is_paused}
     try:
         client.subscribe(rule, **options, replace=True)
     except DuplicateIdError:  # the rate or the address has changed, and a subscription keeps its owner
+        # The jobs that wait for the old owner leave with its subscription, so they are published again.
+        recent = Job.objects.filter(
+            is_open=True, listed__gte=max(one.saved, timezone.now() - WAITING_TIME_MAX)
+        )
+        Change.objects.bulk_create(Change(model="Job", row=job.pk) for job in recent)
         client.unsubscribe(id)
         client.subscribe(rule, **options)
 
@@ -88,17 +108,37 @@ def mail(owner: str, items: list[Any]) -> None:
     email = owner.partition("/")[2]
     active = {str(one.pk) for one in Search.objects.filter(email=email, is_paused=False)}
     found = [item.event["id"] for item in items if active.intersection(item.ids)]
-    if not (
-        jobs := Job.objects.filter(pk__in=found, is_open=True).exclude(mailed__email=email).order_by("pk")
-    ):
+    if not (jobs := claim(owner, email.lower(), found)):
         return
+    claims = Mailed.objects.filter(email=email.lower(), job__in=jobs, claimed_by=owner)
+    body = "\n\n".join(f"{job.title}\n{settings.SITE_URL}{job.get_absolute_url()}" for job in jobs)
     try:
-        send_mail("New jobs for you", "\n".join(job.title for job in jobs), None, [email])
-    except SMTPRecipientsRefused as error:
-        if all(code >= 500 and text.startswith(NO_SUCH_ADDRESS) for code, text in error.recipients.values()):
+        send_mail("New jobs for you", body, None, [email])
+    except Exception as error:
+        claims.delete()
+        if isinstance(error, SMTPRecipientsRefused) and all(
+            code >= 500 and text.startswith(NO_SUCH_ADDRESS) for code, text in error.recipients.values()
+        ):
             raise UndeliverableError(str(error)) from error
         raise
     try:
-        Mailed.objects.bulk_create([Mailed(email=email, job=job) for job in jobs], ignore_conflicts=True)
+        claims.update(claimed_by="")
     except db.Error:  # a retry would send the mail again
         logging.exception("The mail to %s is sent, but not recorded", email)
+
+
+@transaction.atomic
+def claim(owner: str, email: str, job_ids: list[int]) -> list[Job]:
+    """Reserve and return those of some jobs that are open, and new to an address.
+
+    If another mailer is sending one of them to the address, the constraint of `Mailed` raises. The queue then
+    tries this digest again a little later, when that mail has been sent or has failed.
+    """
+    mailed = Mailed.objects.filter(email__iexact=email, job__in=job_ids)
+    # A queue gives an owner to one mailer at a time, so a claim of the same owner is that of a dead mailer.
+    is_abandoned = Q(claimed_by=owner) | Q(claimed_at__lt=timezone.now() - CLAIM_TIME_MAX)
+    mailed.exclude(claimed_by="").filter(is_abandoned).delete()
+    sent = mailed.filter(claimed_by="").values("job")
+    jobs = list(Job.objects.filter(pk__in=job_ids, is_open=True).exclude(pk__in=sent).order_by("pk"))
+    Mailed.objects.bulk_create(Mailed(email=email, job=job, claimed_by=owner) for job in jobs)
+    return jobs

@@ -1,18 +1,31 @@
 """The site's tables."""
 
 from django.db import models
+from django.urls import reverse
 from django.utils import timezone
 
 
-class Job(models.Model):
+class Submitted(models.Model):
+    """A row that a form creates. `submission` names the request, so that a double click creates one row."""
+
+    submission = models.CharField(max_length=64, unique=True, null=True, editable=False)
+
+    class Meta:
+        abstract = True
+
+
+class Job(Submitted):
     title = models.CharField(max_length=200)
     text = models.TextField(max_length=10_000, blank=True)
     salary = models.PositiveIntegerField(null=True, blank=True)
     is_open = models.BooleanField(default=True)
     listed = models.DateTimeField(default=timezone.now)
 
+    def get_absolute_url(self) -> str:
+        return reverse("job", args=[self.pk])
 
-class Search(models.Model):
+
+class Search(Submitted):
     email = models.EmailField()
     words = models.CharField(max_length=200, blank=True)
     salary_min = models.PositiveIntegerField("lowest salary", null=True, blank=True)
@@ -30,10 +43,12 @@ class Change(models.Model):
 
 
 class Mailed(models.Model):
-    """An address has heard of a job, through whichever search."""
+    """An address has heard of a job through whichever search, or a mailer is about to send it."""
 
-    email = models.EmailField()
+    email = models.EmailField()  # in lower case
     job = models.ForeignKey(Job, models.CASCADE)
+    claimed_by = models.CharField(default="")  # the owner whose mail is being sent; empty once it is sent
+    claimed_at = models.DateTimeField(default=timezone.now)
 
     class Meta:
         constraints = (models.UniqueConstraint(fields=["email", "job"], name="mailed_once"),)

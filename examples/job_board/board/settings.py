@@ -2,6 +2,7 @@
 
 import os
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import django
 
@@ -18,6 +19,7 @@ if django.VERSION >= (6, 1):
 else:
     EMAIL_BACKEND, EMAIL_PORT, EMAIL_TIMEOUT = backend, options.get("port"), options.get("timeout")
 DEFAULT_FROM_EMAIL = "jobs@example.com"
+SITE_URL = os.environ.get("JOB_BOARD_URL", "http://127.0.0.1:8000").rstrip("/")  # for the links in mails
 TIME_ZONE = "Europe/Berlin"
 
 DATABASES = {
@@ -28,10 +30,26 @@ DATABASES = {
         "OPTIONS": {"transaction_mode": "IMMEDIATE", "timeout": 30},  # several processes write
     }
 }
-DEBUG = True
+ALLOWED_HOSTS = ["localhost", "127.0.0.1", "[::1]", urlsplit(SITE_URL).hostname]
+LOGGING = {  # Django's own default shows an error only with DEBUG
+    "version": 1,
+    "disable_existing_loggers": False,
+    "handlers": {"console": {"class": "logging.StreamHandler"}},
+    "root": {"handlers": ["console"]},
+}
 SECRET_KEY = "only for trying it out"
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
 INSTALLED_APPS = ["board"]
-MIDDLEWARE = ["django.middleware.csrf.CsrfViewMiddleware"]
+MIDDLEWARE = [
+    "django.middleware.csrf.CsrfViewMiddleware",
+    "django.contrib.messages.middleware.MessageMiddleware",
+]
+MESSAGE_STORAGE = "django.contrib.messages.storage.cookie.CookieStorage"
 ROOT_URLCONF = "board.views"
-TEMPLATES = [{"BACKEND": "django.template.backends.django.DjangoTemplates", "APP_DIRS": True}]
+TEMPLATES = [
+    {
+        "BACKEND": "django.template.backends.django.DjangoTemplates",
+        "APP_DIRS": True,
+        "OPTIONS": {"context_processors": ["django.contrib.messages.context_processors.messages"]},
+    }
+]

@@ -8,8 +8,10 @@ from unittest.mock import patch
 import pytest
 from django.core.management import call_command
 from django.db import OperationalError
+from django.db.models import QuerySet
 
 from board import alerts
+from board.forms import JobForm
 from board.management.commands import relay
 from board.models import Change, Job, Mailed, Search
 
@@ -26,7 +28,7 @@ def mails_after(db, pubsub_client, pubsub_clock, mailoutbox):
         mailoutbox.clear()
         for rate in "instant", "daily", "weekly":
             pubsub_client.queue_consume(rate, alerts.mail, wait_s=0)
-        return sorted((mail.to[0], mail.body.splitlines()) for mail in mailoutbox)
+        return sorted((mail.to[0], mail.body.splitlines()[::3]) for mail in mailoutbox)
 
     alerts.create_queues(pubsub_client)
     return mails_after
@@ -37,18 +39,61 @@ def save_search(words="python", rate="daily", email="ann@example.com"):
 
 
 def test_the_forms_lead_to_a_mail_with_the_new_jobs_that_fit(client, mails_after):
-    client.post("/", {"job": "", "title": "Old Python job", "salary": 90})
+    client.post("/jobs/new", {"title": "Old Python job", "salary": 90})
     search = {"email": "ann@example.com", "words": "python -senior", "salary_min": 50, "rate": "weekly"}
-    client.post("/", {"search": "", **search})
+    client.post("/searches/new", search)
     for title, salary in ("Python developer", 60), ("Senior Python developer", 90), ("Python intern", 20):
-        client.post("/", {"job": "", "title": title, "salary": salary})
+        client.post("/jobs/new", {"title": title, "salary": salary})
     assert mails_after(7 * DAY) == [("ann@example.com", ["Python developer"])]
     assert mails_after(7 * DAY) == []
 
 
 def test_an_invalid_search_is_shown_again_and_not_saved(client, db):
-    assert "valid email" in client.post("/", {"search": "", "email": "ann", "rate": "daily"}).text
+    assert "valid email" in client.post("/searches/new", {"email": "ann", "rate": "daily"}).text
     assert not Search.objects.exists()
+
+
+def test_a_salary_is_read_as_it_was_meant_or_refused():
+    def read(text):
+        form = JobForm({"title": "Cook", "salary": text})
+        return form.cleaned_data["salary"] if form.is_valid() else "refused"
+
+    assert {read(text) for text in ("60000", "60k", " 60 K", "60.000", "60,000", "60 000")} == {60_000}
+    assert [read(text) for text in ("62,5k", "1.250.000", "")] == [62_500, 1_250_000, None]
+    assert {read(text) for text in ("60.5", "60-70k", "1,000.000", "-1", "9" * 30)} == {"refused"}
+
+
+def test_an_edited_job_is_mailed_with_a_link_to_its_page(client, mails_after, mailoutbox):
+    search, job = save_search("cook"), Job.objects.create(title="Developer")
+    client.post(f"/searches/{search.pk}/edit", {"email": search.email, "words": "python", "rate": "daily"})
+    client.post(f"/jobs/{job.pk}/edit", {"title": "Python developer"})
+    assert mails_after(DAY) == [("ann@example.com", ["Python developer"])]
+    assert "Python developer" in client.get(mailoutbox[0].body.splitlines()[1]).text
+
+
+def test_an_address_gets_a_job_once_while_two_mailers_run(pubsub_client, pubsub_clock, mails_after):
+    def send_while_the_weekly_mailer_runs(*_):
+        with patch.object(alerts, "send_mail") as second_mail:
+            pubsub_client.queue_consume("weekly", alerts.mail, wait_s=0)
+        sent.append(second_mail.call_count)
+
+    save_search("pilot", "daily", "Bob@example.com"), save_search("cargo", "weekly", "bob@example.com")
+    Job.objects.create(title="Pilot cargo"), Job.objects.create(title="Cargo clerk")
+    alerts.relay(pubsub_client)
+    pubsub_clock.advance(7 * DAY)
+    sent = []
+    with patch.object(alerts, "send_mail", send_while_the_weekly_mailer_runs):
+        pubsub_client.queue_consume("daily", alerts.mail, wait_s=0)
+    assert sent == [0]
+    assert mails_after(timedelta(minutes=1)) == [("bob@example.com", ["Cargo clerk"])]
+
+
+def test_the_claim_of_a_dead_mailer_expires(mails_after):
+    save_search()
+    job = Job.objects.create(title="Python")
+    claimed = {"claimed_by": "weekly/ann@example.com", "claimed_at": job.listed - alerts.CLAIM_TIME_MAX}
+    Mailed.objects.create(email="ann@example.com", job=job, **claimed)
+    assert mails_after(DAY) == [("ann@example.com", ["Python"])]
 
 
 @pytest.mark.parametrize("rate", ["instant", "daily"])
@@ -95,13 +140,15 @@ def test_a_refused_job_is_set_aside_until_it_is_repaired(mails_after, text_bytes
     assert not Change.objects.exists()
 
 
-def test_a_search_can_change_its_rate(mails_after):
+def test_a_search_that_changes_its_rate_keeps_its_waiting_jobs(mails_after):
     search = save_search(rate="weekly")
-    assert mails_after(DAY) == []
+    Job.objects.create(title="Python 1")
+    assert mails_after(timedelta(seconds=1)) == []
     search.rate = "instant"
     search.save()
-    Job.objects.create(title="Python")
-    assert mails_after(timedelta(seconds=1)) == [("ann@example.com", ["Python"])]
+    Job.objects.create(title="Python 2")
+    assert mails_after(timedelta(seconds=1)) == [("ann@example.com", ["Python 1", "Python 2"])]
+    assert mails_after(7 * DAY) == []
 
 
 def test_a_job_is_mailed_once_although_a_second_search_finds_it_later(mails_after):
@@ -133,7 +180,7 @@ def test_only_an_unknown_address_is_not_tried_again(mails_after, reply, is_retri
 def test_a_mail_that_cannot_be_recorded_is_not_sent_again(mails_after):
     save_search()
     Job.objects.create(title="Python")
-    with patch.object(Mailed.objects, "bulk_create", side_effect=OperationalError("database is locked")):
+    with patch.object(QuerySet, "update", side_effect=OperationalError("database is locked")):
         assert len(mails_after(DAY)) == 1
     assert mails_after(DAY) == []
 

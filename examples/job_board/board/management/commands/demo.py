@@ -1,11 +1,12 @@
 """`manage.py demo`."""
 
+import os
 import signal
 import subprocess
 import sys
-import time
+import threading
 from argparse import ArgumentParser
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from typing import Any
 
 from django.conf import settings
@@ -21,11 +22,15 @@ class Command(BaseCommand):
         parser.add_argument("port", nargs="?", default="8000")
 
     def handle(self, port: str, **_: Any) -> None:
-        signal.signal(signal.SIGTERM, signal.default_int_handler)
+        stop = threading.Event()
+        for number in signal.SIGINT, signal.SIGTERM, signal.SIGHUP:  # a closed terminal sends the last
+            if number != signal.SIGHUP or signal.getsignal(number) != signal.SIG_IGN:  # as under `nohup`
+                signal.signal(number, lambda *_: stop.set())
+        os.environ.setdefault("JOB_BOARD_URL", f"http://127.0.0.1:{port.rpartition(':')[2]}")
         settings.DATA.mkdir(parents=True, exist_ok=True)
         call_command("migrate", verbosity=0)
         commands = "relay", "mailer instant", "mailer daily", "mailer weekly", f"runserver --noreload {port}"
-        with suppress(KeyboardInterrupt), ExitStack() as running:
+        with ExitStack() as running:
             if settings.PUBSUB_CLUSTER:
                 running.enter_context(Cluster(settings.PUBSUB_CLUSTER, workers=1))
             processes = {}
@@ -34,6 +39,6 @@ class Command(BaseCommand):
                 processes[command] = running.enter_context(subprocess.Popen(arguments, process_group=0))
                 running.callback(processes[command].terminate)
             # If one ends, all do. A service manager then starts them again, with the current credentials.
-            while not (ended := [name for name, one in processes.items() if one.poll() is not None]):
-                time.sleep(1)
-            raise CommandError(f"`{ended[0]}` has ended.")
+            while not stop.wait(1):
+                if ended := [name for name, one in processes.items() if one.poll() is not None]:
+                    raise CommandError(f"`{ended[0]}` has ended.")
