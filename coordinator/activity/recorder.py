@@ -17,7 +17,7 @@ from pubsub_cluster.coordinator.activity.tail import Tail, TailFilter
 from pubsub_cluster.coordinator.events.open_batch import Answered, OpenBatch
 from pubsub_cluster.coordinator.scheduling.worker_pool import PoolManager
 from pubsub_cluster.language.names import check_name
-from pubsub_cluster.protocol.replies import Timeline
+from pubsub_cluster.protocol.replies import LatestEvents, Timeline
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.buffers.results import DIRECTORY_WORDS, directory_of
 
@@ -65,12 +65,13 @@ class ActivityRecorder:
             if reply.error is not None:
                 continue
             tenant, refused = publication.tenant, list(batch.refused_between(*span))
+            events = publication.form.event_count - len(refused)
             if tenant in self._histories:
-                events = publication.form.event_count - len(refused)
                 self._histories[tenant][0].add(
                     int(now_s), events, match_counts[number], [latencies_s[number]]
                 )
             for tail, _ in self._tails.get(tenant, {}).values():
+                tail.published_count += events
                 if tail.wants(now_s):
                     tail.add(publication, batch.matches(*span), refused, batch.catalogue, now_s)
 
@@ -104,15 +105,15 @@ class ActivityRecorder:
 
     def tail(
         self, registry: Registry, tenant: str, after: int, words: tuple[str, ...], id: object, owner: object
-    ) -> list[dict[str, Any]]:
+    ) -> LatestEvents:
         """Return the sampled events that pass a filter; raises `CallerError`."""
         selecting = _filter(registry, tenant, words, id, owner)
         tails, key = self._tails.setdefault(tenant, {}), repr([words, id, owner])
-        tail = tails.pop(key)[0] if key in tails else Tail()
+        tail = tails.pop(key)[0] if key in tails else Tail(self._now_s())
         if len(tails) == TAILS_MAX:
             del tails[next(iter(tails))]
         tails[key], tail.filter = (tail, self._now_s() + TAIL_IDLE_S), selecting
-        return tail.after(after)
+        return {"events": tail.after(after), "since": tail.since_us, "published": tail.published_count}
 
 
 def _filter(registry: Registry, tenant: str, words: tuple[str, ...], id: object, owner: object) -> TailFilter:

@@ -47,10 +47,19 @@ class TailFilter(NamedTuple):
 
 
 class Tail:
-    """Keeps the first matched and unmatched events of each second that pass its filter."""
+    """Keeps the first matched and unmatched events of each second that pass its filter.
 
-    def __init__(self) -> None:
+    Attributes
+    ----------
+    since_us : int
+        When it began to watch.
+    published_count : int
+        The tenant's events since then, whether they were kept or not.
+    """
+
+    def __init__(self, now_s: float) -> None:
         self.filter = TailFilter()
+        self.since_us, self.published_count = int(now_s * 1e6), 0
         self._entries: deque[dict[str, Any]] = deque(maxlen=KEPT_EVENTS)
         self._second = self._requests_left = self._searches_left = self._last_us = 0
         self._room: dict[bool, int] = {}  # by whether the event matched

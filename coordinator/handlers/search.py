@@ -1,4 +1,4 @@
-"""The `search` request: one step of a scan through ids, owners and expressions.
+"""The `search` request: one step of a scan through ids, owners, expressions and `clear_when`.
 
 There is no text index. A step reads a bounded number of rows, so it blocks the event loop only briefly, and
 the client decides how far to go.
@@ -42,9 +42,10 @@ def search(
     deadline_s, is_full = time.thread_time() + STEP_S, False
     while scanned < len(rows) and not is_full and (not scanned or time.thread_time() < deadline_s):
         some = rows[scanned : scanned + (ROWS_PER_READ if words else limit)].tolist()
-        for name, owner, expression in _read(registry, store, some):
+        for name, owner, expression, clear_when in _read(registry, store, some):
             scanned += 1
-            text = f"{name} {owner} {_searchable(expression)}".replace("\\", "").casefold()
+            written = f"{name} {owner} {_searchable(expression)} {_searchable(clear_when)}"
+            text = written.replace("\\", "").casefold()
             if all(word in text for word in words):
                 items.append({"id": name, "owner": owner, "expr": orjson.Fragment(expression)})
                 size_bytes += len(expression) + len(name) + len(owner)
@@ -55,16 +56,22 @@ def search(
     return {"items": items, "next": following, "scanned": scanned}
 
 
-def _read(registry: Registry, store: ChangeLog, rows: list[int]) -> Iterator[tuple[str, str, bytes]]:
-    """Yield the id, owner and expression of each row."""
+def _read(registry: Registry, store: ChangeLog, rows: list[int]) -> Iterator[tuple[str, str, bytes, bytes]]:
+    """Yield the id, owner, expression and `clear_when` of each row."""
     reader = CatalogueReader.of(registry.catalogue)
     versions = [registry.row_versions.version_of(row) for row in rows]
-    expressions = store.expressions(versions)
+    changes = {one.version: one for one in store.changes_at(versions)}
+    expressions = {version: one.expression for version, one in changes.items() if one.expression}
     numbers = registry.catalogue.columns.owner[rows].tolist()
     owners = {number: unqualified(reader.owner_name(number)) for number in set(numbers)}
     for row, number, version in zip(rows, numbers, versions, strict=True):
         name = unqualified(reader.subscription_id(row))
-        yield name, owners[number], written_expression(expressions, version, name)
+        yield (
+            name,
+            owners[number],
+            written_expression(expressions, version, name),
+            changes[version].clear_when or b"",
+        )
 
 
 def _searchable(expression: bytes) -> str:

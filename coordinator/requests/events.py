@@ -66,4 +66,4 @@ class Tail(Request[replies.LatestEvents], frozen=True):
 
     def handle(self, call: Call) -> replies.LatestEvents:
         parts, tenant, words = call.parts, call.who.scope.tenant, tuple(self.text or ())
-        return {"events": parts.activity.tail(parts.registry, tenant, self.after, words, self.id, self.owner)}
+        return parts.activity.tail(parts.registry, tenant, self.after, words, self.id, self.owner)

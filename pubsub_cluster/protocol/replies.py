@@ -191,9 +191,11 @@ class Timeline(TypedDict):
 
 
 class LatestEvents(TypedDict):
-    """A sample of the latest events."""
+    """A sample of the latest events, and how many were published since the sampling began."""
 
     events: list[dict[str, Any]]
+    since: int
+    published: int
 
 
 class SubscriptionStats(TypedDict):

@@ -45,7 +45,7 @@ def test_a_draft_edits_validity_metadata_and_state(http):
     for bad in ({"metadata": "[1]"}, {"valid_until": "tomorrow"}):
         assert http.put("/console/draft", json=draft | bad).status_code == 422
     edited = draft | {"valid_from": "", "valid_until": "2999-01-01", "metadata": " ", "enabled": False}
-    assert [http.put("/console/draft", json=edited).status_code for _ in range(2)] == [200, 412]
+    assert [http.put("/console/draft", json=one).status_code for one in (edited, draft)] == [200, 412]
     stored = http.get("/v1/subscriptions/one").json()
     assert (stored["valid_from"], stored["metadata"], stored["expr"]["attr"]) == (None, None, "x")
     assert [one["state"] for one in http.get("/console/search").json()["items"]] == ["paused"]

@@ -35,6 +35,7 @@ STEPS = [
     ("GET /console/draft?id=new", None, {"text": "n = 2", "state": "active"}),
     ("DELETE /console/draft?id=new", None, {"id": "new"}),
     ("GET /console/search?query=new", None, {"items": []}),
+    ("DELETE /console/session", None, {"is_revoked": False}),
 ]  # fmt: skip
 
 

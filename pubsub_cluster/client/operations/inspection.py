@@ -22,7 +22,7 @@ class InspectionCalls:
     _catalogue: CatalogueCalls
 
     async def search(self, text: str, *, after: int = 0, limit: int = LISTED_MAX) -> dict[str, Any]:
-        """Scan some subscriptions for those whose id, owner and expression contain every word of `text`.
+        """Scan some subscriptions for those whose id, owner and expressions contain every word of `text`.
 
         Returns ``items``, the number ``scanned``, and ``next``: the `after` of the next call, or None at
         the end. ``items`` can be empty before the end.

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from typing import Any, Self
 
 import msgspec
 
-from pubsub_cluster.base.errors import ExpressionError
+from pubsub_cluster.base.errors import ExpressionError, WindowError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.gateway.api.models import Name, RequestBody
 from pubsub_cluster.gateway.api.subscriptions import present_state
@@ -16,6 +17,9 @@ from pubsub_cluster.gateway.console.search_form import SearchForm
 from pubsub_cluster.language.record import WINDOW_KEYS, State, about_clear_when
 from pubsub_cluster.language.syntax.python_form import to_json
 from pubsub_cluster.language.timestamps import parse_timestamp
+
+READING = "dialect", "settings"
+"""The fields of a draft that say how its texts are read."""
 
 
 class Draft(RequestBody):
@@ -59,8 +63,10 @@ class Draft(RequestBody):
         return SearchForm(text, self.settings or {}, rest).expression()
 
     def differs(self, other: Draft, *names: str) -> bool:
-        """Return whether some of these texts, or the way they are read, is not that of `other`."""
-        return any(getattr(self, name) != getattr(other, name) for name in (*names, "dialect", "settings"))
+        """Return whether one of these fields is not that of `other`."""
+        return any(
+            _as_in_browser(getattr(self, name)) != _as_in_browser(getattr(other, name)) for name in names
+        )
 
     def condition(self) -> Any:
         """Return ``clear_when`` as the client takes it."""
@@ -77,6 +83,9 @@ class Draft(RequestBody):
         for name in WINDOW_KEYS:
             if (text := getattr(self, name)) is not None:
                 fields[name] = parse_timestamp(f"`{name}`", text.strip() or None)
+        start, end = map(fields.get, WINDOW_KEYS)
+        if start is not None and end is not None and end <= start:
+            raise WindowError("`valid_until` must be later than `valid_from`")
         if self.metadata is not None:
             try:
                 fields["metadata"] = msgspec.json.decode(
@@ -86,3 +95,8 @@ class Draft(RequestBody):
                 remedy = 'Write it like {"title": "Late flights"}, or leave it empty.'
                 raise ExpressionError(f"the metadata is not a JSON object: {error}", remedy=remedy) from None
         return fields
+
+
+def _as_in_browser(value: object) -> object:
+    """A text area returns every line end as a line feed."""
+    return re.sub("\r\n?", "\n", value) if isinstance(value, str) else value

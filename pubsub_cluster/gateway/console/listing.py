@@ -48,12 +48,13 @@ async def scan_step(client: AsyncClient, query: str, owner: str, after: int, lim
     """As `Client.search`. With an owner, no other owner's expression is read."""
     if not owner:
         return await client.search(query, after=after, limit=limit)
-    listed, following = await client.subscription_page(after, limit, owner=owner)
+    listed, following = await client.description_page(after, limit, owner=owner)
     words, items = query_words(query), []
     for one in listed:
-        text = f"{one.id} {owner} {msgspec.json.encode(one.expression).decode()}".replace("\\", "").casefold()
+        written = msgspec.json.encode([one["expr"], one.get("clear_when", "")]).decode()
+        text = f"{one['id']} {owner} {written}".replace("\\", "").casefold()
         if all(word in text for word in words):
-            items.append({"id": one.id, "owner": owner, "expr": one.expression})
+            items.append({"id": one["id"], "owner": owner, "expr": one["expr"]})
     return {"items": items, "next": following, "scanned": len(listed)}
 
 

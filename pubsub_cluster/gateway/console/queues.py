@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -91,13 +92,14 @@ def _state(queue: dict[str, Any]) -> str:
     if queue["backlog"] + queue["dead_letters"] >= queue["backlog_max"]:
         return "full"
     is_idle = queue["acknowledged_per_s"] < IDLE_PER_S
+    error_age_s = time.time() - queue["last_error"]["at"] / 1e6 if queue["last_error"] else math.inf
     if not queue["backlog"]:
+        if is_idle and queue["dead_letters"]:
+            return "failing" if error_age_s < FAILING_S else "dead letters"
         return "empty" if is_idle else "active"
-    if error := queue["last_error"]:
-        error_age_s = time.time() - error["at"] / 1e6
-        # What failed may still be waiting; retries can be hours apart.
-        if error_age_s <= (queue["oldest_age_s"] or 0) + LISTING_S and (error_age_s < FAILING_S or is_idle):
-            return "failing"
+    # What failed may still be waiting; retries can be hours apart.
+    if error_age_s <= (queue["oldest_age_s"] or 0) + LISTING_S and (error_age_s < FAILING_S or is_idle):
+        return "failing"
     if queue["webhook"] or queue["consumers"]:
         return "active"
     return "collecting" if _is_collecting(queue) else "no consumer"

@@ -14,13 +14,13 @@ import msgspec
 from fastapi import APIRouter, Query, Request
 from pydantic import Field
 
-from pubsub_cluster.api.changes import condition_json, expression_json
+from pubsub_cluster.api.changes import Subscription, condition_json, expression_json
 from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.gateway.api.checks import TIME_LIMIT_S, evaluation_turn
 from pubsub_cluster.gateway.api.models import RequestBody
 from pubsub_cluster.gateway.api.subscriptions import describe
 from pubsub_cluster.gateway.console import listing, queues
-from pubsub_cluster.gateway.console.draft import Draft
+from pubsub_cluster.gateway.console.draft import READING, Draft
 from pubsub_cluster.gateway.console.outlines import outlines_of, without_positions
 from pubsub_cluster.gateway.console.trial import Trial
 from pubsub_cluster.gateway.http.callers import CurrentCaller
@@ -35,7 +35,7 @@ router = APIRouter(prefix="/console", include_in_schema=False)
 
 
 class TrialRequest(RequestBody):
-    """An event, and where to look for its nearest misses."""
+    """An event, and which subscriptions to explain it for."""
 
     event: str
     query: str = ""
@@ -63,8 +63,18 @@ async def console_overview(caller: CurrentCaller, since: Cursor = 0) -> dict[str
 async def console_tail(
     caller: CurrentCaller, after: Cursor = 0, text: str = "", id: str = "", owner: str = ""
 ) -> dict[str, Any]:
-    """Return newly sampled events."""
-    return {"events": await caller.client.tail(after, text=text, id=id, owner=owner)}
+    """Return newly sampled events, and the number of all events since the sampling began."""
+    return await caller.client.counted_tail(after, text=text, id=id, owner=owner)
+
+
+@router.delete("/session")
+async def console_sign_out(request: Request, caller: CurrentCaller) -> dict[str, bool]:
+    """Revoke the caller's token if it is a temporary one. Programs may depend on an account's token."""
+    owner_client, name = request.app.state.owner_client, caller.identity["account"]
+    is_temporary = any(one["name"] == name and one["expires_at"] for one in await owner_client.account_list())
+    if is_temporary:
+        await owner_client.account_revoke(name)
+    return {"is_revoked": is_temporary}
 
 
 @router.get("/search")
@@ -126,7 +136,7 @@ async def console_open(caller: CurrentCaller, id: str) -> Draft:
 
 @router.post("/draft")
 @body_needs(Op.SUBSCRIBE)
-async def console_create(caller: CurrentCaller, draft: Draft) -> dict[str, str]:
+async def console_create(caller: CurrentCaller, draft: Draft) -> dict[str, Any]:
     """Create a subscription; an existing id is an error."""
     made = await caller.client.subscribe(
         await asyncio.to_thread(draft.expression),
@@ -136,21 +146,29 @@ async def console_create(caller: CurrentCaller, draft: Draft) -> dict[str, str]:
         retained=0,
         **draft.fields(),
     )
-    return {"id": made.id}
+    return _saved(made)
 
 
 @router.put("/draft")
 @body_needs(Op.SUBSCRIBE)
-async def console_update(caller: CurrentCaller, draft: Draft) -> dict[str, str]:
-    """Change the given fields, unless the subscription has changed since the draft's revision."""
-    stored, fields = Draft.of(await describe(caller.client, draft.id), await caller.limits()), draft.fields()
-    if draft.differs(stored, "text", "filter"):  # else the JSON form would become text
+async def console_update(caller: CurrentCaller, draft: Draft) -> dict[str, Any]:
+    """Change the fields that differ, unless the subscription has changed since the draft's revision.
+
+    Other fields are not written back: a rewritten expression would repeat its alarms.
+    """
+    stored = Draft.of(await describe(caller.client, draft.id), await caller.limits())
+    fields = {name: value for name, value in draft.fields().items() if draft.differs(stored, name)}
+    if draft.differs(stored, "text", "filter", *READING):
         fields["expression"] = await asyncio.to_thread(draft.expression)
-    if draft.clear_when is not None and draft.differs(stored, "clear_when"):
+    if draft.clear_when is not None and draft.differs(stored, "clear_when", *READING):
         fields["clear_when"] = draft.condition()
-    if fields:
-        await caller.client.update(draft.id, if_revision=draft.revision, **fields)
-    return {"id": draft.id}
+    if not fields:
+        return {"id": draft.id, "warnings": []}
+    return _saved(await caller.client.update(draft.id, if_revision=draft.revision, **fields))
+
+
+def _saved(result: Subscription) -> dict[str, Any]:
+    return {"id": result.id, "warnings": [one.message for one in result.warnings]}
 
 
 @router.delete("/draft")
@@ -184,9 +202,9 @@ async def console_preview(request: Request, caller: CurrentCaller, draft: Draft)
 @router.post("/matches")
 @body_needs(Op.SAMPLE, Op.PUBLISH)
 async def console_matches(request: Request, caller: CurrentCaller, body: TrialRequest) -> dict[str, Any]:
-    """Return an event's matches, with reasons."""
+    """Return the next of an event's matches, with reasons."""
     async with evaluation_turn(request):
-        return await (await Trial.of(caller.client, body.event)).matches()
+        return await (await Trial.of(caller.client, body.event)).matches(body.after)
 
 
 @router.post("/nearest")

@@ -63,22 +63,24 @@ class Trial:
             raise values
         return cls(client, data, payload, values, schema, limits)
 
-    async def matches(self) -> dict[str, Any]:
-        """Return the number of matches, and the first ones with reasons."""
+    async def matches(self, after: int) -> dict[str, Any]:
+        """Return the number of matches, and with reasons a page of those after the first `after`."""
         matches = await self.client.dry_run(self.payload)
         if matches.refused:
             raise matches.refused[0]
         ids = matches.ids_of(0)
-        items = await described(self.client, ids[:MATCHES_SHOWN])
-        return {"count": len(ids), "items": await self._with_queues(items)}
+        end = after + MATCHES_SHOWN
+        items = await self._with_queues(await described(self.client, ids[after:end]))
+        return {"count": len(ids), "items": items, "next": end if end < len(ids) else None}
 
     async def nearest(self, query: str, owner: str, after: int) -> dict[str, Any]:
         """Scan the next subscriptions that contain the query's words.
 
-        The matches among them are returned too, for callers who may not publish.
+        The matches among them are returned too, for a named owner and for callers who may not publish.
         """
         misses: list[dict[str, Any]] = []
         matches: list[dict[str, Any]] = []
+        misses_max, missed_count = MATCHES_SHOWN if owner else MISSES_SHOWN, 0
         following: int | None = after
         scanned, match_count, deadline_s = 0, 0, time.monotonic() + SCAN_S_MAX
         while following is not None and time.monotonic() < deadline_s:
@@ -86,14 +88,15 @@ class Trial:
             following, scanned = step["next"], scanned + step["scanned"]
             ranked = await asyncio.to_thread(self._ranked, step["items"])
             valid = await self._active([item["id"] for item in ranked if not item["misses"]])
-            match_count += len(valid)
+            match_count, missed_count = match_count + len(valid), missed_count + len(ranked) - len(valid)
             matches = [*matches, *(item for item in ranked if item["id"] in valid)][:MATCHES_SHOWN]
             misses += [item for item in ranked if item["id"] not in valid]
-            misses = sorted(misses, key=lambda item: (item["misses"], -item["conditions"]))[:MISSES_SHOWN]
+            misses = sorted(misses, key=lambda item: (item["misses"], -item["conditions"]))[:misses_max]
         return {
             "misses": await asyncio.to_thread(self._explained, misses),
             "matches": await self._with_queues(matches),
             "match_count": match_count,
+            "miss_count": missed_count,
             "next": following,
             "scanned": scanned,
         }

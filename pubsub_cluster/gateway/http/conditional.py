@@ -79,6 +79,12 @@ class ConditionalClient(AsyncClient):
         """Send a request that is expected to be denied."""
         await self._session.ask(op, fields)
 
+    async def counted_tail(self, after: int, **filters: str) -> dict[str, Any]:
+        """Like `tail`, but return the whole reply, which tells what the sample has missed."""
+        return await self._inspect(
+            Op.TAIL, after=after, **{name: text for name, text in filters.items() if text}
+        )
+
     async def tagged_set(self, name: str) -> tuple[list[str], str]:
         """Return the sorted ids of a set, and its tag."""
         digests = await self._digests(check_label(name, "set"))

@@ -18,33 +18,6 @@ MARKUP = "<b>bold</b> & <img alt=x>"
 BIG = 2**53 + 1  # JavaScript would round it
 
 
-@pytest.fixture(scope="module")
-def cluster():
-    with Cluster(http=f"127.0.0.1:{free_ports(1)[0]}", webhook_allow=["127.0.0.1"]) as started:
-        yield started
-
-
-@pytest.fixture
-def client(cluster):
-    with cluster.client(timeout_s=60) as connected:
-        yield connected
-        connected.unsubscribe_many([one.id for one in connected.subscriptions()])
-        for queue in connected.queue_list():
-            connected.queue_delete(queue["name"])
-
-
-@pytest.fixture
-def visit(page, cluster):
-    """Sign in with a login link, and return a function that opens a view by keyboard."""
-    page.goto(new_login_link(cluster.data_dir, cluster.started["http"]["url"]))
-
-    def open_view(title):
-        page.get_by_role("link", name=title, exact=True).press("Enter")
-        page.get_by_role("heading", name=title, level=1).wait_for()
-
-    return open_view
-
-
 def test_each_view_of_a_new_cluster_says_why_it_is_empty(page, visit, expect, screenshot):
     for title, text in {
         "Overview": "No events in this period",
@@ -391,6 +364,7 @@ def test_a_queue_is_created_edited_and_deleted(page, visit, client, expect, scre
     page.get_by_label("Repeat after each cooldown").uncheck()
     page.get_by_role("button", name="Save").click()
     expect(page.get_by_role("alert")).to_contain_text("not sent to another host")
+    expect(page.get_by_role("alert")).not_to_contain_text("--reset")
     page.get_by_label("Webhook headers").fill("X-Other: c")
     page.get_by_role("button", name="Save").click()
     expect(page.get_by_text("Saved hook.")).to_be_visible()
@@ -401,9 +375,10 @@ def test_a_queue_is_created_edited_and_deleted(page, visit, client, expect, scre
     page.get_by_label("Webhook headers").fill("")
     client.queue_put("hook", attempts_max=3)  # someone else's change
     page.get_by_role("button", name="Save").click()
-    expect(page.get_by_role("alert")).to_be_visible()
+    expect(page.get_by_role("alert")).to_contain_text("has changed since you opened it")
     assert client.queue_get("hook")["attempts_max"] == 3
 
+    page.once("dialog", lambda dialog: dialog.accept())
     page.get_by_role("button", name="Cancel").click()
     page.get_by_role("button", name="Edit").click()
     page.once("dialog", lambda dialog: dialog.accept())

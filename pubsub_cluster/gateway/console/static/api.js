@@ -1,6 +1,6 @@
 // Requests to the gateway. Paths are relative, so the console also works under a proxy's prefix.
 
-import { errorNotice, fill } from "./dom.js";
+import { errorNotice, fill, problem } from "./dom.js";
 
 const READ_TIMEOUT_MS = 10_000;
 const WRITE_TIMEOUT_MS = 45_000;
@@ -53,11 +53,32 @@ export async function send(method, path, body, signal, headers = {}) {
   throw error;
 }
 
+export const randomId = () =>
+  Array.from(crypto.getRandomValues(new Uint8Array(8)), (byte) => byte.toString(16).padStart(2, "0")).join("");
+
+/** Return a `send` for a change that the user may repeat after a lost reply, and that then happens once. */
+export function repeatableSend() {
+  let unanswered, key;
+  return async (method, path, body, headers = {}) => {
+    const request = JSON.stringify([method, path, body]);
+    if (request !== unanswered) [unanswered, key] = [request, randomId()];
+    try {
+      const result = await send(method, path, body, null, { ...headers, "Idempotency-Key": key });
+      unanswered = undefined;
+      return result;
+    } catch (error) {
+      const isInProgress = error.status === 409 && error.retry_after_s;
+      if (error.code !== "no_reply" && !isInProgress) throw error;
+      throw problem("the cluster has not confirmed this change", "Try again. It will not be made twice.");
+    }
+  };
+}
+
 /** Repeat `step` while the tab is visible. Errors appear in `problems`, except that of the disconnected banner. */
-export async function poll(signal, intervalMs, problems, step) {
+export async function poll(signal, intervalMs, problems, step, { whenHidden = false } = {}) {
   for (let isFirst = true; !signal.aborted; isFirst = false) {
     try {
-      if (isFirst || !document.hidden) await step();
+      if (isFirst || whenHidden || !document.hidden) await step();
       problems?.replaceChildren();
     } catch (error) {
       if (problems && error.code !== "no_reply") fill(problems, errorNotice(error));

@@ -1,6 +1,6 @@
 // Builds elements. Strings always become text nodes: nothing in the console parses HTML.
 
-import { capitalised } from "./format.js";
+import { ago, capitalised } from "./format.js";
 
 /** element("p.muted", { title }, ...children); the properties are optional. */
 export function element(selector, ...children) {
@@ -75,6 +75,36 @@ export function bar(share, text, tone = "accent") {
 export const prose = (text = "") =>
   text.split(/`([^`]+)`/).map((part, i) => (i % 2 ? element("code", part) : part));
 
+/** An error of the page's own, with the members that `errorNotice` shows. */
+export const problem = (condition, remedy) => Object.assign(new Error(condition), { condition, remedy });
+
+/** Give the `settings` in an error of the cluster the labels that they have in a form. */
+export function withLabels(error, labels) {
+  for (const member of ["condition", "seen", "remedy"]) {
+    if (typeof error[member] !== "string") continue;
+    error[member] = error[member].replace(/`([\w.]+)`/g, (quoted, name) =>
+      Object.hasOwn(labels, name) ? `“${labels[name]}”` : quoted,
+    );
+  }
+  return error;
+}
+
+/** The age of an instant. `updateAges` keeps it current in rows that are not redrawn. */
+export function ageOf(microseconds) {
+  const node = element("span.age", ago(microseconds));
+  node.dataset.at = microseconds;
+  return node;
+}
+
+export function updateAges() {
+  for (const node of document.querySelectorAll(".age")) node.textContent = ago(Number(node.dataset.at));
+}
+
+/** Show the outcome of what the user has just done, and scroll to it if it is out of sight. */
+export function announce(outcome, ...notices) {
+  fill(outcome, notices).scrollIntoView({ block: "nearest" });
+}
+
 export function errorNotice(error) {
   const detail = (label, value) =>
     value != null && element("pre", `${label}: ${typeof value === "string" ? value : JSON.stringify(value)}`);
@@ -111,9 +141,10 @@ export function action(outcome, change) {
     isRunning = true;
     try {
       const message = await change();
-      fill(outcome, message && notice("good", message));
+      if (message) announce(outcome, notice("good", message));
+      else fill(outcome);
     } catch (error) {
-      fill(outcome, errorNotice(error));
+      announce(outcome, errorNotice(error));
     }
     isRunning = false;
   };

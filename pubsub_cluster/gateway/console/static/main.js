@@ -2,7 +2,8 @@
 // A view is a function of { identity, params, signal } that returns elements; `signal` aborts when it is left.
 
 import { get, poll, send, session } from "./api.js";
-import { element, errorNotice, fill } from "./dom.js";
+import { announce, element, errorNotice, fill, notice, problem, slot, updateAges } from "./dom.js";
+import { hasUnsavedEdits, mayDiscardEdits } from "./unsaved.js";
 import { overview } from "./views/overview.js";
 import { queues } from "./views/queues.js";
 import { signIn } from "./views/sign-in.js";
@@ -12,6 +13,7 @@ import { tryEvent } from "./views/try-event.js";
 import { tuner } from "./views/tuner.js";
 
 const HEARTBEAT_MS = 3000;
+const AGES_MS = 1000;
 
 // These only hide what would be refused; the coordinator enforces the rights.
 const isReader = ({ roles }) => roles.includes("subscriber") || roles.includes("operator");
@@ -28,6 +30,7 @@ const VIEWS = [
 
 const main = document.querySelector("main");
 const signOutButton = document.querySelector("#sign-out");
+const aboutSession = slot();
 let identity = null;
 let currentView = new AbortController();
 
@@ -39,6 +42,7 @@ function leaveView() {
 
 async function navigate() {
   const signal = leaveView();
+  fill(aboutSession);
   const code = new URLSearchParams(location.hash.slice(1)).get("login");
   if (code) {
     history.replaceState(null, "", location.pathname);
@@ -46,10 +50,11 @@ async function navigate() {
       session.token = (await send("POST", "v1/login", { code })).token;
       identity = null;
     } catch (error) {
-      if (!session.token) return signOut(error);
+      if (!session.token) return showSignIn(errorNotice(error));
+      fill(aboutSession, errorNotice(error), notice("neutral", "This tab is still signed in as before."));
     }
   }
-  if (!session.token) return signOut();
+  if (!session.token) return showSignIn();
   if (identity) showView(signal);
   poll(signal, HEARTBEAT_MS, null, async () => {
     const isFirst = !identity;
@@ -69,6 +74,7 @@ function showView(signal) {
   };
   fill(
     main,
+    aboutSession,
     view ? view.render({ identity, params: new URLSearchParams(query), signal }) : errorNotice(refusal),
   );
   main.focus({ preventScroll: true });
@@ -84,14 +90,40 @@ function showHeader(views, current) {
   document.title = current ? `${current.title} · pubsub-cluster` : "pubsub-cluster";
 }
 
-function signOut(error) {
+function showSignIn(message) {
   leaveView();
   sessionStorage.clear();
   identity = null;
   session.onConnection(true);
   showHeader([]);
-  fill(main, signIn(error, navigate));
+  fill(main, signIn(message, navigate));
   main.querySelector("input").focus();
+}
+
+/** An editor with unsaved changes stays open below the form, so that they can be saved after signing in. */
+function askForNewToken(error) {
+  if (!hasUnsavedEdits()) return showSignIn(errorNotice(error));
+  if (aboutSession.querySelector("form")) return;
+  const message = [errorNotice(error), notice("neutral", "Your unsaved changes are kept below.")];
+  announce(
+    aboutSession,
+    signIn(message, () => fill(aboutSession)),
+  );
+}
+
+async function signOut() {
+  if (!mayDiscardEdits()) return;
+  leaveView();
+  fill(main);
+  try {
+    const { is_revoked } = await send("DELETE", "console/session");
+    const kept = " The account’s token stays valid until it is rotated or revoked.";
+    showSignIn(notice("good", "You are signed out.", !is_revoked && kept));
+  } catch (error) {
+    if (error.status === 401) return;
+    const remedy = "End it with `pubsub-cluster account revoke`. It is gone from this tab.";
+    showSignIn(errorNotice(problem(`the token of ${identity.account} may still be valid`, remedy)));
+  }
 }
 
 function setUpTheme() {
@@ -107,11 +139,15 @@ function setUpTheme() {
   apply();
 }
 
-session.onRejected = signOut;
+session.onRejected = askForNewToken;
 session.onConnection = (isConnected) => {
   document.querySelector("#disconnected").hidden = isConnected;
 };
-signOutButton.addEventListener("click", () => signOut());
-addEventListener("hashchange", navigate);
+signOutButton.addEventListener("click", signOut);
+addEventListener("hashchange", ({ oldURL }) => {
+  if (mayDiscardEdits()) navigate();
+  else history.replaceState(null, "", oldURL);
+});
+setInterval(updateAges, AGES_MS);
 setUpTheme();
 navigate();

@@ -19,17 +19,19 @@ function follow(input, value) {
   input.dataset.current = value;
 }
 
+/** Send a change. If it is refused, the inputs show the cluster's values again. */
+const change = (path, body, ...inputs) =>
+  send("POST", path, body).catch((error) => {
+    for (const input of inputs) input.value = input.dataset.current ?? "";
+    throw error;
+  });
+
 export function resizeControl() {
   const count = () => element("input", { type: "number", min: 1, required: true });
   const [shards, replicas, state, outcome] = [count(), count(), element("span", { role: "status" }), slot()];
   const resize = action(outcome, async () => {
-    update(
-      await send("POST", "v1/resize", {
-        shards: shards.valueAsNumber,
-        replicas: replicas.valueAsNumber,
-        wait: false,
-      }),
-    );
+    const size = { shards: shards.valueAsNumber, replicas: replicas.valueAsNumber, wait: false };
+    update(await change("v1/resize", size, shards, replicas));
   });
 
   function update(status) {
@@ -63,7 +65,8 @@ export function thresholdControl() {
     inputs.set(name, input);
     const apply = action(outcome, async () => {
       const value = input.value === "" ? null : input.valueAsNumber;
-      update((await send("POST", "v1/tune", { action: "set", name, value })).settings);
+      input.form.after(outcome);
+      update((await change("v1/tune", { action: "set", name, value }, input)).settings);
       return `Set ${name} to ${value ?? "its default"}.`;
     });
     notes.set(name, element("small", meaning));

@@ -1,6 +1,6 @@
 // Edits one subscription, and previews it on recent events while the user types.
 
-import { latestOnly, pause, send } from "../api.js";
+import { latestOnly, pause, randomId, repeatableSend, send } from "../api.js";
 import {
   action,
   badge,
@@ -11,11 +11,15 @@ import {
   fill,
   form,
   notice,
+  problem,
   prose,
   select,
   slot,
+  withLabels,
 } from "../dom.js";
 import { counted, indented, integer, rounded } from "../format.js";
+import { shownName, typedName } from "../names.js";
+import { mayDiscardEdits, watchEdits } from "../unsaved.js";
 import { areaNames, drawings } from "./areas.js";
 import { searchSettings } from "./search.js";
 
@@ -37,6 +41,7 @@ const EXAMPLES = {
   sns: '{"delay": [{"numeric": [">", 60]}]}',
   search: 'road bike -kids "carbon frame"',
 };
+const LABELS = { clear_when: "Clear when", valid_from: "Valid from", valid_until: "Valid until" };
 
 const STATES = {
   active: ["good", "Active"],
@@ -47,13 +52,15 @@ const STATES = {
 
 export const stateBadge = ({ state }) => badge(...STATES[state]);
 
-/** `stored` is null for a new subscription. `onClose` gets a message if something was changed. */
+/** `stored` is null for a new subscription. `onClose` gets notices if the user has saved or deleted it. */
 export function editor({ stored, identity, signal, onClose }) {
   const mayChange = identity.roles.includes("subscriber");
   const input = (value, placeholder) =>
-    element("input", { value: value ?? "", readOnly: value != null, placeholder });
+    element("input", { value: shownName(value ?? ""), readOnly: value != null, placeholder });
   const id = input(stored?.id, "Generated if empty");
-  const owner = input(stored?.owner ?? identity.owner, "Who is notified");
+  const owner = input(stored?.owner ?? identity.owner, "“default” if empty");
+  // The page generates the id, so that saving again cannot make a second subscription.
+  const generatedId = randomId();
   const dialect = select({ onchange: () => refresh() }, DIALECTS);
   const areas = areaNames();
   const text = element("textarea", {
@@ -82,10 +89,10 @@ export function editor({ stored, identity, signal, onClose }) {
   });
   const paused = element("input", { type: "checkbox", checked: stored?.enabled === false });
   const preview = element("div.stack", { ariaLive: "polite" });
-  const outcome = slot();
+  const [outcome, warnings] = [slot(), slot()];
   const draft = () => ({
-    id: stored?.id ?? id.value,
-    owner: owner.value,
+    id: stored?.id ?? (typedName(id.value) || generatedId),
+    owner: stored?.owner ?? identity.owner ?? typedName(owner.value),
     dialect: dialect.value,
     text: areas.unfold(text.value),
     ...search.value(),
@@ -97,32 +104,43 @@ export function editor({ stored, identity, signal, onClose }) {
     revision: stored?.revision,
   });
 
-  const refresh = latestOnly(signal, preview, async (latest) => {
+  const refresh = latestOnly(signal, outcome, async (latest) => {
     text.placeholder = EXAMPLES[dialect.value];
     search.node.hidden = dialect.value !== "search";
     text.required = !search.value().filter && stored?.text !== "";
-    fill(outcome);
+    const outdated = outcome.firstChild; // a later failure to save must stay
+    const show = (found, ...shown) => {
+      outdated?.remove();
+      fill(warnings, warningNotices(found.map((one) => one.message)));
+      fill(preview, shown);
+    };
     if (!text.value.trim() && !search.value().filter)
-      return fill(preview, element("p.muted", "Type an expression to test it on recent events."));
+      return show([], element("p.muted", "Type an expression to test it on recent events."));
     await pause(TYPING_PAUSE_MS);
-    const found = await send("POST", "console/preview", draft(), latest);
-    fill(preview, drawings(found.outlines, "div.outlines.large"), report(found));
+    const found = await send("POST", "console/preview", draft(), latest).catch((error) => {
+      if (!latest.aborted) show([], element("p.muted", "There is no preview."));
+      throw withLabels(error, LABELS);
+    });
+    show(found.warnings, drawings(found.outlines, "div.outlines.large"), report(found));
   });
+  const sendOnce = repeatableSend();
   const save = action(outcome, async () => {
-    const saved = await send(stored ? "PUT" : "POST", "console/draft", draft());
-    onClose(`Saved ${saved.id}.`);
+    if (stored && !isEdited()) return onClose(notice("neutral", `${shownName(stored.id)} is unchanged.`));
+    const sent = draft();
+    const saved = await sendOnce(stored ? "PUT" : "POST", "console/draft", sent).catch((error) => {
+      throw inPageWords(error, sent.id === generatedId && generatedId);
+    });
+    const whose = !sent.owner && " Its owner is “default”.";
+    onClose([notice("good", `Saved ${shownName(saved.id)}.`, whose), warningNotices(saved.warnings)]);
   });
   const remove = action(outcome, async () => {
-    if (!confirm(`Delete ${stored.id}? This cannot be undone.`)) return;
-    await send("DELETE", `console/draft?${new URLSearchParams({ id: stored.id })}`);
-    onClose(`Deleted ${stored.id}.`);
+    if (!confirm(`Delete ${shownName(stored.id)}? This cannot be undone.`)) return;
+    await sendOnce("DELETE", `console/draft?${new URLSearchParams({ id: stored.id })}`);
+    onClose(notice("good", `Deleted ${shownName(stored.id)}.`));
   });
   dialect.value = stored?.dialect ?? "";
   search.node.hidden = dialect.value !== "search";
-  const initial = JSON.stringify(draft());
-  const isUnchanged = () => JSON.stringify(draft()) === initial;
-  const mayClose = () => !node.isConnected || isUnchanged() || confirm("Discard your changes?");
-  const close = () => mayClose() && onClose();
+  const close = () => mayDiscardEdits() && onClose();
 
   const node = form(
     "form.card",
@@ -137,6 +155,8 @@ export function editor({ stored, identity, signal, onClose }) {
     element("div.row", field("Id", id), field("Owner", owner)),
     field("Dialect", dialect),
     field("Expression", text),
+    outcome,
+    warnings,
     search.node,
     field("Clear when", clearWhen, "For keyed queues: when a key is back to normal."),
     element("div.row", field("Valid from", validFrom), field("Valid until", validUntil)),
@@ -149,30 +169,39 @@ export function editor({ stored, identity, signal, onClose }) {
       element("small.grow", mayChange ? "Ctrl+Enter saves" : "Saving needs the subscriber role."),
       stored && mayChange && button("Delete", remove, "button.bad"),
     ),
-    outcome,
     element("h3", "Preview"),
     stored && stored.state !== "active" && element("small", "As if it were active. It matches nothing now."),
     preview,
   );
   node.addEventListener("keydown", (event) => event.key === "Escape" && close());
+  const isEdited = watchEdits(node, draft);
   refresh();
-  return { node, mayClose };
+  return node;
+}
+
+const warningNotices = (messages) => messages.map((message) => notice("warning", prose(message)));
+
+function inPageWords(error, generatedId) {
+  if (error.code === "duplicate_id" && generatedId)
+    return problem(`an earlier save has created this subscription, as ${generatedId}`, "Open it to change it.");
+  if (error.code === "duplicate_id")
+    return problem("a subscription with this id exists", "Choose another id, or open that one to change it.");
+  if (error.code === "precondition_failed")
+    return problem(
+      "this subscription has changed since you opened it",
+      "Nothing was saved. Copy your changes, and open it again.",
+    );
+  return withLabels(error, LABELS);
 }
 
 function report(preview) {
-  const warnings = preview.warnings.map((warning) => notice("warning", prose(warning.message)));
   const incomplete = !preview.complete && notice("warning", "The time limit left some events untested.");
-  if (!preview.event_count) {
-    return [
-      warnings,
-      incomplete || element("p.muted", "The expression is valid. There are no recent events to test it on."),
-    ];
-  }
+  if (!preview.event_count)
+    return incomplete || element("p.muted", "The expression is valid. There are no recent events to test it on.");
   const share = (count, tone) =>
     bar(count / preview.event_count, rounded((100 * count) / preview.event_count, "%"), tone);
   const total = `Matches ${integer(preview.match_count)} of ${counted(preview.event_count, "recent event")}`;
   return [
-    warnings,
     incomplete,
     element("div", total, share(preview.match_count)),
     preview.conditions.map((one) =>

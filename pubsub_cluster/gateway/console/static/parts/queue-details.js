@@ -1,8 +1,9 @@
 // One queue: its settings, its backlog, its suspension and its dead letters.
 
-import { get, latestOnly, poll, send } from "../api.js";
-import { action, badge, button, element, emptyState, fill, notice, slot } from "../dom.js";
+import { get, latestOnly, poll, repeatableSend } from "../api.js";
+import { action, badge, button, element, emptyState, fill, notice, problem, slot } from "../dom.js";
 import { NONE, ago, bytes, capitalised, counted, duration, integer, rounded } from "../format.js";
+import { shownName } from "../names.js";
 import { backlogChart } from "./chart.js";
 import { Table } from "./table.js";
 import { ALARMS, EVENT_COLUMN, NOTIFICATION_COLUMNS, WAITING, queueListing } from "./waiting.js";
@@ -12,6 +13,7 @@ const TONES = {
   suspended: "bad",
   full: "bad",
   failing: "warning",
+  "dead letters": "warning",
   "no consumer": "warning",
   active: "good",
   empty: "neutral",
@@ -37,7 +39,7 @@ export function stateBadge({ state, digest_at, digest_s, time_zone, oldest_age_s
 }
 
 /** Without `onEdit`, the queue cannot be edited. */
-export function queueDetails({ name, signal, onChange, onEdit }) {
+export function queueDetails({ name, isBound, signal, onChange, onEdit }) {
   const backlog = backlogChart(signal);
   const [problems, outcome, suspension, alarms] = [slot(), slot(), slot(), slot()];
   const [state, facts, count] = [element("span.grow"), element("dl.facts"), element("h3.grow")];
@@ -45,11 +47,12 @@ export function queueDetails({ name, signal, onChange, onEdit }) {
   const cursors = [0]; // of this page of dead letters and those before it
   let shown;
 
+  const sendOnce = repeatableSend();
   /** Return the handler of a button that posts to the queue. */
   const change = (path, body, describe, question) =>
     action(outcome, async () => {
       if (question && !confirm(question())) return;
-      const result = await send("POST", `v1/queues/${encodeURIComponent(name)}/${path}`, body);
+      const result = await sendOnce("POST", `v1/queues/${encodeURIComponent(name)}/${path}`, body);
       await load();
       onChange();
       title.focus({ preventScroll: true }); // the button may be gone
@@ -64,10 +67,24 @@ export function queueDetails({ name, signal, onChange, onEdit }) {
       ({ count }) => `Purged ${counted(count, "dead letter")}.`,
       () => `Delete ${what} of ${name}? This cannot be undone.`,
     );
-  const resume = button(
-    "Resume",
-    change("resume", undefined, () => `Resumed ${name}.`),
+  const resuming = (message) =>
+    change("resume", undefined, ({ suspended }) => {
+      if (!suspended) return message;
+      const remedy = isBound ? "Ask an operator of the cluster to resume it." : "Resume it again to end that too.";
+      throw problem(`${name} is still suspended: ${suspended}`, remedy);
+    });
+  const resume = button("Resume", resuming(`Resumed ${name}.`));
+  const retry = button("Try again now", resuming("The waiting notifications are being tried again."));
+  const rotate = button(
+    "Rotate secret",
+    change(
+      "rotate-secret",
+      undefined,
+      ({ secret }) => ["The new secret is shown only now: ", element("code", secret)],
+      () => "Replace the webhook’s secret? The present one stops working after a day.",
+    ),
   );
+  retry.hidden = rotate.hidden = true;
   const forAll = element(
     "div.row",
     button("Replay all", replay({})),
@@ -120,6 +137,8 @@ export function queueDetails({ name, signal, onChange, onEdit }) {
     }
     const { queue } = found;
     fill(state, stateBadge(queue));
+    retry.hidden = !(queue.backlog && queue.last_error && ["failing", "full"].includes(queue.state));
+    rotate.hidden = !(queue.webhook && onEdit);
     fill(
       facts,
       Object.entries(factsOf(queue)).map(
@@ -156,7 +175,7 @@ export function queueDetails({ name, signal, onChange, onEdit }) {
   const node = element(
     "section.card",
     { ariaLabel: `Queue ${name}` },
-    element("div.row", title, state, onEdit && button("Edit", onEdit)),
+    element("div.row", title, state, retry, rotate, onEdit && button("Edit", onEdit)),
     problems,
     suspension,
     outcome,
@@ -173,17 +192,17 @@ export function queueDetails({ name, signal, onChange, onEdit }) {
 
 function factsOf(queue) {
   const others = queue.owner_count > 1 ? ` and ${integer(queue.owner_count - 1)} more` : "";
-  const byPrefix = queue.owner_prefix ? `Starting with “${queue.owner_prefix}”` : "All";
+  const byPrefix = queue.owner_prefix ? `Starting with “${shownName(queue.owner_prefix)}”` : "All";
   const whenFull = queue.on_full === "refuse" ? "Refuses publications" : "Drops the oldest";
   return {
-    Owners: queue.owner_count ? queue.first_owner + others : byPrefix,
+    Owners: queue.owner_count ? shownName(queue.first_owner) + others : byPrefix,
     Webhook: queue.webhook?.url,
     Digests: queue.digest_at
       ? `${digestTime(queue.digest_at, "Daily ", "Every ")} ${queue.time_zone}`
       : queue.digest_s > 0 && `After ${duration(queue.digest_s)}`,
     Key:
       queue.key &&
-      `${queue.key_parts.join(" + ")}, forgotten after ${duration(queue.key_ttl_s ?? 30 * 86_400)}` +
+      `${queue.key_parts.map(shownName).join(" + ")}, forgotten after ${duration(queue.key_ttl_s ?? 30 * 86_400)}` +
         (queue.notify_cleared && queue.key_ttl_s === null ? " unless an alarm is open" : ""),
     Cooldown: queue.cooldown_s > 0 && duration(queue.cooldown_s) + (queue.repeat ? ", then repeat" : ""),
     "Reports silence after": queue.silence_s && duration(queue.silence_s),

@@ -1,7 +1,10 @@
 // The form that creates, edits and deletes a queue.
 
-import { send } from "../api.js";
-import { action, button, element, field, form, notice, select, slot } from "../dom.js";
+import { get, repeatableSend } from "../api.js";
+import { action, button, element, field, form, notice, problem, select, slot, withLabels } from "../dom.js";
+import { shownName, typedName } from "../names.js";
+import { mayDiscardEdits, watchEdits } from "../unsaved.js";
+import { lossesOf } from "./queue-losses.js";
 
 const PLAIN = {
   owner_prefix: ["Or owners starting with", { placeholder: "Any" }],
@@ -27,24 +30,36 @@ const SWITCHES = {
 };
 const HIDDEN = "The URL’s path and the headers’ values are hidden. They are kept unless you edit their field.";
 const INCLUDED = { metadata: "Include metadata", expr: "Include expressions" };
+const LABELS = {
+  ...Object.fromEntries(Object.entries(PLAIN).map(([key, [label]]) => [key, label])),
+  ...SWITCHES,
+  owners: "Owners",
+  key: "Key",
+  on_full: "When full",
+  "webhook.url": "Webhook URL",
+};
+const VALID_NAME = /^[A-Za-z0-9][\w.@-]{0,63}$/;
+const OUT_OF_RANGE = /^Expected `(int|float)[^`]*`( [<>]=? \S+)?.* - at (`\w+`)$/;
+// The sentences of a remedy that tell a program which fields to send.
+const FOR_PROGRAMS = /The fields are: [^.]*\.|The queue keeps its other settings.*|, or reset them: .*(?=\.$)/g;
 
 /** Only for `hold_s` does 0 differ from no value. */
 const shownValue = (stored, key) => (key === "hold_s" ? (stored?.hold_s ?? "") : stored?.[key] || "");
 
 /** `stored` and `tag` are null for a new queue. `onClose` gets { name, secret, isDeleted } after a change. */
-export function queueEditor({ stored, tag, onClose }) {
+export function queueEditor({ stored, tag, identity, onClose }) {
   const name = element("input", { value: stored?.name ?? "", readOnly: stored !== null, required: true });
   const lines = (value, placeholder) =>
     element("textarea", { value, placeholder, rows: 2, spellcheck: false });
-  const owners = lines(stored?.owners?.join("\n") ?? "", "All, or one on each line");
-  const keyParts = lines(stored?.key_parts.join("\n") ?? "", "None, or one attribute on each line");
+  const owners = lines(stored?.owners?.map(shownName).join("\n") ?? "", "All, or one on each line");
+  const keyParts = lines(stored?.key_parts.map(shownName).join("\n") ?? "", "None, or one attribute on each line");
   const switches = Object.keys(SWITCHES).map((value) =>
     element("input", { type: "checkbox", value, checked: stored?.[value] ?? false }),
   );
   const inputs = Object.fromEntries(
     Object.entries(PLAIN).map(([key, [, properties]]) => [
       key,
-      element("input", { ...properties, value: String(shownValue(stored, key)) }),
+      element("input", { ...properties, value: shownName(String(shownValue(stored, key))) }),
     ]),
   );
   const onFull = select({}, WHEN_FULL);
@@ -64,9 +79,9 @@ export function queueEditor({ stored, tag, onClose }) {
 
   function settings() {
     return {
-      ...Object.fromEntries(Object.entries(inputs).map(([key, input]) => [key, valueOf(input)])),
-      owners: ifEdited(owners, namesOf),
-      key: ifEdited(keyParts, namesOf),
+      ...Object.fromEntries(Object.entries(inputs).map(([key, input]) => [key, valueOf(input, stored?.[key])])),
+      owners: ifEdited(owners, (text) => namesOf(text, stored?.owners)),
+      key: ifEdited(keyParts, (text) => namesOf(text, stored?.key_parts)),
       ...Object.fromEntries(switches.map((box) => [box.value, box.checked])),
       include: included.filter((box) => box.checked).map((box) => box.value),
       on_full: onFull.value || null,
@@ -74,14 +89,33 @@ export function queueEditor({ stored, tag, onClose }) {
     };
   }
 
-  const path = () => `v1/queues/${encodeURIComponent(name.value)}`;
+  const sendOnce = repeatableSend();
   const condition = stored ? { "If-Match": `"${tag}"` } : { "If-None-Match": "*" };
-  const save = action(outcome, async () => onClose(await send("PUT", path(), settings(), null, condition)));
+  const change = (method, body) =>
+    sendOnce(method, `v1/queues/${name.value.trim()}`, body, condition).catch((error) => {
+      throw inPageWords(error, stored);
+    });
+  const save = action(outcome, async () => {
+    if (stored && !isEdited()) return onClose();
+    if (!VALID_NAME.test(name.value.trim()))
+      throw problem(
+        "a queue cannot have this name",
+        "Use up to 64 letters without accents, digits and _ . @ -, and start with a letter or digit.",
+      );
+    const changed = settings();
+    if (stored) {
+      const { stored: present } = await get("console/queue-settings", { name: stored.name });
+      const losses = lossesOf(present, changed, identity);
+      if (losses.length && !confirm(`${losses.join("\n\n")}\n\nSave anyway? This cannot be undone.`)) return;
+    }
+    onClose(await change("PUT", changed));
+  });
   const remove = action(outcome, async () => {
     if (!confirm(`Delete ${stored.name} and all its notifications? This cannot be undone.`)) return;
-    await send("DELETE", path(), undefined, null, condition);
+    await change("DELETE");
     onClose({ name: stored.name, isDeleted: true });
   });
+  const close = () => mayDiscardEdits() && onClose();
   const row = (...keys) => keys.map((key) => field(PLAIN[key][0], inputs[key]));
   const title = stored ? `Edit ${stored.name}` : "New queue";
   const node = form(
@@ -107,25 +141,42 @@ export function queueEditor({ stored, tag, onClose }) {
     element(
       "div.row",
       element("button.primary", "Save"),
-      button("Cancel", () => onClose()),
+      button("Cancel", close),
       element("span.grow"),
       stored && button("Delete", remove, "button.bad"),
     ),
     outcome,
   );
   node.ariaLabel = title;
+  node.addEventListener("keydown", (event) => event.key === "Escape" && close());
+  const isEdited = watchEdits(node, () => [...node.elements].map((one) => [one.value, one.checked]));
   return { node, focus: () => (stored ? owners : name).focus() };
 }
 
-/** An empty field resets its setting. */
-function valueOf(input) {
-  if (input.value === "") return null;
-  return input.type === "number" ? input.valueAsNumber : input.value;
+function inPageWords(error, stored) {
+  if (error.code === "precondition_failed")
+    return stored
+      ? problem("this queue has changed since you opened it", "Nothing was saved. Cancel, and edit it again.")
+      : problem("a queue with this name exists", "Choose another name, or open that queue to change it.");
+  const [, type, bound, setting] = OUT_OF_RANGE.exec(error.seen) ?? [];
+  if (setting) {
+    const range = bound?.replace(">=", "of at least").replace("<=", "of at most").replace(">", "above") ?? "";
+    const needed = `${type === "int" ? "a whole number" : "a number"}${range}`;
+    return withLabels(problem(`${setting} needs ${needed}`), LABELS);
+  }
+  error.remedy = error.remedy?.replace(FOR_PROGRAMS, "");
+  return withLabels(error, LABELS);
 }
 
-function namesOf(text) {
-  const names = text.split("\n").filter(Boolean);
-  return names.length ? names : null;
+/** An empty field resets its setting. */
+function valueOf(input, storedValue) {
+  if (input.value.trim() === "") return null;
+  return input.type === "number" ? input.valueAsNumber : typedName(input.value, [storedValue ?? ""]);
+}
+
+function namesOf(text, storedNames) {
+  const names = text.split("\n").map((line) => typedName(line, storedNames ?? []));
+  return names.some(Boolean) ? names.filter(Boolean) : null;
 }
 
 function headersOf(text) {

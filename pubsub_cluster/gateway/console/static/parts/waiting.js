@@ -1,15 +1,16 @@
 // A queue's waiting notifications and open alarms. They are read on request, because selecting an owner reads all.
 
 import { get, latestOnly } from "../api.js";
-import { element, emptyState, fill, form, slot } from "../dom.js";
-import { NONE, ago, indented, integer } from "../format.js";
+import { ageOf, element, emptyState, fill, form, slot } from "../dom.js";
+import { NONE, indented, integer } from "../format.js";
+import { shownName, typedName } from "../names.js";
 import { Table } from "./table.js";
 
 /** The first columns of a table of notifications, and the one with the event. */
 export const NOTIFICATION_COLUMNS = [
   ["Sequence", (one) => one.sequence, "optional"],
-  ["Owner", (one) => element("span.clamp", one.owner), "remark"],
-  ["Matched", (one) => ago(one.matched_at), "nowrap optional"],
+  ["Owner", (one) => element("span.clamp", shownName(one.owner)), "remark"],
+  ["Matched", (one) => ageOf(one.matched_at), "nowrap optional"],
   ["Attempts", (one) => integer(one.attempt), "number optional"],
 ];
 export const EVENT_COLUMN = [
@@ -36,9 +37,9 @@ export const ALARMS = {
   title: "Open alarms",
   columns: [
     ["Key", (one) => element("code.clamp", one.key ?? NONE), "remark"],
-    ["Subscription", (one) => element("span.clamp", one.id), "remark"],
-    ["Owner", (one) => element("span.clamp", one.owner), "remark"],
-    ["Began", (one) => (one.since === null ? NONE : ago(one.since)), "nowrap"],
+    ["Subscription", (one) => element("span.clamp", shownName(one.id)), "remark"],
+    ["Owner", (one) => element("span.clamp", shownName(one.owner)), "remark"],
+    ["Began", (one) => (one.since === null ? NONE : ageOf(one.since)), "nowrap"],
   ],
   buttons: ["Show", "More"],
   empty: "No alarm is open.",
@@ -50,7 +51,8 @@ export function queueListing({ kind, title, columns, buttons, empty, start }, na
   const [problems, table] = [slot(), new Table(columns)];
   const later = element("button", { type: "button", hidden: true }, buttons[1]);
   const load = latestOnly(signal, problems, async (latest, after = start) => {
-    const { items, next } = await get(`console/${kind}`, { name, owner: owner.value, after }, latest);
+    const asked = { name, owner: typedName(owner.value), after };
+    const { items, next } = await get(`console/${kind}`, asked, latest);
     if (!items.length && next !== null) return load(next);
     table.show(items, emptyState("", empty));
     Object.assign(later, { hidden: next === null, onclick: () => load(next) });

@@ -32,6 +32,7 @@ import { backlogChart, latencyChart, throughputChart } from "../parts/chart.js";
 import { expressionSummary } from "../parts/search.js";
 import { Table } from "../parts/table.js";
 import { Timeline, describeMark } from "../parts/timeline.js";
+import { shownName } from "../names.js";
 import { subscriptionLink } from "./subscriptions.js";
 
 const REFRESH_MS = 2000;
@@ -48,7 +49,7 @@ export function overview({ identity, signal }) {
   const delivery = deliveryCard(signal);
   const costliest = new Table([
     ["Subscription", (one) => element("span.clamp", one.expression ? subscriptionLink(one.id) : one.id)],
-    ["Owner", (one) => element("span.clamp", one.owner)],
+    ["Owner", (one) => element("span.clamp", shownName(one.owner))],
     ["Expression", (one) => (one.expression ? expressionSummary(one.expression) : NONE), "wide"],
     ["Time per event", (one) => bar(one.share, rounded(one.ns_per_event / 1000, " µs")), "excerpt"],
   ]);

@@ -1,11 +1,12 @@
 // The totals of all queues, a list of those that need attention most, and the details or the editor of one.
 
 import { get, latestOnly, pause, poll } from "../api.js";
-import { button, element, emptyState, fill, heading, notice, select, slot, tile } from "../dom.js";
+import { announce, button, element, emptyState, fill, heading, notice, select, slot, tile } from "../dom.js";
 import { NONE, counted, integer } from "../format.js";
 import { age, lastError, queueDetails, rate, stateBadge } from "../parts/queue-details.js";
 import { queueEditor } from "../parts/queue-editor.js";
 import { Table } from "../parts/table.js";
+import { mayDiscardEdits } from "../unsaved.js";
 
 const REFRESH_MS = 2000;
 const TYPING_PAUSE_MS = 300;
@@ -28,7 +29,7 @@ export function queues({ identity, params, signal }) {
   });
   const order = select({ ariaLabel: "Order", onchange: () => load() }, ORDERS);
   const table = new Table([
-    ["Queue", (one) => button(one.name, () => open(one.name), "button.link")],
+    ["Queue", (one) => button(one.name, () => mayDiscardEdits() && open(one.name), "button.link")],
     ["State", stateBadge],
     ["Backlog", (one) => integer(one.backlog), "number"],
     ["Oldest", (one) => age(one.oldest_age_s), "number optional"],
@@ -79,7 +80,8 @@ export function queues({ identity, params, signal }) {
 
   function open(name) {
     history.replaceState(null, "", name ? `#queues?${new URLSearchParams({ name })}` : "#queues");
-    const options = { name, onChange: () => load(), onEdit: mayEdit && (() => edit(name)) };
+    const onEdit = mayEdit && (() => edit(name));
+    const options = { name, isBound: identity.owner !== null, onChange: () => load(), onEdit };
     return show((latest) => (name ? queueDetails({ ...options, signal: latest }) : null));
   }
 
@@ -88,15 +90,16 @@ export function queues({ identity, params, signal }) {
       const found = name
         ? await get("console/queue-settings", { name }, latest)
         : { stored: null, tag: null };
-      return queueEditor({ ...found, onClose: (result) => (result ? changed(result) : open(name)) });
+      const onClose = (result) => (result ? changed(result) : open(name));
+      return queueEditor({ ...found, identity, onClose });
     });
   }
 
-  function changed({ name, secret, isDeleted }) {
-    open(isDeleted ? null : name);
+  async function changed({ name, secret, isDeleted }) {
     load();
+    await open(isDeleted ? null : name);
     const shownOnce = secret && [" Its webhook's secret is shown only now: ", element("code", secret)];
-    fill(outcome, notice("good", `${isDeleted ? "Deleted" : "Saved"} ${name}.`, shownOnce || null));
+    announce(outcome, notice("good", `${isDeleted ? "Deleted" : "Saved"} ${name}.`, shownOnce || null));
   }
 
   poll(signal, REFRESH_MS, null, () => performance.now() >= nextLoadMs && load());
@@ -107,7 +110,7 @@ export function queues({ identity, params, signal }) {
     element("div.row", query, order, extent),
     table.node,
   );
-  const create = mayEdit && button("New queue", () => edit(null), "button.primary");
+  const create = mayEdit && button("New queue", () => mayDiscardEdits() && edit(null), "button.primary");
   return [heading("Queues", create), problems, tiles, list, outcome, panel];
 }
 

@@ -1,9 +1,9 @@
 // Asks for a token.
 
 import { session } from "../api.js";
-import { element, errorNotice, field, form } from "../dom.js";
+import { element, field, form } from "../dom.js";
 
-export function signIn(error, onToken) {
+export function signIn(message, onToken) {
   const token = element("input", {
     type: "password",
     required: true,
@@ -24,7 +24,7 @@ export function signIn(error, onToken) {
       element("code.nowrap", "pubsub-cluster login"),
       " on the cluster's host and open the link it prints.",
     ),
-    error && errorNotice(error),
+    message,
     field("Token", token),
     element("button.primary", "Sign in"),
   );

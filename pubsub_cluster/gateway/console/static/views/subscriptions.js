@@ -1,17 +1,31 @@
 // Searches subscriptions a page at a time, and opens the editor.
 
 import { get, latestOnly, pause } from "../api.js";
-import { badge, button, element, emptyState, fill, form, heading, notice, select, slot } from "../dom.js";
-import { NONE, counted, duration, integer } from "../format.js";
+import {
+  ageOf,
+  announce,
+  badge,
+  button,
+  element,
+  emptyState,
+  fill,
+  form,
+  heading,
+  select,
+  slot,
+} from "../dom.js";
+import { NONE, counted, integer } from "../format.js";
+import { shownName, typedName } from "../names.js";
 import { editor, stateBadge } from "../parts/editor.js";
 import { expressionSummary } from "../parts/search.js";
 import { Table } from "../parts/table.js";
+import { mayDiscardEdits } from "../unsaved.js";
 
 const TYPING_PAUSE_MS = 300;
 
 const addressOf = (id) => (id === null ? "#subscriptions" : `#subscriptions?${new URLSearchParams({ id })}`);
 
-export const subscriptionLink = (id, text = id) => element("a", { href: addressOf(id) }, text);
+export const subscriptionLink = (id, text = shownName(id)) => element("a", { href: addressOf(id) }, text);
 
 export function subscriptions({ identity, params, signal }) {
   const [problems, outcome, panel] = [slot(), slot(), element("div.slot.narrow.sticky")];
@@ -26,8 +40,8 @@ export function subscriptions({ identity, params, signal }) {
   const progress = element("small.grow", { role: "status" });
   const more = button("Show more", () => load({ continues: true }));
   const table = new Table([
-    ["Id", (one) => button(one.id, () => open(one.id), "button.link")],
-    ["Owner", (one) => one.owner, "optional"],
+    ["Id", (one) => button(shownName(one.id), () => open(one.id), "button.link")],
+    ["Owner", (one) => shownName(one.owner), "optional"],
     ["State", stateBadge],
     [
       "Expression",
@@ -38,13 +52,9 @@ export function subscriptions({ identity, params, signal }) {
       "wide",
     ],
     ["Matches", (one) => integer(one.matches), "number optional"],
-    [
-      "Last match",
-      (one) => (one.last_match ? `${duration(Date.now() / 1e3 - one.last_match / 1e6)} ago` : NONE),
-      "number optional",
-    ],
+    ["Last match", (one) => (one.last_match ? ageOf(one.last_match) : NONE), "number optional"],
   ]);
-  let found, editing;
+  let found;
 
   const load = latestOnly(signal, problems, async (latest, { continues = false, delayMs = 0 } = {}) => {
     const before = continues ? found : { items: [], next: 0, scanned: 0 };
@@ -53,7 +63,7 @@ export function subscriptions({ identity, params, signal }) {
     await pause(delayMs);
     const page = await get(
       `console/${order.value}`,
-      { query: query.value, owner: owner.value, after: before.next },
+      { query: query.value, owner: typedName(owner.value), after: before.next },
       latest,
     ).finally(() => latest.aborted || fill(progress));
     found = {
@@ -80,21 +90,20 @@ export function subscriptions({ identity, params, signal }) {
     return emptyState("No subscriptions yet", "Create one here, or load a file with “pubsub-cluster load”.");
   }
 
-  const open = (id) => (!editing || editing.mayClose()) && showEditor(id);
+  const open = (id) => mayDiscardEdits() && showEditor(id);
   const showEditor = latestOnly(signal, outcome, async (latest, id) => {
     const opener = document.activeElement;
     const stored = id === null ? null : await get("console/draft", { id }, latest);
-    const onClose = (message) => {
+    const onClose = (notices) => {
       fill(panel);
       history.replaceState(null, "", addressOf(null));
-      (message || !opener.isConnected ? query : opener).focus();
-      if (!message) return;
-      fill(outcome, notice("good", message));
+      (notices || !opener.isConnected ? query : opener).focus();
+      if (!notices) return;
+      announce(outcome, notices);
       load();
     };
     fill(outcome);
-    editing = editor({ stored, identity, signal: latest, onClose });
-    fill(panel, editing.node);
+    fill(panel, editor({ stored, identity, signal: latest, onClose }));
     history.replaceState(null, "", addressOf(id));
     panel.querySelector(stored ? "textarea" : "input").focus();
   });
@@ -122,7 +131,7 @@ export function subscriptions({ identity, params, signal }) {
   return [
     heading(
       "Subscriptions",
-      button("New subscription", () => open(null), "button.primary"),
+      identity.roles.includes("subscriber") && button("New subscription", () => open(null), "button.primary"),
     ),
     outcome,
     element("div.columns.start", list, panel),

@@ -11,10 +11,12 @@ import {
   fill,
   form,
   heading,
+  notice,
   select,
   slot,
 } from "../dom.js";
-import { NONE, clock, counted, valuesByName } from "../format.js";
+import { NONE, clock, counted, integer, valuesByName } from "../format.js";
+import { typedName } from "../names.js";
 import { Table } from "../parts/table.js";
 import { subscriptionLink } from "./subscriptions.js";
 import { openTrial } from "./try-event.js";
@@ -66,22 +68,47 @@ export function tail({ params, signal }) {
     { ariaLabel: "Show", onchange: draw },
     { all: "All events", matched: "Matched", unmatched: "Unmatched" },
   );
+  const [gaps, coverage] = [slot(), element("small.slot")];
   const toggle = button("", () => setPaused(!isPaused));
   const inputs = Object.keys(FILTERS).map((name) =>
     element("input", { name, type: "search", value: params.get(name) ?? "", onchange: applyFilter }),
   );
   const [chosen, offered] = [new Set(params.getAll("column")), new Set()];
   let table, isPaused, filter, events; // events by kind, newest first
+  let watched; // what the replies for this filter have told, and how many sampled events are not drawn yet
 
   function setPaused(value) {
     isPaused = value;
     fill(toggle, isPaused ? "Resume" : "Pause");
-    fill(state, isPaused ? badge("warning", "Paused") : badge("good", "Live"));
+    showNews();
+  }
+
+  /** Draw new events, or count them while the rows must keep still. */
+  function showNews() {
+    if (watched.undrawn && !isPaused && !rows.querySelector("a:hover, button:hover")) draw();
+    const waiting = watched.undrawn > 0 ? ` · ${counted(watched.undrawn, "new event")}` : "";
+    fill(state, isPaused || waiting ? badge("warning", `Paused${waiting}`) : badge("good", "Live"));
   }
 
   function draw() {
     const hint = `Events${filter.length ? " that pass the filter" : ""} appear here as they are published.`;
     table.show(events[kind.value], emptyState("Waiting for events", hint));
+    watched.undrawn = 0;
+  }
+
+  /** The cluster samples only while it is asked, so a new `since` means that it has missed some time. */
+  function account({ events: fresh, since, published }) {
+    if (watched.since !== null && since !== watched.since) {
+      const period = `from ${clock(watched.repliedS)} to ${clock(since / 1e6)}`;
+      const earlier = watched.gapCount++ > 0 && `, and during ${counted(watched.gapCount - 1, "earlier gap")}`;
+      fill(gaps, notice("warning", `Events may be missing: this tab was not watching ${period}`, earlier, "."));
+      watched.published = 0;
+    }
+    watched.total += published - watched.published;
+    watched.sampled += fresh.length;
+    watched.undrawn += fresh.length;
+    Object.assign(watched, { since, published, repliedS: Date.now() / 1e3 });
+    fill(coverage, `${integer(watched.sampled)} sampled of ${counted(watched.total, "published event")}`);
   }
 
   function rebuild() {
@@ -93,8 +120,10 @@ export function tail({ params, signal }) {
   }
 
   function applyFilter() {
-    filter = inputs.filter((input) => input.value).map((input) => [input.name, input.value]);
+    filter = inputs.map((input) => [input.name, typedName(input.value)]).filter(([, value]) => value);
     events = { all: [], matched: [], unmatched: [] };
+    watched = { since: null, published: 0, total: 0, sampled: 0, undrawn: 0, gapCount: 0 };
+    fill(gaps);
     setPaused(false);
     rebuild();
   }
@@ -113,13 +142,11 @@ export function tail({ params, signal }) {
   applyFilter();
   chosen.forEach(offer);
   rows.addEventListener("focusin", () => setPaused(true)); // new rows would take the focus away
-  poll(signal, REFRESH_MS, problems, async () => {
-    if (isPaused) return;
+  async function fetchNews() {
     const asked = filter;
-    const query = [...asked, ["after", events.all[0]?.at ?? 0]];
-    const fresh = (await get("console/tail", query, signal)).events;
-    if (isPaused || asked !== filter) return;
-    for (const event of fresh) {
+    const reply = await get("console/tail", [...asked, ["after", events.all[0]?.at ?? 0]], signal);
+    if (asked !== filter) return;
+    for (const event of reply.events) {
       event.values = valuesByName(event.json);
       [...event.values.keys()].forEach(offer);
       for (const list of [events.all, event.match_count ? events.matched : events.unmatched]) {
@@ -127,9 +154,11 @@ export function tail({ params, signal }) {
         list.splice(EVENTS_SHOWN);
       }
     }
-    // Keep rows still while the user points at one of their controls.
-    if (!rows.querySelector("a:hover, button:hover") && fresh.length) draw();
-  });
+    account(reply);
+    showNews();
+  }
+  // People publish from another window and then come back, so a hidden tab keeps watching.
+  poll(signal, REFRESH_MS, problems, fetchNews, { whenHidden: true });
 
   const controls = [
     form(
@@ -141,5 +170,6 @@ export function tail({ params, signal }) {
     element("details", element("summary", "Columns"), choices),
   ];
   const note = "A sample of up to five matched and five unmatched events per second";
-  return [heading("Live tail", state, kind, toggle), problems, card("Latest events", note, controls, rows)];
+  const latest = card("Latest events", note, controls, coverage, rows);
+  return [heading("Live tail", state, kind, toggle), problems, gaps, latest];
 }

@@ -2,6 +2,7 @@
 
 import { latestOnly, send } from "../api.js";
 import {
+  action,
   badge,
   button,
   card,
@@ -15,12 +16,13 @@ import {
   slot,
 } from "../dom.js";
 import { capitalised, counted, indented } from "../format.js";
+import { shownName, typedName } from "../names.js";
 import { expressionSummary } from "../parts/search.js";
 import { subscriptionLink } from "./subscriptions.js";
 
-const MATCHES_SHOWN = 50;
 const MATCHES_AT_FIRST = 5;
 const MISSES_SHOWN = 10;
+const OWNERS_MISSES_SHOWN = 50;
 const EXPANDED = 2;
 const OUTCOME_TONES = { new: "good", waiting: "good", dead_letter: "bad" };
 const IMPOSSIBLE = 2 ** 40; // the number of misses when no event can match
@@ -46,25 +48,23 @@ export function tryEvent({ identity, signal }) {
     emptyState("No event tried yet", "Paste a JSON object, or pick an event in the live tail."),
   );
   const results = element("div.stack", prompt);
-  // The index answers only publishers, and for the whole tenant. Others get the matches that the scan finds.
-  const usesIndex = identity.roles.includes("publisher") && identity.owner === null;
 
   const run = latestOnly(signal, results, async (latest) => {
-    const request = { event: event.value, query: query.value, owner: owner.value };
+    const request = { event: event.value, query: query.value, owner: typedName(owner.value) };
+    // The index answers only publishers, and for the whole tenant. Otherwise the scan finds the matches.
+    const usesIndex = identity.roles.includes("publisher") && identity.owner === null && !request.owner;
     const [matches, misses, problems] = [slot(), slot(), slot()];
     const progress = element("small.grow", { role: "status" });
     const further = button("Look further", () => scan());
-    let found = { misses: [], matches: [], match_count: 0, scanned: 0, next: 0 };
+    let found = { misses: [], matches: [], match_count: 0, miss_count: 0, scanned: 0, next: 0 };
 
     const scan = latestOnly(latest, problems, async (scanning) => {
       fill(problems);
       fill(progress, "Looking…");
-      found = merged(
-        found,
-        await send("POST", "console/nearest", { ...request, after: found.next }, scanning).finally(() =>
-          fill(progress),
-        ),
-      );
+      const asked = { ...request, after: found.next };
+      const step = await send("POST", "console/nearest", asked, scanning).finally(() => fill(progress));
+      found = merged(found, step, request.owner ? OWNERS_MISSES_SHOWN : MISSES_SHOWN);
+      const isComplete = found.next === null;
       fill(
         misses,
         found.misses.length
@@ -73,25 +73,27 @@ export function tryEvent({ identity, signal }) {
       );
       fill(
         progress,
-        `Checked ${found.next === null ? "all" : "the first"} ${counted(found.scanned, "subscription")}`,
+        `Checked ${isComplete ? "all" : "the first"} ${counted(found.scanned, "subscription")}`,
+        request.owner && ` of ${shownName(request.owner)}`,
+        found.miss_count > found.misses.length &&
+          `; the nearest ${found.misses.length} of ${counted(found.miss_count, "miss", "misses")} are shown`,
       );
-      further.hidden = found.next === null;
-      if (!usesIndex)
-        fill(
-          matches,
-          matchCard(
-            found.match_count,
-            found.matches,
-            found.next !== null || request.query + request.owner !== "",
-          ),
-        );
+      further.hidden = isComplete;
+      if (usesIndex) return;
+      const page = { count: found.match_count, items: found.matches, next: null };
+      const isUnknown = request.owner && isComplete && !found.scanned;
+      fill(
+        matches,
+        isUnknown && notice("warning", `No subscription has exactly the owner “${shownName(request.owner)}”.`),
+        matchCard(page, request.owner, !isComplete || request.query !== ""),
+      );
     });
 
     further.hidden = true;
     fill(results, element("div.card", emptyState("", "Matching…")));
     if (usesIndex) {
-      const { count, items } = await send("POST", "console/matches", request, latest);
-      fill(matches, matchCard(count, items, false));
+      const pageAt = (after) => send("POST", "console/matches", { ...request, after }, latest);
+      fill(matches, matchCard(await pageAt(0), "", false, pageAt));
     }
     fill(
       results,
@@ -118,38 +120,47 @@ export function tryEvent({ identity, signal }) {
     "form.card.narrow.sticky",
     run,
     field("Event", event),
+    field("Owner (optional)", owner, "Shows the matches and misses of this owner alone."),
     field("Limit misses to (optional)", query),
-    field("Misses of one owner (optional)", owner),
     submit,
   );
   return [heading("Try an event"), element("div.columns.start", inputs, results)];
 }
 
-function merged(found, step) {
+function merged(found, step, missesMax) {
   const byDistance = (one, other) => one.misses - other.misses || other.conditions - one.conditions;
   return {
-    misses: [...found.misses, ...step.misses].sort(byDistance).slice(0, MISSES_SHOWN),
-    matches: [...found.matches, ...step.matches].slice(0, MATCHES_SHOWN),
+    misses: [...found.misses, ...step.misses].sort(byDistance).slice(0, missesMax),
+    matches: [...found.matches, ...step.matches],
     match_count: found.match_count + step.match_count,
+    miss_count: found.miss_count + step.miss_count,
     scanned: found.scanned + step.scanned,
     next: step.next,
   };
 }
 
-function matchCard(count, items, isPartial) {
-  const reasons = items.map((item, index) => reason(item, index, matchBadges(item)));
-  const rest = reasons.splice(MATCHES_AT_FIRST);
-  const more = button(`Show ${rest.length} more`, () => {
-    more.replaceWith(...rest);
-    rest[0].firstChild.focus();
+/** `pageAt` fetches further matches, if the first page has a `next`. */
+function matchCard({ count, items, next }, owner, isPartial, pageAt) {
+  const rest = items.map((item, index) => reason(item, index, matchBadges(item)));
+  const [list, problems] = [element("div.stack", rest.splice(0, MATCHES_AT_FIRST)), slot()];
+  const showMore = action(problems, async () => {
+    if (!rest.length) {
+      const page = await pageAt(next);
+      rest.push(...page.items.map((item) => reason(item, EXPANDED, matchBadges(item))));
+      next = page.next;
+    }
+    list.append(...rest);
+    rest.splice(0)[0]?.firstChild.focus();
+    fill(more, "Show more").hidden = next === null;
   });
+  const more = button(`Show ${rest.length} more`, showMore);
+  more.hidden = !rest.length;
+  const omitsSome = next === null && items.length < count;
   return card(
-    "Matches",
-    [counted(count, "subscription"), items.length < count && `; the first ${items.length} are explained`],
+    owner ? `Matches of ${shownName(owner)}` : "Matches",
+    [counted(count, "subscription"), omitsSome && `; ${items.length} are explained`],
     isPartial && notice("warning", "Only among the subscriptions checked below."),
-    count
-      ? element("div.stack", reasons, rest.length > 0 && more)
-      : emptyState("No matches", "The nearest misses show what would have to change."),
+    count ? [list, more, problems] : emptyState("No matches", "The nearest misses show what would have to change."),
   );
 }
 
@@ -189,8 +200,8 @@ function reason(item, index, verdict) {
     { open: index < EXPANDED },
     element(
       "summary",
-      element("strong", item.id),
-      element("span.muted", item.owner),
+      element("strong", shownName(item.id)),
+      element("span.muted", shownName(item.owner)),
       verdict,
       expressionSummary(item.expression),
     ),
