@@ -4,7 +4,7 @@ By default Numba optimises every helper and emits machine code for it, then does
 and it compiles a helper once more for every constant argument. Here a helper is compiled once per argument
 types and only as far as LLVM IR; the kernel that links it is optimised as a whole.
 
-With Numba's own pipeline, the first start of a cluster takes 1.9 times as long.
+With Numba's own pipeline, the first start of a cluster takes about 1.5 times as long.
 """
 
 from __future__ import annotations
@@ -22,7 +22,6 @@ from numba.core.compiler_lock import global_compiler_lock
 from pubsub_cluster.system.memory import collection_paused
 from pubsub_cluster.workers.compilation.progress import CompileProgress
 from pubsub_cluster.workers.kernels import _cache
-from pubsub_cluster.workers.kernels._passes import LeanLowering, MemoizedTyping
 
 KERNELS: list[Kernel] = []
 """Every kernel that has been imported."""
@@ -83,16 +82,11 @@ class _HelperLibrary(codegen.JITCodeLibrary):
 
 class _KernelCompiler(compiler.Compiler):
     def define_pipelines(self) -> Any:
-        self.state.typingctx = MemoizedTyping(self.state.typingctx)
         (pipeline,) = super().define_pipelines()
         needless: list[Any] = [typed_passes.NopythonRewrites]  # fuses array expressions, which allocate
         if not any(map(inspect.iscode, self.state.func_id.code.co_consts)):
             needless.append(untyped_passes.InlineClosureLikes)
-        pipeline.passes = [
-            (LeanLowering if step is typed_passes.NativeLowering else step, description)
-            for step, description in pipeline.passes
-            if step not in needless
-        ]
+        pipeline.passes = [(step, text) for step, text in pipeline.passes if step not in needless]
         pipeline.finalize()
         return [pipeline]
 

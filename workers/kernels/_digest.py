@@ -21,8 +21,8 @@ from pubsub_cluster.workers.kernels._sources import source_digest
 
 _LIBRARIES = {"builtins", "llvmlite", "math", "numba", "numpy"}  # their versions are in a file's name too
 _COMPILER = [  # read at import: by the first call, an upgrade may have replaced the files
-    re.sub(r'(?s)""".*?"""|  # type: \S+', "", Path(__file__).with_name(name).read_text(encoding="utf-8"))
-    for name in ("_cache.py", "_compiler.py", "_passes.py")
+    re.sub(r'(?s)""".*?"""', "", Path(__file__).with_name(name).read_text(encoding="utf-8"))
+    for name in ("_cache.py", "_compiler.py")
 ]
 _COMPILER_DIGEST = hashlib.sha256("".join(_COMPILER).encode()).digest()
 _readings: dict[FunctionType, _Reading] = {}

@@ -18,7 +18,7 @@ import pytest
 from pubsub_cluster.system.compiling import INTERVAL_S, PREFIX, PROGRESS_VARIABLE
 from pubsub_cluster.workers.compilation.progress import CompileProgress
 from pubsub_cluster.workers.compilation.store import CACHE_VARIABLE, KernelStore
-from pubsub_cluster.workers.kernels import _cache, _compiler, _passes
+from pubsub_cluster.workers.kernels import _cache, _compiler
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 
 pytestmark = pytest.mark.skipif(numba.config.DISABLE_JIT, reason="nothing is compiled")
@@ -36,31 +36,6 @@ def store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> KernelStore:
     return empty
 
 
-def shuffle(source: Any, indices: Any, out: Any, count: Any) -> Any:
-    previous = source[-1]
-    while count > 0:
-        count -= 1
-        out[indices[count]] += previous
-        previous = source[indices[count]]
-    return previous
-
-
-@pytest.mark.long
-@pytest.mark.parametrize(
-    ("source_type", "index_type", "out_type", "step"),
-    [("i8", "i1", "u1", 1), ("i1", "u1", "f8", 1), ("u4", "u8", "i8", 1), ("f4", "i8", "i2", 2)],
-)
-def test_array_access_agrees_with_numba(source_type: str, index_type: str, out_type: str, step: int) -> None:
-    gc.enable()  # an earlier test may have interrupted a pause of the collector
-    random = np.random.default_rng(1)
-    source = random.integers(-500, 500, 300 * step).astype(source_type)[::step]
-    indices = random.integers(0, 256, 100).astype(index_type)  # negative as int8
-    ours, theirs = np.zeros((2, 300), out_type)
-    assert kernel(shuffle)(source, indices, ours, 100) == numba.njit(shuffle)(source, indices, theirs, 100)
-    assert ours.tolist() == theirs.tolist()
-    assert gc.isenabled()
-
-
 @leaf
 def item(values: Any, index: Any) -> Any:
     return values[index]
@@ -71,7 +46,9 @@ def first_two(values: Any) -> Any:
 
 
 def test_a_helper_is_compiled_once_for_all_constants() -> None:
+    gc.enable()  # an earlier test may have interrupted a pause of the collector
     assert kernel(first_two)(np.array([3, 4])) == 7
+    assert gc.isenabled()
     assert len(item.signatures) == 1
     with pytest.raises(TypeError, match="only kernels"):
         item(np.array([3, 4]), 0)
@@ -89,27 +66,6 @@ def test_bounds_are_checked_on_request_in_either_pipeline(
     assert kernel(first_two)(values) == 7
     with pytest.raises(IndexError):
         kernel(first_two)(values[:1])
-
-
-@pytest.mark.skipif(not HAS_OWN_PIPELINE, reason="this release of Numba uses its own pipeline")
-def test_bounds_checks_run_on_our_own_array_access(monkeypatch):
-    monkeypatch.setattr(numba.config, "BOUNDSCHECK", 1)
-    accessed, item_pointer = [], _passes._LeanLower._item_pointer
-
-    def recording(lower, array, index):
-        accessed.append(array.name)
-        return item_pointer(lower, array, index)
-
-    def copy_item(source, read, out, written):
-        out[written] = source[read]
-
-    monkeypatch.setattr(_passes._LeanLower, "_item_pointer", recording)
-    copy, source, out = kernel(copy_item), np.array([3, 4]), np.zeros(3, np.int64)
-    copy(source, -2, out, 2)
-    assert accessed == ["source", "out"] and out.tolist() == [0, 0, 3]
-    for read, written in ((2, 0), (-3, 0), (0, 3), (0, -4)):
-        with pytest.raises(IndexError):
-            copy(source, read, out, written)
 
 
 def test_the_tested_numba_is_pinned_and_the_newest_that_is_admitted():
