@@ -8,7 +8,7 @@ index finds rules by them and handles each one in Python. Copies of lists could 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from copy import copy
 
 import numpy as np
@@ -46,6 +46,7 @@ class PredicateNumbers:
     def __init__(self, capacity: int = 0) -> None:
         self.capacity = capacity
         self.listed: list[Predicate | None] = []
+        self._unconfirmed: list[Predicate | None] = []  # what `listed` gets next
         self._shards: list[dict[Predicate, int]] = [{} for _ in range(SHARDS)]
         self._recent: dict[Predicate, int] = {}
         self._older: dict[Predicate, int] = {}
@@ -53,29 +54,31 @@ class PredicateNumbers:
     def literals(self, predicates: Iterable[Predicate], count: int, new: list[Predicate]) -> list[int]:
         """Return the literal of each predicate. Unknown ones go to `new`, which follows `count` others."""
         shards, fresh, found = self._shards, 2 * (count + len(new)), []
-        stop = 2 * (self.capacity // ROOM_SHARE)
+        first, stop = 2 * FIRST_KEPT, 2 * (self.capacity // ROOM_SHARE)
         for predicate in predicates:
             shard = shards[hash(predicate) % SHARDS]
             if (literal := shard.get(predicate, -1)) < 0:
-                if 2 * FIRST_KEPT <= fresh < stop and _may_repeat(predicate):
+                if is_passing := first <= fresh < stop and _may_repeat(predicate):
                     literal = self._recent.setdefault(predicate, self._older.get(predicate, fresh))
                 else:
                     literal = shard[predicate] = fresh
-            if literal == fresh:
-                new.append(predicate)
-                fresh += 2
+                if literal == fresh:
+                    new.append(predicate)
+                    self._unconfirmed.append(None if is_passing else predicate)
+                    fresh += 2
             found.append(literal)
         if len(self._recent) >= RECENT_MAX:
             self._older, self._recent = self._recent, {}
         return found
 
-    def confirm(self, new: Sequence[Predicate]) -> None:
+    def confirm(self) -> None:
         """Note that the new predicates of `literals` have been stored."""
-        numbered, stop = enumerate(new, len(self.listed)), self.capacity // ROOM_SHARE
-        self.listed += [None if FIRST_KEPT <= at < stop and _may_repeat(one) else one for at, one in numbered]
+        self.listed += self._unconfirmed
+        self._unconfirmed.clear()
 
     def forget(self, new: Iterable[Predicate]) -> None:
         """Undo `literals`."""
+        self._unconfirmed.clear()
         for predicate in new:
             for known in (self._shards[hash(predicate) % SHARDS], self._recent, self._older):
                 known.pop(predicate, None)

@@ -234,7 +234,7 @@ class CatalogueWriter:
         except BaseException:
             draft.forget()
             raise
-        self._literals.confirm(draft.new_predicates)
+        self._literals.confirm()
         if draft.new_owners:
             self._owners.add(list(draft.new_owners))
         return row_idx
@@ -339,7 +339,7 @@ class CatalogueWriter:
             raise
         for column, start, values in slices:
             column[start : start + len(values)] = values
-        self._literals.confirm(draft.new_predicates)
+        self._literals.confirm()
         self._owners.add(list(draft.new_owners))
         first_row = self._counts.rows
         self._counts = counts

@@ -18,6 +18,7 @@ from pubsub_cluster.language.compiler.arrangement import ATOM
 from pubsub_cluster.language.compiler.canonical import THRESHOLDS, canonical_literal, threshold
 from pubsub_cluster.language.compiler.circle_parts import CircleParts
 from pubsub_cluster.language.compiler.parts import (
+    SPELLING_SIZE_MAX,
     Declined,
     Part,
     Spellings,
@@ -75,11 +76,13 @@ class _Filter(msgspec.Struct, forbid_unknown_fields=True, gc=False):
 
 # Compact JSON, and the spacing of `json.dumps`.
 _STYLES: Final = ((b'{"and":[{', b"},{"), (b'{"and": [{', b"}, {"))
+_SEARCH_HEAD: Final = b'"dialect":"search","filter":{"text":"'
 _NUMBERS: Final = int, float
 _SPACE: Final = b" \t\r\n"
 _connective: Final = re.compile(rb'[ \t\r\n]*"(and|or|not)"[ \t\r\n]*:').match
 # Computed predicates and filters are not worth parsing here. A tag may stand for any number of members.
 _is_no_atom: Final = re.compile(rb'"(?:where|left|area|dialect)":|"op": ?"is |\{\s*"(?!\$attr")').search
+_may_replace_text: Final = re.compile(rb'"(?:text|filter)"\s*:|\\').search
 _decode_atom: Final = msgspec.json.Decoder(_PlainAtom).decode
 _decode_circle: Final = msgspec.json.Decoder(_Circle).decode
 _decode_any: Final = msgspec.json.Decoder(_Any).decode
@@ -106,6 +109,7 @@ class JsonParts:
         self._depth_max = DEPTH_MAX if limits.nesting_depth_max >= LEVELS_NEEDED else 0
         self._plain_size_bytes_max = min(limits.name_size_bytes_max, limits.string_size_bytes_max)
         self._searches: dict[tuple[Any, ...], SearchParts] = {}  # by their options
+        self._spelled_searches: dict[bytes, SearchParts] = {}  # the same, by all that follows their text
         self._circles: dict[tuple[str, str], CircleParts] = {}
         self._any = AnyParts[bytes](schema, limits, vocabulary, partial(_parsed_atom, limits), _tree_of)
 
@@ -119,12 +123,9 @@ class JsonParts:
         """Compile a new condition, which is `depth` levels below the outer AND."""
         start = spelling[:6]
         if start == b'"diale':
-            given = _decode_filter(b"{%b}" % spelling)
-            if given.dialect == "search":
-                return self._search(given.filter)
-            if not self._depth_max or not isinstance(given.filter, str):
-                raise Declined
-            return self._sql.part(given.filter)
+            text, _, options = spelling.removeprefix(_SEARCH_HEAD).partition(b'"')
+            parts = self._spelled_searches.get(options) if text else None
+            return (parts and parts.plain(text.decode())) or self._filter(spelling, text, options)
         if start != b'"attr"':
             if found := _connective(spelling):
                 return self._compound(spelling, found[1], spelling[found.end() :], depth + 1)
@@ -167,14 +168,24 @@ class JsonParts:
             part = conjunction(parts) if connective == b"and" else disjunction(parts, self._vocabulary)
         return part if has_search else self._spellings.keep(spelling, part)
 
-    def _search(self, given: Search | str) -> Part:
-        search = Search(given) if isinstance(given, str) else given
-        options = astuple(search)[1:]
-        parts = self._searches.get(options)
+    def _filter(self, spelling: bytes, text: bytes, options: bytes) -> Part:
+        """Compile a filter; `text` and `options` are its pieces if it is spelled like a built search."""
+        given = _decode_filter(b"{%b}" % spelling)
+        if given.dialect != "search":
+            if not self._depth_max or not isinstance(given.filter, str):
+                raise Declined
+            return self._sql.part(given.filter)
+        search = Search(given.filter) if isinstance(given.filter, str) else given.filter
+        parts = self._searches.get(key := astuple(search)[1:])
         if parts is None:
-            parts = self._searches[options] = SearchParts(
-                search, self._schema, self._limits, self._vocabulary
-            )
+            parts = self._searches[key] = SearchParts(search, self._schema, self._limits, self._vocabulary)
+        if (
+            text.replace(b" ", b"").isalnum()
+            and options not in self._spelled_searches
+            and _are_only_options(options)
+        ):
+            self._spelled_searches[options] = parts
+            self._vocabulary.room -= 1
         return parts.part(search)
 
     def _quantified(self, spelling: bytes, given: _Any) -> Part:
@@ -191,6 +202,11 @@ class JsonParts:
             parts = CircleParts(point, self._schema, self._limits, self._vocabulary)
             self._circles[circle.point] = parts
         return parts.part(circle.lat, circle.lon, circle.meters)
+
+
+def _are_only_options(rest: bytes) -> bool:
+    """Return whether the rest of a search's spelling is short and surely has no second text or filter."""
+    return len(rest) <= SPELLING_SIZE_MAX and not _may_replace_text(rest)
 
 
 def _parsed_atom(limits: Limits, spelling: bytes) -> Atom:

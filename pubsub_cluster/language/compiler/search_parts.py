@@ -56,16 +56,24 @@ class SearchParts:
         """Compile a search."""
         if len(search.text) > TEXT_SIZE_MAX:
             raise Declined
+        return self.plain(search.text) or self._usual(search) or self._parsed(search)
+
+    def plain(self, text: str) -> Part | None:
+        """Compile a text of plain words and exclusions, which need no escapes; return None for others."""
+        if len(text) > TEXT_SIZE_MAX:
+            return None
         outline, numbers = "", []
-        for word in search.text.split(" "):
+        for word in text.split(" "):
             number = self._numbers.get(word)
             if number is None:
                 if word[:1] == "-" and _is_exclusion(word):
                     outline += NOT
                     word = word[1:]
                 if not _is_plain(word):
-                    return self._usual(search) or self._parsed(search)
-                number = self._numbers[word] = self._vocabulary.add(with_phrase(self._plain_model, word))
+                    return None
+                if (number := self._numbers.get(word)) is None:
+                    predicate = with_phrase(self._plain_model, word)
+                    number = self._numbers[word] = self._vocabulary.add(predicate)
             outline += DERIVED
             numbers.append(number)
         return Part(outline, numbers)
