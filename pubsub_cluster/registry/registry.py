@@ -134,7 +134,7 @@ class Registry:
         CallerError
             When the item is not well formed or its id exists; nothing is changed.
         """
-        return self.staging.subscribe(item)
+        return self.staging.with_rows(self.staging.subscribe, item)
 
     def subscribe_now(self, item: Any) -> tuple[Change, Answer]:
         """Validate and apply a new subscription, where nothing is staged and no commit is awaited.
@@ -165,11 +165,9 @@ class Registry:
         """Stage a request's items; return a result or an exception for each that the pace allows."""
         self.staging.guard = guard
         try:
-            if op is Op.SUBSCRIBE:
-                return self.staging.subscribe_many(items)
             if op is Op.UNSUBSCRIBE:
                 return self.staging.unsubscribe_many(items)
-            return self.staging.each(self.staging.update, items)
+            return self.staging.many_with_rows(items, op is Op.SUBSCRIBE)
         finally:
             self.staging.guard = None
 
@@ -188,7 +186,7 @@ class Registry:
 
     def stage_update(self, item: Any) -> tuple[Change, dict[str, Any]]:
         """Stage new values for some fields of a live subscription."""
-        return self.staging.update(item)
+        return self.staging.with_rows(self.staging.update, item)
 
     def stage_unsubscribe(self, subscription_id: Any) -> tuple[Change, dict[str, Any]]:
         """Stage the removal of a live subscription."""
@@ -297,7 +295,7 @@ class Registry:
         """
         assert isinstance(move, RegistryCutover)
         new_row = move.finish()
-        self.staging.write_staged(move.new, self.catalogue.rows_ahead)
+        self.staging.write_again(move.new)
         self.ready_move(move)
         self.switch_to(move.new)
         self._live.renumber(new_row, self._reader.id_bytes)

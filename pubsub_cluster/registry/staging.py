@@ -4,7 +4,7 @@ A *staged* change has a version and a handle. Later requests are validated as if
 do not see it. The registry takes staged changes in version order as they become durable, or discards them all
 if a commit fails.
 
-A staged change's row is written at once, ahead of the catalogue's counts, so applying it needs no space.
+The rows of a slice are written at once, ahead of the catalogue's counts, so applying them needs no space.
 A set may be huge and is often staged only to be checked, so space is reserved for its rows instead.
 """
 
@@ -13,10 +13,11 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Callable, MutableMapping, Sequence
+from contextlib import suppress
 from functools import partial
-from itertools import compress, count, groupby, islice, repeat
+from itertools import compress, count, groupby, repeat
 from operator import add, attrgetter
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple, TypeAlias, TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -87,6 +88,7 @@ KEPT_FORMS_MAX, KEPT_SIZE_BYTES_MAX = 512, 1_024
 Answer: TypeAlias = dict[str, Any]
 Undo: TypeAlias = Callable[[], None] | None
 Guard: TypeAlias = Callable[[Change], Undo]
+_Staged = TypeVar("_Staged")
 
 _DEFAULT_RECORD = SubscriptionRecord()
 _id_of = attrgetter("subscription_id")
@@ -285,6 +287,9 @@ class Staging:
         self._overlay: MutableMapping[str, Change] = {}  # by id: the last staged change
         self._changes: list[Change] = []  # in version order
         self._forms: list[Form | None] = []  # of each change, as it is stored; None for a removal
+        self._written_count = 0  # the first staged changes, whose rows are written ahead
+        self._undos: list[Undo] | None = None  # from the guard, during `with_rows`
+        self._is_one_by_one = False  # the last rows did not fit together, and the next item had to wait
         self.reserved = NO_COUNTS  # upper bound of what the staged changes of a set need
 
     def take_schema(self, schema: Schema) -> None:
@@ -340,6 +345,53 @@ class Staging:
             None if valid_until == live.valid_until else valid_until,
         )
         return self.linter.check(form, expression, valid_from, valid_until, is_stored=True)
+
+    def with_rows(self, stage: Callable[[Any], _Staged], given: Any) -> _Staged:
+        """Call a method that stages changes, and write their rows ahead. After an error, none is staged."""
+        first, next_handle = len(self._changes), self.next_handle
+        undos = self._undos = []
+        try:
+            staged = stage(given)
+            # A small set may still wait for its commit, and rows are in the order of their versions.
+            self._write(self._catalogue(), slice(self._written_count, None))
+        except Exception:
+            for undo in filter(None, reversed(undos)):
+                undo()
+            self._unstage(first)
+            self.next_handle = next_handle
+            raise
+        finally:
+            self._undos = None
+        self._written_count, self.reserved = len(self._changes), NO_COUNTS
+        return staged
+
+    def many_with_rows(self, items: Sequence[Any], are_new: bool) -> list[tuple[Change, Answer] | Exception]:
+        """Stage subscriptions or updates. If their rows do not fit together, accept those that do."""
+        stage = self.subscribe if are_new else self.update
+        if not self._is_one_by_one:
+            with suppress(Exception):
+                return self.with_rows(self.subscribe_many if are_new else partial(self.each, stage), items)
+        results = self.each(partial(self.with_rows, stage), items)
+        self._is_one_by_one = not results  # or compiling a later item could displace the first one for ever
+        return results
+
+    def write_again(self, copy: CatalogueWriter) -> None:
+        """Write the rows that are ahead into a copy of the catalogue, which has only the applied ones."""
+        self._write(copy, slice(self._written_count))
+
+    def _write(self, catalogue: CatalogueWriter, part: slice) -> None:
+        forms = self._forms[part]
+        if changes := list(compress(self._changes[part], forms)):
+            catalogue.append_ahead(new_rows(changes, list(filter(None, forms))))
+
+    def _unstage(self, first: int) -> None:
+        if dropped := self._changes[first:]:
+            del self._changes[first:], self._forms[first:]
+            self.next_version -= len(dropped)
+            self._staged_live -= sum([ADDED[change.operation] for change in dropped])
+            for change in dropped:
+                self._overlay.pop(change.subscription_id, None)
+            self._overlay.update(zip(map(_id_of, self._changes), self._changes, strict=True))
 
     def subscribe_many(self, items: Sequence[Any]) -> list[tuple[Change, Answer] | Exception]:
         """Stage new subscriptions, each as `subscribe` does.
@@ -477,15 +529,11 @@ class Staging:
             answers = self._answers_of(changes, forms, is_default)
         except Exception:
             return []  # one by one, a mistake or an internal error fails only its item
-        undos, refusals = self._drop_refused(changes)
+        refusals = self._drop_refused(changes)
         forms = list(filter(None, plain.owned[part]))
         del forms[len(changes) :], answers[len(changes) :]
         if not is_default:
             forms = [form if one.enabled else PAUSED for one, form in zip(changes, forms, strict=True)]
-        try:
-            self._write(changes, forms, undos)
-        except Exception:
-            return []  # one by one, those that fit are accepted
         self.next_handle += len(changes)
         self._staged_live += len(changes)
         self._stage_all(changes, forms)
@@ -510,37 +558,16 @@ class Staging:
             answers[number] = self.answer_of(changes[number], forms[number])
         return answers
 
-    def _drop_refused(self, changes: list[Change]) -> tuple[list[Undo], list[Exception]]:
-        """Remove the changes from the first one on that the guard refuses; return its results and error."""
-        undos: list[Undo] = []
+    def _drop_refused(self, changes: list[Change]) -> list[Exception]:
+        """Remove the changes from the first one on that the guard refuses, and return its error, if any."""
         if self.guard is not None:
-            for change in changes:
+            for number, change in enumerate(changes):
                 try:
-                    undos.append(self.guard(change))
+                    self._admit(change)
                 except Exception as error:
-                    del changes[len(undos) :]
-                    return undos, [_stored(error)]
-        return undos, []
-
-    def _write(self, changes: Sequence[Change], forms: Sequence[Form], undos: Sequence[Undo]) -> None:
-        """Write the rows of the next changes ahead; if that fails, they have had no effect."""
-        catalogue = self._catalogue()
-        try:
-            if self.reserved is not NO_COUNTS:  # rows are in the order of their versions
-                self.write_staged(catalogue)
-                self.reserved = NO_COUNTS
-            if changes:
-                catalogue.append_ahead(new_rows(changes, forms))
-        except Exception:
-            for undo in filter(None, reversed(undos)):
-                undo()
-            raise
-
-    def write_staged(self, catalogue: CatalogueWriter, stop: int | None = None) -> None:
-        """Write ahead those of the first `stop` staged rows that a catalogue lacks."""
-        first = catalogue.rows_ahead
-        if changes := list(islice(compress(self._changes, self._forms), first, stop)):
-            catalogue.append_ahead(new_rows(changes, list(islice(filter(None, self._forms), first, stop))))
+                    del changes[number:]
+                    return [_stored(error)]
+        return []
 
     def subscribe(
         self, item: Any, compiled: Compiled | None = None, member: tuple[str, int] | None = None
@@ -670,7 +697,6 @@ class Staging:
     def unsubscribe(self, item: Any) -> tuple[Change, Answer]:
         """Stage the removal of a live subscription, given its id, or ``id`` and ``if_revision``."""
         change = self.removal(item)
-        self._admit(change)
         self._stage(change, None)
         return change, {"ok": True, "id": change.subscription_id, "handle": change.handle}
 
@@ -685,19 +711,19 @@ class Staging:
         answer = {} if is_of_set else self.answer_of(change, form)
         if not change.enabled:
             stored = PAUSED
-        if is_of_set:
-            reserved = self._reserved_with(changes_bound([change], [stored]))
-            self._admit(change)
-            self.reserved = reserved
-        else:
-            self._write((change,), (stored,), (self._admit(change),))
+        reserved = self._reserved_with(changes_bound([change], [stored])) if is_of_set else self.reserved
         self._stage(change, stored)
+        self.reserved = reserved
         return answer
 
-    def _admit(self, change: Change) -> Undo:
-        return None if self.guard is None else self.guard(change)
+    def _admit(self, change: Change) -> None:
+        undo = None if self.guard is None else self.guard(change)
+        if self._undos is not None:
+            self._undos.append(undo)
 
     def _stage(self, change: Change, form: Form | None) -> None:
+        if self.guard is not None:
+            self._admit(change)
         self.next_version += 1
         self._staged_live += ADDED[change.operation]
         self._overlay[change.subscription_id] = change
@@ -822,6 +848,7 @@ class Staging:
 
     def take(self, change_count: int) -> tuple[list[Change], list[Form | None]]:
         """Return the next staged changes, which are durable, and their forms; `drop_applied` follows."""
+        self._written_count = max(self._written_count - change_count, 0)
         if change_count == len(self._changes):  # copying a large set would take long
             taken, self._changes, self._forms = (self._changes, self._forms), [], []
             return taken
@@ -848,7 +875,7 @@ class Staging:
 
     def forget(self, version: int) -> None:
         """Discard all staged changes; `version` is the last applied one."""
-        self._changes, self._forms = [], []
+        self._changes, self._forms, self._written_count = [], [], 0
         self._catalogue().take_back()
         self.reserved = NO_COUNTS
         self._staged_live = 0

@@ -103,14 +103,14 @@ def test_bulk_staging_equals_staging_one_by_one() -> None:
     assert 8 < changes < len(ITEMS)
     one.apply(changes)
     many.apply(changes)
-    assert content(many) == content(one)
+    assert (many.catalogue.counts(), rows_of(many)) == (one.catalogue.counts(), rows_of(one))
     updates = [{**item, "id": "a"} for item in ITEMS]
     expected = decoded([staged_alone(one, item, "update") for item in updates])
     assert decoded(many.stage_many(Op.UPDATE, as_received(Op.UPDATE, updates))) == expected
     changes = sum(isinstance(entry, tuple) for entry in expected)
     one.apply(changes)
     many.apply(changes)
-    assert content(many) == content(one)
+    assert (many.catalogue.counts(), rows_of(many)) == (one.catalogue.counts(), rows_of(one))
 
 
 @pytest.mark.long
@@ -222,6 +222,16 @@ def test_items_that_do_not_fit_together_are_staged_one_by_one() -> None:
     assert {type(one) for one in staged[200:]} == {LimitError}
     registry.apply(200)
     assert registry.live_count == 200
+
+
+def test_an_update_that_does_not_fit_leaves_the_staged_change_before_it() -> None:
+    registry = Registry(CatalogueWriter.in_memory(200), EMPTY_SCHEMA, DEFAULT_LIMITS)
+    registry.stage_subscribe({"id": "a", "expr": EXPR})
+    staged = registry.stage_many(Op.UPDATE, [{"id": "a", "expr": EXPR, "valid_until": n} for n in range(205)])
+    assert [one[0].version for one in staged if isinstance(one, tuple)] == list(range(2, 201))
+    assert getattr(registry.staging.find("a"), "valid_until", None) == 198
+    registry.apply(200)
+    assert (registry.live_count, registry.live("a")[2].valid_until) == (1, 198)
 
 
 def test_a_staged_change_is_invisible_until_it_is_applied() -> None:

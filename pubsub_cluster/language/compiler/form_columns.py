@@ -44,11 +44,13 @@ class FormColumns:
         """Return a number or a flag of each form's arrangement."""
         return _column(map(attrgetter(name), self._arrangements))
 
-    def clauses(self, positive: I4, carriers: Sequence[int]) -> tuple[I8, I4, I8]:
+    def clauses(self, positive: I4, carriers: Sequence[int]) -> tuple[I8, I4 | I8, I4 | I8]:
         """Return the clauses of each form, the literals of each clause, and the literals.
 
         `positive` has the literal of each of `numbers`, and `carriers` that of each form's carrier, if any.
         """
+        if all(map(attrgetter("is_plain"), self._arrangements)):
+            return np.ones_like(self.sizes), self.sizes, positive
         starts = self.starts
         if carriers:
             carrier_at = self.field("carrier_at")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import pickle
 from functools import partial
 from operator import le, sub
@@ -57,6 +58,22 @@ def test_forms_warnings_and_errors_are_those_of_the_general_compiler(setting):
                     sorted(found) == sorted(findings) if form.arrangement.is_plain else found == findings
                 ), data
                 assert unnumbered(owned_form(form, OWNER)) == owned_form(expected, OWNER), data
+
+
+@pytest.mark.parametrize(
+    "rest",
+    [
+        ',"fields":["title","text"]}',
+        ',"text":"bike"}',
+        ',"t\\u0065xt" :"bike"}',
+        '},"filter":{"text":"bike"}',
+    ],
+)
+def test_searches_whose_options_are_spelled_alike_keep_their_own_meaning(rest):
+    reader = ExpressionReader()
+    for text in ("bike", "red -bike", "a OR b", '\\"red bike\\"', "r\\u0065d", "car"):
+        data = f'{{"dialect":"search","filter":{{"text":"{text}"{rest}}}'.encode()
+        assert unnumbered(reader.form_of(data)) == normalise(expression_from_any(json.loads(data))), data
 
 
 @pytest.mark.parametrize("way", ["one by one", "together", "as columns", "predicates first"])
