@@ -27,7 +27,6 @@ RELEASED = {
     "isolation": "latency,memory --rounds --requests --deadline-s",
     "kafka_bridge": "brokers",
     "kernel": "--workload --subscriptions --events --checked --passes --engine",
-    "live_routes": "--connections --owners --batches --rounds",
     "lake": "--work --events --passes --format",
     "linting": "",
     "live_drift": "--subscriptions --keep --plot",
