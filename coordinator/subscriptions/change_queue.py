@@ -50,7 +50,7 @@ from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.registry.staging import Pace
 from pubsub_cluster.shm.files.change_groups import Change
 
-SLICE_S = 0.0025  # target staging time per slice; applying it takes about as long
+SLICE_S = 0.0025  # target staging time per slice, which includes writing its rows
 SET_SLICE_S = 0.001  # these slices have no fixed cost to spread
 SLICE_ITEMS_LEAST, SLICE_ITEMS_MOST = 256, 1_024
 HELD_SLICE_ITEMS_LEAST = 32  # under backpressure, a short slice matters more than its fixed cost
