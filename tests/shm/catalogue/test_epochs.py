@@ -285,6 +285,23 @@ def test_changes_during_a_copy_are_carried_over() -> None:
     assert registry.live("added")[2].owner == "late"
 
 
+def test_rows_that_are_written_ahead_stay_in_order_across_a_move() -> None:
+    registry = Registry(CatalogueWriter.in_memory(64), EMPTY_SCHEMA, DEFAULT_LIMITS)
+    for name in "abc":
+        registry.stage_subscribe({"id": name, "expr": f"{name} = 1", "owner": name})
+    registry.apply(1)
+    old, store = registry.catalogue, CatalogueStore.private(64)
+    made = copy_live_rows(old.columns, old.counts(), 1, store)
+    registry.finish_move(registry.begin_move(Copy(store, *made, 1)))
+    registry.stage_subscribe({"id": "d", "expr": "d = 1", "owner": "d"})
+    assert registry.catalogue.counts().rows == 1
+    registry.apply(3)
+    reader = CatalogueReader.of(registry.catalogue)
+    for name in "abcd":
+        _, row, live = registry.live(name)
+        assert live.owner == reader.normal_form(row).predicates[0].attribute == name
+
+
 def test_only_live_subscriptions_count_against_the_limit() -> None:
     registry = Registry(CatalogueWriter.in_memory(64), EMPTY_SCHEMA, Limits(subscriptions_max=2))
     for number in range(5):
