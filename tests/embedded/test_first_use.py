@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import math
 import os
 import subprocess
@@ -104,6 +105,22 @@ def test_the_variable_makes_an_engine_compile_for_itself(tmp_path: Path) -> None
         run("matcher.INTERPRETED_S_MAX = 0; engine.match({}); print(engine.generation)", tmp_path, "1")
         == "1\n"
     )
+
+
+@needs_jit
+def test_a_long_log_is_searched_while_the_kernels_compile(tmp_path: Path) -> None:
+    pytest.importorskip("sigma")
+    rule = "title: A\nlogsource: {product: cisco, service: aaa}\ndetection: {s: {n: [7, 5999]}, condition: s}"
+    (tmp_path / "rule.yml").write_text(rule)
+    (tmp_path / "log.ndjson").write_text("".join(f'{{"n": {n}}}\n' for n in range(6_000)))
+    [missing] = kernel_caches.copy_all_but("project_lines", store := KernelStore([tmp_path]))
+    words = "-m pubsub_cluster.cli match --json --rules rule.yml --logsource cisco/aaa log.ndjson"
+    command = [sys.executable, *words.split()]
+    environment = {**os.environ, CACHE_VARIABLE: str(tmp_path), WAIT_VARIABLE: "0"}
+    with kernel_caches.as_background_compiler(store):
+        output = subprocess.check_output(command, env=environment, cwd=tmp_path)
+    assert [json.loads(line)["line"] for line in output.splitlines()] == [8, 6_000]
+    assert store.read(os.path.basename(missing)) is None
 
 
 @pytest.mark.parametrize("cost", ["ROW_S", "EVENT_S", "BYTE_S"])
