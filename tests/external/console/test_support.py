@@ -2,11 +2,11 @@
 
 import re
 import ssl
-import time
 
 import pytest
 
 from pubsub_cluster import Cluster
+from pubsub_cluster.coordinator.activity.recorder import TAILS_MAX
 from pubsub_cluster.gateway.login_links import new_login_link
 from tests.external.servers import free_ports
 from tests.support.gateways import make_certificate
@@ -53,7 +53,9 @@ def test_the_tail_shows_or_counts_what_it_missed(page, visit, client, expect, sc
     expect(rows).to_have_count(6)
 
     page.context.set_offline(True)
-    time.sleep(8)  # the cluster stops sampling after five seconds
+    expect(page.get_by_text("Disconnected.")).to_be_visible()
+    for other_filter in range(TAILS_MAX):  # ends the tab's sampling, as five seconds offline would
+        client.tail(text=str(other_filter))
     page.context.set_offline(False)
     expect(page.get_by_text("Events may be missing")).to_be_in_viewport()
     screenshot("tail-gap")
