@@ -27,24 +27,24 @@ SITUATIONS = (
 )  # fmt: skip
 # Each with the seed to try first. Any change of the coordinator may move it, which only costs time.
 NOTICED = {
-    "hold-in-milliseconds": 7,
-    "delay-ignored": 9,
+    "hold-in-milliseconds": 0,
+    "delay-ignored": 4,
     "expired-keys-kept": 0,
     "no-final-checkpoint": 36,
     "failed-checkpoint-forgotten": 4,
-    "newest-kept-after-failure": 250,
+    "newest-kept-after-failure": 83,
     "kept-event-deleted": 10,
     "once-ended-by-edit": 20,
     "digest-not-updated": 0,
     "illegal-state": 0,
-    "no-renumbering": 1,
-    "receiver-backlog-not-moved": 1,
+    "no-renumbering": 0,
+    "receiver-backlog-not-moved": 0,
     "old-connection-served": 2,
     "lease-out-of-turn": 11,
-    "unchanged-alert-overlooked": 7,
+    "unchanged-alert-overlooked": 1,
     "withdrawn-by-one-bucket": 27,
     "cooldown-lets-go": 35,
-    "leased-not-withdrawn": 4,
+    "leased-not-withdrawn": 10,
 }
 
 
