@@ -1,17 +1,13 @@
 """Measure the total memory of a large cluster, relative to an empty one.
 
-    python -m benchmarks.memory [--workload W0] [--subscriptions 6000000] [--json] [--keep]
-
 To save time, subscriptions are written directly to the change log before the cluster starts. Memory is
 measured after it has sampled events, indexed everything and matched more events.
 """
 
 from __future__ import annotations
 
-import sys
 import tempfile
 import time
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -27,7 +23,6 @@ from pubsub_cluster.benchmarks.cluster_level import (
     memory_bytes,
     sample_and_build,
 )
-from pubsub_cluster.benchmarks.runner import Options, Results, benchmark, option
 from pubsub_cluster.benchmarks.workloads import WORKLOADS
 from pubsub_cluster.benchmarks.workloads.rules import Rules
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog
@@ -104,23 +99,3 @@ def measure(workload: str, subscriptions: int, seed: int = 1) -> dict[str, Any]:
         "empty_bytes": empty_bytes,
         "bytes_per_subscription": used_bytes / subscriptions,
     }
-
-
-@benchmark(
-    "memory",
-    option("--json", action="store_true", help="print a JSON object"),
-    workload="W0",
-    subscriptions=6_000_000,
-)
-def main(options: Options) -> Iterator[Results]:
-    """Measure one workload."""
-    report = measure(options.workload, options.subscriptions)
-    if options.json:
-        sys.stdout.write(orjson.dumps(report).decode() + "\n")
-    results = Results(options.workload, options.subscriptions, report["seed"])
-    results.add(FIGURE, UNIT, report["bytes_per_subscription"])
-    yield results
-
-
-if __name__ == "__main__":
-    raise SystemExit(main())

@@ -1,13 +1,10 @@
 """Time the Spark statistics job on W0 events, excluding session startup.
 
-    python -m benchmarks.pipeline_statistics --work FOLDER [--events 5000000] [--cores 2]
-
 The Parquet files are cached in the work folder. Every count is checked against NumPy on regenerated events.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -16,13 +13,11 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from pubsub_cluster.benchmarks.clock import timed
-from pubsub_cluster.benchmarks.runner import Options, Results, benchmark, option
 from pubsub_cluster.benchmarks.workloads import WORKLOADS, Workload
 from pubsub_cluster.benchmarks.workloads.rules import Domain
 from pubsub_cluster.pipeline.building.statistics import Statistics, count_files
-from pubsub_cluster.pipeline.spark.session import local_session
 
-EVENTS, CORES, PASSES, SEED = 5_000_000, 2, 3, 1
+SEED = 1
 FILE_EVENTS, GROUP_EVENTS = 1 << 19, 1 << 17
 
 
@@ -78,25 +73,3 @@ def statistics_s(session: Any, folder: Path, count: int) -> float:
     counted = timed(lambda: count_files(session, [str(folder)]))
     check(counted.result, count)
     return counted.wall_s
-
-
-@benchmark(
-    "pipeline_statistics",
-    option("--work", type=Path, required=True, help="folder for the events"),
-    events=EVENTS,
-    cores=CORES,
-)
-def main(options: Options) -> Iterator[Results]:
-    """Time the first job of a session, and later ones."""
-    folder = write_events(options.work.absolute(), options.events)
-    with local_session(options.cores) as session:
-        session.range(1).count()
-        first, *later = (statistics_s(session, folder, options.events) for _ in range(PASSES))
-    results, title = Results("W0", seed=SEED), f"statistics of {options.events:,} events"
-    results.add(f"{title}, first job", "s", first)
-    results.add(title, "s", *later)
-    yield results
-
-
-if __name__ == "__main__":
-    raise SystemExit(main())

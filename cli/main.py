@@ -24,7 +24,6 @@ from pubsub_cluster.cli.common import (
     reporting,
 )
 from pubsub_cluster.cli.groups import CommandGroup
-from pubsub_cluster.cli.interrupts import run_interruptibly
 from pubsub_cluster.system.streams import write_utf8
 
 SECTIONS = {
@@ -190,12 +189,3 @@ def run() -> int:
         reported.show()
         return reported.exit_code
     return code if isinstance(code, int) else 0
-
-
-def main() -> None:
-    """Entry point of console scripts from older installs; see `pubsub_cluster.cli.__main__`."""
-    run_interruptibly(lambda: run)
-
-
-if __name__ == "__main__":
-    main()

@@ -11,56 +11,12 @@ from pubsub_cluster.cli.common import emit_json, json_option
 from pubsub_cluster.cli.output.terminal import echo_lines
 
 DOCS = Path(__file__).resolve().parent.parent / "docs"
-MERGED = {
-    "contents": "index",
-    "guides/envelopes": "guides/files",
-    "guides/highlighting": "guides/search",
-    "guides/logs": "guides/sigma",
-    "guides/python-values": "guides/publishing",
-    "guides/rule-costs": "guides/checking",
-    "guides/search-recipes": "guides/search",
-    "guides/shared-index": "guides/embedding",
-    "guides/spark-input": "guides/spark",
-    "guides/sql-table": "guides/rule-sets",
-    "operations/erase": "operations/security",
-    "operations/precompile": "operations/deploy",
-    "operations/reliability": "operations/troubleshoot",
-    "operations/tune": "operations/sizing",
-    "reference/console": "guides/console",
-    "reference/engine": "guides/embedding",
-    "reference/envelope-handling": "guides/files",
-    "reference/file-formats": "guides/files",
-    "reference/filter-dialects": "guides/dialects",
-    "reference/http-api": "guides/http",
-    "reference/kafka": "guides/kafka",
-    "reference/listeners": "guides/delivery",
-    "reference/matching-costs": "guides/checking",
-    "reference/publishing": "guides/publishing",
-    "reference/queues": "guides/queues",
-    "reference/rule-files": "guides/rule-sets",
-    "reference/rule-sets": "guides/rule-sets",
-    "reference/search": "guides/search",
-    "reference/sigma": "guides/sigma",
-    "reference/spark": "guides/spark",
-    "reference/spark-input": "guides/spark",
-    "reference/typescript-client": "guides/typescript",
-    "reference/warnings": "guides/checking",
-    "reference/webhooks": "guides/webhooks",
-}
-"""The pages of earlier releases that are now part of another. Scripts and old messages still name them."""
-KEPT_NAMES = {"testing": "internals/testing"}
-"""Names that a newer guide would otherwise take from the page that they found in an earlier release."""
 
 
 def pages_named(name: str, pages: list[str]) -> list[str]:
-    """Return the pages that a name or the end of a path stands for, now or in an earlier release."""
-    name = name.removesuffix(".md")
-    ending = f"/{KEPT_NAMES.get(name, name)}.md"
-    page_of = {f"docs/{old}.md": f"docs/{new}.md" for old, new in MERGED.items()}
-    page_of |= {page: page for page in pages}
-    found = [path for path in page_of if f"/{path}".endswith(ending)]
-    found = [path for path in found if path.startswith("docs/guides/")] or found
-    return sorted({page_of[path] for path in found})
+    """Return the pages that a name or the end of a path stands for; a guide goes before other pages."""
+    found = [path for path in pages if f"/{path}".endswith(f"/{name.removesuffix('.md')}.md")]
+    return [path for path in found if path.startswith("docs/guides/")] or found
 
 
 @click.command()
@@ -69,8 +25,8 @@ def pages_named(name: str, pages: list[str]) -> list[str]:
 def manual(page: str | None, as_json: bool) -> None:
     """Print a page of the manual, or list the pages.
 
-    PAGE is a name, or a path as messages give it. The name of a page that was merged into another finds that
-    one. Where two pages have one name, give the folder too, as in operations/spark or guides/testing.
+    PAGE is a name, or a path as messages give it. Where two pages have one name, it finds the guide.
+    For the other page, give its folder too, as in operations/spark.
 
     \b
     Example:

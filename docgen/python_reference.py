@@ -37,6 +37,14 @@ from pubsub_cluster.base.user_warnings import (
 )
 
 PAGE = Path(__file__).resolve().parent.parent / "docs" / "reference" / "python.md"
+INTERNAL_CALLS = (
+    "report_unopened",
+    "explain_queues",
+    "subscription_page",
+    "description_page",
+    "queue_active_page",
+)
+"""The methods of `Client` that serve only the gateway and the commands."""
 CLASSES: dict[type, tuple[str, ...] | None] = {
     Engine: None,
     SharedIndex: None,
@@ -122,7 +130,11 @@ def _section(kind: type, members: tuple[str, ...] | None) -> Iterator[str]:
     yield from _markdown(kind)
     for name in vars(kind) if members is None else members:
         member = getattr(kind, name)
-        if not name.startswith("_") and (callable(member) or isinstance(member, property)):
+        if (
+            not name.startswith("_")
+            and name not in INTERNAL_CALLS
+            and (callable(member) or isinstance(member, property))
+        ):
             yield f"### {kind.__name__}.{name}"
             if callable(member):
                 yield f"`{name}{_signature(member)}`"

@@ -56,7 +56,7 @@ from pubsub_cluster.tuner.model.constants import (
 )
 from pubsub_cluster.tuner.multicast.builder import form_group_map
 from pubsub_cluster.tuner.planner.live import LiveTables, decision_record
-from pubsub_cluster.tuner.report import RETIRED_KEYS, summarise
+from pubsub_cluster.tuner.report import summarise
 from pubsub_cluster.tuner.self_check import check_event
 from pubsub_cluster.tuner.statistics.feed_turns import FeedTurns
 from pubsub_cluster.tuner.statistics.frequencies import Frequencies
@@ -296,7 +296,6 @@ class TunerLoop:
                 "constants": constants._asdict(),
                 "constants_measured": self._constants is not None,
                 "tables_chosen_anew": self._live.reason,
-                **RETIRED_KEYS,
                 "thresholds_unused": self._live.choice.why_unfollowed if self._live.choice else "",
                 "decisions": [decision_record(one, catalogue.attribute_name) for one in self._live.decisions],
                 **self._known_events(),

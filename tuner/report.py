@@ -15,12 +15,6 @@ from pubsub_cluster.tuner.planner.selection import TABLES_MAX
 TABLES_SHOWN_MAX = TABLES_MAX
 """Must cover all tables, because `coordinator.tuning.settings` freezes those in this report."""
 
-RETIRED_KEYS: dict[str, Any] = {
-    "tree_choice": {"is_used": False, "reason": "layouts have no trees"},
-    "taken_over": 0.0,
-}
-"""Keys of removed features, kept for programs that read ``tune show --json``."""
-
 
 def summarise(layout: LayoutView, attribute_name: Callable[[int], str]) -> dict[str, Any]:
     """Return the figures of a layout; expected costs are nanoseconds per event.

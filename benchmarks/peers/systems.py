@@ -80,9 +80,8 @@ class System(NamedTuple):
 
 
 def driver_of(checkout: Path) -> Path:
-    """Return the script that drives a checkout's `Engine` and cluster. Up to 0.2.0 it is in the package."""
-    packaged = checkout.resolve() / "pubsub_cluster" / DRIVER
-    return packaged if packaged.is_file() else checkout.resolve() / DRIVER
+    """Return the script that drives a checkout's `Engine` and cluster."""
+    return checkout.resolve() / DRIVER
 
 
 def peers_of(workload: str) -> tuple[str, ...]:

@@ -189,7 +189,7 @@ class Run:
             swap_s = watch.wall_s()
             syncs_s += self._syncs(AFTER_SWAP_S)
             figures = {"swap after [s]": swap_s} | percentiles("bare sync", syncs_s)
-            if turn := self._client.status().get("longest_turn"):  # 0.2.0 has none
+            if turn := self._client.status().get("longest_turn"):
                 figures["longest turn [ms]"] = 1e3 * turn["seconds"]
             return figures
         finally:

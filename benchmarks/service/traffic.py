@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import gc
-import inspect
 import itertools
 import time
 from collections import defaultdict
@@ -23,17 +22,11 @@ QUEUE = "alerts"
 BATCHES_PER_S = 10
 RECEIVE_MAX, RECEIVE_WAIT_S, LEASE_S = 1_000, 1, 600
 PHASE_S_MAX = 3_600
-RECEIVE_TAKES_ACK = "ack" in inspect.signature(Client.queue_receive).parameters
-"""False if the measured checkout is older than 0.6.0."""
 
 
 def receive_next(client: Client, queue: str, wait_s: float, previous: QueueItems | None) -> QueueItems:
-    """Acknowledge the previous notifications and receive the next, in one request if the client can."""
-    if RECEIVE_TAKES_ACK:
-        return client.queue_receive(queue, max=RECEIVE_MAX, wait_s=wait_s, lease_s=LEASE_S, ack=previous)
-    if previous:
-        client.queue_ack(queue, previous)
-    return client.queue_receive(queue, max=RECEIVE_MAX, wait_s=wait_s, lease_s=LEASE_S)
+    """Acknowledge the previous notifications and receive the next, in one request."""
+    return client.queue_receive(queue, max=RECEIVE_MAX, wait_s=wait_s, lease_s=LEASE_S, ack=previous)
 
 
 class TrafficPlan(NamedTuple):

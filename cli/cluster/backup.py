@@ -107,7 +107,7 @@ def backup(
         _note_omissions(found)
         note(f"To recover: pubsub-cluster start --data {shlex.quote(found['directory'])}")
         note("That start turns the backup into a live data directory, so keep a copy of it.")
-    elif not as_json and "queues" in found:  # a cluster of an earlier release does not report them
+    elif not as_json:
         note(f"It also has {counted(found['queues'], 'queue')} and {counted(found['accounts'], 'account')}.")
         _note_omissions(found)
     for warning in found.get("warnings", ()):

@@ -58,7 +58,6 @@ LABELS = {
     "write_ms": "write time",
     "tables_chosen_anew": "reason for replanning tables",
 }
-SWITCH = {"off": "0", "on": "1"}
 TABLES_SHOWN = 24
 TABLE_COLUMNS = {
     "key": "key",
@@ -169,7 +168,6 @@ def set_value(connect: Callable[[], Client], name: str, value: str, as_json: boo
       self_check_rows      subscriptions that a sampled event is checked against (0: off)
       multicast_threshold  minimum fraction of interested members for multicast (default: no multicast)
       multicast_groups     maximum number of multicast groups (0: off)
-      tree                 accepted for compatibility; has no effect (see `start --engine s-tree`)
 
     \b
     Example:
@@ -177,10 +175,9 @@ def set_value(connect: Callable[[], Client], name: str, value: str, as_json: boo
       pubsub-cluster tune set bm_max default
     """
     try:
-        number = None if value in ("default", "auto") else float(SWITCH.get(value, value))
+        number = None if value in ("default", "auto") else float(value)
     except ValueError:
-        words = "`on`, `off` or `default`" if name == "tree" else "a number, or `default`"
-        raise click.BadParameter(f"{value!r} is not {words}.", param_hint="VALUE") from None
+        raise click.BadParameter(f"{value!r} is not a number, or `default`.", param_hint="VALUE") from None
     with connect() as client:
         show_settings(client, client.tune_set(name, number), as_json)
 
@@ -234,8 +231,7 @@ def describe_settings(settings: dict[str, Any], unused: dict[str, str]) -> dict[
     words: dict[str, Any] = {}
     for name, value in settings.items():
         if name in was_set:
-            shown = f"{value:g}" if name != "tree" else "on" if value else "off"
-            words[name] = f"{shown} (set)"
+            words[name] = f"{value:g} (set)"
         elif name != "set":
             words[name] = value if name == "frozen" else f"{value} (default)"
     for name, why in unused.items():
@@ -344,8 +340,6 @@ def page(found: dict[str, Any]) -> str:
     if "statistics" in found:
         found["statistics"] = describe_statistics(found["statistics"])
     layout.pop("decisions", None)  # `tune log` has them
-    for retired in ("tree_choice", "taken_over"):
-        layout.pop(retired, None)
     layout.pop("thresholds_unused", None)  # shown with the settings
     if not layout.get("tables_chosen_anew"):
         layout.pop("tables_chosen_anew", None)

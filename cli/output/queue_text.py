@@ -71,7 +71,7 @@ def page(queue: dict[str, Any]) -> str:
         counts += ["reported_early"] if queue.get("reported_early") else []
         shown["filtered"] = ", ".join(f"{queue[key]:,} {key.replace('_', ' ')}" for key in counts)
         shown["remembered"] = counted(queue["remembered"], "pair")
-        if queue.get("pending_bytes") or (queue.get("hold_s") is not None and "pending_bytes" in queue):
+        if queue["pending_bytes"] or queue["hold_s"] is not None:
             shown["pending_events"] = size(queue["pending_bytes"])
     if error := queue["last_error"]:
         shown["last_error"] = f"{_second(error['at'])}  {error['message']}"
@@ -120,12 +120,12 @@ def _settings(queue: dict[str, Any]) -> dict[str, Any]:
         "attempts": queue["attempts_max"],
         "when_full": f"{when_full}, at {counted(queue['backlog_max'], 'notification')}",
     }
-    if queue.get("digest_at"):  # a cluster of an earlier release has none of these
+    if queue.get("digest_at"):
         weekday, _, time_of_day = queue["digest_at"].rpartition(" ")
         days = f"every {weekday}" if weekday else "daily"
         shown["digest"] = f"{days} at {time_of_day} {queue['time_zone']}"
     if key := queue.get("key"):
-        names = " + ".join(queue.get("key_parts", [key]))
+        names = key if isinstance(key, str) else " + ".join(key)
         shown["key"] = f"{names}, forgotten after {_span(queue['key_ttl_s'] or KEY_TTL_S_DEFAULT)}"
         if queue.get("notify_cleared") and queue["key_ttl_s"] is None:
             shown["key"] += " unless an alarm is open"
@@ -155,10 +155,10 @@ def _settings(queue: dict[str, Any]) -> dict[str, Any]:
             f"{unit if hook['batch_max'] > 1 else 'one ' + hook['body'] + ' each'}, "
             f"{hook['concurrency']} at a time, within {hook['timeout_s']:g} s"
         )
-        if hook.get("digest_max", RECEIVE_MAX) < RECEIVE_MAX:
+        if hook["digest_max"] < RECEIVE_MAX:
             shown["digest"] += f", in parts of up to {hook['digest_max']:,}"
         shown["headers"] = hook["headers"]
-        if statuses := hook.get("dead_letter_statuses"):  # a cluster of an earlier release has none
+        if statuses := hook["dead_letter_statuses"]:
             shown["not_retried"] = "HTTP " + ", ".join(map(str, statuses))
     if queue.get("secret"):
         shown["secret"] = queue["secret"]

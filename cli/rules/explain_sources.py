@@ -247,10 +247,7 @@ class ClusterSource:
         from pubsub_cluster.base.limits import Limits
         from pubsub_cluster.language.syntax.json_form import expression_from_any
 
-        hello = self._client.hello()
-        values_max = hello.get("values_per_event_max", hello["limits"]["attributes_per_event_max"])
-        limits = Limits(**{"values_per_event_max": values_max, **hello["limits"]})
-        return expression_from_any(written, limits, self.schema)
+        return expression_from_any(written, Limits(**self._client.hello()["limits"]), self.schema)
 
 
 def _subject(description: dict[str, Any]) -> Subject:

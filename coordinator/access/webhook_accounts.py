@@ -24,7 +24,6 @@ class WebhookAccounts:
     def __init__(self, accounts: Accounts, durable: DurableService, feed: WebhookFeed) -> None:
         self._accounts, self._durable, self._feed = accounts, durable, feed
         self._unstored: set[Queue] = set()  # changed only in memory so far
-        self._attribute_old_webhooks()
         for queue in durable.outbox.queues:  # `account revoke` also works while the cluster is stopped
             self.suspend_if_revoked(queue)
 
@@ -105,16 +104,6 @@ class WebhookAccounts:
             return False
         account = self._accounts.by_name.get(defined.url_account)
         return account is None or account.tenant != defined.tenant
-
-    def _attribute_old_webhooks(self) -> None:
-        """Assume that a webhook without recorded accounts belongs to an account bound to its only owner."""
-        bound = {owner: name for name, owner in self._accounts.bound_owners().items()}
-        for queue in self._durable.outbox.queues:
-            old = queue.definition
-            if old is None or old.settings.webhook is None or old.url_account is not None:
-                continue
-            if (name := bound.get((old.tenant, old.sole_owner or ""))) is not None:
-                queue.definition = replace(old, url_account=name, secret_account=old.secret_account or name)
 
 
 def _headers(definition: Definition) -> dict[str, str] | None:

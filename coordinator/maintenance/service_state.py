@@ -28,7 +28,7 @@ from pubsub_cluster.coordinator.queues.backlog.stored import StoredQueue
 from pubsub_cluster.coordinator.queues.store import outbox_format
 from pubsub_cluster.coordinator.queues.store.outbox_store import AddQueue, OutboxStore, check_outbox
 from pubsub_cluster.coordinator.storage.sqlite_checks import read_state
-from pubsub_cluster.protocol.queues import Webhook, stored_settings
+from pubsub_cluster.protocol.queues import Webhook
 from pubsub_cluster.shm.files.packed_file import PackedFile, PackedWriter
 from pubsub_cluster.system.fault_points import fault_point
 
@@ -111,8 +111,6 @@ def _without_credentials(definition: Definition) -> Definition:
 def write_state(file: PackedWriter, state: ServiceState) -> None:
     """Append the state to a backup."""
     stored = msgspec.to_builtins(state, builtin_types=(bytes,))
-    for (_, definition), (_, fields) in zip(state.queues, stored["queues"], strict=True):
-        fields["settings"] = stored_settings(definition.settings)
     file.add(COLUMN, np.frombuffer(outbox_format.encode(stored), np.uint8))
 
 

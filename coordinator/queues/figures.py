@@ -13,7 +13,6 @@ from pubsub_cluster.coordinator.queues.backlog.digest_room import is_filling
 from pubsub_cluster.coordinator.queues.backlog.queues import Queue
 from pubsub_cluster.coordinator.queues.deduplication.alert_state import FIGURES
 from pubsub_cluster.coordinator.queues.service import DurableService
-from pubsub_cluster.protocol.queues import described_key
 
 SHOWN_MAX = 100
 _NONE: Counter[str] = Counter()
@@ -34,7 +33,6 @@ def describe(
         "tenant": queue.tenant,
         "name": queue.name,
         **settings,
-        **described_key(queue.defined.settings.key),
         "suspended": queue.defined.suspension,
         "in_outage": durable.silence.is_in_outage(queue.number),
         "backlog": queue.waiting_count - queue.dead_count,

@@ -22,10 +22,9 @@ from pubsub_cluster.coordinator.tuning.tuner_state import TunerState
 from pubsub_cluster.tuner.messages import FrozenTable, Thresholds, Tune
 
 THRESHOLDS = ("bm_max", "b_min", "rp_min")
-MULTICAST_MAXIMUMS = {"multicast_threshold": 1.0, "multicast_groups": 1_000.0}
-MAXIMUMS = {**MULTICAST_MAXIMUMS, "tree": 1.0}  # `tree` is accepted for compatibility and has no effect
+MAXIMUMS = {"multicast_threshold": 1.0, "multicast_groups": 1_000.0}
 NAMES = (*THRESHOLDS, "retune_interval_s", "self_check_rows", *MAXIMUMS)
-WHOLE = ("self_check_rows", "multicast_groups", "tree")
+WHOLE = ("self_check_rows", "multicast_groups")
 log = logging.getLogger(__name__)
 
 
@@ -48,6 +47,7 @@ class RuntimeSettings:
     def _recovered(self) -> Settings:
         """Load and validate the stored settings."""
         kept = read_settings(self.data_dir)
+        kept.values.pop("tree", None)  # up to 0.8.0 it could be stored, although it had no effect
         for name, value in list(kept.values.items()):
             try:
                 _checked(name, value)
@@ -165,7 +165,6 @@ class RuntimeSettings:
         """
         thresholds = asdict(_thresholds(self._settings))
         thresholds["multicast_threshold"] = self.multicast.threshold
-        thresholds["tree"] = self._settings.values.get("tree")
         return {
             **{name: "auto" if value is None else value for name, value in thresholds.items()},
             "retune_interval_s": self.tuner.policy.retune_interval_s,
@@ -187,8 +186,6 @@ class RuntimeSettings:
         unused = dict.fromkeys(THRESHOLDS, why) if why else {}
         if self._settings.statistics is not None:
             unused["retune_interval_s"] = "statistics are imported"
-        if "tree" in self._settings.values:
-            unused["tree"] = "layouts have no trees"
         if not self.groups.group_count:
             unused["multicast_threshold"] = "multicast_groups is 0"
         elif "multicast_groups" in self._settings.values and self.multicast.threshold is None:

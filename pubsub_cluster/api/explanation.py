@@ -34,7 +34,7 @@ class Explanation:
         False while the subscription is paused.
     queues : QueueOutcomes or None
         What each queue would do with the event, by its name. None if there is no queue that the caller may
-        read, and from an `Engine` or a cluster of release 0.6 or earlier.
+        read, and from an `Engine`.
     """
 
     id: str

@@ -24,7 +24,6 @@ PATTERN_STEPS_MAX = 4_096
 When RE2's state cache misses, each costs about 15 ns per input character.
 """
 
-_COLUMNS_DEFAULT = 4_096
 _LIFTED = 1 << 40
 _EXPRESSION_STRINGS, _EXPRESSION_BYTES_PER_NODE = 8, 400
 
@@ -43,7 +42,7 @@ class Limits:
     clauses_max : int
         Up to this many clauses a subscription is stored as clauses, beyond it as a Boolean program.
     attributes_per_event_max : int
-        Columns of one batch. If changed from its default, it also replaces `values_per_event_max`.
+        Columns of one batch.
     string_size_bytes_max : int
         UTF-8 bytes of one string, in an event or as a constant.
     name_size_bytes_max : int
@@ -68,7 +67,7 @@ class Limits:
     nodes_per_subscription_max: int = 20_000
     nesting_depth_max: int = 128
     clauses_max: int = 64
-    attributes_per_event_max: int = _COLUMNS_DEFAULT
+    attributes_per_event_max: int = 4_096
     string_size_bytes_max: int = 1 << 20
     name_size_bytes_max: int = 1_024
     metadata_size_bytes_max: int = 4_096
@@ -78,17 +77,6 @@ class Limits:
     matches_per_batch_max: int = 16_000_000
     subscriptions_max: int = 1 << 24
     values_per_event_max: int = 1 << 20
-
-    @property
-    def event_values_setting(self) -> str:
-        """Name of the setting that bounds an event's values; existing configurations set the older one."""
-        is_default = self.attributes_per_event_max == _COLUMNS_DEFAULT
-        return "values_per_event_max" if is_default else "attributes_per_event_max"
-
-    @property
-    def event_values_max(self) -> int:
-        """The most values that one event may have."""
-        return int(getattr(self, self.event_values_setting))
 
 
 DEFAULT_LIMITS = Limits()

@@ -1,6 +1,5 @@
 """What the commands ``bench``, ``demo`` and ``reproduce`` need: workloads, baselines and timing.
 
 `workload_report` implements ``bench``, `flights` has the demo's data, and `reproductions` has the papers'
-experiments. All other benchmarks are in the repository's top-level ``benchmarks`` folder. Those that were
-released under a name in this package keep a stub here, which runs them in a checkout.
+experiments. All other benchmarks are in the repository's top-level ``benchmarks`` folder.
 """

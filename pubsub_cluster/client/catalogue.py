@@ -24,7 +24,6 @@ from pubsub_cluster.api.changes import (
     with_restart_remedy,
     with_wire_values,
 )
-from pubsub_cluster.api.changes import Listed as Listed  # a released import path
 from pubsub_cluster.api.reporting import report_findings
 from pubsub_cluster.base.errors import (
     CallerError,

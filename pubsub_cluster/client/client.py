@@ -27,7 +27,7 @@ from pubsub_cluster.client.pending import Pending
 from pubsub_cluster.client.sending import OnSendError
 from pubsub_cluster.client.shared_session import SharedSession
 from pubsub_cluster.client.transport.credentials import Credentials, login_for
-from pubsub_cluster.protocol.messages import ALL_OWNERS, UNMATCHED, WINDOW_DEFAULT, Op
+from pubsub_cluster.protocol.messages import ALL_OWNERS, UNMATCHED, WINDOW_DEFAULT
 from pubsub_cluster.protocol.paths import with_environment
 
 P = ParamSpec("P")
@@ -431,9 +431,3 @@ class Client:
             return run(
                 session.listen(kind, owner, timeout_s, on_silence, on_return, on_notification, durable)
             )
-
-
-def catalogue_version(client: Client) -> int:
-    """Return the number of the last change to any subscription. Unlike `status`, a tenant may ask for it."""
-    with client._session:
-        return int(run(client._session.ask(Op.LIST, {"limit": 1})).header["version"])

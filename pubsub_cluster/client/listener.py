@@ -83,8 +83,8 @@ class BaseListener:
         Callback used instead of iteration.
     number : int or None
         The owner's number in multicast records; None without multicast.
-    takes_records, takes_bulk : bool
-        Whether it asks for multicast delivery, and for bulk pushes.
+    takes_records : bool
+        Whether it asks for multicast delivery.
     has_news : bool
         Whether it is in the session's `CallbackQueue`.
     """
@@ -105,7 +105,7 @@ class BaseListener:
         self._queue = NotificationQueue()
         self.ordering = ReorderBuffer()
         self.number: int | None = None
-        self.takes_records = self.takes_bulk = False
+        self.takes_records = False
         self.has_news = False
         self.closed = False
         self.guard: AbstractContextManager[None] = nullcontext()  # the session's lock
@@ -120,8 +120,7 @@ class BaseListener:
             return {"unmatched": True}
         if self.owner == ALL_OWNERS:
             return {"all": True}
-        wishes = {"records": self.takes_records, "bulk": self.takes_bulk}
-        return {"owner": self.owner, **{name: True for name, is_on in wishes.items() if is_on}}
+        return {"owner": self.owner, "bulk": True} | ({"records": True} if self.takes_records else {})
 
     @property
     def queued_count(self) -> int:

@@ -30,7 +30,6 @@ from pubsub_cluster.base.errors import (
     EventError,
     LimitError,
     PoisonBatchError,
-    ProtocolError,
     PubSubError,
     QuotaError,
 )
@@ -278,7 +277,7 @@ class SendBuffer:
         size_bytes_max, events_max = limits["batch_size_bytes_max"], limits["events_per_batch_max"]
         if not self._in_flight:
             self._fields = self._batch_fields()
-            if self._leave_s is not None and session.lingers and "on_beat" in session.connection.hello:
+            if self._leave_s is not None and session.lingers:
                 self._fields["on_beat"] = self._beat is not None
             self._take(self._next_count(size_bytes_max, events_max))
         self._may_be_held = self._fields.get("on_beat", False)
@@ -317,9 +316,6 @@ class SendBuffer:
             self._give_up_s = time.monotonic() + self._session.timeout_s
         if error is None:
             self._accept(request)
-        elif isinstance(error, ProtocolError) and "on_beat" in self._fields:
-            del self._fields["on_beat"]  # an older release may have taken the cluster's place
-            self._beat = self._request = None
         elif len(documents) > 1 and (_may_be_due_to_one_event(error) or _is_queue_full(error)):
             self._suspect_count, self._batch_events_max = len(documents), len(documents) // 2
             self._waiting_bytes += sum(map(len, documents))

@@ -411,13 +411,12 @@ class Session:
         durable: str | None = None,
     ) -> _Listener:
         """Register a listener; a second one for the same owner and name takes the first one's place."""
-        hello = await self.hello()
+        await self.hello()
         key = (owner, durable)
         watch = HeartbeatMonitor(self.connection, key, self.timeout_s, on_silence, on_return)
         listener = kind(owner, timeout_s, watch, self._wait_for_notification, self._stop_listening)
         listener.on_notification, listener.guard, listener.unlocked = on_notification, self, self.unlocked
         listener.takes_records = durable is None and self._way != "unicast"
-        listener.takes_bulk = "bulk" in hello
         if isinstance(listener, BaseDurableListener):
             listener.send_ack_soon = self._acknowledge_soon
         previous = self._listeners.get(key)
@@ -448,7 +447,7 @@ class Session:
 
     def _send_acks(self) -> None:
         acks, self._acks, self._acks_due_s = self._acks, {}, time.monotonic() + ACK_DELAY_S
-        if len(acks) > 1 and "bulk" in (self.connection.hello or ()):
+        if len(acks) > 1:
             self.post(Op.ACKNOWLEDGE, {"number": list(acks), "sequence": list(acks.values())})
             return
         for number, sequence in acks.items():

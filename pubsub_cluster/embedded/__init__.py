@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
+from pubsub_cluster.api.explanation import Explanation
 from pubsub_cluster.embedded.engine import Engine
-from pubsub_cluster.embedded.results import Explanation, Subscribed
+from pubsub_cluster.embedded.results import Subscribed
 
 __all__ = ["Engine", "Explanation", "Subscribed"]

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 
-from pubsub_cluster.api.explanation import Explanation as Explanation  # a released import path
 from pubsub_cluster.language.lint.findings import Finding, findings_from_json
 
 

@@ -27,7 +27,7 @@ class Metric(NamedTuple):
     text : str
         What it counts.
     path : tuple of str
-        Where a status has its value. What a status does not have, of an older cluster say, is left out.
+        Where a status has its value. What a status does not have is left out.
     scale : float
         The value is divided by it.
     """

@@ -48,7 +48,7 @@ class EventReader:
     def __init__(self, schema: Schema = EMPTY_SCHEMA, limits: Limits = DEFAULT_LIMITS) -> None:
         self.schema = schema
         self.limits = limits
-        self._values_max = limits.event_values_max
+        self._values_max = limits.values_per_event_max
         self._known_names: set[str] = set()
         self._declared = {
             each.name: (each, None if each.is_scaled else _UNCHANGED_TYPE.get(each.domain))
@@ -295,9 +295,9 @@ def refuse_count(value_count: int, limits: Limits) -> NoReturn:
     raise EventError(
         "the event has too many entries",
         seen=value_count,
-        limit=limits.event_values_max,
-        remedy=f"Publish fewer values, or raise `{limits.event_values_setting}`.",
-        limit_name=limits.event_values_setting,
+        limit=limits.values_per_event_max,
+        remedy="Publish fewer values, or raise `values_per_event_max`.",
+        limit_name="values_per_event_max",
     )
 
 

@@ -217,11 +217,6 @@ class Comparison:
     compares: Literal["text"] | None = field(default=None, repr=False)
 
 
-def _restore_place(place: Any, state: list[Any]) -> None:
-    """Unpickle through the constructor, because pickles of 0.5.0 have no `as_numbers`."""
-    place.__init__(*state)
-
-
 @dataclass(frozen=True, slots=True)
 class Within:
     """The event's `point` is at most `meters` from (`latitude`, `longitude`).
@@ -247,7 +242,6 @@ class Inside:
 
 
 # Before Python 3.11.4, `dataclass` replaces this method if it is in the class's body.
-Within.__setstate__ = Inside.__setstate__ = _restore_place  # type: ignore[attr-defined]
 
 Spatial: TypeAlias = Within | Inside
 Computed: TypeAlias = Quantified | Is | Comparison | Spatial

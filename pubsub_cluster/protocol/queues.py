@@ -31,7 +31,6 @@ DIGEST_TIME = rf"^(({'|'.join(WEEKDAYS)}) )?([01][0-9]|2[0-3]):[0-5][0-9](:[0-5]
 CATCHING_UP = "the cluster was started on a backup, or with --suspend-queues"  # a value of `suspended`
 KEY_PARTS_MAX = 32
 SILENCE_S_MIN = 0.1
-_LAST_SETTING_OF_0_2_0 = "time_zone"  # later fields of `QueueSettings` follow it
 SearchAction: TypeAlias = Literal["waiting", "skip", "discard"]
 SEARCHES: tuple[SearchAction, ...] = ("waiting", "skip", "discard")
 ACTIONS = (
@@ -274,8 +273,6 @@ def read_settings(given: Any) -> QueueSettings:
             if "url" not in given["webhook"]:
                 raise CallerError("the webhook has no `url`", remedy="Give one; the option is --webhook.")
             given.setdefault("attempts_max", WEBHOOK_ATTEMPTS_DEFAULT)
-        if isinstance(given.get("key"), str):
-            given["key"] = _read_key(given["key"])
         check_digest_spelling(given)
     settings = read_fields(given, QueueSettings, "queue settings")
     _check_digest_time(settings)
@@ -286,34 +283,6 @@ def read_settings(given: Any) -> QueueSettings:
     if isinstance(settings.key, tuple) and len(settings.key) == 1:  # the same key, so nothing is forgotten
         return msgspec.structs.replace(settings, key=settings.key[0])
     return settings
-
-
-def stored_settings(settings: QueueSettings) -> dict[str, Any]:
-    """Leave out the newer settings that have their defaults. An earlier release would refuse them."""
-    stored, defaults, names = msgspec.structs.asdict(settings), QueueSettings(), settings.__struct_fields__
-    for name in names[names.index(_LAST_SETTING_OF_0_2_0) + 1 :]:
-        if stored[name] == getattr(defaults, name):
-            del stored[name]
-    return stored
-
-
-def described_key(key: Key | None) -> dict[str, Any]:
-    """Return ``key`` and ``key_parts`` of a queue's description.
-
-    Released programs expect text in ``key``, and may put it back with the other settings. So a key of
-    several parts is shown as the text of a JSON list, which `read_settings` takes for that list.
-    """
-    if isinstance(key, tuple):
-        return {"key": msgspec.json.encode(key).decode(), "key_parts": list(key)}
-    return {"key": key, "key_parts": [] if key is None else [key]}
-
-
-def _read_key(text: str) -> Key:
-    try:
-        parts = msgspec.json.decode(text, type=tuple[str, ...])
-    except (msgspec.DecodeError, UnicodeError):
-        return text
-    return parts if len(parts) > 1 else text
 
 
 def _check_silence(settings: QueueSettings) -> None:

@@ -31,7 +31,6 @@ class Greeting(TypedDict):
     version: int
     requests: int
     limits: dict[str, int]
-    values_per_event_max: int
     schema: dict[str, Any]
     bulk: bool
     unopened: bool

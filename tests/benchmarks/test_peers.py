@@ -49,8 +49,8 @@ def compare(*systems: System) -> Samples:
     return Comparison(workload, 3_000, Settings(rounds=2, loads=1, warm_up_s=0)).run(systems)
 
 
-@pytest.mark.parametrize("folder", ["benchmarks/peers", "pubsub_cluster/benchmarks/peers"])
-def test_baseline_system_runs_the_other_checkout(tmp_path, folder):
+def test_baseline_system_runs_the_other_checkout(tmp_path):
+    folder = "benchmarks/peers"
     (tmp_path / "pubsub_cluster").mkdir()
     (tmp_path / folder).mkdir(parents=True)
     (tmp_path / folder / "driver.py").write_text("import pubsub_cluster")

@@ -1,6 +1,5 @@
 """The benchmark runner, its clock and its check for a busy machine."""
 
-import importlib
 import os
 import subprocess
 import sys
@@ -14,38 +13,6 @@ from pubsub_cluster.benchmarks.clock import Usage, spent_s
 from pubsub_cluster.benchmarks.runner import Results, UsageError, alternate, benchmark
 
 BURN = "import time\nwhile time.process_time() < 0.2: pass"
-RELEASED = {
-    "backpressure": "--subscriptions --keep --plot --rounds --seconds",
-    "builds": "--workload --subscriptions --rounds --keep",
-    "churn": "--workload --subscriptions --rate --seconds --keep",
-    "configuration_sample": "--subscriptions --largest --seed",
-    "console": "subscriptions",
-    "delivery": "--subscriptions --receivers --offline --keep",
-    "fan_out": "--receivers --processes --events --rounds --keep",
-    "first_use": "--use --rounds --baseline",
-    "http_gateway": "rate,stalled --rules",
-    "isolation": "latency,memory --rounds --requests --deadline-s",
-    "kafka_bridge": "brokers",
-    "kernel": "--workload --subscriptions --events --checked --passes --engine",
-    "lake": "--work --events --passes --format",
-    "linting": "",
-    "live_drift": "--subscriptions --keep --plot",
-    "main_job": "",
-    "memory": "--workload --subscriptions --json --keep",
-    "operators": "--scale",
-    "peers.__main__": "--system --survey --rounds --loads --load-budget --baseline --keep",
-    "pipeline": "--work --subscriptions --events --cores --keep",
-    "pipeline_statistics": "--work --events --cores",
-    "reclaim": "--workload --subscriptions --rounds --keep",
-    "restart": "--workload --subscriptions --seed --keep",
-    "retained": "--live",
-    "sigma": "rules events --passes --without",
-    "suite": "--only --size --passes --no-cluster",
-    "systems": "--engines --subscriptions --rounds --keep",
-    "tenants": "--only --tenants --rounds",
-    "text_search": "rules events",
-    "trees": "--sizes --only --passes --keep",
-}
 
 
 class Machine:
@@ -214,12 +181,3 @@ def test_bad_options_exit_with_a_usage_message(capsys):
         with pytest.raises(SystemExit, match="2"):
             main(arguments)
         assert message in capsys.readouterr().err
-
-
-@pytest.mark.parametrize("name", RELEASED)
-def test_released_entry_point_keeps_its_flags(name, capsys, monkeypatch):
-    monkeypatch.setenv("PYTHONPATH", "")  # restores what the stub sets
-    with pytest.raises(SystemExit, match="0"):
-        importlib.import_module(f"pubsub_cluster.benchmarks.{name}").main(["--help"])
-    words = {word.strip("[]{},") for word in capsys.readouterr().out.split()}
-    assert set(RELEASED[name].split()) <= words

@@ -16,7 +16,7 @@ from benchmarks.service.meter import Meter
 from benchmarks.service.oracle import Oracle
 from benchmarks.service.sites import SITES
 from benchmarks.service.summary import CAPACITY_TARGETS
-from pubsub_cluster import Client, Cluster, Engine
+from pubsub_cluster import Cluster, Engine
 from pubsub_cluster.benchmarks import record
 from pubsub_cluster.benchmarks.checksums import WrongAnswer
 
@@ -80,17 +80,7 @@ def test_another_checkout_is_run_and_never_recorded(tmp_path: Path, monkeypatch,
 
 
 @pytest.mark.cluster
-@pytest.mark.parametrize("takes_ack", [True, False], ids=["this checkout", "0.5.0"])
-def test_the_consumer_acknowledges_with_the_client_of_either_checkout(takes_ack, monkeypatch) -> None:
-    receive = Client.queue_receive
-
-    def older_receive(self, name, *, max, wait_s, lease_s):
-        return receive(self, name, max=max, wait_s=wait_s, lease_s=lease_s)
-
-    assert traffic.RECEIVE_TAKES_ACK
-    if not takes_ack:
-        monkeypatch.setattr(Client, "queue_receive", older_receive)
-        monkeypatch.setattr(traffic, "RECEIVE_TAKES_ACK", False)
+def test_the_consumer_acknowledges_with_its_next_receive() -> None:
     with Cluster() as cluster, cluster.client() as client:
         client.queue_put("mail")
         client.subscribe("price < 5", owner="ann")

@@ -170,9 +170,8 @@ def test_another_user_is_pointed_to_accounts_and_to_the_group(tmp_data_dir, tmp_
     monkeypatch.setenv("PUBSUB_CLUSTER_DATA", str(tmp_data_dir))
     assert "no cluster is running" in run("status").stderr  # and imports what nobody may be unable to read
     with Client(timeout_s=0.2) as client, as_owner_of(give_away(tmp_path)):
-        with pytest.raises(AuthenticationError, match=r"account.*PUBSUB_CLUSTER_ENDPOINT") as raised:
+        with pytest.raises(AuthenticationError, match=r"account.*PUBSUB_CLUSTER_ENDPOINT"):
             client.status()
-        assert isinstance(raised.value, PermissionError)
         assert "PUBSUB_CLUSTER_CREDENTIALS" in run("status").stderr
         with pytest.raises(CallerError, match="Add this user to the group"):
             Client(credentials=tmp_data_dir / "site.json")

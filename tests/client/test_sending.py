@@ -27,7 +27,6 @@ from pubsub_cluster.base.errors import (
     EventError,
     LimitError,
     PoisonBatchError,
-    ProtocolError,
     PubSubError,
     QuotaError,
     ReplyTimeoutError,
@@ -112,8 +111,6 @@ def test_events_leave_without_a_further_call_after_any_pause(cluster, lingering,
 
     cluster.script = script
     monkeypatch.setattr(shared_session, "READER_IDLE_S", idle_s)
-    lingering.hello()
-    lingering._session.connection.hello["on_beat"] = True
     for number, pause_s in enumerate(Random(2).choices([0, 0.001, 0.01], k=60)):
         lingering.send({"n": number})
         time.sleep(pause_s)
@@ -359,26 +356,6 @@ def test_batches_stay_near_a_rate_quota(cluster: FakeCluster, tmp_data_dir: Path
     assert recorder.numbers == list(range(200)) and max(map(len, recorder.batches)) <= 20
 
 
-@pytest.mark.parametrize("was_newer", [False, True])
-def test_an_older_cluster_takes_the_events(cluster: FakeCluster, lingering: Client, was_newer: bool) -> None:
-    recorder, refused = Recorder(), []
-
-    def script(fake: FakeCluster, message: Message) -> Frames | None:
-        if "on_beat" not in message.header:
-            return recorder(fake, message)
-        refused.append(message)
-        return error_frames(message.request, ProtocolError("`publish` has no field `on_beat`"))
-
-    cluster.script = script
-    lingering.hello()
-    if was_newer:
-        lingering._session.connection.hello["on_beat"] = True
-    lingering.send({"n": 0})
-    wait_until(lambda: recorder.numbers == [0], "the event has arrived")
-    lingering.flush()
-    assert len(refused) == was_newer
-
-
 def test_events_leave_on_a_beat_without_a_further_call(cluster: FakeCluster, lingering: Client) -> None:
     recorder, flags = Recorder(), []
 
@@ -389,8 +366,6 @@ def test_events_leave_on_a_beat_without_a_further_call(cluster: FakeCluster, lin
         return reply_frames(message.request, msgspec.json.decode(frames[1]) | {"beat": [600.0, 0.005]})
 
     cluster.script = script
-    lingering.hello()
-    lingering._session.connection.hello["on_beat"] = True
     for number in range(3):
         lingering.send({"n": number})
         wait_until(lambda: not lingering._session.outgoing.is_busy, "the reply is read")
@@ -407,8 +382,6 @@ def test_a_lone_event_leaves_although_the_event_loop_stops(cluster, tmp_data_dir
 
     async def main() -> None:
         async with AsyncClient(tmp_data_dir) as client:
-            await client.hello()
-            client._session.connection.hello["on_beat"] = True
             for number in range(3):
                 await client.send({"n": number})
                 wait_until(lambda n=number: n in recorder.numbers, "it has arrived")  # blocks the loop
@@ -429,8 +402,6 @@ def test_by_default_no_event_waits_for_company(cluster, client, monkeypatch) -> 
 
     cluster.script = script
     monkeypatch.setattr(client._session, "gather_s", 600.0)
-    client.hello()
-    client._session.connection.hello["on_beat"] = True
     for burst in [0, 1], [2]:
         for number in burst:
             client.send({"n": number})

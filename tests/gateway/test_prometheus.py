@@ -35,7 +35,7 @@ def test_status_fields_become_typed_metrics() -> None:
     assert 'pubsub_cluster_memory_bytes{process="worker 0"} 20.0' in lines
     samples = [line for line in lines if not line.startswith("#")]
     assert all(SAMPLE.fullmatch(line) for line in samples)
-    assert len(samples) == 11  # fields that an older cluster lacks are omitted
+    assert len(samples) == 11  # fields that the status lacks are omitted
 
 
 def test_metric_names_are_unique_and_have_help_text() -> None:

@@ -285,14 +285,12 @@ def test_the_console_lists_problems_first_and_totals_all(http: httpx.Client) -> 
     assert [one["state"] for one in http.get("/console/queues").json()["items"]] == ["full", "failing"]
 
 
-@pytest.mark.parametrize("parts", [["id"], ['["id"]'], ["host,disk"], ["host", '`a", "ü`']])
-def test_a_key_is_shown_as_text_that_can_be_put_back(served: Cluster, parts: list[str]) -> None:
+@pytest.mark.parametrize("key", ["id", "host,disk", ["host", '`a", "ü`']])
+def test_a_key_is_shown_as_it_was_put(served: Cluster, key: str | list[str]) -> None:
     with tenant_client(served) as http:
-        first = http.put(QUEUE, json={"key": parts})
-        text = first.json()["key"]
-        assert isinstance(text, str)
-        second = http.put(QUEUE, json={"key": text})
-        assert first.json()["key_parts"] == second.json()["key_parts"] == parts
+        first = http.put(QUEUE, json={"key": key})
+        second = http.put(QUEUE, json={"key": first.json()["key"]})
+        assert first.json()["key"] == second.json()["key"] == key
         assert first.headers["etag"] == second.headers["etag"]
 
 

@@ -8,12 +8,10 @@ import pytest
 
 from pubsub_cluster import CallerError, Cluster
 from pubsub_cluster.base.tenants import DEFAULT_SCOPE
-from pubsub_cluster.client import following
 from pubsub_cluster.client.following import changed_ids, keyed_queue_orders
 from pubsub_cluster.coordinator.handlers.changed_ids import PAGE_CHANGES, changes_page
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog, encoded_rows
 from pubsub_cluster.coordinator.storage.change_log_format import insert_rows
-from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, Change
 
 pytestmark = pytest.mark.cluster
@@ -119,11 +117,3 @@ def test_orders_and_clusters_without_the_ops(monkeypatch):
         assert keyed_queue_orders(login("t", "publisher", tenant="acme")) == []
         client.queue_delete("keyed")
         assert keyed_queue_orders(client) == ["at"]
-
-        ask, unknown = following._ask, {Op.CHANGES: "unknown", Op.ORDERS: "unknown"}
-        monkeypatch.setattr(following, "_ask", lambda to, op, **more: ask(to, unknown.get(op, op), **more))
-        assert list(map(keyed_queue_orders, [client, *publishers])) == [["at"], [None], [None]]
-        ids, cursor = changed_ids(client, None)
-        assert ids is None and changed_ids(client, cursor) == ([], cursor)
-        client.subscribe("n = 1")
-        assert changed_ids(client, cursor)[0] is None

@@ -28,7 +28,7 @@ def is_working(cluster, tenant):
     with cluster.client(tenant=tenant) as client:
         client.sets()
         hello = client._session.connection.hello
-        assert hello["compiling"] == hello["working"]  # clients of 0.2.0 read only the first
+        assert not hello["compiling"]
         return hello["working"]
 
 

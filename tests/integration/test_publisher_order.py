@@ -11,7 +11,7 @@ import pytest
 from pubsub_cluster.base.errors import BusyError, LimitError, ReplyTimeoutError
 from pubsub_cluster.client.queue_items import items_of
 from pubsub_cluster.client.session import UNREAD_S_MAX
-from pubsub_cluster.client.transport.connection import Connection
+from pubsub_cluster.client.transport.send_order import Place
 from pubsub_cluster.protocol.messages import Op, parse_message, request_frames
 from tests.simulation.cluster import SimulatedCluster
 from tests.support.clusters import WAIT_S_MAX, wait_until
@@ -92,7 +92,7 @@ def test_every_rise_is_told_in_order(cluster, client, publish, backlog_max):
 
 
 def test_a_client_that_names_no_batch_gets_the_order_of_arrival(cluster, client, monkeypatch):
-    monkeypatch.setattr(Connection, "knows_order", False)
+    monkeypatch.setattr(Place, "current_header", lambda place: place.header)
     for n in range(10):
         cluster.workers.next_fates.append("slow")
         list(client.publish_stream([[FILLER] * LARGE_COUNT + [reading(n, 0)], [reading(n)]]))

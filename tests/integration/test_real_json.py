@@ -88,4 +88,3 @@ def test_cluster_matches_nested_json():
             for batch in ([event], json.dumps(event)):
                 client.publish(batch)
                 assert next(inbox).event == {**event, "s": "\ufffd"}
-        assert "values_per_event_max" not in client.hello()["limits"], "released clients accept no new key"

@@ -15,9 +15,7 @@ from pubsub_cluster.language.events import EventReader, flatten_event
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Attribute, DomainKind, Schema
 from tests.support.scale import scaled
 
-SMALL = Limits(
-    nesting_depth_max=3, attributes_per_event_max=4, string_size_bytes_max=8, name_size_bytes_max=8
-)
+SMALL = Limits(nesting_depth_max=3, values_per_event_max=4, string_size_bytes_max=8, name_size_bytes_max=8)
 FLIGHTS = Schema(
     (
         Attribute("n", DomainKind.INTEGER),
@@ -87,8 +85,8 @@ def test_invalid_events_are_refused(event: Any, message: str) -> None:
         ({"a": "ééééé"}, "string_size_bytes_max"),
         ({"123456789": 1}, "name_size_bytes_max"),
         ({"12345": {"6789": 1}}, "name_size_bytes_max"),
-        ({"a": [1, 2, 3, 4, 5]}, "attributes_per_event_max"),
-        (dict.fromkeys("abcde", 1), "attributes_per_event_max"),
+        ({"a": [1, 2, 3, 4, 5]}, "values_per_event_max"),
+        (dict.fromkeys("abcde", 1), "values_per_event_max"),
         ({"a": {"b": {"c": {"d": {"e": 1}}}}}, "nesting_depth_max"),
         ({"a": [[[[]]]]}, "nesting_depth_max"),
     ],

@@ -10,7 +10,9 @@ from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN, Limits
 from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
 
 CLOSED = Schema((Attribute("n", DomainKind.INTEGER), Attribute("s", DomainKind.STRING)), closed=True)
-TIGHT = Limits(attributes_per_event_max=4, string_size_bytes_max=6, nesting_depth_max=2)
+TIGHT = Limits(
+    attributes_per_event_max=4, values_per_event_max=4, string_size_bytes_max=6, nesting_depth_max=2
+)
 scalars = st.one_of(
     st.none(),
     st.booleans(),

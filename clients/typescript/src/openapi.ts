@@ -77,7 +77,7 @@ export interface paths {
          * Publish
          * @description Publish one object, an array or NDJSON as one batch.
          *
-         *     The body may also be concatenated JSON or a form, and compressed with gzip or zstd.
+         *     The body may also be concatenated JSON, a form or `text/csv`, and compressed with gzip or zstd.
          *     Invalid events do not affect the others; `refused` lists the first 1,000. If none is valid, it fails.
          */
         post: operations["publish"];
@@ -1192,50 +1192,33 @@ export interface components {
             digest_at: string | null;
             digest_s: number;
             dropped: number;
-            /** @default false */
-            event_time?: boolean;
+            event_time: boolean;
             failed: number;
-            /** @default null */
-            hold_s?: number | null;
-            /**
-             * @description No key has matched for `outage_s`.
-             * @default false
-             */
-            in_outage?: boolean;
+            hold_s: number | null;
+            /** @description No key has matched for `outage_s`. */
+            in_outage: boolean;
             include: ("expr" | "metadata")[];
-            /** @description Several parts are shown as the text of a JSON list. */
-            key: string | null;
-            key_parts: string[];
+            key: string | string[] | null;
             key_ttl_s: number | null;
             last_error: components["schemas"]["LastError"] | null;
-            /**
-             * @description Events that `order_by` has ignored.
-             * @default 0
-             */
-            late?: number;
+            /** @description Events that `order_by` has ignored. */
+            late: number;
             leased: number;
             name: string;
             /** @description Matches beyond `remembered_max`, which will repeat. */
             not_remembered: number;
             notify_cleared: boolean;
-            /** @default false */
-            notify_once?: boolean;
+            notify_once: boolean;
             oldest_age_s: number | null;
             /** @enum {unknown} */
             on_full: "drop_oldest" | "refuse";
-            /** @default null */
-            order_by?: string | null;
-            /** @default null */
-            order_ttl_s?: number | null;
-            /** @default null */
-            outage_s?: number | null;
+            order_by: string | null;
+            order_ttl_s: number | null;
+            outage_s: number | null;
             owner_count: number | null;
             owner_prefix: string | null;
-            /**
-             * @description The size of the events that its alerts keep.
-             * @default 0
-             */
-            pending_bytes?: number;
+            /** @description The size of the events that its alerts keep. */
+            pending_bytes: number;
             queued: number;
             queued_per_s: number;
             /** @description Publications refused because it was full. */
@@ -1243,13 +1226,9 @@ export interface components {
             /** @description Alerts: one for each key and subscription. */
             remembered: number;
             repeat: boolean;
-            /**
-             * @description Alarms that there was no room to keep pending.
-             * @default 0
-             */
-            reported_early?: number;
-            /** @default null */
-            silence_s?: number | null;
+            /** @description Alarms that there was no room to keep pending. */
+            reported_early: number;
+            silence_s: number | null;
             size_bytes: number;
             /** @description Matches that were duplicates, or came during a cooldown. */
             suppressed: number;
@@ -1262,11 +1241,8 @@ export interface components {
             withdrawn: number;
             /** @description Matches of events that lack the key. */
             without_key: number;
-            /**
-             * @description Events without a usable value of `order_by`.
-             * @default 0
-             */
-            without_order?: number;
+            /** @description Events without a usable value of `order_by`. */
+            without_order: number;
         };
         /**
          * Loaded
@@ -1664,50 +1640,33 @@ export interface components {
             digest_at: string | null;
             digest_s: number;
             dropped: number;
-            /** @default false */
-            event_time?: boolean;
+            event_time: boolean;
             failed: number;
-            /** @default null */
-            hold_s?: number | null;
-            /**
-             * @description No key has matched for `outage_s`.
-             * @default false
-             */
-            in_outage?: boolean;
+            hold_s: number | null;
+            /** @description No key has matched for `outage_s`. */
+            in_outage: boolean;
             include: ("expr" | "metadata")[];
-            /** @description Several parts are shown as the text of a JSON list. */
-            key: string | null;
-            key_parts: string[];
+            key: string | string[] | null;
             key_ttl_s: number | null;
             last_error: components["schemas"]["LastError"] | null;
-            /**
-             * @description Events that `order_by` has ignored.
-             * @default 0
-             */
-            late?: number;
+            /** @description Events that `order_by` has ignored. */
+            late: number;
             leased: number;
             name: string;
             /** @description Matches beyond `remembered_max`, which will repeat. */
             not_remembered: number;
             notify_cleared: boolean;
-            /** @default false */
-            notify_once?: boolean;
+            notify_once: boolean;
             oldest_age_s: number | null;
             /** @enum {unknown} */
             on_full: "drop_oldest" | "refuse";
-            /** @default null */
-            order_by?: string | null;
-            /** @default null */
-            order_ttl_s?: number | null;
-            /** @default null */
-            outage_s?: number | null;
+            order_by: string | null;
+            order_ttl_s: number | null;
+            outage_s: number | null;
             owner_prefix: string | null;
             owners: string[] | null;
-            /**
-             * @description The size of the events that its alerts keep.
-             * @default 0
-             */
-            pending_bytes?: number;
+            /** @description The size of the events that its alerts keep. */
+            pending_bytes: number;
             queued: number;
             queued_per_s: number;
             /** @description Publications refused because it was full. */
@@ -1715,13 +1674,9 @@ export interface components {
             /** @description Alerts: one for each key and subscription. */
             remembered: number;
             repeat: boolean;
-            /**
-             * @description Alarms that there was no room to keep pending.
-             * @default 0
-             */
-            reported_early?: number;
-            /** @default null */
-            silence_s?: number | null;
+            /** @description Alarms that there was no room to keep pending. */
+            reported_early: number;
+            silence_s: number | null;
             size_bytes: number;
             /** @description Matches that were duplicates, or came during a cooldown. */
             suppressed: number;
@@ -1734,11 +1689,8 @@ export interface components {
             withdrawn: number;
             /** @description Matches of events that lack the key. */
             without_key: number;
-            /**
-             * @description Events without a usable value of `order_by`.
-             * @default 0
-             */
-            without_order?: number;
+            /** @description Events without a usable value of `order_by`. */
+            without_order: number;
         };
         /**
          * QueueChange
@@ -2208,50 +2160,33 @@ export interface components {
             digest_at: string | null;
             digest_s: number;
             dropped: number;
-            /** @default false */
-            event_time?: boolean;
+            event_time: boolean;
             failed: number;
-            /** @default null */
-            hold_s?: number | null;
-            /**
-             * @description No key has matched for `outage_s`.
-             * @default false
-             */
-            in_outage?: boolean;
+            hold_s: number | null;
+            /** @description No key has matched for `outage_s`. */
+            in_outage: boolean;
             include: ("expr" | "metadata")[];
-            /** @description Several parts are shown as the text of a JSON list. */
-            key: string | null;
-            key_parts: string[];
+            key: string | string[] | null;
             key_ttl_s: number | null;
             last_error: components["schemas"]["LastError"] | null;
-            /**
-             * @description Events that `order_by` has ignored.
-             * @default 0
-             */
-            late?: number;
+            /** @description Events that `order_by` has ignored. */
+            late: number;
             leased: number;
             name: string;
             /** @description Matches beyond `remembered_max`, which will repeat. */
             not_remembered: number;
             notify_cleared: boolean;
-            /** @default false */
-            notify_once?: boolean;
+            notify_once: boolean;
             oldest_age_s: number | null;
             /** @enum {unknown} */
             on_full: "drop_oldest" | "refuse";
-            /** @default null */
-            order_by?: string | null;
-            /** @default null */
-            order_ttl_s?: number | null;
-            /** @default null */
-            outage_s?: number | null;
+            order_by: string | null;
+            order_ttl_s: number | null;
+            outage_s: number | null;
             owner_prefix: string | null;
             owners: string[] | null;
-            /**
-             * @description The size of the events that its alerts keep.
-             * @default 0
-             */
-            pending_bytes?: number;
+            /** @description The size of the events that its alerts keep. */
+            pending_bytes: number;
             queued: number;
             queued_per_s: number;
             /** @description Publications refused because it was full. */
@@ -2259,18 +2194,14 @@ export interface components {
             /** @description Alerts: one for each key and subscription. */
             remembered: number;
             repeat: boolean;
-            /**
-             * @description Alarms that there was no room to keep pending.
-             * @default 0
-             */
-            reported_early?: number;
+            /** @description Alarms that there was no room to keep pending. */
+            reported_early: number;
             /**
              * @description Of a new webhook. It cannot be shown again.
              * @default
              */
             secret?: string;
-            /** @default null */
-            silence_s?: number | null;
+            silence_s: number | null;
             size_bytes: number;
             /** @description Matches that were duplicates, or came during a cooldown. */
             suppressed: number;
@@ -2283,11 +2214,8 @@ export interface components {
             withdrawn: number;
             /** @description Matches of events that lack the key. */
             without_key: number;
-            /**
-             * @description Events without a usable value of `order_by`.
-             * @default 0
-             */
-            without_order?: number;
+            /** @description Events without a usable value of `order_by`. */
+            without_order: number;
         };
         /**
          * Subscription
@@ -2852,6 +2780,8 @@ export interface operations {
         parameters: {
             query?: {
                 answer?: "ids" | "counts" | "none";
+                /** @description The decimal mark of CSV. */
+                decimal?: ("." | ",") | null;
                 /** @description Take the events out of this envelope. Without it, an envelope is one event, with a warning. */
                 envelope?: "auto" | "none" | "cloudevents" | "cloudwatch-logs" | "sns" | "sqs" | "kinesis" | "lambda" | "put-events" | "kcat";
                 /** @description Retain the events until this time. */

@@ -16,7 +16,6 @@ export class Queues {
   readonly #transport: Transport;
   /** The latest receipts that were nacked or released. A redelivery has another receipt. */
   readonly #handedBack = new Set<string>();
-  #canReceiveWithAck = true;
 
   constructor(transport: Transport) {
     this.#transport = transport;
@@ -68,18 +67,7 @@ export class Queues {
       const acknowledged = { settled: 0, late: 0 };
       return Object.assign(await this.#receive<Event>(name, options), { acknowledged });
     }
-    if (this.#canReceiveWithAck) {
-      try {
-        return await this.#receive(name, { ...options, ack: receipts });
-      } catch (error) {
-        // Gateways up to 0.5.0 refuse the field, and have no code of its own for that.
-        if (!(error instanceof PubSubError && error.message.includes("unknown field `ack`"))) throw error;
-        this.#canReceiveWithAck = false;
-      }
-    }
-    const call = { body: { receipts }, signal: options.signal, retryForMs: options.retryForMs };
-    const acknowledged = (await this.#transport.send<Reply<"ack">>("POST", path(name, "/ack"), call)).body;
-    return Object.assign(await this.#receive<Event>(name, options), { acknowledged });
+    return this.#receive(name, { ...options, ack: receipts });
   }
 
   /** Removes notifications that have been handled. */

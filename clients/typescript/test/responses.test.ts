@@ -167,22 +167,6 @@ test("an edited rule keeps its other numbers, and one that may be rounded is not
   await client.subscriptions.put("a", { expr: { n: [1e18] }, metadata: { ns: 2 ** 60 } });
 });
 
-test("a receive acknowledges separately if the gateway is too old", async () => {
-  const refusal = { status: 422, code: "c", detail: "invalid body: Object contains unknown field `ack`" };
-  const { client, requests } = scripted([
-    Response.json(refusal, { status: 422, headers: { "content-type": "application/problem+json" } }),
-    Response.json({ settled: 0, late: 1 }),
-    Response.json({ items: [] }),
-  ]);
-  const items = await client.queues.receive("q", { ack: [{ receipt: "r" }] });
-  assert.deepEqual(items.acknowledged, { settled: 0, late: 1 });
-  assert.deepEqual(await Promise.all(requests.map((one) => one.json())), [
-    { ack: ["r"] },
-    { receipts: ["r"] },
-    {},
-  ]);
-});
-
 test("a receive does not acknowledge what was handed back, even if that failed", async () => {
   const refusal = { status: 422, code: "c", detail: "no" };
   const { client, requests } = scripted([

@@ -32,7 +32,6 @@ from pubsub_cluster.coordinator.queues.backlog.stored import (
 from pubsub_cluster.coordinator.queues.store.state.jobs import Update
 from pubsub_cluster.coordinator.queues.store.state.schema import Totals
 from pubsub_cluster.coordinator.storage.sqlite_checks import META_TABLE, DamagedError, insert_rows, is_damage
-from pubsub_cluster.protocol.queues import stored_settings
 
 OUTBOX_FORMAT = "6"
 _ROW = "number INTEGER PRIMARY KEY, checksum INTEGER NOT NULL, value BLOB NOT NULL"
@@ -108,8 +107,7 @@ def insert_queue(connection: sqlite3.Connection, queue: StoredQueue) -> None:
 
 def put_definition(connection: sqlite3.Connection, definition: Definition) -> None:
     """Store or replace a named queue's definition."""
-    stored = msgspec.structs.replace(definition, settings=stored_settings(definition.settings))
-    connection.execute("INSERT OR REPLACE INTO definitions VALUES (?, ?, ?)", _columns(stored))
+    connection.execute("INSERT OR REPLACE INTO definitions VALUES (?, ?, ?)", _columns(definition))
 
 
 def update_queues(connection: sqlite3.Connection, queues: Iterable[StoredQueue]) -> None:

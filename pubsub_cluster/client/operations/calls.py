@@ -394,7 +394,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         """Return why a subscription matches an event or does not. The event is not published.
 
         The client evaluates the expression itself, and judges the validity window by its own clock or at the
-        time `at`. The cluster adds what its queues would do; see `explain_queues`.
+        time `at`. The cluster adds what its queues would do.
 
         Raises
         ------
@@ -725,7 +725,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
             batch = bounded_payload(batch, *self._limits)
             self._units.look_at(batch)
         fields = self._batch_fields(batch_id)
-        if self._unopened is not None and self._limits_hello.get("unopened"):  # older clusters refuse it
+        if self._unopened is not None:
             fields["unopened"], self._unopened = self._unopened, None
         if at is not None:
             fields["at"] = _timestamp("at", at_us(at))

@@ -6,7 +6,7 @@ from numbers import Integral
 from typing import Any
 
 from pubsub_cluster.api.queue_outcomes import QueueOutcomes
-from pubsub_cluster.base.errors import ForbiddenError, ProtocolError
+from pubsub_cluster.base.errors import ForbiddenError
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN, check_limit
 from pubsub_cluster.client.catalogue import CatalogueCalls
 from pubsub_cluster.client.sending import document_of
@@ -56,8 +56,8 @@ class InspectionCalls:
     ) -> QueueOutcomes | None:
         """Return only `Explanation.queues`, given whether the subscription's expression `holds` on the event.
 
-        It is None if there is no queue that the account may read, if the cluster is of release 0.6 or
-        earlier, or if `at` is given and the cluster has no injected clock.
+        It is None if there is no queue that the account may read, or if `at` is given and the cluster has no
+        injected clock.
 
         Raises
         ------
@@ -79,10 +79,6 @@ class InspectionCalls:
         try:
             reply = await self._session.ask(Op.EXPLAIN, fields, [document])
         except ForbiddenError:
-            return None
-        except ProtocolError as error:
-            if error.condition != "no such op":
-                raise
             return None
         return QueueOutcomes.from_reply(reply.header)
 

@@ -73,7 +73,7 @@ class PreviewCalls:
         from pubsub_cluster.protocol.batch.recent import decode_sample
 
         hello, reply = await self._session.hello(), await self._session.ask(Op.SAMPLE, {})
-        limits = Limits(**hello["limits"], values_per_event_max=hello["values_per_event_max"])
+        limits = Limits(**hello["limits"])
         return Schema.from_json(reply.header["schema"]), limits, decode_sample(reply.buffers[0])
 
     async def _effects(

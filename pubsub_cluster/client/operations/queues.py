@@ -214,8 +214,8 @@ class QueueCalls:
         session, end_s = self._session, time.monotonic() + wait_s
         indexed, advanced_s = None, end_s
         receipts, counts = [] if ack is None else self._not_handed_back(ack), None
-        if receipts and (len(receipts) > RECEIPTS_MAX or "ack" not in await session.hello()):
-            receipts, counts = [], await self._settle("ack", name, receipts)  # older clusters refuse it
+        if len(receipts) > RECEIPTS_MAX:
+            receipts, counts = [], await self._settle("ack", name, receipts)
         while True:
             poll_s = min(wait_s, POLL_S_MAX, session.timeout_s / 2)
             fields = {"name": name, "max": max, "wait_s": poll_s, "lease_s": lease_s}

@@ -240,8 +240,7 @@ class SetCalls(PreviewCalls, ConsumeCalls):
     async def _alarm_warnings(self, plan: Plan, definition: Definition) -> list[dict[str, Any]]:
         """Warn of what queues forget of rules that are removed, or made anew for another owner."""
         queues = await self.queue_list() if plan.removed or plan.changed else []
-        # 0.3.0, which lacks `hold_s`, cannot list alarms.
-        if not (queues := [one for one in queues if "hold_s" in one and one["remembered"]]):
+        if not (queues := [one for one in queues if one["remembered"]]):
             return []
         default = (await self._session.ask(Op.WHOAMI, {})).header["result"]["owner"] or DEFAULT_OWNER
         given = {id: definition.rules[id].get("owner") for id in plan.changed}

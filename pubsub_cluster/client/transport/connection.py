@@ -234,11 +234,6 @@ class Connection:
         return self._order.last is not None
 
     @property
-    def knows_order(self) -> bool:
-        """Whether the cluster takes the fields ``after`` and ``ordered``; older ones refuse them."""
-        return self.hello is not None and "ordered" in self.hello
-
-    @property
     def is_reconnecting(self) -> bool:
         """True from the end of a connection until the cluster has answered on a new one."""
         return self._greeting_new_socket
@@ -283,7 +278,7 @@ class Connection:
     def _frames(self, request: Request) -> list[Buffer]:
         request.losses = self._losses
         if (place := request.place) is not None:
-            request.frames[1] = place.current_header() if self.knows_order else place.header
+            request.frames[1] = place.current_header()
         return request.frames
 
     def is_pending(self, request: Request) -> bool:
@@ -555,7 +550,7 @@ class Connection:
         previous, self.hello = self.hello, message.header
         self.greeted_at_s = now_s
         is_working = message.header.get("working") is True
-        is_compiling = message.header.get("compiling") is True and not is_working
+        is_compiling = message.header.get("compiling") is True
         self._compiles_until_s = now_s + WORKER_START_S_MAX if is_compiling else -math.inf
         new_life = previous is not None and incarnation_of(previous) != incarnation_of(message.header)
         new_place = new_life or self._greeting_new_socket
@@ -568,8 +563,7 @@ class Connection:
         else:
             self._unregistered.extend(self._after_hello)
         self._after_hello.clear()
-        losses = message.header.get("losses")  # older clusters do not count them
-        self._losses = losses, self.unsent_count
+        self._losses = message.header.get("losses"), self.unsent_count
         was_slow = now_s >= self._first_probed_s + self._silence_s
         resent, is_delayed = [], is_compiling or is_working
         for request in self._pending.values():
@@ -577,7 +571,7 @@ class Connection:
             request.crossed_restart |= new_life and request.is_sent
             waits_on_purpose = request.resend_at_s is not None and not new_place
             may_resend = request.resend_count < RESENDS_MAX or request.deadline_s == math.inf
-            may_resend &= losses is None or request.losses != self._losses
+            may_resend &= request.losses != self._losses
             if was_slow:  # the request may have been in transit until now
                 request.awaited_s = now_s
             is_overdue = now_s >= request.awaited_s + 3 * self._silence_s * 2 ** min(request.resend_count, 2)

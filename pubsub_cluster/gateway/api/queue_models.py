@@ -116,20 +116,19 @@ class QueueSummary(Struct, kw_only=True):
     digest_s: float
     digest_at: str | None
     time_zone: str
-    key: Annotated[str | None, Meta(description="Several parts are shown as the text of a JSON list.")]
-    key_parts: list[str]
+    key: str | list[str] | None
     key_ttl_s: float | None
     cooldown_s: float
     repeat: bool
     notify_cleared: bool
-    hold_s: float | None = None  # later fields are optional, so that typed programs that build one compile
-    order_by: str | None = None
-    notify_once: bool = False
-    order_ttl_s: float | None = None
-    event_time: bool = False
-    silence_s: float | None = None
-    outage_s: float | None = None
-    in_outage: Annotated[bool, Meta(description="No key has matched for `outage_s`.")] = False
+    hold_s: float | None
+    order_by: str | None
+    notify_once: bool
+    order_ttl_s: float | None
+    event_time: bool
+    silence_s: float | None
+    outage_s: float | None
+    in_outage: Annotated[bool, Meta(description="No key has matched for `outage_s`.")]
     webhook: ShownWebhook | None
     suspended: Annotated[str | None, Meta(description="Why the queue hands out and posts nothing.")]
     backlog: Annotated[int, Meta(description="Unsettled notifications, without dead letters.")]
@@ -148,11 +147,11 @@ class QueueSummary(Struct, kw_only=True):
     withdrawn: Annotated[int, Meta(description="Notifications that left a digest as out of date.")]
     without_key: Annotated[int, Meta(description="Matches of events that lack the key.")]
     not_remembered: Annotated[int, Meta(description="Matches beyond `remembered_max`, which will repeat.")]
-    reported_early: Annotated[int, Meta(description="Alarms that there was no room to keep pending.")] = 0
-    late: Annotated[int, Meta(description="Events that `order_by` has ignored.")] = 0
-    without_order: Annotated[int, Meta(description="Events without a usable value of `order_by`.")] = 0
+    reported_early: Annotated[int, Meta(description="Alarms that there was no room to keep pending.")]
+    late: Annotated[int, Meta(description="Events that `order_by` has ignored.")]
+    without_order: Annotated[int, Meta(description="Events without a usable value of `order_by`.")]
     remembered: Annotated[int, Meta(description="Alerts: one for each key and subscription.")]
-    pending_bytes: Annotated[int, Meta(description="The size of the events that its alerts keep.")] = 0
+    pending_bytes: Annotated[int, Meta(description="The size of the events that its alerts keep.")]
     queued_per_s: float
     acknowledged_per_s: float
     last_error: LastError | None

@@ -89,7 +89,7 @@ class Caller:
     async def limits(self) -> Limits:
         """Return the cluster's limits."""
         hello = await self.client.hello()
-        return Limits(**hello["limits"], values_per_event_max=hello["values_per_event_max"])
+        return Limits(**hello["limits"])
 
     async def close(self) -> None:
         """Close the connections."""

@@ -45,9 +45,7 @@ class PublishingClient(ConditionalClient):
     ) -> Request:
         """Publish JSON, with ids if `answer` is handles; `limits` are those of bytes and events."""
         self.used_s = time.monotonic()
-        fields = self._batch_fields(None) | options
-        if self._session.connection.knows_order:
-            fields["ordered"] = False  # unrelated callers share this client
+        fields = self._batch_fields(None) | options | {"ordered": False}  # unrelated callers share it
         publication = publication_of(batch, answer, answer is Answer.HANDLES, fields, *limits)
         request = self._session.publish_combined(publication.fields, publication.buffers)
         request.on_finish = on_finish

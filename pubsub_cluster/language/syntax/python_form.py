@@ -320,7 +320,7 @@ class NamedAttribute(Operand, AnyAttribute):
 
     @_term.setter
     def _term(self, term: Term) -> None:
-        """`pickle` and `copy` restore the inherited slot. Pickles of 0.4.0 have no `_name`."""
+        """`pickle` and `copy` restore the inherited slot."""
         assert isinstance(term, Reference)
         self._path = term.path
         self._name = str(term.path[0]) if len(term.path) == 1 else None
@@ -451,8 +451,6 @@ class NamedAttribute(Operand, AnyAttribute):
 
 class Point:
     """An event's position on the earth; made by `point`."""
-
-    _as_numbers = False, False  # pickles of 0.5.0 have none
 
     def __init__(self, *paths: Path, as_numbers: tuple[bool, bool] = (False, False)) -> None:
         self._paths, self._as_numbers = paths, as_numbers

@@ -57,7 +57,7 @@ class CompiledRules:
         """Yield each page's catalogue rows with a change for each, numbered from 1; or `NotSharedError`."""
         seen, epoch = set[str](), self.state.segments.catalogue
         for page in row_pages(self._client):
-            if page is None or page.header["format"] != compiled_format():
+            if page.header["format"] != compiled_format():
                 raise NotSharedError("the cluster is of another release")
             self.state = self._read_state()  # after the page, so that its counts cover the rows
             if not epoch == page.header["epoch"] == self.state.segments.catalogue:

@@ -16,7 +16,7 @@ from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql import functions as F
 
 from pubsub_cluster.base.errors import CallerError, ForbiddenError, PubSubError, StoreError, UnknownIdError
-from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.client.client import Client
 from pubsub_cluster.embedded.engine import PRIVATE_ROWS_MAX, Engine
 from pubsub_cluster.language.record import standard_item
@@ -293,9 +293,7 @@ def _cluster_rules(cluster: RunningCluster) -> Rules:
 
 def limits_of(client: Client) -> Limits:
     """Return the limits under which a cluster has accepted its rules."""
-    known = dataclasses.asdict(DEFAULT_LIMITS)
-    limits = {name: value for name, value in client.hello()["limits"].items() if name in known}
-    return dataclasses.replace(DEFAULT_LIMITS, **limits)
+    return Limits(**client.hello()["limits"])
 
 
 def listed_rows(client: Client) -> Iterator[dict[str, Any]]:

@@ -84,7 +84,7 @@ def decode_columns(
         entries = _Column(view, event, row, reader, refused).entries()
         if entries is not None:
             (readings if is_hidden else attributes)[view.name] = entries
-    entry_count_max = reader.limits.event_values_max
+    entry_count_max = reader.limits.values_per_event_max
     if has_many or len(attributes) > entry_count_max:
         for event_idx in np.flatnonzero(entry_count > entry_count_max).tolist():
             _refuse(refused, event_idx, partial(refuse_count, int(entry_count[event_idx]), reader.limits))

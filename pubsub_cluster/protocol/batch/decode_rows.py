@@ -102,7 +102,7 @@ def transpose_events(
         Events refused already; their objects are not looked at.
     """
     refused = {} if refused is None else refused
-    entry_count_max = reader.limits.event_values_max
+    entry_count_max = reader.limits.values_per_event_max
     columns, special = _to_columns(events, entry_count_max, refused)
     if any([column.expand() for column in columns.values()]):
         entry_count = Counter(chain.from_iterable(column.event_idxs for column in columns.values()))

@@ -58,13 +58,12 @@ class Peer:
         self.now_s = end_s
 
 
-@pytest.mark.parametrize("hello", [{"losses": 0}, {}], ids=["current", "older cluster"])
 @pytest.mark.parametrize("transfer_s", [3.9, 6.0, 9.0, 200.0])
-def test_a_slow_message_is_sent_once_on_one_connection(hello, transfer_s):
-    peer = Peer(**hello)
+def test_a_slow_message_is_sent_once_on_one_connection(transfer_s):
+    peer = Peer(losses=0)
     peer.moves_until_s, request = transfer_s, peer.ask()
     peer.run_until(transfer_s + 0.5)
-    peer.answer(peer.probe.request, hello)
+    peer.answer(peer.probe.request, {"losses": 0})
     peer.answer(request.request_id)
     assert request.reply is not None and peer.sent == [request.request_id] and not peer.reconnected_s
 

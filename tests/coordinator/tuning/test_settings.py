@@ -7,9 +7,8 @@ from pathlib import Path
 import pytest
 
 from pubsub_cluster.base.errors import LimitError, ProtocolError, StoreError
-from pubsub_cluster.cli.cluster.tune import describe_settings
 from pubsub_cluster.coordinator.delivery.multicast.groups import GROUPS_DEFAULT
-from pubsub_cluster.coordinator.storage.settings_file import SETTINGS_FILE
+from pubsub_cluster.coordinator.storage.settings_file import SETTINGS_FILE, Settings, write_settings
 from pubsub_cluster.coordinator.tuning import settings as settings_module
 from pubsub_cluster.tuner.messages import FrozenTable
 from tests.support.settings_parts import Parts, failing
@@ -60,24 +59,10 @@ def test_group_count_and_multicast_threshold_can_be_set(tmp_path: Path) -> None:
         second.settings.set("bm_max", 1e300)
 
 
-def test_the_tree_setting_is_still_accepted_and_stored(tmp_path: Path) -> None:
-    first = Parts(tmp_path)
-    assert first.settings.status()["tree"] == "auto"
-    first.settings.tell_tuner()
-    assert describe_settings(first.settings.status(), {})["tree"] == "auto (default)"
-    for value, word in ((0, "off"), (1, "on")):
-        first.settings.set("tree", value)
-        assert first.settings.status()["tree"] == value
-        assert describe_settings(first.settings.status(), {})["tree"] == f"{word} (set)"
-    second = Parts(tmp_path)
-    second.settings.tell_tuner()
-    assert second.settings.status()["tree"] == 1
-    second.settings.set("tree", None)
-    assert second.settings.status()["tree"] == "auto"
-    with pytest.raises(ProtocolError, match="whole"):
-        second.settings.set("tree", 0.5)
-    with pytest.raises(LimitError, match="tree"):
-        second.settings.set("tree", 2)
+def test_a_stored_tree_setting_is_dropped_without_a_warning(tmp_path: Path, caplog) -> None:
+    write_settings(tmp_path, Settings(values={"tree": 1, "bm_max": 5}))
+    assert Parts(tmp_path).settings.status()["set"] == ["bm_max"]
+    assert not caplog.records
 
 
 def test_tables_stay_frozen_after_a_start(tmp_path: Path) -> None:

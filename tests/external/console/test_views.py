@@ -351,8 +351,7 @@ def test_a_queue_is_created_edited_and_deleted(page, visit, client, expect, scre
     page.get_by_role("button", name="Save").click()
     expect(page.get_by_text("Saved hook.")).to_be_visible()
     stored |= {
-        "key": '["host","disk"]',
-        "key_parts": ["host", "disk"],
+        "key": ["host", "disk"],
         "notify_cleared": True,
         "repeat": True,
     }

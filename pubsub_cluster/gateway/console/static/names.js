@@ -11,3 +11,6 @@ export function typedName(text, storedNames = []) {
   const stored = storedNames.find((name) => shownName(name) === trimmed);
   return stored ?? trimmed.replace(/^␣+|␣+$/g, (signs) => " ".repeat(signs.length));
 }
+
+/** Return the attributes of a queue's key, which is a name, a list of names or null. */
+export const keyParts = (key) => [key ?? []].flat();

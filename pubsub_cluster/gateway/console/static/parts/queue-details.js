@@ -3,7 +3,7 @@
 import { get, latestOnly, poll, repeatableSend } from "../api.js";
 import { action, badge, button, element, emptyState, fill, notice, problem, slot } from "../dom.js";
 import { NONE, ago, bytes, capitalised, counted, duration, integer, rounded } from "../format.js";
-import { shownName } from "../names.js";
+import { keyParts, shownName } from "../names.js";
 import { backlogChart } from "./chart.js";
 import { Table } from "./table.js";
 import { ALARMS, EVENT_COLUMN, NOTIFICATION_COLUMNS, WAITING, queueListing } from "./waiting.js";
@@ -202,7 +202,7 @@ function factsOf(queue) {
       : queue.digest_s > 0 && `After ${duration(queue.digest_s)}`,
     Key:
       queue.key &&
-      `${queue.key_parts.map(shownName).join(" + ")}, forgotten after ${duration(queue.key_ttl_s ?? 30 * 86_400)}` +
+      `${keyParts(queue.key).map(shownName).join(" + ")}, forgotten after ${duration(queue.key_ttl_s ?? 30 * 86_400)}` +
         (queue.notify_cleared && queue.key_ttl_s === null ? " unless an alarm is open" : ""),
     Cooldown: queue.cooldown_s > 0 && duration(queue.cooldown_s) + (queue.repeat ? ", then repeat" : ""),
     "Reports silence after": queue.silence_s && duration(queue.silence_s),

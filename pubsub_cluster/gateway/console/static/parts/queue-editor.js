@@ -2,7 +2,7 @@
 
 import { get, repeatableSend } from "../api.js";
 import { action, button, element, field, form, notice, problem, select, slot, withLabels } from "../dom.js";
-import { shownName, typedName } from "../names.js";
+import { keyParts, shownName, typedName } from "../names.js";
 import { mayDiscardEdits, watchEdits } from "../unsaved.js";
 import { lossesOf } from "./queue-losses.js";
 
@@ -52,7 +52,7 @@ export function queueEditor({ stored, tag, identity, onClose }) {
   const lines = (value, placeholder) =>
     element("textarea", { value, placeholder, rows: 2, spellcheck: false });
   const owners = lines(stored?.owners?.map(shownName).join("\n") ?? "", "All, or one on each line");
-  const keyParts = lines(stored?.key_parts.map(shownName).join("\n") ?? "", "None, or one attribute on each line");
+  const keyLines = lines(keyParts(stored?.key).map(shownName).join("\n"), "None, or one attribute on each line");
   const switches = Object.keys(SWITCHES).map((value) =>
     element("input", { type: "checkbox", value, checked: stored?.[value] ?? false }),
   );
@@ -74,14 +74,14 @@ export function queueEditor({ stored, tag, identity, onClose }) {
 
   // The form cannot show these whole: a name may contain a line break, and credentials are hidden.
   // So they are sent only if they were edited, and otherwise the cluster keeps them.
-  const initial = new Map([owners, keyParts, url, headers].map((input) => [input, input.value]));
+  const initial = new Map([owners, keyLines, url, headers].map((input) => [input, input.value]));
   const ifEdited = (input, read) => (input.value === initial.get(input) ? undefined : read(input.value));
 
   function settings() {
     return {
       ...Object.fromEntries(Object.entries(inputs).map(([key, input]) => [key, valueOf(input, stored?.[key])])),
       owners: ifEdited(owners, (text) => namesOf(text, stored?.owners)),
-      key: ifEdited(keyParts, (text) => namesOf(text, stored?.key_parts)),
+      key: ifEdited(keyLines, (text) => namesOf(text, keyParts(stored?.key))),
       ...Object.fromEntries(switches.map((box) => [box.value, box.checked])),
       include: included.filter((box) => box.checked).map((box) => box.value),
       on_full: onFull.value || null,
@@ -123,7 +123,7 @@ export function queueEditor({ stored, tag, identity, onClose }) {
     save,
     element("h2", title),
     element("div.fields", field("Name", name), field("Owners", owners), row("owner_prefix")),
-    element("div.fields", field("Key", keyParts), row("key_ttl_s", "cooldown_s")),
+    element("div.fields", field("Key", keyLines), row("key_ttl_s", "cooldown_s")),
     element("div.fields", row("hold_s", "silence_s", "outage_s")),
     element("div.fields", row("order_by", "order_ttl_s")),
     element(

@@ -1,6 +1,7 @@
 // Says what a change of a queue's settings would delete, so that the editor can ask first.
 
 import { counted } from "../format.js";
+import { keyParts } from "../names.js";
 
 const BACKLOG_DEFAULT = 10_000_000;
 
@@ -8,7 +9,7 @@ const BACKLOG_DEFAULT = 10_000_000;
 export function lossesOf(queue, settings, identity) {
   const drops = settings.on_full === "drop_oldest" || identity.owner !== null;
   const excess = queue.backlog + queue.dead_letters - (settings.backlog_max ?? BACKLOG_DEFAULT);
-  const hasNewKey = settings.key !== undefined && String(settings.key ?? []) !== String(queue.key_parts);
+  const hasNewKey = settings.key !== undefined && String(keyParts(settings.key)) !== String(keyParts(queue.key));
   const forgetsKeys = hasNewKey || (settings.silence_s === null) !== (queue.silence_s === null);
   const mayHaveAlarms = queue.notify_cleared && queue.remembered > 0;
   const expiresSooner = (settings.key_ttl_s ?? Infinity) < (queue.key_ttl_s ?? Infinity);

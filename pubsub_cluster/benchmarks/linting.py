@@ -1,8 +1,0 @@
-"""The released name of ``python -m benchmarks.linting``."""
-
-from pubsub_cluster.base.checkout import main_in_checkout
-
-main = main_in_checkout("benchmarks.linting")
-
-if __name__ == "__main__":
-    raise SystemExit(main())

@@ -1,1 +1,0 @@
-"""The comparison with other matchers is in ``benchmarks/peers`` of the repository."""

@@ -1,3 +1,0 @@
-"""The released import path of `api.matches`."""
-
-from pubsub_cluster.api.matches import *  # noqa: F403
