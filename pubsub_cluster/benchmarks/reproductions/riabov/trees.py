@@ -16,10 +16,11 @@ from typing import Any
 import numpy as np
 
 from pubsub_cluster.algorithms.interface import Matches
-from pubsub_cluster.algorithms.registry import make_matcher
+from pubsub_cluster.algorithms.naive import Naive
 from pubsub_cluster.algorithms.riabov import hilbert_r_tree, s_tree
 from pubsub_cluster.algorithms.riabov import s_tree_packing as packing
 from pubsub_cluster.algorithms.riabov.packed_tree import Searcher, Tree, bounded
+from pubsub_cluster.algorithms.riabov.s_tree import STree
 from pubsub_cluster.benchmarks.clock import Stopwatch
 from pubsub_cluster.benchmarks.reproductions.fits import log_slope
 from pubsub_cluster.benchmarks.reproductions.outcome import (
@@ -35,6 +36,7 @@ from pubsub_cluster.benchmarks.reproductions.outcome import (
 from pubsub_cluster.benchmarks.runner import median_cpu_s
 from pubsub_cluster.benchmarks.workloads.stock import Stock
 from pubsub_cluster.language.expression import And, Atom, Operator, Or
+from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries, NumberEntries, RawBatch
 
 SIZES: dict[Scale, tuple[int, ...]] = {
@@ -187,8 +189,7 @@ def disjunctions_are_right() -> bool:
     numbers = NumberEntries(event, event.astype(np.int64), np.zeros(101))
     batch = RawBatch(101, {"x": AttributeEntries(numbers)}, {})
     answers: list[Matches] = []
-    for name in ("s-tree", "naive"):
-        matcher = make_matcher(name)
+    for matcher in STree(EMPTY_SCHEMA), Naive(EMPTY_SCHEMA):
         matcher.build(catalogue)
         answers.append(matcher.match(batch))
     return all(np.array_equal(one, other) for one, other in zip(*answers, strict=True))

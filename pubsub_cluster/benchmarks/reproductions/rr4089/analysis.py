@@ -10,7 +10,7 @@ from typing import Any
 import numpy as np
 
 from pubsub_cluster.algorithms.conjunctions import Comparison, Conjunctions
-from pubsub_cluster.algorithms.registry import make_matcher
+from pubsub_cluster.algorithms.naive import Naive
 from pubsub_cluster.algorithms.rr4089 import check_kernels as hk
 from pubsub_cluster.algorithms.rr4089 import cluster_kernels as ck
 from pubsub_cluster.algorithms.rr4089.dynamic import Dynamic, Thresholds
@@ -32,6 +32,7 @@ from pubsub_cluster.benchmarks.reproductions.rr4089 import choice, loads
 from pubsub_cluster.benchmarks.workloads.drift import Drift, drift_schema
 from pubsub_cluster.benchmarks.workloads.papers import FixedAndFree, w0, w1, w2
 from pubsub_cluster.language.expression import And, Atom, Expression, Operator, Or
+from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries, NumberEntries, RawBatch
 
 SIZE: dict[Scale, int] = {"small": 50_000, "paper": 200_000}
@@ -167,12 +168,12 @@ def semantics() -> Verdict:
         },
         {},
     )
-    naive = make_matcher("naive")
+    naive = Naive(EMPTY_SCHEMA)
     naive.build(catalogue)
     expected = naive.match(batch)
     wrong = []
     for name in ENTRIES:
-        matcher = make_matcher(name)
+        matcher = ENTRIES[name].make(EMPTY_SCHEMA)
         matcher.build(catalogue)
         found = matcher.match(batch)
         if not all(map(np.array_equal, found, expected)):

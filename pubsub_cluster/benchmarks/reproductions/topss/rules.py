@@ -7,9 +7,9 @@ import random
 import numpy as np
 
 from pubsub_cluster.algorithms.conjunctions import Comparison, Conjunctions, truth
-from pubsub_cluster.algorithms.registry import make_matcher
 from pubsub_cluster.algorithms.topss.bit_matrix import BitMatrix
 from pubsub_cluster.algorithms.topss.counting import Counting
+from pubsub_cluster.algorithms.topss.entries import ENTRIES
 from pubsub_cluster.algorithms.topss.ordered_lists import OrderedLists
 from pubsub_cluster.algorithms.topss.predicate_book import Predicates
 from pubsub_cluster.algorithms.topss.predicate_table import PredicateTable
@@ -134,7 +134,7 @@ def _model() -> Verdict:
             refused.append(error)
     holds = len(refused) == 2
     for name in ("bit-matrix", "list-ordered", "sql-grouping-sqlite"):
-        matcher = make_matcher(name, schema)
+        matcher = ENTRIES[name].make(schema)
         matcher.build([(0, Atom("a", Operator.NE, 7)), (1, Atom("b", Operator.LT, 7))])
         event = np.array([0], np.int32)
         numbers = AttributeEntries(NumberEntries(event, np.array([5], np.int64), np.zeros(1)))
