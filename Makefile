@@ -27,9 +27,9 @@ DEMO_FLAGS ?=
 PYTEST_FLAGS ?=
 PYTEST = $(BIN)/python -m pytest --costs=build/$@-costs.csv
 MARKDOWN = README.md CONTRIBUTING.md CHANGELOG.md docs examples/job_board/README.md tests/vectors/FORMAT.md
-KERNEL_TESTS = tests/workers/kernels tests/workers/matching/test_tables.py tests/tuner/test_builder.py tests/workers/delta/test_keyed.py tests/algorithms/test_riabov_trees.py
-MATCHER_TESTS = tests/algorithms
-EXPERIMENT_TESTS = tests/benchmarks/reproductions
+KERNEL_TESTS = tests/workers/kernels tests/workers/matching/test_tables.py tests/tuner/test_builder.py tests/workers/delta/test_keyed.py tests/papers/algorithms/test_riabov_trees.py
+MATCHER_TESTS = tests/papers/algorithms
+EXPERIMENT_TESTS = tests/papers/experiments
 TYPESCRIPT := clients/typescript
 NODE_MODULES := $(TYPESCRIPT)/node_modules/.package-lock.json
 NPM := npm --prefix $(TYPESCRIPT)

@@ -1,1 +1,1 @@
-"""Benchmarks that only a checkout needs. They use the runner in `pubsub_cluster.benchmarks`."""
+"""Benchmarks that only a checkout needs. They use the runner in `pubsub_cluster.papers.common.measuring`."""

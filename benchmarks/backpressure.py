@@ -22,15 +22,15 @@ from benchmarks.churn import BATCH, CLIENTS, RATE, loaded_cluster
 from benchmarks.open_loop import for_seconds
 from benchmarks.timeline_plot import PLOT, draw
 from pubsub_cluster.base.arrays import F8
-from pubsub_cluster.benchmarks.cluster_level import await_idle
-from pubsub_cluster.benchmarks.runner import (
+from pubsub_cluster.client import Client
+from pubsub_cluster.coordinator.tuning.rebuild_policy import RECLAIM_REST_S
+from pubsub_cluster.papers.bench.cluster_level import await_idle
+from pubsub_cluster.papers.common.measuring.runner import (
     Options,
     Results,
     benchmark,
     note,
 )
-from pubsub_cluster.client import Client
-from pubsub_cluster.coordinator.tuning.rebuild_policy import RECLAIM_REST_S
 
 WORKLOAD, SEED = "W0", 1
 CAPACITY_PASSES, CAPACITY_PASS_S = 3, 1.5

@@ -9,10 +9,10 @@ from typing import Any
 import numpy as np
 
 from pubsub_cluster.base.arrays import I8
-from pubsub_cluster.benchmarks import checksums
-from pubsub_cluster.benchmarks.child import child_process
-from pubsub_cluster.benchmarks.clock import Stopwatch
-from pubsub_cluster.benchmarks.workloads import Workload
+from pubsub_cluster.papers.bench.workloads import Workload
+from pubsub_cluster.papers.common.measuring import checksums
+from pubsub_cluster.papers.common.measuring.child import child_process
+from pubsub_cluster.papers.common.measuring.clock import Stopwatch
 from pubsub_cluster.protocol.batch import payload_from_columns
 from pubsub_cluster.shm.files.layout_folder import map_part, open_folder
 from pubsub_cluster.workers.matching.engine import MatchEngine

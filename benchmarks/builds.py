@@ -14,17 +14,17 @@ from functools import partial
 import numpy as np
 
 from pubsub_cluster.base.arrays import I8
-from pubsub_cluster.benchmarks.checksums import WrongAnswer
-from pubsub_cluster.benchmarks.clock import Stopwatch
-from pubsub_cluster.benchmarks.runner import (
+from pubsub_cluster.language.schema import EMPTY_SCHEMA
+from pubsub_cluster.papers.bench.workloads import WORKLOADS
+from pubsub_cluster.papers.common.measuring.checksums import WrongAnswer
+from pubsub_cluster.papers.common.measuring.clock import Stopwatch
+from pubsub_cluster.papers.common.measuring.runner import (
     Options,
     Results,
     alternate,
     benchmark,
 )
-from pubsub_cluster.benchmarks.workloads import WORKLOADS
-from pubsub_cluster.benchmarks.workloads.rules import Events, Rules, matching
-from pubsub_cluster.language.schema import EMPTY_SCHEMA
+from pubsub_cluster.papers.common.workloads.rules import Events, Rules, matching
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.index.layout import LayoutArrays
 from pubsub_cluster.tuner.builder import build_layout

@@ -22,7 +22,7 @@ import psutil
 
 from benchmarks.disk_probe import GAP_S, bare_syncs_s
 from pubsub_cluster import Client, Cluster, search
-from pubsub_cluster.benchmarks.runner import Options, Results, benchmark, note, option
+from pubsub_cluster.papers.common.measuring.runner import Options, Results, benchmark, note, option
 
 TIMEOUT_S, PAUSE_S, AFTERMATH_S = 300.0, 0.002, 0.3
 ALERTS = 3_900

@@ -8,12 +8,12 @@ from collections import deque
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from pubsub_cluster.benchmarks.child import child_process
-from pubsub_cluster.benchmarks.clock import Stopwatch
-from pubsub_cluster.benchmarks.cluster_level import expressions, raise_first
-from pubsub_cluster.benchmarks.workloads import WORKLOADS
-from pubsub_cluster.benchmarks.workloads.rules import Rules
 from pubsub_cluster.client import Client
+from pubsub_cluster.papers.bench.cluster_level import expressions, raise_first
+from pubsub_cluster.papers.bench.workloads import WORKLOADS
+from pubsub_cluster.papers.common.measuring.child import child_process
+from pubsub_cluster.papers.common.measuring.clock import Stopwatch
+from pubsub_cluster.papers.common.workloads.rules import Rules
 
 STEPS_PER_SECOND = 5
 LIVE_STEPS = 10

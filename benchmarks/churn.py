@@ -39,11 +39,8 @@ from benchmarks.changers import (
 from benchmarks.open_loop import for_seconds, publish_on_schedule
 from pubsub_cluster import Cluster
 from pubsub_cluster.base.arrays import I8
-from pubsub_cluster.benchmarks import checksums
-from pubsub_cluster.benchmarks.checksums import WrongAnswer
-from pubsub_cluster.benchmarks.child import child_process
-from pubsub_cluster.benchmarks.clock import Stopwatch, timed
-from pubsub_cluster.benchmarks.cluster_level import (
+from pubsub_cluster.client import Client
+from pubsub_cluster.papers.bench.cluster_level import (
     IN_FLIGHT,
     RETUNE_INTERVAL_S,
     await_generation,
@@ -51,15 +48,18 @@ from pubsub_cluster.benchmarks.cluster_level import (
     expressions,
     sample_and_build,
 )
-from pubsub_cluster.benchmarks.runner import (
+from pubsub_cluster.papers.bench.workloads import WORKLOADS
+from pubsub_cluster.papers.common.measuring import checksums
+from pubsub_cluster.papers.common.measuring.checksums import WrongAnswer
+from pubsub_cluster.papers.common.measuring.child import child_process
+from pubsub_cluster.papers.common.measuring.clock import Stopwatch, timed
+from pubsub_cluster.papers.common.measuring.runner import (
     Options,
     Results,
     alternate,
     benchmark,
 )
-from pubsub_cluster.benchmarks.workloads import WORKLOADS
-from pubsub_cluster.benchmarks.workloads.rules import Rules, matching
-from pubsub_cluster.client import Client
+from pubsub_cluster.papers.common.workloads.rules import Rules, matching
 
 RATE = 20_500  # slightly above the target, because the achieved rate is a little lower
 """Insertions per second, and as many removals, over all clients."""

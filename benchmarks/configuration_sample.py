@@ -10,14 +10,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from pubsub_cluster.benchmarks.clock import Stopwatch
-from pubsub_cluster.benchmarks.levels import SAMPLE_BATCH, SAMPLE_EVENTS
-from pubsub_cluster.benchmarks.runner import (
+from pubsub_cluster.papers.bench.levels import SAMPLE_BATCH, SAMPLE_EVENTS
+from pubsub_cluster.papers.bench.workloads import WORKLOADS, Workload
+from pubsub_cluster.papers.common.measuring.clock import Stopwatch
+from pubsub_cluster.papers.common.measuring.runner import (
     Options,
     Results,
     benchmark,
 )
-from pubsub_cluster.benchmarks.workloads import WORKLOADS, Workload
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.tuner.model.configuration import Problem, TableSchema
 from pubsub_cluster.tuner.model.constants import DEFAULT_CONSTANTS

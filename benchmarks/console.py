@@ -14,12 +14,15 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-from pubsub_cluster.benchmarks.clock import Stopwatch
-from pubsub_cluster.benchmarks.cluster_level import (
+from pubsub_cluster.client import Client
+from pubsub_cluster.cluster import Cluster
+from pubsub_cluster.coordinator.activity.recorder import TAIL_IDLE_S
+from pubsub_cluster.papers.bench.cluster_level import (
     index_for_timing,
     subscribe_rules,
 )
-from pubsub_cluster.benchmarks.runner import (
+from pubsub_cluster.papers.common.measuring.clock import Stopwatch
+from pubsub_cluster.papers.common.measuring.runner import (
     Options,
     Results,
     alternate,
@@ -27,10 +30,7 @@ from pubsub_cluster.benchmarks.runner import (
     option,
     positive,
 )
-from pubsub_cluster.benchmarks.workloads.service import service
-from pubsub_cluster.client import Client
-from pubsub_cluster.cluster import Cluster
-from pubsub_cluster.coordinator.activity.recorder import TAIL_IDLE_S
+from pubsub_cluster.papers.common.workloads.service import service
 
 ROUND_S, BATCH_EVENTS = 4.0, 1_000
 

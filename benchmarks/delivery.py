@@ -19,19 +19,19 @@ import numpy.typing as npt
 
 from benchmarks.delivery_cluster import deliver
 from pubsub_cluster.base.arrays import I4, I8, expand_slices
-from pubsub_cluster.benchmarks.clock import Stopwatch
-from pubsub_cluster.benchmarks.runner import (
+from pubsub_cluster.coordinator.delivery.multicast.distribution import Members, decide
+from pubsub_cluster.coordinator.delivery.multicast.membership import EVERYBODY, UNICAST
+from pubsub_cluster.coordinator.notifications.notifications import NotificationBatch
+from pubsub_cluster.papers.common.measuring.clock import Stopwatch
+from pubsub_cluster.papers.common.measuring.runner import (
     Options,
     Results,
     benchmark,
     note,
     option,
 )
-from pubsub_cluster.benchmarks.workloads.rules import Rules
-from pubsub_cluster.benchmarks.workloads.stock import Stock
-from pubsub_cluster.coordinator.delivery.multicast.distribution import Members, decide
-from pubsub_cluster.coordinator.delivery.multicast.membership import EVERYBODY, UNICAST
-from pubsub_cluster.coordinator.notifications.notifications import NotificationBatch
+from pubsub_cluster.papers.common.workloads.rules import Rules
+from pubsub_cluster.papers.riabov.stock import Stock
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.catalogue.bulk import RowColumns
 from pubsub_cluster.tuner.multicast.builder import BuiltGroups, build_groups

@@ -15,11 +15,11 @@ from typing import Any, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.benchmarks.child import Child, child_process
-from pubsub_cluster.benchmarks.cluster_level import expressions, raise_first
-from pubsub_cluster.benchmarks.workloads.stock import Stock
 from pubsub_cluster.client import Client, Notification
 from pubsub_cluster.cluster import Cluster
+from pubsub_cluster.papers.bench.cluster_level import expressions, raise_first
+from pubsub_cluster.papers.common.measuring.child import Child, child_process
+from pubsub_cluster.papers.riabov.stock import Stock
 from pubsub_cluster.tuner.statistics.selectivity import SAMPLE_EVENTS_MAX
 
 PROCESSES = 2

@@ -13,8 +13,8 @@ import tempfile
 from collections.abc import Iterator
 from multiprocessing.connection import Connection
 
-from pubsub_cluster.benchmarks.child import Child, child_process
-from pubsub_cluster.benchmarks.clock import Stopwatch
+from pubsub_cluster.papers.common.measuring.child import Child, child_process
+from pubsub_cluster.papers.common.measuring.clock import Stopwatch
 from pubsub_cluster.system.process import SHORT_SLICE_US, set_time_slice
 
 PAGES = 1_024

@@ -25,9 +25,10 @@ from benchmarks.service.oracle import Oracle
 from benchmarks.service.sites import SITES, Site
 from pubsub_cluster import Client, Cluster, QueueItem
 from pubsub_cluster.base.arrays import I8
-from pubsub_cluster.benchmarks import checksums, cluster_level
-from pubsub_cluster.benchmarks.clock import Stopwatch, wait_until_idle
-from pubsub_cluster.benchmarks.runner import Options, Results, alternate, benchmark, note, option
+from pubsub_cluster.papers.bench import cluster_level
+from pubsub_cluster.papers.common.measuring import checksums
+from pubsub_cluster.papers.common.measuring.clock import Stopwatch, wait_until_idle
+from pubsub_cluster.papers.common.measuring.runner import Options, Results, alternate, benchmark, note, option
 
 T = TypeVar("T")
 CSV = "division"

@@ -21,9 +21,12 @@ from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.benchmarks.child import Child, child_process
-from pubsub_cluster.benchmarks.clock import Stopwatch
-from pubsub_cluster.benchmarks.runner import (
+from pubsub_cluster.client import Client, Notification
+from pubsub_cluster.client.transport.multicast_reader import DELIVERY_MODES
+from pubsub_cluster.cluster import Cluster
+from pubsub_cluster.papers.common.measuring.child import Child, child_process
+from pubsub_cluster.papers.common.measuring.clock import Stopwatch
+from pubsub_cluster.papers.common.measuring.runner import (
     Options,
     Results,
     alternate,
@@ -31,9 +34,6 @@ from pubsub_cluster.benchmarks.runner import (
     option,
     positive,
 )
-from pubsub_cluster.client import Client, Notification
-from pubsub_cluster.client.transport.multicast_reader import DELIVERY_MODES
-from pubsub_cluster.cluster import Cluster
 
 RECEIVERS, EVENTS, ROUNDS = 1_000, 60, 3
 PROCESSES = (2, 4)

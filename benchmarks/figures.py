@@ -19,8 +19,8 @@ from benchmarks.peers.systems import CLUSTER, ENGINE
 from benchmarks.peers.workloads import WORKLOADS
 from benchmarks.tables import NOT_MEASURED, Line, Table, markdown_table, provenance
 from docgen.page import formatted
-from pubsub_cluster.benchmarks.record import ROOT, read
 from pubsub_cluster.language.lint.unindexed import UNINDEXED
+from pubsub_cluster.papers.common.measuring.record import ROOT, read
 
 BLOCK = re.compile(r"<!-- figures ([a-z0-9-]+): [^>]*-->\n.*?<!-- /figures -->", re.DOTALL)
 PAGES = (ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md")))

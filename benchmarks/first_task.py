@@ -15,7 +15,7 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from pubsub_cluster.benchmarks.clock import Stopwatch
+from pubsub_cluster.papers.common.measuring.clock import Stopwatch
 from pubsub_cluster.pipeline.matching.plan import FileSlice
 from pubsub_cluster.pipeline.matching.result_rows import ResultRows
 from pubsub_cluster.pipeline.matching.slices import SliceReader, pack_tasks

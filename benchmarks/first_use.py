@@ -14,9 +14,9 @@ from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 
-from pubsub_cluster.benchmarks.clock import timed
-from pubsub_cluster.benchmarks.record import ROOT
-from pubsub_cluster.benchmarks.runner import (
+from pubsub_cluster.papers.common.measuring.clock import timed
+from pubsub_cluster.papers.common.measuring.record import ROOT
+from pubsub_cluster.papers.common.measuring.runner import (
     Options,
     Results,
     UsageError,

@@ -2,7 +2,7 @@
 
     python -m benchmarks.freeze W0 100000 20000
 
-Propagation (`algorithms.rr4089`) answers all events, brute force the first ones; the total goes
+Propagation (`papers.rr4089.algorithms`) answers all events, brute force the first ones; the total goes
 into ``workloads/expected.json``, and every later run with the same name, size, seed and events must find it.
 """
 
@@ -11,11 +11,11 @@ from __future__ import annotations
 import json
 import sys
 
-from pubsub_cluster.algorithms.rr4089.propagation import PREFETCHED, Propagation
-from pubsub_cluster.benchmarks import checksums
-from pubsub_cluster.benchmarks.engines.rr4089 import TwoPhaseBaseline
-from pubsub_cluster.benchmarks.workload_report import FROZEN, SAMPLE_EVENTS, SAMPLE_FIRST, frozen_key
-from pubsub_cluster.benchmarks.workloads import WORKLOADS
+from pubsub_cluster.papers.bench.engines.rr4089 import TwoPhaseBaseline
+from pubsub_cluster.papers.bench.workload_report import FROZEN, SAMPLE_EVENTS, SAMPLE_FIRST, frozen_key
+from pubsub_cluster.papers.bench.workloads import WORKLOADS
+from pubsub_cluster.papers.common.measuring import checksums
+from pubsub_cluster.papers.rr4089.algorithms.propagation import PREFETCHED, Propagation
 
 CHECKED = 20
 SEED = 1

@@ -21,17 +21,17 @@ import psutil
 from benchmarks.workloads.conditions import expression
 from benchmarks.workloads.nested import nested
 from benchmarks.workloads.oracle import Oracle
-from pubsub_cluster.benchmarks.clock import Stopwatch
-from pubsub_cluster.benchmarks.cluster_level import index_for_timing
-from pubsub_cluster.benchmarks.runner import (
+from pubsub_cluster.client import Client
+from pubsub_cluster.cluster import Cluster
+from pubsub_cluster.papers.bench.cluster_level import index_for_timing
+from pubsub_cluster.papers.common.measuring.clock import Stopwatch
+from pubsub_cluster.papers.common.measuring.runner import (
     Options,
     Results,
     alternate,
     benchmark,
     option,
 )
-from pubsub_cluster.client import Client
-from pubsub_cluster.cluster import Cluster
 
 BATCH_EVENTS, BATCHES, PASSES = 1_000, 8, 5
 STALLED, STALLED_ROUNDS = 100, 5

@@ -20,8 +20,10 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from pubsub_cluster.base.errors import CallerError, LimitError
-from pubsub_cluster.benchmarks.clock import Stopwatch
-from pubsub_cluster.benchmarks.runner import (
+from pubsub_cluster.client import Client
+from pubsub_cluster.cluster import Cluster
+from pubsub_cluster.papers.common.measuring.clock import Stopwatch
+from pubsub_cluster.papers.common.measuring.runner import (
     Options,
     Results,
     alternate,
@@ -29,8 +31,6 @@ from pubsub_cluster.benchmarks.runner import (
     note,
     option,
 )
-from pubsub_cluster.client import Client
-from pubsub_cluster.cluster import Cluster
 
 PAUSE_S = 0.002  # between the well-behaved client's requests
 WINDOW_S = 1.0

@@ -21,19 +21,19 @@ from confluent_kafka import Consumer, Producer
 from benchmarks.workloads.conditions import expression
 from benchmarks.workloads.nested import nested
 from benchmarks.workloads.oracle import Oracle
-from pubsub_cluster.benchmarks.clock import Stopwatch
-from pubsub_cluster.benchmarks.cluster_level import index_for_timing
-from pubsub_cluster.benchmarks.runner import (
+from pubsub_cluster.client import Client
+from pubsub_cluster.cluster import Cluster
+from pubsub_cluster.gateway.kafka.bridge import POLL_S, Bridge
+from pubsub_cluster.gateway.kafka.settings import Settings
+from pubsub_cluster.papers.bench.cluster_level import index_for_timing
+from pubsub_cluster.papers.common.measuring.clock import Stopwatch
+from pubsub_cluster.papers.common.measuring.runner import (
     Options,
     Results,
     alternate,
     benchmark,
     option,
 )
-from pubsub_cluster.client import Client
-from pubsub_cluster.cluster import Cluster
-from pubsub_cluster.gateway.kafka.bridge import POLL_S, Bridge
-from pubsub_cluster.gateway.kafka.settings import Settings
 
 RULES, DISTINCT_EVENTS, RECORDS = 100_000, 4_000, 100_000
 

@@ -10,17 +10,17 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from pubsub_cluster.benchmarks import checksums
-from pubsub_cluster.benchmarks.levels import KernelRun, PayloadRun, load
-from pubsub_cluster.benchmarks.passes import Run, time_passes
-from pubsub_cluster.benchmarks.runner import (
+from pubsub_cluster.papers.bench.levels import KernelRun, PayloadRun, load
+from pubsub_cluster.papers.bench.workload_report import SAMPLE_EVENTS, SAMPLE_FIRST, batches_of
+from pubsub_cluster.papers.common.measuring import checksums
+from pubsub_cluster.papers.common.measuring.passes import Run, time_passes
+from pubsub_cluster.papers.common.measuring.runner import (
     Options,
     Results,
     benchmark,
     option,
 )
-from pubsub_cluster.benchmarks.workload_report import SAMPLE_EVENTS, SAMPLE_FIRST, batches_of
-from pubsub_cluster.benchmarks.workloads import papers
+from pubsub_cluster.papers.rr4089 import workloads as papers
 
 
 @benchmark(

@@ -18,10 +18,17 @@ import orjson
 import psutil
 
 from benchmarks.queues import BATCH_EVENTS
-from pubsub_cluster.benchmarks.clock import Stopwatch, wait_until_idle
-from pubsub_cluster.benchmarks.runner import Options, Results, alternate, benchmark, option, positive
 from pubsub_cluster.client import Client
 from pubsub_cluster.cluster import Cluster
+from pubsub_cluster.papers.common.measuring.clock import Stopwatch, wait_until_idle
+from pubsub_cluster.papers.common.measuring.runner import (
+    Options,
+    Results,
+    alternate,
+    benchmark,
+    option,
+    positive,
+)
 
 SHOPS, TIMED_EVENTS, PAIRS_PER_KEY = 1_000, 100_000, 10
 WARM_EVERY = 200  # in each round, one of so many sensors turns warm and one recovers

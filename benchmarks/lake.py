@@ -26,9 +26,9 @@ import pyarrow.parquet as pq
 from benchmarks.workloads.conditions import expression
 from benchmarks.workloads.nested import nested
 from benchmarks.workloads.oracle import Oracle
-from pubsub_cluster.benchmarks import checksums
-from pubsub_cluster.benchmarks.clock import timed
-from pubsub_cluster.benchmarks.runner import (
+from pubsub_cluster.papers.common.measuring import checksums
+from pubsub_cluster.papers.common.measuring.clock import timed
+from pubsub_cluster.papers.common.measuring.runner import (
     Options,
     Results,
     alternate,

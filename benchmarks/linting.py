@@ -10,15 +10,15 @@ from functools import partial
 from typing import Any
 from unittest import mock
 
-from pubsub_cluster.benchmarks.clock import timed
-from pubsub_cluster.benchmarks.runner import (
+from pubsub_cluster.embedded import Engine
+from pubsub_cluster.language.lint.linter import Linter
+from pubsub_cluster.papers.common.measuring.clock import timed
+from pubsub_cluster.papers.common.measuring.runner import (
     Options,
     Results,
     alternate,
     benchmark,
 )
-from pubsub_cluster.embedded import Engine
-from pubsub_cluster.language.lint.linter import Linter
 
 WORKLOADS = {
     "conjunctions": "city = 'c{}' AND rooms = {} AND price < {}",

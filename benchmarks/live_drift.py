@@ -31,8 +31,10 @@ from benchmarks.timeline import TIMEOUT_S, Phase
 from benchmarks.timeline_plot import PLOT, draw
 from benchmarks.workloads import live_drift as workload
 from pubsub_cluster import Cluster
-from pubsub_cluster.benchmarks import checksums
-from pubsub_cluster.benchmarks.cluster_level import (
+from pubsub_cluster.client import Client
+from pubsub_cluster.coordinator.storage.settings_file import Settings, write_settings
+from pubsub_cluster.coordinator.tuning.tuner_state import FIRST_SAMPLES, FIRST_SAMPLES_INTERVAL_S
+from pubsub_cluster.papers.bench.cluster_level import (
     LOAD_STEP,
     RETUNE_INTERVAL_S,
     await_generation,
@@ -40,17 +42,15 @@ from pubsub_cluster.benchmarks.cluster_level import (
     expressions,
     raise_first,
 )
-from pubsub_cluster.benchmarks.runner import (
+from pubsub_cluster.papers.common.measuring import checksums
+from pubsub_cluster.papers.common.measuring.runner import (
     Options,
     Results,
     alternate,
     benchmark,
     note,
 )
-from pubsub_cluster.benchmarks.workloads.rules import Rules, matching
-from pubsub_cluster.client import Client
-from pubsub_cluster.coordinator.storage.settings_file import Settings, write_settings
-from pubsub_cluster.coordinator.tuning.tuner_state import FIRST_SAMPLES, FIRST_SAMPLES_INTERVAL_S
+from pubsub_cluster.papers.common.workloads.rules import Rules, matching
 from pubsub_cluster.tuner.messages import FrozenTable
 
 RATE = 25  # batches a second; low enough for a frozen tuner to keep up

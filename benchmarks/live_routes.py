@@ -20,9 +20,16 @@ from multiprocessing.connection import Connection
 
 from benchmarks.fan_out import WAIT_S_MAX, Part
 from pubsub_cluster import AsyncClient, Client, Cluster, Notification
-from pubsub_cluster.benchmarks.child import Child, child_process
-from pubsub_cluster.benchmarks.clock import spent_s, tree_of, usage_of
-from pubsub_cluster.benchmarks.runner import Options, Results, alternate, benchmark, option, positive
+from pubsub_cluster.papers.common.measuring.child import Child, child_process
+from pubsub_cluster.papers.common.measuring.clock import spent_s, tree_of, usage_of
+from pubsub_cluster.papers.common.measuring.runner import (
+    Options,
+    Results,
+    alternate,
+    benchmark,
+    option,
+    positive,
+)
 
 PROCESSES, NOTIFICATIONS, BATCHES_MIN = 4, 20_000, 3
 ROUTES = {"pushes": ("unicast", None), "default": ("auto", None), "multicast": ("auto", 0.0)}

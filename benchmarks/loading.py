@@ -19,10 +19,10 @@ from random import Random
 from typing import Any
 
 from pubsub_cluster import Client, Cluster, Engine
-from pubsub_cluster.benchmarks.clock import timed
-from pubsub_cluster.benchmarks.runner import Options, Results, alternate, benchmark, option
 from pubsub_cluster.language.syntax.json_form import expression_to_json
 from pubsub_cluster.language.syntax.text_form import parse_text
+from pubsub_cluster.papers.common.measuring.clock import timed
+from pubsub_cluster.papers.common.measuring.runner import Options, Results, alternate, benchmark, option
 
 TIMEOUT_S = 300.0
 PAUSE_S = 0.02  # between a client's requests, so a wait can seem this much shorter than the stall

@@ -22,7 +22,7 @@ import psutil
 
 from benchmarks.bystander import RATIO, TIMEOUT_S, Reading, standing_by
 from pubsub_cluster import Client, Cluster
-from pubsub_cluster.benchmarks.runner import Options, Results, benchmark, note, option
+from pubsub_cluster.papers.common.measuring.runner import Options, Results, benchmark, note, option
 
 USERS, TOWNS = 5_000, 500
 MATCHES_PER_EVENT = USERS // TOWNS

@@ -14,8 +14,9 @@ from typing import Any
 import orjson
 
 from pubsub_cluster import Cluster
-from pubsub_cluster.benchmarks.clock import Stopwatch
-from pubsub_cluster.benchmarks.cluster_level import (
+from pubsub_cluster.coordinator.storage.change_log import ChangeLog
+from pubsub_cluster.language.record import DEFAULT_OWNER
+from pubsub_cluster.papers.bench.cluster_level import (
     RETUNE_INTERVAL_S,
     await_generation,
     await_idle,
@@ -23,10 +24,9 @@ from pubsub_cluster.benchmarks.cluster_level import (
     memory_bytes,
     sample_and_build,
 )
-from pubsub_cluster.benchmarks.workloads import WORKLOADS
-from pubsub_cluster.benchmarks.workloads.rules import Rules
-from pubsub_cluster.coordinator.storage.change_log import ChangeLog
-from pubsub_cluster.language.record import DEFAULT_OWNER
+from pubsub_cluster.papers.bench.workloads import WORKLOADS
+from pubsub_cluster.papers.common.measuring.clock import Stopwatch
+from pubsub_cluster.papers.common.workloads.rules import Rules
 from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, Change
 
 FIGURE, UNIT = "memory of everything", "bytes/subscription"

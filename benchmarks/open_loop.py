@@ -11,8 +11,8 @@ from typing import Any
 import numpy as np
 
 from pubsub_cluster.base.arrays import I8
-from pubsub_cluster.benchmarks.cluster_level import START_S, punctual
 from pubsub_cluster.client import Client
+from pubsub_cluster.papers.bench.cluster_level import START_S, punctual
 
 
 def publish_on_schedule(

@@ -14,18 +14,18 @@ import orjson
 
 from benchmarks.workloads.nested import words_of
 from pubsub_cluster import Engine
-from pubsub_cluster.benchmarks.clock import timed
-from pubsub_cluster.benchmarks.runner import (
+from pubsub_cluster.language.expression import Within
+from pubsub_cluster.language.geometry import bounding_box
+from pubsub_cluster.language.reference.naive import NaiveMatcher
+from pubsub_cluster.language.syntax.json_form import expression_from_any, expression_to_json
+from pubsub_cluster.papers.common.measuring.clock import timed
+from pubsub_cluster.papers.common.measuring.runner import (
     Options,
     Results,
     alternate,
     benchmark,
     option,
 )
-from pubsub_cluster.language.expression import Within
-from pubsub_cluster.language.geometry import bounding_box
-from pubsub_cluster.language.reference.naive import NaiveMatcher
-from pubsub_cluster.language.syntax.json_form import expression_from_any, expression_to_json
 
 BATCH_EVENTS, ROUNDS, CHECKED_RULES = 4_000, 9, 2_000
 

@@ -7,14 +7,14 @@ from collections.abc import Callable, Mapping
 from functools import partial
 
 from benchmarks.tables import Line, markdown_table, provenance
-from pubsub_cluster.algorithms.registry import MATCHERS
-from pubsub_cluster.benchmarks.record import read
-from pubsub_cluster.benchmarks.reproductions.htree.claims import CLAIMS as HTREE
-from pubsub_cluster.benchmarks.reproductions.lesub.claims import CLAIMS as LESUB
-from pubsub_cluster.benchmarks.reproductions.outcome import Claim
-from pubsub_cluster.benchmarks.reproductions.riabov.claims import CLAIMS as RIABOV
-from pubsub_cluster.benchmarks.reproductions.rr4089.claims import CLAIMS as RR4089
-from pubsub_cluster.benchmarks.reproductions.topss.claims import CLAIMS as TOPSS
+from pubsub_cluster.papers.common.experiments.outcome import Claim
+from pubsub_cluster.papers.common.measuring.record import read
+from pubsub_cluster.papers.htree.experiments.claims import CLAIMS as HTREE
+from pubsub_cluster.papers.lesub.experiments.claims import CLAIMS as LESUB
+from pubsub_cluster.papers.matchers import MATCHERS
+from pubsub_cluster.papers.riabov.experiments.claims import CLAIMS as RIABOV
+from pubsub_cluster.papers.rr4089.experiments.claims import CLAIMS as RR4089
+from pubsub_cluster.papers.topss.experiments.claims import CLAIMS as TOPSS
 
 PAPERS: dict[str, Mapping[str, Claim]] = {
     "RR-4089": RR4089,

@@ -9,8 +9,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from pubsub_cluster.benchmarks.record import RESULTS, ROOT
-from pubsub_cluster.benchmarks.reproductions.outcome import canvas, read_lines, save
+from pubsub_cluster.papers.common.experiments.outcome import canvas, read_lines, save
+from pubsub_cluster.papers.common.measuring.record import RESULTS, ROOT
 
 MARKED_POINTS_MAX = 20
 AXIS_LABELS = {"at": "share of inequalities", "from hour": "start of window, simulated hours"}

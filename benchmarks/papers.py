@@ -18,11 +18,11 @@ from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 
-from pubsub_cluster.benchmarks import quiet
-from pubsub_cluster.benchmarks.clock import timed
-from pubsub_cluster.benchmarks.record import RESULTS, commit, facts, read
-from pubsub_cluster.benchmarks.reproductions.figures import FIGURES
-from pubsub_cluster.benchmarks.reproductions.outcome import SCALES
+from pubsub_cluster.papers.common.experiments.outcome import SCALES
+from pubsub_cluster.papers.common.measuring import quiet
+from pubsub_cluster.papers.common.measuring.clock import timed
+from pubsub_cluster.papers.common.measuring.record import RESULTS, commit, facts, read
+from pubsub_cluster.papers.figures import FIGURES
 
 FIELDS = (
     "claim",

@@ -18,14 +18,14 @@ import numpy as np
 from benchmarks.changers import POOL, pool
 from benchmarks.standstill import watching
 from pubsub_cluster.base.arrays import I8
-from pubsub_cluster.benchmarks.child import Child
-from pubsub_cluster.benchmarks.clock import timed
-from pubsub_cluster.benchmarks.cluster_level import await_generation, await_idle, expressions, raise_first
-from pubsub_cluster.benchmarks.runner import (
+from pubsub_cluster.client import Client
+from pubsub_cluster.papers.bench.cluster_level import await_generation, await_idle, expressions, raise_first
+from pubsub_cluster.papers.common.measuring.child import Child
+from pubsub_cluster.papers.common.measuring.clock import timed
+from pubsub_cluster.papers.common.measuring.runner import (
     Results,
     note,
 )
-from pubsub_cluster.client import Client
 
 MERGED = 5_000
 """Subscriptions that the delta merge adds and the compaction reclaims."""

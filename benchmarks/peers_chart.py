@@ -7,7 +7,7 @@ from matplotlib.figure import Figure
 from benchmarks.peers import report
 from benchmarks.peers.systems import ENGINE, HYPERSCAN, LUCENE, RULER
 from benchmarks.peers.workloads import WORKLOADS
-from pubsub_cluster.benchmarks.record import ROOT, read, rounded
+from pubsub_cluster.papers.common.measuring.record import ROOT, read, rounded
 
 PICTURE = ROOT / "docs/images/peers.png"
 PEERS = {  # the fastest one that can express all of a workload's rules

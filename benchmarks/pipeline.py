@@ -24,19 +24,19 @@ from benchmarks.bare_engines import BareEngines
 from benchmarks.first_task import first_task_s
 from benchmarks.pipeline_statistics import statistics_s, write_events
 from pubsub_cluster.base.arrays import I8
-from pubsub_cluster.benchmarks import checksums
-from pubsub_cluster.benchmarks.checksums import WrongAnswer
-from pubsub_cluster.benchmarks.clock import Stopwatch
-from pubsub_cluster.benchmarks.levels import load
-from pubsub_cluster.benchmarks.runner import (
+from pubsub_cluster.language.schema import EMPTY_SCHEMA
+from pubsub_cluster.papers.bench.levels import load
+from pubsub_cluster.papers.bench.workloads import WORKLOADS, Workload
+from pubsub_cluster.papers.common.measuring import checksums
+from pubsub_cluster.papers.common.measuring.checksums import WrongAnswer
+from pubsub_cluster.papers.common.measuring.clock import Stopwatch
+from pubsub_cluster.papers.common.measuring.runner import (
     Options,
     Results,
     alternate,
     benchmark,
     option,
 )
-from pubsub_cluster.benchmarks.workloads import WORKLOADS, Workload
-from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.pipeline.batch import match_events, match_files
 from pubsub_cluster.pipeline.results import write_result
 from pubsub_cluster.pipeline.spark.session import local_session

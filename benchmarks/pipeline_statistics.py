@@ -12,9 +12,9 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from pubsub_cluster.benchmarks.clock import timed
-from pubsub_cluster.benchmarks.workloads import WORKLOADS, Workload
-from pubsub_cluster.benchmarks.workloads.rules import Domain
+from pubsub_cluster.papers.bench.workloads import WORKLOADS, Workload
+from pubsub_cluster.papers.common.measuring.clock import timed
+from pubsub_cluster.papers.common.workloads.rules import Domain
 from pubsub_cluster.pipeline.building.statistics import Statistics, count_files
 
 SEED = 1

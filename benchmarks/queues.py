@@ -21,8 +21,10 @@ import psutil
 from benchmarks.workloads.conditions import expression
 from benchmarks.workloads.from_arrays import service
 from pubsub_cluster import Engine
-from pubsub_cluster.benchmarks.clock import Stopwatch, timed, wait_until_idle
-from pubsub_cluster.benchmarks.runner import (
+from pubsub_cluster.client import Client
+from pubsub_cluster.cluster import Cluster
+from pubsub_cluster.papers.common.measuring.clock import Stopwatch, timed, wait_until_idle
+from pubsub_cluster.papers.common.measuring.runner import (
     Options,
     Results,
     UsageError,
@@ -31,8 +33,6 @@ from pubsub_cluster.benchmarks.runner import (
     option,
     positive,
 )
-from pubsub_cluster.client import Client
-from pubsub_cluster.cluster import Cluster
 
 BATCH_EVENTS, RECEIVED_MAX = 1_000, 1_000
 OWNER_ROUNDS = 7

@@ -10,7 +10,7 @@ from benchmarks.peers.systems import ENGINE, LUCENE
 from benchmarks.peers.workloads import WORKLOADS
 from benchmarks.sizing import DAYS, DISK_FACTOR, SEARCHES, gib, memory_mib
 from benchmarks.tables import NOT_MEASURED, Line, markdown_table
-from pubsub_cluster.benchmarks.record import read, rounded
+from pubsub_cluster.papers.common.measuring.record import read, rounded
 
 
 def _values(lines: list[Line]) -> dict[str, float]:

@@ -13,8 +13,7 @@ import time
 from collections.abc import Iterator
 
 from pubsub_cluster import Client, Cluster
-from pubsub_cluster.benchmarks.clock import Stopwatch
-from pubsub_cluster.benchmarks.cluster_level import (
+from pubsub_cluster.papers.bench.cluster_level import (
     await_generation,
     expressions,
     is_busy,
@@ -22,14 +21,15 @@ from pubsub_cluster.benchmarks.cluster_level import (
     raise_first,
     subscribe_rules,
 )
-from pubsub_cluster.benchmarks.runner import (
+from pubsub_cluster.papers.bench.workload_report import batches_of
+from pubsub_cluster.papers.bench.workloads import WORKLOADS
+from pubsub_cluster.papers.common.measuring.clock import Stopwatch
+from pubsub_cluster.papers.common.measuring.runner import (
     Options,
     Results,
     benchmark,
 )
-from pubsub_cluster.benchmarks.workload_report import batches_of
-from pubsub_cluster.benchmarks.workloads import WORKLOADS
-from pubsub_cluster.benchmarks.workloads.rules import Events, Rules
+from pubsub_cluster.papers.common.workloads.rules import Events, Rules
 
 TARGET = "<= 5"
 UNIT = "% of the start"

@@ -10,7 +10,7 @@ import subprocess
 import tomllib
 from collections.abc import Iterable, Mapping
 
-from pubsub_cluster.benchmarks.record import RESULTS, ROOT, read
+from pubsub_cluster.papers.common.measuring.record import RESULTS, ROOT, read
 
 FILE = RESULTS / "releases.json"
 

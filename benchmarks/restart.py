@@ -18,17 +18,17 @@ from typing import Any
 from benchmarks.churn import BATCH, load
 from pubsub_cluster import Client, Cluster
 from pubsub_cluster.base.arrays import I8
-from pubsub_cluster.benchmarks import checksums
-from pubsub_cluster.benchmarks.clock import Stopwatch
-from pubsub_cluster.benchmarks.cluster_level import RETUNE_INTERVAL_S, await_idle
-from pubsub_cluster.benchmarks.runner import (
+from pubsub_cluster.coordinator.config import ClusterConfig
+from pubsub_cluster.papers.bench.cluster_level import RETUNE_INTERVAL_S, await_idle
+from pubsub_cluster.papers.bench.workloads import WORKLOADS
+from pubsub_cluster.papers.common.measuring import checksums
+from pubsub_cluster.papers.common.measuring.clock import Stopwatch
+from pubsub_cluster.papers.common.measuring.runner import (
     Options,
     Results,
     alternate,
     benchmark,
 )
-from pubsub_cluster.benchmarks.workloads import WORKLOADS
-from pubsub_cluster.coordinator.config import ClusterConfig
 
 TARGET = "<= 5"
 KINDS = {

@@ -18,20 +18,20 @@ import numpy as np
 import orjson
 
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
-from pubsub_cluster.benchmarks.checksums import WrongAnswer
-from pubsub_cluster.benchmarks.clock import Stopwatch, timed
-from pubsub_cluster.benchmarks.runner import (
+from pubsub_cluster.cluster import Cluster
+from pubsub_cluster.language.predicate import NormalForm
+from pubsub_cluster.language.schema import EMPTY_SCHEMA
+from pubsub_cluster.papers.bench.workloads import WORKLOADS, Workload
+from pubsub_cluster.papers.common.measuring.checksums import WrongAnswer
+from pubsub_cluster.papers.common.measuring.clock import Stopwatch, timed
+from pubsub_cluster.papers.common.measuring.runner import (
     Options,
     Results,
     alternate,
     benchmark,
     option,
 )
-from pubsub_cluster.benchmarks.workloads import WORKLOADS, Workload
-from pubsub_cluster.benchmarks.workloads.rules import Events, Rules, matching
-from pubsub_cluster.cluster import Cluster
-from pubsub_cluster.language.predicate import NormalForm
-from pubsub_cluster.language.schema import EMPTY_SCHEMA
+from pubsub_cluster.papers.common.workloads.rules import Events, Rules, matching
 from pubsub_cluster.protocol.batch import Payload, payload_from_columns, payload_from_json
 from pubsub_cluster.protocol.messages import RETAINED_DEFAULT
 from pubsub_cluster.workers.retained.store import Batch, RetainedEvents, matches_as_json

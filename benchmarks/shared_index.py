@@ -16,13 +16,17 @@ from pathlib import Path
 
 import orjson
 
-from pubsub_cluster.benchmarks.clock import Stopwatch
-from pubsub_cluster.benchmarks.cluster_level import (
+from pubsub_cluster.cluster import Cluster
+from pubsub_cluster.embedded import Engine
+from pubsub_cluster.embedded.shared.index import SharedIndex
+from pubsub_cluster.papers.bench.cluster_level import (
     await_generation,
     await_idle,
     subscribe_rules,
 )
-from pubsub_cluster.benchmarks.runner import (
+from pubsub_cluster.papers.bench.workloads import WORKLOADS
+from pubsub_cluster.papers.common.measuring.clock import Stopwatch
+from pubsub_cluster.papers.common.measuring.runner import (
     Options,
     Results,
     alternate,
@@ -30,10 +34,6 @@ from pubsub_cluster.benchmarks.runner import (
     option,
     positive,
 )
-from pubsub_cluster.benchmarks.workloads import WORKLOADS
-from pubsub_cluster.cluster import Cluster
-from pubsub_cluster.embedded import Engine
-from pubsub_cluster.embedded.shared.index import SharedIndex
 
 TIMEOUT_S = 300.0
 BATCH_EVENTS = 1_000

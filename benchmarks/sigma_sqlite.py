@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from benchmarks.sigma_naive import Answers, NumberedEvent
-from pubsub_cluster.benchmarks.clock import Stopwatch
+from pubsub_cluster.papers.common.measuring.clock import Stopwatch
 from pubsub_cluster.sigma_rules.documents import read_documents
 from pubsub_cluster.sigma_rules.logsources import Where, default_logsources
 from pubsub_cluster.sigma_rules.rules import Rule

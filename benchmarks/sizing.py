@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from benchmarks import division
 from benchmarks.peers import report
 from benchmarks.tables import NOT_MEASURED, cell, markdown_table, provenance
-from pubsub_cluster.benchmarks.record import read, rounded, run_name
+from pubsub_cluster.papers.common.measuring.record import read, rounded, run_name
 
 SEARCHES, DAYS = 1_000_000, 30
 # `routing_bytes_max` is half of the memory, and the disk also holds a scrub's copy and two full backups.

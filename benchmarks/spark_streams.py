@@ -29,7 +29,15 @@ from benchmarks.marketplace import listing, saved_search
 from benchmarks.spark_costs.cpu import cpu_s
 from pubsub_cluster import Client, Cluster
 from pubsub_cluster.base.user_warnings import PubSubWarning
-from pubsub_cluster.benchmarks.runner import Options, Results, alternate, benchmark, note, option, positive
+from pubsub_cluster.papers.common.measuring.runner import (
+    Options,
+    Results,
+    alternate,
+    benchmark,
+    note,
+    option,
+    positive,
+)
 from pubsub_cluster.pipeline import RunningCluster, arriving_files, match_stream
 from pubsub_cluster.pipeline.batch import match
 from pubsub_cluster.pipeline.building.job import build

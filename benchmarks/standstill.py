@@ -14,7 +14,7 @@ import time
 from collections.abc import Iterator
 from multiprocessing.connection import Connection
 
-from pubsub_cluster.benchmarks.child import Child, child_process
+from pubsub_cluster.papers.common.measuring.child import Child, child_process
 from pubsub_cluster.system.process import SHORT_SLICE_US, pin_to, set_time_slice
 
 WAKES_EVERY_S = 0.002

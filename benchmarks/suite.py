@@ -14,14 +14,14 @@ import orjson
 
 from benchmarks import memory
 from benchmarks.memory import FIGURE, UNIT
-from pubsub_cluster.benchmarks.record import Figure, range_of
-from pubsub_cluster.benchmarks.runner import (
+from pubsub_cluster.papers.bench.workloads import WORKLOADS
+from pubsub_cluster.papers.common.measuring.record import Figure, range_of
+from pubsub_cluster.papers.common.measuring.runner import (
     Options,
     benchmark,
     option,
     positive,
 )
-from pubsub_cluster.benchmarks.workloads import WORKLOADS
 
 TIMEOUT_S = 3_600
 

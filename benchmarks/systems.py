@@ -14,16 +14,16 @@ from collections.abc import Iterator, Sequence
 import numpy as np
 
 from pubsub_cluster import Cluster
-from pubsub_cluster.benchmarks.cluster_level import ClusterRun, sample_and_build, subscribe_rules
-from pubsub_cluster.benchmarks.passes import time_passes
-from pubsub_cluster.benchmarks.runner import (
+from pubsub_cluster.coordinator.config import LAYOUT_ENGINE
+from pubsub_cluster.papers.bench.cluster_level import ClusterRun, sample_and_build, subscribe_rules
+from pubsub_cluster.papers.common.measuring.passes import time_passes
+from pubsub_cluster.papers.common.measuring.runner import (
     Options,
     Results,
     benchmark,
     option,
 )
-from pubsub_cluster.benchmarks.workloads.papers import FixedAndFree
-from pubsub_cluster.coordinator.config import LAYOUT_ENGINE
+from pubsub_cluster.papers.rr4089.workloads import FixedAndFree
 
 ENGINES = (
     LAYOUT_ENGINE,

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from benchmarks import releases
-from pubsub_cluster.benchmarks.record import read, rounded, run_name
+from pubsub_cluster.papers.common.measuring.record import read, rounded, run_name
 
 Line = dict[str, str]
 NOT_MEASURED = "Not measured yet."

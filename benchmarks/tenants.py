@@ -21,9 +21,11 @@ from benchmarks.workloads.conditions import Rule, expression
 from benchmarks.workloads.from_arrays import service
 from benchmarks.workloads.oracle import Oracle
 from pubsub_cluster.base.tenants import DEFAULT_TENANT
-from pubsub_cluster.benchmarks.clock import Stopwatch
-from pubsub_cluster.benchmarks.cluster_level import index_for_timing
-from pubsub_cluster.benchmarks.runner import (
+from pubsub_cluster.client.transport.credentials import login_for
+from pubsub_cluster.cluster import Cluster
+from pubsub_cluster.papers.bench.cluster_level import index_for_timing
+from pubsub_cluster.papers.common.measuring.clock import Stopwatch
+from pubsub_cluster.papers.common.measuring.runner import (
     Options,
     Results,
     alternate,
@@ -31,8 +33,6 @@ from pubsub_cluster.benchmarks.runner import (
     option,
     positive,
 )
-from pubsub_cluster.client.transport.credentials import login_for
-from pubsub_cluster.cluster import Cluster
 from pubsub_cluster.protocol.batch.payload import payload_from_documents
 
 TIMEOUT_S = 300.0

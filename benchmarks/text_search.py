@@ -19,19 +19,19 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.benchmarks.clock import timed
-from pubsub_cluster.benchmarks.runner import (
+from pubsub_cluster.detection.rules import RuleBook, read_book
+from pubsub_cluster.language.compiler.normalise import normalise
+from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
+from pubsub_cluster.language.strings.needles import TEXT_START, TEXT_STOP, needles_of
+from pubsub_cluster.language.values import fold
+from pubsub_cluster.papers.common.measuring.clock import timed
+from pubsub_cluster.papers.common.measuring.runner import (
     Options,
     Results,
     alternate,
     benchmark,
     option,
 )
-from pubsub_cluster.detection.rules import RuleBook, read_book
-from pubsub_cluster.language.compiler.normalise import normalise
-from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
-from pubsub_cluster.language.strings.needles import TEXT_START, TEXT_STOP, needles_of
-from pubsub_cluster.language.values import fold
 from pubsub_cluster.readers import Reader
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.kernels.strings.bits import TextRows

@@ -15,9 +15,9 @@ from datetime import UTC, datetime
 from typing import Any
 
 from benchmarks.keyed_queues import SHOPS, WARM_EVERY, readings
-from pubsub_cluster.benchmarks.clock import Stopwatch, wait_until_idle
-from pubsub_cluster.benchmarks.runner import Options, Results, alternate, benchmark, option
 from pubsub_cluster.cluster import Cluster
+from pubsub_cluster.papers.common.measuring.clock import Stopwatch, wait_until_idle
+from pubsub_cluster.papers.common.measuring.runner import Options, Results, alternate, benchmark, option
 
 SETTINGS: dict[str, dict[str, Any]] = {
     "neither": {},

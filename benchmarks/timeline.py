@@ -13,8 +13,8 @@ import numpy as np
 
 from pubsub_cluster import Cluster
 from pubsub_cluster.base.arrays import F8, I8
-from pubsub_cluster.benchmarks.runner import Results
 from pubsub_cluster.client import Client
+from pubsub_cluster.papers.common.measuring.runner import Results
 
 INTERVAL_S = 1.0
 TIMEOUT_S = 120.0

@@ -10,8 +10,8 @@ import numpy as np
 
 from benchmarks.timeline import Phase, Timeline
 from pubsub_cluster.base.arrays import F8
-from pubsub_cluster.benchmarks.record import run_name
-from pubsub_cluster.benchmarks.runner import option
+from pubsub_cluster.papers.common.measuring.record import run_name
+from pubsub_cluster.papers.common.measuring.runner import option
 
 PANELS: tuple[tuple[str, str, Callable[[Phase], F8]], ...] = (
     ("worker CPU,\nµs/event", "log", lambda phase: phase.worker_us()),

@@ -15,9 +15,9 @@ import orjson
 import pyarrow as pa
 
 from pubsub_cluster import Attribute, Engine, Schema
-from pubsub_cluster.benchmarks.clock import timed
-from pubsub_cluster.benchmarks.runner import Options, Results, alternate, benchmark
 from pubsub_cluster.language.schema import DomainKind
+from pubsub_cluster.papers.common.measuring.clock import timed
+from pubsub_cluster.papers.common.measuring.runner import Options, Results, alternate, benchmark
 
 START, YEAR_S, HOUR_S = datetime(2026, 1, 1, tzinfo=UTC), 365 * 86_400, 3_600
 SCHEMAS = {"undeclared": Schema(()), "declared": Schema((Attribute("ts", DomainKind.TIMESTAMP),))}

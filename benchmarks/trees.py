@@ -16,25 +16,25 @@ from typing import Any
 
 import numpy as np
 
-from pubsub_cluster.algorithms.riabov import hilbert_r_tree, s_tree
-from pubsub_cluster.algorithms.riabov.packed_tree import Searcher
 from pubsub_cluster.base.arrays import I4
-from pubsub_cluster.benchmarks import checksums
-from pubsub_cluster.benchmarks.clock import Stopwatch
-from pubsub_cluster.benchmarks.levels import KernelRun, PayloadRun, load
-from pubsub_cluster.benchmarks.passes import Answer, Run, time_passes
-from pubsub_cluster.benchmarks.runner import (
+from pubsub_cluster.papers.bench.levels import KernelRun, PayloadRun, load
+from pubsub_cluster.papers.bench.workload_report import SAMPLE_EVENTS, SAMPLE_FIRST, batches_of
+from pubsub_cluster.papers.bench.workloads import Workload
+from pubsub_cluster.papers.common.measuring import checksums
+from pubsub_cluster.papers.common.measuring.clock import Stopwatch
+from pubsub_cluster.papers.common.measuring.passes import Answer, Run, time_passes
+from pubsub_cluster.papers.common.measuring.runner import (
     Options,
     Results,
     benchmark,
     option,
     positive,
 )
-from pubsub_cluster.benchmarks.workload_report import SAMPLE_EVENTS, SAMPLE_FIRST, batches_of
-from pubsub_cluster.benchmarks.workloads import Workload
-from pubsub_cluster.benchmarks.workloads.htree import HTree
-from pubsub_cluster.benchmarks.workloads.rules import MISSING, TOP, Events, Rules
-from pubsub_cluster.benchmarks.workloads.stock import Stock
+from pubsub_cluster.papers.common.workloads.rules import MISSING, TOP, Events, Rules
+from pubsub_cluster.papers.htree.workloads import HTree
+from pubsub_cluster.papers.riabov.algorithms import hilbert_r_tree, s_tree
+from pubsub_cluster.papers.riabov.algorithms.packed_tree import Searcher
+from pubsub_cluster.papers.riabov.stock import Stock
 from pubsub_cluster.tuner.model.constants import CostConstants
 from pubsub_cluster.workers.calibration.measure import measure_steps
 

@@ -19,18 +19,18 @@ import aiohttp
 import orjson
 from yarl import URL
 
-from pubsub_cluster.benchmarks.child import child_process
-from pubsub_cluster.benchmarks.clock import Stopwatch
-from pubsub_cluster.benchmarks.runner import (
+from pubsub_cluster.client import Client
+from pubsub_cluster.cluster import Cluster
+from pubsub_cluster.gateway.webhooks.retries import FAILURES_BEFORE_PAUSE
+from pubsub_cluster.papers.common.measuring.child import child_process
+from pubsub_cluster.papers.common.measuring.clock import Stopwatch
+from pubsub_cluster.papers.common.measuring.runner import (
     Options,
     Results,
     UsageError,
     alternate,
     benchmark,
 )
-from pubsub_cluster.client import Client
-from pubsub_cluster.cluster import Cluster
-from pubsub_cluster.gateway.webhooks.retries import FAILURES_BEFORE_PAUSE
 from pubsub_cluster.protocol.queues import Webhook
 from pubsub_cluster.system.log_setup import log_settings
 

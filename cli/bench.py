@@ -51,7 +51,7 @@ def bench(
       pubsub-cluster bench --list
       pubsub-cluster bench W0 --subscriptions 1000000 --json
     """
-    from pubsub_cluster.benchmarks.workloads import WORKLOADS
+    from pubsub_cluster.papers.bench.workloads import WORKLOADS
 
     if as_list or workload is None:
         _list(as_json)
@@ -60,8 +60,8 @@ def bench(
         raise click.BadParameter(f"there is no workload {workload!r}; see `pubsub-cluster bench --list`")
     require_linux("a benchmark")
 
-    from pubsub_cluster.benchmarks.rivals import BASELINES
-    from pubsub_cluster.benchmarks.workload_report import ClusterShape, Settings, run_workload
+    from pubsub_cluster.papers.bench.rivals import BASELINES
+    from pubsub_cluster.papers.bench.workload_report import ClusterShape, Settings, run_workload
 
     unknown = set(rivals) - set(BASELINES) - {"none"}
     if unknown:
@@ -79,7 +79,7 @@ def bench(
 
 
 def _list(as_json: bool) -> None:
-    from pubsub_cluster.benchmarks.workloads import WORKLOADS
+    from pubsub_cluster.papers.bench.workloads import WORKLOADS
 
     if as_json:
         emit_json(

@@ -48,8 +48,8 @@ def reproduce(
     """
     require_cluster_support("an experiment")  # even their list imports what Windows lacks
     try:
-        from pubsub_cluster.benchmarks.reproductions.figures import FIGURES
-        from pubsub_cluster.benchmarks.reproductions.figures import reproduce as run
+        from pubsub_cluster.papers.figures import FIGURES
+        from pubsub_cluster.papers.figures import reproduce as run
     except ModuleNotFoundError as missing:
         raise click.ClickException(
             f"{missing.name} is not installed. {install_advice('reproduce')}"

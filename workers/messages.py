@@ -44,7 +44,7 @@ class Hello(_Message, tag="hello", frozen=True):
 class Setup(_Message, tag="setup", frozen=True):
     """Coordinator: the segments to map and the worker's shard.
 
-    An `engine` other than ``layout`` is a matcher's name (`algorithms.engine_plugin`).
+    An `engine` other than ``layout`` is a matcher's name (`papers.engine_plugin`).
     """
 
     shard_idx: int

@@ -21,8 +21,8 @@ from unittest import mock
 
 from benchmarks.breadth import matching, rules, starting, typescript, using
 from benchmarks.breadth.meter import Meter
-from pubsub_cluster.benchmarks.record import ROOT
-from pubsub_cluster.benchmarks.runner import Options, Results, UsageError, benchmark, option
+from pubsub_cluster.papers.common.measuring.record import ROOT
+from pubsub_cluster.papers.common.measuring.runner import Options, Results, UsageError, benchmark, option
 from pubsub_cluster.workers.precompile import precompile
 
 _GROUPS = (

@@ -18,7 +18,7 @@ from urllib.parse import urlsplit
 import orjson
 
 from pubsub_cluster import Cluster
-from pubsub_cluster.benchmarks.clock import (
+from pubsub_cluster.papers.common.measuring.clock import (
     ACCOUNTING_WAIT_S,
     IDLE_SHARE,
     IDLE_WINDOW_S,
@@ -29,7 +29,7 @@ from pubsub_cluster.benchmarks.clock import (
     tree_of,
     usage_of,
 )
-from pubsub_cluster.benchmarks.runner import Results
+from pubsub_cluster.papers.common.measuring.runner import Results
 
 PATIENCE_S = 900
 Call = Callable[[], object]

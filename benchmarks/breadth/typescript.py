@@ -10,8 +10,8 @@ from pathlib import Path
 
 from benchmarks.breadth.job_board import draw_events, draw_rules, expected, items, write_lines
 from benchmarks.breadth.meter import Call, Meter, cpu_s, run, serving
-from pubsub_cluster.benchmarks.record import ROOT
-from pubsub_cluster.benchmarks.runner import note
+from pubsub_cluster.papers.common.measuring.record import ROOT
+from pubsub_cluster.papers.common.measuring.runner import note
 
 SOURCE = ROOT / "clients" / "typescript"
 TSC = SOURCE / "node_modules" / ".bin" / "tsc"

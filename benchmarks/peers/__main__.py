@@ -25,8 +25,8 @@ from benchmarks.peers.report import CSV, results_of
 from benchmarks.peers.systems import BASELINES, ENGINE, SYSTEMS, VARIANTS, can_run, configure, driver_of
 from benchmarks.peers.workloads import WORKLOADS
 from pubsub_cluster.base.errors import PubSubError
-from pubsub_cluster.benchmarks.checksums import WrongAnswer
-from pubsub_cluster.benchmarks.runner import (
+from pubsub_cluster.papers.common.measuring.checksums import WrongAnswer
+from pubsub_cluster.papers.common.measuring.runner import (
     Measured,
     Options,
     UsageError,

@@ -21,9 +21,9 @@ from benchmarks.peers.process import DriverError
 from benchmarks.peers.sites import ClusterSite, Pair, Site, TellingSite
 from benchmarks.peers.systems import CLUSTER
 from pubsub_cluster.base.extras import install_advice
-from pubsub_cluster.benchmarks.checksums import WrongAnswer
-from pubsub_cluster.benchmarks.clock import Stopwatch, tree_of
-from pubsub_cluster.benchmarks.runner import Results, alternate, note
+from pubsub_cluster.papers.common.measuring.checksums import WrongAnswer
+from pubsub_cluster.papers.common.measuring.clock import Stopwatch, tree_of
+from pubsub_cluster.papers.common.measuring.runner import Results, alternate, note
 
 NAME, RULES = "SEARCHES", 100_000
 POSTGRES = "PostgreSQL"

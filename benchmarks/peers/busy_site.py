@@ -22,8 +22,8 @@ from benchmarks.peers.comparison import SEED
 from benchmarks.peers.parts import Parts
 from benchmarks.peers.sites import RECEIVED_MAX, Link, Pair, SendingLink, TellingSite
 from benchmarks.peers.systems import CLUSTER
-from pubsub_cluster.benchmarks.clock import Stopwatch
-from pubsub_cluster.benchmarks.runner import Results, note
+from pubsub_cluster.papers.common.measuring.clock import Stopwatch
+from pubsub_cluster.papers.common.measuring.runner import Results, note
 
 NAME, RULES = "SITE", 100_000
 PUBLISHERS, OFFERED_PER_S, LISTINGS = 8, 500, 2_500

@@ -27,10 +27,10 @@ from benchmarks.workloads.conditions import expression
 from benchmarks.workloads.from_arrays import w0
 from benchmarks.workloads.oracle import Oracle
 from pubsub_cluster import Engine
-from pubsub_cluster.benchmarks.checksums import WrongAnswer
-from pubsub_cluster.benchmarks.child import child_process
-from pubsub_cluster.benchmarks.clock import Stopwatch, wait_until_idle
-from pubsub_cluster.benchmarks.runner import Results, note
+from pubsub_cluster.papers.common.measuring.checksums import WrongAnswer
+from pubsub_cluster.papers.common.measuring.child import child_process
+from pubsub_cluster.papers.common.measuring.clock import Stopwatch, wait_until_idle
+from pubsub_cluster.papers.common.measuring.runner import Results, note
 
 NAME, RULES = "CHURN", 1_000_000
 EVENTS = 2_000

@@ -14,9 +14,9 @@ import orjson
 from benchmarks.peers.contender import Answers, Contender
 from benchmarks.peers.systems import BASELINES, ENGINE, RULER, System
 from benchmarks.peers.workloads import Workload
-from pubsub_cluster.benchmarks.checksums import WrongAnswer
-from pubsub_cluster.benchmarks.clock import Stopwatch
-from pubsub_cluster.benchmarks.runner import (
+from pubsub_cluster.papers.common.measuring.checksums import WrongAnswer
+from pubsub_cluster.papers.common.measuring.clock import Stopwatch
+from pubsub_cluster.papers.common.measuring.runner import (
     note,
 )
 

@@ -17,7 +17,7 @@ from typing import Any
 import orjson
 
 from benchmarks.peers.process import DriverError
-from pubsub_cluster.benchmarks.record import ROOT
+from pubsub_cluster.papers.common.measuring.record import ROOT
 
 SOURCES = Path(__file__).resolve().parent
 BUILD = ROOT / "build" / "peers"

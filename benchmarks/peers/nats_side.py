@@ -18,7 +18,7 @@ from benchmarks.peers import nats_server
 from benchmarks.peers.process import DriverError
 from benchmarks.peers.sides import NATS, SETTLE_S, Item, Message, OnEvent
 from pubsub_cluster import Engine
-from pubsub_cluster.benchmarks.child import child_process
+from pubsub_cluster.papers.common.measuring.child import child_process
 
 T = TypeVar("T")
 REQUESTS, STREAM = "match", "stored"

@@ -16,7 +16,7 @@ from benchmarks.peers.driver import TIMEOUT_S
 from benchmarks.peers.fetch import java_command
 from benchmarks.peers.process import DriverError
 from benchmarks.peers.sites import ANY_PRICE, Pair
-from pubsub_cluster.benchmarks.clock import wait_until_idle
+from pubsub_cluster.papers.common.measuring.clock import wait_until_idle
 
 HOST = "127.0.0.1"
 SETTINGS = {

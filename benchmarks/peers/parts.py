@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from pubsub_cluster.benchmarks.record import Figure
-from pubsub_cluster.benchmarks.runner import Results
+from pubsub_cluster.papers.common.measuring.record import Figure
+from pubsub_cluster.papers.common.measuring.runner import Results
 
 
 class Parts(NamedTuple):

@@ -18,7 +18,7 @@ from benchmarks.marketplace import Event, Search
 from benchmarks.peers import servers
 from benchmarks.peers.process import DriverError
 from benchmarks.peers.sites import ANY_PRICE, RECEIVED_MAX, Pair
-from pubsub_cluster.benchmarks.clock import wait_until_idle
+from pubsub_cluster.papers.common.measuring.clock import wait_until_idle
 
 DEBIAN_FOLDER = Path("/usr/lib/postgresql")
 INSTALL = (

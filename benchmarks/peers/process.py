@@ -24,7 +24,7 @@ from typing import NamedTuple
 
 import psutil
 
-from pubsub_cluster.benchmarks import clock
+from pubsub_cluster.papers.common.measuring import clock
 
 UNLIMITED_S = 86_400.0
 EXIT_WAIT_S = 60.0

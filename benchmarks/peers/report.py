@@ -15,8 +15,8 @@ from benchmarks.peers.systems import (
 )
 from benchmarks.peers.workloads import WORKLOADS
 from benchmarks.tables import cell, markdown_table
-from pubsub_cluster.benchmarks.record import rounded
-from pubsub_cluster.benchmarks.runner import (
+from pubsub_cluster.papers.common.measuring.record import rounded
+from pubsub_cluster.papers.common.measuring.runner import (
     Results,
 )
 

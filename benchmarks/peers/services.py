@@ -25,9 +25,9 @@ from benchmarks.workloads.conditions import Draw, expression
 from benchmarks.workloads.from_arrays import service
 from benchmarks.workloads.oracle import Oracle
 from pubsub_cluster.base.extras import install_advice
-from pubsub_cluster.benchmarks.checksums import WrongAnswer
-from pubsub_cluster.benchmarks.clock import Stopwatch, wait_until_idle
-from pubsub_cluster.benchmarks.runner import Results, alternate, note
+from pubsub_cluster.papers.common.measuring.checksums import WrongAnswer
+from pubsub_cluster.papers.common.measuring.clock import Stopwatch, wait_until_idle
+from pubsub_cluster.papers.common.measuring.runner import Results, alternate, note
 
 NAME, RULES = "NATS", 100_000
 REQUEST, LIVE, DURABLE = "request", "live", "durable"

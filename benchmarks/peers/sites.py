@@ -11,8 +11,8 @@ from benchmarks.marketplace import Event, Search
 from benchmarks.peers.driver import TIMEOUT_S
 from benchmarks.peers.servers import private_folder
 from pubsub_cluster import Client, Cluster
-from pubsub_cluster.benchmarks.clock import wait_until_idle
 from pubsub_cluster.client.queue_items import QueueItem
+from pubsub_cluster.papers.common.measuring.clock import wait_until_idle
 
 QUEUE, RECEIVED_MAX = "alerts", 1_000
 SETTLE_S = 3.0

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from benchmarks.peers import fetch, news, regex_driver, rules, searches
 from benchmarks.peers.process import UNLIMITED_S
 from benchmarks.workloads.conditions import Rule, expression
-from pubsub_cluster.benchmarks.record import ROOT
+from pubsub_cluster.papers.common.measuring.record import ROOT
 
 DRIVER = "benchmarks/peers/driver.py"
 SYSTEMS = ("engine", "cluster", "event-ruler", "quamina", "lucene-monitor", "re2-filter", "hyperscan")

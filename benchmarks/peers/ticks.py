@@ -15,9 +15,9 @@ from benchmarks.peers.exchange import CLEAR_WHEN, COOLDOWN, KEY, Alert, Exchange
 from benchmarks.peers.parts import Parts
 from benchmarks.peers.servers import private_folder
 from benchmarks.peers.sites import QUEUE, ClusterSite
-from pubsub_cluster.benchmarks.checksums import WrongAnswer
-from pubsub_cluster.benchmarks.clock import Stopwatch
-from pubsub_cluster.benchmarks.runner import Results, note
+from pubsub_cluster.papers.common.measuring.checksums import WrongAnswer
+from pubsub_cluster.papers.common.measuring.clock import Stopwatch
+from pubsub_cluster.papers.common.measuring.runner import Results, note
 
 NAME, RULES = "TICKS", 100_000
 TICKS, BATCH, OPENINGS = 2_000, 20, 20

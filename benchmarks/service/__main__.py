@@ -23,8 +23,8 @@ from pathlib import Path
 from benchmarks.service.sites import SITES
 from benchmarks.service.summary import Phases, capacity_results_of, name_and_unit, results_of
 from benchmarks.service.traffic import BATCHES_PER_S, TrafficPlan
-from pubsub_cluster.benchmarks.record import ROOT, rounded, run_name
-from pubsub_cluster.benchmarks.runner import (
+from pubsub_cluster.papers.common.measuring.record import ROOT, rounded, run_name
+from pubsub_cluster.papers.common.measuring.runner import (
     Options,
     Results,
     UsageError,

@@ -12,7 +12,7 @@ import orjson
 from benchmarks.service.meter import MIB, Figures
 from benchmarks.service.phases import BATCH_EVENTS, CHECKED_EVENTS, WARM_UP_EVENTS, Run, main
 from benchmarks.service.traffic import QUEUE, TrafficPlan, receive_next
-from pubsub_cluster.benchmarks.checksums import WrongAnswer
+from pubsub_cluster.papers.common.measuring.checksums import WrongAnswer
 
 PUBLISHERS, SATURATING_EVENTS = 4, 200
 SUSTAINED_FACTOR = 8  # so that the rate includes many checkpoints

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import psutil
 
-from pubsub_cluster.benchmarks.clock import tree_of, usage_of
+from pubsub_cluster.papers.common.measuring.clock import tree_of, usage_of
 
 Figures = dict[str, float]
 """By name. A name ends with the unit in brackets, if it has one."""

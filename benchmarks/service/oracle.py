@@ -7,7 +7,7 @@ from collections.abc import Container, Iterable
 
 from benchmarks.marketplace import Event
 from benchmarks.service.sites import Form, Site
-from pubsub_cluster.benchmarks.checksums import WrongAnswer
+from pubsub_cluster.papers.common.measuring.checksums import WrongAnswer
 
 
 class Oracle:

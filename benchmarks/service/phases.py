@@ -20,8 +20,8 @@ from benchmarks.service.oracle import Oracle
 from benchmarks.service.sites import SITES, Form
 from benchmarks.service.traffic import QUEUE, RECEIVE_MAX, Traffic, TrafficPlan, prepare, sleep_until
 from pubsub_cluster import Cluster
-from pubsub_cluster.benchmarks.checksums import WrongAnswer
-from pubsub_cluster.benchmarks.clock import Stopwatch, wait_until_idle
+from pubsub_cluster.papers.common.measuring.checksums import WrongAnswer
+from pubsub_cluster.papers.common.measuring.clock import Stopwatch, wait_until_idle
 
 PAGE_RULES = 10_000
 BATCH_EVENTS, WARM_UP_EVENTS, TIMED_EVENTS = 500, 2_000, 5_000

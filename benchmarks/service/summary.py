@@ -7,7 +7,7 @@ from functools import partial
 
 from benchmarks.service.meter import MIB, Figures
 from benchmarks.service.traffic import TrafficPlan
-from pubsub_cluster.benchmarks.runner import Results
+from pubsub_cluster.papers.common.measuring.runner import Results
 
 Phases = dict[str, Figures]
 TARGETS = {

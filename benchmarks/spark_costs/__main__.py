@@ -13,7 +13,7 @@ from pathlib import Path
 
 from benchmarks.spark_costs import orders, small_command
 from benchmarks.spark_costs.flights import Flights
-from pubsub_cluster.benchmarks.runner import Options, Results, benchmark, option, positive
+from pubsub_cluster.papers.common.measuring.runner import Options, Results, benchmark, option, positive
 from pubsub_cluster.pipeline.spark.session import local_session
 
 CORES = 2

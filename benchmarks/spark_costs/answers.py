@@ -9,7 +9,7 @@ from pathlib import Path
 import duckdb
 
 from benchmarks.spark_costs.cpu import cpu_s
-from pubsub_cluster.benchmarks.runner import note
+from pubsub_cluster.papers.common.measuring.runner import note
 
 
 class SameAnswers:

@@ -11,7 +11,7 @@ import threading
 import time
 from collections.abc import Callable
 
-from pubsub_cluster.benchmarks.clock import tree_of, usage_of
+from pubsub_cluster.papers.common.measuring.clock import tree_of, usage_of
 
 SAMPLE_S = 0.05
 """A process that exits loses at most this much per thread."""

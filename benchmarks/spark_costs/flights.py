@@ -16,9 +16,9 @@ from pyspark.sql import SparkSession
 from benchmarks.spark_costs import joins
 from benchmarks.spark_costs.answers import SameAnswers
 from benchmarks.spark_costs.cpu import cpu_s
-from pubsub_cluster.benchmarks.flights.alerts import Alert, draw_alerts
-from pubsub_cluster.benchmarks.flights.dataset import read_flights
-from pubsub_cluster.benchmarks.runner import Results, alternate
+from pubsub_cluster.demo.alerts import Alert, draw_alerts
+from pubsub_cluster.demo.dataset import read_flights
+from pubsub_cluster.papers.common.measuring.runner import Results, alternate
 from pubsub_cluster.pipeline.batch import match, match_files
 from pubsub_cluster.pipeline.building.job import build
 from pubsub_cluster.pipeline.results import matches, write_result

@@ -19,7 +19,7 @@ import pyarrow.parquet as pq
 from pyspark.sql import SparkSession
 
 from benchmarks.spark_costs.answers import SameAnswers
-from pubsub_cluster.benchmarks.runner import Results, alternate
+from pubsub_cluster.papers.common.measuring.runner import Results, alternate
 from pubsub_cluster.pipeline.batch import match
 
 SEED = 1

@@ -11,7 +11,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from benchmarks.spark_costs.cpu import cpu_s
-from pubsub_cluster.benchmarks.runner import Results, alternate
+from pubsub_cluster.papers.common.measuring.runner import Results, alternate
 from pubsub_cluster.pipeline.spark.session import JAVA_SETTING, LOCAL_OPTIONS
 
 STEPS = {

@@ -8,8 +8,8 @@ from collections.abc import Callable
 from random import Random
 
 from benchmarks.workloads.conditions import Condition, Draw, Event, Rule
-from pubsub_cluster.benchmarks.workloads import WORKLOADS, Workload
-from pubsub_cluster.benchmarks.workloads.rules import Rules
+from pubsub_cluster.papers.bench.workloads import WORKLOADS, Workload
+from pubsub_cluster.papers.common.workloads.rules import Rules
 
 BLOCK = 1_000  # events, or further rules, that are generated at once
 

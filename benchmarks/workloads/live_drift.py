@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import numpy as np
 
-from pubsub_cluster.benchmarks.workloads import draw
-from pubsub_cluster.benchmarks.workloads.rules import Domain, Events, Rules, interval_rules
+from pubsub_cluster.papers.common.workloads import draw
+from pubsub_cluster.papers.common.workloads.rules import Domain, Events, Rules, interval_rules
 
 HALF, FIXED, PREDICATES = 16, 2, 5
 VALUES, POPULAR_VALUES = 35, 2

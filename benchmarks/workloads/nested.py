@@ -8,7 +8,7 @@ import uuid
 from random import Random
 
 from benchmarks.workloads.conditions import Draw, Event, Rule
-from pubsub_cluster.benchmarks.workloads.service import REGIONS
+from pubsub_cluster.papers.common.workloads.service import REGIONS
 
 
 def words_of(rng: Random, count: int) -> list[str]:

@@ -19,9 +19,9 @@ import msgspec
 
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.extras import install_advice
-from pubsub_cluster.benchmarks.flights.alerts import Alert
-from pubsub_cluster.benchmarks.flights.dataset import Flights, flights_of_events
-from pubsub_cluster.benchmarks.flights.garbage import collection_paused
+from pubsub_cluster.demo.alerts import Alert
+from pubsub_cluster.demo.dataset import Flights, flights_of_events
+from pubsub_cluster.demo.garbage import collection_paused
 from pubsub_cluster.pipeline.spark.java import find_java
 from pubsub_cluster.pipeline.spark.small_jobs import QUICK_START, has_own_java_options
 

@@ -20,14 +20,14 @@ from numpy.typing import NDArray
 
 from pubsub_cluster.base.errors import CallerError, ClusterError, PubSubError
 from pubsub_cluster.base.extras import install_advice
-from pubsub_cluster.benchmarks.flights import stream
-from pubsub_cluster.benchmarks.flights.alerts import Alert, draw_alerts
-from pubsub_cluster.benchmarks.flights.dataset import Flights, read_flights
 from pubsub_cluster.cli.demo import prepared, serve, verify
 from pubsub_cluster.cli.demo.figure import FigureData, draw
 from pubsub_cluster.cli.demo.screen import Screen
 from pubsub_cluster.cli.output.progress import Progress
 from pubsub_cluster.cli.output.render import counted
+from pubsub_cluster.demo import stream
+from pubsub_cluster.demo.alerts import Alert, draw_alerts
+from pubsub_cluster.demo.dataset import Flights, read_flights
 from pubsub_cluster.pipeline.prepare.flight_tables import data_folder
 from pubsub_cluster.protocol.paths import data_flag
 from pubsub_cluster.system.compilers import Compilers, free_cores

@@ -10,8 +10,8 @@ import time
 import webbrowser
 from typing import TYPE_CHECKING
 
-from pubsub_cluster.benchmarks.flights.dataset import Flights
 from pubsub_cluster.cli.demo.screen import Screen
+from pubsub_cluster.demo.dataset import Flights
 from pubsub_cluster.gateway.login_links import new_login_link
 from pubsub_cluster.protocol.paths import data_flag
 

@@ -20,9 +20,9 @@ import numpy as np
 from msgspec.json import decode, encode
 from numpy.typing import NDArray
 
-from pubsub_cluster.benchmarks.flights.alerts import Alert
-from pubsub_cluster.benchmarks.flights.dataset import Flights
 from pubsub_cluster.coordinator.config import default_worker_count
+from pubsub_cluster.demo.alerts import Alert
+from pubsub_cluster.demo.dataset import Flights
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.reference.naive import Test, all_of, compile_expression
 from pubsub_cluster.language.schema import Schema

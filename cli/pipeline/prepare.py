@@ -33,7 +33,7 @@ from pubsub_cluster.pipeline.outputs import check_output
 from pubsub_cluster.pipeline.storage.files import locate_table, writing_into
 
 if TYPE_CHECKING:
-    from pubsub_cluster.benchmarks.flights.alerts import Alert
+    from pubsub_cluster.demo.alerts import Alert
     from pubsub_cluster.pipeline.io.bad_files import BadFile
     from pubsub_cluster.readers.options import ReadOptions
 
@@ -259,8 +259,8 @@ def flights(
 
 def _draw_alerts(folder: Path, count: int, seed: int) -> Path:
     """Write the demo's alerts to a file in `folder`, and return it."""
-    from pubsub_cluster.benchmarks.flights.alerts import draw_alerts
-    from pubsub_cluster.benchmarks.flights.dataset import read_flights
+    from pubsub_cluster.demo.alerts import draw_alerts
+    from pubsub_cluster.demo.dataset import read_flights
 
     write_alerts(folder / ALERTS_FILE, draw_alerts(read_flights(), count, seed))
     return folder / ALERTS_FILE

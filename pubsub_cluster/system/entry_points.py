@@ -20,7 +20,7 @@ MAINTENANCE_MODULE = "pubsub_cluster.coordinator.maintenance.process"
 VERIFIER_MODULE = "pubsub_cluster._verification"
 COMPILER_MODULE = "pubsub_cluster.workers.precompile_process"
 MEASURE_MODULE = "pubsub_cluster.workers.calibration.process"
-ENGINE_PLUGIN_MODULE = "pubsub_cluster.algorithms.engine_plugin"
+ENGINE_PLUGIN_MODULE = "pubsub_cluster.papers.engine_plugin"
 
 
 def engine_plugin() -> ModuleType:

@@ -11,9 +11,9 @@ from benchmarks import figures, tables
 from benchmarks.peers import alternatives, report, ticks
 from benchmarks.peers.exchange import CLEAR_WHEN, COOLDOWN, KEY, Alert, Exchange, Oracle
 from benchmarks.peers.parts import Parts
-from pubsub_cluster.benchmarks import record
-from pubsub_cluster.benchmarks.checksums import WrongAnswer
-from pubsub_cluster.benchmarks.runner import Results
+from pubsub_cluster.papers.common.measuring import record
+from pubsub_cluster.papers.common.measuring.checksums import WrongAnswer
+from pubsub_cluster.papers.common.measuring.runner import Results
 
 
 @pytest.mark.parametrize("found", [[], [(1, 5), (1, 5)], [(1, 5), (1, 7)], [(1, 5), (1, 6), (1, 6)]])

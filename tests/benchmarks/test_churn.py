@@ -12,9 +12,9 @@ import pytest
 
 from benchmarks import churn, restart
 from benchmarks.churn import BATCH, Publisher
-from pubsub_cluster.benchmarks import checksums
-from pubsub_cluster.benchmarks.checksums import WrongAnswer
-from pubsub_cluster.benchmarks.runner import Results
+from pubsub_cluster.papers.common.measuring import checksums
+from pubsub_cluster.papers.common.measuring.checksums import WrongAnswer
+from pubsub_cluster.papers.common.measuring.runner import Results
 
 BASE_SIZE = 10
 

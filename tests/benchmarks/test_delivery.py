@@ -5,9 +5,9 @@ from __future__ import annotations
 import numpy as np
 
 from benchmarks.delivery import TARGETS, Account, Outcome, groups_of, interested, outcome
-from pubsub_cluster.benchmarks.runner import Results
-from pubsub_cluster.benchmarks.workloads.rules import matching
-from pubsub_cluster.benchmarks.workloads.stock import Stock
+from pubsub_cluster.papers.common.measuring.runner import Results
+from pubsub_cluster.papers.common.workloads.rules import matching
+from pubsub_cluster.papers.riabov.stock import Stock
 from pubsub_cluster.tuner.multicast.groups import GroupOptions
 
 STOCK = Stock(subscriptions=600, receivers=30)

@@ -6,8 +6,8 @@ import pytest
 
 from benchmarks import division, figures, sizing
 from benchmarks.division import Cost
-from pubsub_cluster.benchmarks import record
-from pubsub_cluster.benchmarks.runner import Results
+from pubsub_cluster.papers.common.measuring import record
+from pubsub_cluster.papers.common.measuring.runner import Results
 from tests.support.systems import needs_linux
 
 

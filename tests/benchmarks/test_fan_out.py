@@ -1,7 +1,7 @@
 """The fan-out benchmark's figures, from known times."""
 
 from benchmarks.fan_out import NO_LISTENER, Round, summarise
-from pubsub_cluster.benchmarks.runner import Results
+from pubsub_cluster.papers.common.measuring.runner import Results
 
 
 def test_sender_cpu_excludes_the_cost_of_matching():

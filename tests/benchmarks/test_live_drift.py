@@ -10,7 +10,7 @@ import pytest
 
 from benchmarks.churn import BATCH
 from benchmarks.live_drift import Traffic
-from pubsub_cluster.benchmarks.checksums import WrongAnswer
+from pubsub_cluster.papers.common.measuring.checksums import WrongAnswer
 
 COUNT = 10
 

@@ -14,8 +14,8 @@ from benchmarks.peers import fetch, news, report
 from benchmarks.peers.comparison import EXTRA, MISSING, differences
 from benchmarks.peers.systems import ENGINE, LUCENE
 from pubsub_cluster import Engine
-from pubsub_cluster.benchmarks import record
-from pubsub_cluster.benchmarks.checksums import WrongAnswer
+from pubsub_cluster.papers.common.measuring import record
+from pubsub_cluster.papers.common.measuring.checksums import WrongAnswer
 from tests.benchmarks.small_news import MATCHES, use_small_news
 
 

@@ -38,8 +38,8 @@ from benchmarks.tables import NOT_MEASURED, Table
 from benchmarks.workloads.conditions import Rule, expression
 from benchmarks.workloads.oracle import Oracle
 from pubsub_cluster import Engine
-from pubsub_cluster.benchmarks import record
-from pubsub_cluster.benchmarks.checksums import WrongAnswer
+from pubsub_cluster.papers.common.measuring import record
+from pubsub_cluster.papers.common.measuring.checksums import WrongAnswer
 
 DIGESTS = {"W0": "46a4843eeadf", "SERVICE": "0761598d1f7f", "NESTED": "edd33fad660b", "TEXT": "9d9f7cce2833"}
 

@@ -17,8 +17,8 @@ from benchmarks.service.oracle import Oracle
 from benchmarks.service.sites import SITES
 from benchmarks.service.summary import CAPACITY_TARGETS
 from pubsub_cluster import Cluster, Engine
-from pubsub_cluster.benchmarks import record
-from pubsub_cluster.benchmarks.checksums import WrongAnswer
+from pubsub_cluster.papers.common.measuring import record
+from pubsub_cluster.papers.common.measuring.checksums import WrongAnswer
 
 USERS = 60
 
@@ -67,7 +67,7 @@ def test_the_meter_counts_a_child_that_has_ended_once(tmp_path: Path) -> None:
 
 
 def test_another_checkout_is_run_and_never_recorded(tmp_path: Path, monkeypatch, capsys) -> None:
-    monkeypatch.setattr("pubsub_cluster.benchmarks.quiet.await_quiet", lambda: None)
+    monkeypatch.setattr("pubsub_cluster.papers.common.measuring.quiet.await_quiet", lambda: None)
     for name, status in (("pubsub_cluster", 42), ("benchmarks", 43)):
         (tmp_path / name).mkdir()
         (tmp_path / name / "__init__.py").write_text(f"raise SystemExit({status})")
@@ -95,7 +95,7 @@ def test_the_consumer_acknowledges_with_its_next_receive() -> None:
 @pytest.mark.cluster
 def test_a_run_fills_the_tables_and_keeps_other_rows(tmp_path: Path, monkeypatch) -> None:
     monkeypatch.setattr(record, "RESULTS", tmp_path)
-    monkeypatch.setattr("pubsub_cluster.benchmarks.quiet.OTHER_CORES_MAX", float("inf"))
+    monkeypatch.setattr("pubsub_cluster.papers.common.measuring.quiet.OTHER_CORES_MAX", float("inf"))
     record.write("service", [record.Figure("restart", 1, "s", workload="marketplace", subscriptions=7)])
     assert main(["--keep", "--sites=price-alerts", "--sizes=2000", "--seconds=2", "--rounds=1"]) == 0
     assert {line["figure"]: float(line["value"]) for line in record.read("service")}["rebuilt: builds"] >= 1
@@ -115,7 +115,7 @@ def test_ageing_needs_the_capacity_phases(capsys) -> None:
 def test_capacity_is_recorded_beside_the_tables(tmp_path: Path, monkeypatch) -> None:
     (tmp_path / "service.csv").write_bytes((record.RESULTS / "service.csv").read_bytes())
     monkeypatch.setattr(record, "RESULTS", tmp_path)
-    monkeypatch.setattr("pubsub_cluster.benchmarks.quiet.OTHER_CORES_MAX", float("inf"))
+    monkeypatch.setattr("pubsub_cluster.papers.common.measuring.quiet.OTHER_CORES_MAX", float("inf"))
     tables = {name: figures.BLOCKS[name]() for name in ("service", "sizing")}
     sizes = ["--sizes=1000", "--events=400", "--pairs=3000", "--rounds=1"]
     assert main(["--keep", "--phases=capacity", "--sites=price-alerts", *sizes]) == 0

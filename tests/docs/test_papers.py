@@ -11,11 +11,11 @@ pytest.importorskip("networkx", reason="needs the extra `reproduce`")
 pytest.importorskip("matplotlib", reason="needs the extra `reproduce`")
 
 from benchmarks.paper_figures import PAPERS, VERDICTS
-from pubsub_cluster.benchmarks.record import RESULTS, ROOT, read
-from pubsub_cluster.benchmarks.reproductions.figures import FIGURES
-from pubsub_cluster.benchmarks.reproductions.mechanisms import check_mechanisms
-from pubsub_cluster.benchmarks.reproductions.noise import reviewed
-from pubsub_cluster.benchmarks.reproductions.outcome import Verdict, read_lines
+from pubsub_cluster.papers.common.experiments.mechanisms import check_mechanisms
+from pubsub_cluster.papers.common.experiments.noise import reviewed
+from pubsub_cluster.papers.common.experiments.outcome import Verdict, read_lines
+from pubsub_cluster.papers.common.measuring.record import RESULTS, ROOT, read
+from pubsub_cluster.papers.figures import FIGURES
 
 CLAIMS = {"RR-4089": ("RR", 54), "TOPSS": ("TOPSS", 34), "RIABOV": ("RIABOV", 27), "HTREE": ("HTREE", 42)}
 CLAIMS |= {"LESUB": ("LESUB", 33)}

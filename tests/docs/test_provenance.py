@@ -10,7 +10,7 @@ import pytest
 
 from benchmarks import releases
 from benchmarks.figures import PAGES
-from pubsub_cluster.benchmarks.record import RESULTS, ROOT, read
+from pubsub_cluster.papers.common.measuring.record import RESULTS, ROOT, read
 
 NAMES = sorted(path.stem for path in RESULTS.glob("*.csv"))
 

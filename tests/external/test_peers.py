@@ -13,7 +13,7 @@ from benchmarks.peers.opensearch_site import OpenSearchSite
 from benchmarks.peers.sides import NATS
 from benchmarks.peers.systems import ENGINE, LUCENE, configure
 from benchmarks.peers.workloads import WORKLOADS
-from pubsub_cluster.benchmarks import record
+from pubsub_cluster.papers.common.measuring import record
 from tests.benchmarks.small_news import MATCHES, use_small_news
 
 pytestmark = pytest.mark.external

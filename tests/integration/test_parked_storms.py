@@ -9,7 +9,7 @@ import psutil
 import pytest
 
 from pubsub_cluster import Cluster
-from pubsub_cluster.benchmarks.cluster_level import index_for_timing
+from pubsub_cluster.papers.bench.cluster_level import index_for_timing
 from tests.support.clusters import wait_until
 
 RULE_COUNT = 200  # too few for an index, unless one is asked for

@@ -11,9 +11,9 @@ import pytest
 
 from benchmarks import systems
 from pubsub_cluster import Client, Cluster
-from pubsub_cluster.algorithms.registry import make_matcher
 from pubsub_cluster.base.errors import ExpressionError, ProtocolError
 from pubsub_cluster.language.syntax.text_form import parse_text
+from pubsub_cluster.papers.matchers import make_matcher
 from tests.support.clusters import wait_until
 from tests.support.matching_cases import raw_batch
 

@@ -11,7 +11,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from pubsub_cluster import Cluster
-from pubsub_cluster.benchmarks.flights.alerts import draw_alerts
+from pubsub_cluster.demo.alerts import draw_alerts
 from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.syntax.json_form import expression_from_json
 from tests.support.demo_flights import invented_flights

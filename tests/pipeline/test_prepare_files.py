@@ -228,10 +228,10 @@ def test_raw_flights_are_joined_without_validation(spark: SparkSession) -> None:
 
 
 def test_worked_example_equals_the_demo_data(spark: SparkSession, tmp_path: Path) -> None:
-    from pubsub_cluster.benchmarks.flights.alerts import draw_alerts
-    from pubsub_cluster.benchmarks.flights.dataset import flights_of_events, read_flights
     from pubsub_cluster.cli.demo.prepared import alerts_of_subscriptions
     from pubsub_cluster.cli.pipeline.prepare import write_alerts
+    from pubsub_cluster.demo.alerts import draw_alerts
+    from pubsub_cluster.demo.dataset import flights_of_events, read_flights
     from pubsub_cluster.pipeline.prepare.flight_tables import flights_schema
     from pubsub_cluster.pipeline.prepare.flights import prepare_flights
     from pubsub_cluster.pipeline.prepare.subscriptions import prepare_subscriptions

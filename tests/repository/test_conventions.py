@@ -37,19 +37,19 @@ CONFINED = {
         "client/transport/sockets.py",
         "client/transport/tcp_link.py",
         "client/transport/multicast_reader.py",
-        "benchmarks/reproductions/lesub/times.py",
+        "papers/lesub/experiments/times.py",
     ),
-    "aiohttp": ("gateway/webhooks/", "benchmarks/"),
+    "aiohttp": ("gateway/webhooks/",),
     "standardwebhooks": (),
     "benchmarks": (),  # the top-level folders that the wheel lacks
     "docgen": (),
     "click": ("cli/",),
     "rich": ("cli/",),
-    "matplotlib": ("cli/", "benchmarks/"),
-    "duckdb": ("benchmarks/", "algorithms/topss/"),
-    "networkx": ("benchmarks/reproductions/",),
+    "matplotlib": ("cli/", "papers/"),
+    "duckdb": ("papers/",),
+    "networkx": ("papers/",),
     "re2": ("language/",),
-    "sigma": ("sigma_rules/", "benchmarks/"),
+    "sigma": ("sigma_rules/",),
     "yaml": ("sigma_rules/", "readers/rules/yaml_text.py"),
     "pickle": ("workers/kernels/_cache.py",),  # Numba's format for machine code, from trusted files only
     "marshal": (),
@@ -168,12 +168,12 @@ def test_only_the_system_package_asks_which_system_it_runs_on() -> None:
         r"\bIS_(LINUX|MACOS|WINDOWS)\b|\bsys\.platform\b|\bos\.(name|uname)\b|\bplatform\.system\b"
         r"|\b(has|get)attr\((os|fcntl|mmap|resource|select|signal|socket),"
     )
-    others = [path for path in sources() if not name_of(path).startswith(("system/", "benchmarks/"))]
+    others = [path for path in sources() if not name_of(path).startswith(("system/", "papers/"))]
     assert not [name_of(path) for path in others if asks.search(path.read_text())]
 
 
 def test_every_sync_goes_through_the_function_that_reaches_the_disk_on_macos() -> None:
-    others = [path for path in sources() if not name_of(path).startswith(("system/syncing", "benchmarks/"))]
+    others = [path for path in sources() if not name_of(path).startswith(("system/syncing", "papers/"))]
     assert not [name_of(path) for path in others if re.search(r"\bos\.f(data)?sync\b", path.read_text())]
 
 

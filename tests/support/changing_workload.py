@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from pubsub_cluster.benchmarks.workloads.drift import Drift
-from pubsub_cluster.benchmarks.workloads.rules import Events, matching
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
+from pubsub_cluster.papers.common.workloads.rules import Events, matching
+from pubsub_cluster.papers.rr4089.drift_workloads import Drift
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.tuner.model.constants import CostConstants
 from pubsub_cluster.tuner.statistics.selectivity import EventSample

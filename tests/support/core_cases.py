@@ -8,7 +8,7 @@ from typing import Any
 import numpy as np
 from hypothesis import strategies as st
 
-from pubsub_cluster.algorithms.conjunctions import (
+from pubsub_cluster.papers.common.matching.conjunctions import (
     ABSENT,
     Comparison,
     Conjunctions,

@@ -6,7 +6,7 @@ from typing import Any
 
 import numpy as np
 
-from pubsub_cluster.benchmarks.flights.dataset import Flights, TextColumn
+from pubsub_cluster.demo.dataset import Flights, TextColumn
 
 FLIGHT_COUNT = 3_000
 CARRIERS = {"UA": "United Air Lines Inc.", "B6": "JetBlue Airways", "DL": "Delta Air Lines Inc."}

@@ -1,7 +1,7 @@
 """What the dynamic algorithm needs from the structure that it maintains.
 
 The tuner implements these protocols in `clustering` and `reparation`, which explain the terms. The report's
-matcher implements them in `algorithms.rr4089.maintained`.
+matcher implements them in `papers.rr4089.algorithms.maintained`.
 """
 
 from __future__ import annotations

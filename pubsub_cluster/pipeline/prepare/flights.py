@@ -4,7 +4,7 @@ Flights are joined with airlines, airports (twice), planes and hourly weather. E
 the join, so an airport's values are parsed once rather than for each of its flights. A flight is rejected if
 it, or a row that it is joined with, has an invalid value.
 
-The events equal those of the demo (`benchmarks.flights.dataset`); `event_id` increases in file order.
+The events equal those of the demo (`demo.dataset`); `event_id` increases in file order.
 """
 
 from __future__ import annotations

@@ -9,8 +9,8 @@ import orjson
 from benchmarks.workloads import from_arrays
 from benchmarks.workloads.conditions import expression
 from benchmarks.workloads.oracle import Oracle
-from pubsub_cluster.benchmarks.workloads.rules import matching
-from pubsub_cluster.benchmarks.workloads.service import service
+from pubsub_cluster.papers.common.workloads.rules import matching
+from pubsub_cluster.papers.common.workloads.service import service
 
 
 def test_service_has_the_matches_of_its_arrays_across_blocks() -> None:

@@ -15,12 +15,12 @@ from click.testing import CliRunner
 
 from pubsub_cluster.base.errors import ClusterError, EventError
 from pubsub_cluster.base.extras import install_advice
-from pubsub_cluster.benchmarks.flights import stream
-from pubsub_cluster.benchmarks.flights.alerts import draw_alerts
 from pubsub_cluster.cli.demo import prepared, run, verify
 from pubsub_cluster.cli.demo.figure import throughput
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.client import Matches
+from pubsub_cluster.demo import stream
+from pubsub_cluster.demo.alerts import draw_alerts
 from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.syntax.json_form import expression_from_json
 from tests.support.demo_flights import invented_flights

@@ -4,7 +4,6 @@ from random import Random
 
 import pytest
 
-from pubsub_cluster.algorithms.riabov.boxes import unsupported_reason
 from pubsub_cluster.base.errors import ExpressionError, LimitError, TextSyntaxError
 from pubsub_cluster.language.compiler.denormalise import expression_of
 from pubsub_cluster.language.compiler.normalise import normalise
@@ -13,6 +12,7 @@ from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.language.subscription import ExpressionReader
 from pubsub_cluster.language.syntax.json_form import expression_from_json, expression_to_json
 from pubsub_cluster.language.syntax.text_form import format_text, parse_text
+from pubsub_cluster.papers.riabov.algorithms.boxes import unsupported_reason
 from tests.support import computed
 from tests.support.compiled_text import by_conditions
 

@@ -8,8 +8,8 @@ from typing import Any
 import numpy as np
 import pytest
 
-from pubsub_cluster.benchmarks.workloads.rules import Domain, Events, interval_rules, matching
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
+from pubsub_cluster.papers.common.workloads.rules import Domain, Events, interval_rules, matching
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.catalogue.copy import copy_live_rows
 from pubsub_cluster.shm.catalogue.store import CatalogueStore

@@ -11,7 +11,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from pubsub_cluster.benchmarks.workloads.rules import Events
+from pubsub_cluster.papers.common.workloads.rules import Events
 from pubsub_cluster.shm.catalogue import NO_COUNTS, CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.index.layout import LayoutArrays
 from pubsub_cluster.tuner import process

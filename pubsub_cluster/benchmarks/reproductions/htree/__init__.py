@@ -1,1 +1,0 @@
-"""Experiments and claims of HTREE (cited in `algorithms.htree`). Start with `experiments`."""

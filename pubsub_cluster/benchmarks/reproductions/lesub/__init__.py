@@ -1,1 +1,0 @@
-"""Experiments and claims of LESUB (cited in `algorithms.lesub`). Start with `experiments`."""

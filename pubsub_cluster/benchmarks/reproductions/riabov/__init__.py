@@ -1,1 +1,0 @@
-"""Experiments and claims of RIABOV (cited in `algorithms.riabov`). Start with `experiments`."""

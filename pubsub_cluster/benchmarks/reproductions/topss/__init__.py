@@ -1,1 +1,0 @@
-"""Experiments and claims of TOPSS (cited in `algorithms.topss`). Start with `experiments`."""

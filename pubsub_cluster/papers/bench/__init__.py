@@ -1,0 +1,1 @@
+"""The command ``bench``: one workload, matched by our engine and by baselines."""

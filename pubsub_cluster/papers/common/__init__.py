@@ -1,0 +1,1 @@
+"""What the papers share: matching, workloads, measuring and the form of an experiment."""

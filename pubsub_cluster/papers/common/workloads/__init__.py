@@ -1,0 +1,1 @@
+"""The representation of workloads, and those that belong to no paper."""

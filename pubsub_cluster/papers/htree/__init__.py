@@ -1,0 +1,1 @@
+"""The algorithms, workloads and experiments of HTREE. `algorithms` gives its citation."""

@@ -1,0 +1,1 @@
+"""The algorithms, workloads and experiments of LESUB. `algorithms` gives its citation."""

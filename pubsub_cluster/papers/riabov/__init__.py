@@ -1,0 +1,1 @@
+"""The algorithms, workloads and experiments of RIABOV. `algorithms` gives its citation."""

@@ -1,0 +1,1 @@
+"""Experiments and claims of RIABOV (cited in `papers.riabov.algorithms`). Start with `experiments`."""

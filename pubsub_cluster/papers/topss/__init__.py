@@ -1,0 +1,1 @@
+"""The algorithms, workloads and experiments of TOPSS. `algorithms` gives its citation."""
