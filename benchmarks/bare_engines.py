@@ -14,7 +14,7 @@ from pubsub_cluster.papers.common.measuring import checksums
 from pubsub_cluster.papers.common.measuring.child import child_process
 from pubsub_cluster.papers.common.measuring.clock import Stopwatch
 from pubsub_cluster.protocol.batch import payload_from_columns
-from pubsub_cluster.shm.files.layout_folder import map_part, open_folder
+from pubsub_cluster.storage.layout_folder import map_part, open_folder
 from pubsub_cluster.workers.matching.engine import MatchEngine
 
 BATCH = 16_384

@@ -19,9 +19,9 @@ import numpy.typing as npt
 
 from benchmarks.delivery_cluster import deliver
 from pubsub_cluster.base.arrays import I4, I8, expand_slices
-from pubsub_cluster.coordinator.delivery.multicast.distribution import Members, decide
-from pubsub_cluster.coordinator.delivery.multicast.membership import EVERYBODY, UNICAST
-from pubsub_cluster.coordinator.notifications.notifications import NotificationBatch
+from pubsub_cluster.coordinator.listeners.multicast.distribution import Members, decide
+from pubsub_cluster.coordinator.listeners.multicast.membership import EVERYBODY, UNICAST
+from pubsub_cluster.coordinator.listeners.notifications import NotificationBatch
 from pubsub_cluster.papers.common.measuring.clock import Stopwatch
 from pubsub_cluster.papers.common.measuring.runner import (
     Options,

@@ -21,7 +21,7 @@ from pubsub_cluster.pipeline.matching.result_rows import ResultRows
 from pubsub_cluster.pipeline.matching.slices import SliceReader, pack_tasks
 from pubsub_cluster.pipeline.matching.task import MatchOptions, match_batches
 from pubsub_cluster.pipeline.storage.shipping import Selection
-from pubsub_cluster.shm.files.layout_folder import open_folder
+from pubsub_cluster.storage.layout_folder import open_folder
 
 TIMEOUT_S = 120
 

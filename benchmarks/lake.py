@@ -44,7 +44,7 @@ from pubsub_cluster.pipeline.matching.slices import NESTED_EVENTS_ENCODED_MAX
 from pubsub_cluster.pipeline.results import write_result
 from pubsub_cluster.pipeline.spark.session import local_session
 from pubsub_cluster.protocol.batch import payload_from_columns, payload_from_json
-from pubsub_cluster.shm.files.layout_folder import open_folder
+from pubsub_cluster.storage.layout_folder import open_folder
 
 RULES, FILE_EVENTS, SMALL_FILE_EVENTS, SMALL_FILES = 100_000, 10_000, 20, 100
 CORES, SEED, PARTITIONS, BARE_FILES = 2, 1, 12, 10

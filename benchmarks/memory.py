@@ -27,7 +27,7 @@ from pubsub_cluster.papers.bench.cluster_level import (
 from pubsub_cluster.papers.bench.workloads import WORKLOADS
 from pubsub_cluster.papers.common.measuring.clock import Stopwatch
 from pubsub_cluster.papers.common.workloads.rules import Rules
-from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, Change
+from pubsub_cluster.storage.change_groups import SUBSCRIBE, Change
 
 FIGURE, UNIT = "memory of everything", "bytes/subscription"
 GROUP = 2_000

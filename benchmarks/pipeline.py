@@ -42,7 +42,7 @@ from pubsub_cluster.pipeline.results import write_result
 from pubsub_cluster.pipeline.spark.session import local_session
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.catalogue.packed import pack_catalogue
-from pubsub_cluster.shm.files.layout_folder import (
+from pubsub_cluster.storage.layout_folder import (
     LayoutGeneration,
     begin_generation,
     open_folder,

@@ -21,10 +21,10 @@ from typing import NamedTuple
 
 from benchmarks.sigma_naive import NaiveRules, from_text, read_events
 from benchmarks.sigma_sqlite import GATE, SqliteRun, queries_of
-from pubsub_cluster.detection.detector import Detector
-from pubsub_cluster.detection.matching import EngineMatcher
-from pubsub_cluster.detection.rules import BookRule, RuleBook, read_book
 from pubsub_cluster.embedded import Engine
+from pubsub_cluster.file_matching.detector import Detector
+from pubsub_cluster.file_matching.matching import EngineMatcher
+from pubsub_cluster.file_matching.rules import BookRule, RuleBook, read_book
 from pubsub_cluster.language.expression import And, Atom, Expression, Not, Operator, Or
 from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.papers.common.measuring.clock import Stopwatch

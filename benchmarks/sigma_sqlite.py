@@ -113,7 +113,7 @@ def _quoted(text: str) -> str:
 
 
 def _names(rule: Rule) -> set[str]:
-    from pubsub_cluster.detection.projection import attributes_of
+    from pubsub_cluster.file_matching.projection import attributes_of
 
     return {name for name in attributes_of(rule.expression) if name is not None}
 

@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.detection.rules import RuleBook, read_book
+from pubsub_cluster.file_matching.rules import RuleBook, read_book
 from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.strings.needles import TEXT_START, TEXT_STOP, needles_of

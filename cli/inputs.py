@@ -190,7 +190,7 @@ def with_envelope_for(options: ReadOptions, is_sns: bool, has_filter_criteria: b
 
 def attribute_names(expressions: Iterable[Expression]) -> set[str]:
     """Return the attributes that some expression uses."""
-    from pubsub_cluster.detection.projection import attributes_of
+    from pubsub_cluster.file_matching.projection import attributes_of
 
     return {name for each in expressions for name in attributes_of(each) if name is not None}
 

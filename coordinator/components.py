@@ -26,9 +26,6 @@ from pubsub_cluster.coordinator.activity.recorder import ActivityRecorder
 from pubsub_cluster.coordinator.activity.turns import TurnTimer
 from pubsub_cluster.coordinator.compilation import Compilation
 from pubsub_cluster.coordinator.config import ClusterConfig
-from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
-from pubsub_cluster.coordinator.delivery.multicast.groups import GroupManager
-from pubsub_cluster.coordinator.delivery.multicast.sender import Multicast
 from pubsub_cluster.coordinator.events.batches import BatchService
 from pubsub_cluster.coordinator.events.clear_when import ClearWhenService
 from pubsub_cluster.coordinator.events.retained import RetainedService
@@ -46,6 +43,10 @@ from pubsub_cluster.coordinator.handlers.tune import TuneHandler
 from pubsub_cluster.coordinator.identities import SubscriptionIdentities
 from pubsub_cluster.coordinator.incidents import Incidents
 from pubsub_cluster.coordinator.index_announcer import IndexAnnouncer
+from pubsub_cluster.coordinator.listeners.dispatcher import Dispatcher
+from pubsub_cluster.coordinator.listeners.match_counters import MatchCounters
+from pubsub_cluster.coordinator.listeners.multicast.groups import GroupManager
+from pubsub_cluster.coordinator.listeners.multicast.sender import Multicast
 from pubsub_cluster.coordinator.maintenance.backup import finish_restore
 from pubsub_cluster.coordinator.maintenance.full_backup.last_backup import LastBackup
 from pubsub_cluster.coordinator.maintenance.full_backup.recovery import (
@@ -56,7 +57,6 @@ from pubsub_cluster.coordinator.maintenance.full_backup.recovery import (
 from pubsub_cluster.coordinator.maintenance.jobs import Job, MaintenanceService, report_restore
 from pubsub_cluster.coordinator.maintenance.layout_import import open_store
 from pubsub_cluster.coordinator.maintenance.scrub import ScrubSchedule
-from pubsub_cluster.coordinator.notifications.match_counters import MatchCounters
 from pubsub_cluster.coordinator.queues.backlog.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.queues.consuming.webhook_feed import WebhookFeed
 from pubsub_cluster.coordinator.queues.figures import queue_status

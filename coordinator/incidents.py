@@ -6,7 +6,7 @@ import logging
 from collections import deque
 from collections.abc import Callable, Mapping
 
-from pubsub_cluster.protocol.health import INCIDENTS, RECENT_S
+from pubsub_cluster.health.status import INCIDENTS, RECENT_S
 from pubsub_cluster.system.log_setup import event
 
 SAMPLE_INTERVAL_S = 1.0

@@ -32,7 +32,7 @@ from pubsub_cluster.registry.snapshots import Snapshot, SnapshotInfo, newest_sna
 from pubsub_cluster.shm.catalogue import CatalogueWriter
 from pubsub_cluster.shm.catalogue.packed import pack_catalogue
 from pubsub_cluster.shm.catalogue.rows import live_rows
-from pubsub_cluster.shm.files.change_groups import Change, decode_changes
+from pubsub_cluster.storage.change_groups import Change, decode_changes
 from pubsub_cluster.system.shared_memory import SHM_PLACE
 
 log = logging.getLogger("pubsub_cluster.coordinator")

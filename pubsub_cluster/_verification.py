@@ -18,10 +18,10 @@ import msgspec
 import numpy as np
 import orjson
 
-from pubsub_cluster.api.encoding import payload_of
 from pubsub_cluster.base.errors import CallerError, PubSubError
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN, Limits, for_stored_rules
 from pubsub_cluster.base.tenants import tenant_key, tenant_of
+from pubsub_cluster.calls.encoding import payload_of
 from pubsub_cluster.coordinator.maintenance.process import main as run_task
 from pubsub_cluster.coordinator.maintenance.process import table
 from pubsub_cluster.coordinator.maintenance.task import MaintenanceTask
@@ -36,8 +36,8 @@ from pubsub_cluster.protocol.batch import check_payload
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.catalogue.expiry import unexpired
 from pubsub_cluster.shm.catalogue.rows import is_removed, window_of
-from pubsub_cluster.shm.files.change_groups import Change
 from pubsub_cluster.shm.index.layout import LAYOUT_INFO, attach_layout
+from pubsub_cluster.storage.change_groups import Change
 from pubsub_cluster.system.process import leave
 from pubsub_cluster.workers.matching.engine import EMPTY_GENERATION, MatchEngine
 from pubsub_cluster.workers.matching.visibility import Visibility

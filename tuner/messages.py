@@ -9,6 +9,7 @@ import msgspec
 
 from pubsub_cluster.base.errors import LimitError
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
+from pubsub_cluster.health.feeds.messages import CheckFeeds, FeedFaults
 
 Counts: TypeAlias = tuple[int, ...]
 SampledEvents: TypeAlias = tuple[dict[str, Any], list[bytes]]  # a payload's header and buffers
@@ -128,22 +129,6 @@ class ReportsTaken(msgspec.Struct, tag="reports_taken", frozen=True):
     event_count: int
     held_count: int
     has_feed_doubts: bool = False
-
-
-class CheckFeeds(msgspec.Struct, tag="check_feeds", frozen=True):
-    """Coordinator: compare the sampled events with the rules as of (counts, version)."""
-
-    counts: Counts
-    version: int
-    catalogue_segment: str
-    now_us: int
-
-
-class FeedFaults(msgspec.Struct, tag="feed_faults", frozen=True):
-    """Tuner: tenants and attributes, by kind of fault. Unless `is_complete`, rules are left to search."""
-
-    found: dict[str, list[tuple[str, str]]]
-    is_complete: bool
 
 
 class BuildLayout(msgspec.Struct, tag="fold", frozen=True):

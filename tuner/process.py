@@ -24,6 +24,8 @@ from pubsub_cluster.base.deadline import OutOfTime, TimeSlice
 from pubsub_cluster.base.errors import ClusterError, PubSubError
 from pubsub_cluster.base.limits import INT64_MAX, Limits
 from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE
+from pubsub_cluster.health.feeds.checks import FeedChecks
+from pubsub_cluster.health.feeds.messages import CheckFeeds
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.batch import Buffer, Payload, check_payload, decode_payload
 from pubsub_cluster.protocol.batch.decode import exact_values
@@ -48,7 +50,6 @@ from pubsub_cluster.tuner import messages as wire
 from pubsub_cluster.tuner.builder import build_layout
 from pubsub_cluster.tuner.deferred_release import HeldSegments
 from pubsub_cluster.tuner.epochs import Catalogues, write_epoch
-from pubsub_cluster.tuner.feeds.checks import FeedChecks
 from pubsub_cluster.tuner.model.constants import (
     DEFAULT_CONSTANTS,
     CostConstants,
@@ -127,7 +128,7 @@ class TunerLoop:
                 run_at_low_priority(functools.partial(self._sample, message))
             case wire.SampleReports(reports):
                 run_at_low_priority(functools.partial(self._sample_reports, reports))
-            case wire.CheckFeeds():
+            case CheckFeeds():
                 run_at_low_priority(functools.partial(self._check_feeds, message))
             case wire.Tune():
                 self._apply_settings(message)
@@ -222,7 +223,7 @@ class TunerLoop:
                     observer.observe(newest, now_s)
         return count
 
-    def _check_feeds(self, request: wire.CheckFeeds) -> None:
+    def _check_feeds(self, request: CheckFeeds) -> None:
         try:
             catalogue = self._catalogues.of(request.catalogue_segment)
         except PubSubError:  # a compaction has replaced it, and the next request names the new one

@@ -16,7 +16,7 @@ from pubsub_cluster.language.expression import And
 from pubsub_cluster.language.reference.naive import Test, compile_expression
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.batch.decode import exact_values
-from pubsub_cluster.shm.files.change_groups import RECOVERY_SEPARATOR
+from pubsub_cluster.storage.change_groups import RECOVERY_SEPARATOR
 from pubsub_cluster.workers.messages import ClearTests, slow_condition
 
 CACHED_SIZE_BYTES_MAX, ENTRY_SIZE_BYTES = 1 << 20, 40  # of the conditions as written

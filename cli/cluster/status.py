@@ -38,7 +38,7 @@ def status(
       pubsub-cluster status --json | jq .generation
       pubsub-cluster status --prometheus > /var/lib/node_exporter/pubsub_cluster.prom
     """
-    from pubsub_cluster.protocol.health import health
+    from pubsub_cluster.health.status import health
 
     if as_metrics and as_json:
         raise click.UsageError("--prometheus and --json are mutually exclusive: choose one")

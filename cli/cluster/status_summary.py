@@ -16,7 +16,7 @@ from pubsub_cluster.cli.output.render import (
     table,
     terminal_width,
 )
-from pubsub_cluster.protocol.health import health
+from pubsub_cluster.health.status import health
 
 LINES_MAX = 23  # leaves a 24-line terminal one for the prompt
 WORKER_HEADERS = ("worker", "pid", "shard", "state", "events", "restarts")

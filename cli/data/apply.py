@@ -25,7 +25,7 @@ from pubsub_cluster.cli.output.render import counted, printable, table
 from pubsub_cluster.cli.output.terminal import echo_lines
 
 if TYPE_CHECKING:
-    from pubsub_cluster.api.plans import Plan
+    from pubsub_cluster.calls.plans import Plan
     from pubsub_cluster.client import Client
     from pubsub_cluster.readers import BadLine, Block, ReadOptions
 
@@ -170,8 +170,8 @@ def _apply(
     client: Client, name: str, files: RuleFiles, owner: str | None, flags: dict[str, bool]
 ) -> Plan | None:
     """Return the plan, or None after adding the refused rules to `files`."""
-    from pubsub_cluster.api.file_items import FileItems
-    from pubsub_cluster.api.plans import NOTHING_APPLIED
+    from pubsub_cluster.calls.file_items import FileItems
+    from pubsub_cluster.calls.plans import NOTHING_APPLIED
 
     rules = FileItems(files.rules, files.omissions)
     try:

@@ -43,7 +43,7 @@ from pubsub_cluster.cli.inputs import (
 from pubsub_cluster.cli.output.progress import Progress
 from pubsub_cluster.cli.output.render import counted
 from pubsub_cluster.cli.output.terminal import echo
-from pubsub_cluster.cli.rules.sigma_options import sigma_options
+from pubsub_cluster.cli.sigma.options import sigma_options
 
 if TYPE_CHECKING:
     from pubsub_cluster.client import Client, Subscription
@@ -246,7 +246,7 @@ def load(
     if schema_file is not None and (not dry_run or file_format == "sigma"):
         raise click.UsageError("--schema is for a --dry-run of subscriptions; a cluster has its own.")
     if file_format == "sigma":
-        from pubsub_cluster.cli.data.load_sigma import load_into, read_rules, show_rules
+        from pubsub_cluster.cli.sigma.load import load_into, read_rules, show_rules
 
         if dialect:
             raise click.UsageError("--dialect is for subscriptions, not for Sigma rules.")

@@ -108,7 +108,7 @@ def publish(
         raise click.UsageError("--map, --map-file and --logsources require --sigma")
     convert = None
     if sigma:
-        from pubsub_cluster.cli.data.publish_sigma import LogLines
+        from pubsub_cluster.cli.sigma.publish import LogLines
 
         convert = LogLines(renames(maps, map_file), logsources_file)
     with connect() as client:

@@ -21,7 +21,7 @@ from pubsub_cluster.pipeline.io.paths import has_scheme
 from pubsub_cluster.pipeline.outputs import check_output
 
 if TYPE_CHECKING:
-    from pubsub_cluster.shm.files.layout_folder import LayoutGeneration
+    from pubsub_cluster.storage.layout_folder import LayoutGeneration
 
 REFUSED_SHOWN_MAX = 10
 MEBIBYTE = 1 << 20

@@ -96,8 +96,8 @@ def check(
       pubsub-cluster check alerts.ndjson --events listings.csv --strict
     """
     from pubsub_cluster.cli.rules.field_search import FieldSearch
-    from pubsub_cluster.detection.event_form import EventForm
-    from pubsub_cluster.detection.readings import readings_of
+    from pubsub_cluster.file_matching.event_form import EventForm
+    from pubsub_cluster.file_matching.readings import readings_of
     from pubsub_cluster.language.lint.findings import ADVICE_CODES
     from pubsub_cluster.preview.run import preview_all
     from pubsub_cluster.protocol.disabled_rules import is_disabled_rule
@@ -175,7 +175,7 @@ def _read_candidates(
     event_options: ReadOptions,
 ) -> tuple[list[tuple[dict[str, Any], Candidate]], int]:
     """Return the valid subscriptions with their origins, and how many others were reported."""
-    from pubsub_cluster.api.changes import expression_json
+    from pubsub_cluster.calls.changes import expression_json
     from pubsub_cluster.language.lint.linter import Linter
     from pubsub_cluster.language.record import record_of
     from pubsub_cluster.preview.run import Candidate

@@ -13,7 +13,7 @@ from pubsub_cluster.readers.logs.origin import time_and_host
 from pubsub_cluster.system.log_setup import printable
 
 if TYPE_CHECKING:
-    from pubsub_cluster.detection.rules import BookRule
+    from pubsub_cluster.file_matching.rules import BookRule
 
 FIELDS = ("rule_id", "title", "level", "tags", "file", "line", "path", "time", "host")
 SUBSCRIPTION_FIELDS = ("owner", "metadata")

@@ -25,12 +25,12 @@ from pubsub_cluster.cli.inputs import (
 from pubsub_cluster.cli.output.render import counted, fields, printable
 from pubsub_cluster.cli.output.terminal import echo, echo_lines
 from pubsub_cluster.cli.rules.match import read_rules, renames, rules_options
-from pubsub_cluster.cli.rules.sigma_options import sigma_options
+from pubsub_cluster.cli.sigma.options import sigma_options
 
 if TYPE_CHECKING:
     from pubsub_cluster.cli.rules.explain_sources import Source, Subject
     from pubsub_cluster.client import Client
-    from pubsub_cluster.detection.event_form import EventForm
+    from pubsub_cluster.file_matching.event_form import EventForm
     from pubsub_cluster.language.reference.naive import Values
     from pubsub_cluster.readers import ReadOptions
 
@@ -208,7 +208,7 @@ def _form(
     is_sigma: bool,
 ) -> EventForm:
     from pubsub_cluster.cli.rules.explain_sources import sigma_form
-    from pubsub_cluster.detection.event_form import EventForm
+    from pubsub_cluster.file_matching.event_form import EventForm
 
     if source is None and is_sigma:
         return sigma_form(renamed, logsources_file, schema_in(schema_file))

@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 from pubsub_cluster.base.errors import EventError, ForbiddenError, LimitError
 from pubsub_cluster.cli.common import note
 from pubsub_cluster.cli.output.progress import Progress
-from pubsub_cluster.cli.rules.sigma_options import logsource_table
+from pubsub_cluster.cli.sigma.options import logsource_table
 
 if TYPE_CHECKING:
-    from pubsub_cluster.api.queue_outcomes import QueueOutcomes
+    from pubsub_cluster.calls.queue_outcomes import QueueOutcomes
     from pubsub_cluster.client import Client
-    from pubsub_cluster.detection.event_form import EventForm
-    from pubsub_cluster.detection.rules import BookRule, RuleBook
+    from pubsub_cluster.file_matching.event_form import EventForm
+    from pubsub_cluster.file_matching.rules import BookRule, RuleBook
     from pubsub_cluster.language.expression import Expression
     from pubsub_cluster.language.schema import Schema
 
@@ -67,7 +67,7 @@ def sigma_form(
     renamed: dict[str, str], logsources_file: Path | None, schema: Schema | None = None
 ) -> EventForm:
     """Return the event normalisation for Sigma rules under `schema`."""
-    from pubsub_cluster.detection.event_form import EventForm
+    from pubsub_cluster.file_matching.event_form import EventForm
     from pubsub_cluster.language.schema import EMPTY_SCHEMA
     from pubsub_cluster.sigma_rules.events import PUBLISHED_OBJECTS, Normaliser
 
@@ -191,7 +191,7 @@ class ClusterSource:
 
     def form(self, renamed: dict[str, str], logsources_file: Path | None) -> EventForm:
         """Return the form of events as the cluster would take them."""
-        from pubsub_cluster.detection.event_form import EventForm
+        from pubsub_cluster.file_matching.event_form import EventForm
 
         if not self._is_sigma:
             return EventForm(None, renamed, schema=self.schema)
@@ -252,7 +252,7 @@ class ClusterSource:
 
 def _subject(description: dict[str, Any]) -> Subject:
     """Convert the cluster's description of a subscription to a `Subject`."""
-    from pubsub_cluster.detection.rules import is_valid_at
+    from pubsub_cluster.file_matching.rules import is_valid_at
 
     metadata = dict(description["metadata"] or {})
     title, level = metadata.pop("title", None), metadata.pop("level", None)

@@ -10,8 +10,8 @@ from functools import cached_property
 from itertools import islice
 
 from pubsub_cluster.base.errors import EventError
-from pubsub_cluster.detection.event_form import EventForm
-from pubsub_cluster.detection.projection import attributes_of
+from pubsub_cluster.file_matching.event_form import EventForm
+from pubsub_cluster.file_matching.projection import attributes_of
 from pubsub_cluster.language.expression import Expression
 from pubsub_cluster.language.syntax.text_lexer import cited
 from pubsub_cluster.readers import Block

@@ -9,8 +9,8 @@ from dataclasses import replace
 from itertools import islice
 
 from pubsub_cluster.base.errors import EventError
-from pubsub_cluster.detection.event_form import EventForm
-from pubsub_cluster.detection.rules import RuleBook
+from pubsub_cluster.file_matching.event_form import EventForm
+from pubsub_cluster.file_matching.rules import RuleBook
 from pubsub_cluster.language.events import FlatEvent
 from pubsub_cluster.language.lint.findings import Finding
 from pubsub_cluster.language.lint.mismatches import is_local_date

@@ -27,7 +27,7 @@ from pubsub_cluster.cli.inputs import (
 )
 from pubsub_cluster.cli.output.render import counted
 from pubsub_cluster.cli.output.terminal import echo, echo_lines
-from pubsub_cluster.cli.rules.sigma_options import (
+from pubsub_cluster.cli.sigma.options import (
     check_assumed,
     logsource_table,
     note_some,
@@ -37,8 +37,8 @@ from pubsub_cluster.cli.rules.sigma_options import (
 
 if TYPE_CHECKING:
     from pubsub_cluster.cli.rules.match_run import MatchRun
-    from pubsub_cluster.detection.report import RuleTotal
-    from pubsub_cluster.detection.rules import RuleBook
+    from pubsub_cluster.file_matching.report import RuleTotal
+    from pubsub_cluster.file_matching.rules import RuleBook
     from pubsub_cluster.readers import ReadOptions
 
 LEVELS = ("critical", "high", "medium", "low", "informational")
@@ -103,7 +103,7 @@ def read_rules(
 ) -> tuple[RuleBook, Any]:
     """Return the rules at some paths, and the table of log sources that holds for them."""
     from pubsub_cluster.base.errors import StartError
-    from pubsub_cluster.detection.rules import is_sigma, read_book
+    from pubsub_cluster.file_matching.rules import is_sigma, read_book
 
     if schema_file is not None and any(map(is_sigma, paths)):
         raise click.UsageError("--schema is for subscriptions; Sigma rules compare all values as text")
@@ -190,7 +190,7 @@ def match(
     ctx.with_resource(rare_collections())
     from pubsub_cluster.cli.rules.detections import DetectionPrinter
     from pubsub_cluster.cli.rules.match_run import MatchRun
-    from pubsub_cluster.detection.readings import readings_of
+    from pubsub_cluster.file_matching.readings import readings_of
 
     if with_event and not (as_csv or as_json):
         raise click.UsageError("--with-event needs --json or --csv")

@@ -17,13 +17,13 @@ from pubsub_cluster.cli.output.render import counted
 from pubsub_cluster.cli.rules.detections import DetectionPrinter
 from pubsub_cluster.cli.rules.field_search import FieldSearch
 from pubsub_cluster.cli.rules.idle_rules import IdleRules
-from pubsub_cluster.detection.coverage import Coverage, probes
-from pubsub_cluster.detection.detector import Detector, Matcher
-from pubsub_cluster.detection.event_form import Event
-from pubsub_cluster.detection.matching import EngineMatcher
-from pubsub_cluster.detection.report import Totals
-from pubsub_cluster.detection.rules import RuleBook
-from pubsub_cluster.detection.warm_up import WarmUpMatcher, match_parts
+from pubsub_cluster.file_matching.coverage import Coverage, probes
+from pubsub_cluster.file_matching.detector import Detector, Matcher
+from pubsub_cluster.file_matching.event_form import Event
+from pubsub_cluster.file_matching.matching import EngineMatcher
+from pubsub_cluster.file_matching.report import Totals
+from pubsub_cluster.file_matching.rules import RuleBook
+from pubsub_cluster.file_matching.warm_up import WarmUpMatcher, match_parts
 from pubsub_cluster.language.cells import shown
 from pubsub_cluster.readers import BadLine, Block, Reader, ReadOptions, parse_line
 from pubsub_cluster.readers.containers import Input

@@ -12,8 +12,8 @@ import zmq
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.base.tenants import DEFAULT_TENANT
 from pubsub_cluster.protocol.access import Role
-from pubsub_cluster.shm.files.checked_json import decode_checked, encode_checked
-from pubsub_cluster.shm.files.packed_file import write_atomically
+from pubsub_cluster.storage.checked_json import decode_checked, encode_checked
+from pubsub_cluster.storage.packed_file import write_atomically
 from pubsub_cluster.system.fault_points import fault_point
 
 ACCOUNTS_FILE, SERVER_KEY_FILE = "accounts.json", "server.key"

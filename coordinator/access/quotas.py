@@ -22,7 +22,7 @@ from pubsub_cluster.coordinator.storage.summary_reader import SummaryReader
 from pubsub_cluster.protocol.access import QUOTAS
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.catalogue.rows import id_ranges
-from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, UNSUBSCRIBE, Change, text_size_bytes
+from pubsub_cluster.storage.change_groups import SUBSCRIBE, UNSUBSCRIBE, Change, text_size_bytes
 
 BACKLOG_RETRY_AFTER_S = 1.0
 PERSONAL_PART_MIN = 0.2  # of a backlog quota, so that a stuck shared queue does not empty the personal ones

@@ -18,7 +18,7 @@ from pubsub_cluster.protocol.change_items import ChangeItem
 from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.registry.staging import Answer, Undo
-from pubsub_cluster.shm.files.change_groups import EDITED, Change
+from pubsub_cluster.storage.change_groups import EDITED, Change
 
 
 @dataclass(slots=True)

@@ -25,7 +25,7 @@ from pubsub_cluster.coordinator.storage.change_log import STORE_FILE
 from pubsub_cluster.coordinator.transport.sockets import check_bindable
 from pubsub_cluster.protocol.access import Role, new_secrets, token_hash
 from pubsub_cluster.protocol.paths import make_directory
-from pubsub_cluster.shm.files.packed_file import write_atomically
+from pubsub_cluster.storage.packed_file import write_atomically
 from pubsub_cluster.system.fault_points import fault_point
 from pubsub_cluster.system.log_setup import event
 

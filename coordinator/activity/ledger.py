@@ -15,9 +15,9 @@ import numpy as np
 
 from pubsub_cluster.coordinator.activity.envelopes import UnopenedEnvelopes
 from pubsub_cluster.coordinator.activity.recorder import ActivityRecorder
-from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
 from pubsub_cluster.coordinator.events.open_batch import Answered, OpenBatch
-from pubsub_cluster.coordinator.notifications.match_counters import MatchCounters
+from pubsub_cluster.coordinator.listeners.dispatcher import Dispatcher
+from pubsub_cluster.coordinator.listeners.match_counters import MatchCounters
 from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.coordinator.transport.refusal_log import RefusalLog
 from pubsub_cluster.protocol.batch.recent import RecentEvents

@@ -13,7 +13,7 @@ from numpy.typing import NDArray
 
 from pubsub_cluster.base.tenants import unqualified
 from pubsub_cluster.coordinator.events.publish_queue import Publication
-from pubsub_cluster.coordinator.notifications.notifications import Merged
+from pubsub_cluster.coordinator.listeners.notifications import Merged
 from pubsub_cluster.protocol.batch import events_as_json
 from pubsub_cluster.shm.catalogue import CatalogueReader
 

@@ -6,7 +6,7 @@ import time
 from collections import deque
 from typing import Any, NamedTuple
 
-from pubsub_cluster.protocol.health import RECENT_S
+from pubsub_cluster.health.status import RECENT_S
 
 LONG_S = 2.0  # a fifth of the clients' default timeout
 

@@ -17,8 +17,6 @@ from pubsub_cluster.base.errors import BusyError, LimitError
 from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.base.tenants import DEFAULT_TENANT, prefix_of, unqualified
 from pubsub_cluster.coordinator.config import ClusterConfig
-from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
-from pubsub_cluster.coordinator.delivery.multicast.groups import GroupManager
 from pubsub_cluster.coordinator.events.clear_when import ClearWhenService, PublishedConditions
 from pubsub_cluster.coordinator.events.event_keys import BatchKeys
 from pubsub_cluster.coordinator.events.open_batch import Answered, OpenBatch
@@ -29,7 +27,9 @@ from pubsub_cluster.coordinator.events.publish_queue import (
     joined_rows,
     tenant_fields,
 )
-from pubsub_cluster.coordinator.notifications.notifications import Merged
+from pubsub_cluster.coordinator.listeners.dispatcher import Dispatcher
+from pubsub_cluster.coordinator.listeners.multicast.groups import GroupManager
+from pubsub_cluster.coordinator.listeners.notifications import Merged
 from pubsub_cluster.coordinator.queues.deduplication.planning import Unfit
 from pubsub_cluster.coordinator.queues.routing.endings import Endings
 from pubsub_cluster.coordinator.queues.routing.intake import Matched, Member

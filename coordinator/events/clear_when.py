@@ -34,7 +34,7 @@ from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.catalogue.handle_rows import HandleRows
 from pubsub_cluster.shm.catalogue.readings import Readings
 from pubsub_cluster.shm.catalogue.rows import is_removed, is_visible
-from pubsub_cluster.shm.files.change_groups import RECOVERY_SEPARATOR, Change, recovery_condition
+from pubsub_cluster.storage.change_groups import RECOVERY_SEPARATOR, Change, recovery_condition
 from pubsub_cluster.system.memory import untouched_zeros
 from pubsub_cluster.workers.messages import CONDITION_FIELD, ClearTests, Sharing, slow_condition
 

@@ -8,7 +8,7 @@ from typing import Any, TypeAlias
 import msgspec
 
 from pubsub_cluster.coordinator.events.publish_queue import Publication
-from pubsub_cluster.coordinator.notifications.notifications import Merged
+from pubsub_cluster.coordinator.listeners.notifications import Merged
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
 from pubsub_cluster.shm.buffers.results import matches_of
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader

@@ -24,7 +24,7 @@ from pubsub_cluster.coordinator.events.publish_queue import BUSY_RETRY_AFTER_S, 
 from pubsub_cluster.coordinator.transport.backend import RETAINER, Backend
 from pubsub_cluster.coordinator.watchdog import Watched
 from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.shm.files.change_groups import Change
+from pubsub_cluster.storage.change_groups import Change
 from pubsub_cluster.workers.retained import messages as wire
 
 UNTAKEN_SIZE_BYTES_MAX = 64 << 20

@@ -19,7 +19,7 @@ from pubsub_cluster.base.tenants import Scope, unqualified
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog
 from pubsub_cluster.coordinator.storage.change_log_format import Row, scan_rows
 from pubsub_cluster.protocol.replies import ChangedIds
-from pubsub_cluster.shm.files.change_groups import GROUP_CHANGES, decode_changes
+from pubsub_cluster.storage.change_groups import GROUP_CHANGES, decode_changes
 
 PAGE_ROWS, PAGE_CHANGES, PAGE_BYTES = 256, GROUP_CHANGES, 1 << 20
 """A page ends with the row that reaches one of these."""

@@ -30,9 +30,9 @@ from pubsub_cluster.protocol.replies import Listed, ListedRows
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.shm.catalogue.expiry import expired_among
-from pubsub_cluster.shm.files.change_groups import GROUP_CHANGES, Change, encode_changes, text_size_bytes
-from pubsub_cluster.shm.files.layout_folder import compiled_format
 from pubsub_cluster.shm.segments.owner import parse_name
+from pubsub_cluster.storage.change_groups import GROUP_CHANGES, Change, encode_changes, text_size_bytes
+from pubsub_cluster.storage.layout_folder import compiled_format
 
 ROWS_PER_PAGE_MAX = 1 << 16
 """Rows scanned per page. A page may be short or empty if most are removed."""

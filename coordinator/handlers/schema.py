@@ -12,8 +12,8 @@ from dataclasses import dataclass
 import orjson
 
 from pubsub_cluster.coordinator.config import ClusterConfig
-from pubsub_cluster.coordinator.delivery.multicast.groups import GroupManager
 from pubsub_cluster.coordinator.events.retained import RetainedService
+from pubsub_cluster.coordinator.listeners.multicast.groups import GroupManager
 from pubsub_cluster.coordinator.scheduling.instructions import CarryOut, SendWorker
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog

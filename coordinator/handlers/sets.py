@@ -10,7 +10,7 @@ from pubsub_cluster.base.tenants import check_label, qualified, tenant_of, unqua
 from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.protocol.replies import Result
 from pubsub_cluster.registry.registry import Registry
-from pubsub_cluster.shm.files.details import Members
+from pubsub_cluster.storage.details import Members
 
 SLICED_ATTEMPTS = 2
 

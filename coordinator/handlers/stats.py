@@ -11,8 +11,8 @@ from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.base.errors import UnknownIdError
 from pubsub_cluster.base.tenants import Scope, qualified, tenant_of, unqualified
 from pubsub_cluster.coordinator.handlers.describe import rows_from
-from pubsub_cluster.coordinator.notifications.delivery_counters import DeliveryCounters
-from pubsub_cluster.coordinator.notifications.match_counters import MatchCounters
+from pubsub_cluster.coordinator.listeners.delivery_counters import DeliveryCounters
+from pubsub_cluster.coordinator.listeners.match_counters import MatchCounters
 from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.protocol.replies import OwnerStats, SubscriptionStats
 from pubsub_cluster.registry.registry import Registry

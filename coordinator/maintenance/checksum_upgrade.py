@@ -16,7 +16,7 @@ from pubsub_cluster.coordinator.access.account_file import (
     write_accounts,
 )
 from pubsub_cluster.coordinator.storage.settings_file import SETTINGS_FILE, Settings, write_settings
-from pubsub_cluster.shm.files.checked_json import CHECKSUM_KEY
+from pubsub_cluster.storage.checked_json import CHECKSUM_KEY
 
 log = logging.getLogger("pubsub_cluster.coordinator")
 

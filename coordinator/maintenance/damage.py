@@ -35,9 +35,9 @@ from pubsub_cluster.coordinator.storage.sqlite_file import WAL_SIZE_BYTES_KEPT
 from pubsub_cluster.coordinator.storage.statistics_file import STATISTICS_PATTERN
 from pubsub_cluster.protocol.paths import FACTS_FILE
 from pubsub_cluster.registry.snapshots import SNAPSHOT_DIR, SNAPSHOT_KIND, SNAPSHOT_PATTERN
-from pubsub_cluster.shm.files.checked_json import decode_checked
-from pubsub_cluster.shm.files.packed_file import opened
-from pubsub_cluster.shm.files.watermarks import MARKS_FILE, read_marks
+from pubsub_cluster.storage.checked_json import decode_checked
+from pubsub_cluster.storage.packed_file import opened
+from pubsub_cluster.storage.watermarks import MARKS_FILE, read_marks
 from pubsub_cluster.tuner.messages import STATISTICS_KIND
 
 PROMPT_ALERTS_MAX = 1_000_000  # reading more would compete with a cluster that is catching up after its start

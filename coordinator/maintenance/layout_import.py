@@ -31,16 +31,16 @@ from pubsub_cluster.registry.snapshots import SnapshotInfo, write_snapshot
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.catalogue.merge import append_packed
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue, pack_catalogue
-from pubsub_cluster.shm.files.change_groups import Change
-from pubsub_cluster.shm.files.details import Details
-from pubsub_cluster.shm.files.layout_folder import (
+from pubsub_cluster.shm.index.layout import layout_lengths, move_layout
+from pubsub_cluster.storage.change_groups import Change
+from pubsub_cluster.storage.details import Details
+from pubsub_cluster.storage.layout_folder import (
     LayoutGeneration,
     is_current,
     map_changes,
     map_part,
     open_folder,
 )
-from pubsub_cluster.shm.index.layout import layout_lengths, move_layout
 from pubsub_cluster.tuner import messages as wire
 
 FIRST_GENERATION = 1

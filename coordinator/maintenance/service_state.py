@@ -29,7 +29,7 @@ from pubsub_cluster.coordinator.queues.store import outbox_format
 from pubsub_cluster.coordinator.queues.store.outbox_store import AddQueue, OutboxStore, check_outbox
 from pubsub_cluster.coordinator.storage.sqlite_checks import read_state
 from pubsub_cluster.protocol.queues import Webhook
-from pubsub_cluster.shm.files.packed_file import PackedFile, PackedWriter
+from pubsub_cluster.storage.packed_file import PackedFile, PackedWriter
 from pubsub_cluster.system.fault_points import fault_point
 
 COLUMN = "service"

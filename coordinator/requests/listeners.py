@@ -9,7 +9,7 @@ from msgspec import UNSET
 
 from pubsub_cluster.base.errors import ProtocolError
 from pubsub_cluster.coordinator.access import rules
-from pubsub_cluster.coordinator.notifications.listeners import stream_of
+from pubsub_cluster.coordinator.listeners.listeners import stream_of
 from pubsub_cluster.coordinator.queues.store.command_log import digest_of
 from pubsub_cluster.coordinator.requests.declaration import Call, Declaration, Effect, Request
 from pubsub_cluster.coordinator.requests.fields import (

@@ -28,7 +28,7 @@ from pubsub_cluster.coordinator.storage.sqlite_checks import (
     transaction,
     write_meta,
 )
-from pubsub_cluster.shm.files.change_groups import NO_CHANGES
+from pubsub_cluster.storage.change_groups import NO_CHANGES
 
 STORE_FORMAT = "7"
 CHECKSUMMED_FORMATS = ("4", "5", "6", STORE_FORMAT)  # they have the same tables; only their groups differ

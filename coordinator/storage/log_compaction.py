@@ -35,7 +35,7 @@ from pubsub_cluster.coordinator.storage.sqlite_checks import (
     write_state,
 )
 from pubsub_cluster.coordinator.storage.sqlite_file import write_lock
-from pubsub_cluster.shm.files.change_groups import (
+from pubsub_cluster.storage.change_groups import (
     GROUP_CHANGES,
     UNSUBSCRIBE,
     Change,
@@ -43,7 +43,7 @@ from pubsub_cluster.shm.files.change_groups import (
     encode_changes,
     text_size_bytes,
 )
-from pubsub_cluster.shm.files.details import Details
+from pubsub_cluster.storage.details import Details
 from pubsub_cluster.system.fault_points import fault_point
 
 DEAD_SHARE_MIN = 0.2

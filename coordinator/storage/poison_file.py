@@ -9,8 +9,8 @@ from typing import Any
 
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.protocol.messages import Buffer
-from pubsub_cluster.shm.files.checked_json import decode_checked, encode_checked
-from pubsub_cluster.shm.files.packed_file import write_atomically
+from pubsub_cluster.storage.checked_json import decode_checked, encode_checked
+from pubsub_cluster.storage.packed_file import write_atomically
 
 POISON_DIR = "poison"
 POISON_PATTERN = "*.batch"

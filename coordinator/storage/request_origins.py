@@ -14,7 +14,7 @@ import orjson
 
 from pubsub_cluster.coordinator.storage.change_log import NO_ORIGIN, ChangeLog, Origin
 from pubsub_cluster.coordinator.storage.change_log_format import Row, intact, select_rows
-from pubsub_cluster.shm.files.change_groups import Change, decode_changes
+from pubsub_cluster.storage.change_groups import Change, decode_changes
 
 REQUEST_SIZE_BYTES_MAX = 1_024
 RECALLED_GROUPS_MAX = 4_096

@@ -13,8 +13,8 @@ import msgspec
 
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.coordinator.storage.statistics_file import ImportedStatistics
-from pubsub_cluster.shm.files.checked_json import decode_checked, encode_checked
-from pubsub_cluster.shm.files.packed_file import write_atomically
+from pubsub_cluster.storage.checked_json import decode_checked, encode_checked
+from pubsub_cluster.storage.packed_file import write_atomically
 from pubsub_cluster.tuner.messages import FrozenTable
 
 SETTINGS_FILE = "settings.json"

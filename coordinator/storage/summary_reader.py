@@ -16,7 +16,7 @@ from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog
 from pubsub_cluster.registry.registry import Registry
-from pubsub_cluster.shm.files.change_groups import Change, column_of
+from pubsub_cluster.storage.change_groups import Change, column_of
 
 SLICE_CHANGES = 1_000
 PAUSE_S = 0.1

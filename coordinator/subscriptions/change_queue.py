@@ -48,7 +48,7 @@ from pubsub_cluster.protocol.sets import APPLY_SIZE_BYTES_MAX
 from pubsub_cluster.registry.held import STEP_CHANGES_MAX
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.registry.staging import Pace
-from pubsub_cluster.shm.files.change_groups import Change
+from pubsub_cluster.storage.change_groups import Change
 
 SLICE_S = 0.0025  # target staging time per slice, which includes writing its rows
 SET_SLICE_S = 0.001  # these slices have no fixed cost to spread

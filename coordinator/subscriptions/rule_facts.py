@@ -24,7 +24,7 @@ from pubsub_cluster.coordinator.events.clear_when import (
     PublishedConditions,
 )
 from pubsub_cluster.coordinator.events.event_keys import BatchKeys
-from pubsub_cluster.coordinator.notifications.notifications import Merged
+from pubsub_cluster.coordinator.listeners.notifications import Merged
 from pubsub_cluster.coordinator.queues.deduplication.retest import Named, StoredMatch
 from pubsub_cluster.coordinator.queues.routing.endings import Endings
 from pubsub_cluster.coordinator.queues.routing.intake import Matched

@@ -21,7 +21,7 @@ from pubsub_cluster.coordinator.storage.change_log import ChangeLog
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.registry.row_versions import RowVersions
 from pubsub_cluster.shm.catalogue import CatalogueReader
-from pubsub_cluster.shm.files.change_groups import Change
+from pubsub_cluster.storage.change_groups import Change
 
 CACHE_SIZE_BYTES_MAX = 512 << 20
 UNSWEPT_SIZE_BYTES_MAX = 1 << 20

@@ -41,8 +41,8 @@ from pubsub_cluster.protocol.change_items import ChangeItem
 from pubsub_cluster.protocol.messages import Buffer
 from pubsub_cluster.protocol.sets import REPORTED_MAX, ApplyFields, ApplyPart, set_tag
 from pubsub_cluster.shm.catalogue import NO_COUNTS, CatalogueCounts
-from pubsub_cluster.shm.files.change_groups import GROUP_CHANGES, SUBSCRIBE, Change
-from pubsub_cluster.shm.files.details import Members
+from pubsub_cluster.storage.change_groups import GROUP_CHANGES, SUBSCRIBE, Change
+from pubsub_cluster.storage.details import Members
 
 BATCH_RULES = 256
 """Entries that are staged, or changes that are discarded, in one step."""

@@ -20,7 +20,7 @@ from pubsub_cluster.protocol.change_items import ChangeItem
 from pubsub_cluster.protocol.sets import ApplyFields
 from pubsub_cluster.registry.prepared import Prepared
 from pubsub_cluster.registry.staging import Compiled, LiveSubscription
-from pubsub_cluster.shm.files.change_groups import Change
+from pubsub_cluster.storage.change_groups import Change
 
 Member: TypeAlias = tuple[str, int] | None
 

@@ -14,10 +14,10 @@ import msgspec
 from pubsub_cluster.base.errors import SegmentError, error_from_dict
 from pubsub_cluster.base.limits import INT64_MIN
 from pubsub_cluster.coordinator.config import LAYOUT_ENGINE
-from pubsub_cluster.coordinator.delivery.multicast.groups import GroupingInput, GroupManager
-from pubsub_cluster.coordinator.delivery.multicast.sender import Multicast
 from pubsub_cluster.coordinator.events.open_batch import OpenBatch
 from pubsub_cluster.coordinator.events.publish_queue import joined
+from pubsub_cluster.coordinator.listeners.multicast.groups import GroupingInput, GroupManager
+from pubsub_cluster.coordinator.listeners.multicast.sender import Multicast
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.runner import Runner
 from pubsub_cluster.coordinator.scheduling.instructions import CarryOut, Instruction
@@ -28,6 +28,7 @@ from pubsub_cluster.coordinator.tuning.rebuild_policy import LOOK_INTERVAL_S
 from pubsub_cluster.coordinator.tuning.self_check import SelfCheck
 from pubsub_cluster.coordinator.tuning.settings import RuntimeSettings
 from pubsub_cluster.coordinator.tuning.tuner_state import BUILD_KEYS, RESTART, Build, TunerState
+from pubsub_cluster.health.feeds.messages import CheckFeeds, FeedFaults
 from pubsub_cluster.registry.clock import Clock
 from pubsub_cluster.registry.index_cache import CachedIndex
 from pubsub_cluster.registry.registry import Registry
@@ -110,7 +111,7 @@ class LayoutBuildService:
             case wire.ReportsTaken():
                 tuner.reports_taken(message)
                 self._check_feeds(message.has_feed_doubts)
-            case wire.FeedFaults():
+            case FeedFaults():
                 tuner.feed_faults = message
             case wire.Built():
                 tuner.built(message, now_s)
@@ -130,7 +131,7 @@ class LayoutBuildService:
         last, catalogue = self.tuner.feed_faults, self.registry.catalogue
         if (is_sampled or last.found or not last.is_complete) and not self.epochs.busy:
             state = tuple(catalogue.counts()), self.registry.version, catalogue.name
-            self.backend.send_tuner(wire.CheckFeeds(*state, self._clock_us))
+            self.backend.send_tuner(CheckFeeds(*state, self._clock_us))
 
     def adopt(self, built: wire.Built, reason: str, now_s: float) -> None:
         """Install a prebuilt layout as if the tuner had built it."""

@@ -12,8 +12,8 @@ import msgspec
 from pubsub_cluster.base.errors import LimitError, ProtocolError, PubSubError, StoreError
 from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.coordinator.config import LAYOUT_ENGINE, ClusterConfig, check_bounds
-from pubsub_cluster.coordinator.delivery.multicast.groups import GROUPS_DEFAULT, GroupManager
-from pubsub_cluster.coordinator.delivery.multicast.sender import Multicast
+from pubsub_cluster.coordinator.listeners.multicast.groups import GROUPS_DEFAULT, GroupManager
+from pubsub_cluster.coordinator.listeners.multicast.sender import Multicast
 from pubsub_cluster.coordinator.storage.settings_file import Settings, read_settings, write_settings
 from pubsub_cluster.coordinator.storage.statistics_file import ImportedStatistics, remove_statistics
 from pubsub_cluster.coordinator.transport.backend import Backend

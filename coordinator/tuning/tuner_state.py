@@ -14,7 +14,8 @@ import numpy as np
 from pubsub_cluster.base.backoff import backoff_s
 from pubsub_cluster.coordinator.tuning.rebuild_policy import CAN_WAIT, RebuildPolicy
 from pubsub_cluster.coordinator.tuning.table_changes import all_decisions, trimmed_history
-from pubsub_cluster.protocol.health import FEED_FAULTS
+from pubsub_cluster.health.feeds.messages import FeedFaults
+from pubsub_cluster.health.status import FEED_FAULTS
 from pubsub_cluster.shm.catalogue import CatalogueWriter
 from pubsub_cluster.shm.catalogue.rows import is_removed
 from pubsub_cluster.shm.catalogue.store import FIRST_EPOCH, CatalogueColumns
@@ -81,7 +82,7 @@ class TunerState:
     history: list[dict[str, Any]] = field(default_factory=list)
     summary: dict[str, Any] = field(default_factory=dict)
     constants: dict[str, float] = field(default_factory=dict)
-    feed_faults: wire.FeedFaults = field(default_factory=lambda: wire.FeedFaults({}, True))
+    feed_faults: FeedFaults = field(default_factory=lambda: FeedFaults({}, True))
 
     def feed_status(self, tenant: str | None) -> dict[str, list[dict[str, str]]]:
         """Return the findings on the feed of a tenant, or of all, for each of `FEED_FAULTS`."""

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from pubsub_cluster.api.changes import KEEP, Subscription
-from pubsub_cluster.api.matches import Matches
+from pubsub_cluster.calls.changes import KEEP, Subscription
+from pubsub_cluster.calls.matches import Matches
 from pubsub_cluster.client.client import Client
 from pubsub_cluster.client.durable import AsyncDurableListener, DurableListener
 from pubsub_cluster.client.listener import AsyncListener, Listener

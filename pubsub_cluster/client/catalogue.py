@@ -13,7 +13,15 @@ from typing import Any, TypeVar
 
 import orjson
 
-from pubsub_cluster.api.changes import (
+from pubsub_cluster.base.errors import (
+    CallerError,
+    DuplicateIdError,
+    PreconditionError,
+    ProtocolError,
+    PubSubError,
+    UnknownIdError,
+)
+from pubsub_cluster.calls.changes import (
     ITEMS_PER_REQUEST,
     Subscription,
     encode_item,
@@ -24,15 +32,7 @@ from pubsub_cluster.api.changes import (
     with_restart_remedy,
     with_wire_values,
 )
-from pubsub_cluster.api.reporting import report_findings
-from pubsub_cluster.base.errors import (
-    CallerError,
-    DuplicateIdError,
-    PreconditionError,
-    ProtocolError,
-    PubSubError,
-    UnknownIdError,
-)
+from pubsub_cluster.calls.reporting import report_findings
 from pubsub_cluster.client.session import Sender, Session, ask_in_order
 from pubsub_cluster.client.transport.connection import Request
 from pubsub_cluster.language.record import name_text

@@ -14,10 +14,10 @@ from functools import partial
 from types import TracebackType
 from typing import Any, Concatenate, ParamSpec, TypeVar, overload
 
-from pubsub_cluster.api.changes import Validity
-from pubsub_cluster.api.encoding import Batch
-from pubsub_cluster.api.file_items import FileItems
 from pubsub_cluster.base.flags import flag
+from pubsub_cluster.calls.changes import Validity
+from pubsub_cluster.calls.encoding import Batch
+from pubsub_cluster.calls.file_items import FileItems
 from pubsub_cluster.client.blocking import each, run
 from pubsub_cluster.client.durable import DurableListener
 from pubsub_cluster.client.listener import Listener

@@ -18,9 +18,9 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.api.encoding import Batch, Publication
-from pubsub_cluster.api.matches import Matches, matches_from_reply, split_reply
 from pubsub_cluster.base.errors import BusyError, CallerError, LimitError, PoisonBatchError
+from pubsub_cluster.calls.encoding import Batch, Publication
+from pubsub_cluster.calls.matches import Matches, matches_from_reply, split_reply
 from pubsub_cluster.client.session import Session
 from pubsub_cluster.client.transport.connection import Request
 from pubsub_cluster.client.transport.send_order import is_out_of_order

@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Callable, Generator
 from typing import Any, Self
 
-from pubsub_cluster.api.encoding import Publication
-from pubsub_cluster.api.matches import Matches, matches_from_reply
-from pubsub_cluster.api.reporting import report_refused
+from pubsub_cluster.calls.encoding import Publication
+from pubsub_cluster.calls.matches import Matches, matches_from_reply
+from pubsub_cluster.calls.reporting import report_refused
 from pubsub_cluster.client.blocking import run
 from pubsub_cluster.client.session import Session
 from pubsub_cluster.client.transport.connection import Request

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence, Set
 from typing import Any
 
-from pubsub_cluster.api.changes import Subscription, replacement
 from pubsub_cluster.base.errors import (
     CallerError,
     DuplicateIdError,
@@ -14,6 +13,7 @@ from pubsub_cluster.base.errors import (
     PubSubError,
     UnknownIdError,
 )
+from pubsub_cluster.calls.changes import Subscription, replacement
 from pubsub_cluster.client.catalogue import CatalogueCalls
 from pubsub_cluster.language.record import name_text
 

@@ -23,8 +23,6 @@ from typing import Any, NamedTuple, TypeAlias
 
 import msgspec
 
-from pubsub_cluster.api.encoding import publication_of
-from pubsub_cluster.api.matches import matches_from_reply
 from pubsub_cluster.base.errors import (
     BusyError,
     EventError,
@@ -33,6 +31,8 @@ from pubsub_cluster.base.errors import (
     PubSubError,
     QuotaError,
 )
+from pubsub_cluster.calls.encoding import publication_of
+from pubsub_cluster.calls.matches import matches_from_reply
 from pubsub_cluster.client.session import Session
 from pubsub_cluster.client.transport.connection import Request
 from pubsub_cluster.protocol.batch.payload import (

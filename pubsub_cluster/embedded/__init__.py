@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pubsub_cluster.api.explanation import Explanation
+from pubsub_cluster.calls.explanation import Explanation
 from pubsub_cluster.embedded.engine import Engine
 from pubsub_cluster.embedded.results import Subscribed
 

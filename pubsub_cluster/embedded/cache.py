@@ -25,10 +25,10 @@ from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.shm.catalogue.packed import pack_catalogue
 from pubsub_cluster.shm.catalogue.rows import live_rows
-from pubsub_cluster.shm.files.details import Details
-from pubsub_cluster.shm.files.layout_folder import add_part, catalogue_in, layout_in
-from pubsub_cluster.shm.files.packed_file import PackedFile, PackedWriter
 from pubsub_cluster.shm.index.layout import LayoutView, freeze_layout
+from pubsub_cluster.storage.details import Details
+from pubsub_cluster.storage.layout_folder import add_part, catalogue_in, layout_in
+from pubsub_cluster.storage.packed_file import PackedFile, PackedWriter
 from pubsub_cluster.tuner.builder import build_layout
 from pubsub_cluster.tuner.statistics.payload_sample import PayloadSample
 from pubsub_cluster.workers.kernels._sources import imported_sources, source_digest

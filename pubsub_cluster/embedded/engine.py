@@ -11,7 +11,12 @@ from typing import Any, Self
 
 import numpy as np
 
-from pubsub_cluster.api.changes import (
+from pubsub_cluster.base.arrays import I8
+from pubsub_cluster.base.errors import CallerError, DuplicateIdError, PubSubError
+from pubsub_cluster.base.flags import flag
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
+from pubsub_cluster.base.tenants import DEFAULT_TENANT
+from pubsub_cluster.calls.changes import (
     KEEP,
     Keep,
     Listed,
@@ -24,16 +29,11 @@ from pubsub_cluster.api.changes import (
     whole_items,
     with_wire_values,
 )
-from pubsub_cluster.api.explanation import Explanation, explain_event
-from pubsub_cluster.api.matches import Matches
-from pubsub_cluster.api.reporting import report_findings, report_refused_items
-from pubsub_cluster.api.splitting import split_batch
-from pubsub_cluster.api.timestamp_units import UnitCheck
-from pubsub_cluster.base.arrays import I8
-from pubsub_cluster.base.errors import CallerError, DuplicateIdError, PubSubError
-from pubsub_cluster.base.flags import flag
-from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
-from pubsub_cluster.base.tenants import DEFAULT_TENANT
+from pubsub_cluster.calls.explanation import Explanation, explain_event
+from pubsub_cluster.calls.matches import Matches
+from pubsub_cluster.calls.reporting import report_findings, report_refused_items
+from pubsub_cluster.calls.splitting import split_batch
+from pubsub_cluster.calls.timestamp_units import UnitCheck
 from pubsub_cluster.embedded import saving
 from pubsub_cluster.embedded.describing import describe
 from pubsub_cluster.embedded.inputs import (

@@ -9,19 +9,19 @@ from typing import Any, TypeAlias, TypeVar
 import msgspec
 import numpy as np
 
-from pubsub_cluster.api.changes import (
+from pubsub_cluster.base.errors import CallerError, EventError, PubSubError
+from pubsub_cluster.base.limits import INT64_MAX, Limits
+from pubsub_cluster.calls.changes import (
     ITEMS_PER_REQUEST,
     condition_json,
     encode_item,
     encode_items,
     expression_json,
 )
-from pubsub_cluster.api.encoding import bounded_payload
-from pubsub_cluster.api.matches import Matches
-from pubsub_cluster.api.reporting import report_refused
-from pubsub_cluster.api.splitting import is_splittable, joined_matches, split_batch
-from pubsub_cluster.base.errors import CallerError, EventError, PubSubError
-from pubsub_cluster.base.limits import INT64_MAX, Limits
+from pubsub_cluster.calls.encoding import bounded_payload
+from pubsub_cluster.calls.matches import Matches
+from pubsub_cluster.calls.reporting import report_refused
+from pubsub_cluster.calls.splitting import is_splittable, joined_matches, split_batch
 from pubsub_cluster.language.dialects import in_dialect
 from pubsub_cluster.language.timestamps import at_us
 from pubsub_cluster.protocol.batch import Payload

@@ -21,8 +21,9 @@ from pubsub_cluster.embedded.table import SubscriptionTable
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.registry.registry import given_window
 from pubsub_cluster.shm.catalogue.rows import window_of
-from pubsub_cluster.shm.files.backup_file import BACKUP_KIND, check_backup_path
-from pubsub_cluster.shm.files.change_groups import (
+from pubsub_cluster.shm.index.layout import LayoutView
+from pubsub_cluster.storage.backup_file import BACKUP_KIND, check_backup_path
+from pubsub_cluster.storage.change_groups import (
     GROUP_CHANGES,
     SUBSCRIBE,
     Change,
@@ -30,8 +31,7 @@ from pubsub_cluster.shm.files.change_groups import (
     read_groups,
     write_groups,
 )
-from pubsub_cluster.shm.files.packed_file import PackedFile, PackedWriter, opened
-from pubsub_cluster.shm.index.layout import LayoutView
+from pubsub_cluster.storage.packed_file import PackedFile, PackedWriter, opened
 from pubsub_cluster.tuner.statistics.payload_sample import PayloadSample
 
 if TYPE_CHECKING:

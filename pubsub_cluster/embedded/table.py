@@ -32,8 +32,8 @@ from pubsub_cluster.shm.catalogue.cutover import CatalogueCutover, free_some
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue, packed_ids
 from pubsub_cluster.shm.catalogue.rows import live_rows, window_of
 from pubsub_cluster.shm.catalogue.store import CatalogueStore, capacity_for, rows_for
-from pubsub_cluster.shm.files.change_groups import Change
-from pubsub_cluster.shm.files.details import Details
+from pubsub_cluster.storage.change_groups import Change
+from pubsub_cluster.storage.details import Details
 from pubsub_cluster.system.memory import collection_paused
 from pubsub_cluster.tuner.dead_bytes import DeadBytes, catalogue_bytes, is_worth_reclaiming
 

@@ -11,7 +11,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Histo
 from prometheus_client.core import Metric as Family
 from prometheus_client.registry import Collector
 
-from pubsub_cluster.protocol.health import VERDICTS, health, queue_totals
+from pubsub_cluster.health.status import VERDICTS, health, queue_totals
 
 PREFIX = "pubsub_cluster"
 MICROSECONDS = 1e6

@@ -30,7 +30,7 @@ from pubsub_cluster.pipeline.results import matches
 from pubsub_cluster.pipeline.rules import RuleSource, open_rules
 from pubsub_cluster.pipeline.timing import At, Timing
 from pubsub_cluster.readers.options import ReadOptions
-from pubsub_cluster.shm.files.layout_folder import (
+from pubsub_cluster.storage.layout_folder import (
     LayoutGeneration,
 )
 

@@ -21,7 +21,7 @@ from pubsub_cluster.pipeline.matching.needs import Needs
 from pubsub_cluster.pipeline.rules import RuleSource, open_rules
 from pubsub_cluster.pipeline.storage.layouts import stored_changes
 from pubsub_cluster.pipeline.typed.layers import typed_rules
-from pubsub_cluster.shm.files.change_groups import Change
+from pubsub_cluster.storage.change_groups import Change
 
 PROBLEM_TYPE = "id string, owner string, severity string, code string, message string"
 

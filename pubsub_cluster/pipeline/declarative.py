@@ -43,7 +43,7 @@ from pubsub_cluster.pipeline.spark.features import error_condition, is_connect
 from pubsub_cluster.pipeline.storage.layouts import select_layers
 from pubsub_cluster.pipeline.timing import At, read_at
 from pubsub_cluster.pipeline.typed.layers import typed_rules
-from pubsub_cluster.shm.files.layout_folder import LayoutGeneration
+from pubsub_cluster.storage.layout_folder import LayoutGeneration
 
 _ID, _FOUND, _ROW = "__psc_id", "__psc_found", "__psc_row"
 _COLLATED = r"([^<>,:]+):(?:array<)*string collate (\w+)"

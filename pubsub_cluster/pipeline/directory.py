@@ -16,9 +16,9 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import I4, I8, U1, U4, U8
-from pubsub_cluster.shm.files.change_groups import Change, checksummed_expressions, recovery_condition
-from pubsub_cluster.shm.files.layout_folder import PART_KIND
-from pubsub_cluster.shm.files.packed_file import opened
+from pubsub_cluster.storage.change_groups import Change, checksummed_expressions, recovery_condition
+from pubsub_cluster.storage.layout_folder import PART_KIND
+from pubsub_cluster.storage.packed_file import opened
 
 NO_ROW = -1
 UNCONDITIONAL, PAUSED, REMOVED = -1, -2, -3

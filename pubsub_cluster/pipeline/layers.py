@@ -20,7 +20,7 @@ from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.instants import TIME_PREFIX
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.pipeline.directory import NO_ROW, Directory, map_directory
-from pubsub_cluster.shm.files.layout_folder import LayoutGeneration, part_attributes, part_tests_any_attribute
+from pubsub_cluster.storage.layout_folder import LayoutGeneration, part_attributes, part_tests_any_attribute
 
 LAYER_FACT = "is_layer"
 ADDED_FACT = "added_handles"

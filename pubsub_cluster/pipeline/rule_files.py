@@ -14,8 +14,8 @@ from pubsub_cluster.pipeline.io.paths import local_path
 from pubsub_cluster.pipeline.storage.files import Location
 from pubsub_cluster.readers import BadLine, Note, ReadOptions, SubscriptionReader
 from pubsub_cluster.readers.rules.parameters import Parameters
-from pubsub_cluster.shm.files.change_groups import Change
-from pubsub_cluster.shm.files.packed_file import MAGIC
+from pubsub_cluster.storage.change_groups import Change
+from pubsub_cluster.storage.packed_file import MAGIC
 
 PARQUET_ENDINGS = (".parquet", ".parq", ".pq")
 

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from pubsub_cluster.pipeline.matching.needs import Needs
     from pubsub_cluster.pipeline.planning import Job
     from pubsub_cluster.pipeline.rules import RuleSource
-    from pubsub_cluster.shm.files.layout_folder import LayoutGeneration
+    from pubsub_cluster.storage.layout_folder import LayoutGeneration
 
 At: TypeAlias = int | datetime | str | None
 _NARROW_NUMBERS = ("byte", "short", "integer", "float")

@@ -7,10 +7,10 @@ from collections.abc import Iterable, Mapping, Sequence
 from itertools import islice
 from typing import Any, TypeAlias
 
-from pubsub_cluster.api.changes import expression_json
 from pubsub_cluster.base.deadline import OutOfTime, TimeLimit
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.calls.changes import expression_json
 from pubsub_cluster.language.compiler.vocabulary import unnumbered
 from pubsub_cluster.language.dialects import in_dialect
 from pubsub_cluster.language.events import FlatEvent

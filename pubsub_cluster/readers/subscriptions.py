@@ -12,8 +12,8 @@ from functools import partial
 from pathlib import Path, PurePosixPath
 from typing import IO, Any, TypeAlias
 
-from pubsub_cluster.api.file_items import FileItems, Omissions
 from pubsub_cluster.base.errors import CallerError, ExpressionError, PubSubError, WindowError, error_from_dict
+from pubsub_cluster.calls.file_items import FileItems, Omissions
 from pubsub_cluster.language.dialects import EXPRESSION_KEYS, check_dialect
 from pubsub_cluster.language.dialects.exports import Incomplete
 from pubsub_cluster.language.record import ITEM_KEYS, WINDOW_KEYS, about_clear_when

@@ -9,7 +9,7 @@ from pubsub_cluster.language.compiler.vocabulary import Form, NumberedForm, Voca
 from pubsub_cluster.language.predicate import NormalForm, Predicate
 from pubsub_cluster.shm.catalogue import NO_COUNTS, CatalogueCounts
 from pubsub_cluster.shm.catalogue.draft import forms_capacity
-from pubsub_cluster.shm.files.change_groups import Change
+from pubsub_cluster.storage.change_groups import Change
 
 
 def changes_bound(changes: Sequence[Change], forms: Sequence[Form]) -> CatalogueCounts:

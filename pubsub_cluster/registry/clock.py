@@ -9,7 +9,7 @@ from typing import Any
 
 from pubsub_cluster.base.errors import ProtocolError
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
-from pubsub_cluster.shm.files.watermarks import Watermarks
+from pubsub_cluster.storage.watermarks import Watermarks
 
 AHEAD_US_MAX = 1_000_000
 """Warn when the system clock is this far behind the stored time."""

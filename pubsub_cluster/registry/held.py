@@ -11,8 +11,8 @@ from collections.abc import Callable, Sequence
 from pubsub_cluster.base.split_dict import SplitDict
 from pubsub_cluster.base.tenants import qualified, tenant_of
 from pubsub_cluster.language.subscription import Form
-from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, Change
-from pubsub_cluster.shm.files.details import Details, Members, OwnDetails
+from pubsub_cluster.storage.change_groups import SUBSCRIBE, Change
+from pubsub_cluster.storage.details import Details, Members, OwnDetails
 
 STEP_CHANGES_MAX, STEP_SIZE_BYTES_MAX = 256, 16_384
 """Changes in one step, and the size of their expressions: a few milliseconds."""

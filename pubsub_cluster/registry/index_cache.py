@@ -22,10 +22,10 @@ from pubsub_cluster.shm.catalogue import CatalogueCounts
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue
 from pubsub_cluster.shm.catalogue.rows import is_removed, live_rows
 from pubsub_cluster.shm.catalogue.store import CatalogueColumns, used_columns
-from pubsub_cluster.shm.files.layout_folder import PART_KIND, add_part, catalogue_in, layout_in, part_versions
-from pubsub_cluster.shm.files.packed_file import CONTENT_VERSIONS, PART_SUFFIX, PackedWriter, opened
 from pubsub_cluster.shm.index.layout import LayoutView
 from pubsub_cluster.shm.segments.owner import SHM_DIRECTORY
+from pubsub_cluster.storage.layout_folder import PART_KIND, add_part, catalogue_in, layout_in, part_versions
+from pubsub_cluster.storage.packed_file import CONTENT_VERSIONS, PART_SUFFIX, PackedWriter, opened
 
 CACHE_FILE, CACHE_KIND = "index.packed", "index cache"
 CACHED_FROM_ROWS = 10_000

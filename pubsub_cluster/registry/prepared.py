@@ -10,7 +10,7 @@ from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.subscription import Form
 from pubsub_cluster.registry.capacity import changes_bound
 from pubsub_cluster.shm.catalogue import NO_COUNTS, CatalogueCounts
-from pubsub_cluster.shm.files.change_groups import Change
+from pubsub_cluster.storage.change_groups import Change
 
 NEW, UNSETTLED = 0, -1  # revisions that no subscription has
 MEASURED_CHANGES, MEASURED_SIZE_BYTES_MAX = 64, 1_024

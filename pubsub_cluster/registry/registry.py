@@ -39,7 +39,7 @@ from pubsub_cluster.shm.catalogue.id_index import MANY_IDS, IdIndex
 from pubsub_cluster.shm.catalogue.packed import packed_ids
 from pubsub_cluster.shm.catalogue.rows import window_of
 from pubsub_cluster.shm.catalogue.tenants import RowTenants
-from pubsub_cluster.shm.files.change_groups import (
+from pubsub_cluster.storage.change_groups import (
     ADDED,
     SUBSCRIBE,
     UNSUBSCRIBE,
@@ -48,7 +48,7 @@ from pubsub_cluster.shm.files.change_groups import (
     column_of,
     new_rows,
 )
-from pubsub_cluster.shm.files.details import Details, Members, OwnDetails
+from pubsub_cluster.storage.details import Details, Members, OwnDetails
 from pubsub_cluster.system.fault_points import fault_point
 
 REPLAY_GROUP = 10_000

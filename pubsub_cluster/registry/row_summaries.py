@@ -8,7 +8,7 @@ from zlib import crc32
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, U4
-from pubsub_cluster.shm.files.change_groups import Change, checksummed_expressions, text_size_bytes
+from pubsub_cluster.storage.change_groups import Change, checksummed_expressions, text_size_bytes
 from pubsub_cluster.system.memory import untouched_zeros
 
 

@@ -23,9 +23,9 @@ from pubsub_cluster.protocol.paths import make_directory, sync_directory
 from pubsub_cluster.shm.catalogue import CatalogueCounts
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue
 from pubsub_cluster.shm.catalogue.store import CatalogueColumns
-from pubsub_cluster.shm.files.details import Details
-from pubsub_cluster.shm.files.packed_file import PART_SUFFIX, PackedFile, PackedWriter, opened
 from pubsub_cluster.shm.segments.column_plan import layout_version
+from pubsub_cluster.storage.details import Details
+from pubsub_cluster.storage.packed_file import PART_SUFFIX, PackedFile, PackedWriter, opened
 from pubsub_cluster.system.fault_points import fault_point
 
 RESTORE_FILE = "restore.packed"

@@ -66,7 +66,7 @@ from pubsub_cluster.registry.capacity import changes_bound
 from pubsub_cluster.registry.clear_conditions import ClearConditions
 from pubsub_cluster.registry.prepared import NEW, UNSETTLED, Prepared
 from pubsub_cluster.shm.catalogue import NO_COUNTS, CatalogueCounts, CatalogueWriter
-from pubsub_cluster.shm.files.change_groups import (
+from pubsub_cluster.storage.change_groups import (
     ADDED,
     EDITED,
     SUBSCRIBE,

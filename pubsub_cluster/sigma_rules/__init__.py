@@ -9,7 +9,7 @@ the naive matcher:
   ``EventID``). The rule's id is the subscription's id.
 - `events.normalise` prepares an event for these expressions: every value is present as a string, and missing
   fields are filled in from aliases. It is the reference for faster readers.
-- `pubsub_cluster.detection` runs rules over log files.
+- `pubsub_cluster.file_matching` runs rules over log files.
 
 Sigma features translate as follows:
 

@@ -16,7 +16,7 @@ from pubsub_cluster import Engine, Schema
 from pubsub_cluster.cli.config_file import read_settings
 from pubsub_cluster.cli.data.batches import Batcher
 from pubsub_cluster.cli.main import cli
-from pubsub_cluster.detection.event_form import EventForm
+from pubsub_cluster.file_matching.event_form import EventForm
 from pubsub_cluster.readers import ReadOptions, read_batches, read_events, read_subscriptions
 from tests.readers.reading import zipped
 from tests.support.event_files import written

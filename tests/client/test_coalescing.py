@@ -9,7 +9,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from pubsub_cluster.api.encoding import Batch, Publication
+from pubsub_cluster.calls.encoding import Batch, Publication
 from pubsub_cluster.client.blocking import run
 from pubsub_cluster.client.coalescing import (
     COALESCED_VALUES_MAX,

@@ -13,7 +13,7 @@ from record_release import answers, unpack
 
 from pubsub_cluster import Engine
 from pubsub_cluster.pipeline.directory import NO_ROW, map_directory, name_of
-from pubsub_cluster.shm.files.layout_folder import open_folder
+from pubsub_cluster.storage.layout_folder import open_folder
 
 pytestmark = pytest.mark.parametrize("version", VERSIONS)
 

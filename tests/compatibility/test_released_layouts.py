@@ -13,7 +13,7 @@ import pytest
 
 from pubsub_cluster import Cluster
 from pubsub_cluster.protocol.batch.payload import payload_from_dicts
-from pubsub_cluster.shm.files.layout_folder import map_part, open_folder
+from pubsub_cluster.storage.layout_folder import map_part, open_folder
 
 EVENTS = [{"x": x, "y": y} for x in range(-1, 14) for y in range(-1, 9)]
 BOXES = list(enumerate(sorted(range(60), key=str), start=1))

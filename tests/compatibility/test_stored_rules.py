@@ -20,10 +20,10 @@ from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.language.syntax.json_form import expression_from_json
 from pubsub_cluster.language.syntax.wellformed import check_tree
 from pubsub_cluster.registry.snapshots import newest_snapshot
-from pubsub_cluster.shm.files import packed_file
-from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, Change
-from pubsub_cluster.shm.files.layout_folder import is_current, map_part
-from pubsub_cluster.shm.files.recompile import recompile
+from pubsub_cluster.storage import packed_file
+from pubsub_cluster.storage.change_groups import SUBSCRIBE, Change
+from pubsub_cluster.storage.layout_folder import is_current, map_part
+from pubsub_cluster.storage.recompile import recompile
 from tests.support.kept_catalogue import SCHEMA, new_registry, snapshot_of
 from tests.support.layout_folders import build_folder
 

@@ -11,8 +11,8 @@ from record_queues import start
 from pubsub_cluster import Engine, search
 from pubsub_cluster.coordinator.storage.change_log_format import insert_rows, scan_rows
 from pubsub_cluster.language.dialects.stored_searches import unstated, with_old_defaults
-from pubsub_cluster.shm.files import change_groups
-from pubsub_cluster.shm.files.layout_folder import map_changes
+from pubsub_cluster.storage import change_groups
+from pubsub_cluster.storage.layout_folder import map_changes
 from tests.support.layout_folders import build_folder
 
 pytestmark = pytest.mark.filterwarnings("ignore::pubsub_cluster.SubscriptionWarning")

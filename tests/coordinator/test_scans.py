@@ -11,8 +11,8 @@ from pubsub_cluster.base.tenants import DEFAULT_SCOPE
 from pubsub_cluster.coordinator import runner
 from pubsub_cluster.coordinator.handlers import describe
 from pubsub_cluster.coordinator.handlers.stats import stats
-from pubsub_cluster.coordinator.notifications.delivery_counters import DeliveryCounters
-from pubsub_cluster.coordinator.notifications.match_counters import MatchCounters
+from pubsub_cluster.coordinator.listeners.delivery_counters import DeliveryCounters
+from pubsub_cluster.coordinator.listeners.match_counters import MatchCounters
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.catalogue import CatalogueWriter

@@ -3,7 +3,7 @@
 import pytest
 
 from pubsub_cluster import attr
-from pubsub_cluster.protocol.health import health
+from pubsub_cluster.health.status import health
 from tests.docs.alert_site import DAY, HOUR, MINUTE, ROWS, WINTER, code_under, example, new_site, owner_of
 from tests.support.queue_items import drain
 

@@ -12,7 +12,7 @@ from pubsub_cluster.base import installation
 from pubsub_cluster.base.errors import LimitError, StoreError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.embedded import cache, index, table
-from pubsub_cluster.shm.files.packed_file import opened
+from pubsub_cluster.storage.packed_file import opened
 from pubsub_cluster.workers.kernels._sources import imported_sources
 
 RULES = [

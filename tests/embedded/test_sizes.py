@@ -5,8 +5,8 @@ import tracemalloc
 import pytest
 
 from pubsub_cluster import Engine, LimitError
-from pubsub_cluster.api.encoding import publication_of
 from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.calls.encoding import publication_of
 from pubsub_cluster.embedded.inputs import batch_payload
 from pubsub_cluster.language import record
 from pubsub_cluster.protocol.messages import Answer

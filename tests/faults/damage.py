@@ -43,8 +43,8 @@ from pubsub_cluster.coordinator.storage.reserve import RESERVE_FILE
 from pubsub_cluster.coordinator.storage.settings_file import Settings, read_settings, write_settings
 from pubsub_cluster.coordinator.storage.sqlite_file import PAGE_SIZE_BYTES
 from pubsub_cluster.registry.snapshots import newest_snapshot
-from pubsub_cluster.shm.files.checked_json import decode_checked, encode_checked
-from pubsub_cluster.shm.files.packed_file import PackedWriter, opened
+from pubsub_cluster.storage.checked_json import decode_checked, encode_checked
+from pubsub_cluster.storage.packed_file import PackedWriter, opened
 from pubsub_cluster.tuner.messages import STATISTICS_KIND
 from tests.support.kept_catalogue import SCHEMA, contents, new_registry, snapshot_of
 from tests.support.outbox_driver import OutboxDriver

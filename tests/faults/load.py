@@ -25,8 +25,6 @@ from listener_model import ListenerModel
 from retained_model import RetainedModel
 
 from pubsub_cluster import SharedIndex
-from pubsub_cluster.api.changes import results_of
-from pubsub_cluster.api.matches import Matches
 from pubsub_cluster.base.errors import (
     AuthenticationError,
     ClusterError,
@@ -37,6 +35,8 @@ from pubsub_cluster.base.errors import (
     StoreError,
     UnknownIdError,
 )
+from pubsub_cluster.calls.changes import results_of
+from pubsub_cluster.calls.matches import Matches
 from pubsub_cluster.client import Client
 from pubsub_cluster.client.blocking import run
 from pubsub_cluster.client.notifications import Notification

@@ -15,7 +15,7 @@ from pathlib import Path
 from pubsub_cluster import Client, Cluster
 from pubsub_cluster.base.errors import PubSubError, StartError
 from pubsub_cluster.base.limits import Limits
-from pubsub_cluster.protocol.health import health
+from pubsub_cluster.health.status import health
 from pubsub_cluster.shm.segments.lease import sweep_dead
 
 SHM = Path("/dev/shm")

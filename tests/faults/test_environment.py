@@ -25,8 +25,8 @@ from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.registry.clock import Clock
-from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, Change
-from pubsub_cluster.shm.files.watermarks import MARKS_FILE, Watermarks
+from pubsub_cluster.storage.change_groups import SUBSCRIBE, Change
+from pubsub_cluster.storage.watermarks import MARKS_FILE, Watermarks
 from tests.support.clusters import wait_until
 from tests.support.small_disks import DISK_SIZE_BYTES, fill, items
 

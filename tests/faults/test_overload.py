@@ -16,7 +16,7 @@ import pytest
 import zmq
 
 from pubsub_cluster import Cluster
-from pubsub_cluster.api.encoding import publication_of
+from pubsub_cluster.calls.encoding import publication_of
 from pubsub_cluster.coordinator.transport.send_backlog import ALL_SIZE_BYTES_MAX
 from pubsub_cluster.protocol.messages import Answer, Op, request_frames
 from tests.support.systems import needs_linux

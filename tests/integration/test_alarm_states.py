@@ -7,13 +7,13 @@ from dataclasses import dataclass
 import pytest
 
 from pubsub_cluster import Engine
-from pubsub_cluster.api.encoding import publication_of
 from pubsub_cluster.base.errors import LimitError
+from pubsub_cluster.calls.encoding import publication_of
 from pubsub_cluster.coordinator.queues.deduplication import planning
 from pubsub_cluster.coordinator.queues.recording.storm import buckets
 from pubsub_cluster.coordinator.subscriptions import change_queue
+from pubsub_cluster.health.status import health
 from pubsub_cluster.protocol.batch import payload_from_dicts
-from pubsub_cluster.protocol.health import health
 from pubsub_cluster.protocol.messages import Answer, Op, parse_message, request_frames
 from pubsub_cluster.registry import held
 from tests.simulation.cluster import SimulatedCluster

@@ -10,7 +10,7 @@ from pubsub_cluster.coordinator.maintenance import damage, jobs
 from pubsub_cluster.coordinator.queues.deduplication import expiry, table
 from pubsub_cluster.coordinator.queues.store.outbox_format import StoredRecord
 from pubsub_cluster.coordinator.storage.reserve import Reserve
-from pubsub_cluster.protocol.health import health
+from pubsub_cluster.health.status import health
 from tests.simulation.cluster import SimulatedCluster
 from tests.support.queue_backlog import drain
 

@@ -20,8 +20,8 @@ import zmq
 from pubsub_cluster import Cluster
 from pubsub_cluster.base.errors import LimitError, PubSubError, StartError
 from pubsub_cluster.base.limits import Limits
-from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
-from pubsub_cluster.coordinator.notifications.listeners import LISTENERS_MAX
+from pubsub_cluster.coordinator.listeners.dispatcher import Dispatcher
+from pubsub_cluster.coordinator.listeners.listeners import LISTENERS_MAX
 from pubsub_cluster.protocol.messages import MAGIC
 from tests.support.clusters import wait_until
 from tests.support.raw_requests import publish_header, raw_request

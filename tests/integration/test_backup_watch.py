@@ -12,7 +12,7 @@ from pubsub_cluster.coordinator.maintenance import jobs
 from pubsub_cluster.coordinator.maintenance.full_backup.live_database import LiveDatabase
 from pubsub_cluster.coordinator.storage.reserve import Reserve
 from pubsub_cluster.gateway.prometheus import exposition
-from pubsub_cluster.protocol.health import health
+from pubsub_cluster.health.status import health
 from tests.simulation.cluster import SimulatedCluster
 from tests.support.queue_items import drain
 

@@ -19,8 +19,8 @@ from hypothesis import strategies as st
 
 from pubsub_cluster import AsyncClient, Cluster, LimitError, QuotaError
 from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.health.status import health
 from pubsub_cluster.language.syntax.text_form import parse_text
-from pubsub_cluster.protocol.health import health
 from pubsub_cluster.system.compilers import free_cores
 from pubsub_cluster.system.compiling import PREFIX, PROGRESS_VARIABLE, WAIT_VARIABLE
 from pubsub_cluster.system.entry_points import COMPILER_MODULE

@@ -8,7 +8,7 @@ import pytest
 from pubsub_cluster import Cluster, Engine, SharedIndex
 from pubsub_cluster.embedded.index import Index
 from pubsub_cluster.protocol.batch import payload_from_dicts
-from pubsub_cluster.shm.files.watermarks import Watermarks
+from pubsub_cluster.storage.watermarks import Watermarks
 from tests.support.clusters import wait_until, wait_until_indexed
 
 COUNT, DAY_US = 1_000, 86_400_000_000

@@ -14,7 +14,7 @@ import pytest
 
 from pubsub_cluster import Cluster, Engine, SharedIndex
 from pubsub_cluster.cli.rules.match_run import _indexed
-from pubsub_cluster.detection.rules import BookRule, RuleBook
+from pubsub_cluster.file_matching.rules import BookRule, RuleBook
 from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.protocol.batch import payload_from_dicts
 from tests.support.clusters import wait_until

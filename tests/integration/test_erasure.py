@@ -16,7 +16,7 @@ from pubsub_cluster.coordinator.queues.consuming import erasure
 from pubsub_cluster.coordinator.queues.consuming.gathering import Gathering
 from pubsub_cluster.coordinator.queues.store import chunk_cache, outbox_format
 from pubsub_cluster.coordinator.storage import rewrite
-from pubsub_cluster.protocol.health import health
+from pubsub_cluster.health.status import health
 from pubsub_cluster.protocol.messages import Op
 from tests.simulation import limits
 from tests.simulation.cluster import SimulatedCluster

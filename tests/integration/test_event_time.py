@@ -10,7 +10,7 @@ import pytest
 
 from pubsub_cluster import Attribute, CallerError, Schema
 from pubsub_cluster.coordinator.queues.deduplication import planning, table
-from pubsub_cluster.protocol.health import health
+from pubsub_cluster.health.status import health
 from tests.simulation.cluster import SimulatedCluster
 from tests.support.queue_items import drain, put_whole
 

@@ -9,7 +9,7 @@ from pubsub_cluster.coordinator.activity import ledger
 from pubsub_cluster.coordinator.handlers import publish
 from pubsub_cluster.coordinator.queues.routing import intake
 from pubsub_cluster.coordinator.transport import reply_cache
-from pubsub_cluster.protocol.health import health
+from pubsub_cluster.health.status import health
 from pubsub_cluster.protocol.messages import Op, parse_message, request_frames
 from pubsub_cluster.workers.clear_when import ClearTester
 from pubsub_cluster.workers.messages import ClearTests, slow_condition

@@ -12,7 +12,7 @@ from pubsub_cluster.client.following import changed_ids, keyed_queue_orders
 from pubsub_cluster.coordinator.handlers.changed_ids import PAGE_CHANGES, changes_page
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog, encoded_rows
 from pubsub_cluster.coordinator.storage.change_log_format import insert_rows
-from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, Change
+from pubsub_cluster.storage.change_groups import SUBSCRIBE, Change
 
 pytestmark = pytest.mark.cluster
 

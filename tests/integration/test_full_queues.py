@@ -5,7 +5,7 @@ import contextlib
 import pytest
 
 from pubsub_cluster import BusyError, Cluster, QuotaError
-from pubsub_cluster.protocol.health import health
+from pubsub_cluster.health.status import health
 from tests.simulation.cluster import SimulatedCluster
 from tests.support.clusters import wait_until
 from tests.support.webhook_server import WebhookServer

@@ -20,7 +20,7 @@ from pubsub_cluster import Cluster
 from pubsub_cluster.base.errors import ClusterError, StoreError
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.gateway.prometheus import exposition
-from pubsub_cluster.protocol.health import health
+from pubsub_cluster.health.status import health
 from tests.support.clusters import wait_until
 from tests.support.gateways import raw_request, raw_response, tenant_client
 

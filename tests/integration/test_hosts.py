@@ -14,7 +14,7 @@ from click.testing import CliRunner
 from pubsub_cluster import Client
 from pubsub_cluster.base.errors import SegmentError
 from pubsub_cluster.cli.main import cli
-from pubsub_cluster.coordinator.delivery.multicast.sender import Multicast
+from pubsub_cluster.coordinator.listeners.multicast.sender import Multicast
 from pubsub_cluster.system.child_process import child_environment
 from tests.support.clusters import next_generation, wait_until
 from tests.support.proxy import tcp_cluster

@@ -16,7 +16,7 @@ import pytest
 
 from pubsub_cluster import AsyncClient, Client, Cluster
 from pubsub_cluster.client import Listener, Notification
-from pubsub_cluster.coordinator.delivery.multicast.broadcast import (
+from pubsub_cluster.coordinator.listeners.multicast.broadcast import (
     MESSAGE_SIZE_BYTES_MAX,
     QUEUED_MESSAGES_MAX,
 )

@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 from pubsub_cluster.base.errors import CallerError
-from pubsub_cluster.protocol.health import health
+from pubsub_cluster.health.status import health
 from tests.simulation.cluster import SimulatedCluster
 from tests.support.queue_items import drain
 from tests.support.scale import scaled

@@ -6,7 +6,7 @@ import pytest
 
 from pubsub_cluster.coordinator.queues.deduplication import kept_updates, planning
 from pubsub_cluster.coordinator.queues.recording.storm import buckets
-from pubsub_cluster.protocol.health import health
+from pubsub_cluster.health.status import health
 from tests.simulation.cluster import SimulatedCluster
 from tests.support.queue_items import drain
 

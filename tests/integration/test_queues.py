@@ -10,7 +10,7 @@ import pytest
 
 from pubsub_cluster import UnknownQueueError
 from pubsub_cluster.base.errors import BusyError, CallerError, ForbiddenError, QuotaError
-from pubsub_cluster.protocol.health import health
+from pubsub_cluster.health.status import health
 from tests.simulation.cluster import SimulatedCluster
 from tests.support.clusters import WAIT_S_MAX, wait_until
 

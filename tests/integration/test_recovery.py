@@ -15,7 +15,7 @@ from pubsub_cluster.base.errors import PreconditionError, StoreError
 from pubsub_cluster.coordinator.maintenance.full_backup.marker import DATABASES, read_marker
 from pubsub_cluster.coordinator.queues.store.renumbering import first_unused
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE
-from pubsub_cluster.shm.files.checked_json import encode_checked
+from pubsub_cluster.storage.checked_json import encode_checked
 from tests.simulation.cluster import SimulatedCluster
 from tests.support.gateways import listening
 from tests.support.queue_items import drain

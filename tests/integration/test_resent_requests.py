@@ -7,7 +7,7 @@ import itertools
 import orjson
 
 from pubsub_cluster import Schema
-from pubsub_cluster.api.encoding import publication_of
+from pubsub_cluster.calls.encoding import publication_of
 from pubsub_cluster.protocol.access import new_secrets
 from pubsub_cluster.protocol.batch import payload_from_dicts
 from pubsub_cluster.protocol.messages import Answer, Op, request_frames

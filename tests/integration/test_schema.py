@@ -9,8 +9,8 @@ import pytest
 from click.testing import CliRunner
 
 from pubsub_cluster import Cluster
-from pubsub_cluster.api.matches import Matches
 from pubsub_cluster.base.errors import CallerError, ProtocolError, SchemaConflictError, StartError
+from pubsub_cluster.calls.matches import Matches
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.client.blocking import run
 from pubsub_cluster.language.schema import Attribute, Domain, DomainKind, Schema

@@ -12,7 +12,6 @@ import pytest
 from click.testing import CliRunner
 
 from pubsub_cluster import AsyncClient, Client, Cluster, Engine, PreconditionError, attr
-from pubsub_cluster.api.plans import Definition
 from pubsub_cluster.base.errors import (
     CallerError,
     DuplicateIdError,
@@ -22,6 +21,7 @@ from pubsub_cluster.base.errors import (
     QuotaError,
     UnknownIdError,
 )
+from pubsub_cluster.calls.plans import Definition
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.client.blocking import run
 from pubsub_cluster.client.operations.sets import SetCalls

@@ -12,7 +12,7 @@ from pubsub_cluster import Client, PubSubWarning
 from pubsub_cluster.base.tenants import Scope
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.client import blocking
-from pubsub_cluster.protocol.health import health
+from pubsub_cluster.health.status import health
 from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.protocol.queues import QueueAction
 from tests.simulation.cluster import SimulatedCluster

@@ -14,7 +14,7 @@ import pytest
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.coordinator.queues.deduplication import newest, planning, timers
 from pubsub_cluster.coordinator.queues.store.outbox_store import OUTBOX_FILE
-from pubsub_cluster.protocol.health import health
+from pubsub_cluster.health.status import health
 from tests.simulation import limits
 from tests.simulation.cluster import SimulatedCluster
 from tests.support.queue_items import drain, put_whole

@@ -12,8 +12,8 @@ from pubsub_cluster.pipeline.directory import directory_columns
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.catalogue.packed import pack_catalogue
-from pubsub_cluster.shm.files.details import Details
-from pubsub_cluster.shm.files.layout_folder import (
+from pubsub_cluster.storage.details import Details
+from pubsub_cluster.storage.layout_folder import (
     LayoutGeneration,
     begin_generation,
     publish_generation,

@@ -23,8 +23,8 @@ from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.catalogue.merge import append_packed
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue, pack_catalogue
 from pubsub_cluster.shm.catalogue.rows import window_of
-from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, Change
-from pubsub_cluster.shm.files.layout_folder import map_changes, map_part
+from pubsub_cluster.storage.change_groups import SUBSCRIBE, Change
+from pubsub_cluster.storage.layout_folder import map_changes, map_part
 from tests.support.strategies import cases
 
 pa = pytest.importorskip("pyarrow", reason="the extra `spark` is not installed")

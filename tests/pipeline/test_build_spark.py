@@ -20,7 +20,7 @@ from pubsub_cluster.cli.pipeline.command import pipeline
 from pubsub_cluster.language.reference.naive import holds
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.language.syntax.text_form import parse_text
-from pubsub_cluster.shm.files.layout_folder import LayoutGeneration, map_changes, map_part, open_folder
+from pubsub_cluster.storage.layout_folder import LayoutGeneration, map_changes, map_part, open_folder
 from tests.support.build_inputs import changes_in, expression, subscriptions
 from tests.support.layout_answers import answers
 

@@ -8,7 +8,7 @@ from click.testing import CliRunner
 from pubsub_cluster import CallerError, SubscriptionWarning
 from pubsub_cluster.cli.pipeline.command import pipeline
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
-from pubsub_cluster.shm.files.layout_folder import open_folder
+from pubsub_cluster.storage.layout_folder import open_folder
 from tests.support.build_inputs import changes_in, subscriptions
 from tests.support.subscription_items import YEAR_2099_US
 
@@ -60,7 +60,7 @@ def test_clear_when_is_read_in_the_dialect_of_its_row(spark, tmp_path):
     from pubsub_cluster.pipeline.building.job import build
     from pubsub_cluster.pipeline.io.positions import FILE, ROW
     from pubsub_cluster.pipeline.prepare.subscriptions import SubscriptionPreparer
-    from pubsub_cluster.shm.files.layout_folder import map_changes
+    from pubsub_cluster.storage.layout_folder import map_changes
 
     table = spark.sql(
         f"SELECT *, 'x = 1' expr, 'f' `{FILE}`, 1L `{ROW}` FROM VALUES ('a', null, 'x < 1'), "

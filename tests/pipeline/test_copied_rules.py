@@ -24,7 +24,7 @@ from pubsub_cluster.pipeline.storage.layouts import select_layers
 from pubsub_cluster.protocol.batch.payload import payload_from_dicts
 from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.protocol.paths import client_endpoint
-from pubsub_cluster.shm.files.layout_folder import changes_of_part, map_changes, map_part
+from pubsub_cluster.storage.layout_folder import changes_of_part, map_changes, map_part
 from tests.pipeline.keyed_site import KEYED, WARM, Site
 from tests.support import computed, full_searches, random_filters, searches
 from tests.support.catalogue_forms import meaning

@@ -16,9 +16,9 @@ from pubsub_cluster.pipeline.matching.engine import PartsEngine
 from pubsub_cluster.pipeline.storage import cache
 from pubsub_cluster.pipeline.storage.layouts import open_layout
 from pubsub_cluster.protocol.batch.payload import payload_from_dicts
-from pubsub_cluster.shm.files import layout_folder
-from pubsub_cluster.shm.files.layout_folder import LayoutGeneration, PartInfo
-from pubsub_cluster.shm.files.packed_file import PackedWriter
+from pubsub_cluster.storage import layout_folder
+from pubsub_cluster.storage.layout_folder import LayoutGeneration, PartInfo
+from pubsub_cluster.storage.packed_file import PackedWriter
 
 ROWS = [{"id": f"s{n}", "owner": f"o{n}", "expr": f"a > {n}", "handle": 20 - n} for n in range(8)]
 ROWS[1]["valid_until"] = 5

@@ -17,7 +17,7 @@ import pytest
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.syntax.text_form import parse_text
-from pubsub_cluster.shm.files.layout_folder import map_part
+from pubsub_cluster.storage.layout_folder import map_part
 from tests.pipeline.folders import write_folder
 from tests.support import times
 from tests.support.mixed_catalogue import assert_has_every_method, mixed_events, mixed_rules, naive_matches

@@ -38,7 +38,7 @@ from pubsub_cluster.pipeline.matching.slices import SliceReader, pack_tasks
 from pubsub_cluster.pipeline.matching.task import MatchOptions, match_batches
 from pubsub_cluster.pipeline.storage.shipping import Selection
 from pubsub_cluster.protocol.batch import Payload
-from pubsub_cluster.shm.files.layout_folder import open_folder
+from pubsub_cluster.storage.layout_folder import open_folder
 from tests.pipeline.folders import write_folder
 from tests.support.json_events import has_json
 from tests.support.scale import scaled

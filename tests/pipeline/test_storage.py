@@ -20,7 +20,7 @@ from pubsub_cluster.pipeline.spark.memory import executor_memory_bytes, memory_b
 from pubsub_cluster.pipeline.storage import cache
 from pubsub_cluster.pipeline.storage.files import load_json
 from pubsub_cluster.pipeline.streaming.kafka import parse_topics
-from pubsub_cluster.shm.files.layout_folder import GENERATIONS_KEPT, PART_KIND
+from pubsub_cluster.storage.layout_folder import GENERATIONS_KEPT, PART_KIND
 from pubsub_cluster.system import cpus
 from tests.pipeline.folders import write_folder
 

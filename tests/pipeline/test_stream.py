@@ -24,7 +24,7 @@ from pubsub_cluster.pipeline.streaming.records import (
     read_batch,
     write_batch,
 )
-from pubsub_cluster.shm.files.layout_folder import GENERATIONS_KEPT
+from pubsub_cluster.storage.layout_folder import GENERATIONS_KEPT
 from tests.pipeline.folders import write_folder
 
 if TYPE_CHECKING:

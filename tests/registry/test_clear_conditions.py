@@ -14,8 +14,8 @@ from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.registry.staging import Pace
 from pubsub_cluster.shm.catalogue import CatalogueWriter
-from pubsub_cluster.shm.files.details import Details
-from pubsub_cluster.shm.files.packed_file import PackedWriter, opened
+from pubsub_cluster.storage.details import Details
+from pubsub_cluster.storage.packed_file import PackedWriter, opened
 
 RULE = {"id": "a", "expr": "c > 8", "clear_when": "c < 6"}
 

@@ -30,7 +30,7 @@ from pubsub_cluster.registry import registry as registry_module
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter, interning, owners
 from pubsub_cluster.shm.catalogue.rows import window_of
-from pubsub_cluster.shm.files.change_groups import Change
+from pubsub_cluster.storage.change_groups import Change
 from tests.support.random_filters import random_pattern
 from tests.support.registries import EXPR, content, new_registry
 

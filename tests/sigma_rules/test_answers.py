@@ -15,10 +15,10 @@ from xml.sax.saxutils import escape
 import pytest
 
 from benchmarks.sigma_naive import NaiveRules, NumberedEvent, answers_of, from_text, to_text
-from pubsub_cluster.detection.detector import Detector
-from pubsub_cluster.detection.matching import EngineMatcher
-from pubsub_cluster.detection.rules import RuleBook, read_book
 from pubsub_cluster.embedded import Engine
+from pubsub_cluster.file_matching.detector import Detector
+from pubsub_cluster.file_matching.matching import EngineMatcher
+from pubsub_cluster.file_matching.rules import RuleBook, read_book
 from pubsub_cluster.language.reference.naive import holds
 from pubsub_cluster.readers import BadLine, Reader
 from tests.support.shared_data import SIGMA_RULES, WINDOWS_EVENTS, needs_events, needs_rules, sigma_rule_set

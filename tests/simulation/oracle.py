@@ -33,7 +33,7 @@ from pubsub_cluster.language.gaps import has_kind
 from pubsub_cluster.language.predicate import ValueKind
 from pubsub_cluster.language.reference import naive
 from pubsub_cluster.protocol.multipart import parse_replies
-from pubsub_cluster.shm.files.change_groups import decode_changes
+from pubsub_cluster.storage.change_groups import decode_changes
 from pubsub_cluster.workers.tasks import payload_of
 from tests.simulation.accounting import Accounting
 from tests.simulation.history import Moment

@@ -6,7 +6,7 @@ import sqlite3
 from pubsub_cluster.coordinator.queues.deduplication import expiry
 from pubsub_cluster.coordinator.queues.store.outbox_store import OUTBOX_FILE
 from pubsub_cluster.coordinator.queues.store.state import reading
-from pubsub_cluster.protocol.health import health
+from pubsub_cluster.health.status import health
 from tests.simulation import churn
 from tests.simulation.actors import pause
 from tests.simulation.deliveries import DAY_S, next_digest_at

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from pubsub_cluster.shm.files.change_groups import Change
-from pubsub_cluster.shm.files.layout_folder import LayoutGeneration, map_changes
+from pubsub_cluster.storage.change_groups import Change
+from pubsub_cluster.storage.layout_folder import LayoutGeneration, map_changes
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession

@@ -6,7 +6,7 @@ from typing import Any
 
 import numpy as np
 
-from pubsub_cluster.coordinator.notifications.notifications import (
+from pubsub_cluster.coordinator.listeners.notifications import (
     Merged,
 )
 

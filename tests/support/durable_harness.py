@@ -13,8 +13,8 @@ from typing import Any
 import orjson
 
 from pubsub_cluster.base.errors import StoreError
-from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
 from pubsub_cluster.coordinator.handlers.receivers import ReceiverHandler
+from pubsub_cluster.coordinator.listeners.dispatcher import Dispatcher
 from pubsub_cluster.coordinator.queues.backlog.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.queues.service import DurableService
 from pubsub_cluster.coordinator.queues.store import outbox_format

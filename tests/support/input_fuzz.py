@@ -21,10 +21,10 @@ import msgspec
 import numpy as np
 import orjson
 
-from pubsub_cluster.api.encoding import publication_of
 from pubsub_cluster.base.budget import Budget
 from pubsub_cluster.base.errors import ExpressionError, PubSubError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
+from pubsub_cluster.calls.encoding import publication_of
 from pubsub_cluster.coordinator.events.batch_headers import BatchShapeCache
 from pubsub_cluster.coordinator.requests import check_request
 from pubsub_cluster.coordinator.subscriptions.compiler_process import Outcome

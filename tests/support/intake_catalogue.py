@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import numpy as np
 
 from pubsub_cluster.base.tenants import qualified
-from pubsub_cluster.coordinator.notifications.notifications import Merged
+from pubsub_cluster.coordinator.listeners.notifications import Merged
 from pubsub_cluster.coordinator.queues.routing.intake import Matched
 
 NAMES = ["a", "ab", "abc", "b", "é", "éa"]

@@ -26,7 +26,7 @@ from pubsub_cluster.registry.snapshots import (
 )
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.catalogue.packed import pack_catalogue
-from pubsub_cluster.shm.files.change_groups import Change
+from pubsub_cluster.storage.change_groups import Change
 
 SCHEMA = msgspec.json.encode(EMPTY_SCHEMA.to_json()).decode()
 GROUP = 50

@@ -12,7 +12,7 @@ import pyarrow as pa
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.pipeline.building.fragments import COLUMNS, FragmentWriter, WrittenFile
 from pubsub_cluster.pipeline.building.parts import make_changes, make_part, place
-from pubsub_cluster.shm.files.layout_folder import LayoutGeneration, begin_generation, publish_generation
+from pubsub_cluster.storage.layout_folder import LayoutGeneration, begin_generation, publish_generation
 
 Row = dict[str, Any]
 

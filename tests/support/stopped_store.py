@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from pubsub_cluster.coordinator.storage.change_log import Committed
-from pubsub_cluster.shm.files.change_groups import Change
+from pubsub_cluster.storage.change_groups import Change
 
 
 class StoppedStore:

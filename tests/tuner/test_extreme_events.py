@@ -7,7 +7,7 @@ from unittest.mock import Mock
 import numpy as np
 import pytest
 
-from pubsub_cluster.tuner.feeds.checks import FeedChecks
+from pubsub_cluster.health.feeds.checks import FeedChecks
 from pubsub_cluster.tuner.process import TunerLoop
 from pubsub_cluster.tuner.statistics.feed_turns import FeedTurns
 from tests.simulation.cluster import SimulatedCluster

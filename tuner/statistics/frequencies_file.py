@@ -25,7 +25,7 @@ from pubsub_cluster.protocol.batch.raw_batch import (
     RawBatch,
     TextEntries,
 )
-from pubsub_cluster.shm.files.packed_file import PackedWriter, opened
+from pubsub_cluster.storage.packed_file import PackedWriter, opened
 from pubsub_cluster.tuner.messages import STATISTICS_FORMAT, STATISTICS_KIND
 from pubsub_cluster.tuner.statistics.event_rows import NO_ENTRIES, text_list
 from pubsub_cluster.tuner.statistics.frequencies import Frequencies, SampledEvents

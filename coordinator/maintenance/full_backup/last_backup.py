@@ -9,8 +9,8 @@ from typing import Any
 
 import msgspec
 
-from pubsub_cluster.shm.files.checked_json import decode_checked, encode_checked
-from pubsub_cluster.shm.files.packed_file import write_atomically
+from pubsub_cluster.storage.checked_json import decode_checked, encode_checked
+from pubsub_cluster.storage.packed_file import write_atomically
 
 LAST_BACKUP_FILE = "last-backup.json"
 log = logging.getLogger("pubsub_cluster.coordinator")

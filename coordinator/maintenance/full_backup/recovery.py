@@ -27,11 +27,11 @@ from pubsub_cluster.coordinator.maintenance.full_backup.marker import (
 from pubsub_cluster.coordinator.storage.admin_log import ADMIN_LOG_FILE
 from pubsub_cluster.coordinator.storage.reserve import RESERVE_FILE
 from pubsub_cluster.coordinator.storage.sqlite_checks import SQLITE_ERRORS
-from pubsub_cluster.protocol.health import recovery_notice
+from pubsub_cluster.health.status import recovery_notice
 from pubsub_cluster.protocol.paths import sync_directory
 from pubsub_cluster.registry.index_cache import CACHE_FILE
 from pubsub_cluster.registry.snapshots import SNAPSHOT_DIR
-from pubsub_cluster.shm.files.watermarks import MARKS_FILE
+from pubsub_cluster.storage.watermarks import MARKS_FILE
 from pubsub_cluster.system.log_setup import event
 
 RECOVERING_FILE = "recovering"

@@ -24,7 +24,7 @@ from pubsub_cluster.coordinator.maintenance.full_backup.marker import (
     read_marker,
 )
 from pubsub_cluster.protocol.paths import LOCK_FILE, sync_directory
-from pubsub_cluster.shm.files.packed_file import PART_SUFFIX
+from pubsub_cluster.storage.packed_file import PART_SUFFIX
 from pubsub_cluster.system.fault_points import fault_point
 from pubsub_cluster.system.file_lock import file_lock, try_lock
 

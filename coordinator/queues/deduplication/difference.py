@@ -24,7 +24,7 @@ from pubsub_cluster.alerts.columns import NO_ALERTS, NO_KEY, Alerts, Mask, count
 from pubsub_cluster.alerts.packing import Packs, Runs, without
 from pubsub_cluster.base.arrays import I4, I8, U8
 from pubsub_cluster.base.grouping import distinct, is_among, lengths_of, run_starts
-from pubsub_cluster.coordinator.notifications.notifications import Merged
+from pubsub_cluster.coordinator.listeners.notifications import Merged
 from pubsub_cluster.coordinator.queues.deduplication.alert_state import AlertState
 from pubsub_cluster.coordinator.queues.deduplication.judging import Judge
 from pubsub_cluster.coordinator.queues.routing.endings import NEVER, NO_ROW

@@ -21,7 +21,7 @@ from pubsub_cluster.alerts.transitions import Now, is_due
 from pubsub_cluster.base.arrays import I4, I8, U4, U8
 from pubsub_cluster.base.grouping import distinct, is_among, lengths_of
 from pubsub_cluster.base.tenants import tenant_of
-from pubsub_cluster.coordinator.notifications.notifications import Merged
+from pubsub_cluster.coordinator.listeners.notifications import Merged
 from pubsub_cluster.coordinator.queues.deduplication.alert_state import AlertState, DeduplicationPlan
 from pubsub_cluster.coordinator.queues.deduplication.difference import Difference, find_difference
 from pubsub_cluster.coordinator.queues.deduplication.judging import Judge

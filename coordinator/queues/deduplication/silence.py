@@ -29,7 +29,7 @@ from pubsub_cluster.coordinator.queues.store.silence_times import OUTAGES, SUSPE
 from pubsub_cluster.coordinator.queues.store.state.jobs import Waits
 from pubsub_cluster.coordinator.runner import Line, Runner
 from pubsub_cluster.coordinator.steps import Steps
-from pubsub_cluster.shm.files.change_groups import Change
+from pubsub_cluster.storage.change_groups import Change
 
 STORED_EVERY_US = 5_000_000  # a crash delays a report by at most that
 # During a pause, a timer waits for at least these shares of `silence_s` and of the pause so far.

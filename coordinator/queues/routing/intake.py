@@ -22,8 +22,8 @@ from pubsub_cluster.base.grouping import (
     with_end,
 )
 from pubsub_cluster.base.tenants import prefix_of, tenant_of, unqualified
-from pubsub_cluster.coordinator.notifications.notifications import Merged
-from pubsub_cluster.coordinator.notifications.rows import build_rows
+from pubsub_cluster.coordinator.listeners.notifications import Merged
+from pubsub_cluster.coordinator.listeners.rows import build_rows
 from pubsub_cluster.coordinator.queues.backlog.chunks import Chunk, cut_rows, texts_of
 from pubsub_cluster.coordinator.queues.backlog.queues import Queue, Queues
 from pubsub_cluster.coordinator.queues.backlog.stored import StoredMember, StoredShare

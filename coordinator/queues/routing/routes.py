@@ -8,8 +8,8 @@ from collections.abc import Callable
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8, U4, expand_slices
-from pubsub_cluster.coordinator.notifications.owner_cache import OwnerCache
-from pubsub_cluster.coordinator.notifications.rows import owner_names
+from pubsub_cluster.coordinator.listeners.owner_cache import OwnerCache
+from pubsub_cluster.coordinator.listeners.rows import owner_names
 from pubsub_cluster.coordinator.queues.backlog.queues import Queue, Queues
 from pubsub_cluster.shm.catalogue import CatalogueReader
 

@@ -11,7 +11,7 @@ import sqlite3
 import msgspec
 
 from pubsub_cluster.coordinator.storage.sqlite_checks import read_meta, write_meta
-from pubsub_cluster.shm.files.checked_json import decode_checked, encode_checked
+from pubsub_cluster.storage.checked_json import decode_checked, encode_checked
 
 _KEY = "catalogue"
 

@@ -14,7 +14,7 @@ import msgspec
 
 from pubsub_cluster.coordinator.queues.backlog.stored import COMMANDS_MAX, Command
 from pubsub_cluster.coordinator.storage.sqlite_checks import write_meta
-from pubsub_cluster.shm.files.checked_json import decode_checked, encode_checked
+from pubsub_cluster.storage.checked_json import decode_checked, encode_checked
 
 _ROWS = "FROM meta WHERE key > 'command ' AND key < 'command!'"
 _TRIM = (

@@ -18,7 +18,7 @@ import msgspec
 from pubsub_cluster.coordinator.queues.backlog.stored import StoredQueue
 from pubsub_cluster.coordinator.queues.store import outbox_format
 from pubsub_cluster.coordinator.storage.sqlite_checks import read_meta, write_meta
-from pubsub_cluster.shm.files.checked_json import decode_checked, encode_checked
+from pubsub_cluster.storage.checked_json import decode_checked, encode_checked
 
 SEQUENCES_PER_S = 100_000  # more than one queue gets on average, from one recovery to the next
 EPOCH_S = 1_735_689_600  # 2025-01-01

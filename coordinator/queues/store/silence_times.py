@@ -8,7 +8,7 @@ from typing import NamedTuple, TypeAlias
 import msgspec
 
 from pubsub_cluster.coordinator.storage.sqlite_checks import write_meta
-from pubsub_cluster.shm.files.checked_json import decode_checked, encode_checked
+from pubsub_cluster.storage.checked_json import decode_checked, encode_checked
 
 Pauses: TypeAlias = dict[int, tuple[int, ...]]
 """By the low half of a handle, the running times at which it was paused and resumed, in turn."""

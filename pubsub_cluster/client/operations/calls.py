@@ -18,7 +18,10 @@ from itertools import islice
 from numbers import Integral
 from typing import TYPE_CHECKING, Any, Literal, TypeAlias, TypeVar
 
-from pubsub_cluster.api.changes import (
+from pubsub_cluster.base.errors import CallerError, EventError, PubSubError, UnknownQueueError
+from pubsub_cluster.base.flags import flag
+from pubsub_cluster.base.limits import for_stored_rules
+from pubsub_cluster.calls.changes import (
     ITEMS_PER_REQUEST,
     KEEP,
     Keep,
@@ -27,7 +30,7 @@ from pubsub_cluster.api.changes import (
     Validity,
     whole_items,
 )
-from pubsub_cluster.api.encoding import (
+from pubsub_cluster.calls.encoding import (
     Batch,
     Publication,
     answer_of,
@@ -35,9 +38,9 @@ from pubsub_cluster.api.encoding import (
     coalesced_publication,
     publication_of,
 )
-from pubsub_cluster.api.matches import Matches, matches_from_reply
-from pubsub_cluster.api.plans import joining
-from pubsub_cluster.api.reporting import (
+from pubsub_cluster.calls.matches import Matches, matches_from_reply
+from pubsub_cluster.calls.plans import joining
+from pubsub_cluster.calls.reporting import (
     RefusedItems,
     add_earlier_events,
     add_earlier_items,
@@ -45,11 +48,8 @@ from pubsub_cluster.api.reporting import (
     report_refused,
     report_refused_items,
 )
-from pubsub_cluster.api.splitting import ATOMIC_TYPES, is_splittable, joined_matches, split_batch
-from pubsub_cluster.api.timestamp_units import UnitCheck
-from pubsub_cluster.base.errors import CallerError, EventError, PubSubError, UnknownQueueError
-from pubsub_cluster.base.flags import flag
-from pubsub_cluster.base.limits import for_stored_rules
+from pubsub_cluster.calls.splitting import ATOMIC_TYPES, is_splittable, joined_matches, split_batch
+from pubsub_cluster.calls.timestamp_units import UnitCheck
 from pubsub_cluster.client import at_exit
 from pubsub_cluster.client.catalogue import CatalogueCalls
 from pubsub_cluster.client.coalescing import PARTS_IN_FLIGHT, BatchPublisher, publish_list
@@ -72,7 +72,7 @@ from pubsub_cluster.protocol.messages import RETAINED_DEFAULT, Message, Op
 from pubsub_cluster.protocol.paths import client_endpoint, default_data_dir
 
 if TYPE_CHECKING:
-    from pubsub_cluster.api.explanation import Explanation
+    from pubsub_cluster.calls.explanation import Explanation
 
 PENDING_MAX = 512
 """Maximum `publish_soon` requests in flight; more would overflow the socket queues."""
@@ -400,7 +400,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         ------
         UnknownIdError, EventError, LimitError
         """
-        from pubsub_cluster.api.explanation import Explanation, explain_event  # loads the naive matcher
+        from pubsub_cluster.calls.explanation import Explanation, explain_event  # loads the naive matcher
         from pubsub_cluster.language.syntax.json_form import expression_from_any
 
         now_us = time.time_ns() // 1_000 if at is None else at_us(at)

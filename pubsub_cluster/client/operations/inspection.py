@@ -5,9 +5,9 @@ from __future__ import annotations
 from numbers import Integral
 from typing import Any
 
-from pubsub_cluster.api.queue_outcomes import QueueOutcomes
 from pubsub_cluster.base.errors import ForbiddenError
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN, check_limit
+from pubsub_cluster.calls.queue_outcomes import QueueOutcomes
 from pubsub_cluster.client.catalogue import CatalogueCalls
 from pubsub_cluster.client.sending import document_of
 from pubsub_cluster.client.session import Session

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from pubsub_cluster.api.changes import expression_json
-from pubsub_cluster.api.encoding import Batch
-from pubsub_cluster.api.splitting import split_batch
 from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.calls.changes import expression_json
+from pubsub_cluster.calls.encoding import Batch
+from pubsub_cluster.calls.splitting import split_batch
 from pubsub_cluster.client.session import Session
 from pubsub_cluster.language.dialects import in_dialect
 from pubsub_cluster.language.schema import Schema

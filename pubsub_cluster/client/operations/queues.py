@@ -14,9 +14,9 @@ from typing import Any, Literal, TypeAlias
 
 import msgspec
 
-from pubsub_cluster.api.changes import KEEP, Keep
 from pubsub_cluster.base.errors import BusyError, CallerError, UnknownQueueError
 from pubsub_cluster.base.user_warnings import PubSubWarning, warn
+from pubsub_cluster.calls.changes import KEEP, Keep
 from pubsub_cluster.client.queue_items import Alarm, QueueItem, QueueItems, items_of
 from pubsub_cluster.client.session import Session
 from pubsub_cluster.client.transport.connection import SILENCE_S, Request

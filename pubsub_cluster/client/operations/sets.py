@@ -9,8 +9,6 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from pubsub_cluster.api.file_items import FileItems, Omissions
-from pubsub_cluster.api.plans import NOTHING_APPLIED, Definition, Plan, refusal
 from pubsub_cluster.base.errors import (
     CallerError,
     DuplicateIdError,
@@ -21,6 +19,8 @@ from pubsub_cluster.base.errors import (
 )
 from pubsub_cluster.base.flags import flag
 from pubsub_cluster.base.tenants import check_label
+from pubsub_cluster.calls.file_items import FileItems, Omissions
+from pubsub_cluster.calls.plans import NOTHING_APPLIED, Definition, Plan, refusal
 from pubsub_cluster.client.catalogue import CatalogueCalls
 from pubsub_cluster.client.operations.consuming import ConsumeCalls
 from pubsub_cluster.client.operations.preview import PreviewCalls

@@ -6,10 +6,10 @@ from pathlib import Path
 
 from pubsub_cluster.base.errors import ClusterError, SegmentError
 from pubsub_cluster.protocol.paths import FACTS_FILE, data_flag
-from pubsub_cluster.shm.files.checked_json import decode_checked
 from pubsub_cluster.shm.index.state import IndexState, attach_record, decode_state
 from pubsub_cluster.shm.segments.lease import LeaseProbe
 from pubsub_cluster.shm.segments.owner import Owner, parse_name
+from pubsub_cluster.storage.checked_json import decode_checked
 from pubsub_cluster.system.shared_memory import SHM_PLACE
 
 READS_MAX = 8  # of a record whose copies were both being written

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import numpy as np
 
-from pubsub_cluster.api.matches import Matches
 from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.base.tenants import prefix_of, tenant_key
+from pubsub_cluster.calls.matches import Matches
 from pubsub_cluster.embedded.compiling import is_compiling
 from pubsub_cluster.embedded.interpreter import Interpreter
 from pubsub_cluster.language.schema import Schema

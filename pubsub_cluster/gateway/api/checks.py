@@ -11,9 +11,9 @@ from typing import Any
 from fastapi import APIRouter, Request, Response
 from pydantic import Field
 
-from pubsub_cluster.api.changes import expression_json
 from pubsub_cluster.base.errors import BusyError, CallerError, EventError, LimitError
 from pubsub_cluster.base.limits import Limits, check_limit
+from pubsub_cluster.calls.changes import expression_json
 from pubsub_cluster.gateway.api.models import Dialect, Expression, Name, RequestBody
 from pubsub_cluster.gateway.api.reply_models import Explanation, Preview
 from pubsub_cluster.gateway.api.subscriptions import describe

@@ -13,9 +13,9 @@ from typing import Annotated, Any, Literal
 import numpy as np
 from fastapi import APIRouter, Header, Query, Request, Response
 
-from pubsub_cluster.api.matches import matches_from_reply
 from pubsub_cluster.base.errors import CallerError, EventError
 from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.calls.matches import matches_from_reply
 from pubsub_cluster.client.transport.connection import Request as ClusterRequest
 from pubsub_cluster.gateway.api.documents import documents_of
 from pubsub_cluster.gateway.api.models import Published, raw_body

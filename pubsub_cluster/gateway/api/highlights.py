@@ -10,11 +10,11 @@ from typing import Any
 from fastapi import APIRouter, Request, Response
 from pydantic import BaseModel, Field
 
-from pubsub_cluster.api.changes import expression_json
-from pubsub_cluster.api.highlighting import TAG_PATTERN, excerpt, marked_texts
 from pubsub_cluster.base.deadline import OutOfTime, TimeSlice, check_deadline
 from pubsub_cluster.base.errors import LimitError
 from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.calls.changes import expression_json
+from pubsub_cluster.calls.highlighting import TAG_PATTERN, excerpt, marked_texts
 from pubsub_cluster.gateway.api.checks import TIME_LIMIT_S, evaluation_turn
 from pubsub_cluster.gateway.api.models import Dialect, RequestBody
 from pubsub_cluster.gateway.http.callers import CurrentCaller

@@ -8,14 +8,14 @@ from dataclasses import dataclass, field
 from itertools import islice
 from typing import Any
 
-from pubsub_cluster.api.changes import ITEMS_PER_REQUEST, Subscription
-from pubsub_cluster.api.plans import joining
 from pubsub_cluster.base.errors import (
     CallerError,
     DuplicateIdError,
     PubSubError,
     error_from_dict,
 )
+from pubsub_cluster.calls.changes import ITEMS_PER_REQUEST, Subscription
+from pubsub_cluster.calls.plans import joining
 from pubsub_cluster.gateway.api.documents import subscriptions_of
 from pubsub_cluster.gateway.http.conditional import ConditionalClient
 from pubsub_cluster.gateway.http.responses import REPORTED_MAX, problem_of

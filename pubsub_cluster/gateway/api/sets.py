@@ -12,9 +12,9 @@ import msgspec
 from fastapi import APIRouter, Query, Request, Response
 from pydantic import BaseModel, Field
 
-from pubsub_cluster.api.plans import refusal
 from pubsub_cluster.base.errors import CallerError, PubSubError, UnknownIdError, error_from_dict
 from pubsub_cluster.base.limits import check_limit
+from pubsub_cluster.calls.plans import refusal
 from pubsub_cluster.gateway.api.documents import documents_of
 from pubsub_cluster.gateway.api.models import Finding
 from pubsub_cluster.gateway.http.callers import Caller, CurrentCaller

@@ -10,7 +10,6 @@ from fastapi import APIRouter, Query, Request, Response
 from fastapi.exceptions import RequestValidationError
 from starlette.convertors import PathConvertor, register_url_convertor
 
-from pubsub_cluster.api.plans import joining
 from pubsub_cluster.base.errors import (
     BusyError,
     CallerError,
@@ -18,6 +17,7 @@ from pubsub_cluster.base.errors import (
     PubSubError,
 )
 from pubsub_cluster.base.limits import INT64_MAX
+from pubsub_cluster.calls.plans import joining
 from pubsub_cluster.client.aio import AsyncClient
 from pubsub_cluster.client.replacing import ATTEMPTS_MAX
 from pubsub_cluster.gateway.api.loading import load_body

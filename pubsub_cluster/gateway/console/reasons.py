@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from pubsub_cluster.api.highlighting import excerpts_of
+from pubsub_cluster.calls.highlighting import excerpts_of
 from pubsub_cluster.language.expression import WORD_OPERATORS, Atom
 from pubsub_cluster.language.places.passages import CONTEXT, PASSAGES
 from pubsub_cluster.language.reference.explain import Explained, atom_line, missed_predicates

@@ -14,8 +14,8 @@ import msgspec
 from fastapi import APIRouter, Query, Request
 from pydantic import Field
 
-from pubsub_cluster.api.changes import Subscription, condition_json, expression_json
 from pubsub_cluster.base.limits import INT64_MAX
+from pubsub_cluster.calls.changes import Subscription, condition_json, expression_json
 from pubsub_cluster.gateway.api.checks import TIME_LIMIT_S, evaluation_turn
 from pubsub_cluster.gateway.api.models import RequestBody
 from pubsub_cluster.gateway.api.subscriptions import describe
@@ -25,8 +25,8 @@ from pubsub_cluster.gateway.console.outlines import outlines_of, without_positio
 from pubsub_cluster.gateway.console.trial import Trial
 from pubsub_cluster.gateway.http.callers import CurrentCaller
 from pubsub_cluster.gateway.http.rights import body_needs
+from pubsub_cluster.health.status import health
 from pubsub_cluster.language.subscription import compile_within_budget
-from pubsub_cluster.protocol.health import health
 from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.registry.clear_conditions import check_condition
 

@@ -12,10 +12,10 @@ import time
 from dataclasses import dataclass
 from typing import Any
 
-from pubsub_cluster.api.changes import expression_json
 from pubsub_cluster.base.deadline import OutOfTime, TimeSlice
 from pubsub_cluster.base.errors import EventError, LimitError, UnknownIdError
 from pubsub_cluster.base.limits import Limits, check_limit
+from pubsub_cluster.calls.changes import expression_json
 from pubsub_cluster.client.aio import AsyncClient
 from pubsub_cluster.gateway.api.subscriptions import present_state
 from pubsub_cluster.gateway.console import reasons

@@ -7,10 +7,10 @@ from functools import reduce
 from operator import xor
 from typing import Any
 
-from pubsub_cluster.api.changes import Subscription
-from pubsub_cluster.api.plans import Definition, Plan
 from pubsub_cluster.base.errors import BusyError, PreconditionError, PubSubError, UnknownQueueError
 from pubsub_cluster.base.tenants import check_label
+from pubsub_cluster.calls.changes import Subscription
+from pubsub_cluster.calls.plans import Definition, Plan
 from pubsub_cluster.client.aio import AsyncClient
 from pubsub_cluster.client.replacing import create_or_replace
 from pubsub_cluster.gateway.http.preconditions import Preconditions

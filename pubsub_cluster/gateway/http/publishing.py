@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from pubsub_cluster.api.encoding import publication_of
+from pubsub_cluster.calls.encoding import publication_of
 from pubsub_cluster.client.transport.connection import Request
 from pubsub_cluster.gateway.http.conditional import ConditionalClient
 from pubsub_cluster.protocol.batch.payload import Payload

@@ -33,9 +33,9 @@ from pubsub_cluster.registry.clear_conditions import ClearConditions
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader, CatalogueWriter, NewRows
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue, pack_catalogue
 from pubsub_cluster.shm.catalogue.store import CatalogueColumns
-from pubsub_cluster.shm.files.change_groups import GROUP_CHANGES, SUBSCRIBE, Change
-from pubsub_cluster.shm.files.details import Details
-from pubsub_cluster.shm.files.packed_file import PackedWriter, opened
+from pubsub_cluster.storage.change_groups import GROUP_CHANGES, SUBSCRIBE, Change
+from pubsub_cluster.storage.details import Details
+from pubsub_cluster.storage.packed_file import PackedWriter, opened
 
 FRAGMENT_KIND = "fragment"
 FRAGMENT_ROWS = 1 << 17

@@ -10,8 +10,8 @@ from pathlib import Path
 
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.pipeline.storage.files import Location, create, names_in, remove, store_json
-from pubsub_cluster.shm.files import layout_folder
-from pubsub_cluster.shm.files.layout_folder import LayoutGeneration, generation_name, generation_numbers
+from pubsub_cluster.storage import layout_folder
+from pubsub_cluster.storage.layout_folder import LayoutGeneration, generation_name, generation_numbers
 
 WORK_DIR = "work"
 

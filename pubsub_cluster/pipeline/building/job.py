@@ -60,12 +60,12 @@ from pubsub_cluster.pipeline.rule_files import Rules
 from pubsub_cluster.pipeline.spark.failures import root_cause
 from pubsub_cluster.pipeline.spark.memory import executor_memory_bytes
 from pubsub_cluster.pipeline.storage.files import Location, local_copy, locate, remove, writing_into
-from pubsub_cluster.shm.files.layout_folder import (
+from pubsub_cluster.storage.layout_folder import (
     ChangesInfo,
     LayoutGeneration,
     PartInfo,
 )
-from pubsub_cluster.shm.files.packed_file import put_in_place
+from pubsub_cluster.storage.packed_file import put_in_place
 from pubsub_cluster.system.memory import collection_paused
 from pubsub_cluster.tuner.model.constants import CostConstants
 from pubsub_cluster.tuner.statistics.frequencies_file import read_frequencies, to_bytes

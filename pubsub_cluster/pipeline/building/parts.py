@@ -30,9 +30,9 @@ from pubsub_cluster.protocol.batch.payload import payload_from_columns
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.catalogue.merge import append_packed
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue, pack_catalogue
-from pubsub_cluster.shm.files.change_groups import Change
-from pubsub_cluster.shm.files.layout_folder import ChangesInfo, PartInfo, write_changes, write_part
 from pubsub_cluster.shm.index.layout import is_worth_preparing
+from pubsub_cluster.storage.change_groups import Change
+from pubsub_cluster.storage.layout_folder import ChangesInfo, PartInfo, write_changes, write_part
 from pubsub_cluster.tuner.builder import build_layout
 from pubsub_cluster.tuner.model.constants import CostConstants
 from pubsub_cluster.tuner.report import summarise

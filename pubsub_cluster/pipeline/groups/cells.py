@@ -17,7 +17,7 @@ from pubsub_cluster.base.arrays import I4, I8, U8
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.pipeline.storage.shipping import Selection, received
 from pubsub_cluster.protocol.batch import RawBatch, decode_payload, payload_from_columns
-from pubsub_cluster.shm.files.layout_folder import map_part
+from pubsub_cluster.storage.layout_folder import map_part
 from pubsub_cluster.tuner.multicast.grid import Grid
 from pubsub_cluster.tuner.multicast.groups import CellTotals, Interests, cell_totals, pack_bits
 from pubsub_cluster.tuner.multicast.interest import OwnerPartition, owner_cells

@@ -42,7 +42,7 @@ from pubsub_cluster.pipeline.groups.cells import (
 from pubsub_cluster.pipeline.outputs import inputs_of, with_inputs
 from pubsub_cluster.pipeline.spark.features import collect_arrow
 from pubsub_cluster.pipeline.storage.layouts import open_layout, select_parts
-from pubsub_cluster.shm.files.layout_folder import LayoutGeneration
+from pubsub_cluster.storage.layout_folder import LayoutGeneration
 from pubsub_cluster.tuner.multicast.clustering import CellGrouping, form, group_members
 from pubsub_cluster.tuner.multicast.grid import CELLS_PER_ATTRIBUTE_DEFAULT, Grid, Spacing, grid_of_sample
 from pubsub_cluster.tuner.multicast.groups import (

@@ -30,7 +30,7 @@ from pubsub_cluster.pipeline.storage.layouts import open_generation, select_laye
 from pubsub_cluster.pipeline.storage.remote import escape_glob
 from pubsub_cluster.pipeline.storage.shipping import Selection
 from pubsub_cluster.pipeline.streaming.records import RECORDS_DIR, BatchRecord, has_own_rules, read_batch
-from pubsub_cluster.shm.files.layout_folder import generation_name
+from pubsub_cluster.storage.layout_folder import generation_name
 
 OLD_DIR = f"{RECORDS_DIR}/alerts-1"
 _FIELDS = ("key", "name", "owner", "checksum", "seen", "told")

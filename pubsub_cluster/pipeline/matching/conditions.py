@@ -15,7 +15,7 @@ from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.syntax.json_form import expression_from_any
 from pubsub_cluster.pipeline.directory import PAUSED, map_directory
 from pubsub_cluster.pipeline.layers import Layers
-from pubsub_cluster.shm.files.change_groups import RECOVERY_SEPARATOR
+from pubsub_cluster.storage.change_groups import RECOVERY_SEPARATOR
 
 
 def condition_names(rules: Layers) -> set[str | None]:

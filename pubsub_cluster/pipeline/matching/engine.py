@@ -29,8 +29,8 @@ from pubsub_cluster.protocol.batch.payload import Payload
 from pubsub_cluster.protocol.batch.slicing import pieces_of
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.shm.catalogue.rows import is_visible
-from pubsub_cluster.shm.files.holds import hold
-from pubsub_cluster.shm.files.layout_folder import LayoutGeneration, MappedPart, map_part
+from pubsub_cluster.storage.holds import hold
+from pubsub_cluster.storage.layout_folder import LayoutGeneration, MappedPart, map_part
 from pubsub_cluster.tuner.builder import build_layout
 from pubsub_cluster.tuner.statistics.payload_sample import PayloadSample
 from pubsub_cluster.workers.delta.pairs import too_many_matches

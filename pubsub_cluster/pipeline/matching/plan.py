@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from pubsub_cluster.base.errors import LimitError
 from pubsub_cluster.pipeline.spark.memory import executor_memory_bytes
-from pubsub_cluster.shm.files.layout_folder import LayoutGeneration
+from pubsub_cluster.storage.layout_folder import LayoutGeneration
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession

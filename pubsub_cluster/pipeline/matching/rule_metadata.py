@@ -16,7 +16,7 @@ import pyarrow.compute as pc
 from pubsub_cluster.pipeline.layers import Layers
 from pubsub_cluster.pipeline.spark.features import is_connect
 from pubsub_cluster.pipeline.storage.layouts import stored_changes
-from pubsub_cluster.shm.files.layout_folder import LayoutGeneration, map_part
+from pubsub_cluster.storage.layout_folder import LayoutGeneration, map_part
 
 if TYPE_CHECKING:
     from pyspark import Broadcast

@@ -25,10 +25,10 @@ from pubsub_cluster.protocol.paths import default_data_dir
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue, pack_rows
 from pubsub_cluster.shm.catalogue.tenants import without_tenant
-from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, Change, column_of, decode_changes
-from pubsub_cluster.shm.files.layout_folder import compiled_format
 from pubsub_cluster.shm.index.state import IndexState
 from pubsub_cluster.shm.segments.owner import SegmentName
+from pubsub_cluster.storage.change_groups import SUBSCRIBE, Change, column_of, decode_changes
+from pubsub_cluster.storage.layout_folder import compiled_format
 
 
 class NotSharedError(Exception):

@@ -23,10 +23,10 @@ from pubsub_cluster.pipeline.rules.compiled import CompiledRules
 from pubsub_cluster.pipeline.storage.files import Location, writing_into
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue
 from pubsub_cluster.shm.catalogue.rows import clause_ranges
-from pubsub_cluster.shm.files.change_groups import Change, text_size_bytes
-from pubsub_cluster.shm.files.details import Details
-from pubsub_cluster.shm.files.layout_folder import ChangesInfo, LayoutGeneration, map_changes, write_changes
-from pubsub_cluster.shm.files.recompile import recompile
+from pubsub_cluster.storage.change_groups import Change, text_size_bytes
+from pubsub_cluster.storage.details import Details
+from pubsub_cluster.storage.layout_folder import ChangesInfo, LayoutGeneration, map_changes, write_changes
+from pubsub_cluster.storage.recompile import recompile
 
 _NO_ROWS = np.zeros(0, np.int32)
 

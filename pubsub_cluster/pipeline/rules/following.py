@@ -52,7 +52,7 @@ from pubsub_cluster.pipeline.streaming.records import (
     begin_batch,
     read_batch,
 )
-from pubsub_cluster.shm.files.layout_folder import CURRENT_FILE, LayoutGeneration
+from pubsub_cluster.storage.layout_folder import CURRENT_FILE, LayoutGeneration
 
 BASE_AGE_S_MAX = 4 * 86_400
 """Then all layers are merged, so that removed rules leave the checkpoint within a week."""

@@ -22,7 +22,7 @@ from pubsub_cluster.pipeline.rules.layer_store import LAYOUT_DIR, Layer
 from pubsub_cluster.pipeline.storage.files import Location, load_json, names_in, remove, syncer
 from pubsub_cluster.pipeline.storage.layouts import open_generation, release
 from pubsub_cluster.pipeline.streaming.records import RECORDS_DIR
-from pubsub_cluster.shm.files.layout_folder import (
+from pubsub_cluster.storage.layout_folder import (
     CURRENT_FILE,
     MANIFEST_FILE,
     LayoutGeneration,

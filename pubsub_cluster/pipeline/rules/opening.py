@@ -20,7 +20,7 @@ from pubsub_cluster.pipeline.rule_files import Rules
 from pubsub_cluster.pipeline.rules.sources import RuleSource, is_layout, read_rules, source_of, version_of
 from pubsub_cluster.pipeline.storage.cache import HOLD_FILE
 from pubsub_cluster.pipeline.storage.layouts import open_layout
-from pubsub_cluster.shm.files.layout_folder import LayoutGeneration
+from pubsub_cluster.storage.layout_folder import LayoutGeneration
 
 PRIVATE_FACT = "is_private"
 _built: dict[str, LayoutGeneration] = {}

@@ -15,7 +15,7 @@ from pubsub_cluster.language.record import DEFAULT_OWNER
 from pubsub_cluster.pipeline.building.job import REFUSED_DIR
 from pubsub_cluster.pipeline.matching.result_rows import REJECT_COLUMN
 from pubsub_cluster.pipeline.storage.files import local_copy, locate
-from pubsub_cluster.shm.files.layout_folder import LayoutGeneration
+from pubsub_cluster.storage.layout_folder import LayoutGeneration
 
 SHOWN_MAX = 10
 SKIP_REMEDY = (

@@ -47,7 +47,7 @@ from pubsub_cluster.pipeline.spark.failures import job_errors
 from pubsub_cluster.pipeline.spark.features import collect_arrow, is_connect, require_connector
 from pubsub_cluster.pipeline.storage.files import local_copy, locate, names_in
 from pubsub_cluster.pipeline.storage.remote import escape_glob
-from pubsub_cluster.shm.files.layout_folder import CURRENT_FILE, LayoutGeneration, generation_numbers
+from pubsub_cluster.storage.layout_folder import CURRENT_FILE, LayoutGeneration, generation_numbers
 
 
 @dataclasses.dataclass(frozen=True)

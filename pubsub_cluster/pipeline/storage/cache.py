@@ -12,9 +12,9 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from pubsub_cluster.base.errors import StoreError
-from pubsub_cluster.shm.files.holds import hold, remove_unless_held
-from pubsub_cluster.shm.files.layout_folder import MANIFEST_FILE, generation_name
-from pubsub_cluster.shm.files.packed_file import PART_SUFFIX, opened
+from pubsub_cluster.storage.holds import hold, remove_unless_held
+from pubsub_cluster.storage.layout_folder import MANIFEST_FILE, generation_name
+from pubsub_cluster.storage.packed_file import PART_SUFFIX, opened
 from pubsub_cluster.system.file_lock import lock
 from pubsub_cluster.workers.compilation.store import CACHE_VARIABLE, cache_roots, is_trusted
 

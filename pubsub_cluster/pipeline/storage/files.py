@@ -141,7 +141,7 @@ def store_json(path: Location, body: dict[str, Any]) -> None:
     Object stores have no atomic rename and HDFS has no atomic overwrite. So a complete copy exists for as
     long as the file itself may be incomplete.
     """
-    from pubsub_cluster.shm.files.layout_folder import write_json
+    from pubsub_cluster.storage.layout_folder import write_json
 
     if isinstance(path, Path):
         make_directory(path.parent)

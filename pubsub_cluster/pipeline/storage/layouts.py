@@ -28,9 +28,9 @@ from pubsub_cluster.pipeline.storage.files import Location, load_json, local_cop
 from pubsub_cluster.pipeline.storage.remote import RemotePath
 from pubsub_cluster.pipeline.storage.shipping import Selection, Shipment, ship
 from pubsub_cluster.shm.catalogue import CatalogueReader
-from pubsub_cluster.shm.files import layout_folder
-from pubsub_cluster.shm.files.holds import hold
-from pubsub_cluster.shm.files.layout_folder import MANIFEST_FILE, LayoutGeneration, MappedChanges, open_folder
+from pubsub_cluster.storage import layout_folder
+from pubsub_cluster.storage.holds import hold
+from pubsub_cluster.storage.layout_folder import MANIFEST_FILE, LayoutGeneration, MappedChanges, open_folder
 from pubsub_cluster.tuner.builder import build_layout
 
 if TYPE_CHECKING:

@@ -20,7 +20,7 @@ from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.pipeline.spark.features import is_connect
 from pubsub_cluster.pipeline.storage.cache import cache_entry, fetch
 from pubsub_cluster.pipeline.storage.files import scratch_folder
-from pubsub_cluster.shm.files.layout_folder import (
+from pubsub_cluster.storage.layout_folder import (
     MANIFEST_FILE,
     PART_KIND,
     LayoutGeneration,

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.pipeline.storage.files import Location, highest_number, load_json, remove, store_json
 from pubsub_cluster.pipeline.storage.layouts import open_generation
-from pubsub_cluster.shm.files.layout_folder import LayoutGeneration
+from pubsub_cluster.storage.layout_folder import LayoutGeneration
 
 RECORDS_DIR = "pubsub_cluster"
 GOING_BACK = (

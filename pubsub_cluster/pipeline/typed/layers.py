@@ -36,7 +36,7 @@ from pubsub_cluster.pipeline.rules.problems import InvalidRule, refused_rows
 from pubsub_cluster.pipeline.storage.layouts import release, stored_changes
 from pubsub_cluster.pipeline.typed.binding import Binder, Misfit
 from pubsub_cluster.pipeline.typed.suspects import is_replaced, suspect_rows
-from pubsub_cluster.shm.files.layout_folder import LayoutGeneration, map_part
+from pubsub_cluster.storage.layout_folder import LayoutGeneration, map_part
 
 Row = dict[str, Any]
 _Declarations = dict[str, Attribute | None]

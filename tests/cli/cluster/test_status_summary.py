@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from pubsub_cluster.cli.cluster.status_summary import summary
-from pubsub_cluster.protocol.health import INCIDENTS, health
+from pubsub_cluster.health.status import INCIDENTS, health
 
 
 def workers(*ready: bool) -> list[dict[str, Any]]:

@@ -17,7 +17,7 @@ from click.testing import CliRunner, Result
 
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.cli.rules.detections import DetectionPrinter
-from pubsub_cluster.detection.rules import BookRule
+from pubsub_cluster.file_matching.rules import BookRule
 
 pytest.importorskip("sigma")
 
@@ -79,7 +79,7 @@ def test_index_gives_the_same_detections_and_counts(monkeypatch: pytest.MonkeyPa
     interpreted = run(arguments)
     monkeypatch.setattr("pubsub_cluster.cli.rules.match_run.SMALL_INPUT_BYTES_MAX", 0)
     for name in ("INTERPRETED_S_MIN", "INTERPRETED_S_PER_RULE"):
-        monkeypatch.setattr(f"pubsub_cluster.detection.warm_up.{name}", -1)
+        monkeypatch.setattr(f"pubsub_cluster.file_matching.warm_up.{name}", -1)
     indexed = run(arguments)
     assert indexed.stdout == interpreted.stdout
     assert indexed.stdout.count("\n") == 5 * len(EXPORTS) + len(OTHERS)

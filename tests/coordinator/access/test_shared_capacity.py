@@ -10,8 +10,8 @@ import pytest
 from pubsub_cluster.base.errors import LimitError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.base.tenants import qualified
-from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
-from pubsub_cluster.coordinator.notifications import listeners
+from pubsub_cluster.coordinator.listeners import listeners
+from pubsub_cluster.coordinator.listeners.dispatcher import Dispatcher
 from pubsub_cluster.coordinator.queues.backlog.outbox import Outbox
 from pubsub_cluster.coordinator.queues.backlog.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.transport.reply_cache import REPLIES_MAX, Reply, ReplyCache

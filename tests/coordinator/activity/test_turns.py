@@ -5,7 +5,7 @@ from random import Random
 from pubsub_cluster.cli.cluster.status_summary import summary
 from pubsub_cluster.coordinator.activity import turns
 from pubsub_cluster.gateway.prometheus import exposition
-from pubsub_cluster.protocol.health import RECENT_S
+from pubsub_cluster.health.status import RECENT_S
 from tests.simulation.cluster import SimulatedCluster
 
 

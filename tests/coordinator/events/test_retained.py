@@ -20,7 +20,7 @@ from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKi
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.protocol.batch import payload_from_dicts
 from pubsub_cluster.protocol.messages import Answer
-from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, Change
+from pubsub_cluster.storage.change_groups import SUBSCRIBE, Change
 from pubsub_cluster.workers.retained import messages as wire
 from pubsub_cluster.workers.retained import store as store_module
 from pubsub_cluster.workers.retained.process import PendingQuery, QueryRunner

@@ -35,7 +35,7 @@ from pubsub_cluster.shm.catalogue import CatalogueWriter
 from pubsub_cluster.shm.catalogue.copy import copy_live_rows
 from pubsub_cluster.shm.catalogue.cutover import Copy
 from pubsub_cluster.shm.catalogue.store import CatalogueStore
-from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, Change
+from pubsub_cluster.storage.change_groups import SUBSCRIBE, Change
 
 
 def plain(value: Any) -> Any:

@@ -34,8 +34,8 @@ from pubsub_cluster.registry.snapshots import (
 )
 from pubsub_cluster.shm.catalogue import CatalogueWriter
 from pubsub_cluster.shm.catalogue.packed import pack_catalogue
-from pubsub_cluster.shm.files.details import Details
-from pubsub_cluster.shm.files.packed_file import PACKED_FORMAT, PackedWriter, opened
+from pubsub_cluster.storage.details import Details
+from pubsub_cluster.storage.packed_file import PACKED_FORMAT, PackedWriter, opened
 from tests.support.kept_catalogue import (
     SCHEMA,
     change_at_random,

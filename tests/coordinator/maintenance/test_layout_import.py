@@ -17,8 +17,8 @@ from pubsub_cluster.language.schema import Attribute, Schema
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.registry.snapshots import newest_snapshot
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
-from pubsub_cluster.shm.files import layout_folder
-from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, Change
+from pubsub_cluster.storage import layout_folder
+from pubsub_cluster.storage.change_groups import SUBSCRIBE, Change
 
 pytest.importorskip("pyarrow", reason="the extra `spark` is not installed")
 from tests.support.layout_folders import build_folder

@@ -30,7 +30,7 @@ from pubsub_cluster.protocol.access import new_secrets
 from pubsub_cluster.protocol.queues import QueueSettings, Webhook, new_webhook_secret
 from pubsub_cluster.protocol.webhook_policy import AddressPolicy
 from pubsub_cluster.registry.snapshots import RESTORE_FILE
-from pubsub_cluster.shm.files.packed_file import PackedWriter, opened
+from pubsub_cluster.storage.packed_file import PackedWriter, opened
 from tests.support.kept_catalogue import new_registry, task_for
 
 HOOK = QueueSettings(webhook=Webhook("http://127.0.0.1:1/", headers={"Authorization": "Bearer hush"}))

@@ -10,7 +10,7 @@ import msgspec
 import numpy as np
 import pytest
 
-from pubsub_cluster.coordinator.notifications import rows as built_rows
+from pubsub_cluster.coordinator.listeners import rows as built_rows
 from pubsub_cluster.coordinator.queues.backlog.queues import Definition, Queue, Queues
 from pubsub_cluster.coordinator.queues.routing import intake
 from pubsub_cluster.coordinator.queues.routing.intake import QueueIntake

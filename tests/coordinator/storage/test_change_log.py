@@ -13,8 +13,8 @@ import pytest
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE, ChangeLog, Committed
 from pubsub_cluster.coordinator.storage.change_log_format import Row, insert_rows
-from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, Change
-from pubsub_cluster.shm.files.watermarks import MARKS_FILE
+from pubsub_cluster.storage.change_groups import SUBSCRIBE, Change
+from pubsub_cluster.storage.watermarks import MARKS_FILE
 
 
 def change(version: int) -> Change:

@@ -19,8 +19,8 @@ from pubsub_cluster.coordinator.maintenance.damage import find_damage
 from pubsub_cluster.coordinator.storage import change_log_format, log_compaction
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE, ChangeLog
 from pubsub_cluster.coordinator.storage.settings_file import read_settings
-from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, UNSUBSCRIBE, Change, encode_changes
-from pubsub_cluster.shm.files.watermarks import MARKS_FILE, Marks, Watermarks, read_marks
+from pubsub_cluster.storage.change_groups import SUBSCRIBE, UNSUBSCRIBE, Change, encode_changes
+from pubsub_cluster.storage.watermarks import MARKS_FILE, Marks, Watermarks, read_marks
 from tests.support.kept_catalogue import table
 
 FORMAT_3 = """

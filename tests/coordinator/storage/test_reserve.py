@@ -14,7 +14,7 @@ import pytest
 from pubsub_cluster.coordinator.queues.store import outbox_store
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog
 from pubsub_cluster.coordinator.storage.reserve import RESERVE_FILE, Reserve
-from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, Change
+from pubsub_cluster.storage.change_groups import SUBSCRIBE, Change
 from tests.support.clusters import wait_until
 from tests.support.outbox_driver import OutboxDriver
 

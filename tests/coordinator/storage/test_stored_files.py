@@ -20,9 +20,9 @@ from pubsub_cluster.coordinator.storage.settings_file import read_settings, writ
 from pubsub_cluster.coordinator.storage.statistics_file import remove_statistics
 from pubsub_cluster.registry.snapshots import remove_foreign
 from pubsub_cluster.shm.catalogue import store as catalogue_store
-from pubsub_cluster.shm.files import packed_file
-from pubsub_cluster.shm.files.packed_file import PackedWriter, opened
-from pubsub_cluster.shm.files.watermarks import Watermarks
+from pubsub_cluster.storage import packed_file
+from pubsub_cluster.storage.packed_file import PackedWriter, opened
+from pubsub_cluster.storage.watermarks import Watermarks
 from tests.support.kept_catalogue import change_at_random, new_registry, table, task_for
 
 RECEIVER = StoredQueue(1, "ann", "mailer", 0, 0, 0)

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from pubsub_cluster.base.errors import LimitError, ProtocolError, StoreError
-from pubsub_cluster.coordinator.delivery.multicast.groups import GROUPS_DEFAULT
+from pubsub_cluster.coordinator.listeners.multicast.groups import GROUPS_DEFAULT
 from pubsub_cluster.coordinator.storage.settings_file import SETTINGS_FILE, Settings, write_settings
 from pubsub_cluster.coordinator.tuning import settings as settings_module
 from pubsub_cluster.tuner.messages import FrozenTable

@@ -16,7 +16,7 @@ from contextlib import ExitStack, suppress
 from typing import Any, NamedTuple
 
 from pubsub_cluster.coordinator.storage.reserve import RESERVE_FILE
-from pubsub_cluster.shm.files.watermarks import MARKS_FILE
+from pubsub_cluster.storage.watermarks import MARKS_FILE
 
 KINDS = ("synced", "names", "pages", "entries")
 PAGE_SIZE_BYTES = 4_096

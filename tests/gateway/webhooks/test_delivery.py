@@ -18,7 +18,7 @@ from pubsub_cluster import Cluster
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.client.blocking import run
 from pubsub_cluster.gateway.webhooks.retries import FAILURES_BEFORE_PAUSE
-from pubsub_cluster.protocol.health import health
+from pubsub_cluster.health.status import health
 from pubsub_cluster.protocol.messages import Op
 from tests.support.clusters import wait_until
 from tests.support.webhook_server import WebhookServer

@@ -12,9 +12,9 @@ import msgspec
 import pytest
 
 from pubsub_cluster import attr, point, search
-from pubsub_cluster.api.changes import expression_json
 from pubsub_cluster.base.errors import ExpressionError, PubSubError
 from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE, qualified
+from pubsub_cluster.calls.changes import expression_json
 from pubsub_cluster.language.compiler import vocabulary
 from pubsub_cluster.language.compiler.form_columns import FORMS_MIN
 from pubsub_cluster.language.compiler.normalise import normalise

@@ -7,9 +7,9 @@ from random import Random
 import pytest
 
 from pubsub_cluster import attr, point, search
-from pubsub_cluster.api.changes import expression_json
 from pubsub_cluster.base.errors import ExpressionError, LimitError
 from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE
+from pubsub_cluster.calls.changes import expression_json
 from pubsub_cluster.language import subscription
 from pubsub_cluster.language.compiler.denormalise import expression_of
 from pubsub_cluster.language.compiler.normalise import never, normalise

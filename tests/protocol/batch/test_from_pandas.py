@@ -9,8 +9,8 @@ from typing import Any
 import numpy as np
 import pytest
 
-from pubsub_cluster.api.encoding import payload_of
 from pubsub_cluster.base.errors import CallerError, EventError
+from pubsub_cluster.calls.encoding import payload_of
 from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
 from pubsub_cluster.protocol.batch import check_payload, decode_payload, event_values
 

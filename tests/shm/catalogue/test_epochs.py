@@ -24,7 +24,7 @@ from pubsub_cluster.shm.catalogue.copy import GONE, Renumbered, copy_live_rows
 from pubsub_cluster.shm.catalogue.cutover import CatalogueCutover, Copy
 from pubsub_cluster.shm.catalogue.rows import is_removed, window_of
 from pubsub_cluster.shm.catalogue.store import CatalogueStore
-from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, Change
+from pubsub_cluster.storage.change_groups import SUBSCRIBE, Change
 from tests.support.catalogue_forms import forms, meaning
 from tests.support.scale import scaled
 from tests.support.strategies import expressions

@@ -9,8 +9,8 @@ import numpy as np
 import orjson
 import pytest
 
-from pubsub_cluster.api.encoding import payload_of
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
+from pubsub_cluster.calls.encoding import payload_of
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.language.subscription import ExpressionReader
 from pubsub_cluster.protocol.batch import event_values

@@ -16,7 +16,7 @@ from pubsub_cluster.language.subscription import ExpressionReader
 from pubsub_cluster.protocol.batch.payload import payload_from_dicts
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter, NewRow
 from pubsub_cluster.shm.catalogue.packed import pack_catalogue
-from pubsub_cluster.shm.files.layout_folder import map_part, write_part
+from pubsub_cluster.storage.layout_folder import map_part, write_part
 from pubsub_cluster.tuner.builder import build_layout
 from pubsub_cluster.workers.delta import index as delta
 from pubsub_cluster.workers.matching import costs, prepared

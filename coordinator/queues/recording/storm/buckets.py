@@ -9,7 +9,7 @@ import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.base.grouping import lengths_of, mixed, run_starts, with_end
-from pubsub_cluster.coordinator.notifications.notifications import stable_order
+from pubsub_cluster.coordinator.listeners.notifications import stable_order
 from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.system.memory import untouched_zeros
 

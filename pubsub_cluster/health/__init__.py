@@ -1,0 +1,1 @@
+"""Judges whether a cluster and its feeds are healthy."""
