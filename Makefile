@@ -157,7 +157,7 @@ kafka-faults: $(VENV)/.installed-dev
 	BRIDGE_KILLS=$(BRIDGE_KILLS) $(BIN)/python -m pytest -m external -s -k kills tests/external/test_kafka_bridge.py
 
 bench-kafka: $(VENV)/.installed-dev
-	$(BIN)/python -m tests.external.kafka_broker $(BIN)/python -m benchmarks.kafka_bridge
+	$(BIN)/python -m tests.external.kafka_broker $(BIN)/python -m benchmarks.serving.kafka_bridge
 
 .PHONY: power-loss
 power-loss: $(VENV)/.installed-dev
@@ -243,18 +243,18 @@ PEERS_FLAGS ?= --keep SERVICE EVENTBRIDGE MARKETPLACE NEWS WEBHOOKS AGENTS W0:10
 peers: $(VENV)/.installed-peers
 	$(BIN)/pubsub-cluster precompile
 	status=0; $(BIN)/python -m benchmarks.peers $(PEERS_FLAGS) || status=$$?; \
-	$(BIN)/python -m benchmarks.figures; $(BIN)/python -m benchmarks.peers_chart; exit $$status
+	$(BIN)/python -m benchmarks.reports.figures; $(BIN)/python -m benchmarks.reports.peers_chart; exit $$status
 
 # The parts that have a table in the manual; tests/docs/test_generated.py checks that.
 PARTS ?= service month division spark-costs systems delivery live-drift
 FIGURES_FLAGS ?= --keep
 FIGURES_service = benchmarks.service --seconds 20
 FIGURES_month = benchmarks.service --phases capacity --sites marketplace --sizes 1000000 --rounds 1 --pairs 120000000
-FIGURES_division = benchmarks.division
-FIGURES_spark-costs = benchmarks.spark_costs --parts orders joins
-FIGURES_systems = benchmarks.systems
-FIGURES_delivery = benchmarks.delivery
-FIGURES_live-drift = benchmarks.live_drift --plot docs/images/live-drift.svg
+FIGURES_division = benchmarks.matching.division
+FIGURES_spark-costs = benchmarks.spark.costs --parts orders joins
+FIGURES_systems = benchmarks.papers.systems
+FIGURES_delivery = benchmarks.papers.delivery
+FIGURES_live-drift = benchmarks.papers.live_drift --plot docs/images/live-drift.svg
 
 # A part that fails does not stop the others.
 .PHONY: figures
@@ -262,7 +262,7 @@ figures: $(VENV)/.installed-dev
 	$(foreach part,$(PARTS),$(if $(FIGURES_$(part)),,$(error There is no part '$(part)'; see PARTS in the Makefile)))
 	$(BIN)/pubsub-cluster precompile
 	@failed=; $(foreach part,$(PARTS),echo "$$(date +%X) $(part)"; $(BIN)/python -m $(FIGURES_$(part)) $(FIGURES_FLAGS) || failed+=" $(part)";) \
-	$(BIN)/python -m benchmarks.figures; \
+	$(BIN)/python -m benchmarks.reports.figures; \
 	test -z "$$failed" || { echo "Not recorded:$$failed"; exit 1; }
 
 lint: $(VENV)/.installed-dev
@@ -285,14 +285,14 @@ docs: $(VENV)/.installed-dev
 	$(BIN)/python -m docgen.commands
 	$(BIN)/python -m docgen.configuration
 	$(BIN)/python -m docgen.python_reference
-	$(BIN)/python -m benchmarks.figures
+	$(BIN)/python -m benchmarks.reports.figures
 
 docs-check: $(VENV)/.installed-dev
 	$(BIN)/python -m docgen.shared_memory --check
 	$(BIN)/python -m docgen.commands --check
 	$(BIN)/python -m docgen.configuration --check
 	$(BIN)/python -m docgen.python_reference --check
-	$(BIN)/python -m benchmarks.figures --check
+	$(BIN)/python -m benchmarks.reports.figures --check
 
 # Always from scratch: Sphinx checks only the links of the pages that it rebuilds.
 .PHONY: site

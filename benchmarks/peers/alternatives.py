@@ -13,13 +13,13 @@ from typing import NamedTuple
 
 import psutil
 
-from benchmarks.marketplace import Event, Search, listing, saved_search, words_in
 from benchmarks.peers.comparison import SEED
 from benchmarks.peers.opensearch_site import OpenSearchSite
 from benchmarks.peers.parts import Parts
 from benchmarks.peers.process import DriverError
 from benchmarks.peers.sites import ClusterSite, Pair, Site, TellingSite
 from benchmarks.peers.systems import CLUSTER
+from benchmarks.workloads.marketplace import Event, Search, listing, saved_search, words_in
 from pubsub_cluster.base.extras import install_advice
 from pubsub_cluster.papers.common.measuring.checksums import WrongAnswer
 from pubsub_cluster.papers.common.measuring.clock import Stopwatch, tree_of

@@ -16,12 +16,12 @@ from typing import NamedTuple
 
 import numpy as np
 
-from benchmarks.marketplace import Event, saved_search
 from benchmarks.peers.alternatives import BATCH, POSTGRES, SERVERS, Round, draw_rounds
 from benchmarks.peers.comparison import SEED
 from benchmarks.peers.parts import Parts
 from benchmarks.peers.sites import RECEIVED_MAX, Link, Pair, SendingLink, TellingSite
 from benchmarks.peers.systems import CLUSTER
+from benchmarks.workloads.marketplace import Event, saved_search
 from pubsub_cluster.papers.common.measuring.clock import Stopwatch
 from pubsub_cluster.papers.common.measuring.runner import Results, note
 

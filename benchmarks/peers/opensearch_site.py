@@ -10,12 +10,12 @@ from typing import Any
 
 import orjson
 
-from benchmarks.marketplace import Event, Search
 from benchmarks.peers import servers
 from benchmarks.peers.driver import TIMEOUT_S
 from benchmarks.peers.fetch import java_command
 from benchmarks.peers.process import DriverError
 from benchmarks.peers.sites import ANY_PRICE, Pair
+from benchmarks.workloads.marketplace import Event, Search
 from pubsub_cluster.papers.common.measuring.clock import wait_until_idle
 
 HOST = "127.0.0.1"

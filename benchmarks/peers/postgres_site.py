@@ -14,10 +14,10 @@ from typing import Any
 import orjson
 import psycopg
 
-from benchmarks.marketplace import Event, Search
 from benchmarks.peers import servers
 from benchmarks.peers.process import DriverError
 from benchmarks.peers.sites import ANY_PRICE, RECEIVED_MAX, Pair
+from benchmarks.workloads.marketplace import Event, Search
 from pubsub_cluster.papers.common.measuring.clock import wait_until_idle
 
 DEBIAN_FOLDER = Path("/usr/lib/postgresql")

@@ -14,7 +14,7 @@ from benchmarks.peers.systems import (
     RULER,
 )
 from benchmarks.peers.workloads import WORKLOADS
-from benchmarks.tables import cell, markdown_table
+from benchmarks.reports.tables import cell, markdown_table
 from pubsub_cluster.papers.common.measuring.record import rounded
 from pubsub_cluster.papers.common.measuring.runner import (
     Results,

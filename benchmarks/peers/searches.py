@@ -7,8 +7,8 @@ from collections.abc import Iterable
 
 import orjson
 
-from benchmarks.marketplace import words_in
 from benchmarks.workloads.conditions import Rule
+from benchmarks.workloads.marketplace import words_in
 from benchmarks.workloads.oracle import Oracle
 from pubsub_cluster.language.syntax.python_form import to_expression
 from pubsub_cluster.language.syntax.text_writer import format_text

@@ -7,9 +7,9 @@ from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import Any, Protocol, runtime_checkable
 
-from benchmarks.marketplace import Event, Search
 from benchmarks.peers.driver import TIMEOUT_S
 from benchmarks.peers.servers import private_folder
+from benchmarks.workloads.marketplace import Event, Search
 from pubsub_cluster import Client, Cluster
 from pubsub_cluster.client.queue_items import QueueItem
 from pubsub_cluster.papers.common.measuring.clock import wait_until_idle

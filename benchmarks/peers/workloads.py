@@ -9,13 +9,13 @@ from collections.abc import Callable
 from random import Random
 from typing import NamedTuple
 
-from benchmarks.marketplace import listing, saved_search
 from benchmarks.peers import news
 from benchmarks.peers.fetch import user_agents, webhook_payloads
 from benchmarks.peers.regex_driver import ATTRIBUTE
 from benchmarks.peers.searches import SearchOracle
 from benchmarks.workloads.conditions import Draw, Event, Rule
 from benchmarks.workloads.from_arrays import service, w0
+from benchmarks.workloads.marketplace import listing, saved_search
 from benchmarks.workloads.nested import nested, words_of
 from benchmarks.workloads.oracle import Oracle, leaves
 

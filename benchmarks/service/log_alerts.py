@@ -7,8 +7,8 @@ import re
 from random import Random
 from typing import Any, NamedTuple
 
-from benchmarks.marketplace import WORDS, Event
 from benchmarks.service.popularity import rank
+from benchmarks.workloads.marketplace import WORDS, Event
 from pubsub_cluster import attr
 
 ALERTS_PER_SERVICE, WORD_COUNT = 50, 2_000

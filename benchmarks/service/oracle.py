@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Container, Iterable
 
-from benchmarks.marketplace import Event
 from benchmarks.service.sites import Form, Site
+from benchmarks.workloads.marketplace import Event
 from pubsub_cluster.papers.common.measuring.checksums import WrongAnswer
 
 

@@ -13,12 +13,12 @@ from concurrent.futures import ProcessPoolExecutor
 from itertools import islice
 from random import Random
 
-from benchmarks.disk_probe import bare_syncs_s
-from benchmarks.marketplace import Event
+from benchmarks.probes.disk_probe import bare_syncs_s
 from benchmarks.service.meter import Figures, Meter
 from benchmarks.service.oracle import Oracle
 from benchmarks.service.sites import SITES, Form
 from benchmarks.service.traffic import QUEUE, RECEIVE_MAX, Traffic, TrafficPlan, prepare, sleep_until
+from benchmarks.workloads.marketplace import Event
 from pubsub_cluster import Cluster
 from pubsub_cluster.papers.common.measuring.checksums import WrongAnswer
 from pubsub_cluster.papers.common.measuring.clock import Stopwatch, wait_until_idle

@@ -5,8 +5,8 @@ from __future__ import annotations
 from random import Random
 from typing import Any, NamedTuple
 
-from benchmarks.marketplace import Event
 from benchmarks.service.popularity import rank
+from benchmarks.workloads.marketplace import Event
 from pubsub_cluster import attr
 
 ALERTS_PER_PRODUCT, SHOP_COUNT = 10, 50

@@ -6,8 +6,8 @@ from collections.abc import Callable
 from random import Random
 from typing import Any, NamedTuple, Protocol
 
-from benchmarks.marketplace import Event, listing, saved_search, words_in
 from benchmarks.service import log_alerts, price_alerts
+from benchmarks.workloads.marketplace import Event, listing, saved_search, words_in
 
 
 class Form(Protocol):

@@ -11,8 +11,8 @@ from pathlib import Path
 from random import Random
 from typing import TYPE_CHECKING, NamedTuple
 
-from benchmarks.marketplace import Event
 from benchmarks.service.sites import SITES, Form
+from benchmarks.workloads.marketplace import Event
 from pubsub_cluster import Client
 
 if TYPE_CHECKING:  # another checkout may have it elsewhere

@@ -7,10 +7,10 @@ from random import Random
 
 import pytest
 
-from benchmarks import figures, tables
 from benchmarks.peers import alternatives, report, ticks
 from benchmarks.peers.exchange import CLEAR_WHEN, COOLDOWN, KEY, Alert, Exchange, Oracle
 from benchmarks.peers.parts import Parts
+from benchmarks.reports import figures, tables
 from pubsub_cluster.papers.common.measuring import record
 from pubsub_cluster.papers.common.measuring.checksums import WrongAnswer
 from pubsub_cluster.papers.common.measuring.runner import Results

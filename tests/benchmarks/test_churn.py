@@ -10,8 +10,8 @@ from typing import Any, cast
 import numpy as np
 import pytest
 
-from benchmarks import churn, restart
-from benchmarks.churn import BATCH, Publisher
+from benchmarks.changes import churn, restart
+from benchmarks.changes.churn import BATCH, Publisher
 from pubsub_cluster.papers.common.measuring import checksums
 from pubsub_cluster.papers.common.measuring.checksums import WrongAnswer
 from pubsub_cluster.papers.common.measuring.runner import Results

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from benchmarks.delivery import TARGETS, Account, Outcome, groups_of, interested, outcome
+from benchmarks.papers.delivery import TARGETS, Account, Outcome, groups_of, interested, outcome
 from pubsub_cluster.papers.common.measuring.runner import Results
 from pubsub_cluster.papers.common.workloads.rules import matching
 from pubsub_cluster.papers.riabov.stock import Stock

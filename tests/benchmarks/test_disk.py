@@ -6,7 +6,7 @@ import multiprocessing
 import time
 from pathlib import Path
 
-from benchmarks.disk import watching
+from benchmarks.probes.disk import watching
 
 SEEN_S_MAX = 20.0
 

@@ -4,8 +4,9 @@ from functools import partial
 
 import pytest
 
-from benchmarks import division, figures, sizing
-from benchmarks.division import Cost
+from benchmarks.matching import division
+from benchmarks.matching.division import Cost
+from benchmarks.reports import figures, sizing
 from pubsub_cluster.papers.common.measuring import record
 from pubsub_cluster.papers.common.measuring.runner import Results
 from tests.support.systems import needs_linux

@@ -1,6 +1,6 @@
 """The fan-out benchmark's figures, from known times."""
 
-from benchmarks.fan_out import NO_LISTENER, Round, summarise
+from benchmarks.notifications.fan_out import NO_LISTENER, Round, summarise
 from pubsub_cluster.papers.common.measuring.runner import Results
 
 

@@ -8,8 +8,8 @@ from typing import Any
 import numpy as np
 import pytest
 
-from benchmarks.churn import BATCH
-from benchmarks.live_drift import Traffic
+from benchmarks.changes.churn import BATCH
+from benchmarks.papers.live_drift import Traffic
 from pubsub_cluster.papers.common.measuring.checksums import WrongAnswer
 
 COUNT = 10

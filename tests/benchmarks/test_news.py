@@ -8,11 +8,11 @@ from random import Random
 import orjson
 import pytest
 
-from benchmarks import figures
 from benchmarks.peers import __main__ as command
 from benchmarks.peers import fetch, news, report
 from benchmarks.peers.comparison import EXTRA, MISSING, differences
 from benchmarks.peers.systems import ENGINE, LUCENE
+from benchmarks.reports import figures
 from pubsub_cluster import Engine
 from pubsub_cluster.papers.common.measuring import record
 from pubsub_cluster.papers.common.measuring.checksums import WrongAnswer

@@ -14,7 +14,6 @@ from random import Random
 import orjson
 import pytest
 
-from benchmarks import figures
 from benchmarks.peers import __main__ as command
 from benchmarks.peers import churn, fetch, nats_server, report, rules, services, workloads
 from benchmarks.peers.comparison import Comparison, Samples, Settings, check
@@ -34,7 +33,8 @@ from benchmarks.peers.systems import (
     can_run,
     configure,
 )
-from benchmarks.tables import NOT_MEASURED, Table
+from benchmarks.reports import figures
+from benchmarks.reports.tables import NOT_MEASURED, Table
 from benchmarks.workloads.conditions import Rule, expression
 from benchmarks.workloads.oracle import Oracle
 from pubsub_cluster import Engine

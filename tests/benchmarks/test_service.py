@@ -9,7 +9,7 @@ from random import Random
 
 import pytest
 
-from benchmarks import figures
+from benchmarks.reports import figures
 from benchmarks.service import traffic
 from benchmarks.service.__main__ import main
 from benchmarks.service.meter import Meter

@@ -7,7 +7,7 @@ import os
 import signal
 import time
 
-from benchmarks.standstill import watching
+from benchmarks.probes.standstill import watching
 
 STOPPED_S = 0.06
 SEEN_S_MAX = 60.0

@@ -1,6 +1,6 @@
 """The webhook benchmark's figures, from known rates."""
 
-from benchmarks.webhooks import summarise
+from benchmarks.notifications.webhooks import summarise
 
 
 def test_ratios_are_taken_within_a_round():

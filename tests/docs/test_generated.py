@@ -7,8 +7,8 @@ import re
 import pytest
 
 import pubsub_cluster
-from benchmarks import figures, paper_figures, readme_claims, releases, sizing, tables
 from benchmarks.peers import report
+from benchmarks.reports import figures, paper_figures, readme_claims, releases, sizing, tables
 from docgen import commands, python_reference
 from pubsub_cluster import client
 

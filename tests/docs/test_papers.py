@@ -10,7 +10,7 @@ import pytest
 pytest.importorskip("networkx", reason="needs the extra `reproduce`")
 pytest.importorskip("matplotlib", reason="needs the extra `reproduce`")
 
-from benchmarks.paper_figures import PAPERS, VERDICTS
+from benchmarks.reports.paper_figures import PAPERS, VERDICTS
 from pubsub_cluster.papers.common.experiments.mechanisms import check_mechanisms
 from pubsub_cluster.papers.common.experiments.noise import reviewed
 from pubsub_cluster.papers.common.experiments.outcome import Verdict, read_lines

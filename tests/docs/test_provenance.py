@@ -8,8 +8,8 @@ import subprocess
 
 import pytest
 
-from benchmarks import releases
-from benchmarks.figures import PAGES
+from benchmarks.reports import releases
+from benchmarks.reports.figures import PAGES
 from pubsub_cluster.papers.common.measuring.record import RESULTS, ROOT, read
 
 NAMES = sorted(path.stem for path in RESULTS.glob("*.csv"))

@@ -6,13 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks import figures
 from benchmarks.peers import alternatives, busy_site, report, services, sites, ticks
 from benchmarks.peers.comparison import EXTRA, MISSING, Comparison, Settings
 from benchmarks.peers.opensearch_site import OpenSearchSite
 from benchmarks.peers.sides import NATS
 from benchmarks.peers.systems import ENGINE, LUCENE, configure
 from benchmarks.peers.workloads import WORKLOADS
+from benchmarks.reports import figures
 from pubsub_cluster.papers.common.measuring import record
 from tests.benchmarks.small_news import MATCHES, use_small_news
 

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from benchmarks import systems
+from benchmarks.papers import systems
 from pubsub_cluster import Client, Cluster
 from pubsub_cluster.base.errors import ExpressionError, ProtocolError
 from pubsub_cluster.language.syntax.text_form import parse_text

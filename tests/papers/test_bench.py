@@ -11,8 +11,9 @@ import numpy as np
 import pytest
 from click.testing import CliRunner
 
-from benchmarks import builds, retained
-from benchmarks.suite import ITEMS, TARGETS, figures_of
+from benchmarks.changes import builds
+from benchmarks.matching import retained
+from benchmarks.matching.suite import ITEMS, TARGETS, figures_of
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.language.reference.naive import NaiveMatcher

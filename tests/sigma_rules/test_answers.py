@@ -1,6 +1,6 @@
 """All shared rules over all shared events: the run that `match` makes, against what the naive matcher found.
 
-`tests/data/sigma-matches.txt` is what ``python -m benchmarks.sigma_naive`` prints for the same
+`tests/data/sigma-matches.txt` is what ``python -m benchmarks.matching.sigma_naive`` prints for the same
 rules and events; neither rules nor events are in this repository.
 """
 
@@ -14,7 +14,7 @@ from xml.sax.saxutils import escape
 
 import pytest
 
-from benchmarks.sigma_naive import NaiveRules, NumberedEvent, answers_of, from_text, to_text
+from benchmarks.matching.sigma_naive import NaiveRules, NumberedEvent, answers_of, from_text, to_text
 from pubsub_cluster.embedded import Engine
 from pubsub_cluster.file_matching.detector import Detector
 from pubsub_cluster.file_matching.matching import EngineMatcher

@@ -11,7 +11,7 @@
 The operator sets t, and without it every notification is pushed. The paper's network copies a message to the
 members for free. On one host each member must still be woken, and reads a record for each event, where one
 push carries a whole publication. So multicast saves only the coordinator's time, at a higher cost to the
-listeners (`benchmarks/live_routes.py`).
+listeners (`benchmarks/notifications/live_routes.py`).
 
 Groups can be stale. An interested owner outside the group is notified by unicast and does not count in s.
 """

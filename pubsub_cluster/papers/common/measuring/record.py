@@ -1,7 +1,7 @@
 """Record results in one CSV per benchmark, with one row per figure.
 
 A row has the name, value and unit, plus commit, date, CPU, cores, versions and seed.
-`benchmarks/figures.py` generates the documentation's tables from these rows.
+`benchmarks/reports/figures.py` generates the documentation's tables from these rows.
 """
 
 from __future__ import annotations

@@ -8,7 +8,7 @@ import numpy as np
 from hypothesis import given
 from hypothesis import strategies as st
 
-from benchmarks.delivery import account
+from benchmarks.papers.delivery import account
 from pubsub_cluster.coordinator.listeners.multicast.distribution import (
     Members,
     decide,

@@ -1,0 +1,1 @@
+"""Benchmarks of loading and changing rules, and of restarts and maintenance."""

@@ -1,0 +1,1 @@
+"""Benchmarks of matching: kernels, engines, workers and single features of the language."""

@@ -1,0 +1,1 @@
+"""Benchmarks of listeners, queues, alarms and webhooks."""

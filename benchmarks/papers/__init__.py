@@ -1,0 +1,1 @@
+"""Records the papers' claims, and measures their systems in a real cluster."""

@@ -1,0 +1,1 @@
+"""Instruments that benchmarks share: paced publishing, timelines, and probes of the disk and the machine."""

@@ -1,0 +1,1 @@
+"""Turns recorded results into the tables, charts and sentences of the manual."""

@@ -1,0 +1,100 @@
+"""The sentences on speed and size in the README and the manual, from recorded results."""
+
+from __future__ import annotations
+
+import math
+
+from benchmarks.peers import alternatives, report, ticks
+from benchmarks.peers.systems import ENGINE, LUCENE
+from benchmarks.peers.workloads import WORKLOADS
+from benchmarks.reports import releases
+from benchmarks.reports.sizing import DAYS, DISK_FACTOR, SEARCHES, gib, memory_mib
+from benchmarks.reports.tables import NOT_MEASURED, Line, markdown_table
+from pubsub_cluster.papers.common.measuring.record import read, rounded
+
+
+def _values(lines: list[Line]) -> dict[str, float]:
+    return {line["figure"]: float(line["value"]) for line in lines}
+
+
+def service() -> str:
+    """Return the delay at a fixed rate."""
+    lines = report.lines_of(read("service"), "marketplace", SEARCHES)
+    if not (value := _values(lines)):
+        return NOT_MEASURED
+    events, edits, notifications = (
+        rounded(value[f"edited: {what}"] / value["planned time of a phase"])
+        for what in ("events", "edits", "notifications")
+    )
+    return (
+        f"On {lines[0]['cores']} cores, a cluster serves "
+        f"**{SEARCHES:,} saved searches** with stemmed words, categories, prices and distances. "
+        f"In a simulated marketplace, each second brings {edits} edits of searches, {events} listings and "
+        f"{notifications} durable notifications. In the median run, 99 % of the notifications arrive within "
+        f"**{math.ceil(value['edited: delay p99'])} ms**."
+    )
+
+
+def news() -> str:
+    """Return the time per real article."""
+    size = WORKLOADS["NEWS"].rules
+    lines = report.lines_of(read(report.CSV), "NEWS", size)
+    if not (value := _values(lines)):
+        return NOT_MEASURED
+    return (
+        f"The library matches a real news article against {size:,} searches in "
+        f"**{_roughly(value[f'{ENGINE}, batch'])} µs**, in batches and with the words' stems cached. "
+        f"Lucene Monitor takes {_roughly(value[f'{LUCENE}, batch'])} µs."
+    )
+
+
+def month() -> str:
+    """Return what an aged site needs and sustains. Only the paced run has edits, so its peaks count too."""
+    paced, aged = (
+        _values(report.lines_of(read("service"), name, SEARCHES))
+        for name in ("marketplace", "marketplace at capacity")
+    )
+    if not paced or "rate of old batches" not in aged:
+        return NOT_MEASURED
+    memory, shared, disk = (
+        max(paced[f"peak {what}"], aged[f"aged site's peak {what}"])
+        for what in ("memory", "/dev/shm", "disk")
+    )
+    return (
+        f"For a million saved searches and {aged['old: matches'] / DAYS / 1e6:.0f} million notifications a "
+        f"day, provide **{gib(memory_mib(memory, shared))} GiB of memory and "
+        f"{gib(DISK_FACTOR * disk)} GiB of disk**, with one worker. With a month's alerts stored, "
+        f"a short run in batches reached about {_roughly(aged['rate of old batches'])} listings and "
+        f"{_roughly(aged['notifications of old batches'])} notifications a second."
+    )
+
+
+def _roughly(number: float) -> str:
+    """Return two significant digits, as a reader would say the number."""
+    return rounded(float(f"{number:.2g}"))
+
+
+def alternatives_table() -> str:
+    """Return the cluster's CPU time relative to that of what users would build instead."""
+    recorded = read(report.CSV)
+    names = (f"{alternatives.NAME} in {alternatives.POSTGRES}", f"{ticks.NAME} with key")
+    runs = [report.lines_of(recorded, name, SEARCHES) for name in names]
+    if not all(runs):
+        return NOT_MEASURED
+    postgres, prices = map(_values, runs)
+    labels = {
+        "tell once in batches": "Matching and notifying, listings in batches",
+        "tell once singly": "Matching and notifying, one listing at a time",
+        alternatives.LOADING: "Loading the rules",
+    }
+    ratios = {label: postgres[alternatives.ratio_of(kind)] for kind, label in labels.items()}
+    rows = [(label, f"{_ratio(ratio)} PostgreSQL's") for label, ratio in ratios.items()]
+    rows.append(("Bare price thresholds", f"{_ratio(prices[ticks.RATIO])} that of sorted lists"))
+    table = markdown_table((f"With {SEARCHES:,} rules", "Our CPU time"), rows)
+    release = releases.named(line for run in runs for line in run)
+    return f"{table}\n\nMedians of the rounds' ratios, with {release} on {runs[0][0]['cores']} cores."
+
+
+def _ratio(ratio: float) -> str:
+    """Return a share below one, and otherwise a factor of at least two digits."""
+    return f"{100 * ratio:.0f} % of" if ratio < 1 else f"{ratio:,.{int(ratio < 10)}f} times"

@@ -1,0 +1,80 @@
+"""The formulas of docs/operations/sizing.md, and its example and tables of workers from recorded results."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping
+
+from benchmarks.matching import division
+from benchmarks.peers import report
+from benchmarks.reports.tables import NOT_MEASURED, cell, markdown_table, provenance
+from pubsub_cluster.papers.common.measuring.record import read, rounded, run_name
+
+SEARCHES, DAYS = 1_000_000, 30
+# `routing_bytes_max` is half of the memory, and the disk also holds a scrub's copy and two full backups.
+PEAK_FACTOR, ROUTING_FACTOR, DISK_FACTOR = 1.25, 2, 4
+MATCH_BYTES, KEY_BYTES = 11, 70
+BOTTLENECK_SHARE = 0.8
+# The example's load.
+BUSY_EVENTS_PER_S, KEYS_PER_DAY, MATCHES_PER_DAY = 200, 90_000, 4_000_000
+
+
+def memory_mib(peak_mib: float, shared_mib: float) -> float:
+    """Return the memory to provide for a cluster with one worker."""
+    return ROUTING_FACTOR * (PEAK_FACTOR * peak_mib + shared_mib)
+
+
+def gib(mib: float) -> int:
+    """Round up to whole GiB."""
+    return math.ceil(mib / 1024)
+
+
+def example() -> str:
+    """Return the formulas, filled in with the marketplace's figures as its tables show them."""
+    lines = report.lines_of(read("service"), "marketplace", SEARCHES)
+    if not lines:
+        return NOT_MEASURED
+    shown = {line["figure"]: float(rounded(float(line["value"])).replace(",", "")) for line in lines}
+    event_us = shown["workers' CPU per batched event"]
+    notification_us = shown["coordinator's CPU per notification"]
+    per_event = shown["matches per event"]
+    matching = round(BUSY_EVENTS_PER_S * event_us / 1e6, 2)
+    coordinator = round(BUSY_EVENTS_PER_S * per_event * notification_us / 1e6, 2)
+    cores = matching + coordinator + 1
+    events_per_s_max = BOTTLENECK_SHARE * 1e6 / (per_event * notification_us)
+    peak, shared, stored = (shown[f"peak {what}"] for what in ("memory", "/dev/shm", "disk"))
+    state = round(DAYS * (MATCH_BYTES * MATCHES_PER_DAY + KEY_BYTES * KEYS_PER_DAY) / 2**20)
+    memory, disk = memory_mib(peak, shared), DISK_FACTOR * (stored + state)
+    return (
+        f"A marketplace has {SEARCHES:,} saved searches, one worker, and one queue that keeps its keys for "
+        f"{DAYS} days. A day brings {KEYS_PER_DAY:,} listings and {MATCHES_PER_DAY:,} notifications, and the "
+        f"busiest time {BUSY_EVENTS_PER_S} listings a second. The mailer keeps up.\n\n"
+        "```text\n"
+        f"matching    = {BUSY_EVENTS_PER_S} x {event_us:g} µs = {matching:.2f}\n"
+        f"coordinator = {BUSY_EVENTS_PER_S} x {per_event:g} x {notification_us:g} µs = {coordinator:.2f}\n"
+        f"cores       = {matching:.2f} + {coordinator:.2f} + 1 = {cores:.2f}\n\n"
+        f"memory      = {ROUTING_FACTOR} x ({PEAK_FACTOR} x {peak:,.0f} + {shared:,.0f}) "
+        f"= {memory:,.0f} MiB\n"
+        f"alert state = {DAYS} x ({MATCH_BYTES} x {MATCHES_PER_DAY:,} + {KEY_BYTES} x {KEYS_PER_DAY:,}) "
+        f"bytes = {state:,} MiB\n"
+        f"disk        = {DISK_FACTOR} x ({stored:,.0f} + {state:,}) = {disk:,.0f} MiB\n"
+        "```\n\n"
+        f"So provide **{math.ceil(cores)} cores, {gib(memory)} GiB of memory and {gib(disk)} GiB of disk**. "
+        f"The coordinator's share reaches {BOTTLENECK_SHARE} at about {round(events_per_s_max, -1):,.0f} "
+        "listings a second."
+    )
+
+
+def division_table(labels: Mapping[str, str]) -> str:
+    """Return a row for each site and case of `benchmarks.matching.division`, with the figures in `labels`."""
+    lines = [line for line in read(division.CSV) if line["figure"].partition(": ")[2] in labels]
+    if not lines:
+        return NOT_MEASURED
+    cases: dict[tuple[str, str], dict[str, str]] = {}
+    for line in lines:
+        case, _, figure = line["figure"].partition(": ")
+        site = run_name(line["workload"], int(line["subscriptions"]))
+        cases.setdefault((site, case), {})[figure] = cell(line)
+    rows = [(*case, *(cells[figure] for figure in labels)) for case, cells in cases.items()]
+    table = markdown_table(("site", "events", *labels.values()), rows)
+    return f"{table}\n\n{provenance(lines, division.CSV, 'make figures PARTS=division')}"

@@ -1,0 +1,1 @@
+"""Benchmarks of the gateways, and of tenants beside each other."""
