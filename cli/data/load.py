@@ -29,7 +29,6 @@ from pubsub_cluster.cli.common import (
     note_error,
 )
 from pubsub_cluster.cli.data.loaded_sets import restore_set
-from pubsub_cluster.cli.data.replacing import replace_existing
 from pubsub_cluster.cli.findings import FindingLog
 from pubsub_cluster.cli.inline import FileOrJson, InlineJson
 from pubsub_cluster.cli.inputs import (
@@ -43,6 +42,7 @@ from pubsub_cluster.cli.inputs import (
 from pubsub_cluster.cli.output.progress import Progress
 from pubsub_cluster.cli.output.render import counted
 from pubsub_cluster.cli.output.terminal import echo
+from pubsub_cluster.cli.replacing import replace_existing
 from pubsub_cluster.cli.sigma.options import sigma_options
 
 if TYPE_CHECKING:

@@ -207,7 +207,7 @@ def _form(
     schema_file: Path | InlineJson | None,
     is_sigma: bool,
 ) -> EventForm:
-    from pubsub_cluster.cli.rules.explain_sources import sigma_form
+    from pubsub_cluster.cli.sigma.options import sigma_form
     from pubsub_cluster.file_matching.event_form import EventForm
 
     if source is None and is_sigma:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 from pubsub_cluster.base.errors import EventError, ForbiddenError, LimitError
 from pubsub_cluster.cli.common import note
 from pubsub_cluster.cli.output.progress import Progress
-from pubsub_cluster.cli.sigma.options import logsource_table
+from pubsub_cluster.cli.sigma.options import sigma_form
 
 if TYPE_CHECKING:
     from pubsub_cluster.calls.queue_outcomes import QueueOutcomes
@@ -61,20 +61,6 @@ class Subject(NamedTuple):
             part for part in (self.level, self.id if self.id != self.title else "", self.obstacle) if part
         ]
         return f"{self.title}  ({', '.join(more)})" if more else self.title
-
-
-def sigma_form(
-    renamed: dict[str, str], logsources_file: Path | None, schema: Schema | None = None
-) -> EventForm:
-    """Return the event normalisation for Sigma rules under `schema`."""
-    from pubsub_cluster.file_matching.event_form import EventForm
-    from pubsub_cluster.language.schema import EMPTY_SCHEMA
-    from pubsub_cluster.sigma_rules.events import PUBLISHED_OBJECTS, Normaliser
-
-    table = logsource_table(logsources_file)
-    return EventForm(
-        Normaliser(table.aliases, objects=PUBLISHED_OBJECTS), renamed, schema=schema or EMPTY_SCHEMA
-    )
 
 
 class Source(Protocol):

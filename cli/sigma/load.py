@@ -19,10 +19,10 @@ import click
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.extras import install_advice
 from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, note
-from pubsub_cluster.cli.data.replacing import replace_existing
 from pubsub_cluster.cli.output.progress import Progress
 from pubsub_cluster.cli.output.render import counted, table, terminal_width
 from pubsub_cluster.cli.output.terminal import echo, echo_lines
+from pubsub_cluster.cli.replacing import replace_existing
 from pubsub_cluster.cli.sigma.options import check_assumed, logsource_table, note_some
 
 if TYPE_CHECKING:

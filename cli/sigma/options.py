@@ -14,6 +14,8 @@ from pubsub_cluster.cli.output.render import counted
 from pubsub_cluster.system.log_setup import printable
 
 if TYPE_CHECKING:
+    from pubsub_cluster.file_matching.event_form import EventForm
+    from pubsub_cluster.language.schema import Schema
     from pubsub_cluster.sigma_rules.logsources import LogSource, LogSources
 
 SHOWN_MAX = 20
@@ -38,6 +40,20 @@ def logsource_table(file: Path | None, assumed: Sequence[str] = ()) -> LogSource
 
     table = default_logsources().assuming(assumed)
     return table if file is None else table.extended(file)
+
+
+def sigma_form(
+    renamed: dict[str, str], logsources_file: Path | None, schema: Schema | None = None
+) -> EventForm:
+    """Return the event normalisation for Sigma rules under `schema`."""
+    from pubsub_cluster.file_matching.event_form import EventForm
+    from pubsub_cluster.language.schema import EMPTY_SCHEMA
+    from pubsub_cluster.sigma_rules.events import PUBLISHED_OBJECTS, Normaliser
+
+    table = logsource_table(logsources_file)
+    return EventForm(
+        Normaliser(table.aliases, objects=PUBLISHED_OBJECTS), renamed, schema=schema or EMPTY_SCHEMA
+    )
 
 
 def check_assumed(table: LogSources, sources: Iterable[LogSource]) -> None:

@@ -8,8 +8,7 @@ import msgspec
 
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.cli.common import note
-from pubsub_cluster.cli.rules.explain_sources import sigma_form
-from pubsub_cluster.cli.sigma.options import logsource_table
+from pubsub_cluster.cli.sigma.options import logsource_table, sigma_form
 from pubsub_cluster.file_matching.coverage import probes
 from pubsub_cluster.language.reference.naive import compile_expression
 from pubsub_cluster.readers.logs.exports import advice
