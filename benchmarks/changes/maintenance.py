@@ -1,9 +1,10 @@
-"""What a full backup, a scrub and an erasure cost as the data grows: ``python -m benchmarks.changes.maintenance``.
+"""The cost of full backups, scrubs and erasures by data size: ``python -m benchmarks.changes.maintenance``.
 
 One tenant has a daily digest with a backlog, at a usual size and ten times that. In the part ``files``, the
-bystander of `benchmarks.serving.bystander` publishes in another tenant during full backups and scrubs. The backups go
-to the data's volume, and all but the first replace one, so the run needs three times the larger size free.
-The part ``erasure`` times `erase_owner` for owners whose 20 matches are spread over the whole backlog.
+bystander of `benchmarks.serving.bystander` publishes in another tenant during full backups and scrubs. The
+backups go to the data's volume, and all but the first replace one, so the run needs three times the larger
+size free. The part ``erasure`` times `erase_owner` for owners whose 20 matches are spread over the whole
+backlog.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What ranges of times cost on ISO text, beside a declared timestamp: ``python -m benchmarks.matching.times``.
+"""The cost of time ranges on ISO text and on declared timestamps: ``python -m benchmarks.matching.times``.
 
 Each rule is a window of up to an hour within a year. The events' times and offsets differ.
 """

@@ -1,6 +1,7 @@
 """Compare the default route of live notifications with plain pushes and with forced multicast.
 
-    python -m benchmarks.notifications.live_routes [--connections N ...] [--owners N ...] [--batches N ...] [--rounds R]
+    python -m benchmarks.notifications.live_routes [--connections N ...] [--owners N ...]
+        [--batches N ...] [--rounds R]
 
 Every owner wants every event, which is multicast's best case. The connections are spread over a few
 processes, and `--owners` are those of one connection. A batch is published once the previous one has reached

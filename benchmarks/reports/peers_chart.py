@@ -1,4 +1,4 @@
-"""Draws the chart of matchers from the figures of ``make peers``: ``python -m benchmarks.reports.peers_chart``."""
+"""Draws the figures of ``make peers`` as a chart: ``python -m benchmarks.reports.peers_chart``."""
 
 from __future__ import annotations
 

@@ -62,7 +62,7 @@ TINY = {
     "queues.commands": {"ERASURE_S_MAX": (0.002,)},
     "handlers.publish": {"COUNTED_MATCHES_MAX": (40,)},
     "identities": {"SLICE_ROWS": (8,)},
-    "notifications.rows": {"SCATTERED_ROWS_MIN": (1,)},
+    "listeners.rows": {"SCATTERED_ROWS_MIN": (1,)},
     "runner": {"WORK_S": (1e-5,), "START_S": (1e-4,)},
     "storage.rewrite": {"STEP_SIZE_BYTES": (500,), "STEP_ROWS": (3,), "STEP_KEYS": (2,)},
     "subscriptions.rule_facts": {"STEP_MATCHES": (2,)},

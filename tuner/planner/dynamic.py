@@ -14,7 +14,8 @@ a move needs a strictly lower nu; and slots are never removed. Redistribution te
 subscription moves directly to its best place, so a cluster is visited once per set of tables and statistics.
 
 This module only makes and explains decisions; it builds no layouts. `Maintenance` is the algorithm. The tuner
-runs it as `DynamicClustering`, and the report's matcher (`papers.rr4089.algorithms.dynamic`) on its own clusters.
+runs it as `DynamicClustering`, and the report's matcher (`papers.rr4089.algorithms.dynamic`) on its own
+clusters.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The greedy loop of RR-4089, section 3.2.3: add the table with the best benefit per byte, and repeat.
 
-The tuner (`greedy`) and the report's static matcher (`papers.rr4089.algorithms.static`) each supply the candidates
-(GA) and the cost model of their own data structure.
+The tuner (`greedy`) and the report's static matcher (`papers.rr4089.algorithms.static`) each supply the
+candidates (GA) and the cost model of their own data structure.
 """
 
 from __future__ import annotations

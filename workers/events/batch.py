@@ -104,7 +104,7 @@ class EventBatch:
         elif (
             header["format"] == "columns"
             and schema.types is None
-            and len(header["columns"]) <= limits.event_values_max
+            and len(header["columns"]) <= limits.values_per_event_max
         ):
             wanted = None if scanner is None or scanner.wants_all else names.wanted
             self.dense = (column_reader or ColumnReader(schema, limits)).read(header, buffers, wanted)

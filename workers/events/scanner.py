@@ -40,7 +40,7 @@ class Scanner:
         self.names = names
         self.wants_all = wants_all
         limits = names.limits
-        bounds = limits.name_size_bytes_max, limits.string_size_bytes_max, limits.event_values_max
+        bounds = limits.name_size_bytes_max, limits.string_size_bytes_max, limits.values_per_event_max
         self._rules = {
             name: [
                 kernels.ScanRules(name == "json", everything, *bounds, wants_structure)

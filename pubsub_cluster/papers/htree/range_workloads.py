@@ -1,4 +1,4 @@
-"""HT-*: all workloads of Qian et al., H-Tree, section 5, as columns of ranges (`papers.htree.algorithms.ranges`).
+"""HT-*: all workloads of Qian et al., H-Tree, section 5, as columns of ranges (`algorithms.ranges`).
 
 One generator serves all figures. A subscription constrains k of m attributes, chosen uniformly or by Zipf's
 law. A range has width w and a uniform, normal or Pareto centre, or two random ends. Values are 14-bit

@@ -5,7 +5,8 @@ subscription or event with a fixed probability, and values are uniform. Our copy
 numbers, so the sizes are ours: five string attributes with 30 values and five numeric ones with 100,
 averaging four predicates per subscription and eight attributes per event.
 
-Subscriptions and events are what the matchers' cores read: `papers.common.matching.conjunctions.Conjunctions` and rows.
+Subscriptions and events are what the matchers' cores read: `papers.common.matching.conjunctions.Conjunctions`
+and rows.
 """
 
 from __future__ import annotations

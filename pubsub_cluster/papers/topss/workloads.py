@@ -4,7 +4,8 @@ Names follow the paper: n_t attributes, n_P predicates per subscription, each on
 (the paper's four), values and n_P are uniform; events have every attribute. T-MIX is "a unified mixture" of
 the first three: attribute a has the domain of T-SMALL, T-MEDIUM or T-BIG by a modulo 3, which is our reading.
 
-Subscriptions and events are what the matchers' cores read: `papers.common.matching.conjunctions.Conjunctions` and rows.
+Subscriptions and events are what the matchers' cores read: `papers.common.matching.conjunctions.Conjunctions`
+and rows.
 """
 
 from __future__ import annotations

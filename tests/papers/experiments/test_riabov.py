@@ -19,9 +19,9 @@ from pubsub_cluster.cli.main import cli
 networkx = pytest.importorskip("networkx", reason="needs the extra `reproduce`")
 pytest.importorskip("matplotlib", reason="needs the extra `reproduce`")
 
-from pubsub_cluster.papers import figures
+from pubsub_cluster.papers import figures  # noqa: E402
 from pubsub_cluster.papers.common.experiments.outcome import decided  # noqa: E402
-from pubsub_cluster.papers.riabov.experiments import (
+from pubsub_cluster.papers.riabov.experiments import (  # noqa: E402
     claims,
     delivery,
     experiments,

@@ -1,8 +1,8 @@
 """Convert subscriptions to conjunctions of comparisons, the input of the predicate-based matchers.
 
-A predicate is ``value OP constant`` on a dimension (`papers.common.matching.dimensions`; RR-4089 section 1.1): six
-operators for numbers, ``=`` and ``!=`` for strings and booleans. Existence becomes ``>= -inf`` and set
-membership a disjunction of equalities. An event row has one value per dimension, so each conjunction is
+A predicate is ``value OP constant`` on a dimension (`papers.common.matching.dimensions`; RR-4089 section
+1.1): six operators for numbers, ``=`` and ``!=`` for strings and booleans. Existence becomes ``>= -inf`` and
+set membership a disjunction of equalities. An event row has one value per dimension, so each conjunction is
 simplified to, per dimension, either one ``=`` or at most two bounds with any ``!=`` between them.
 Contradictory conjunctions are dropped.
 """

@@ -1,9 +1,9 @@
 """Convert subscriptions to boxes, the input of the spatial matchers (RIABOV section 1).
 
 A box is a conjunction of ranges and equalities; sets and disjunctions become several boxes (RIABOV-10).
-Events are points (`papers.common.matching.dimensions`), with absent values at minus infinity. An open bound becomes the
-adjacent double, so boxes are closed; over discrete values this equals the paper's half-open form. An
-unconstrained dimension is unbounded.
+Events are points (`papers.common.matching.dimensions`), with absent values at minus infinity. An open bound
+becomes the adjacent double, so boxes are closed; over discrete values this equals the paper's half-open form.
+An unconstrained dimension is unbounded.
 """
 
 from __future__ import annotations

@@ -34,7 +34,7 @@ def search(points: Any, tree: Any, work: Any, begin: int, stops: Any, found: Any
 
 
 def sweep(lo: Any, hi: Any, order: Any, candidates: Any, work: Any, volume: Any, length: Any) -> None:
-    """Sum volumes and sides of both bounding boxes; see `papers.riabov.algorithms.s_tree_packing.divided_sizes`.
+    """Sum volumes and sides of both bounding boxes; see `s_tree_packing.divided_sizes`.
     `work` is not used."""
     for at, first in enumerate(candidates):
         volume[at] = length[at] = 0.0
