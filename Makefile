@@ -231,7 +231,7 @@ queue-faults: $(VENV)/.installed-dev
 site-soak: $(VENV)/.installed-dev
 	$(BIN)/python tests/faults/site_soak.py $(SITE_FLAGS)
 
-# As in the deployment's image, the kernels are compiled first: otherwise every tenant waits for them.
+# As in the deployment's image, the kernels are compiled first: otherwise the large batches wait for them.
 soak: $(VENV)/.installed-dev
 	$(BIN)/pubsub-cluster precompile
 	$(BIN)/python tests/faults/soak.py $(SOAK_FLAGS)
