@@ -64,7 +64,7 @@ from pubsub_cluster.coordinator.queues.service import DurableService
 from pubsub_cluster.coordinator.queues.store.catalogue_mark import CatalogueMark
 from pubsub_cluster.coordinator.queues.store.order_migration import forget_misread_times
 from pubsub_cluster.coordinator.queues.store.outbox_store import OutboxStore
-from pubsub_cluster.coordinator.queues.store.queue_migration import migrate_full_queue_policies
+from pubsub_cluster.coordinator.queues.store.queue_migration import migrate_queues
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.runner import Runner
 from pubsub_cluster.coordinator.scheduling.instructions import CarryOut
@@ -260,7 +260,7 @@ class Components:
             self.access = AccessControl(Accounts(data_dir), self.config.injected_clock)
             report_restore(self._jobs, summary, self.admin_log)
         self._earlier_mark = outbox.catalogue  # the next commit replaces it
-        migrate_full_queue_policies(outbox, self.access.accounts.bound_owners())
+        migrate_queues(outbox, self.access.accounts.bound_owners())
         # A backup does not know who has left since, or which alarms have ended.
         if self._is_recovering if self.config.suspend_queues is None else self.config.suspend_queues:
             outbox.add_queues([replace(one, is_catching_up=True) for _, one in outbox.queues() if one])

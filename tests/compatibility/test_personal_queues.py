@@ -10,7 +10,7 @@ import pytest
 from pubsub_cluster.coordinator.access.accounts import Accounts
 from pubsub_cluster.coordinator.queues.backlog.queues import NO_ACCOUNT, Definition
 from pubsub_cluster.coordinator.queues.store.outbox_store import OutboxStore
-from pubsub_cluster.coordinator.queues.store.queue_migration import migrate_full_queue_policies
+from pubsub_cluster.coordinator.queues.store.queue_migration import migrate_queues
 from pubsub_cluster.protocol.access import new_secrets
 from tests.support.outbox_driver import OutboxDriver
 
@@ -31,7 +31,7 @@ def store_queue(data_dir, changes):
 
 def queues_after_start(data_dir):
     with contextlib.closing(OutboxStore(data_dir, "full")) as store:
-        migrate_full_queue_policies(store, Accounts(data_dir).bound_owners())
+        migrate_queues(store, Accounts(data_dir).bound_owners())
     with OutboxDriver(data_dir) as driver:
         return driver.service.outbox.queues
 

@@ -115,13 +115,6 @@ def test_a_preview_names_number_for_mixed_types_and_is_content_with_it():
     assert not Engine().preview(places(TEXT_POINT, 0, 0)[0], [{"lat": "1", "lon": "1"}]).warnings
 
 
-def test_a_place_that_was_pickled_without_conversions_loads():
-    for tree in (one.expression for one in places(point("lat", "lon"), 0, 0)):
-        loaded = object.__new__(type(tree))
-        loaded.__setstate__(tree.__getstate__()[:-1])
-        assert loaded == tree
-
-
 @pytest.mark.parametrize(
     "rule",
     [

@@ -53,7 +53,7 @@ def test_an_export_that_leaves_rules_out_cannot_be_applied(document: Any, messag
     bad: list[BadLine] = []
     list(SubscriptionReader(io.BytesIO(text), on_bad=bad.append, on_note=lambda _: None).items())
     of_files = [each.error for each in bad]
-    over_http = [each for each in _items(text, None, []) if isinstance(each, Exception)]
+    over_http = [each for each in _items(text, None, [], len(text)) if isinstance(each, Exception)]
     for errors in (of_files, over_http):
         assert [str(message) in str(each) for each in errors] == ([True] if message else [])
 

@@ -237,7 +237,7 @@ def test_tests_do_not_sleep_for_long() -> None:
     [
         ["-c", "import pubsub_cluster"],
         ["-c", "import pubsub_cluster.client"],
-        ["-c", "import sys; sys.argv = ['x', '--help']; import pubsub_cluster.cli.main as m; m.main()"],
+        ["-c", "import sys; sys.argv = ['x', '--help']; import pubsub_cluster.cli.__main__ as m; m.main()"],
     ],
 )
 def test_client_and_help_import_no_heavy_packages(arguments: list[str]) -> None:

@@ -50,6 +50,7 @@ class FakeCluster:
         self.seen: list[Message] = []
         self.subscriptions: dict[str, Any] = {}
         self.limits = {name: getattr(DEFAULT_LIMITS, name) for name in DEFAULT_LIMITS.__dataclass_fields__}
+        self.losses = 0
         self._replies: dict[str, Frames] = {}
         self._outbox: list[Callable[[zmq.Socket[bytes]], None]] = []
         self._identities: dict[str, bytes] = {}
@@ -108,6 +109,7 @@ class FakeCluster:
             self._identities[message.header["owner"]] = identity
         scripted = self.script(self, message) if self.script is not None else None
         if scripted is not None:
+            self.losses += scripted is SILENT
             return scripted
         if message.request in self._replies:
             return self._replies[message.request]
@@ -126,6 +128,7 @@ class FakeCluster:
                 "requests": REQUESTS_MAX,
                 "limits": self.limits,
                 "schema": {},
+                "losses": self.losses,
             }
         elif op in (Op.SUBSCRIBE, Op.UPDATE):
             fields = {"results": [self._change(op, item) for item in header["items"]], "version": 1}

@@ -21,7 +21,7 @@ from pubsub_cluster.system.log_setup import event
 log = logging.getLogger("pubsub_cluster.coordinator")
 
 
-def migrate_full_queue_policies(outbox: OutboxStore, bound: Mapping[str, tuple[str, str]]) -> None:
+def migrate_queues(outbox: OutboxStore, bound: Mapping[str, tuple[str, str]]) -> None:
     """Mark users' own queues as personal, and make all other webhooks refuse; raises `StoreError`.
 
     `bound` has the tenant and owner of each account with an owner. Call this before the queues are loaded,

@@ -24,7 +24,8 @@ def greet(connection: Connection, instructions: Instructions, life: str, now_s: 
     """Answer the one greeting among the instructions."""
     hellos = [m for m in map(parse_message, instructions.send) if m.op == Op.HELLO]
     assert len(hellos) == 1
-    return connection.receive(reply_frames(hellos[0].request, {"cluster_id": "c", "life": life}), now_s)
+    hello = {"cluster_id": "c", "life": life, "losses": int(now_s)}  # it keeps losing requests
+    return connection.receive(reply_frames(hellos[0].request, hello), now_s)
 
 
 def ask(connection: Connection, now_s: float = 0.0, timeout_s: float = 60.0) -> Request:

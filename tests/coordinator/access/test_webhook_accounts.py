@@ -15,6 +15,8 @@ from pubsub_cluster.coordinator.access.quotas import PublishQuotas
 from pubsub_cluster.coordinator.access.rules import LOCAL_OWNER, Principal
 from pubsub_cluster.coordinator.handlers import queues
 from pubsub_cluster.coordinator.queues.backlog.queues import Definition
+from pubsub_cluster.coordinator.queues.store.outbox_store import OutboxStore
+from pubsub_cluster.coordinator.queues.store.queue_migration import migrate_queues
 from pubsub_cluster.protocol.access import new_secrets
 from pubsub_cluster.protocol.queues import QueueSettings, Webhook
 from tests.support.outbox_driver import OutboxDriver
@@ -102,7 +104,7 @@ def test_a_revocation_during_a_write_or_a_stop_suspends_too(start, tmp_path):
         assert "`deploy`" in one.defined.suspended
 
 
-def test_a_webhook_of_an_earlier_release_counts_as_the_bound_accounts(start):
+def test_a_webhook_of_an_earlier_release_counts_as_the_bound_accounts(start, tmp_path):
     settings = QueueSettings(owners=("ann",), webhook=Webhook(**HERS))
     stored = {"tenant": "default", "token": "t", "settings": settings, "secret": "s", "sole_owner": "ann"}
 
@@ -112,6 +114,9 @@ def test_a_webhook_of_an_earlier_release_counts_as_the_bound_accounts(start):
     with start() as one:
         queue = one.outbox.service.create("", "q", define, bool)
         one.outbox.until(lambda: queue.is_open)
+    for _ in range(2):
+        with contextlib.closing(OutboxStore(tmp_path, "full")) as store:
+            migrate_queues(store, Accounts(tmp_path).bound_owners())
     with start() as one:
         assert not one.defined.is_bound, "a guess must not make it drop notifications at a quota"
         assert one.revoke("ann") == ["q"]

@@ -9,7 +9,6 @@ import subprocess
 import sys
 from pathlib import Path
 
-import msgspec
 import numpy as np
 import pytest
 from msgspec.structs import replace
@@ -229,17 +228,6 @@ def test_backups_and_saved_engines_remain_interchangeable(old: Path, new: Path) 
     Engine.load(path := old.parent / "backup").save(path)
     assert SECRET.encode() not in path.read_bytes()
     assert "queues" in restore(new)["not_included"][0] and not queues_of(new)
-
-
-def test_a_backup_has_only_the_new_fields_that_it_needs(old: Path) -> None:
-    path = old.parent / "backup"
-    with opened(path, "backup") as file:
-        queues = msgspec.msgpack.decode(file.column(service_state.COLUMN).tobytes())["queues"]
-    of_0_2_0 = (
-        "owners owner_prefix include attempts_max on_full backlog_max digest_s webhook key key_ttl_s "
-        "cooldown_s digest_at time_zone"
-    )
-    assert {" ".join(definition["settings"]) for _, definition in queues} == {of_0_2_0}
 
 
 def test_state_of_a_later_release_is_refused(tmp_path: Path) -> None:

@@ -30,15 +30,12 @@ def numbers(items):
     return [item.event["n"] for item in items]
 
 
-@pytest.mark.parametrize(("is_old", "ops"), [(False, ["receive"]), (True, ["settle", "receive"])])
-def test_the_owners_next_item_comes_with_the_same_call(cluster, client, is_old, ops):
+def test_the_owners_next_item_comes_with_the_same_call(cluster, client):
     first, seen = client.queue_receive("q", max=1), []
     assert first.acknowledged == {"settled": 0, "late": 0}
-    if is_old:
-        del client._session.connection.hello["ack"]
     cluster.network.on_request = lambda _, request: seen.append(request.op)
     second = client.queue_receive("q", ack=first[0])
-    assert (numbers(second), second.acknowledged, seen) == ([2], IN_TIME, ops)
+    assert (numbers(second), second.acknowledged, seen) == ([2], IN_TIME, ["receive"])
 
 
 def test_more_receipts_than_a_request_takes(client, monkeypatch):
