@@ -19,7 +19,7 @@ def test_an_invisible_backup_fails(tmp_path, has_older, is_visible):
         draft.touch()
         if is_visible:
             draft.replace(file)
-        return {"subscriptions": 1, "version": 1, "queues": 0, "accounts": 0}
+        return {"subscriptions": 1, "version": 1, "queues": 0, "accounts": 0, "not_included": []}
 
     with mock.patch("pubsub_cluster.cli.common.connect_client") as connect:
         connect.return_value.__enter__.return_value.backup = write
