@@ -26,6 +26,11 @@ export interface ConsumeOptions<Event = Fields> {
   onError?: (error: unknown, item?: LeasedItem<Event>) => void;
 }
 
+interface Failure<Event> {
+  item: LeasedItem<Event>;
+  error: unknown;
+}
+
 export async function consume<Event>(
   queues: Queues,
   name: string,
@@ -38,11 +43,26 @@ export async function consume<Event>(
   }
   const unsettled = new Set<LeasedItem<Event>[]>();
   let ack: LeasedItem<Event>[] = []; // for the next receive
+  let unfinishedCount = 0; // of the owners
+  const unsent: LeasedItem<Event>[] = [];
+  let acknowledging: Promise<unknown> = Promise.resolve();
+  let settling: Promise<void>[] = [];
+  let refusal: { error: unknown } | undefined;
+
+  /** One request runs at a time, and the owners that finish meanwhile share the next. */
+  function acknowledge(items: LeasedItem<Event>[]): Promise<unknown> {
+    if (!unsent.length) {
+      const send = () => queues.ack(name, unsent.splice(0));
+      acknowledging = acknowledging.then(send, send);
+    }
+    unsent.push(...items);
+    return acknowledging;
+  }
 
   async function handleOwner(items: LeasedItem<Event>[]): Promise<void> {
     const untried = [...items];
     const handled: LeasedItem<Event>[] = [];
-    let failure: { item: LeasedItem<Event>; error: unknown } | undefined;
+    let failure: Failure<Event> | undefined;
     for (let item; !failure && !signal?.aborted && (item = untried.shift());) {
       try {
         await handler(item);
@@ -51,10 +71,22 @@ export async function consume<Event>(
         failure = { item, error };
       }
     }
+    // Only the last owner's can wait for the receive: others would wait for a slow handler.
+    if (--unfinishedCount === 0 && handled.length === items.length) ack = handled.splice(0);
+    settling.push(
+      settle(handled, failure, untried)
+        .catch((error: unknown) => void (refusal ??= { error }))
+        .finally(() => unsettled.delete(items)),
+    );
+  }
+
+  async function settle(
+    handled: LeasedItem<Event>[],
+    failure: Failure<Event> | undefined,
+    untried: LeasedItem<Event>[],
+  ): Promise<void> {
     try {
-      // Only the last owner's can wait for the receive: others would wait for a slow handler.
-      if (unsettled.size === 1 && handled.length === items.length) ack = handled;
-      else if (handled.length) await queues.ack(name, handled);
+      if (handled.length) await acknowledge(handled);
       if (failure) {
         const { item, error } = failure;
         await queues.nack(name, [item], { delay_s: delay_s(item.attempt), error: summary(error) });
@@ -63,7 +95,6 @@ export async function consume<Event>(
     } catch (error) {
       reportUnsettled(error);
     } finally {
-      unsettled.delete(items);
       if (failure) onError(failure.error, failure.item);
     }
   }
@@ -98,13 +129,16 @@ export async function consume<Event>(
       }
       const waiting = byOwner(items);
       for (const group of waiting) unsettled.add(group);
+      unfinishedCount = waiting.length;
+      settling = [];
       const renewal = setInterval(renew, (lease_s * 1000) / 3);
       const lanes = Array.from({ length: Math.min(concurrency, waiting.length) }, async () => {
-        for (let group; (group = waiting.shift());) await handleOwner(group);
+        for (let group; !refusal && (group = waiting.shift());) await handleOwner(group);
       });
-      await Promise.allSettled(lanes); // no handler may outlive the loop
-      clearInterval(renewal);
       await Promise.all(lanes);
+      await Promise.all(settling);
+      clearInterval(renewal);
+      if (refusal) throw refusal.error;
     }
   } finally {
     // An aborted receive may not have arrived.

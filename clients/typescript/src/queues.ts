@@ -1,5 +1,4 @@
 import { consume, type ConsumeOptions, type Handler } from "./consume.js";
-import { PubSubError } from "./errors.js";
 import { segment, type CallOptions, type ChangeOptions, type Transport } from "./transport.js";
 import type { Fields, LeasedItem, QueueItem, Reply, Schemas } from "./types.js";
 

@@ -243,3 +243,25 @@ test("a slow request outlives its copy, and a receive gets none", async () => {
   assert.equal(await receiving, "0 no_reply");
   assert.equal(silent.requests.length, 1);
 });
+
+test("owners that finish during an acknowledgement share the next one", async () => {
+  const items = Array.from({ length: 50 }, (_, n) => ({ owner: `o${n}`, receipt: `r${n}` }));
+  const settled = Array.from(items, () => Response.json({ settled: 1, late: 0 }));
+  const { client, requests } = scripted([Response.json({ items }), ...settled]);
+  const stop = new AbortController();
+  await client.queues.consume(
+    "q",
+    (item) => {
+      if (item.receipt === "r49") stop.abort();
+    },
+    { signal: stop.signal },
+  );
+  const acks = await Promise.all(
+    requests.slice(1).map((one) => one.json() as Promise<{ receipts: string[] }>),
+  );
+  assert.deepEqual(
+    acks.flatMap((one) => one.receipts),
+    items.map((one) => one.receipt),
+  );
+  assert.ok(acks.length <= 3, `${acks.length} requests`);
+});
