@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from weakref import WeakKeyDictionary
 
-from pubsub_cluster.base.deadline import Storm
+from pubsub_cluster.base.deadline import LargeBatch
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.batch.payload import Payload
@@ -73,4 +73,4 @@ class TaskInterpreter:
 
 def _check_size(match_count: int) -> None:
     if match_count > MATCHES_MAX:
-        raise Storm("a very large number of matches")
+        raise LargeBatch("a very large number of matches")

@@ -15,7 +15,7 @@ import numpy as np
 import zmq
 
 from pubsub_cluster.base.arrays import U1
-from pubsub_cluster.base.deadline import OutOfTime, Storm, TimeSlice
+from pubsub_cluster.base.deadline import LargeBatch, OutOfTime, TimeSlice
 from pubsub_cluster.base.errors import ClusterError, PubSubError, error_from_dict
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.shm.buffers.counters import CounterWriter
@@ -35,7 +35,7 @@ from pubsub_cluster.workers.deadline_cause import DeadlineCause
 from pubsub_cluster.workers.interpreter import TaskInterpreter
 from pubsub_cluster.workers.kernels._compiler import runs_from_cache
 from pubsub_cluster.workers.results import ResultPages
-from pubsub_cluster.workers.slow_task import Output, SlowTask, as_storm
+from pubsub_cluster.workers.slow_task import Output, SlowTask, as_large_batch
 from pubsub_cluster.workers.strings.relevance import skipped
 from pubsub_cluster.workers.swap import SLICE_ROWS, SwapWork
 from pubsub_cluster.workers.tasks import Matched, TaskMatcher
@@ -87,7 +87,7 @@ class WorkerLoop:
         self._socket.connect(endpoint)
         self._parked: dict[int, SlowTask] = {}
         self._finished: dict[int, SlowTask] = {}
-        self._storm_lock = anonymous_file("storm-lock")
+        self._large_batch_lock = anonymous_file("large-batch-lock")
         self._swap = SwapWork()
         self._ahead: wire.IndexAhead | None = None
         self._costs = CostReports()
@@ -118,7 +118,7 @@ class WorkerLoop:
                 self._index_ahead(self._ahead)
         for slow in (self._parked | self._finished).values():
             slow.kill()
-        self._storm_lock.close()
+        self._large_batch_lock.close()
         self._context.destroy(linger=0)
         return 0
 
@@ -322,9 +322,9 @@ class WorkerLoop:
             if task.sharing is wire.Sharing.BATCH:  # the coordinator retries its publications one by one
                 raise ClusterError("a coalesced batch is slow") from None
             self._matcher.prepare_for_fork(task)
-            work = partial(self._match_in_fork, task, catalogue, isinstance(step, Storm))
-            if isinstance(step, Storm):
-                work = partial(as_storm, work, self._storm_lock.fileno(), SLICE_S)
+            work = partial(self._match_in_fork, task, catalogue, isinstance(step, LargeBatch))
+            if isinstance(step, LargeBatch):
+                work = partial(as_large_batch, work, self._large_batch_lock.fileno(), SLICE_S)
             deadline_s = self._setup.batch_deadline_s
             cause = (
                 SlowCondition(deadline_s)
@@ -337,12 +337,12 @@ class WorkerLoop:
             self._costs.unreported = task
             self._swap.note_batch(catalogue.name, self._matcher.counts, task.version)
 
-    def _match_in_fork(self, task: wire.Task, catalogue: Catalogue, is_storm: bool) -> Output:
+    def _match_in_fork(self, task: wire.Task, catalogue: Catalogue, is_large_batch: bool) -> Output:
         """Match without using the socket or the counters; `_collect` reads the output."""
         if task.matches_events:
             skipped.set(self._matcher.patterns(task).is_unused)
         try:
-            found = self._matcher.match(task, catalogue, may_send=False, is_storm=is_storm)
+            found = self._matcher.match(task, catalogue, may_send=False, is_large_batch=is_large_batch)
         except PubSubError as error:
             return _sized(error.to_dict())
         offsets, rows, *rest = msgspec.structs.astuple(found)

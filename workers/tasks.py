@@ -106,7 +106,7 @@ class TaskMatcher:
         self.catalogues.drop(generation)
 
     def match(
-        self, task: wire.Task, catalogue: Catalogue, may_send: bool = True, is_storm: bool = False
+        self, task: wire.Task, catalogue: Catalogue, may_send: bool = True, is_large_batch: bool = False
     ) -> Matched:
         """Return a task's matches; raises `LimitError` for too many. A fork must not send."""
         if task.counts != self.counts:  # the scanner knows unchanged counts by their identity
@@ -118,7 +118,7 @@ class TaskMatcher:
             matched = Matched(*catalogue.results.merge(source.results, source.event_count))
         elif type(source) is wire.ClearTests:
             return Matched(*self._clear_tester.answer(source, self.engine.schema))
-        matched = matched or self._match_batch(task, catalogue, may_send, is_storm)
+        matched = matched or self._match_batch(task, catalogue, may_send, is_large_batch)
         check_match_count(len(matched.rows), self._matches_max)
         return matched
 
@@ -184,7 +184,9 @@ class TaskMatcher:
         base_us = (perf_counter_ns() - started_ns) // 1_000 - delta_us
         return Matched(self._one_offsets, rows, {}, base_us, delta_us, batch.fallback_count)
 
-    def _match_batch(self, task: wire.Task, catalogue: Catalogue, may_send: bool, is_storm: bool) -> Matched:
+    def _match_batch(
+        self, task: wire.Task, catalogue: Catalogue, may_send: bool, is_large_batch: bool
+    ) -> Matched:
         header, buffers = payload_of(task, self._slab)
         has_tenants = catalogue.visibility.tenants.follow(self.counts.owners) or TENANTS_FIELD in header
         run = BatchRun(
@@ -204,7 +206,7 @@ class TaskMatcher:
         started_ns = perf_counter_ns()
         if task.scan is wire.Scan.WRITE and may_send:
             self._send(wire.Scanned(task.task_id, self._write_scan(task, batch)))
-        if is_storm:
+        if is_large_batch:
             result = run.match_in_pieces(batch.event_count, self._matches_max, batch.event_count)
         else:
             result = run.match(batch, self._matches_max)

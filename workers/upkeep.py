@@ -99,7 +99,7 @@ class ForkObserver(Observer):
 
     @contextmanager
     def untimed(self) -> Iterator[None]:
-        """Stop the timer of the deadline, and extend a storm's time slice."""
+        """Stop the timer of the deadline, and extend a large batch's time slice."""
         started_s, (left_s, _) = time.process_time(), signal.getitimer(signal.ITIMER_PROF)
         if left_s:  # one that is about to expire reads as zero, and could not be started again
             signal.setitimer(signal.ITIMER_PROF, 0)

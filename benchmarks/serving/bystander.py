@@ -31,7 +31,7 @@ Rounds = Iterator[Callable[[], bool]]
 """Prepares each round and yields its operation, which returns whether its result is right."""
 
 
-def storm(client: Client, event_count: int) -> Rounds:
+def large_batch(client: Client, event_count: int) -> Rounds:
     """Every event matches every alert, and a keyed queue takes the first of each."""
     client.subscribe_many({"id": f"s{n}", "owner": f"o{n}", "expr": f"price > {n}"} for n in range(ALERTS))
     client.queue_put("alerts", key="symbol")
@@ -125,7 +125,7 @@ def commit_searches(client: Client, rule_count: int) -> Rounds:
 
 
 OPERATIONS: dict[str, tuple[Callable[[Client, int], Rounds], int]] = {
-    "storm": (storm, 400),
+    "storm": (large_batch, 400),  # the key under which its results are recorded
     "merge": (merge, 100_000),
     "timers": (timers, 100_000),
     "silence": (partial(timers, wait="silence_s", lowered_s=0.1), 100_000),

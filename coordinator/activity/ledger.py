@@ -67,7 +67,7 @@ class Ledger:
             self.flush()
 
     def count_in_steps(self, batch: OpenBatch) -> Steps[None]:
-        """Count the matches of a storm by subscription, which would make `flush` take long."""
+        """Count the matches of a large batch by subscription, which would make `flush` take long."""
         rows, handles = batch.matches(0, batch.event_count).rows, batch.catalogue.columns.handle
         batch.is_counted = True  # now, because its other publications may be delivered meanwhile
         for first in range(0, len(rows), STEP_MATCHES):

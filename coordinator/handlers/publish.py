@@ -304,7 +304,7 @@ class PublishHandler:
             self._record(batch_no, batch, answered)
         self.send_replies()
         now_s = time.monotonic()
-        if not batch.undelivered_count or batch.group[-1] in self._order:  # a storm's delay is its own
+        if not batch.undelivered_count or batch.group[-1] in self._order:  # a large batch's delay is its own
             self.report_latency(now_s - batch.group[0].received_s, now_s)
         self.release_chunk(batch, now_s)  # deliveries read the publications, and other tenants need it
 

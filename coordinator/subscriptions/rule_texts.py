@@ -39,7 +39,8 @@ class RuleTextCache:
         self._resources, self._registry, self._store = resources, registry, store
         self._texts: OrderedDict[int, _Entry] = OrderedDict()
         self._size_bytes = 0
-        # Those of an earlier epoch stay while a batch is bound to it, so that a storm outlasts a compaction.
+        # Those of an earlier epoch stay while a batch is bound to it, so that a large batch outlasts a
+        # compaction.
         self._versions: weakref.WeakKeyDictionary[CatalogueReader, RowVersions] = weakref.WeakKeyDictionary()
 
     def of(self, catalogue: CatalogueReader, rows: I4, needs_expr: bool = True) -> Iterator[Texts | None]:

@@ -39,9 +39,9 @@ def matches_in_slice() -> int | None:
 
 
 def check_matches(count: int) -> None:
-    """Announce that a batch has more than `count` matches. May raise `Storm`."""
+    """Announce that a batch has more than `count` matches. May raise `LargeBatch`."""
     if (limit := matches_in_slice()) is not None and count >= limit:
-        raise Storm("a very large number of matches")
+        raise LargeBatch("a very large number of matches")
 
 
 def extend_slice(more_s: float) -> None:
@@ -70,7 +70,7 @@ class OutOfTime(Exception):
     """A `TimeSlice` has ended; the argument is the name of the next step."""
 
 
-class Storm(OutOfTime):
+class LargeBatch(OutOfTime):
     """A batch has too many matches for its `TimeSlice`."""
 
 

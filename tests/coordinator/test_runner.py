@@ -27,7 +27,7 @@ def test_lines_take_turns_and_each_keeps_its_order(monkeypatch):
         yield from conditions
         done.append(name)
 
-    runner.start(A, steps("storm", *[None] * 50, lambda: disk), 2 * WAITING_SIZE_BYTES_MAX)
+    runner.start(A, steps("large_batch", *[None] * 50, lambda: disk), 2 * WAITING_SIZE_BYTES_MAX)
     runner.check_room(A)
     runner.start(A, steps("next"), WAITING_SIZE_BYTES_MAX)
     with pytest.raises(BusyError):
@@ -43,7 +43,7 @@ def test_lines_take_turns_and_each_keeps_its_order(monkeypatch):
     disk.append("written")
     while not runner.wait_s(0):
         runner.work()
-    assert done == ["neighbour", "storm", "next"] and not (runner or runner.tenants())
+    assert done == ["neighbour", "large_batch", "next"] and not (runner or runner.tenants())
 
 
 def test_all_lines_share_the_budget_of_a_turn(clock):

@@ -22,7 +22,7 @@ from pubsub_cluster.coordinator.queues.deduplication import (
     table,
     timers,
 )
-from pubsub_cluster.coordinator.queues.recording.storm import buckets, deduplication, writer
+from pubsub_cluster.coordinator.queues.recording.large_batches import buckets, deduplication, writer
 from pubsub_cluster.coordinator.queues.routing import intake
 from pubsub_cluster.coordinator.queues.store import chunk_cache
 from pubsub_cluster.protocol.messages import Op

@@ -38,7 +38,7 @@ class LoudTenant(threading.Thread):
         try:
             with self._client() as client:
                 for number in itertools.count():
-                    self._storm(client, number)
+                    self._large_batch(client, number)
                     for _ in range(REFRESHES):
                         self._refresh(client)
                     self._replace(client, map(self._search, self._draw.sample(self._searches, EDITS)))
@@ -62,9 +62,9 @@ class LoudTenant(threading.Thread):
             assert not isinstance(result, Exception), result
             self._outcome.counts["edits"] += 1
 
-    def _storm(self, client: Client, number: int) -> None:
+    def _large_batch(self, client: Client, number: int) -> None:
         client.publish([{"symbol": symbol, "price": 0} for symbol in SYMBOLS])
-        ticks = [{"symbol": SYMBOLS[n % 2], "price": 100 + n, "storm": number} for n in range(TICKS)]
+        ticks = [{"symbol": SYMBOLS[n % 2], "price": 100 + n, "large_batch": number} for n in range(TICKS)]
         client.publish(ticks, answer="none")
         self._replace(client, self._alerts(self._owners[::10]))  # their digests are tested again
         for queue, owners, told in (
@@ -76,12 +76,14 @@ class LoudTenant(threading.Thread):
             deadline_s = time.monotonic() + 3 * PATIENCE_S
             while client.queue_get(queue)["backlog"] and time.monotonic() < deadline_s:
                 items = client.queue_receive(queue, max=1_000, wait_s=0.3, lease_s=5.0)
-                got.update((one.owner, one.event["price"]) for one in items if one.event["storm"] == number)
+                got.update(
+                    (one.owner, one.event["price"]) for one in items if one.event["large_batch"] == number
+                )
                 client.queue_ack(queue, items)
             assert got == wanted, (
-                f"storm {number}, {queue}: {len(wanted - got)} lost, {len(got - wanted)} wrong"
+                f"large batch {number}, {queue}: {len(wanted - got)} lost, {len(got - wanted)} wrong"
             )
-        self._outcome.counts["storms"] += 1
+        self._outcome.counts["large batches"] += 1
 
     def _refresh(self, client: Client) -> None:
         addresses = [".".join(map(str, self._draw.randbytes(4))) for _ in range(ADDRESSES)]

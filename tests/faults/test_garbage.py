@@ -1,4 +1,4 @@
-"""Refusals come in floods and storms are large, so they must be freed without the rare full collection."""
+"""Floods of refusals and large batches take much memory, and must be freed without a full collection."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ def test_batches_of_any_size_leave_no_reference_cycles(objects_in_cycles, settin
     with Cluster(shards=1, replicas=1) as cluster, cluster.client() as client:
         client.subscribe_many({"expr": f"price > {n % 99}", "owner": f"u{n}"} for n in range(2_000))
         client.queue_put("mail", **settings)
-        for count in 1, 10, 100:  # the last is a storm
+        for count in 1, 10, 100:  # the last is a large batch
             client.publish([{"symbol": n % 50, "price": 100} for n in range(count)])
         assert client.queue_get("mail")["backlog"]
         assert objects_in_cycles(client) == []

@@ -13,7 +13,7 @@ def test_neither_tenant_loses_a_notification(monkeypatch):
     monkeypatch.setattr("loud_tenant.REFRESHES", 2)
     outcome, peaks = soak.run(seed=1, seconds=8, alert_count=100)
     assert not outcome.violations
-    assert all(outcome.counts[name] for name in ("received", "storms", "refreshes", "backups"))
+    assert all(outcome.counts[name] for name in ("received", "large batches", "refreshes", "backups"))
     assert all(sum(peaks, Counter())[name] for name in ("memory", "/dev/shm", "disk"))
 
 

@@ -10,7 +10,7 @@ from pubsub_cluster import Engine
 from pubsub_cluster.base.errors import LimitError
 from pubsub_cluster.calls.encoding import publication_of
 from pubsub_cluster.coordinator.queues.deduplication import planning
-from pubsub_cluster.coordinator.queues.recording.storm import buckets
+from pubsub_cluster.coordinator.queues.recording.large_batches import buckets
 from pubsub_cluster.coordinator.subscriptions import change_queue
 from pubsub_cluster.health.status import health
 from pubsub_cluster.protocol.batch import payload_from_dicts
@@ -236,7 +236,9 @@ def test_a_digest_lists_every_change_but_not_of_removed_rules(client):
 
 @pytest.mark.long
 def test_many_alarms_with_their_own_conditions_clear_in_one_batch(client, cluster):
-    cluster.patch.setattr(planning, "AT_ONCE_MODELS_MAX", 1_024)  # so that it is a storm, of several steps
+    cluster.patch.setattr(
+        planning, "AT_ONCE_MODELS_MAX", 1_024
+    )  # so that it is a large batch, of several steps
     cluster.patch.setattr(buckets, "STEP_MATCHES", 1_024)
     thresholds = range(1, 600, 7)
     client.subscribe_many({"id": n, "expr": "v > 9000", "clear_when": f"v < {n}"} for n in thresholds)

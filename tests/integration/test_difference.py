@@ -81,7 +81,7 @@ def history(seed, more, crowded_size_bytes, has_gaps=False):
             (table, "CROWDED_SIZE_BYTES", crowded_size_bytes),
             (writing, "KEPT_SIZE_BYTES", crowded_size_bytes),
             (difference, "MERGED_ALERTS_MAX", 2),
-            (difference, "STORM_MATCHES_MIN", 0),
+            (difference, "LARGE_BATCH_MATCHES_MIN", 0),
             (packing, "PACK_ALERTS_MAX", 5),
             (packing, "SORTED_ALERTS_MIN", 3),
         ]:
@@ -178,7 +178,7 @@ def test_a_tick_decides_and_writes_only_what_it_changes(settings, clear_when):
         cluster.patch.setattr(
             writing.Writer, "_insert", lambda *all: (rows.extend(all[2].values), insert(*all))
         )
-        cluster.patch.setattr(recorder.Recorder, "keep_storm", None)
+        cluster.patch.setattr(recorder.Recorder, "keep_large_batch", None)
         client.publish([{"k": 1, "v": v} for v in [600] * 60 + [None] * bool(clear_when) + [602, 603]])
         assert [one.owner for one in drain(client, "q")] == ["600", "601", "602"]
         assert np.sum(sizes) <= 5 and sum(packing.alert_counts(rows).values()) == 3

@@ -13,10 +13,10 @@ from tests.simulation.cluster import SimulatedCluster
 pytestmark = pytest.mark.long
 
 
-@pytest.fixture(params=["small", "storm"])
+@pytest.fixture(params=["small", "large_batch"])
 def cluster(request):
     with SimulatedCluster() as cluster:
-        if request.param == "storm":
+        if request.param == "large_batch":
             cluster.patch.setattr(planning, "AT_ONCE_ALERTS_MAX", 0)
         yield cluster
 
@@ -294,7 +294,7 @@ def test_an_update_of_a_split_digest_arrives_for_each_of_its_subscriptions(clust
     assert {"a", "b"} <= {id for item in items for id in item.ids}
 
 
-def test_a_receive_outlasts_a_storm_that_is_longer_than_its_timeout(cluster, client):
+def test_a_receive_outlasts_a_large_batch_that_is_longer_than_its_timeout(cluster, client):
     keep = Recorder.keep
 
     def slow(*arguments):

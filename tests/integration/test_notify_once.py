@@ -14,10 +14,10 @@ pytestmark = pytest.mark.long
 ONCE = {"key": "id", "notify_once": True}
 
 
-@pytest.fixture(params=["small", "storm", "crowded"])
+@pytest.fixture(params=["small", "large_batch", "crowded"])
 def cluster(request):
     with SimulatedCluster(has_tuner=False) as cluster:
-        if request.param == "storm":
+        if request.param == "large_batch":
             cluster.patch.setattr(planning, "AT_ONCE_ALERTS_MAX", 0)
         if request.param == "crowded":
             cluster.patch.setattr(table, "CROWDED_SIZE_BYTES", 1)

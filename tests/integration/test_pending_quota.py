@@ -5,7 +5,7 @@ import random
 import pytest
 
 from pubsub_cluster.coordinator.queues.deduplication import kept_updates, planning
-from pubsub_cluster.coordinator.queues.recording.storm import buckets
+from pubsub_cluster.coordinator.queues.recording.large_batches import buckets
 from pubsub_cluster.health.status import health
 from tests.simulation.cluster import SimulatedCluster
 from tests.support.queue_items import drain
@@ -13,10 +13,10 @@ from tests.support.queue_items import drain
 QUOTA_BYTES = 10_000
 
 
-@pytest.fixture(params=["small", "storm"])
+@pytest.fixture(params=["small", "large_batch"])
 def cluster(request):
     with SimulatedCluster(has_tuner=False, workers=1) as cluster:
-        if request.param == "storm":
+        if request.param == "large_batch":
             cluster.patch.setattr(planning, "AT_ONCE_ALERTS_MAX", 0)
         cluster.client().quota("shop", pending_bytes=QUOTA_BYTES)
         yield cluster
@@ -108,7 +108,7 @@ def test_a_digest_s_kept_events_leave_the_quota_when_it_is_acknowledged(cluster)
     assert sizes == [7, 2, 0] and shop.queue_get("daily")["remembered"] == 7
 
 
-def test_the_steps_of_a_storm_do_not_each_count_one_replaced_event_as_freed(cluster):
+def test_the_steps_of_a_large_batch_do_not_each_count_one_replaced_event_as_freed(cluster):
     shop = shop_with(cluster)
     shop.subscribe_many({"expr": "paid = false"} for _ in range(40))
     shop.publish(unpaid([1]))

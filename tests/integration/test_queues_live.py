@@ -120,7 +120,7 @@ def received(client, name):
 
 
 @pytest.mark.quick
-def test_every_kind_of_consumer_gets_a_storm_once_and_in_order(client):
+def test_every_kind_of_consumer_gets_a_large_batch_once_and_in_order(client):
     subscribe_owners(client)
     client.queue_put("digest", key="symbol", digest_s=1e-3, owners=["o1"])
     client.queue_put("keyed", key="symbol")
@@ -130,7 +130,7 @@ def test_every_kind_of_consumer_gets_a_storm_once_and_in_order(client):
         client.listen("o9", on_notification=durable.append, durable="d"),
     ):
         for _ in range(2):
-            assert client.publish(ticks(300), batch_id="storm").match_count == 300 * OWNER_COUNT
+            assert client.publish(ticks(300), batch_id="large_batch").match_count == 300 * OWNER_COUNT
         client.publish(ticks(300, 301))
 
         def has_heard_all():

@@ -166,12 +166,12 @@ def test_a_door_that_opens_again_in_a_cooldown_is_reported_at_its_end(cluster, c
     assert told(client) == [10]
 
 
-@pytest.mark.parametrize("is_storm", [False, True])
+@pytest.mark.parametrize("is_large_batch", [False, True])
 def test_an_alarm_that_has_lasted_is_reported_even_if_its_end_comes_before_the_timer(
-    cluster, client, is_storm
+    cluster, client, is_large_batch
 ):
     cluster.patch.setattr(timers.Timers, "tick", lambda *_: None)
-    cluster.patch.setattr(planning, "AT_ONCE_ALERTS_MAX", 0 if is_storm else 100)
+    cluster.patch.setattr(planning, "AT_ONCE_ALERTS_MAX", 0 if is_large_batch else 100)
     put(client, hold_s=60)
     read(client, 9, 10)
     cluster.advance(61)

@@ -14,7 +14,7 @@ from pubsub_cluster.coordinator.events.clear_when import ClearWhenService
 from pubsub_cluster.coordinator.events.event_keys import BatchKeys
 from pubsub_cluster.coordinator.queues.backlog.queues import Definition
 from pubsub_cluster.coordinator.queues.deduplication import planning, table
-from pubsub_cluster.coordinator.queues.recording.storm import buckets
+from pubsub_cluster.coordinator.queues.recording.large_batches import buckets
 from tests.docs.alert_site import DAY, HOUR, MINUTE, START_S
 from tests.simulation.cluster import SimulatedCluster
 from tests.support.queue_items import drain
@@ -31,7 +31,7 @@ class Site:
 
     def send(self, *events, after=0):
         self.now += after
-        if not events:  # an empty batch is never a storm
+        if not events:  # an empty batch is never a large batch
             self.cluster.patch.setattr(planning, "AT_ONCE_KEYS_MAX", 99)
         self.client.publish([{"k": 1} | one for one in events], at=self.now * 10**6)
 
@@ -44,7 +44,7 @@ class Site:
         self.send()
 
     def vary(self, draw):
-        """Take the paths of storms, crowded keys and copied decisions at random."""
+        """Take the paths of large batches, crowded keys and copied decisions at random."""
         self.cluster.patch.setattr(planning, "AT_ONCE_KEYS_MAX", draw.choice([-1, 99, 99]))
         self.cluster.patch.setattr(table, "CROWDED_SIZE_BYTES", draw.choice([1, 10**6]))
         self.cluster.patch.setattr(copying, "COPIED_MIN", draw.choice([1, 256]))
@@ -231,10 +231,10 @@ def test_only_an_explicit_lifetime_ends_an_open_alarm(site):
     assert (site.states(), site.states("brief")) == (ALARM, ["matched"])
 
 
-@pytest.mark.parametrize("path", ["small", "storm", "crowded"])
+@pytest.mark.parametrize("path", ["small", "large_batch", "crowded"])
 def test_a_key_keeps_its_newest_value_for_as_long_as_its_alarm(site, path):
     def send(v, *readings, after=0):
-        site.cluster.patch.setattr(planning, "AT_ONCE_KEYS_MAX", -1 if path == "storm" else 99)
+        site.cluster.patch.setattr(planning, "AT_ONCE_KEYS_MAX", -1 if path == "large_batch" else 99)
         site.send(*[{"k": k, "v": v, "t": t} for k, t in readings], after=after)
 
     site.cluster.patch.setattr(table, "CROWDED_SIZE_BYTES", 1 if path == "crowded" else 10**6)
@@ -327,8 +327,8 @@ def as_in_0_8():
         yield
 
 
-@pytest.mark.parametrize("is_storm", [False, True])
-def test_the_next_event_settles_what_was_stored_under_both_spellings(site, is_storm):
+@pytest.mark.parametrize("is_large_batch", [False, True])
+def test_the_next_event_settles_what_was_stored_under_both_spellings(site, is_large_batch):
     kinds = {"q": {}, "held": {"hold_s": 600}, "silent": {"silence_s": 900}}
     with as_in_0_8():
         for name, settings in kinds.items():
@@ -339,7 +339,7 @@ def test_the_next_event_settles_what_was_stored_under_both_spellings(site, is_st
     assert site.states() == ["matched"] * 4
     site.restart()
     for _ in range(14):
-        site.cluster.patch.setattr(planning, "AT_ONCE_KEYS_MAX", -1 if is_storm else 99)
+        site.cluster.patch.setattr(planning, "AT_ONCE_KEYS_MAX", -1 if is_large_batch else 99)
         site.send({"k": 7, "t": 1, "alive": True}, {"k": 8, "t": 10}, after=5 * MINUTE)
     site.restart()
     assert (site.states(), site.states("silent")) == (["cleared"], [])

@@ -44,11 +44,11 @@ TINY = {
     "queues.deduplication.difference": {
         "MERGED_ALERTS_MAX": (0, 1),
         "STEP_MATCHES": (4,),
-        "STORM_MATCHES_MIN": (0,),
+        "LARGE_BATCH_MATCHES_MIN": (0,),
     },
-    "queues.recording.storm.buckets": {"STEP_MATCHES": (8, 32)},
-    "queues.recording.storm.deduplication": {"STEP_WITHDRAWALS": (2,)},
-    "queues.recording.storm.writer": {"WRITE_SIZE_BYTES": (300, 2_000), "CACHED_SIZE_BYTES": (500,)},
+    "queues.recording.large_batches.buckets": {"STEP_MATCHES": (8, 32)},
+    "queues.recording.large_batches.deduplication": {"STEP_WITHDRAWALS": (2,)},
+    "queues.recording.large_batches.writer": {"WRITE_SIZE_BYTES": (300, 2_000), "CACHED_SIZE_BYTES": (500,)},
     "queues.deduplication.newest": {"JOURNAL_ENTRIES": (20, 60), "STEP_ENTRIES": (2,)},
     "queues.deduplication.open_alarms": {"STEP_ROWS": (2,), "STEP_SIZE_BYTES": (100,), "LISTING_S_MAX": (0,)},
     "queues.deduplication.timers": {

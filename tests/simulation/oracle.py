@@ -28,7 +28,7 @@ from pubsub_cluster.coordinator.queues.store.outbox_store import (
     OutboxStore,
     StoredRecord,
 )
-from pubsub_cluster.coordinator.queues.store.state.jobs import EndStorm, Trim, Update
+from pubsub_cluster.coordinator.queues.store.state.jobs import EndLargeBatch, Trim, Update
 from pubsub_cluster.language.gaps import has_kind
 from pubsub_cluster.language.predicate import ValueKind
 from pubsub_cluster.language.reference import naive
@@ -100,11 +100,11 @@ class Oracle(logging.Handler):
         self._names = {}  # of queues, by number
         self._chunks = defaultdict(dict)  # written ahead, by record
         self._publishes, self._receives, self._acks = {}, {}, {}  # by request
-        self._leases, self._built, self._storms = set(), set(), set()
+        self._leases, self._built, self._large_batches = set(), set(), set()
         self._accounting = Accounting(cluster, self.queues)
         self.decisions = SimpleNamespace(on_change=lambda: None)  # `pause` can wait for the next
-        self._storm_tenants = {}  # by nonce
-        self.ended_storms = set()  # their nonces; the rows that they have replaced are deleted
+        self._large_batch_tenants = {}  # by nonce
+        self.ended_large_batches = set()  # their nonces; the rows that they have replaced are deleted
         network, disk = cluster.network, cluster.disk
         network.on_request, network.on_reply = self._kept(self._on_request), self._kept(self._on_reply)
         disk.on_outbox_commit, disk.on_log_commit = self._kept(self._on_jobs), self._kept(self._on_changes)
@@ -114,7 +114,7 @@ class Oracle(logging.Handler):
         self._watch_rules()
         self._watch_decisions(cluster.patch)
         self._watch_leases(cluster.patch)
-        self._watch_storms(cluster.patch)
+        self._watch_large_batches(cluster.patch)
 
     def _kept(self, hook):
         def kept(*arguments):
@@ -126,7 +126,7 @@ class Oracle(logging.Handler):
         return kept
 
     def _watch_decisions(self, patch):
-        """Each decision, also a timer's or a storm's, passes `figures_of` before it is stored."""
+        """Each decision, also a timer's or a large batch's, passes `figures_of` before it is stored."""
         figures_of = AlertState.figures_of
 
         def check(after):
@@ -153,15 +153,15 @@ class Oracle(logging.Handler):
 
         patch.setattr(Leases, "_begin", watched)
 
-    def _watch_storms(self, patch):
-        """A storm's updates do not name its tenant."""
-        write_storm = Recorder._write_storm
+    def _watch_large_batches(self, patch):
+        """A large batch's updates do not name its tenant."""
+        write_large_batch = Recorder._write_large_batch
 
         def watched(recorder, matched, budget, writer):
-            self._storm_tenants[writer.nonce] = tenant_of(matched.publisher)
-            return write_storm(recorder, matched, budget, writer)
+            self._large_batch_tenants[writer.nonce] = tenant_of(matched.publisher)
+            return write_large_batch(recorder, matched, budget, writer)
 
-        patch.setattr(Recorder, "_write_storm", watched)
+        patch.setattr(Recorder, "_write_large_batch", watched)
 
     def _watch_rules(self):
         atom_test = naive._atom_test
@@ -275,7 +275,10 @@ class Oracle(logging.Handler):
                 built = batch.id, self.life, batch.attempts[-1].version
                 is_resent = batch.counted is not None and batch.counted.life < self.life
                 require(
-                    is_resent and built not in self._built, "a refused storm writes nothing", batch, error
+                    is_resent and built not in self._built,
+                    "a refused large batch writes nothing",
+                    batch,
+                    error,
                 )
                 self._built.add(built)
         elif error.get("code") == QuotaError.code:
@@ -290,9 +293,9 @@ class Oracle(logging.Handler):
                 self._count(batch, {}, changes_alerts=False)
         batch.arrival, batch.has_chunks = None, False
 
-    def has_storm_besides(self, tenant, ended):
-        """Return whether any storm of a tenant but these has written alerts."""
-        return tenant in map(self._storm_tenants.get, self._storms - ended)
+    def has_large_batch_besides(self, tenant, ended):
+        """Return whether any large batch of a tenant but these has written alerts."""
+        return tenant in map(self._large_batch_tenants.get, self._large_batches - ended)
 
     def _on_jobs(self, jobs):
         self.commit_count += 1
@@ -301,7 +304,7 @@ class Oracle(logging.Handler):
             if isinstance(job, AddQueue):
                 self._names[job.queue.number] = job.queue.name
             elif isinstance(job, AddChunks) and job.chunks:
-                self.seen["storm"] += 1
+                self.seen["large batch"] += 1
                 self._chunks[job.record].update(enumerate(job.chunks, job.first))
                 if (batch := self.batches.get(decode_chunk(job.chunks[0]).batch_id)) is not None:
                     batch.has_chunks = True
@@ -311,9 +314,9 @@ class Oracle(logging.Handler):
                 self._history.checkpoint_committed()
                 self.seen.update(name for name in ("journal", "narrowed") if getattr(job, name))
             elif isinstance(job, Update):
-                self._storms.add(job.nonce)
-            elif isinstance(job, EndStorm) and job.is_done:
-                self.ended_storms.add(job.nonce)
+                self._large_batches.add(job.nonce)
+            elif isinstance(job, EndLargeBatch) and job.is_done:
+                self.ended_large_batches.add(job.nonce)
             elif isinstance(job, StoredRecord):
                 self._on_record(job)
         self._accounting.check(has_changed_alerts=any(isinstance(job, (StoredRecord, Trim)) for job in jobs))
@@ -322,7 +325,7 @@ class Oracle(logging.Handler):
         update, members = record.alerts, record.header.publications()
         chunks = self._chunks.pop(record.header.number, {}) | dict(enumerate(record.chunks))
         self.seen["shared record"] += len(members) > 1
-        has_update = update is not None and bool(update.keys or update.nonce in self._storms)
+        has_update = update is not None and bool(update.keys or update.nonce in self._large_batches)
         rows = rows_of(record.header, chunks, self._names)
         for member, origin in zip(members, origins_of(record.header), strict=True):
             own = rows[member.batch_id]

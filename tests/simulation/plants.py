@@ -72,8 +72,8 @@ PLANTS = {
     "lease-out-of-turn": Plant(f"{QUEUES}.consuming.consumers", "Consumers._serve", "not has_turn", "False"),
     "unchanged-alert-overlooked": Plant("alerts.decision", "_Changes.add", " and not earlier", ""),
     "withdrawn-by-one-bucket": Plant(
-        f"{QUEUES}.recording.storm.deduplication",
-        "StormDeduplication.complete",
+        f"{QUEUES}.recording.large_batches.deduplication",
+        "LargeBatchDeduplication.complete",
         "if not parts or",
         "if True or",
     ),

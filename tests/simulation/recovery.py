@@ -184,7 +184,7 @@ def _check_space(world, client):
         require(reading.check(connection, table.totals()) == (0, None), "the alert state is intact")
         stored = reading.restore(connection, table.totals())
         require(reading.count_alerts(connection) == stored.counts, "alerts are counted", stored.counts)
-        left["storms"] = len(stored.storms)
+        left["large_batches"] = len(stored.large_batches)
     status = client.status()
     left |= {name: status["delivery_queues"][name] for name in ("backlog", "leased", "size_bytes")}
     left |= status["queues"] | {

@@ -86,16 +86,16 @@ class Sensors(User):
                 if self.random.random() < 0.3:
                     await self._put(self._queues[0])
                 else:
-                    ended_storms = set(self.oracle.ended_storms)
+                    ended_large_batches = set(self.oracle.ended_large_batches)
                     await self.calls.queue_active_page(self._queues[0].name)
-                    await self._check_room(ended_storms)
+                    await self._check_room(ended_large_batches)
 
-    async def _check_room(self, ended_storms):
+    async def _check_room(self, ended_large_batches):
         """The figures of two queues would be of two moments."""
         size_bytes = (await self.calls.queue_get(self._queues[0].name))["pending_bytes"]
         limit = self._pending_bytes_max or AMPLE_BYTES
-        # Until a storm has ended, the disk has both its events and those that they replace.
-        is_kept = size_bytes <= limit or self.oracle.has_storm_besides(TENANT, ended_storms)
+        # Until a large batch has ended, the disk has both its events and those that they replace.
+        is_kept = size_bytes <= limit or self.oracle.has_large_batch_besides(TENANT, ended_large_batches)
         require(size_bytes >= 0 and is_kept, "the quota pending_bytes is kept", size_bytes, limit)
 
     async def _publish(self, calls):

@@ -14,7 +14,7 @@ OPTIONS = ({}, {"cooldown_s": 5}, {"cooldown_s": 5}, {"notify_once": True})
 RULES = (("v > 1", None), ("v > 3", None), ("v > 7", "v < 5"))
 # By the rules that match. The third is left as it is by `BETWEEN`, and ended by the lower ones.
 NONE, FIRST, TWO, BETWEEN, ALL = 0, 2, 4, 6, 9
-BATCH_SIZES = (1, 12)  # the larger can be a storm with several buckets for its key
+BATCH_SIZES = (1, 12)  # the larger can be a large batch with several buckets for its key
 STEPS = 4
 
 
@@ -60,7 +60,7 @@ class Splitter(Consumer):
             self._held = []
 
     async def _race(self, value):
-        """Begin or end a lease between a decision and its commit, or between two buckets of a storm."""
+        """Begin or end a lease between a decision and its commit, or between two buckets of a large batch."""
         disk = self.world.cluster.disk
         [publisher] = self.world.begin([self._publish(value, self.random.choice(BATCH_SIZES))])
         await pause(WRITE_S, self.oracle.decisions)

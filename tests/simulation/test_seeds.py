@@ -18,7 +18,7 @@ from tests.support.scale import scaled
 
 SEEDS, GROUP = 200, 10
 SITUATIONS = (
-    "storm", "full queue", "failed write", "repeated batch", "leaver", "notified", "cleared",
+    "large batch", "full queue", "failed write", "repeated batch", "leaver", "notified", "cleared",
     "restart by crash", "restart by stop", "shared record", "read of state", "merge", "journal", "narrowed",
     "timer", "quota subscriptions", "quota event_rate", "quota durable_backlog", "expired key",
     "kept event", "reported early", "event time", "silence",

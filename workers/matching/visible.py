@@ -29,7 +29,7 @@ SHRINK_FACTOR = 8
 PIECE_MATCHES = 1 << 18
 """Until it is filtered, a match takes about ten times the memory of its row."""
 MATCH_S = 2e-7
-"""What a match of a storm may take without counting as the time of patterns."""
+"""What a match of a large batch may take without counting as the time of patterns."""
 CANDIDATES_MIN = 1 << 20
 
 
@@ -103,7 +103,7 @@ class BatchRun(msgspec.Struct, gc=False):
             except LimitError as error:
                 size = size_max = _smaller(size, error, matches_max)
                 continue
-            extend_slice(MATCH_S * len(found.rows))  # for a storm, in its fork
+            extend_slice(MATCH_S * len(found.rows))  # for a large batch, in its fork
             offsets.append(found.event_offsets[1:] + total)
             rows.frombytes(found.rows.astype(np.int32, copy=False).tobytes())
             size = min(size * PIECE_MATCHES // (len(found.rows) + 1) + 1, size * SHRINK_FACTOR, size_max)

@@ -1,9 +1,9 @@
 """Decides how a checkpoint stores attempts and acknowledgements, so that its cost follows what has changed.
 
 A *snapshot* (`Progress`) has all states of one share. Writing one for each changed share would be too much
-for a few changes in a storm, or for a digest with one notification in each of many shares. So the changes go
-into a *journal*, and each earns credit towards snapshots, the longest unsaved share first. An entry of the
-journal is deleted once all of its shares have a later snapshot, or are closed.
+for a few changes in a large batch, or for a digest with one notification in each of many shares. So the
+changes go into a *journal*, and each earns credit towards snapshots, the longest unsaved share first. An
+entry of the journal is deleted once all of its shares have a later snapshot, or are closed.
 
 A start applies the journal to the snapshots. That may repeat changes that a snapshot has, which is harmless:
 each sets a state outright, and none takes back a settlement.

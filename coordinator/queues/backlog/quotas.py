@@ -43,7 +43,7 @@ class OutboxQuotas(NamedTuple):
     remembered_max : int
         Alerts (one for each key and subscription), across all queues.
     routing_bytes_max : int
-        Memory of the storms that are being routed.
+        Memory of the large batches that are being routed.
     """
 
     receivers_max: int = 1_000

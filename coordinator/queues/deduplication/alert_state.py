@@ -441,7 +441,7 @@ class AlertState:
     def within_limit(self, decision: Decision, added: Mapping[int, int]) -> Mask:
         """Return which of the changed alerts may be stored. Those that are known already always may.
 
-        `added` counts, by queue, the new alerts of a storm that are not in the table yet.
+        `added` counts, by queue, the new alerts of a large batch that are not in the table yet.
         """
         fits = self._fitting(decision, added)
         if np.count_nonzero(fits) == len(fits):

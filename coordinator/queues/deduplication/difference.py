@@ -33,7 +33,7 @@ from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.language.gaps import DERIVED
 
 STEP_MATCHES = 1 << 20
-STORM_MATCHES_MIN, STORM_EVENTS_MAX = 64, 1 << 15
+LARGE_BATCH_MATCHES_MIN, LARGE_BATCH_EVENTS_MAX = 64, 1 << 15
 MERGED_ALERTS_MAX = 128  # so the alerts that come and go gather in one small pack, and the others stay
 SHARED_RATIO_MAX = 4  # of all alerts to those with the most common `clear_when`, for its test to pay
 _HALF = np.uint64(32)
@@ -271,15 +271,15 @@ def _without_ignored_events(
     return crowded
 
 
-def difference_of_storm(judge: Judge, alert_state: AlertState, matched: Matched) -> Steps[Difference]:
-    """Compare the keys of those of a storm's events that have many matches, unless they are too many."""
+def difference_of_large_batch(judge: Judge, alert_state: AlertState, matched: Matched) -> Steps[Difference]:
+    """Compare the keys of a large batch's events with many matches, unless such events are too many."""
     counts, packs, keys = lengths_of(matched.matches.offsets), Packs(), NO_ALERTS.key
-    if not alert_state.is_empty and len(at := (counts >= STORM_MATCHES_MIN).nonzero()[0]):
+    if not alert_state.is_empty and len(at := (counts >= LARGE_BATCH_MATCHES_MIN).nonzero()[0]):
         keys = yield from alert_state.keys_with_alerts(matched, judge.policies)
         wanted = distinct(keys.reshape(-1, len(counts))[:, at].ravel())
         wanted = wanted[wanted != NO_KEY]
-        if np.count_nonzero(is_among(keys, wanted)) <= STORM_EVENTS_MAX:
-            found = yield from alert_state.table.find(wanted, STORM_EVENTS_MAX)
+        if np.count_nonzero(is_among(keys, wanted)) <= LARGE_BATCH_EVENTS_MAX:
+            found = yield from alert_state.table.find(wanted, LARGE_BATCH_EVENTS_MAX)
             packs = packs if found is None else found.crowded
     return (yield from find_difference(judge, alert_state, matched.matches, keys, packs))
 

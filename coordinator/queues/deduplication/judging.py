@@ -36,7 +36,7 @@ STEP_ALERTS = 2_048  # with more, other tenants get a turn between the stages
 
 
 class Judge(NamedTuple):
-    """What all decisions about one publication share. A storm takes many.
+    """What all decisions about one publication share. A large batch takes many.
 
     In its methods, `events` has the index in the publication for each of `Batch.keys`.
     """

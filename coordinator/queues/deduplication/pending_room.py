@@ -54,7 +54,8 @@ class PendingRoom:
         had_event, keeps = before.has_event(), after.has_event()
         is_replaced = decision.noted != NO_MATCH
         for (key, note), size_bytes in _sizes(before, had_event).items():
-            # Several steps of a storm may replace the alerts of one row, which has their note only once.
+            # Several steps of a large batch may replace the alerts of one row, which has their note only
+            # once.
             self.growth_bytes -= 0 if (key, hash(note)) in self._freed else size_bytes
             self._freed.add((key, hash(note)))
         self.growth_bytes += sum(_sizes(after, keeps & ~is_replaced).values())

@@ -1,7 +1,7 @@
 """Plans what a publication means to the queues that deduplicate: route, look up, decide, and build the plan.
 
 Nothing changes until the plan is staged with its record. A publication that is too much work for one step is
-a *storm*, and takes the same stages piece by piece.
+a *large batch*, and takes the same stages piece by piece.
 """
 
 from __future__ import annotations
@@ -25,11 +25,11 @@ from pubsub_cluster.coordinator.listeners.notifications import Merged
 from pubsub_cluster.coordinator.queues.deduplication.alert_state import AlertState, DeduplicationPlan
 from pubsub_cluster.coordinator.queues.deduplication.difference import Difference, find_difference
 from pubsub_cluster.coordinator.queues.deduplication.judging import Judge
-from pubsub_cluster.coordinator.queues.routing.intake import Matched, Reports, is_storm
+from pubsub_cluster.coordinator.queues.routing.intake import Matched, Reports, is_large_batch
 from pubsub_cluster.coordinator.queues.routing.takers import Takers
 from pubsub_cluster.coordinator.steps import Steps
 
-AT_ONCE_ALERTS_MAX = 1 << 15  # a publication with more events, or whose keys have more, is a storm
+AT_ONCE_ALERTS_MAX = 1 << 15  # a publication with more events, or whose keys have more, is a large batch
 AT_ONCE_MODELS_MAX = 1 << 13  # and so is one with more alerts that differ; see `Copies`
 AT_ONCE_KEYS_MAX = 1 << 11  # or that changes more keys, each of which writes a page of the index
 MATCHES_PER_MODEL = 4  # so many matches take as long as a known alert
@@ -38,7 +38,7 @@ MATCHES_PER_MODEL = 4  # so many matches take as long as a known alert
 class Unfit(Enum):
     """Why a publication cannot be stored in one step. Nothing has changed."""
 
-    STORM = auto()  # it is too much work
+    LARGE_BATCH = auto()  # it is too much work
     GROUP = auto()  # it stands for several publications, which must be stored one by one
 
 
@@ -91,14 +91,14 @@ def plan_publication(
     """
     event_count = len(matched.matches.offsets) - 1
     if alert_state.is_empty:
-        if is_storm(takers, matched.matches.rows):
-            return Unfit.STORM
+        if is_large_batch(takers, matched.matches.rows):
+            return Unfit.LARGE_BATCH
         has_order = tenant_of(matched.publisher) in alert_state.policies.orders
         if not (has_order or takers.counts(matched.matches.rows).any()):  # so no key needs to be read
             none = NO_ALERTS.queue
             return DeduplicationPlan(None, NO_DECISION, NO_ALERTS, NO_ALERTS.key, [], origins, none, none)
     if event_count > AT_ONCE_ALERTS_MAX:
-        return Unfit.STORM
+        return Unfit.LARGE_BATCH
     judge = yield from alert_state.judge(matched, takers, {})
     given = yield from _gather(alert_state, judge, matched, report_due)
     if isinstance(given, Unfit):
@@ -109,7 +109,7 @@ def plan_publication(
         return decided
     plan = _build(judge, given, *decided)
     if len(plan.changed_keys) > AT_ONCE_KEYS_MAX:
-        return Unfit.STORM
+        return Unfit.LARGE_BATCH
     has_effect = _have_effects(matched, plan, given.keys, events)
     return plan._replace(
         origins=list(compress(origins, has_effect)),
@@ -126,8 +126,8 @@ def _gather(
     if isinstance(known, _Known) and len(due := _due_keys(known.joined(), judge)):
         yield from report_due(due, judge.now)
         known = yield from _look_up(alert_state, judge, matched.matches, keys)
-    if isinstance(known, Unfit) or is_storm(judge.takers, known.difference.matches.rows):
-        return Unfit.STORM
+    if isinstance(known, Unfit) or is_large_batch(judge.takers, known.difference.matches.rows):
+        return Unfit.LARGE_BATCH
     routed = _route(judge, known.difference.matches)
     keys = yield from _with_matched_keys(alert_state, judge, matched, keys, routed.matches.queue)
     if matched.members and alert_state.may_replace_each_other(judge.tenant, keys):
@@ -138,7 +138,7 @@ def _gather(
             distinct(own_keys(without_key.rule, without_key.queue)), AT_ONCE_ALERTS_MAX
         )
         if cooldowns is None:
-            return Unfit.STORM
+            return Unfit.LARGE_BATCH
         known = known._replace(alerts=joined([known.alerts, cooldowns.whole()]))
     return _Input(keys, routed, known, without_key.queue)
 
@@ -148,10 +148,10 @@ def _decide(judge: Judge, given: _Input, events: I8) -> Steps[tuple[Decision, Re
     if not (alerts.size or len(matches.event)):
         return NO_DECISION, None
     if alerts.size > AT_ONCE_ALERTS_MAX:
-        return Unfit.STORM
+        return Unfit.LARGE_BATCH
     copies = judge.prepare(alerts, given.keys, events, matches)
     if copies.models.known.size + len(copies.models.matches.event) // MATCHES_PER_MODEL > AT_ONCE_MODELS_MAX:
-        return Unfit.STORM
+        return Unfit.LARGE_BATCH
     return (yield from judge.decide(copies, events))
 
 
@@ -195,7 +195,7 @@ def unchanged_of(known: Alerts, changed_keys: U8, replaced: I8) -> Alerts:
 def _look_up(alert_state: AlertState, judge: Judge, matches: Merged, keys: U8) -> Steps[_Known | Unfit]:
     found = yield from alert_state.table.find(distinct(keys[keys != NO_KEY]), AT_ONCE_ALERTS_MAX)
     if found is None:
-        return Unfit.STORM
+        return Unfit.LARGE_BATCH
     difference = yield from find_difference(judge, alert_state, matches, keys, found.crowded)
     return _Known(found.alerts, difference)
 

@@ -216,7 +216,7 @@ class AlertTable:
         self.failure_count += 1
 
     def written_ahead(self, update: Update) -> None:
-        """Take note of a storm's rows."""
+        """Take note of a large batch's rows."""
         self._last_read = {}
         self._filter.add(update.packs.keys)
         self._evict(update.keys)

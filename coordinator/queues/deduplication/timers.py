@@ -130,7 +130,7 @@ class Timers:
                         pass
 
     def report_before(self, matched: Matched) -> Steps[None]:
-        """Do `report_keys` for all keys of a storm."""
+        """Do `report_keys` for all keys of a large batch."""
         tenant = tenant_of(matched.publisher)
         yield self.earlier_have_ended()
         if tenant in self._due(now := self.alert_state.now(matched.matched_at)):

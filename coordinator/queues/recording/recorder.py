@@ -30,17 +30,17 @@ from pubsub_cluster.coordinator.queues.deduplication.alert_state import AlertSta
 from pubsub_cluster.coordinator.queues.deduplication.planning import Unfit, plan_publication
 from pubsub_cluster.coordinator.queues.deduplication.split_keys import JOINED_KEYS
 from pubsub_cluster.coordinator.queues.deduplication.timers import Timers
-from pubsub_cluster.coordinator.queues.recording.storm.budget import Budget
-from pubsub_cluster.coordinator.queues.recording.storm.deduplication import StormDeduplication
-from pubsub_cluster.coordinator.queues.recording.storm.record import StormRecord
-from pubsub_cluster.coordinator.queues.recording.storm.writer import StormWriter
+from pubsub_cluster.coordinator.queues.recording.large_batches.budget import Budget
+from pubsub_cluster.coordinator.queues.recording.large_batches.deduplication import LargeBatchDeduplication
+from pubsub_cluster.coordinator.queues.recording.large_batches.record import LargeBatchRecord
+from pubsub_cluster.coordinator.queues.recording.large_batches.writer import LargeBatchWriter
 from pubsub_cluster.coordinator.queues.routing.intake import (
     PLACES_PER_MATCH,
     Matched,
     QueueIntake,
     Routed,
     check_record_size,
-    is_storm,
+    is_large_batch,
 )
 from pubsub_cluster.coordinator.queues.store import outbox_format
 from pubsub_cluster.coordinator.queues.store.chunk_cache import ChunkCache
@@ -56,14 +56,14 @@ from pubsub_cluster.protocol.blocks import Block
 OUTSTANDING_MAX = 4_096
 OUTSTANDING_SIZE_BYTES_MAX = 64 << 20
 AT_ONCE_SIZE_BYTES_MAX = 4 << 20  # a larger record is written in steps, so that others need not wait for it
-DECISIONS_MAX = 3  # then a publication is stored as a storm, which waits for the writes before it
+DECISIONS_MAX = 3  # then a publication is stored as a large batch, which waits for the writes before it
 BUSY_RETRY_AFTER_S = 0.02
 JOINT_SIZE_BYTES_MAX = 256 << 10
 _NO_ROWS = chunk_of(Block("", "", 0, {}, []))  # for a record that only changes what queues remember
 
 
 class _Built(NamedTuple):
-    """What identifies a storm, its notifications by queue, and its size."""
+    """What identifies a large batch, its notifications by queue, and its size."""
 
     content: object
     counts: list[tuple[int, int]]
@@ -79,7 +79,7 @@ class Recorder:
     refused : Counter of str
         Publications refused by full queues, by tenant.
     withdrawing : set of str
-        The tenants whose storm is being committed, and may then withdraw many notifications.
+        The tenants whose large batch is being committed, and may then withdraw many notifications.
     """
 
     store: OutboxStore
@@ -98,9 +98,11 @@ class Recorder:
     on_kept: Callable[[int, StoreError | None], None]
 
     def __post_init__(self) -> None:
-        self._storms: dict[str, Budget] = {}  # by tenant
-        self._refused_storms: dict[str, _Built] = {}  # the latest of each tenant
-        self._when_shown: dict[int, Callable[[StoreError | None], None]] = {}  # by the record of a storm
+        self._large_batches: dict[str, Budget] = {}  # by tenant
+        self._refused_large_batches: dict[str, _Built] = {}  # the latest of each tenant
+        self._when_shown: dict[
+            int, Callable[[StoreError | None], None]
+        ] = {}  # by the record of a large batch
         self._when_kept: dict[int, Callable[[StoreError | None], None]] = {}  # by that of some timers
         self._outstanding: dict[int, int] = {}  # sizes of uncommitted records
         self._outstanding_bytes = 0
@@ -117,7 +119,7 @@ class Recorder:
         """Store a publication's notifications; return the record its reply must wait for, or 0.
 
         It must run in its tenant's line. A small record leaves the line before its commit, so that the next
-        can share that. A storm is committed when this returns.
+        can share that. A large batch is committed when this returns.
 
         Raises
         ------
@@ -126,13 +128,13 @@ class Recorder:
         LimitError
             The record is too large.
         StoreError
-            A storm, or an earlier record, could not be written.
+            A large batch, or an earlier record, could not be written.
         """
         if not self.outbox.queues.of_tenant(tenant_of(matched.publisher)):
             return 0
         small = yield from self._build_small(matched)
         if isinstance(small, Unfit):
-            yield from self.keep_storm(matched)
+            yield from self.keep_large_batch(matched)
             return 0
         return self._store_small(matched, *small)
 
@@ -198,8 +200,8 @@ class Recorder:
         alert_state, intake = self.alert_state, self.intake
         yield from self._join_split_keys(matched)
         yield from self.timers.follow_injected(matched)
-        if is_storm(intake.takers(matched, filters=False), matched.matches.rows, PLACES_PER_MATCH):
-            return Unfit.STORM
+        if is_large_batch(intake.takers(matched, filters=False), matched.matches.rows, PLACES_PER_MATCH):
+            return Unfit.LARGE_BATCH
         origins = alert_state.unseen_origins(matched)
         if origins is not None and len(origins) < len(matched.members):
             return Unfit.GROUP
@@ -216,10 +218,10 @@ class Recorder:
                 plan = planned
             routed = (yield from intake.route(matched, plan and plan.reports)) or Routed([], [])
             if sum([one.text_bytes for one in routed.chunks]) > AT_ONCE_SIZE_BYTES_MAX:
-                return Unfit.STORM
+                return Unfit.LARGE_BATCH
             if plan is None or alert_state.table.failure_count == failure_count:
                 return routed, plan
-        return Unfit.STORM
+        return Unfit.LARGE_BATCH
 
     def store_routed(
         self,
@@ -323,34 +325,35 @@ class Recorder:
                     outbox.overflowing.add(queue)
                     raise
 
-    # ---- storms --------------------------------------------------------------------------------
+    # ---- large batches -------------------------------------------------------------------------
 
-    def keep_storm(self, matched: Matched) -> Steps[None]:
+    def keep_large_batch(self, matched: Matched) -> Steps[None]:
         """Do `keep` for a publication of any size, and wait for the commit."""
         tenant = tenant_of(matched.publisher)
         yield from self.timers.report_before(matched)
-        budget = self._storms[tenant] = Budget(
-            self.outbox.bounds.routing_bytes_max, lambda: sum(one.size_bytes for one in self._storms.values())
+        budget = self._large_batches[tenant] = Budget(
+            self.outbox.bounds.routing_bytes_max,
+            lambda: sum(one.size_bytes for one in self._large_batches.values()),
         )
-        writer = StormWriter(self.outbox.reserve_number(), _new_nonce(), self.run, self.cache)
+        writer = LargeBatchWriter(self.outbox.reserve_number(), _new_nonce(), self.run, self.cache)
         try:
             yield self.earlier_have_ended()  # what it builds on must not be taken back
-            yield from self._write_storm(matched, budget, writer)
+            yield from self._write_large_batch(matched, budget, writer)
         except Exception:
-            self._end_storm(tenant)
+            self._end_large_batch(tenant)
             yield from self._discard(writer)
             raise
-        self._end_storm(tenant)
+        self._end_large_batch(tenant)
         yield from self._discard(writer)
 
-    def _write_storm(self, matched: Matched, budget: Budget, writer: StormWriter) -> Steps[None]:
-        outbox, dedup = self.outbox, StormDeduplication(matched, self.intake, self.alert_state, budget)
-        record = StormRecord(matched, self.intake, dedup, budget)
+    def _write_large_batch(self, matched: Matched, budget: Budget, writer: LargeBatchWriter) -> Steps[None]:
+        outbox, dedup = self.outbox, LargeBatchDeduplication(matched, self.intake, self.alert_state, budget)
+        record = LargeBatchRecord(matched, self.intake, dedup, budget)
         yield from record.plan()
         tenant, content = tenant_of(matched.publisher), (matched[:3], record.counts, outbox.queues.revision)
         # Check now, or a batch that waits for room would be written with each retry. Only an earlier attempt
         # knows the size with events and texts, and whether a resent batch has the same matches as before.
-        if (refused := self._refused_storms.get(tenant)) is not None and refused.content == content:
+        if (refused := self._refused_large_batches.get(tenant)) is not None and refused.content == content:
             self._check_room(refused.counts, refused.size_bytes, dedup.withdrawn)
         known = outbox.queues_with(*matched[:3])
         counts = [one for one in (+record.counts).items() if one[0] not in known]
@@ -364,13 +367,13 @@ class Recorder:
         yield from dedup.complete(header.shares, record.report_offsets)
         if is_stored := bool(header.shares or dedup.updates or dedup.ranks):
             counts = [(one.queue, one.count) for one in header.shares]
-            self._refused_storms[tenant] = _Built(content, counts, writer.size_bytes)
+            self._refused_large_batches[tenant] = _Built(content, counts, writer.size_bytes)
             self._check_room(counts, writer.size_bytes, dedup.withdrawn)
-            del self._refused_storms[tenant]
+            del self._refused_large_batches[tenant]
             if dedup.updates:
                 self.withdrawing.add(tenant)
                 yield from writer.add_alerts(dedup.updates, self.alert_state.table.written_ahead)
-            yield from self._commit_storm(
+            yield from self._commit_large_batch(
                 StoredRecord(header, [writer.first], dedup.last_update(writer.nonce)), now_s
             )
             writer.committed()
@@ -379,7 +382,7 @@ class Recorder:
         for share in record.left_out:
             outbox.not_stored(outbox.queues[share.queue], share.count)
 
-    def _commit_storm(self, record: StoredRecord, now_s: float) -> Steps[None]:
+    def _commit_large_batch(self, record: StoredRecord, now_s: float) -> Steps[None]:
         self.store.check_room()
         number = self.outbox.stage(record.header, now_s).number
         if record.alerts is not None:
@@ -388,15 +391,15 @@ class Recorder:
         self._outstanding[number] = 0
         yield from awaited(partial(self._when_shown.__setitem__, number))
 
-    def _discard(self, writer: StormWriter) -> Steps[None]:
+    def _discard(self, writer: LargeBatchWriter) -> Steps[None]:
         if not (yield from writer.discard()):  # its tenant must not wait for the disk to recover
             with contextlib.suppress(BusyError):  # after thousands, the next start deletes the rest
                 self.runner.check_room(line := Line("sweep", name="chunks"))
                 self.runner.start(line, writer.discard_later())
 
-    def _end_storm(self, tenant: str) -> None:
+    def _end_large_batch(self, tenant: str) -> None:
         self.withdrawing.discard(tenant)
-        del self._storms[tenant]
+        del self._large_batches[tenant]
 
     # ---- commits -------------------------------------------------------------------------------
 

@@ -42,7 +42,7 @@ MATCH_SIZE_BYTES = 32
 # An event with more owners than this is spread over chunks, if its rows in each are that many times its size.
 SPLIT_ROWS, SPLIT_SIZE_RATIO = 1_024, 16
 _INCLUDED = ("metadata", "expr")  # in the order of `RuleTexts`
-AT_ONCE_MATCHES_MAX = 1 << 15  # a publication that is more work than this is a storm
+AT_ONCE_MATCHES_MAX = 1 << 15  # a publication that is more work than this is a large batch
 # These take about as long as one match: a row's places in so many queues, and so many bytes of events.
 PLACES_PER_MATCH, EVENT_BYTES_PER_MATCH = 16, 64
 _INTEGER_BOUNDS, _INTEGER_SIZES = np.array([1 << 7, 1 << 8, 1 << 16]), np.array([1, 2, 3, 5])  # MessagePack
@@ -439,7 +439,7 @@ class QueueIntake:
         return np.add.reduceat(np.array(added, np.int64), offsets[:-1])
 
 
-def is_storm(takers: Takers, rows: I4, places_per_match: int = 1) -> bool:
+def is_large_batch(takers: Takers, rows: I4, places_per_match: int = 1) -> bool:
     """Return whether some matches are too many for one step. A *place* is a match in one queue."""
     if len(rows) * takers.count <= AT_ONCE_MATCHES_MAX:
         return False

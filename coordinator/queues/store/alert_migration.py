@@ -46,7 +46,7 @@ log = logging.getLogger("pubsub_cluster.coordinator")
 
 
 class Entry(msgspec.Struct, array_like=True):
-    """A row of the log. One that a storm wrote `ahead` counts only if a later one `completes` that storm."""
+    """A row of the log. A row written `ahead` counts only if a later row `completes` its large batch."""
 
     columns: list[bytes]  # of `Alerts`; one that has only zeros is empty
     origins: list[int] = []

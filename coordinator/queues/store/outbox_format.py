@@ -4,8 +4,8 @@ Each row has a MessagePack value (`stored`) with a checksum. A record's row also
 a small publication takes one row. The state row has counts, so that a missing row is noticed. Rows of
 progress and of the journal are not counted: without one, notifications are only delivered again.
 
-A storm's chunks are written before its record. Meanwhile it has a progress row for the queue `NO_QUEUE`.
-That protects them from `delete_orphans`, and makes a start look for them after a crash.
+A large batch's chunks are written before its record. Meanwhile it has a progress row for the queue
+`NO_QUEUE`. That protects them from `delete_orphans`, and makes a start look for them after a crash.
 """
 
 from __future__ import annotations
@@ -256,10 +256,12 @@ def merge_records(connection: sqlite3.Connection, job: MergeRecords, state: Outb
     put_progress(connection, job.progress)
 
 
-def delete_orphans(connection: sqlite3.Connection, state: OutboxState, spares_storms: bool = False) -> None:
+def delete_orphans(
+    connection: sqlite3.Connection, state: OutboxState, spares_large_batches: bool = False
+) -> None:
     """Delete the chunks and progress of missing records, whose numbers may be used again."""
     kept = "SELECT number FROM records"
-    if spares_storms:
+    if spares_large_batches:
         kept += f" UNION SELECT record FROM progress WHERE queue = {NO_QUEUE}"
     connection.execute(f"DELETE FROM progress WHERE record NOT IN ({kept})")
     connection.execute(f"DELETE FROM chunks WHERE number >> {CHUNK_BITS} NOT IN ({kept})")

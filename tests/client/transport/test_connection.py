@@ -302,21 +302,21 @@ def test_waiting_for_a_compilation_is_bounded():
 
 
 @pytest.mark.parametrize("is_refused", [False, True])
-@pytest.mark.parametrize("storm_s", [0, 45, 1e9])
-def test_a_request_outlasts_a_storm_of_its_tenant(is_refused, storm_s, caplog):
+@pytest.mark.parametrize("large_batch_s", [0, 45, 1e9])
+def test_a_request_outlasts_a_large_batch_of_its_tenant(is_refused, large_batch_s, caplog):
     connection, now_s = connected(), 0.0
     request = ask(connection, now_s, 10.0)
     sent = [request.frames]
     while not request.finished:
         for message in map(parse_message, sent):
             if message.op == Op.HELLO:
-                hello = {"cluster_id": "c", "life": "a", "working": now_s < storm_s}
+                hello = {"cluster_id": "c", "life": "a", "working": now_s < large_batch_s}
                 connection.receive(reply_frames(message.request, hello), now_s)
             elif is_refused:
                 connection.receive(error_frames(message.request, BusyError("full", retry_after_s=0.5)), now_s)
         now_s = connection.wake_at_s() or now_s
         sent = connection.tick(now_s).send
-    assert 9 <= now_s - min(storm_s, 300) <= 20 and not caplog.records
+    assert 9 <= now_s - min(large_batch_s, 300) <= 20 and not caplog.records
 
 
 @pytest.mark.parametrize("limit_name", ["backlog_max", "durable_all_bytes_max", "shares_max", None])

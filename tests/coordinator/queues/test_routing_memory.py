@@ -1,4 +1,4 @@
-"""The default memory for storms follows the host, so that it refuses nothing that fits."""
+"""The default memory for large batches follows the host, so that it refuses nothing that fits."""
 
 from types import SimpleNamespace
 

@@ -81,7 +81,7 @@ def _read_rows(connection: sqlite3.Connection, job: Read, totals: Totals) -> Pag
     if job.due:
         condition = f"number IN {LISTED} AND +number > ?"
         parameters = (as_json(alarm_index.select(connection, "row", job.due, job.row_count_max, totals)),)
-    elif job.keys is None:  # a storm's rows may refer to notifications that do not exist yet
+    elif job.keys is None:  # a large batch's rows may refer to notifications that do not exist yet
         condition = "number NOT IN (SELECT number FROM alert_marks) AND number > ? ORDER BY number"
     else:  # the plus keeps SQLite from scanning by number
         condition = f"key IN {LISTED} AND {IS_VISIBLE} AND +number > ?"
@@ -118,8 +118,8 @@ class Restored(NamedTuple):
         The oldest first.
     withdrawals : list of (int, list of Withdrawal or None)
         By nonce, in order; None if they are damaged. The checkpoint after them may be missing.
-    storms : list of int
-        Those that need `EndStorm`.
+    large_batches : list of int
+        Those that need `EndLargeBatch`.
     ranks, has_moved_ranks
         See `NewestRanks`.
     pending_bytes : Counter of int
@@ -130,7 +130,7 @@ class Restored(NamedTuple):
     origins: list[int]
     passed: list[int]
     withdrawals: list[tuple[int, list[Withdrawal] | None]]
-    storms: list[int]
+    large_batches: list[int]
     waits: Waits
     ranks: list[tuple[int, bytes]]
     has_moved_ranks: bool

@@ -4,8 +4,9 @@
 fill their pages, the oldest expire together, and only the small index is written at random places.
 Only a row of alarms that keeps its size may be overwritten instead.
 
-A storm writes its rows ahead of its record, and *marks* them and the rows that they replace. While it is in
-`Totals.open_storms`, the old rows count. Its record's transaction takes it out, and then the new ones count.
+A large batch writes its rows ahead of its record, and *marks* them and the rows that they replace. While it
+is in `Totals.open_storms`, the old rows count. Its record's transaction takes it out, and then the new ones
+count.
 
 Python waits for the GIL after every row of a statement, so lists go in and out as one JSON or hex value.
 """
@@ -46,7 +47,7 @@ IS_VISIBLE = (
     "NOT EXISTS (SELECT 1 FROM alert_marks AS marks "
     f"WHERE marks.number = alerts.number AND is_new = (nonce IN {LISTED}))"
 )
-"""A condition on ``alerts``, whose parameter lists the open storms."""
+"""A condition on ``alerts``, whose parameter lists the open large batches."""
 ORIGINS_KEPT = 50_000
 """Of each kind. They form two rings, in the even and the odd slots, so this is part of the format."""
 CRC_SIZE_BYTES = 4
@@ -66,6 +67,8 @@ class Totals(msgspec.Struct, forbid_unknown_fields=True):
         Of ``alerts``, including rows that do not count. The last is the sum of ``alert_counts``.
     counts_checksum : int
         The same sum with each count multiplied by its queue's number.
+    open_storms : tuple of int
+        The nonces of the large batches whose rows do not count yet. The name is part of the stored format.
     origin_counts : tuple of int
         All origins that were ever stored, of each kind.
     has_tables : bool
@@ -97,6 +100,7 @@ def create(connection: sqlite3.Connection) -> None:
     for definition in TABLES.values():
         connection.execute(definition)
     connection.execute("CREATE INDEX alert_keys ON alerts (key)")
+    # Finds the marks of a large batch. The name is part of the stored format.
     connection.execute("CREATE INDEX alert_storms ON alert_marks (nonce, is_new)")
 
 

@@ -16,7 +16,7 @@ from pubsub_cluster.coordinator.queues.store.state.jobs import (
     Correction,
     DropNewest,
     DropWithdrawals,
-    EndStorm,
+    EndLargeBatch,
     Page,
     Removal,
     Tally,
@@ -42,7 +42,7 @@ from pubsub_cluster.coordinator.storage.sqlite_checks import (
     is_damage,
 )
 
-# Of one `EndStorm`. The pages that it writes must fit the reserve.
+# Of one `EndLargeBatch`. The pages that it writes must fit the reserve.
 DELETED_ROWS, DELETED_SIZE_BYTES, DELETED_MARKS = 1_024, 1 << 20, 16_384
 KEPT_SIZE_BYTES = 1_024  # a smaller pack is written again without looking whether it has changed
 COMPARED_ROWS = 500  # in one statement; SQLite before 3.32 allows 999 variables
@@ -54,7 +54,7 @@ _MARK = (
 _ADD_COUNT = "(queue) DO UPDATE SET count = count + excluded.count"
 _REPLACE_VALUE = "(number) DO UPDATE SET value = excluded.value"
 _REPLACE_ORIGIN = "(slot) DO UPDATE SET origin = excluded.origin"
-# A row that a storm has marked may be about to go.
+# A row that a large batch has marked may be about to go.
 _PRESENT = (
     f"SELECT json_group_array(json_array(number, key, hex(substr(value, 1, {CRC_SIZE_BYTES})))) FROM alerts "
     f"WHERE key IN {LISTED} AND value IN ({{}}) "
@@ -114,7 +114,7 @@ class Writer:
         passed: list[int] = []
         for update in updates:
             self._add_withdrawals(update)
-            self._close_storm(update.nonce)
+            self._close_large_batch(update.nonce)
             origins += update.origins
             passed += update.passed
             if update.ranks:
@@ -124,7 +124,7 @@ class Writer:
         self._add_origins(origins, passed)
 
     def write_ahead(self, update: Update) -> None:
-        """Store a storm's update, which does not count yet."""
+        """Store a large batch's update, which does not count yet."""
         totals, nonce, last = self.totals, update.nonce, self.totals.last_number
         if nonce not in totals.open_storms:
             totals.open_storms += (nonce,)
@@ -145,8 +145,8 @@ class Writer:
                 self._tally.alerts.update(dict(alerts))
             case DropNewest():
                 newest_rows.drop(self._connection, job)
-            case EndStorm():
-                job.is_done = self._end_storm(job.nonce)
+            case EndLargeBatch():
+                job.is_done = self._end_large_batch(job.nonce)
             case DropWithdrawals(nonces):
                 self._connection.execute(
                     f"DELETE FROM withdrawals WHERE nonce IN {LISTED}", [as_json(nonces)]
@@ -268,7 +268,7 @@ class Writer:
                 values.append(value)
         self._insert(numbers, Packs(keys, values))
 
-    def _end_storm(self, nonce: int) -> bool:
+    def _end_large_batch(self, nonce: int) -> bool:
         connection, has_failed = self._connection, nonce in self.totals.open_storms
         some = "number IN (SELECT number FROM alert_marks WHERE nonce = ? AND is_new = ? ORDER BY 1 LIMIT ?)"
         query = f"SELECT total(length(value)), count(*) FROM alerts WHERE {some}"
@@ -285,10 +285,10 @@ class Writer:
             return False
         if has_failed:
             self.remove(DropWithdrawals([nonce]))
-            self._close_storm(nonce)
+            self._close_large_batch(nonce)
         return True
 
-    def _close_storm(self, nonce: int) -> None:
+    def _close_large_batch(self, nonce: int) -> None:
         if nonce in self.totals.open_storms:
             self.totals.open_storms = tuple(one for one in self.totals.open_storms if one != nonce)
 

@@ -13,12 +13,14 @@ from pubsub_cluster.papers.bench.cluster_level import index_for_timing
 from tests.support.clusters import wait_until
 
 RULE_COUNT = 200  # too few for an index, unless one is asked for
-STORM = [{"n": 150 + n % 100} for n in range(12_000)]
+LARGE_BATCH = [{"n": 150 + n % 100} for n in range(12_000)]
 
 
 @contextlib.contextmanager
-def storms_held(worker):
-    (lock,) = [one for one in Path(f"/proc/{worker.pid}/fd").iterdir() if "storm-lock" in str(one.readlink())]
+def large_batches_held(worker):
+    (lock,) = [
+        one for one in Path(f"/proc/{worker.pid}/fd").iterdir() if "large-batch-lock" in str(one.readlink())
+    ]
     with lock.open("wb") as file:
         fcntl.lockf(file, fcntl.LOCK_EX)
         yield
@@ -33,8 +35,8 @@ def is_working(cluster, tenant):
 
 
 @pytest.mark.long
-def test_others_are_served_while_the_shards_of_a_storm_are_merged():
-    events = STORM[:8_000]  # too few matches to be a storm in one shard
+def test_others_are_served_while_the_shards_of_a_large_batch_are_merged():
+    events = LARGE_BATCH[:8_000]  # too few matches to be a large batch in one shard
     with (
         Cluster(shards=2, replicas=1) as cluster,
         cluster.client(tenant="loud", timeout_s=120) as loud,
@@ -43,7 +45,7 @@ def test_others_are_served_while_the_shards_of_a_storm_are_merged():
         loud.subscribe_many({"id": f"s{n}", "expr": f"n >= {n}"} for n in range(RULE_COUNT))
         quiet.publish([{"n": 1}])
         workers = list(map(psutil.Process, cluster.pids()["workers"]))
-        with storms_held(workers[0]), storms_held(workers[1]):
+        with large_batches_held(workers[0]), large_batches_held(workers[1]):
             pending = loud.publish_soon(events, ids=True)
             wait_until(lambda: any(one.children() for one in workers), "the merge is parked")
             assert quiet.publish([{"n": 1}]).match_count == 0
@@ -54,7 +56,7 @@ def test_others_are_served_while_the_shards_of_a_storm_are_merged():
 
 @pytest.mark.long
 @pytest.mark.parametrize("is_indexed", [False, True])
-def test_others_are_served_while_a_storm_is_matched(is_indexed):
+def test_others_are_served_while_a_large_batch_is_matched(is_indexed):
     with (
         Cluster(shards=1, replicas=1, batch_deadline_s=0.1) as cluster,
         cluster.client(tenant="loud", timeout_s=120) as loud,
@@ -62,18 +64,18 @@ def test_others_are_served_while_a_storm_is_matched(is_indexed):
     ):
         loud.subscribe_many({"id": f"s{n}", "expr": f"n >= {n}"} for n in range(RULE_COUNT))
         if is_indexed:
-            loud.publish(STORM[:100])
+            loud.publish(LARGE_BATCH[:100])
             index_for_timing(quiet)
-        alone = loud.publish(STORM, ids=True)  # the worker's buffers are large from now on
-        assert alone.counts.tolist() == [min(one["n"] + 1, RULE_COUNT) for one in STORM]
+        alone = loud.publish(LARGE_BATCH, ids=True)  # the worker's buffers are large from now on
+        assert alone.counts.tolist() == [min(one["n"] + 1, RULE_COUNT) for one in LARGE_BATCH]
         quiet.publish([{"n": 1}])
         worker = psutil.Process(cluster.pids()["workers"][0])
-        with storms_held(worker):
-            pending = [loud.publish_soon(STORM, ids=True) for _ in range(2)]
-            wait_until(lambda: len(worker.children()) == 2, "both storms are parked")
+        with large_batches_held(worker):
+            pending = [loud.publish_soon(LARGE_BATCH, ids=True) for _ in range(2)]
+            wait_until(lambda: len(worker.children()) == 2, "both large batches are parked")
             assert quiet.publish([{"n": 1}]).match_count == 0
             assert is_working(cluster, "loud") and not is_working(cluster, "other")
         for found in (one.result() for one in pending):
             assert np.array_equal(found.handles, alone.handles)
-            assert found.ids_of(len(STORM) - 1) == alone.ids_of(len(STORM) - 1)
+            assert found.ids_of(len(LARGE_BATCH) - 1) == alone.ids_of(len(LARGE_BATCH) - 1)
         assert not worker.children() and not is_working(cluster, "loud")

@@ -1,4 +1,4 @@
-"""The stored alerts of a storm's bucket, or of the one key that several buckets share."""
+"""The stored alerts of a large batch's bucket, or of the one key that several buckets share."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from pubsub_cluster.alerts.packing import unpack
 from pubsub_cluster.base.arrays import I8, U8
 from pubsub_cluster.base.grouping import distinct, is_among
 from pubsub_cluster.coordinator.queues.deduplication.table import AlertTable
-from pubsub_cluster.coordinator.queues.recording.storm import buckets
-from pubsub_cluster.coordinator.queues.recording.storm.budget import Budget
+from pubsub_cluster.coordinator.queues.recording.large_batches import buckets
+from pubsub_cluster.coordinator.queues.recording.large_batches.budget import Budget
 from pubsub_cluster.coordinator.queues.store.state.jobs import Page
 from pubsub_cluster.coordinator.steps import Steps
 

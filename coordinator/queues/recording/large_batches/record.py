@@ -1,4 +1,4 @@
-"""Builds a storm's record in steps. A bucket has some events, or some owners of one event."""
+"""Builds a large batch's record in steps. A bucket has some events, or some owners of one event."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.base.grouping import lengths_of
 from pubsub_cluster.coordinator.queues.backlog.chunks import Chunk
 from pubsub_cluster.coordinator.queues.backlog.stored import StoredShare
-from pubsub_cluster.coordinator.queues.recording.storm import buckets
-from pubsub_cluster.coordinator.queues.recording.storm.budget import Budget
-from pubsub_cluster.coordinator.queues.recording.storm.deduplication import (
+from pubsub_cluster.coordinator.queues.recording.large_batches import buckets
+from pubsub_cluster.coordinator.queues.recording.large_batches.budget import Budget
+from pubsub_cluster.coordinator.queues.recording.large_batches.deduplication import (
     INDEX_SIZE_BYTES,
-    StormDeduplication,
+    LargeBatchDeduplication,
     queue_counts_by_event,
 )
 from pubsub_cluster.coordinator.queues.routing.intake import (
@@ -46,7 +46,7 @@ class _Piece(NamedTuple):
     report_idx: I8
 
 
-class StormRecord:
+class LargeBatchRecord:
     """Call `plan`, then `build`.
 
     Attributes
@@ -60,7 +60,7 @@ class StormRecord:
     """
 
     def __init__(
-        self, matched: Matched, intake: QueueIntake, dedup: StormDeduplication, budget: Budget
+        self, matched: Matched, intake: QueueIntake, dedup: LargeBatchDeduplication, budget: Budget
     ) -> None:
         self._matched, self._intake, self._dedup, self._budget = matched, intake, dedup, budget
         self._pieces: Callable[[], Iterator[_Piece]] = lambda: iter(())

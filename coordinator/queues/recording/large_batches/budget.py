@@ -1,4 +1,4 @@
-"""Counts the memory that storms hold until they are stored, against ``routing_bytes_max``."""
+"""Counts the memory that large batches hold until they are stored, against ``routing_bytes_max``."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ RETRY_AFTER_S = 0.5
 
 
 class Budget:
-    """The memory of one storm. `total_bytes` returns that of all, including this one."""
+    """The memory of one large batch. `total_bytes` returns that of all, including this one."""
 
     def __init__(self, bytes_max: int, total_bytes: Callable[[], int]) -> None:
         self._bytes_max, self._total_bytes = bytes_max, total_bytes
         self.size_bytes = 0
 
     def check(self, size_bytes: int) -> None:
-        """Raise `LimitError` if so much more can never fit, or `BusyError` if other storms have the room."""
+        """Raise `LimitError` if so much more can never fit, or `BusyError` if other batches have the room."""
         if self.size_bytes + size_bytes > self._bytes_max:
             raise LimitError(
                 "routing the batch to its queues needs too much memory",

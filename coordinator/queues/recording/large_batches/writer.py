@@ -1,4 +1,4 @@
-"""Writes a storm's chunks and alerts ahead of its header, so that no transaction keeps others waiting.
+"""Writes a large batch's chunks and alerts ahead of its header, so that no transaction keeps others waiting.
 
 They mean nothing until the header is committed. If it never is, `discard` or the next start deletes them.
 """
@@ -16,7 +16,7 @@ from pubsub_cluster.coordinator.queues.routing.intake import check_record_size
 from pubsub_cluster.coordinator.queues.store import outbox_format
 from pubsub_cluster.coordinator.queues.store.chunk_cache import ChunkCache
 from pubsub_cluster.coordinator.queues.store.outbox_store import AddChunks, Job, RemoveChunks
-from pubsub_cluster.coordinator.queues.store.state.jobs import EndStorm, Update
+from pubsub_cluster.coordinator.queues.store.state.jobs import EndLargeBatch, Update
 from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.coordinator.storage.commit_thread import RETRY_S
 
@@ -25,7 +25,7 @@ CACHED_SIZE_BYTES = 8 << 20  # consumers begin with these; more would push other
 KEY_SIZE_BYTES = 512  # what a key counts as, since it may write a page of the index
 
 
-class StormWriter:
+class LargeBatchWriter:
     """Writes for the record `number`. `run` carries out a job of the store, and raises its error.
 
     Attributes
@@ -92,7 +92,7 @@ class StormWriter:
                 yield from self._run(RemoveChunks(self.number, self._starts[-1]))
                 self._starts.pop()
             while self._has_alerts:
-                yield from self._run(job := EndStorm(self.nonce))
+                yield from self._run(job := EndLargeBatch(self.nonce))
                 self._has_alerts = not job.is_done
         return not (self._starts or self._has_alerts)
 
@@ -102,11 +102,11 @@ class StormWriter:
             yield RETRY_S
 
 
-def end_storm(nonce: int, run: Callable[[Job], Steps[None]]) -> Steps[None]:
-    """Delete the alerts that a storm from before the start has left behind."""
+def end_large_batch(nonce: int, run: Callable[[Job], Steps[None]]) -> Steps[None]:
+    """Delete the alerts that a large batch from before the start has left behind."""
     while True:
         try:
-            yield from run(job := EndStorm(nonce))
+            yield from run(job := EndLargeBatch(nonce))
             if job.is_done:
                 return
         except StoreError:

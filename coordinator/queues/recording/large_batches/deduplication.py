@@ -1,4 +1,4 @@
-"""Decides in steps which matches of a storm are reported.
+"""Decides in steps which matches of a large batch are reported.
 
 Each alert of a key and a subscription is judged by itself, from all events of that key. So a bucket has some
 keys, or some subscriptions of one key, and `decide` gives the same result as for the whole publication.
@@ -27,17 +27,17 @@ from pubsub_cluster.base.grouping import lengths_of, with_end
 from pubsub_cluster.base.tenants import tenant_of
 from pubsub_cluster.coordinator.queues.backlog.stored import StoredShare
 from pubsub_cluster.coordinator.queues.deduplication.alert_state import AlertState, added_counts
-from pubsub_cluster.coordinator.queues.deduplication.difference import difference_of_storm
+from pubsub_cluster.coordinator.queues.deduplication.difference import difference_of_large_batch
 from pubsub_cluster.coordinator.queues.deduplication.digested import Departures, Digested, digest_changes
 from pubsub_cluster.coordinator.queues.deduplication.lateness import Lateness
-from pubsub_cluster.coordinator.queues.recording.storm.buckets import (
+from pubsub_cluster.coordinator.queues.recording.large_batches.buckets import (
     Bucket,
     Buckets,
     ranges,
     sorted_into,
 )
-from pubsub_cluster.coordinator.queues.recording.storm.budget import Budget
-from pubsub_cluster.coordinator.queues.recording.storm.known import ALERT_SIZE_BYTES, KnownAlerts
+from pubsub_cluster.coordinator.queues.recording.large_batches.budget import Budget
+from pubsub_cluster.coordinator.queues.recording.large_batches.known import ALERT_SIZE_BYTES, KnownAlerts
 from pubsub_cluster.coordinator.queues.routing.intake import Matched, QueueIntake, Reports
 from pubsub_cluster.coordinator.queues.store.state.jobs import Update
 from pubsub_cluster.coordinator.steps import Steps
@@ -74,7 +74,7 @@ def queue_counts_by_event(matched: Matched, intake: QueueIntake, filters: bool) 
 
 
 def _first_states(alert_state: AlertState, seen: dict[tuple[int, int], int], alerts: Alerts) -> I8:
-    """Return the state that each alert's notification had when the storm first saw it.
+    """Return the state that each alert's notification had when the large batch first saw it.
 
     A lease may end between two buckets. If only the second then replaced its notification, the owner
     would get the key twice.
@@ -85,8 +85,8 @@ def _first_states(alert_state: AlertState, seen: dict[tuple[int, int], int], ale
     return states
 
 
-class StormDeduplication:
-    """What one storm means to the queues that deduplicate.
+class LargeBatchDeduplication:
+    """What one large batch means to the queues that deduplicate.
 
     Attributes
     ----------
@@ -152,7 +152,7 @@ class StormDeduplication:
         self.ranks = judge.lateness.final_ranks(judge.alarmed)
 
     def _leave_out_unchanged(self) -> Steps[None]:
-        difference = yield from difference_of_storm(self._judge, self._alert_state, self._matched)
+        difference = yield from difference_of_large_batch(self._judge, self._alert_state, self._matched)
         self._figures.update({one[:2]: one[2] for one in difference.figures})
         if difference.stored is not None:
             yield None

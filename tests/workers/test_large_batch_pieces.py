@@ -1,4 +1,4 @@
-"""The time that the index and a storm's matches take is not charged to a batch's patterns."""
+"""The time that the index and a large batch's matches take is not charged to a batch's patterns."""
 
 from contextlib import nullcontext
 from types import SimpleNamespace

@@ -20,7 +20,7 @@ from pubsub_cluster.coordinator.queues.backlog.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.queues.backlog.stored import Checkpoint
 from pubsub_cluster.coordinator.queues.deduplication import planning, table
 from pubsub_cluster.coordinator.queues.deduplication.judging import Judge
-from pubsub_cluster.coordinator.queues.recording.storm import buckets, deduplication, writer
+from pubsub_cluster.coordinator.queues.recording.large_batches import buckets, deduplication, writer
 from pubsub_cluster.coordinator.queues.routing import intake
 from pubsub_cluster.coordinator.queues.store import outbox_store
 from pubsub_cluster.coordinator.queues.store.state import writing
@@ -33,7 +33,7 @@ from tests.support.steps import finished
 
 pytestmark = pytest.mark.long
 
-STORM = [event(n, n % 5, *range(n % 3, 12)) for n in range(10)]
+LARGE_BATCH = [event(n, n % 5, *range(n % 3, 12)) for n in range(10)]
 
 
 @pytest.fixture(autouse=True)
@@ -60,7 +60,7 @@ def site_with(folder, names, quotas=None):
 
 
 def steps_of(site, events, batch_id=None):
-    return site.driver.service.recorder.keep_storm(site.publication(events, batch_id))
+    return site.driver.service.recorder.keep_large_batch(site.publication(events, batch_id))
 
 
 def by_owner(site, name):
@@ -142,7 +142,7 @@ def test_after_a_crash_all_or_nothing_is_stored_and_a_resent_batch_counts_once(t
         backlogs = [[queue.waiting_count for queue in site.driver.service.outbox.queues]]
         with monkeypatch.context() as patch:
             patch.setattr(outbox_store, "_write", copying)
-            site.driver.run(steps_of(site, STORM, "storm"))
+            site.driver.run(steps_of(site, LARGE_BATCH, "large_batch"))
         backlogs.append([queue.waiting_count for queue in site.driver.service.outbox.queues])
         expected = [by_owner(site, name) for name in names]
     outcomes = Counter()
@@ -152,7 +152,7 @@ def test_after_a_crash_all_or_nothing_is_stored_and_a_resent_batch_counts_once(t
                 backlogs.index([queue.waiting_count for queue in site.driver.service.outbox.queues])
             ] += 1
             assert not leftovers(site) and not site.driver.store.health.damaged_records
-            site.driver.run(steps_of(site, STORM, "storm"))
+            site.driver.run(steps_of(site, LARGE_BATCH, "large_batch"))
             assert [by_owner(site, name) for name in names] == expected and not leftovers(site)
     assert outcomes[0] > 3 and outcomes[1]
 
@@ -185,12 +185,12 @@ def test_other_work_goes_on_between_the_steps(tmp_path, seed):
                 others.append(finished(service.recorder.keep(Catalogue("acme").matched("acme", [[0]]))))
                 site.driver.until(lambda: neighbour.waiting_count == len(others))
 
-        ended = []  # the storm is stepped by hand, so another task occupies its line
+        ended = []  # the large batch is stepped by hand, so another task occupies its line
         service.runner.start(Line("delivery", "default"), iter([lambda: ended]))
-        site.driver.run(steps_of(site, STORM), between)
+        site.driver.run(steps_of(site, LARGE_BATCH), between)
         ended.append(True)
         site.driver.until(lambda: len(done) == 3)
-        reference.publish(STORM)
+        reference.publish(LARGE_BATCH)
         site.restart()
         assert site.driver.service.outbox.queues.named("acme", "new").waiting_count == len(others) > 0
         assert not by_owner(site, "new")
@@ -198,7 +198,7 @@ def test_other_work_goes_on_between_the_steps(tmp_path, seed):
 
 
 @pytest.mark.parametrize("steps_left", range(1, 100, 9))
-def test_a_digest_that_is_taken_during_a_storm_has_each_key_once(tmp_path, steps_left):
+def test_a_digest_that_is_taken_during_a_large_batch_has_each_key_once(tmp_path, steps_left):
     with site_with(tmp_path, ["digest"]) as site:
         rounds = [[event(10 * turn + key, key, *range(8)) for key in range(6)] for turn in range(3)]
         site.publish(rounds[0])
@@ -267,7 +267,7 @@ def test_an_update_of_two_notifications_stays_if_only_one_of_them_is_delivered(t
 
 @pytest.mark.parametrize("key_count", [1, 1_000])
 @pytest.mark.parametrize("name", ["plain", "some", "keyed", "cooled", "digest"])
-def test_the_largest_step_does_not_grow_with_the_storm(tmp_path, monkeypatch, name, key_count):
+def test_the_largest_step_does_not_grow_with_the_large_batch(tmp_path, monkeypatch, name, key_count):
     monkeypatch.setattr(buckets, "STEP_MATCHES", 300)
     monkeypatch.setattr(writer, "WRITE_SIZE_BYTES", 20_000)
     work, prepare, build_rows = [0], Judge.prepare, intake.build_rows
@@ -284,17 +284,17 @@ def test_the_largest_step_does_not_grow_with_the_storm(tmp_path, monkeypatch, na
     assert 0 < max(work) <= 3 * buckets.STEP_MATCHES < sum(work)
 
 
-def test_many_queues_or_many_remembered_alerts_make_a_storm_of_few_matches(tmp_path, monkeypatch):
+def test_many_queues_or_many_remembered_alerts_make_a_large_batch_of_few_matches(tmp_path, monkeypatch):
     monkeypatch.setattr(intake, "AT_ONCE_MATCHES_MAX", 20)
     monkeypatch.setattr(planning, "AT_ONCE_ALERTS_MAX", 20)
     with site_with(tmp_path, ["keyed", "digest"]) as site:
         for events, size in [([event(0, 0, *range(15))], 30), ([event(1, 0)], 0)]:
-            service, storms = site.driver.service, {}
+            service, large_batches = site.driver.service, {}
             site.driver.run(
                 service.recorder.keep(site.publication(events)),
-                partial(storms.update, service.recorder._storms),
+                partial(large_batches.update, service.recorder._large_batches),
             )
-            assert storms and site.alert_state.table.size == size
+            assert large_batches and site.alert_state.table.size == size
 
 
 @pytest.mark.parametrize("limit", ["RECORD_SIZE_BYTES_MAX", "routing_bytes_max", "backlog_max"])
@@ -307,7 +307,7 @@ def test_what_cannot_fit_is_refused_before_any_row_is_built(tmp_path, monkeypatc
         if limit.isupper():
             monkeypatch.setattr(intake, limit, 1_000)
         with pytest.raises(BusyError if limit == "backlog_max" else LimitError) as caught:
-            site.driver.run(steps_of(site, STORM))
+            site.driver.run(steps_of(site, LARGE_BATCH))
         assert caught.value.fields["limit_name"] == limit and site.alert_state.table.size == 1
         assert site.drain("plain") == site.drain("keyed") == [(99, 20)]
 
@@ -328,12 +328,12 @@ def test_large_texts_cost_only_their_owners_queue(tmp_path, monkeypatch):
             )
             queues.append(service.create("", owner, define, bool))
         site.driver.until(lambda: queues[-1].is_open)
-        site.driver.run(steps_of(site, STORM))
+        site.driver.run(steps_of(site, LARGE_BATCH))
         assert [(queue.waiting_count, queue.dropped) for queue in queues] == [(0, 10), (10, 0)]
 
 
 @pytest.mark.parametrize("name", QUEUES)
-def test_any_full_queue_refuses_a_storm_before_it_is_built(tmp_path, monkeypatch, name):
+def test_any_full_queue_refuses_a_large_batch_before_it_is_built(tmp_path, monkeypatch, name):
     first = [event(n, n % 3, *range(12)) | {"j": n} for n in range(3)]
     second = [event(n, n % 7, *range(n % 9, 30)) | {"j": n % 5} for n in range(3, 20)]
     with site_with(tmp_path / "reference", [name]) as site:
@@ -350,8 +350,8 @@ def test_any_full_queue_refuses_a_storm_before_it_is_built(tmp_path, monkeypatch
                 site.driver.run(steps_of(site, second))
 
 
-def test_a_storm_whose_events_do_not_fit_is_built_only_once(tmp_path, monkeypatch):
-    events = [one | {"text": "x" * 2_000} for one in STORM]
+def test_a_large_batch_whose_events_do_not_fit_is_built_only_once(tmp_path, monkeypatch):
+    events = [one | {"text": "x" * 2_000} for one in LARGE_BATCH]
     with site_with(tmp_path, ["plain"], OutboxQuotas(all_size_bytes_max=10_000)) as site:
         site.publish([event(0, 0, 0)])
         with monkeypatch.context() as patch:
@@ -364,7 +364,7 @@ def test_a_storm_whose_events_do_not_fit_is_built_only_once(tmp_path, monkeypatc
         assert site.drain("plain")
 
 
-def test_the_chunks_of_a_failed_storm_are_deleted_once_the_disk_works(tmp_path, monkeypatch):
+def test_the_chunks_of_a_failed_large_batch_are_deleted_once_the_disk_works(tmp_path, monkeypatch):
     write = outbox_store._write
 
     def failing(connection, jobs, *more):
@@ -376,12 +376,12 @@ def test_the_chunks_of_a_failed_storm_are_deleted_once_the_disk_works(tmp_path, 
         with monkeypatch.context() as patch:
             patch.setattr(outbox_store, "_write", failing)
             with pytest.raises(StoreError):
-                site.driver.run(steps_of(site, STORM))
+                site.driver.run(steps_of(site, LARGE_BATCH))
             assert leftovers(site)
         site.driver.until(lambda: not leftovers(site))
 
 
-def test_a_notification_that_clear_when_keeps_makes_no_room_for_a_storm(tmp_path, monkeypatch):
+def test_a_notification_that_clear_when_keeps_makes_no_room_for_a_large_batch(tmp_path, monkeypatch):
     with site_with(tmp_path, []) as site:
         site.driver.create_queue("q", key="k", digest_s=86_400, backlog_max=1)
         site.publish([event(0, 0, *range(30))])

@@ -1,4 +1,0 @@
-"""Makes the record of a *storm*: a publication with too many matches for one turn of the poll loop.
-
-Reading order: `Recorder.keep`, `record`, `deduplication`.
-"""
