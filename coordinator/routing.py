@@ -17,7 +17,7 @@ from pubsub_cluster.base.tenants import DEFAULT_TENANT
 from pubsub_cluster.coordinator.components import Components
 from pubsub_cluster.coordinator.requests import DECLARATIONS, check_request
 from pubsub_cluster.coordinator.requests.declaration import Call, Declaration, Effect
-from pubsub_cluster.coordinator.runner import Line
+from pubsub_cluster.coordinator.runner import TaskQueue
 from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.coordinator.subscriptions.engine_support import needs_layout_engine
 from pubsub_cluster.coordinator.transport.reply_cache import Reply, defect
@@ -127,9 +127,9 @@ class RequestRouter:
             return outcome
         if not isinstance(outcome, Generator):
             return Reply(outcome)
-        parts.runner.check_room(line := Line("scan", who.scope.tenant))
+        parts.runner.check_room(task_queue := TaskQueue("scan", who.scope.tenant))
         steps = self._scan(identity, message, outcome)
-        parts.runner.start(line, steps, SCAN_SIZE_BYTES, partial(self._refuse, identity, message))
+        parts.runner.start(task_queue, steps, SCAN_SIZE_BYTES, partial(self._refuse, identity, message))
         return None
 
     def _scan(self, identity: bytes, message: Message, steps: Steps[Mapping[str, Any]]) -> Steps[None]:

@@ -26,7 +26,7 @@ from pubsub_cluster.coordinator.gateway_process import GatewayProcess
 from pubsub_cluster.coordinator.maintenance.jobs import Job
 from pubsub_cluster.coordinator.maintenance.layout_import import prebuilt_layout
 from pubsub_cluster.coordinator.routing import RequestRouter
-from pubsub_cluster.coordinator.runner import Line
+from pubsub_cluster.coordinator.runner import TaskQueue
 from pubsub_cluster.coordinator.scheduling import instructions as todo
 from pubsub_cluster.coordinator.transport.backend import TUNER
 from pubsub_cluster.coordinator.tuning.tuner_state import RESPAWN_DELAY_S
@@ -164,7 +164,7 @@ class Coordinator:
             for _ in steps:
                 if not self._serve_children():
                     break
-        parts.runner.start(Line("summaries"), steps)
+        parts.runner.start(TaskQueue("summaries"), steps)
 
     def _log_start(self) -> None:
         parts = self.parts

@@ -95,7 +95,7 @@ class ClearWhenService:
     def run(self, tests: ClearTests, publisher: str, now_us: int) -> Steps[I4]:
         """Return a worker's answers, or raise its error."""
         moment = self.registry.catalogue.counts(), self.registry.version, now_us
-        work = Work(tests, line=publisher, sharing=Sharing.CLUSTER)
+        work = Work(tests, task_queue=publisher, sharing=Sharing.CLUSTER)
         number, instructions = self._scheduler.batch_accepted(moment, work, time.monotonic())
         self.running[number] = None
         self._carry_out(instructions)

@@ -162,16 +162,16 @@ class PublishQueue:
             The queue is full. Half of it is reserved for each publisher's first publication.
         """
         publisher = publication.key[1]
-        line = self._waiting.get(publisher)
-        share = 1 if line is None else OWN_SHARE
+        waiting = self._waiting.get(publisher)
+        share = 1 if waiting is None else OWN_SHARE
         size_bytes = self._size_bytes + publication.size_bytes
         if self._count + 1 > share * WAITING_MAX:
             raise _full("small batches", self._count + 1, share * WAITING_MAX)
         if size_bytes > share * WAITING_SIZE_BYTES_MAX:
             raise _full("bytes of small batches", size_bytes, share * WAITING_SIZE_BYTES_MAX)
-        if line is None:
-            line = self._waiting[publisher] = deque()
-        line.append(publication)
+        if waiting is None:
+            waiting = self._waiting[publisher] = deque()
+        waiting.append(publication)
         self._count += 1
         self._size_bytes = size_bytes
 
@@ -195,11 +195,11 @@ class PublishQueue:
 
     def take_except(self, publishers: set[str]) -> list[Publication]:
         """Like `take`, but pass over some publishers; empty if only they are waiting."""
-        lines = {name: self._waiting.pop(name) for name in list(self._waiting) if name in publishers}
+        by_publisher = {name: self._waiting.pop(name) for name in list(self._waiting) if name in publishers}
         returned = [one for one in self._returned if one.key[1] in publishers]
         self._returned = deque(one for one in self._returned if one.key[1] not in publishers)
         group = self.take() if self._returned or self._waiting else []
-        self._waiting.update(lines)
+        self._waiting.update(by_publisher)
         self._returned += returned
         return group
 
@@ -212,31 +212,31 @@ class PublishQueue:
         return self.take_except({*self._waiting, *(one.key[1] for one in self._returned)} - {publisher})
 
     def _next_group(self) -> list[Publication]:
-        lines = self._waiting
-        first = next(iter(lines.values()))[0]
+        by_publisher = self._waiting
+        first = next(iter(by_publisher.values()))[0]
         group: list[Publication] = []
         free_extent = GROUP_COLUMNS_VALUES_MAX if first.form.is_dense else GROUP_EVENTS_MAX
         free_bytes = self._group_size_bytes_max
-        passed: list[tuple[str, deque[Publication]]] = []  # incompatible; first in line next time
-        while lines:
-            publisher, line = next(iter(lines.items()))
-            publication = line[0]
+        passed: list[tuple[str, deque[Publication]]] = []  # incompatible; they come first next time
+        while by_publisher:
+            publisher, waiting = next(iter(by_publisher.items()))
+            publication = waiting[0]
             if group:
                 if not first.goes_with(publication):
-                    passed.append((publisher, lines.pop(publisher)))
+                    passed.append((publisher, by_publisher.pop(publisher)))
                     continue
                 if publication.form.extent > free_extent or publication.size_bytes > free_bytes:
                     break
-            group.append(line.popleft())
+            group.append(waiting.popleft())
             free_extent -= publication.form.extent
             free_bytes -= publication.size_bytes
-            if not line:
-                del lines[publisher]
-            elif len(lines) > 1:
-                lines.move_to_end(publisher)
-        for publisher, line in reversed(passed):
-            lines[publisher] = line
-            lines.move_to_end(publisher, last=False)
+            if not waiting:
+                del by_publisher[publisher]
+            elif len(by_publisher) > 1:
+                by_publisher.move_to_end(publisher)
+        for publisher, waiting in reversed(passed):
+            by_publisher[publisher] = waiting
+            by_publisher.move_to_end(publisher, last=False)
         return group
 
 

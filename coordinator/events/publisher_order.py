@@ -32,7 +32,7 @@ class _Turn:
     has_failed: bool = False
     delivery: Callable[[], None] | None = None  # starts it; set while it is held
     size_bytes: int = 0
-    is_in_line: bool = False  # its delivery has been started
+    is_in_task_queue: bool = False  # its delivery has been started
 
 
 class PublisherOrder:
@@ -84,18 +84,18 @@ class PublisherOrder:
         earlier = self._behind.get(key)
         return None if earlier is None or self._has_succeeded(earlier) else earlier
 
-    def enter_line(self, group: Sequence[Publication]) -> bool:
-        """Note that publications enter their tenant's line in this order, unless one would overtake."""
+    def enter_task_queue(self, group: Sequence[Publication]) -> bool:
+        """Note that publications enter their tenant's task queue in this order, unless one would overtake."""
         turns: dict[str, list[_Turn]] = {}
         for publication in group:
             if (turn := self._turns.get(publication.key)) is not None:
                 turns.setdefault(publication.key[1], []).append(turn)
         for publisher, own in turns.items():
-            outside = dropwhile(attrgetter("is_in_line"), self._undelivered[publisher])
+            outside = dropwhile(attrgetter("is_in_task_queue"), self._undelivered[publisher])
             if own != list(islice(outside, len(own))):
                 return False
         for turn in chain.from_iterable(turns.values()):
-            turn.is_in_line = True
+            turn.is_in_task_queue = True
         return True
 
     def refusal(self, publication: Publication) -> BusyError | None:
@@ -123,7 +123,7 @@ class PublisherOrder:
         self._latest[publisher] = version, batch_id
 
     def hold(self, publication: Publication, delivery: Callable[[], None], size_bytes: int) -> None:
-        """Keep the delivery of one that cannot `enter_line`; raise `BusyError` if too much is held."""
+        """Keep the delivery of one that cannot `enter_task_queue`; raise `BusyError` if too much is held."""
         turn = self._turns[publication.key]
         check_waiting_size(self._held_bytes[turn.tenant])
         turn.delivery, turn.size_bytes = delivery, size_bytes
@@ -138,7 +138,7 @@ class PublisherOrder:
             delivery, turn.delivery = turn.delivery, None
             if delivery is not None:
                 self._held_bytes[turn.tenant] -= turn.size_bytes + ENTRY_SIZE_BYTES
-                turn.is_in_line = True
+                turn.is_in_task_queue = True
                 delivery()
         return True
 

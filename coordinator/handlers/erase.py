@@ -14,7 +14,7 @@ from pubsub_cluster.coordinator.queues.backlog.queues import Queue
 from pubsub_cluster.coordinator.queues.backlog.stored import Command
 from pubsub_cluster.coordinator.queues.commands import Place, erase
 from pubsub_cluster.coordinator.queues.service import DurableService
-from pubsub_cluster.coordinator.runner import Line
+from pubsub_cluster.coordinator.runner import TaskQueue
 from pubsub_cluster.coordinator.steps import Steps, awaited
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
 
@@ -32,7 +32,7 @@ class EraseHandler:
         self, identity: bytes, request: str, scope: Scope, owner: str, after: Place | None, digest: str
     ) -> None:
         """Begin or continue to erase a qualified owner, and answer later; raises `BusyError`."""
-        durable, line = self.durable, Line("queue", scope.tenant, object())
+        durable, task_queue = self.durable, TaskQueue("queue", scope.tenant, object())
 
         def steps() -> Steps[None]:
             if (result := durable.earlier_result(digest)) is None:
@@ -49,8 +49,8 @@ class EraseHandler:
         def refuse(error: PubSubError) -> None:
             self.queues.reply(identity, Reply({}, error=error).frames(request))
 
-        durable.runner.check_room(line)
-        durable.runner.start(line, steps(), TASK_SIZE_BYTES, refuse)
+        durable.runner.check_room(task_queue)
+        durable.runner.start(task_queue, steps(), TASK_SIZE_BYTES, refuse)
 
     def _leave(self, owner: str, scope: Scope, queue: Queue) -> Steps[bool]:
         if queue.definition is not None:

@@ -37,7 +37,7 @@ from pubsub_cluster.coordinator.events.publisher_order import PublisherOrder
 from pubsub_cluster.coordinator.events.retained import RetainedService
 from pubsub_cluster.coordinator.queues.deduplication.planning import Unfit
 from pubsub_cluster.coordinator.resources import Resources
-from pubsub_cluster.coordinator.runner import ENTRY_SIZE_BYTES, Line, Runner, reported
+from pubsub_cluster.coordinator.runner import ENTRY_SIZE_BYTES, Runner, TaskQueue, reported
 from pubsub_cluster.coordinator.scheduling.instructions import CarryOut
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
 from pubsub_cluster.coordinator.scheduling.worker_pool import Work
@@ -169,7 +169,7 @@ class PublishHandler:
                 publication.is_repeat, publication.valid_until = True, None
                 self._order.repeated(key, request.header.after)
             if self.runner:
-                self.runner.check_room(Line("delivery", tenant))
+                self.runner.check_room(TaskQueue("delivery", tenant))
             self.quotas.check(tenant, publication.form.event_count, now_s)
             if publication.valid_until is not None:
                 self.retained.admit()
@@ -231,21 +231,21 @@ class PublishHandler:
                 break
             self._place_or_refuse(group, now_s)
 
-    def _place_or_refuse(self, group: list[Publication], now_s: float, line: str | None = None) -> None:
+    def _place_or_refuse(self, group: list[Publication], now_s: float, task_queue: str | None = None) -> None:
         try:
-            self._place(group, now_s, line)
+            self._place(group, now_s, task_queue)
         except PubSubError as error:
             self._answer([(publication, Reply({}, error=error)) for publication in group])
         except Exception as error:
             reply = defect("the batch could not be scheduled", error)
             self._answer([(publication, reply) for publication in group])
 
-    def _place(self, group: list[Publication], now_s: float, line: str | None = None) -> None:
+    def _place(self, group: list[Publication], now_s: float, task_queue: str | None = None) -> None:
         scheduler, batches, first = self.scheduler, self.batches, group[0]
         catalogue, version = self.registry.catalogue, self.registry.version
         counts, plan = catalogue.counts(), plan_of(group, catalogue)
         source: Source
-        is_one_event = len(group) == 1 and first.form.is_one_row and line is None
+        is_one_event = len(group) == 1 and first.form.is_one_row and task_queue is None
         # Slow tasks run in forks, whose number only the chunks limit.
         if is_one_event and not scheduler.slow_batches:
             source = OneEvent(first.form.format, bytes(first.buffers[1]), tenant_key(first.tenant))
@@ -256,7 +256,9 @@ class PublishHandler:
             is_large = sum([publication.size_bytes for publication in group]) >= SHARED_SCAN_BYTES_MIN
             shares_scan = is_large and event_count > 1 and first.form.format != "columns"
         now_us = batches.clock.at(first.at)
-        work = Work(source, event_count, plan, len(group) > 1, line, self._sharing(group, now_s), shares_scan)
+        work = Work(
+            source, event_count, plan, len(group) > 1, task_queue, self._sharing(group, now_s), shares_scan
+        )
         batch_no, instructions = scheduler.batch_accepted((counts, version, now_us), work, now_s)
         reader = self.resources.catalogue_reader
         batches.open[batch_no] = OpenBatch(
@@ -309,25 +311,27 @@ class PublishHandler:
         self.release_chunk(batch, now_s)  # deliveries read the publications, and other tenants need it
 
     def _start_deliveries(self, batch: OpenBatch, tenant: str | None, deliveries: list[_Delivery]) -> None:
-        """Put publications in their tenant's line, each after its publisher's earlier ones."""
+        """Put publications in their tenant's task queue, each after its publisher's earlier ones."""
         if tenant is None:
             for one in deliveries:
                 one.end(one.reply)
             return
-        line, result_bytes = Line("delivery", tenant), len(batch.result) // len(batch.group)
+        task_queue, result_bytes = TaskQueue("delivery", tenant), len(batch.result) // len(batch.group)
         if len(deliveries) > 1 and self.batches.can_share_record(batch):
             with contextlib.suppress(BusyError):  # each is refused below
-                self.runner.check_room(line)
-                if self._order.enter_line(group := [one.publication for one in deliveries]):
+                self.runner.check_room(task_queue)
+                if self._order.enter_task_queue(group := [one.publication for one in deliveries]):
                     size_bytes = sum([one.size_bytes + result_bytes + ENTRY_SIZE_BYTES for one in group])
-                    self.runner.start(line, self._deliver_group(batch, line, deliveries), size_bytes)
+                    self.runner.start(
+                        task_queue, self._deliver_group(batch, task_queue, deliveries), size_bytes
+                    )
                     return
         for one in deliveries:
             size_bytes = one.publication.size_bytes + result_bytes
-            start = partial(self.runner.start, line, self._deliver(batch, one), size_bytes, one.end)
+            start = partial(self.runner.start, task_queue, self._deliver(batch, one), size_bytes, one.end)
             try:
-                self.runner.check_room(line)
-                if self._order and not self._order.enter_line([one.publication]):
+                self.runner.check_room(task_queue)
+                if self._order and not self._order.enter_task_queue([one.publication]):
                     self._order.hold(one.publication, start, size_bytes)
                     continue
             except BusyError as error:
@@ -341,7 +345,9 @@ class PublishHandler:
         record = yield from self._in_order(batch, [delivery.publication], steps)
         delivery.succeed(record)
 
-    def _deliver_group(self, batch: OpenBatch, line: Line, deliveries: list[_Delivery]) -> Steps[None]:
+    def _deliver_group(
+        self, batch: OpenBatch, task_queue: TaskQueue, deliveries: list[_Delivery]
+    ) -> Steps[None]:
         """Deliver publications together or else one by one, so that none is refused for another."""
         group = [one.publication for one in deliveries]
         record: int | Unfit = Unfit.GROUP
@@ -349,7 +355,7 @@ class PublishHandler:
             steps = self.batches.notify_group(batch, group, [one.span for one in deliveries])
             record = yield from self._in_order(batch, group, steps)
         except Exception as error:
-            reported(error, line)
+            reported(error, task_queue)
         for one in deliveries:
             if not isinstance(record, Unfit):
                 one.succeed(record)
@@ -357,7 +363,7 @@ class PublishHandler:
             try:
                 yield from self._deliver(batch, one)
             except Exception as error:
-                one.end(reported(error, line))
+                one.end(reported(error, task_queue))
             yield None
 
     def _in_order(self, batch: OpenBatch, group: list[Publication], steps: Steps[Result]) -> Steps[Result]:

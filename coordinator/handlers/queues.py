@@ -46,9 +46,9 @@ from pubsub_cluster.coordinator.queues.changed_settings import (
 )
 from pubsub_cluster.coordinator.queues.consuming.webhook_feed import WebhookFeed
 from pubsub_cluster.coordinator.queues.figures import describe
-from pubsub_cluster.coordinator.queues.service import DurableService, line_of
+from pubsub_cluster.coordinator.queues.service import DurableService, task_queue_of
 from pubsub_cluster.coordinator.queues.store.command_log import digest_of
-from pubsub_cluster.coordinator.runner import Line
+from pubsub_cluster.coordinator.runner import TaskQueue
 from pubsub_cluster.coordinator.steps import Steps, awaited, guarded
 from pubsub_cluster.coordinator.transport.command_replies import KEPT_S
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
@@ -134,7 +134,7 @@ class QueueHandler:
                 queue = self.find(asked.name, scope)
                 change = commands.change_dead(self.durable, queue, action == "replay", page.sequences)
                 steps = self._change_dead(identity, message, change, digest)
-                self._start(identity, message, queue, steps, line_of(queue))
+                self._start(identity, message, queue, steps, task_queue_of(queue))
             case "active":
                 queue = self.find(asked.name, scope)
                 self._start(
@@ -207,19 +207,24 @@ class QueueHandler:
         return {"queues": [describe(self.durable, one, now_s) for one in page], "next": following}
 
     def _start(
-        self, identity: bytes, message: Message, queue: Queue, steps: Steps[None], line: Line | None = None
+        self,
+        identity: bytes,
+        message: Message,
+        queue: Queue,
+        steps: Steps[None],
+        task_queue: TaskQueue | None = None,
     ) -> None:
-        """Run a request in steps, by default in a line of its own; raises `BusyError`."""
-        runner, line = self.durable.runner, line or Line("queue", queue.tenant, object())
-        runner.check_room(line)
+        """Run a request in steps, by default in a task queue of its own; raises `BusyError`."""
+        runner, task_queue = self.durable.runner, task_queue or TaskQueue("queue", queue.tenant, object())
+        runner.check_room(task_queue)
         steps = guarded(steps, partial(self.durable.outbox.queues.error_if_deleted, queue))
-        runner.start(line, steps, TASK_SIZE_BYTES, partial(self._respond, identity, message, {}))
+        runner.start(task_queue, steps, TASK_SIZE_BYTES, partial(self._respond, identity, message, {}))
 
     def _start_for_all(self, identity: bytes, message: Message, scope: Scope, steps: Steps[None]) -> None:
         """Run a request about all queues in steps; raises `BusyError`."""
-        runner, line = self.durable.runner, Line("queue", scope.tenant, object())
-        runner.check_room(line)
-        runner.start(line, steps, TASK_SIZE_BYTES, partial(self._respond, identity, message, {}))
+        runner, task_queue = self.durable.runner, TaskQueue("queue", scope.tenant, object())
+        runner.check_room(task_queue)
+        runner.start(task_queue, steps, TASK_SIZE_BYTES, partial(self._respond, identity, message, {}))
 
     def _skip_time(self, identity: bytes, message: Message, scope: Scope) -> Steps[None]:
         """Shorten a tenant's retry delays, and tell the injected time and that until its next timer."""
@@ -234,7 +239,7 @@ class QueueHandler:
             for queue in queues:
                 durable.consumers.of(queue).leases.lanes.shorten_delays(skip_s)
                 durable.reschedule(queue, ends_delays=False)
-            yield lambda: not any(line_of(queue) in durable.runner for queue in queues)
+            yield lambda: not any(task_queue_of(queue) in durable.runner for queue in queues)
         result = {"now": durable.alert_state.now().at_us, "timer_in": durable.timers.next_in_us(scope.tenant)}
         self._respond(identity, message, result, None)
 

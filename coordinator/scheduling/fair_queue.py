@@ -7,34 +7,34 @@ from collections.abc import Sequence
 
 
 class FairQueue:
-    """Batch numbers in one FIFO line per publisher, served round-robin.
+    """Batch numbers in one FIFO task queue per publisher, served round-robin.
 
-    Coalesced groups share the line None; `PublishQueue` ensures fairness among their publishers.
+    Coalesced groups share the task queue None; `PublishQueue` ensures fairness among their publishers.
     """
 
     def __init__(self) -> None:
-        self._lines: OrderedDict[str | None, deque[int]] = OrderedDict()
+        self._task_queues: OrderedDict[str | None, deque[int]] = OrderedDict()
         self._returned: deque[int] = deque()
 
     def __bool__(self) -> bool:
         """Return whether any batch is queued."""
-        return bool(self._returned or self._lines)
+        return bool(self._returned or self._task_queues)
 
-    def __contains__(self, line: str | None) -> bool:
-        """Return whether a line has a queued batch."""
-        return line in self._lines
+    def __contains__(self, task_queue: str | None) -> bool:
+        """Return whether a task queue has a queued batch."""
+        return task_queue in self._task_queues
 
     @property
     def head(self) -> int:
         """The next batch; the queue must not be empty."""
-        return self._returned[0] if self._returned else next(iter(self._lines.values()))[0]
+        return self._returned[0] if self._returned else next(iter(self._task_queues.values()))[0]
 
-    def append(self, line: str | None, batch_no: int) -> None:
-        """Add a batch to a line."""
-        self._lines.setdefault(line, deque()).append(batch_no)
+    def append(self, task_queue: str | None, batch_no: int) -> None:
+        """Add a batch to a task queue."""
+        self._task_queues.setdefault(task_queue, deque()).append(batch_no)
 
     def append_urgent(self, batch_no: int) -> None:
-        """Add a batch ahead of all lines."""
+        """Add a batch ahead of all task queues."""
         self._returned.append(batch_no)
 
     def put_back(self, batch_nos: Sequence[int]) -> None:
@@ -45,23 +45,23 @@ class FairQueue:
         """Remove and return the next batch."""
         if self._returned:
             return self._returned.popleft()
-        line, batch_nos = next(iter(self._lines.items()))
+        task_queue, batch_nos = next(iter(self._task_queues.items()))
         batch_no = batch_nos.popleft()
         if batch_nos:
-            self._lines.move_to_end(line)
+            self._task_queues.move_to_end(task_queue)
         else:
-            del self._lines[line]
+            del self._task_queues[task_queue]
         return batch_no
 
     def remove(self, batch_no: int) -> None:
-        """Remove a batch from its line."""
+        """Remove a batch from its task queue."""
         if batch_no in self._returned:
             self._returned.remove(batch_no)
             return
-        for line, batch_nos in self._lines.items():
+        for task_queue, batch_nos in self._task_queues.items():
             if batch_no in batch_nos:
                 batch_nos.remove(batch_no)
                 if not batch_nos:
-                    del self._lines[line]
+                    del self._task_queues[task_queue]
                 return
         raise ValueError(f"batch {batch_no} is not queued")

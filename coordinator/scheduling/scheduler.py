@@ -325,7 +325,7 @@ class Scheduler(Generations):
             batch.scan, shards = wire.Scan.WRITE, [batch.leader]
         for shard_idx in shards:
             batch.waiting.add(shard_idx)
-            pool.queues[shard_idx].append(work.line, batch_no)
+            pool.queues[shard_idx].append(work.task_queue, batch_no)
         return batch_no, self._schedule(now_s)
 
     def task_scanned(self, worker_idx: int, task_id: int, is_shared: bool, now_s: float) -> list[Instruction]:
@@ -341,10 +341,10 @@ class Scheduler(Generations):
         for shard_idx, queue in enumerate(batch.pool.queues):
             if shard_idx != batch.leader:
                 batch.waiting.add(shard_idx)
-                queue.append(batch.work.line, batch.batch_no)
+                queue.append(batch.work.task_queue, batch.batch_no)
 
     def has_room(self, is_short: bool = False) -> bool:
-        """Return whether a batch from `PublishQueue` would run now or be next in its line.
+        """Return whether a batch from `PublishQueue` would run now or be next in its task queue.
 
         Only one is queued at a time, so that the remaining publications coalesce further. A short one does
         not even take a worker's second slot behind another: it could not start sooner, and may grow.
@@ -361,7 +361,7 @@ class Scheduler(Generations):
 
     def _runs_small_batch(self, worker: Worker) -> bool:
         for run in worker.running.values():
-            if self.batches[run.batch_no].work.line is None and run.batch_no not in self.slow_batches:
+            if self.batches[run.batch_no].work.task_queue is None and run.batch_no not in self.slow_batches:
                 return True
         return False
 

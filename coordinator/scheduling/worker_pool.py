@@ -244,8 +244,8 @@ class Work(msgspec.Struct, frozen=True, gc=False):
         The replies to write (`shm.buffers.results`).
     is_group : bool
         It has several publications, which are retried one by one if it fails.
-    line : str or None
-        The round-robin queue key: the publisher, or None for a batch from `PublishQueue`.
+    task_queue : str or None
+        The key of its task queue in `FairQueue`: the publisher, or None for a batch from `PublishQueue`.
     shares_scan : bool
         One shard should scan it for all.
     """
@@ -254,7 +254,7 @@ class Work(msgspec.Struct, frozen=True, gc=False):
     event_count: int = 0
     plan: bytes = b""
     is_group: bool = False
-    line: str | None = None
+    task_queue: str | None = None
     sharing: Sharing = Sharing.NOBODY
     shares_scan: bool = False
 
@@ -278,4 +278,4 @@ class Batch(msgspec.Struct):
     @property
     def leader(self) -> int:
         """The shard that scans and merges. Large batches take turns; small ones keep their order instead."""
-        return 0 if self.work.line is None else self.batch_no % self.pool.shards
+        return 0 if self.work.task_queue is None else self.batch_no % self.pool.shards

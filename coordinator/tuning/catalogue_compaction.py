@@ -19,7 +19,7 @@ from functools import partial
 from typing import Any
 
 from pubsub_cluster.base.errors import PubSubError
-from pubsub_cluster.coordinator.runner import Line, Runner
+from pubsub_cluster.coordinator.runner import Runner, TaskQueue
 from pubsub_cluster.coordinator.scheduling.instructions import CarryOut, Instruction
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
 from pubsub_cluster.coordinator.steps import Steps
@@ -34,7 +34,7 @@ from pubsub_cluster.system.fault_points import fault_point
 from pubsub_cluster.system.memory import release_memory
 from pubsub_cluster.tuner import messages as wire
 
-LINE = Line("compaction")
+TASK_QUEUE = TaskQueue("compaction")
 TIDY_UP_PAUSE_S = 0.004  # between steps, while publishers are active: clean-up is not urgent
 INDEX_BUCKETS = 1_024  # renumbered in one go: less than half a millisecond
 RELEASE_AFTER_S = 1.0  # by then, batches and statistics have usually let go of the old epoch
@@ -97,7 +97,7 @@ class CatalogueCompactor:
             return self._give_up(error)
         finally:
             unlink_segment(built.moved_segment)
-        self._runner.start(LINE._replace(name=built.generation), self._cut_over(self._move))
+        self._runner.start(TASK_QUEUE._replace(name=built.generation), self._cut_over(self._move))
         return []
 
     def refused(self, error: PubSubError) -> list[Instruction]:
@@ -115,8 +115,8 @@ class CatalogueCompactor:
 
     def tidy_up(self) -> None:
         """Begin to free the objects of an old epoch and of large sets, if there are any."""
-        if self._is_untidy and LINE not in self._runner:
-            self._runner.start(LINE, self._tidy_up())
+        if self._is_untidy and TASK_QUEUE not in self._runner:
+            self._runner.start(TASK_QUEUE, self._tidy_up())
 
     def _cut_over(self, move: CatalogueCutover) -> Steps[None]:
         instructions = []

@@ -1,4 +1,4 @@
-"""Each line of long work stays in order, and holds up no other."""
+"""Each task queue of long work stays in order, and holds up no other."""
 
 import math
 from types import SimpleNamespace
@@ -7,9 +7,9 @@ import pytest
 
 from pubsub_cluster.base.errors import BusyError, ClusterError
 from pubsub_cluster.coordinator import runner as module
-from pubsub_cluster.coordinator.runner import WAITING_SIZE_BYTES_MAX, Line, Runner
+from pubsub_cluster.coordinator.runner import WAITING_SIZE_BYTES_MAX, Runner, TaskQueue
 
-A, B = Line("delivery", "a"), Line("delivery", "b")
+A, B = TaskQueue("delivery", "a"), TaskQueue("delivery", "b")
 
 
 @pytest.fixture
@@ -19,7 +19,7 @@ def clock(monkeypatch):
     return clock
 
 
-def test_lines_take_turns_and_each_keeps_its_order(monkeypatch):
+def test_task_queues_take_turns_and_each_keeps_its_order(monkeypatch):
     monkeypatch.setattr(module, "WORK_S", 0)
     runner, done, disk = Runner(), [], []
 
@@ -33,7 +33,7 @@ def test_lines_take_turns_and_each_keeps_its_order(monkeypatch):
     with pytest.raises(BusyError):
         runner.check_room(A)
     runner.check_room(B)
-    runner.check_room(Line("scan", "a"))
+    runner.check_room(TaskQueue("scan", "a"))
     runner.start(B, steps("neighbour", None))
     for turn_count in (4, 100):
         for _ in range(turn_count):
@@ -46,7 +46,7 @@ def test_lines_take_turns_and_each_keeps_its_order(monkeypatch):
     assert done == ["neighbour", "large_batch", "next"] and not (runner or runner.tenants())
 
 
-def test_all_lines_share_the_budget_of_a_turn(clock):
+def test_all_task_queues_share_the_budget_of_a_turn(clock):
     runner, step_s = Runner(), 0.001
 
     def steps():
@@ -55,7 +55,7 @@ def test_all_lines_share_the_budget_of_a_turn(clock):
             yield None
 
     for name in range(100):
-        runner.start(Line("scan", "a", name), steps())
+        runner.start(TaskQueue("scan", "a", name), steps())
     assert module.START_S <= clock.now_s <= module.START_S + step_s
     while runner:
         runner.begin_turn(begin_s := clock.now_s)
@@ -67,7 +67,7 @@ def test_all_lines_share_the_budget_of_a_turn(clock):
 def test_a_pause_sets_the_timeout_and_a_step_names_the_cause(clock):
     causes = []
     runner = Runner(did=causes.append)
-    runner.start(Line("compaction"), (pause_s for pause_s in [0.5]))
+    runner.start(TaskQueue("compaction"), (pause_s for pause_s in [0.5]))
     runner.work()
     assert runner.wait_s(0.25) == 0.25 and not (causes or runner.tenants())
     runner.begin_turn(0.5)
@@ -75,7 +75,7 @@ def test_a_pause_sets_the_timeout_and_a_step_names_the_cause(clock):
     assert causes == ["index"] and not runner
 
 
-def test_an_exception_becomes_the_reply_and_frees_the_line(clock):
+def test_an_exception_becomes_the_reply_and_frees_the_task_queue(clock):
     runner, errors = Runner(), []
 
     def failing(error):
@@ -90,7 +90,7 @@ def test_an_exception_becomes_the_reply_and_frees_the_line(clock):
     assert list(map(type, errors)) == [ClusterError, BusyError] and not runner
 
 
-def test_neither_new_tasks_nor_many_lines_starve_another_tenant(clock):
+def test_neither_new_tasks_nor_many_task_queues_starve_another_tenant(clock):
     runner, counts = Runner(), {"a": 0, "b": 0}
 
     def steps(tenant, step_s):
@@ -101,7 +101,7 @@ def test_neither_new_tasks_nor_many_lines_starve_another_tenant(clock):
 
     runner.start(A, steps("a", module.WORK_S / 100))
     for name in range(50):
-        runner.start(Line("queue", "b", name), steps("b", module.WORK_S / 100))
+        runner.start(TaskQueue("queue", "b", name), steps("b", module.WORK_S / 100))
     runner.start(B, (1.0 for _ in steps("b", module.START_S)))
     runner.work()
     assert counts["a"] >= 50
@@ -118,7 +118,7 @@ def test_a_slice_is_followed_by_a_longer_rest_only_while_another_tenant_waits(mo
             yield None
 
     own = Runner(others_publish=lambda busy: bool(waiting - busy))
-    own.start(Line("delivery", "loud"), steps())
+    own.start(TaskQueue("delivery", "loud"), steps())
     own.work()
     assert own.wait_s(now_s[0]) == 0
     waiting.add("quiet")

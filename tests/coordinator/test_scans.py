@@ -41,8 +41,8 @@ def test_counters_are_right_although_rules_are_edited_between_slices(top):
             registry, matched, DeliveryCounters(), DEFAULT_SCOPE, kind, names, top
         )
 
-    running.start(runner.Line("scan", "t"), scan(kind="subscription", top=top), 0)
-    running.start(runner.Line("scan", "t"), scan(kind="owner", names=["default"]), 0)
+    running.start(runner.TaskQueue("scan", "t"), scan(kind="subscription", top=top), 0)
+    running.start(runner.TaskQueue("scan", "t"), scan(kind="owner", names=["default"]), 0)
     while running:
         registry.stage_update({"id": f"s{rng.randint(1, SIZE)}", "expr": "n = 2"})
         registry.apply(1)

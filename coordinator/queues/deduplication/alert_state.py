@@ -97,8 +97,8 @@ class Change(NamedTuple):
 class AlertState:
     """The alerts of all queues.
 
-    Whatever decides about a tenant's alerts needs that tenant's delivery line, from `judge` to `stage`; so
-    does `forget`. `committed` and `failed` come from the store, outside the line. See `digested`.
+    Whatever decides about a tenant's alerts needs that tenant's delivery task queue, from `judge` to `stage`;
+    so does `forget`. `committed` and `failed` come from the store, outside the task queue. See `digested`.
 
     Attributes
     ----------
@@ -468,7 +468,7 @@ class AlertState:
     def forget(self, queue: Queue, keys: U8, sequences: Sequence[int], handles: Sequence[int]) -> Steps[None]:
         """Reset the alerts of subscriptions that a lease has left out (`StaleAlerts`); raises `StoreError`.
 
-        It must run in the tenant's delivery line.
+        It must run in the tenant's delivery task queue.
         """
         yield self.staged_have_ended(queue.tenant)
         stale = StaleAlerts(queue.number, sequences, handles)

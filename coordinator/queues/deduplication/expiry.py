@@ -25,7 +25,7 @@ from pubsub_cluster.coordinator.queues.deduplication.alert_state import AlertSta
 from pubsub_cluster.coordinator.queues.deduplication.kept_updates import without_updates
 from pubsub_cluster.coordinator.queues.deduplication.notes import decode_note
 from pubsub_cluster.coordinator.queues.store.state.jobs import Read
-from pubsub_cluster.coordinator.runner import Line, Runner
+from pubsub_cluster.coordinator.runner import Runner, TaskQueue
 from pubsub_cluster.coordinator.steps import Condition, Steps
 
 INTERVAL_S, PAUSE_S = 600.0, 1.0  # between passes; the second if one is requested
@@ -34,7 +34,7 @@ FULL_INTERVAL_S = 60.0
 ALERTS_PER_S, ALERTS_PER_ADDED = 10_000, 4
 PAGE_ROWS, PAGE_SIZE_BYTES, PAGE_PAUSE_S = 512, 256 << 10, 0.002
 TIGHT_PAGE_ROWS = 64  # on a full disk, the pages that a deletion writes must fit the reserve
-LINE = Line("sweep")
+TASK_QUEUE = TaskQueue("sweep")
 
 RemovedTest = Callable[[U4], Mask]
 """Says which handles, given by their low halves, belong to subscriptions that have been removed."""
@@ -69,14 +69,14 @@ class Expiry:
     def tick(self, now_s: float) -> None:
         """Begin a pass, if one is due."""
         alert_state, table = self._alert_state, self._alert_state.table
-        if not table.size or LINE in self._runner:
+        if not table.size or TASK_QUEUE in self._runner:
             return
         now_us = alert_state.now().at_us
         began_s, began_us = self._began = self._began or (now_s, now_us)
         if self._is_due(max(now_s - began_s, (now_us - began_us) / 1e6)):
             self._began, self._added_count = (now_s, now_us), table.added_count
             self._is_requested, self._orphaned_count = False, 0.0
-            self._runner.start(LINE, self._pass())
+            self._runner.start(TASK_QUEUE, self._pass())
 
     def _is_due(self, elapsed_s: float) -> bool:
         table = self._alert_state.table

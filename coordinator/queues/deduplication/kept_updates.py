@@ -17,12 +17,12 @@ from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.coordinator.queues.backlog.queues import Queue
 from pubsub_cluster.coordinator.queues.deduplication.alert_state import AlertState
 from pubsub_cluster.coordinator.queues.store.state.jobs import Page, Read
-from pubsub_cluster.coordinator.runner import Line, Runner
+from pubsub_cluster.coordinator.runner import Runner, TaskQueue
 from pubsub_cluster.coordinator.steps import Steps
 
 STEP_ROWS = 64  # on a full disk, the pages that a step writes must fit the reserve
 PAUSE_S, PAUSE_S_PER_ROW = 0.5, 0.001  # after a round. Those of dead letters are read again in each
-LINE = Line("sweep", name="updates")
+TASK_QUEUE = TaskQueue("sweep", name="updates")
 
 
 class KeptUpdates:
@@ -36,8 +36,8 @@ class KeptUpdates:
         """Take note that some notifications of a queue have been acknowledged."""
         if self._alert_state.table.pending_bytes[queue.number] and queue.is_keyed_digest:
             self._due[queue.number] = None
-            if LINE not in self._runner:
-                self._runner.start(LINE, self._sweep())
+            if TASK_QUEUE not in self._runner:
+                self._runner.start(TASK_QUEUE, self._sweep())
 
     def _sweep(self) -> Steps[None]:
         while self._due:

@@ -2,7 +2,7 @@
 
 It changes with every event, and a row changed in place would write a page each time. So a record only appends
 its entries to a journal, which is also kept in memory. Once that is full, they move to the table in the order
-of their keys. As in `table`, only a tenant's delivery line reads or changes its keys.
+of their keys. As in `table`, only a tenant's delivery task queue reads or changes its keys.
 """
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ from pubsub_cluster.base.limits import INT64_MIN
 from pubsub_cluster.coordinator.queues.deduplication.table import AlertTable
 from pubsub_cluster.coordinator.queues.store.state.jobs import DropNewest, MoveNewest, Read, Update
 from pubsub_cluster.coordinator.queues.store.state.newest_rows import ENTRY, by_key, intact
-from pubsub_cluster.coordinator.runner import Line, Runner
+from pubsub_cluster.coordinator.runner import Runner, TaskQueue
 from pubsub_cluster.coordinator.steps import Steps
 
 JOURNAL_ENTRIES = 1 << 17  # about 20 MiB; as many again may come while these move
 ROW_ENTRIES_MIN = 16  # what a row of the journal counts as
 STEP_ENTRIES = 2_048  # each may have a page of its own
 RETRY_S, FIRST_EXPIRY_S, EXPIRY_S = 1.0, 600, 6 * 3_600
-LINE, EXPIRY_LINE = Line("sweep", name="newest"), Line("sweep", name="oldest")
+TASK_QUEUE, EXPIRY_TASK_QUEUE = TaskQueue("sweep", name="newest"), TaskQueue("sweep", name="oldest")
 _NO_ENTRY = bytes(ENTRY.itemsize)
 
 
@@ -120,13 +120,17 @@ class NewestRanks:
         self._move_if_full()
         if self._expired_s is None:
             self._expired_s = now_s - EXPIRY_S + FIRST_EXPIRY_S
-        if self._has_moved and abs(now_s - self._expired_s) >= EXPIRY_S and EXPIRY_LINE not in self._runner:
+        if (
+            self._has_moved
+            and abs(now_s - self._expired_s) >= EXPIRY_S
+            and EXPIRY_TASK_QUEUE not in self._runner
+        ):
             self._expired_s = now_s
-            self._runner.start(EXPIRY_LINE, self._expire(now_s))
+            self._runner.start(EXPIRY_TASK_QUEUE, self._expire(now_s))
 
     def _move_if_full(self) -> None:
-        if self._journal.weight >= JOURNAL_ENTRIES and LINE not in self._runner:
-            self._runner.start(LINE, self._move())
+        if self._journal.weight >= JOURNAL_ENTRIES and TASK_QUEUE not in self._runner:
+            self._runner.start(TASK_QUEUE, self._move())
 
     def _move(self) -> Steps[None]:
         while self._journal.weight >= JOURNAL_ENTRIES:

@@ -23,7 +23,7 @@ from pubsub_cluster.coordinator.queues.deduplication.alert_state import AlertSta
 from pubsub_cluster.coordinator.queues.deduplication.notes import decode_note
 from pubsub_cluster.coordinator.queues.deduplication.retest import Rules
 from pubsub_cluster.coordinator.queues.store.state.jobs import Page, Read
-from pubsub_cluster.coordinator.runner import Line, Runner
+from pubsub_cluster.coordinator.runner import Runner, TaskQueue
 from pubsub_cluster.coordinator.steps import Condition, Steps, awaited
 from pubsub_cluster.protocol.queues import Waiting
 
@@ -52,17 +52,17 @@ class AlarmListing:
         """Return ``alarms`` and ``next``. Any page may be short or empty; raises `StoreError`."""
 
         def step(done: Callable[[None], None]) -> Steps[None]:
-            yield earlier_have_ended()  # in the tenant's line, no row of it is replaced after that
+            yield earlier_have_ended()  # in the tenant's task queue, no row of it is replaced after that
             yield from self._read_some()
             done(None)
 
-        line, end_s, last = (
-            Line("delivery", self._queue.tenant),
+        task_queue, end_s, last = (
+            TaskQueue("delivery", self._queue.tenant),
             time.monotonic() + LISTING_S_MAX,
             (INT64_MAX, _LAST_HANDLE),
         )
         while self._after < last and len(self._found) <= self._options.max:
-            yield from awaited(lambda done: runner.start(line, step(done), 0, done))
+            yield from awaited(lambda done: runner.start(task_queue, step(done), 0, done))
             if time.monotonic() >= end_s:
                 break
         alarms, size_bytes, places = [], 0, sorted(self._found)

@@ -1,6 +1,6 @@
 """Makes a publication's decision for one event and one subscription, and keeps nothing of it.
 
-It reads only committed rows, past the cache, so it needs no place in the tenant's line and holds up no
+It reads only committed rows, past the cache, so it needs no place in the tenant's task queue and holds up no
 publisher. It has policies of its own, because the shared ones learn from the events that they see.
 """
 

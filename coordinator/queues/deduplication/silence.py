@@ -27,7 +27,7 @@ from pubsub_cluster.coordinator.queues.deduplication.alert_state import AlertSta
 from pubsub_cluster.coordinator.queues.deduplication.notes import decode_heard, encode_note
 from pubsub_cluster.coordinator.queues.store.silence_times import OUTAGES, SUSPENSIONS, Pauses, SilenceTimes
 from pubsub_cluster.coordinator.queues.store.state.jobs import Waits
-from pubsub_cluster.coordinator.runner import Line, Runner
+from pubsub_cluster.coordinator.runner import Runner, TaskQueue
 from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.storage.change_groups import Change
 
@@ -36,7 +36,7 @@ STORED_EVERY_US = 5_000_000  # a crash delays a report by at most that
 SILENCE_SHARE, PAUSE_SHARE = 0.1, 0.01
 UNCOMMITTED_US_MAX = 600_000_000  # the age of a timer that is not yet in `Waits`
 STEP_RULES, RETRY_S = 256, 1.0
-LINE = Line("sweep", name="silence")
+TASK_QUEUE = TaskQueue("sweep", name="silence")
 
 
 class _Counted(NamedTuple):
@@ -207,8 +207,8 @@ class Silence:
     def tick(self) -> None:
         """Begin to store the times, if that is due."""
         is_due = self._alert_state.running.running_us - self._stored_us >= STORED_EVERY_US
-        if (self._unstored or (is_due and self._is_needed())) and LINE not in self._runner:
-            self._runner.start(LINE, self._store())
+        if (self._unstored or (is_due and self._is_needed())) and TASK_QUEUE not in self._runner:
+            self._runner.start(TASK_QUEUE, self._store())
 
     def final_job(self) -> SilenceTimes | None:
         """Return what a stop must store."""

@@ -1,8 +1,8 @@
 """The alert state as the poll loop sees it: the stored rows, and the updates that are being written.
 
-Only tasks in a tenant's delivery line read its keys to decide, and replace their state. So no key changes
-while such a task waits for the disk, except that a write may fail (`failure_count`) and that alerts which no
-longer matter may be trimmed.
+Only tasks in a tenant's delivery task queue read its keys to decide, and replace their state. So no key
+changes while such a task waits for the disk, except that a write may fail (`failure_count`) and that alerts
+which no longer matter may be trimmed.
 """
 
 from __future__ import annotations

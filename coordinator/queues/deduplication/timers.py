@@ -1,7 +1,7 @@
 """Reports the pending alarms of queues with `hold_s` or `silence_s` once they are due.
 
-Their stored events are delivered as a publication of their own, in their tenant's line. It replaces some rows
-of the alert state rather than whole keys, so its size is bounded however many alerts a key has.
+Their stored events are delivered as a publication of their own, in their tenant's task queue. It replaces
+some rows of the alert state rather than whole keys, so its size is bounded however many alerts a key has.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from pubsub_cluster.coordinator.queues.deduplication.silence import Silence
 from pubsub_cluster.coordinator.queues.routing.endings import NO_ROW
 from pubsub_cluster.coordinator.queues.routing.intake import Matched, QueueIntake, Reports, Routed
 from pubsub_cluster.coordinator.queues.store.state.jobs import Page, Ranges, Read, Waits
-from pubsub_cluster.coordinator.runner import Line, Runner
+from pubsub_cluster.coordinator.runner import Runner, TaskQueue
 from pubsub_cluster.coordinator.steps import Condition, Steps, awaited
 
 CHECK_S, CHECKED_QUEUES, RETRY_S = 0.1, 1_000, 1.0  # with more queues than that, checks are rarer
@@ -63,8 +63,8 @@ class Timers:
         if self.waits and now_s >= self._check_s:
             self._check_s = now_s + CHECK_S * (1 + len(self.waits) // CHECKED_QUEUES)
             for tenant, queues in self._due(self.alert_state.now()).items():
-                if (line := Line("sweep", name=("timers", tenant))) not in self.runner:
-                    self.runner.start(line, self._report_in_turns(tenant, queues))
+                if (task_queue := TaskQueue("sweep", name=("timers", tenant))) not in self.runner:
+                    self.runner.start(task_queue, self._report_in_turns(tenant, queues))
 
     def have_reported(self, tenant: str) -> Condition:
         """Return the condition that what timers have decided so far is in the queues, or has failed."""
@@ -95,8 +95,13 @@ class Timers:
         return found
 
     def _report_in_turns(self, tenant: str, queues: dict[Queue, None]) -> Steps[None]:
-        """Each page waits in the tenant's line by itself, so that publications and other queues go on."""
-        line, now, has_failed, more = Line("delivery", tenant), self.alert_state.now(), False, list[Queue]()
+        """Each page waits in the tenant's task queue alone, so that publications and other queues go on."""
+        task_queue, now, has_failed, more = (
+            TaskQueue("delivery", tenant),
+            self.alert_state.now(),
+            False,
+            list[Queue](),
+        )
 
         def turn(queue: Queue, done: Callable[[Exception | None], None]) -> Steps[None]:
             if (yield from self._report_page(queue, self.alert_state.now(now.at_us))):
@@ -104,7 +109,7 @@ class Timers:
             done(None)
 
         def begin(queue: Queue, done: Callable[[Exception | None], None]) -> None:
-            self.runner.start(line, turn(queue, done), 0, done)
+            self.runner.start(task_queue, turn(queue, done), 0, done)
 
         while queues:
             yield self.accepted_are_answered(tenant)  # these may end an alarm in time
@@ -118,7 +123,7 @@ class Timers:
         if has_failed:
             yield RETRY_S
 
-    # ---- in a tenant's delivery line; each call raises as `Recorder.keep` does -----------------
+    # ---- in a tenant's delivery task queue; each call raises as `Recorder.keep` does -----------
 
     def follow_injected(self, matched: Matched) -> Steps[None]:
         """Report what a publication's own time makes due, so that a test need not wait for it."""
@@ -157,7 +162,7 @@ class Timers:
         yield self.earlier_have_ended()
         job = Read(None, PAGE_SIZE_BYTES, row_count_max=PAGE_ROWS, due=_ranges(queue, now))
         page = yield from self.alert_state.table.read(job)
-        for own in _kinds(queue):  # only this line adds timers, so the page knows of all
+        for own in _kinds(queue):  # only this task queue adds timers, so the page knows of all
             self.waits.pop(own, None)
         self.waits.widen(page.waits)
         if not page.numbers or queue not in self.queues:

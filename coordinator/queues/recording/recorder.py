@@ -49,7 +49,7 @@ from pubsub_cluster.coordinator.queues.store.outbox_store import (
     Job,
     OutboxStore,
 )
-from pubsub_cluster.coordinator.runner import Line, Runner
+from pubsub_cluster.coordinator.runner import Runner, TaskQueue
 from pubsub_cluster.coordinator.steps import Condition, Steps, awaited
 from pubsub_cluster.protocol.blocks import Block
 
@@ -118,8 +118,8 @@ class Recorder:
     def keep(self, matched: Matched) -> Steps[int]:
         """Store a publication's notifications; return the record its reply must wait for, or 0.
 
-        It must run in its tenant's line. A small record leaves the line before its commit, so that the next
-        can share that. A large batch is committed when this returns.
+        It must run in its tenant's task queue. A small record leaves the task queue before its commit, so
+        that the next can share that. A large batch is committed when this returns.
 
         Raises
         ------
@@ -394,8 +394,8 @@ class Recorder:
     def _discard(self, writer: LargeBatchWriter) -> Steps[None]:
         if not (yield from writer.discard()):  # its tenant must not wait for the disk to recover
             with contextlib.suppress(BusyError):  # after thousands, the next start deletes the rest
-                self.runner.check_room(line := Line("sweep", name="chunks"))
-                self.runner.start(line, writer.discard_later())
+                self.runner.check_room(task_queue := TaskQueue("sweep", name="chunks"))
+                self.runner.start(task_queue, writer.discard_later())
 
     def _end_large_batch(self, tenant: str) -> None:
         self.withdrawing.discard(tenant)

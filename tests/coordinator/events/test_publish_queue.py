@@ -58,15 +58,15 @@ PUBLICATIONS = st.lists(
 def test_coalescing_keeps_order_and_does_not_mix_formats_or_times(
     drawn: list[tuple[int, str, int | None, bool, str]],
 ) -> None:
-    line = PublishQueue(SIZE_BYTES_MAX)
+    queue = PublishQueue(SIZE_BYTES_MAX)
     made = []
     for number, (count, form, at, alone, publisher) in enumerate(drawn):
         made.append(publication(number, [{"x": number, "y": i} for i in range(count)], form, at, publisher))
         made[-1].alone = alone
-        line.add(made[-1])
+        queue.add(made[-1])
     groups = []
-    while len(line):
-        groups.append(line.take())
+    while len(queue):
+        groups.append(queue.take())
     taken = [found for group in groups for found in group]
     assert len(taken) == len(made)
     for publisher in "pqr":
@@ -84,21 +84,21 @@ def test_coalescing_keeps_order_and_does_not_mix_formats_or_times(
 
 
 def test_a_group_has_a_bounded_number_of_events() -> None:
-    line = PublishQueue(SIZE_BYTES_MAX)
+    queue = PublishQueue(SIZE_BYTES_MAX)
     events = [{"x": 1}] * publish_queue.SMALL_EVENTS_MAX
     for number in range(20):
-        line.add(publication(number, events))
-    while len(line):
-        assert sum(found.form.event_count for found in line.take()) <= publish_queue.GROUP_EVENTS_MAX
+        queue.add(publication(number, events))
+    while len(queue):
+        assert sum(found.form.event_count for found in queue.take()) <= publish_queue.GROUP_EVENTS_MAX
 
 
 def test_a_group_has_no_more_bytes_than_a_batch() -> None:
     events = [{"x": "a" * 100}]
     size_bytes = publication(0, events).size_bytes
-    line = PublishQueue(3 * size_bytes + 1)
+    queue = PublishQueue(3 * size_bytes + 1)
     for number in range(7):
-        line.add(publication(number, events))
-    assert [len(line.take()) for _ in range(3)] == [3, 3, 1]
+        queue.add(publication(number, events))
+    assert [len(queue.take()) for _ in range(3)] == [3, 3, 1]
 
 
 @pytest.mark.parametrize(("columns", "expected"), [(1, 4), (2, 4), (4, 3), (8, 1)])
@@ -108,45 +108,45 @@ def test_a_group_of_columns_is_bounded_by_values_and_events(
     monkeypatch.setattr(publish_queue, "GROUP_COLUMNS_VALUES_MAX", 24)
     header = {**DENSE, "columns": [{"name": str(name), "type": "int64"} for name in range(columns)]}
     form = BatchShape(header, [16] * columns)
-    line = PublishQueue(SIZE_BYTES_MAX)
+    queue = PublishQueue(SIZE_BYTES_MAX)
     for number in range(5):
         frames = [bytes(form.frame_bytes)]
-        line.add(Publication(("batch", "p", str(number)), Answer.HANDLES, False, None, form, frames, 16))
-    assert len(line.take()) == expected
+        queue.add(Publication(("batch", "p", str(number)), Answer.HANDLES, False, None, form, frames, 16))
+    assert len(queue.take()) == expected
 
 
 def test_members_of_a_failed_group_are_retried_first_and_alone() -> None:
-    line = PublishQueue(SIZE_BYTES_MAX)
+    queue = PublishQueue(SIZE_BYTES_MAX)
     for number in range(3):
-        line.add(publication(number, [{"x": number}]))
-    group = line.take()
-    line.add(publication(3, [{"x": 3}]))
-    line.add(publication(4, [{"x": 4}]))
-    line.put_back(group)
+        queue.add(publication(number, [{"x": number}]))
+    group = queue.take()
+    queue.add(publication(3, [{"x": 3}]))
+    queue.add(publication(4, [{"x": 4}]))
+    queue.put_back(group)
     names = []
-    while len(line):
-        names.append([found.key[-1] for found in line.take()])
+    while len(queue):
+        names.append([found.key[-1] for found in queue.take()])
     assert names == [["0"], ["1"], ["2"], ["3", "4"]]
 
 
 @pytest.mark.parametrize("form", ["msgpack", "json"])
 def test_publisher_waits_for_at_most_one_group_of_another(form: str) -> None:
-    line = PublishQueue(SIZE_BYTES_MAX)
+    queue = PublishQueue(SIZE_BYTES_MAX)
     for number in range(2_000):
-        line.add(publication(number, [{"x": 1}], publisher="flood"))
-    line.add(publication(0, [{"x": 1}], form, publisher="single"))
-    groups = [line.take(), line.take()]
+        queue.add(publication(number, [{"x": 1}], publisher="flood"))
+    queue.add(publication(0, [{"x": 1}], form, publisher="single"))
+    groups = [queue.take(), queue.take()]
     assert "single" in [found.key[1] for found in groups[0 if form == "msgpack" else 1]]
 
 
 def test_publisher_with_many_batches_leaves_room_for_others() -> None:
-    line = PublishQueue(SIZE_BYTES_MAX)
+    queue = PublishQueue(SIZE_BYTES_MAX)
     with pytest.raises(BusyError):
         for number in range(publish_queue.WAITING_MAX):
-            line.add(publication(number, [{"x": 1}], publisher="flood"))
-    line.add(publication(0, [{"x": 1}], publisher="single"))
+            queue.add(publication(number, [{"x": 1}], publisher="flood"))
+    queue.add(publication(0, [{"x": 1}], publisher="single"))
     with pytest.raises(BusyError):
-        line.add(publication(1, [{"x": 1}], publisher="single"))
+        queue.add(publication(1, [{"x": 1}], publisher="single"))
 
 
 def test_large_batches_and_general_columns_are_not_coalesced() -> None:
@@ -159,14 +159,14 @@ def test_large_batches_and_general_columns_are_not_coalesced() -> None:
 
 def test_number_of_waiting_publications_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(publish_queue, "WAITING_MAX", 4)
-    line = PublishQueue(SIZE_BYTES_MAX)
+    queue = PublishQueue(SIZE_BYTES_MAX)
     for number in range(2):
-        line.add(publication(number, [{"x": 1}]))
+        queue.add(publication(number, [{"x": 1}]))
     with pytest.raises(BusyError) as caught:
-        line.add(publication(2, [{"x": 1}]))
+        queue.add(publication(2, [{"x": 1}]))
     assert caught.value.fields["retry_after_s"] > 0
-    line.take()
-    line.add(publication(2, [{"x": 1}]))
+    queue.take()
+    queue.add(publication(2, [{"x": 1}]))
 
 
 DENSE = {"format": "columns", "event_count": 2, "columns": [{"name": "x", "type": "int64"}]}

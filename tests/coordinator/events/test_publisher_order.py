@@ -28,7 +28,7 @@ def test_held_batches_are_bounded_but_a_first_batch_always_passes():
     with pytest.raises(BusyError, match="too many bytes"):
         added(order, "d")
     other = added(order, "a", publisher="q")
-    assert order.enter_line([other])
+    assert order.enter_task_queue([other])
     order.end(first, Reply({}))
     order.start_due()
     assert started == ["b"]
@@ -41,7 +41,7 @@ def test_the_next_batch_does_not_wait_for_a_commit_but_fails_with_it():
     order = PublisherOrder(lambda _: False)
     order.end(first := added(order, "a"), Reply({}, waits_for=1))
     second = added(order, "b", after="a")
-    assert order.enter_line([second]) and not order.refusal(second)
+    assert order.enter_task_queue([second]) and not order.refusal(second)
     order.end(first, Reply({}, error=StoreError("no room")))
     added(order, "a")  # its retry is now behind the second
     assert order.refusal(second).fields["after"] == "a"
@@ -57,8 +57,8 @@ def test_a_batch_that_saw_older_rules_than_the_one_before_must_be_sent_again():
         order.begin(second, 1)
 
 
-def test_a_group_enters_the_line_only_behind_its_publishers_earlier_batches():
+def test_a_group_enters_the_task_queue_only_behind_its_publishers_earlier_batches():
     order = PublisherOrder(lambda _: False)
     first, second, third, other = *(added(order, name) for name in "abc"), added(order, "a", publisher="q")
-    assert not any(map(order.enter_line, ([other, second], [first, third], [second, first])))
-    assert order.enter_line([first]) and order.enter_line([second, other, third])
+    assert not any(map(order.enter_task_queue, ([other, second], [first, third], [second, first])))
+    assert order.enter_task_queue([first]) and order.enter_task_queue([second, other, third])

@@ -24,7 +24,7 @@ from pubsub_cluster.coordinator.queues.recording.large_batches import buckets, d
 from pubsub_cluster.coordinator.queues.routing import intake
 from pubsub_cluster.coordinator.queues.store import outbox_store
 from pubsub_cluster.coordinator.queues.store.state import writing
-from pubsub_cluster.coordinator.runner import Line
+from pubsub_cluster.coordinator.runner import TaskQueue
 from pubsub_cluster.protocol.queues import QueueSettings, Receive
 from tests.support.intake_catalogue import Catalogue
 from tests.support.keyed_site import QUEUES, Site, event
@@ -185,8 +185,8 @@ def test_other_work_goes_on_between_the_steps(tmp_path, seed):
                 others.append(finished(service.recorder.keep(Catalogue("acme").matched("acme", [[0]]))))
                 site.driver.until(lambda: neighbour.waiting_count == len(others))
 
-        ended = []  # the large batch is stepped by hand, so another task occupies its line
-        service.runner.start(Line("delivery", "default"), iter([lambda: ended]))
+        ended = []  # the large batch is stepped by hand, so another task occupies its task queue
+        service.runner.start(TaskQueue("delivery", "default"), iter([lambda: ended]))
         site.driver.run(steps_of(site, LARGE_BATCH), between)
         ended.append(True)
         site.driver.until(lambda: len(done) == 3)
@@ -207,8 +207,8 @@ def test_a_digest_that_is_taken_during_a_large_batch_has_each_key_once(tmp_path,
         steps, ended = (
             steps_of(site, rounds[2]),
             [],
-        )  # it is stepped by hand, so another task occupies its line
-        site.driver.service.runner.start(Line("delivery", "default"), iter([lambda: ended]))
+        )  # it is stepped by hand, so another task occupies its task queue
+        site.driver.service.runner.start(TaskQueue("delivery", "default"), iter([lambda: ended]))
         site.driver.run(itertools.islice(steps, max(next(count) - steps_left, 0)))
         queue = site.driver.service.outbox.queues.named("default", "digest")
         site.driver.service.consumers.receive(

@@ -244,7 +244,7 @@ def test_coalesced_batch_is_split_only_if_a_worker_had_started_it() -> None:
     assert BatchDivided(batch_no) in scheduler.worker_died(0, next_task(scheduler, 2.0), 2.0)
 
 
-class Line:
+class OneWorker:
     """One worker with one task at a time, and the order of its answers."""
 
     def __init__(self) -> None:
@@ -259,8 +259,10 @@ class Line:
         sent = [i.message for i in instructions if isinstance(i, SendWorker)]
         self.running += [message.task_id for message in sent if isinstance(message, wire.Task)]
 
-    def publish(self, line: str | None) -> int:
-        batch_no, instructions = self.scheduler.batch_accepted(((), 0, 0), Work(0, line=line), 0.0)
+    def publish(self, task_queue: str | None) -> int:
+        batch_no, instructions = self.scheduler.batch_accepted(
+            ((), 0, 0), Work(0, task_queue=task_queue), 0.0
+        )
         self.take(instructions)
         return batch_no
 
@@ -273,42 +275,42 @@ class Line:
 
 
 def test_publishers_take_turns() -> None:
-    line = Line()
-    flood = [line.publish("flood") for _ in range(8)]
-    assert line.scheduler.has_room(is_short=True), "large batches of others do not delay a group"
-    group = line.publish(None)
-    assert not line.scheduler.has_room(), "one group that waits is enough"
-    other = [line.publish("other") for _ in range(2)]
-    answered = [line.answer() for _ in range(11)]
+    one_worker = OneWorker()
+    flood = [one_worker.publish("flood") for _ in range(8)]
+    assert one_worker.scheduler.has_room(is_short=True), "large batches of others do not delay a group"
+    group = one_worker.publish(None)
+    assert not one_worker.scheduler.has_room(), "one group that waits is enough"
+    other = [one_worker.publish("other") for _ in range(2)]
+    answered = [one_worker.answer() for _ in range(11)]
     assert answered == [*flood[:2], group, other[0], flood[2], other[1], *flood[3:]]
 
 
 def test_a_short_queue_waits_only_for_a_running_small_batch() -> None:
-    line = Line()
-    scheduler = line.scheduler
+    one_worker = OneWorker()
+    scheduler = one_worker.scheduler
     scheduler.workers[0].free_slots = [0, 1]
-    line.publish("large")
+    one_worker.publish("large")
     assert scheduler.has_room(is_short=True), "a stream of large batches must not starve it"
-    line.answer()
-    line.publish(None)
+    one_worker.answer()
+    one_worker.publish(None)
     assert scheduler.has_room() and not scheduler.has_room(is_short=True)
-    line.answer()
+    one_worker.answer()
     assert scheduler.has_room(is_short=True)
-    line.publish(None)
-    scheduler.task_parked(0, line.running[0], 0.0)
+    one_worker.publish(None)
+    scheduler.task_parked(0, one_worker.running[0], 0.0)
     assert scheduler.has_room(is_short=True), "a parked batch may take seconds"
 
 
 def test_requeued_tasks_run_first_after_a_worker_death() -> None:
-    line = Line()
-    first, second, other = line.publish("a"), line.publish("a"), line.publish("b")
-    line.take(line.scheduler.worker_died(0, 0, 0.0))
-    line.running.clear()
-    line.scheduler.worker_spawned(0, 1.0)
-    line.scheduler.worker_hello(0, SETUP, 1.0)
-    line.scheduler.workers[0].free_slots = [0]
-    line.take(line.scheduler.worker_ready(0, 1.0))
-    assert [line.answer() for _ in range(3)] == [first, second, other]
+    one_worker = OneWorker()
+    first, second, other = one_worker.publish("a"), one_worker.publish("a"), one_worker.publish("b")
+    one_worker.take(one_worker.scheduler.worker_died(0, 0, 0.0))
+    one_worker.running.clear()
+    one_worker.scheduler.worker_spawned(0, 1.0)
+    one_worker.scheduler.worker_hello(0, SETUP, 1.0)
+    one_worker.scheduler.workers[0].free_slots = [0]
+    one_worker.take(one_worker.scheduler.worker_ready(0, 1.0))
+    assert [one_worker.answer() for _ in range(3)] == [first, second, other]
 
 
 def test_each_worker_of_a_pool_has_its_own_place() -> None:

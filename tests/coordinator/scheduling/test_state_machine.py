@@ -182,13 +182,13 @@ class SchedulerMachine(RuleBasedStateMachine):
         return f"catalogue{self.epoch_of[self.published[-1]]}"
 
     @precondition(lambda self: len(self.open) < 6)
-    @rule(is_group=st.booleans(), line=st.sampled_from([None, "a", "b"]), shares_scan=st.booleans())
-    def publish(self, is_group: bool, line: str | None, shares_scan: bool) -> None:
+    @rule(is_group=st.booleans(), task_queue=st.sampled_from([None, "a", "b"]), shares_scan=st.booleans())
+    def publish(self, is_group: bool, task_queue: str | None, shares_scan: bool) -> None:
         had_room = self.scheduler.has_room()
         queues = self.scheduler.pool_manager.pool.queues
         nobody_waited, no_group_waited = not any(queues), not any([None in queue for queue in queues])
         counts = (len(self.answered),)
-        work = Work(0, 1, b"replies", is_group, line, shares_scan=shares_scan)
+        work = Work(0, 1, b"replies", is_group, task_queue, shares_scan=shares_scan)
         batch_no, instructions = self.scheduler.batch_accepted((counts, 0, 0), work, self.now_s)
         sent = [i for i in instructions if isinstance(i, SendWorker) and isinstance(i.message, wire.Task)]
         shards = self.scheduler.pool_manager.pool.shards

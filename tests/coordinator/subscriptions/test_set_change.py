@@ -29,7 +29,7 @@ from pubsub_cluster.coordinator.access.rules import Principal
 from pubsub_cluster.coordinator.access.scoped_changes import ScopedChanges
 from pubsub_cluster.coordinator.handlers import sets as handler
 from pubsub_cluster.coordinator.handlers.describe import list_page
-from pubsub_cluster.coordinator.runner import Line, Runner
+from pubsub_cluster.coordinator.runner import Runner, TaskQueue
 from pubsub_cluster.coordinator.storage import change_log
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog
 from pubsub_cluster.coordinator.subscriptions import change_queue, set_change
@@ -484,7 +484,7 @@ def test_a_cutover_at_any_time_keeps_the_set_whole(loop: Loop, first_turn: int |
             counts, numbers = copy_live_rows(old.columns, old.counts(), registry.version, store)
             compactor._move = registry.begin_move(Copy(store, counts, numbers, registry.version))
             scheduler.is_mapped = True
-            runner.start(Line("compaction"), compactor._cut_over(compactor._move))
+            runner.start(TaskQueue("compaction"), compactor._cut_over(compactor._move))
         runner.work()
         assert (
             len(registry.live_rows(Scope(loop.tenant))) == registry.live_count in (SIZE, len(second_rules()))
