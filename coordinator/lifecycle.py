@@ -39,31 +39,31 @@ def _run(
     parent_pid: int | None,
     gateway: GatewayProcess | None,
 ) -> int:
-    lives: list[Coordinator] = []  # the present one
+    running: list[Coordinator] = []  # the present one
     is_stopped = False
 
     def stop() -> None:
         nonlocal is_stopped
         is_stopped = True
-        for life in lives:
-            life.stop()
+        for coordinator in running:
+            coordinator.stop()
 
     on_stop(stop)  # install once, so that no old coordinator is kept alive and no signal is missed
     if gateway is not None and config.http_cert is not None:
         on_reload(gateway.reload_certificate)
     jobs: dict[int, Job] = {}
     while True:
-        lives = [Coordinator(config, on_ready, parent_pid, jobs, gateway)]
+        running = [Coordinator(config, on_ready, parent_pid, jobs, gateway)]
         if is_stopped:
-            lives[0].stop()
-        status = lives[0].run()
+            running[0].stop()
+        status = running[0].run()
         if is_stopped:
             return 0
         if status != AGAIN:
             return status
-        if lives[0].was_ready:
+        if running[0].was_ready:
             on_ready = None
-        pool = lives[0].parts.scheduler.pool_manager.pool
+        pool = running[0].parts.scheduler.pool_manager.pool
         config = replace(config, shards=pool.shards, replicas=pool.replica_count, suspend_queues=False)
-        lives = []
+        running = []
         gc.collect()  # reference cycles would keep the old segments mapped

@@ -22,7 +22,7 @@ def save_poison_batch(resources: Resources, batch_no: int, publication: Publicat
     Best effort: a full disk is not an error.
     """
     folder = resources.data_dir / POISON_DIR
-    path = folder / f"{resources.life}-{batch_no:09d}.batch"
+    path = folder / f"{resources.run_id}-{batch_no:09d}.batch"
     header, buffers = joined([publication])
     _, publisher, batch_id = publication.key
     try:

@@ -31,10 +31,10 @@ def changes_page(store: ChangeLog, version: int, cursor: str | None, scope: Scop
     ids, reached = None, version
     parsed = _CURSOR.fullmatch(cursor or "")
     if parsed and (after := int(parsed[1])) <= version:
-        is_same_life = parsed[2] == _seal(store, scope, after, store.opening)
-        if is_same_life and after == version:
+        is_same_run = parsed[2] == _seal(store, scope, after, store.opening)
+        if is_same_run and after == version:
             return {"ids": [], "cursor": parsed[0], "reached": version, "version": version}
-        if is_same_life or parsed[3] == _row_seal(store, scope, after):
+        if is_same_run or parsed[3] == _row_seal(store, scope, after):
             with contextlib.suppress(StoreError):
                 ids, reached = _read(store, scope, after, version) or (None, version)
     seals = f"{_seal(store, scope, reached, store.opening)}.{_row_seal(store, scope, reached) or ''}"

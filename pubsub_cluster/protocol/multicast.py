@@ -33,7 +33,7 @@ RECORD_SIZE_BYTES_MAX = 1 << 26
 ALIGN_BYTES = 8
 
 _COUNTS = struct.Struct("<8I")
-LIFE_SIZE_BYTES = 8
+RUN_ID_SIZE_BYTES = 8
 """Size of the topic field that identifies a coordinator incarnation."""
 
 _TOPIC = struct.Struct("<c8sIi")
@@ -74,14 +74,14 @@ class Columns(NamedTuple):
     ids: bytes
 
 
-def wake_topic(life: bytes, generation: int, group: int) -> bytes:
+def wake_topic(run_id: bytes, generation: int, group: int) -> bytes:
     """Return the topic that wakes the members of a group who read the ring; its message is a position."""
-    return _TOPIC.pack(_WAKE, life, generation, group)
+    return _TOPIC.pack(_WAKE, run_id, generation, group)
 
 
-def whole_topic(life: bytes, generation: int, group: int) -> bytes:
+def whole_topic(run_id: bytes, generation: int, group: int) -> bytes:
     """Return the topic by which members of a group get the records themselves."""
-    return _TOPIC.pack(_WHOLE, life, generation, group)
+    return _TOPIC.pack(_WHOLE, run_id, generation, group)
 
 
 def is_whole_topic(topic: bytes) -> bool:
@@ -89,9 +89,9 @@ def is_whole_topic(topic: bytes) -> bool:
     return topic[:1] == _WHOLE
 
 
-def mark_topic(life: bytes) -> bytes:
+def mark_topic(run_id: bytes) -> bytes:
     """Return the topic of the positions that are sent on request, behind all earlier records."""
-    return _MARK + life
+    return _MARK + run_id
 
 
 def token_topic(token: bytes) -> bytes:

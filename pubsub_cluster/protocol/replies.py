@@ -27,7 +27,7 @@ class Greeting(TypedDict):
     """What a client must know of a cluster."""
 
     cluster_id: str
-    life: str
+    life: str  # the run id, which changes whenever the coordinator starts or is restored
     version: int
     requests: int
     limits: dict[str, int]

@@ -165,13 +165,13 @@ def test_a_cancelled_call_is_forgotten(tmp_data_dir: Path) -> None:
 def test_client_survives_silence_a_lost_connection_and_a_restart(tmp_data_dir: Path) -> None:
     async def calls() -> None:
         async with AsyncClient(tmp_data_dir, timeout_s=60.0) as client:
-            with FakeCluster(tmp_data_dir, life="first"):
+            with FakeCluster(tmp_data_dir, run_id="first"):
                 await client.ping()
             waiting = asyncio.create_task(client.publish([{}]))
             while client._session.connection.reconnect_count == 0:
                 await asyncio.sleep(0.01)
             assert not waiting.done()
-            with FakeCluster(tmp_data_dir, life="second"):
+            with FakeCluster(tmp_data_dir, run_id="second"):
                 assert len(await waiting) == 1
         async with AsyncClient(tmp_data_dir, timeout_s=0.3) as client:
             with pytest.raises(ReplyTimeoutError):
@@ -375,7 +375,7 @@ def test_receiving_notices_a_stopped_or_restarted_cluster(tmp_data_dir: Path, cl
     with pytest.raises(ReplyTimeoutError, match="listening for `ann`"):
         for _ in range(1_000):
             client.receive(0.05)
-    with FakeCluster(tmp_data_dir, life="second") as cluster:
+    with FakeCluster(tmp_data_dir, run_id="second") as cluster:
         while Op.LISTEN not in cluster.ops():
             with suppress(ReplyTimeoutError):  # it may notice the restart after its timeout
                 client.receive(0.05)

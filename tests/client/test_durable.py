@@ -36,7 +36,7 @@ class Harness:
             self._wait,
             self._end,
         )
-        self.listener.begin(("life", 5), 1)
+        self.listener.begin(("run", 5), 1)
 
     async def _wait(self, _listener: Any) -> None:
         while self.coming:
@@ -96,7 +96,7 @@ def test_resent_and_republished_duplicates_are_discarded() -> None:
     harness = Harness()
     harness.coming = [notification(1, "x"), notification(2, "y")]
     assert [next(harness.listener).batch_id for _ in range(2)] == ["x", "y"]
-    harness.listener.begin(("another life", 5), 1)
+    harness.listener.begin(("another run", 5), 1)
     harness.coming = [notification(1, "x"), notification(2, "y"), notification(3, "x"), notification(4, "z")]
     assert next(harness.listener).batch_id == "z"
     assert harness.listener.receipts.repeated_count == 3
@@ -126,7 +126,7 @@ def test_gap_is_reported_as_a_loss() -> None:
     harness = Harness()
     harness.coming = [notification(3)]
     assert next(harness.listener).dropped == 2
-    harness.listener.begin(("life", 5), 3)
+    harness.listener.begin(("run", 5), 3)
     harness.coming = [notification(6, "b3"), notification(7)]
     found = next(harness.listener)
     assert (found.sequence, found.dropped) == (7, 2), "with what was lost before a repeat"
@@ -144,7 +144,7 @@ def test_recreated_receiver_restarts_its_sequence() -> None:
     harness = Harness()
     harness.coming = [notification(1, "x"), notification(2, "y")]
     next(harness.listener)
-    harness.listener.begin(("life", 6), 1)
+    harness.listener.begin(("run", 6), 1)
     assert harness.listener.queued_count == 0
     harness.coming = [notification(1, "z")]
     assert next(harness.listener).batch_id == "z"
@@ -239,7 +239,7 @@ def test_a_burst_of_callbacks_stops_at_half_a_window_to_acknowledge() -> None:
 
 def test_a_callback_acknowledges_nothing_of_a_receiver_that_was_created_meanwhile() -> None:
     def replace_receiver(_: Notification) -> None:
-        harness.listener.begin(("life", 6), 1)
+        harness.listener.begin(("run", 6), 1)
         harness.listener.hear(notification(1, "new"), 0.0)
 
     harness = Harness(window=1)

@@ -16,7 +16,7 @@ class Harness:
 
     def __init__(self, takes_messages):
         self.ordering = ReorderBuffer(has_two_paths=True)
-        self.ordering.begin("life", 0)
+        self.ordering.begin("run", 0)
         self.ordering.take(Notification("o", "p", "b", 0, (), (), {}, 1, 0))
         self.asked, self.reconnects = [], []
         self.reader = SimpleNamespace(takes_messages=takes_messages, position=0, message_count=0)

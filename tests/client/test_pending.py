@@ -123,8 +123,7 @@ def test_unanswered_publications_are_sent_again_after_a_restart(tmp_data_dir: Pa
     with FakeCluster(tmp_data_dir, "second") as second:
         assert [len(pending.result()) for pending in sent] == [1, 1, 1]
         ids = [
-            list(dict.fromkeys(m.request for m in life.seen if m.op == Op.PUBLISH))
-            for life in (first, second)
+            list(dict.fromkeys(m.request for m in run.seen if m.op == Op.PUBLISH)) for run in (first, second)
         ]
         assert ids[0] == ids[1] and len(ids[0]) == 3
 

@@ -31,9 +31,9 @@ class Incarnations:
         self.signal: Callable[[], None] = lambda: None
         outer = self
 
-        class Life:
+        class Run:
             def __init__(self, config: ClusterConfig, *_: object) -> None:
-                outer.overlaps += sum(life() is not None for life in outer.living)
+                outer.overlaps += sum(run() is not None for run in outer.living)
                 outer.living.append(weakref.ref(self))
                 self.itself = self  # a reference cycle, as in a real coordinator
                 self.is_stopped, self.was_ready = False, True
@@ -52,7 +52,7 @@ class Incarnations:
         def on_stop(stop: Callable[[], None]) -> None:
             outer.signal = stop
 
-        monkeypatch.setattr(lifecycle, "Coordinator", Life)
+        monkeypatch.setattr(lifecycle, "Coordinator", Run)
         monkeypatch.setattr(lifecycle, "on_stop", on_stop)
         monkeypatch.setattr(lifecycle, "set_time_slice", lambda _: True)
 
@@ -65,18 +65,16 @@ def test_old_coordinator_is_freed_before_the_next_starts(
     assert len(incarnations.living) == 4 and not incarnations.overlaps
 
 
-@pytest.mark.parametrize(
-    ("moment", "lives_count"), [("made 1", 1), ("run 1", 1), ("made 2", 2), ("run 2", 2)]
-)
+@pytest.mark.parametrize(("moment", "run_count"), [("made 1", 1), ("run 1", 1), ("made 2", 2), ("run 2", 2)])
 def test_a_signal_ends_the_process_at_any_moment(
-    moment: str, lives_count: int, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+    moment: str, run_count: int, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     """Also during construction, when there is no coordinator to stop yet."""
     at: dict[str, Callable[[], None]] = {}
     incarnations = Incarnations(monkeypatch, at, again=5)
     at[moment] = lambda: incarnations.signal()
     assert lifecycle.run_coordinator(ClusterConfig(tmp_path)) == 0
-    assert len(incarnations.living) == lives_count
+    assert len(incarnations.living) == run_count
     assert incarnations.began_stopped == moment.startswith("made"), "it would serve until the next signal"
 
 

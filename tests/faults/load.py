@@ -63,13 +63,13 @@ LONG_TEXT = "x" * QUICK_SIZE_BYTES_MAX
 
 
 class _Sent(NamedTuple):
-    """A batch in flight; `life` is the coordinator's incarnation when it was sent, or an earlier one."""
+    """A batch in flight; `run_id` names the coordinator's run in which it was sent, or an earlier run."""
 
     pending: Pending
     batch_id: str
     events: npt.NDArray[np.int64]
     kills_before: int
-    life: str
+    run_id: str
     valid_until: int | None
     at_s: float
 
@@ -118,7 +118,7 @@ class Load:
     _lock: threading.Lock = field(default_factory=threading.Lock)
 
     def __post_init__(self) -> None:
-        self.retained = RetainedModel(self.model, self.count, self._lives)
+        self.retained = RetainedModel(self.model, self.count, self._run_count)
         self.listeners = ListenerModel(self.model.violation)
 
     def connect(self, **options: Any) -> Client:
@@ -135,7 +135,7 @@ class Load:
         self.count("writes refused on a full volume", is_excused)
         return is_excused
 
-    def _lives(self) -> int:
+    def _run_count(self) -> int:
         """Count the deaths that lose retained events."""
         return self.kills[COORDINATOR] + self.kills[RETAINER]
 
@@ -231,8 +231,8 @@ class Load:
                     batch_id=batch_id,
                     valid_until=result,
                 )
-                life = client.hello()["life"]
-                sent_now = _Sent(pending, batch_id, events, kills, life, valid_until, at_s)
+                run_id = client.hello()["life"]
+                sent_now = _Sent(pending, batch_id, events, kills, run_id, valid_until, at_s)
                 in_flight.append(sent_now)
                 if len(in_flight) >= IN_FLIGHT:
                     self._take(client, in_flight.popleft(), draw.random() < 0.05)
@@ -266,7 +266,7 @@ class Load:
         if sent.valid_until is not None:
             self.retained.answered(client.publisher, sent.batch_id)
         answer = self._answered(client, sent, matches, sent.pending._request.crossed_restart or again)
-        self.count("batches sent to two lives", sent.pending._request.crossed_restart)
+        self.count("batches sent to two runs", sent.pending._request.crossed_restart)
         rows = rows_of_owner(answer, LISTENED_OWNER)
         self.listeners.answered(
             client.publisher, sent.batch_id, [idx for idx, ids in rows.ids.items() if ids]
@@ -318,7 +318,7 @@ class Load:
             return
         with self.connect() as fresh:
             _wait_for_cluster(fresh)
-            if fresh.hello()["life"] == sent.life:
+            if fresh.hello()["life"] == sent.run_id:
                 self.model.violation(f"batch {sent.batch_id} was published again and answered differently")
 
     # ---- the reader ----------------------------------------------------------------------------
@@ -407,7 +407,7 @@ class Load:
             self.model.violation(f"{len(names)} changes had no answer in {PATIENCE_S} s: {error}")
             raise
         version = int(reply.header["version"])
-        self.count("changes sent to two lives", len(names) * request.crossed_restart)
+        self.count("changes sent to two runs", len(names) * request.crossed_restart)
         for name, one, change, result in zip(names, new, changes, results_of(reply, len(names)), strict=True):
             if isinstance(result, PubSubError) and not _done_before(op, result, request.crossed_restart):
                 if not self._is_excused(result, at_s):

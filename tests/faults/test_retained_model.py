@@ -14,13 +14,13 @@ TRUTH = np.array([[True, False], [True, True]])
 
 def judged(result: dict[str, Any] | None, deaths_after: int = 0, expression: int = 0) -> list[str]:
     """Return the violations for a subscription's result; events 0 and 1 are retained."""
-    lives = [0]
+    run_count = [0]
     catalogue = CatalogueModel(TRUTH)
-    model = RetainedModel(catalogue, lambda *_: None, lambda: lives[0])
+    model = RetainedModel(catalogue, lambda *_: None, lambda: run_count[0])
     model.about_to_publish("p", "b", np.array([0, 1]), int((time.time() + 60.0) * 1e6))
     model.answered("p", "b")
     asked = model.moment()
-    lives[0] = deaths_after
+    run_count[0] = deaths_after
     model.judge(expression, result, asked)
     model.settle(after_s=0.0)
     return catalogue.violations
@@ -50,11 +50,11 @@ def test_death_excuses_only_missing_events() -> None:
 
 
 def test_batch_answered_after_a_death_may_be_missing() -> None:
-    lives = [0]
-    model = RetainedModel(CatalogueModel(TRUTH), lambda *_: None, lambda: lives[0])
+    run_count = [0]
+    model = RetainedModel(CatalogueModel(TRUTH), lambda *_: None, lambda: run_count[0])
     valid_until = int((time.time() + 60.0) * 1e6)
     model.about_to_publish("p", "b", np.array([0, 1]), valid_until)
-    lives[0] = 1
+    run_count[0] = 1
     model.answered("p", "b")
     model.about_to_publish("p", "c", np.array([0]), valid_until)
     model.answered("p", "c")

@@ -84,11 +84,11 @@ def test_subscriptions_are_recovered_from_snapshot_and_backup(tmp_data_dir: Path
         backup.with_name("damaged").write_bytes(backup.read_bytes()[:-1])
         with pytest.raises(StoreError, match="truncated"):
             client.restore(backup.with_name("damaged"))
-        life, now = client.hello()["life"], client.status()
+        run_id, now = client.hello()["life"], client.status()
         at = now["version"]
         assert client.restore(backup)["subscriptions"] == summary["subscriptions"]
         with cluster.client() as other:  # a connection caches the cluster's greeting
-            assert other.hello()["life"] != life
+            assert other.hello()["life"] != run_id
         maps = Path(f"/proc/{now['pid']}/maps").read_text().splitlines()
         left = [line for line in maps if SHM_DIRECTORY in line and line.endswith("(deleted)")]
         assert not left, "the previous segments are freed"

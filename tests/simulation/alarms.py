@@ -48,7 +48,7 @@ class AlarmLedger:
         self.alarms = defaultdict(Alarm)  # by room and threshold
         self.messages = []
         self.may_lack_room = False  # under a quota `pending_bytes`
-        self.early_counts = Counter()  # of the reports that were certainly not due, by life
+        self.early_counts = Counter()  # of the reports that were certainly not due, by run
 
     def __repr__(self):
         return f"{self.name} {self.waits}"
@@ -104,7 +104,7 @@ class AlarmLedger:
         require(has_lasted or may_be_early, "no alarm is reported before hold_s", self, alarm, now)
         has_cooled = alarm.told is None or self._may_be_over(alarm.told, "cooldown_s")
         require(has_cooled or may_be_early, "no alarm is reported during its cooldown", self, alarm, now)
-        self.early_counts[self._history.life] += not (has_lasted and has_cooled)
+        self.early_counts[self._history.run_id] += not (has_lasted and has_cooled)
         alarm.state, alarm.told = "reported", now
 
     def _may_be_over(self, began, setting):

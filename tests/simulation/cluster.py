@@ -129,14 +129,14 @@ class SimulatedCluster:
         if hasattr(os, "posix_fallocate"):
             patch.setattr(os, "posix_fallocate", partial(_allocate_if_small, os.posix_fallocate))
 
-    # ---- the coordinator's lives ---------------------------------------------------------------
+    # ---- the coordinator's runs ----------------------------------------------------------------
 
     def start(self):
         """Start a coordinator, and wait until its workers are ready."""
         assert self.patch is not None and self.coordinator is None, "only within `with`, after a stop"
         self._jobs = {}
         with self._running():
-            self._begin_life(self.config)
+            self._begin_run(self.config)
         assert self.run_until(lambda: self.coordinator.was_ready), "the cluster did not become ready"
         return self
 
@@ -145,7 +145,7 @@ class SimulatedCluster:
         if self.coordinator is not None:
             self.coordinator.stop()
             with self._running():
-                self._end_life()
+                self._end_run()
 
     def crash(self):
         """Stop as after SIGKILL: nothing more is written or answered."""
@@ -156,7 +156,7 @@ class SimulatedCluster:
 
     kill = crash
 
-    def _begin_life(self, config):
+    def _begin_run(self, config):
         backend = partial(MemoryBackend, self.network, self._new_child, self._poll)
         transports = Transports(partial(MemoryFrontend, self.network), backend)
         self.coordinator = server.Coordinator(config, jobs=self._jobs, transports=transports)
@@ -167,14 +167,14 @@ class SimulatedCluster:
             raise
         self._end_turn()
 
-    def _end_life(self):
+    def _end_run(self):
         pool = self.parts.scheduler.pool_manager.pool
         try:
             status = self.coordinator.drain()
         finally:
             self._close()
         if status == server.AGAIN:
-            self._begin_life(replace(self.config, shards=pool.shards, replicas=pool.replica_count))
+            self._begin_run(replace(self.config, shards=pool.shards, replicas=pool.replica_count))
 
     def _close(self):
         self._end_turn()
@@ -227,7 +227,7 @@ class SimulatedCluster:
                     clock.jump(end_s)
                     clock.run_due()
                 elif self.coordinator.is_stopping:
-                    self._end_life()
+                    self._end_run()
                 else:
                     self._serve_once(done, end_s)
             return bool(done())

@@ -74,7 +74,7 @@ class Deliveries:
             if not one.is_disturbed:
                 if one.leased is None and item.attempt == 1:
                     self._check_first(one)
-                elif one.leased is not None and one.leased.life == now.life:
+                elif one.leased is not None and one.leased.run_id == now.run_id:
                     require(now.at_s >= one.leased_until_s, "a lease lasts its time", queue, one, now)
                     is_due = now.at_s >= one.delayed_until_s or self._are_delays_ending
                     require(is_due, "a retry waits for its delay", queue, one, now)

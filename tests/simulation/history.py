@@ -1,4 +1,4 @@
-"""The coordinator's lives and the steps of the wall clock: what a restart must keep, and what time it was."""
+"""The coordinator's runs and the steps of the wall clock: what a restart must keep, and what time it was."""
 
 import contextlib
 from typing import NamedTuple
@@ -8,7 +8,7 @@ DISK_RECOVERY_S = 1.5  # a failing store tries again once a second
 
 
 class Moment(NamedTuple):
-    life: int
+    run_id: int
     at_s: float
 
 
@@ -24,14 +24,14 @@ class Span(NamedTuple):
 class History:
     def __init__(self, clock, disk):
         self._clock, self._disk = clock, disk
-        self.life = 0
+        self.run_id = 0
         self.offsets = [(0.0, clock.wall_offset_s)]  # of the wall clock, each from a time on
         self._checkpoints_s = [0.0, 0.0]  # the last two commits
-        self._saved_s = []  # for each life that has ended: its progress before this time is on the disk
+        self._saved_s = []  # for each run that has ended: its progress before this time is on the disk
 
     @property
     def now(self):
-        return Moment(self.life, self._clock.now_s)
+        return Moment(self.run_id, self._clock.now_s)
 
     @property
     def turn_s(self):
@@ -67,17 +67,17 @@ class History:
         if has_committed:
             self.checkpoint_committed()
 
-    def end_life(self, promised_s=None):
+    def end_run(self, promised_s=None):
         """`promised_s` is a time before which the way that it has ended must have saved all progress."""
         # Checkpoints are made one at a time, so the last has all that came before the one that it follows.
         saved_s, now_s = max(self._checkpoints_s[0], promised_s or 0.0), self._clock.now_s
         if self._disk.troubled_until_s < now_s - DISK_RECOVERY_S:
             saved_s = max(saved_s, now_s - SAVED_AFTER_S)
         self._saved_s.append(saved_s)
-        self.life += 1
+        self.run_id += 1
 
     def has_lasted(self, change, until):
         """Return whether progress that was made at one moment, if any, certainly holds at another."""
         if change is None or change.at_s >= until.at_s:
             return False
-        return change.life == until.life or change.at_s < self._saved_s[change.life]
+        return change.run_id == until.run_id or change.at_s < self._saved_s[change.run_id]

@@ -50,7 +50,7 @@ class Network:
 
 
 class Link:
-    """One connection to one life of the coordinator."""
+    """One connection to one run of the coordinator."""
 
     def __init__(self, network, route):
         self._network, self._frontend = network, network.frontend

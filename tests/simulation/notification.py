@@ -47,6 +47,6 @@ class Notification:
 
     def is_held(self, since, now):
         """Return whether a consumer has certainly had it all the time between two moments."""
-        if self.leased is None or self.is_disturbed or self.leased.life != since.life:
+        if self.leased is None or self.is_disturbed or self.leased.run_id != since.run_id:
             return False
         return self.leased.at_s < since.at_s and now.at_s < self.leased_until_s

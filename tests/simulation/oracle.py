@@ -45,16 +45,16 @@ from tests.simulation.violation import Violation, require
 
 
 class Attempt(NamedTuple):
-    """A request as one life of the coordinator has taken it, with the version of the rules that it sees."""
+    """A request as one run of the coordinator has taken it, with the version of the rules that it sees."""
 
-    life: int
+    run_id: int
     arrived_s: float
     turn_s: float
     version: int
 
     @property
     def moment(self):
-        return Moment(self.life, self.arrived_s)
+        return Moment(self.run_id, self.arrived_s)
 
 
 @dataclass(eq=False)
@@ -93,7 +93,7 @@ class Oracle(logging.Handler):
         self.gone = set()  # owners who have left
         self.failures = []
         self.seen = Counter()  # requests, and situations that a run should reach
-        self.refusals = []  # of batches: the life, and the reason
+        self.refusals = []  # of batches: the run, and the reason
         self.commit_count = 0  # of both stores
         self.are_tests_reliable = True
         self.confirmed_version = 0
@@ -184,8 +184,8 @@ class Oracle(logging.Handler):
             self.failures.append(Violation("no exception is logged", self.format(record)))
 
     @property
-    def life(self):
-        return self._history.life
+    def run_id(self):
+        return self._history.run_id
 
     def queues_of(self, tenant):
         return [one for one in self.queues.values() if one.tenant == tenant]
@@ -193,16 +193,16 @@ class Oracle(logging.Handler):
     def _on_request(self, identity, request):
         self.trace("request", request.header)
         self.seen[request.op] += 1
-        now = Attempt(self.life, self._clock.now_s, self._history.turn_s, self.confirmed_version)
+        now = Attempt(self.run_id, self._clock.now_s, self._history.turn_s, self.confirmed_version)
         if request.op == "publish":
             if (batch := self.batches.get(request.header.batch_id)) is not None:
                 self._publishes[request.request] = batch
-                if batch.arrival is None or batch.arrival.life != self.life:
+                if batch.arrival is None or batch.arrival.run_id != self.run_id:
                     batch.arrival, batch.has_chunks = now, False
                     self.quotas.arrived(batch)
         elif request.op == "receive":
             queue, lease_s = self.queues.get(request.header["name"]), request.header["lease_s"]
-            self._receives.setdefault((self.life, request.request), (queue, now, lease_s))
+            self._receives.setdefault((self.run_id, request.request), (queue, now, lease_s))
             if queue is not None and (receipts := request.header.get("ack")):
                 queue.deliveries.settling("ack", receipts)
                 self._acks[request.request] = queue, receipts
@@ -252,7 +252,7 @@ class Oracle(logging.Handler):
             elif "results" in header and "version" in header:
                 self.confirmed_version = max(self.confirmed_version, header["version"])
             elif header.get("receipts"):
-                queue, asked, lease_s = self._receives[self.life, reply.request]
+                queue, asked, lease_s = self._receives[self.run_id, reply.request]
                 lease = header["receipts"][0].rpartition("-")[0]
                 if queue is not None and lease in self._leases:
                     self.seen["lease sent again"] += 1
@@ -267,13 +267,13 @@ class Oracle(logging.Handler):
             return  # it may answer a resend, while the batch itself goes on
         if error.get("limit_name") == "backlog_max":
             self.seen["full queue"] += 1
-            self.refusals.append((self.life, "full queue"))
+            self.refusals.append((self.run_id, "full queue"))
             for queue in self.queues_of(batch.tenant):
                 queue.deliveries.may_lack_room |= f"`{queue.name}`" in error["condition"]
             if batch.has_chunks:
                 # Only building it shows whether a batch from before the start has the same matches again.
-                built = batch.id, self.life, batch.attempts[-1].version
-                is_resent = batch.counted is not None and batch.counted.life < self.life
+                built = batch.id, self.run_id, batch.attempts[-1].version
+                is_resent = batch.counted is not None and batch.counted.run_id < self.run_id
                 require(
                     is_resent and built not in self._built,
                     "a refused large batch writes nothing",
@@ -285,7 +285,7 @@ class Oracle(logging.Handler):
             self.quotas.refused(batch.tenant, error["limit_name"], error["limit"])
         elif error.get("code") == "store_failed":
             self.seen["failed write"] += 1
-            self.refusals.append((self.life, "failed write"))
+            self.refusals.append((self.run_id, "failed write"))
         elif not error:
             require(not header["refused"], "valid events are accepted", header)
             batch.answered_s = min(batch.answered_s, self._clock.now_s)
@@ -364,15 +364,15 @@ class Oracle(logging.Handler):
         self.trace("counts", batch.id, attempt, has_effect)
         if batch.counted is not None:
             self.seen["repeated batch"] += 1
-            is_same_life = batch.counted.life == self.life
+            is_same_run = batch.counted.run_id == self.run_id
             require(
-                not (has_effect and (is_same_life or batch.is_remembered)),
+                not (has_effect and (is_same_run or batch.is_remembered)),
                 "a resent batch is a duplicate",
                 batch,
             )
             # Only its reply recognises a batch that its program publishes again under an id of its own.
             is_forgotten = self._evicts_replies and sum(one is batch for one in self._publishes.values()) > 1
-            require(is_forgotten or not is_same_life, "a resent batch is stored once", batch)
+            require(is_forgotten or not is_same_run, "a resent batch is stored once", batch)
             queues = [one for one in queues if (has_effect if one.model else one in stored)]
         elif keyed and earlier is not None:
             require(earlier.counted is not None, "a publisher's order is kept", batch, earlier)
@@ -385,7 +385,7 @@ class Oracle(logging.Handler):
         for queue in queues:
             self._checked(queue, batch, stored.get(queue, []), has_effect)()
         batch.counted = attempt if has_effect else batch.counted or attempt
-        while has_effect and batch is not None and batch.counted.life == self.life:
+        while has_effect and batch is not None and batch.counted.run_id == self.run_id:
             batch.is_remembered, batch = True, batch.earlier
 
     def _checked(self, queue, batch, notifications, has_effect):
@@ -396,7 +396,7 @@ class Oracle(logging.Handler):
             # A batch that changed nothing may have counted just before a crash, without a record or a reply.
             for attempt in others if queue.model and not has_effect else ():
                 try:
-                    if attempt.life != last.life:
+                    if attempt.run_id != last.run_id:
                         return queue.count(batch, attempt, self._history.span_since(attempt.arrived_s), [])
                 except Violation:
                     continue

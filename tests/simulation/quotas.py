@@ -12,7 +12,7 @@ class Quotas:
     def __init__(self, chance, oracle, history):
         self.limits = {name: chance.choice(some) for name, some in LIMITS.items() if chance.random() < 0.15}
         self._oracle, self._history = oracle, history
-        self._admitted = defaultdict(dict)  # the times of arrival, by life and batch
+        self._admitted = defaultdict(dict)  # the times of arrival, by run and batch
         self._backlogs = {}  # by batch: the least that the tenant held at its arrival
 
     def limit(self, tenant, name):
@@ -31,8 +31,8 @@ class Quotas:
             count = min(self._backlogs[batch], self._least_backlog())
             require(count < limit, "a backlog quota refuses batches", batch, count, limit)
         if rate := self.limit(batch.tenant, "event_rate"):
-            life, now_s = self._history.now
-            admitted = self._admitted[life]
+            run_id, now_s = self._history.now
+            admitted = self._admitted[run_id]
             admitted[batch] = batch.arrival.turn_s
             for since_s in admitted.values():
                 # One that has not counted may have been refunded.

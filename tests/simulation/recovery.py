@@ -32,9 +32,9 @@ async def watch_verdict(world):
     while not oracle.refusals:
         if not await world.next_burst():
             return
-    life, kind = oracle.refusals[-1]
+    run_id, kind = oracle.refusals[-1]
     await pause(VERDICT_S)
-    if life == oracle.life:
+    if run_id == oracle.run_id:
         problems = health(world.cluster.parts.status()).problems
         require(any(REASONS[kind] in one for one in problems), "the verdict says why", kind, problems)
 

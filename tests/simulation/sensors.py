@@ -152,7 +152,7 @@ class Sensors(User):
             require(listed == warm, "the open alarms are listed", listed, warm)
             figures, early_count = (
                 await self.calls.queue_get(queue.name),
-                queue.early_counts[self.oracle.life],
+                queue.early_counts[self.oracle.run_id],
             )
             self.oracle.seen["reported early"] += early_count
             require(not figures["pending_bytes"], "reported alarms keep no events", figures)

@@ -182,7 +182,7 @@ class Survivors:
         cluster, history = self._cluster, self._world.history
         self._world.trace("the host is lost", self._readers)
         cluster.crash()
-        history.end_life()
+        history.end_run()
         history.step_wall(self._random.choice(OUTAGES_S))
         shutil.rmtree(cluster.data_dir)
         shutil.copytree(path, cluster.data_dir)

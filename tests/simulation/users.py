@@ -257,10 +257,10 @@ class Steward(User):
             yield
 
     async def _leave(self):
-        owner, queues, life = (
+        owner, queues, run_id = (
             self._rules[self._some_rule()],
             self.oracle.queues_of(self.tenant),
-            self.oracle.life,
+            self.oracle.run_id,
         )
         self._owners[self._owners.index(owner)] = self._new_owner(owner[0])
         self._rules = {name: one for name, one in self._rules.items() if one != owner}
@@ -275,7 +275,7 @@ class Steward(User):
         for queue in queues:
             items = await self.calls.queue_waiting(queue.name, owner=owner)
             # A crash brings back what was acknowledged just before it, and the recovery replays dead letters.
-            is_settled = is_erased or (life == self.oracle.life and self.world.has_faults)
+            is_settled = is_erased or (run_id == self.oracle.run_id and self.world.has_faults)
             if is_erased:
                 items += [
                     one for one in await self.calls.queue_dead_letters(queue.name) if one.owner == owner
@@ -283,13 +283,13 @@ class Steward(User):
             require(not (items and is_settled), "nothing waits for a leaver", queue, items)
 
     async def _discard(self, queue):
-        life, before = self.oracle.life, await self._dead_letters(queue)
+        run_id, before = self.oracle.run_id, await self._dead_letters(queue)
         with self._discarding([queue]):
             await retried(self.calls.queue_discard, queue.name, owner=self.random.choice(self._owners))
         if before and not queue.drops:
             lost = before - await self._dead_letters(queue)
             # A crash may undo a death, and the recovery replays dead letters.
-            is_comparable = life == self.oracle.life and self.world.has_faults
+            is_comparable = run_id == self.oracle.run_id and self.world.has_faults
             require(not (lost and is_comparable), "a discard keeps dead letters", queue, lost)
 
     async def _dead_letters(self, queue):
@@ -298,7 +298,7 @@ class Steward(User):
         return {item.sequence for item in items if not queue.find(item).absences}
 
     async def _skip(self, queue):
-        life, items = self.oracle.life, await self.calls.queue_waiting(queue.name, max=3)
+        run_id, items = self.oracle.run_id, await self.calls.queue_waiting(queue.name, max=3)
         for item in items:
             queue.find(item).is_disturbed = True
         with queue.deliveries.ending_delays():
@@ -307,7 +307,7 @@ class Steward(User):
             waiting = {item.sequence for item in await self.calls.queue_waiting(queue.name, max=3)}
             left = [item for item in items if item.sequence in waiting]
             # The recovery replays dead letters, and a crash may undo the acknowledgement of one of them.
-            is_comparable = life == self.oracle.life and self.world.has_faults
+            is_comparable = run_id == self.oracle.run_id and self.world.has_faults
             require(not (left and is_comparable), "skipped notifications do not wait", queue, left)
 
     async def _tend_dead_letters(self, queue):

@@ -202,7 +202,7 @@ class World:
         self.trace(way)
         self.oracle.seen[f"restart by {way}"] += 1
         disk = self.cluster.disk
-        self.history.end_life(
+        self.history.end_run(
             {"crash": self.cluster.crash, "stop": self._stop, "backup": self._lose_host}[way]()
         )
         self._wants_restart = False

@@ -43,9 +43,9 @@ class FakeCluster:
         Every request, in order of arrival.
     """
 
-    def __init__(self, data_dir: Path, life: str = "first", script: Script | None = None) -> None:
+    def __init__(self, data_dir: Path, run_id: str = "first", script: Script | None = None) -> None:
         self.endpoint = f"ipc://{data_dir}/client.sock"
-        self.life = life
+        self.run_id = run_id
         self.script = script
         self.seen: list[Message] = []
         self.subscriptions: dict[str, Any] = {}
@@ -123,7 +123,7 @@ class FakeCluster:
         if op is Op.HELLO:
             fields = {
                 "cluster_id": "c1",
-                "life": self.life,
+                "life": self.run_id,
                 "version": 1,
                 "requests": REQUESTS_MAX,
                 "limits": self.limits,

@@ -34,8 +34,8 @@ class Broadcast:
     endpoint : str
         Where to bind.
     ring : BroadcastRing
-    life : bytes
-        Incarnation id, included in every topic to exclude stale subscribers.
+    run_id : bytes
+        Identifies this run of the coordinator. It is in every topic to exclude stale subscribers.
 
     Attributes
     ----------
@@ -45,9 +45,9 @@ class Broadcast:
         Records and socket messages sent since start-up.
     """
 
-    def __init__(self, endpoint: str, ring: BroadcastRing, life: bytes) -> None:
+    def __init__(self, endpoint: str, ring: BroadcastRing, run_id: bytes) -> None:
         self.ring = ring
-        self.life = life
+        self.run_id = run_id
         self._context = zmq.Context()
         self.socket: zmq.Socket[bytes] = self._context.socket(zmq.XPUB)
         self.socket.setsockopt(zmq.LINGER, 0)
@@ -87,7 +87,7 @@ class Broadcast:
         LimitError
             It is too large; nothing is sent.
         """
-        topic = whole_topic(self.life, generation, group)
+        topic = whole_topic(self.run_id, generation, group)
         size_bytes = sum(map(len, pieces))
         if topic in self._whole and size_bytes > MESSAGE_SIZE_BYTES_MAX:
             raise LimitError(
@@ -108,12 +108,12 @@ class Broadcast:
             return
         position = self.ring.position.to_bytes(8, "little")
         for generation, group in self._due:
-            self._publish(wake_topic(self.life, generation, group), position)
+            self._publish(wake_topic(self.run_id, generation, group), position)
         self._due.clear()
 
     def mark(self) -> int:
         """Send the ring's position behind all earlier records, and return it."""
-        self._publish(mark_topic(self.life), self.ring.position.to_bytes(8, "little"))
+        self._publish(mark_topic(self.run_id), self.ring.position.to_bytes(8, "little"))
         return self.ring.position
 
     def close(self) -> None:

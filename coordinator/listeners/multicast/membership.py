@@ -85,8 +85,8 @@ class Membership:
 
     Parameters
     ----------
-    life : bytes
-        Unique incarnation id. Reconnecting subscribers resend old tokens, which must not be accepted.
+    run_id : bytes
+        Unique to this run. Reconnecting subscribers resend old tokens, which must not be accepted.
 
     Attributes
     ----------
@@ -98,8 +98,8 @@ class Membership:
         Incremented whenever the set of recipients may have changed.
     """
 
-    def __init__(self, life: bytes = b"") -> None:
-        self._life = life
+    def __init__(self, run_id: bytes = b"") -> None:
+        self._run_id = run_id
         self.current = GroupGeneration(0, {})
         self.offered: GroupGeneration | None = None
         self.revision = 0
@@ -204,7 +204,7 @@ class Membership:
 
     def _invite(self, identity: bytes, generation: GroupGeneration) -> Invitation:
         connection = self._connections[identity]
-        token = self._life + next(self._tokens).to_bytes(8, "little")
+        token = self._run_id + next(self._tokens).to_bytes(8, "little")
         self._passes.pop(connection.invited.get(generation.number, _NO_PASS).token, None)
         connection.invited[generation.number] = _JoinToken(token, frozenset(connection.numbers))
         self._passes[token] = identity, generation.number

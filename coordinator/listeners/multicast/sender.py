@@ -35,7 +35,7 @@ from pubsub_cluster.coordinator.listeners.multicast.membership import (
 from pubsub_cluster.coordinator.listeners.notifications import NotificationBatch
 from pubsub_cluster.coordinator.listeners.pushes import Source
 from pubsub_cluster.protocol.messages import Buffer, invite_frames
-from pubsub_cluster.protocol.multicast import LIFE_SIZE_BYTES, Columns, encode_record
+from pubsub_cluster.protocol.multicast import RUN_ID_SIZE_BYTES, Columns, encode_record
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
 Bools = npt.NDArray[np.bool_]
@@ -57,7 +57,7 @@ class Multicast:
     send : callable
         As for `Dispatcher`.
     open_broadcast : callable
-        ``open_broadcast(life)`` creates the transport on first use. None disables multicast.
+        ``open_broadcast(run_id)`` creates the transport on first use. None disables multicast.
 
     Attributes
     ----------
@@ -76,8 +76,8 @@ class Multicast:
         self._open_broadcast = open_broadcast
         self.broadcast: Broadcast | None = None
         self._unavailable: str | None = None
-        self._life = os.urandom(LIFE_SIZE_BYTES)
-        self.membership = Membership(self._life)
+        self._run_id = os.urandom(RUN_ID_SIZE_BYTES)
+        self.membership = Membership(self._run_id)
         self.threshold: float | None = None
         self.tally = DecisionCounters()
         self._members = Members({EVERYBODY: self.membership.members(EVERYBODY)})
@@ -89,7 +89,7 @@ class Multicast:
             return None
         if self.broadcast is None:
             try:
-                self.broadcast = self._open_broadcast(self._life)
+                self.broadcast = self._open_broadcast(self._run_id)
             except (SegmentError, StartError) as error:  # the next listener tries again
                 if self._unavailable is None:
                     log.warning("multicast is unavailable, so listeners get unicast: %s", error)
@@ -97,7 +97,7 @@ class Multicast:
                 return None
             self._unavailable = None
         self.membership.listens(identity, number, now_s)
-        facts = {"endpoint": self.broadcast.endpoint, "topics": self._life.hex()}
+        facts = {"endpoint": self.broadcast.endpoint, "topics": self._run_id.hex()}
         return {**facts, "ring": self.broadcast.ring.facts}
 
     @property

@@ -552,8 +552,8 @@ class Connection:
         is_working = message.header.get("working") is True
         is_compiling = message.header.get("compiling") is True
         self._compiles_until_s = now_s + WORKER_START_S_MAX if is_compiling else -math.inf
-        new_life = previous is not None and incarnation_of(previous) != incarnation_of(message.header)
-        new_place = new_life or self._greeting_new_socket
+        new_run = previous is not None and incarnation_of(previous) != incarnation_of(message.header)
+        new_place = new_run or self._greeting_new_socket
         self._greeting_new_socket, self._reconnect_pause_s = False, 0.0
         if new_place:
             for request_id in self._relistens:
@@ -568,7 +568,7 @@ class Connection:
         resent, is_delayed = [], is_compiling or is_working
         for request in self._pending.values():
             request.may_renew |= is_delayed and now_s < request.submitted_s + WORKER_START_S_MAX
-            request.crossed_restart |= new_life and request.is_sent
+            request.crossed_restart |= new_run and request.is_sent
             waits_on_purpose = request.resend_at_s is not None and not new_place
             may_resend = request.resend_count < RESENDS_MAX or request.deadline_s == math.inf
             may_resend &= request.losses != self._losses

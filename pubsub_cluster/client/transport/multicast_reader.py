@@ -15,8 +15,8 @@ import zmq
 from pubsub_cluster.base.errors import ProtocolError
 from pubsub_cluster.client.transport.ring_reader import RingReader
 from pubsub_cluster.protocol.multicast import (
-    LIFE_SIZE_BYTES,
     RECORD_SIZE_BYTES_MAX,
+    RUN_ID_SIZE_BYTES,
     MulticastRecord,
     is_whole_topic,
     mark_topic,
@@ -73,11 +73,11 @@ class MulticastReader:
         self.socket.setsockopt(zmq.RCVHWM, MESSAGES_QUEUED_MAX)
         self.socket.setsockopt(zmq.MAXMSGSIZE, RECORD_SIZE_BYTES_MAX)
         try:
-            self._life = bytes.fromhex(facts["topics"])
-            if len(self._life) != LIFE_SIZE_BYTES:
-                raise ValueError(f"{len(self._life)} bytes")
+            self._run_id = bytes.fromhex(facts["topics"])
+            if len(self._run_id) != RUN_ID_SIZE_BYTES:
+                raise ValueError(f"{len(self._run_id)} bytes")
             if self.takes_messages:
-                self.socket.setsockopt(zmq.SUBSCRIBE, mark_topic(self._life))
+                self.socket.setsockopt(zmq.SUBSCRIBE, mark_topic(self._run_id))
             self.socket.connect(facts["endpoint"])
         except (zmq.ZMQError, KeyError, TypeError, ValueError) as error:
             self.close()
@@ -106,7 +106,7 @@ class MulticastReader:
             return  # the socket drops bursts that unicast would deliver
         topic = whole_topic if self.takes_messages else wake_topic
         before = self._topics.get(generation, set())
-        topics = {topic(self._life, generation, group) for group in groups}
+        topics = {topic(self._run_id, generation, group) for group in groups}
         for one in topics - before:
             self.socket.setsockopt(zmq.SUBSCRIBE, one)
         self.socket.setsockopt(zmq.SUBSCRIBE, token)

@@ -9,7 +9,7 @@ from pathlib import Path
 from pubsub_cluster.base.errors import CallerError, SegmentError
 from pubsub_cluster.base.limits import INT64_MIN
 from pubsub_cluster.embedded.inputs import timestamp_of
-from pubsub_cluster.embedded.shared.life import Life, unavailable
+from pubsub_cluster.embedded.shared.coordinator_run import CoordinatorRun, unavailable
 from pubsub_cluster.embedded.shared.view import View
 from pubsub_cluster.shm.index.state import LEASE_TRUSTED_NS, IndexState
 
@@ -22,7 +22,7 @@ class Follower:
     def __init__(self, data_dir: Path, tenant: str) -> None:
         self._data_dir = data_dir
         self._tenant = tenant
-        self._life: Life | None = None
+        self._run: CoordinatorRun | None = None
         self._view: View | None = None
         self._seen = b""
         self._trusted_until_ns = 0
@@ -36,14 +36,14 @@ class Follower:
         ClusterError
             The cluster is not serving.
         """
-        life, view = self._life, self._view
-        if life is not None and view is not None and life.record.tobytes() == self._seen:
+        run, view = self._run, self._view
+        if run is not None and view is not None and run.record.tobytes() == self._seen:
             if now_ns < self._trusted_until_ns:
                 return view
-            if life.lease.is_held():
+            if run.lease.is_held():
                 self._trusted_until_ns = now_ns + LEASE_TRUSTED_NS
                 return view
-        del life, view  # so that the old maps go before new ones are made
+        del run, view  # so that the old maps go before new ones are made
         return self._follow()
 
     def time_us(self, view: View, at: datetime | int | None) -> int:
@@ -67,11 +67,11 @@ class Follower:
 
     def release(self) -> None:
         """Unmap everything; the next call starts afresh."""
-        self._life = self._view = None
+        self._run = self._view = None
 
     def release_outdated(self) -> bool:
         """Unmap segments that the cluster no longer uses; return whether any are still mapped."""
-        found = self._life and self._life.read()
+        found = self._run and self._run.read()
         if not found or self._view is None or found[1].segments != self._view.state.segments:
             self.release()
         return self._view is not None
@@ -80,30 +80,30 @@ class Follower:
         self._seen, attempts = b"", 0
         while True:
             probed_ns = time.monotonic_ns()
-            life, seen, state = self._read()
+            run, seen, state = self._read()
             if self._view is None or self._view.state.segments != state.segments:
                 self._view, attempts = None, attempts + 1
                 try:
-                    self._view = View(life.owner, state, self._tenant)
+                    self._view = View(run.owner, state, self._tenant)
                 except SegmentError:
                     if attempts >= ATTEMPTS_MAX:
                         raise
                     continue
-                if not life.lease.is_held():
+                if not run.lease.is_held():
                     continue
             self._view.advance(state)
-            if self._clock_of != life.name:  # an injected clock starts again with the coordinator
-                self._clock_us, self._clock_of = INT64_MIN, life.name
+            if self._clock_of != run.run_id:  # an injected clock starts again with the coordinator
+                self._clock_us, self._clock_of = INT64_MIN, run.run_id
             self._clock_us = max(self._clock_us, state.clock_us)
             self._seen, self._trusted_until_ns = seen, probed_ns + LEASE_TRUSTED_NS
             return self._view
 
-    def _read(self) -> tuple[Life, bytes, IndexState]:
-        if self._life is not None and (found := self._life.read()) is not None:
-            return self._life, *found
+    def _read(self) -> tuple[CoordinatorRun, bytes, IndexState]:
+        if self._run is not None and (found := self._run.read()) is not None:
+            return self._run, *found
         self.release()
-        life = Life(self._data_dir)
-        if (found := life.read()) is None:
+        run = CoordinatorRun(self._data_dir)
+        if (found := run.read()) is None:
             raise unavailable(self._data_dir, "it is starting, stopping or short of shared memory")
-        self._life = life
-        return life, *found
+        self._run = run
+        return run, *found

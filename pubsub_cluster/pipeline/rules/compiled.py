@@ -18,7 +18,7 @@ from pubsub_cluster.base.errors import CallerError, ClusterError, SegmentError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.client.client import Client
 from pubsub_cluster.client.following import row_pages
-from pubsub_cluster.embedded.shared.life import Life
+from pubsub_cluster.embedded.shared.coordinator_run import CoordinatorRun
 from pubsub_cluster.language.record import record_of
 from pubsub_cluster.pipeline.running_cluster import RunningCluster
 from pubsub_cluster.protocol.paths import default_data_dir
@@ -43,14 +43,14 @@ class CompiledRules:
             raise NotSharedError("the cluster's data directory is not given")
         self._client, self._data_dir = client, Path(cluster.data_dir or default_data_dir())
         try:
-            self._life = Life(self._data_dir)
+            self._run = CoordinatorRun(self._data_dir)
             self.state = self._read_state()
-            name = SegmentName(self._life.owner, "catalogue", self.state.segments.catalogue)
+            name = SegmentName(self._run.owner, "catalogue", self.state.segments.catalogue)
             self.catalogue = CatalogueReader.attach(str(name))
         except (ClusterError, SegmentError) as error:
             raise NotSharedError(error.condition) from None
         self.catalogue.close()
-        if self._life.name != client.hello().get("life"):
+        if self._run.run_id != client.hello().get("life"):
             raise NotSharedError("the data directory is that of another cluster")
 
     def groups(self, limits: Limits) -> Iterator[tuple[I4, list[Change]]]:
@@ -82,7 +82,7 @@ class CompiledRules:
         return without_tenant(pack_rows(self.catalogue.columns, self.state.counts, rows))
 
     def _read_state(self) -> IndexState:
-        if (found := self._life.read()) is None:
+        if (found := self._run.read()) is None:
             raise NotSharedError("the cluster has stopped sharing its rules")
         return found[1]
 

@@ -14,17 +14,17 @@ from pubsub_cluster.protocol.messages import Buffer, Op, error_frames, parse_mes
 SILENCE_S = 2.0
 
 
-def connected(life: str = "a") -> Connection:
+def connected(run_id: str = "a") -> Connection:
     connection = Connection("me", "tcp://host:1", SILENCE_S)
-    greet(connection, connection.probe(0.0), life, 0.0)
+    greet(connection, connection.probe(0.0), run_id, 0.0)
     return connection
 
 
-def greet(connection: Connection, instructions: Instructions, life: str, now_s: float) -> Instructions:
+def greet(connection: Connection, instructions: Instructions, run_id: str, now_s: float) -> Instructions:
     """Answer the one greeting among the instructions."""
     hellos = [m for m in map(parse_message, instructions.send) if m.op == Op.HELLO]
     assert len(hellos) == 1
-    hello = {"cluster_id": "c", "life": life, "losses": int(now_s)}  # it keeps losing requests
+    hello = {"cluster_id": "c", "life": run_id, "losses": int(now_s)}  # it keeps losing requests
     return connection.receive(reply_frames(hellos[0].request, hello), now_s)
 
 
@@ -243,7 +243,7 @@ def test_foreign_service_at_the_endpoint_is_reported(frames: list[Buffer]) -> No
 def test_every_request_is_finished_by_its_deadline(steps: list[tuple[str, float]]) -> None:
     """Replies, refusals, greetings of this and another incarnation, and time, in any order."""
     connection = connected("a")
-    now_s, life = 0.0, "a"
+    now_s, run_id = 0.0, "a"
     requests: list[Request] = []
     hello: str | None = None
     for step, pause_s in steps:
@@ -257,8 +257,8 @@ def test_every_request_is_finished_by_its_deadline(steps: list[tuple[str, float]
             busy = BusyError("full", retry_after_s=pause_s)
             instructions = connection.receive(error_frames(oldest.request_id, busy), now_s)
         elif step in "hH" and hello is not None:
-            life = life + "+" if step == "H" else life
-            instructions = connection.receive(reply_frames(hello, {"cluster_id": "c", "life": life}), now_s)
+            run_id = run_id + "+" if step == "H" else run_id
+            instructions = connection.receive(reply_frames(hello, {"cluster_id": "c", "life": run_id}), now_s)
             hello = None
         else:
             instructions = connection.tick(now_s)

@@ -19,7 +19,7 @@ def places(ready: list[Notification]) -> list[tuple[int, int]]:
 
 def started(sequence: int = 0) -> ReorderBuffer:
     ordering = ReorderBuffer(has_two_paths=True)
-    ordering.begin("life", sequence)
+    ordering.begin("run", sequence)
     return ordering
 
 
@@ -43,7 +43,7 @@ def test_each_is_delivered_once_in_order_and_every_gap_is_counted(steps, uses_fa
 
 def test_on_a_single_path_a_gap_is_a_loss_at_once() -> None:
     ordering = ReorderBuffer()
-    ordering.begin("life", 3)
+    ordering.begin("run", 3)
     assert places(ordering.take(notification(5))) == [(5, 2)]
     assert places(ordering.take(notification(4))) == [] and ordering.repeated_count == 1
 
@@ -60,14 +60,14 @@ def test_only_marked_gaps_are_settled_as_losses() -> None:
 
 def test_registering_again_gives_up_nothing_that_may_be_in_transit() -> None:
     ordering = started()
-    assert ordering.take(notification(1)) == [] and ordering.begin("life", 5) == []
+    assert ordering.take(notification(1)) == [] and ordering.begin("run", 5) == []
     assert places(ordering.take(notification(0))) == [(0, 0), (1, 0)]
     assert ordering.interruptions == 0
 
 
 def test_losses_at_the_end_are_counted_once_the_cluster_has_named_its_sequence() -> None:
     ordering = started()
-    assert ordering.begin("life", 3) == [] and ordering.has_gap
+    assert ordering.begin("run", 3) == [] and ordering.has_gap
     ordering.mark()
     assert ordering.give_up_gaps() == [] and ordering.lost_count == 3 and not ordering.has_gap
     assert places(ordering.take(notification(3))) == [(3, 3)]

@@ -50,9 +50,9 @@ for _ in range(1000):
 writer.begin(7)
 os.kill(os.getpid(), signal.SIGKILL)
 """
-    for life in (1, 2):
+    for run_count in (1, 2):
         subprocess.run([sys.executable, "-c", code, counters.name], cwd=ROOT, timeout=60, check=False)
-        assert counters.of_slot(0)["events"] == 3000 * life
+        assert counters.of_slot(0)["events"] == 3000 * run_count
         assert counters.task(0) == 7, "what the process was at when it was killed"
     assert counters.pids()[0] not in (0, os.getpid())
     counters.writer(0)

@@ -16,12 +16,12 @@ from pubsub_cluster.coordinator.listeners.multicast.broadcast import (
     Broadcast,
 )
 from pubsub_cluster.coordinator.transport.sockets import bind
-from pubsub_cluster.protocol.multicast import LIFE_SIZE_BYTES, token_topic, whole_topic
+from pubsub_cluster.protocol.multicast import RUN_ID_SIZE_BYTES, token_topic, whole_topic
 from pubsub_cluster.shm.buffers.broadcast_ring import BroadcastRing
 from pubsub_cluster.shm.segments.segment import current_owner
 from tests.support.clusters import wait_until
 
-LIFE = b"l" * LIFE_SIZE_BYTES
+RUN_ID = b"l" * RUN_ID_SIZE_BYTES
 
 
 @pytest.fixture
@@ -29,12 +29,12 @@ def made(tmp_data_dir: Path) -> Iterator[tuple[Broadcast, zmq.Socket[bytes]]]:
     """A broadcast, and a subscriber to the group of all owners."""
     endpoint = f"ipc://{tmp_data_dir}/r"
     ring = BroadcastRing.create(current_owner(uuid.uuid4().hex[:8]), 8 * MESSAGE_SIZE_BYTES_MAX)
-    broadcast, context = Broadcast(endpoint, ring, LIFE), zmq.Context()
+    broadcast, context = Broadcast(endpoint, ring, RUN_ID), zmq.Context()
     subscriber: zmq.Socket[bytes] = context.socket(zmq.SUB)
     subscriber.setsockopt(zmq.LINGER, 0)
     subscriber.setsockopt(zmq.RCVHWM, 1)
     subscriber.connect(endpoint)
-    for topic in (whole_topic(LIFE, 0, 0), token_topic(b"t")):
+    for topic in (whole_topic(RUN_ID, 0, 0), token_topic(b"t")):
         subscriber.setsockopt(zmq.SUBSCRIBE, topic)
     wait_until(lambda: (b"t", True) in list(broadcast.subscriptions()), "the token is seen")
     yield broadcast, subscriber

@@ -170,15 +170,15 @@ def test_generation_activates_when_all_have_joined_or_timed_out() -> None:
 def test_token_of_another_incarnation_is_ignored() -> None:
     """ZeroMQ resubscribes automatically, even to a restarted coordinator."""
     tokens = []
-    lives = [Membership(b"one life"), Membership(b"another ")]
-    for membership in lives:
+    runs = [Membership(b"one run "), Membership(b"another ")]
+    for membership in runs:
         membership.listens(b"a", 1, 0.0)
         (invitation,) = membership.tick(INVITE_AFTER_S)
         tokens.append(invitation.token)
-    lives[1].token_seen(tokens[0])
-    assert not lives[1].has_joined(b"a", 1)
-    lives[1].token_seen(tokens[1])
-    assert lives[1].has_joined(b"a", 1)
+    runs[1].token_seen(tokens[0])
+    assert not runs[1].has_joined(b"a", 1)
+    runs[1].token_seen(tokens[1])
+    assert runs[1].has_joined(b"a", 1)
 
 
 def test_tokens_sort_after_all_other_topics() -> None:

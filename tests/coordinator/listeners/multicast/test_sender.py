@@ -105,7 +105,7 @@ class DeliveryMachine(RuleBasedStateMachine):
         super().__init__()
         self.peers = [Peer(number) for number in range(CONNECTIONS)]
         wire: Any = Wire(self.peers)
-        self.multicast = Multicast(self.send, lambda _life: wire)
+        self.multicast = Multicast(self.send, lambda _run_id: wire)
         self.dispatcher = Dispatcher(self.send, self.multicast)
         self.catalogue: Any = Rows([row // ROWS_OF_OWNER for row in range(OWNERS * ROWS_OF_OWNER)])
         self.now_s = 0.0
@@ -311,7 +311,7 @@ def test_records_are_used_only_with_a_threshold(threshold: float | None, record_
         tokens.append(parse_message(frames).header.get("token"))
         return True
 
-    multicast = Multicast(send, lambda _life: wire)
+    multicast = Multicast(send, lambda _run_id: wire)
     multicast.threshold = threshold
     dispatcher = Dispatcher(send, multicast)
     for owner in range(10):

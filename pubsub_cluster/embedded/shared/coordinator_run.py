@@ -15,13 +15,13 @@ from pubsub_cluster.system.shared_memory import SHM_PLACE
 READS_MAX = 8  # of a record whose copies were both being written
 
 
-class Life:
+class CoordinatorRun:
     """One run of a coordinator, from its start or restore to its end; raises `ClusterError`."""
 
     def __init__(self, data_dir: Path) -> None:
-        self.name, self.owner = _identify(data_dir)
+        self.run_id, self.owner = _identify(data_dir)
         try:
-            # The lease comes first: while it is held, a name cannot belong to a later life's segment.
+            # The lease comes first: while it is held, a name cannot belong to a later run's segment.
             self.lease = LeaseProbe(self.owner)
             if not self.lease.is_held():
                 raise unavailable(data_dir, "the coordinator has ended")
@@ -35,7 +35,7 @@ class Life:
             ) from None
 
     def read(self) -> tuple[bytes, IndexState] | None:
-        """Return the record's bytes and meaning, or None if this life is not serving."""
+        """Return the record's bytes and meaning, or None if this run is not serving."""
         for _ in range(READS_MAX):
             copies = self.record.tobytes()
             if (state := decode_state(copies)) is not None:
@@ -44,7 +44,7 @@ class Life:
 
 
 def _identify(data_dir: Path) -> tuple[str, Owner]:
-    """Return the name of the current life, and the owner of its segments."""
+    """Return the id of the current run, and the owner of its segments."""
     try:
         facts = decode_checked((data_dir / FACTS_FILE).read_bytes())
         name = parse_name(facts["counters_segment"])
