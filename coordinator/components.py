@@ -469,7 +469,7 @@ class Components:
         for worker_idx in self.scheduler.workers:
             yield Watched(f"worker {worker_idx}", pid(worker_idx))
         yield Watched("tuner", pid(TUNER), is_overdue=self.tuner.hangs(now_s))
-        yield Watched("keeper", self.maintenance.pid)
+        yield Watched("keeper", self.maintenance.pid)  # the maintenance process, as users see it named
         yield self.retained.watched(now_s)
         yield self._compiler.watched()
         yield self.webhooks.watched()

@@ -26,7 +26,7 @@ from pubsub_cluster.base.errors import PubSubError, StartError
 from pubsub_cluster.shm.segments.owner import list_segments
 
 WORKER, TUNER, COORDINATOR = "worker", "tuner", "coordinator"
-RETAINER, MAINTENANCE, COMPILER, GATEWAY = "retainer", "keeper", "compiler", "gateway"
+RETAINER, MAINTENANCE, COMPILER, GATEWAY = "retainer", "maintenance", "compiler", "gateway"
 _MODULES = {
     WORKER: b"workers.process",
     TUNER: b"tuner.process",
@@ -36,7 +36,7 @@ _MODULES = {
     GATEWAY: b"gateway.process",
 }
 _MAINTENANCE_POINTS = (
-    "keeper.task keeper.send packed.add packed.sync packed.finish packed.rename packed.names "
+    "maintenance.task maintenance.send packed.add packed.sync packed.finish packed.rename packed.names "
     "snapshot.write snapshot.prune compaction.write compaction.replace backup.write "
     "full.database full.checkpoint full.file full.replace full.discard"
 )
@@ -58,17 +58,17 @@ POINTS = {
         "accounts.write requests.write outbox.write outbox.report ring.create "
         "store.insert store.write store.report catalogue.apply catalogue.append catalogue.remove slab.write "
         "child.send child.message client.send client.message page.read segment.unlink "
-        "epoch.built epoch.begin epoch.finish marks.write keeper.spawn keeper.message child.spawn seat.take "
-        "seat.give",
+        "epoch.built epoch.begin epoch.finish marks.write maintenance.spawn maintenance.message "
+        "child.spawn seat.take seat.give",
         "lock.take segment.sweep segment.create seat.take facts.write child.spawn child.message "
         "snapshot.foreign snapshot.read snapshot.take_over store.replay catalogue.append",
     ),
 }
 """By kind: the names of instants while it serves, and (second) those of a start."""
 RESTORE_POINTS = {
-    MAINTENANCE: "restore.prepare restore.copy packed.sync packed.rename snapshot.write keeper.send",
+    MAINTENANCE: "restore.prepare restore.copy packed.sync packed.rename snapshot.write maintenance.send",
     COORDINATOR: (
-        "keeper.message restore.write restore.exchange restore.service snapshot.foreign snapshot.read "
+        "maintenance.message restore.write restore.exchange restore.service snapshot.foreign snapshot.read "
         "client.send"
     ),
 }
@@ -205,7 +205,7 @@ class Killer:
                 client.resize(*self._draw.choice(SHAPES), wait=False)
             elif name in ("accounts.write", "requests.write"):
                 client.temporary_token(1.0)
-            elif name.partition(".")[0] in ("keeper", "packed", "backup"):
+            elif name.partition(".")[0] in ("maintenance", "packed", "backup"):
                 client.backup(self.cluster.data_dir.parent / "nudged.backup", full=False, timeout_s=0.0)
             elif name.startswith("full."):
                 client.backup(self.cluster.data_dir.parent / "nudged.full", full=True, timeout_s=0.0)

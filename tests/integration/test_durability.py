@@ -16,7 +16,7 @@ from pubsub_cluster.coordinator.storage.change_log import STORE_FILE
 from pubsub_cluster.shm.segments.owner import SHM_DIRECTORY
 from tests.support.clusters import wait_until
 
-KEEPER_WAIT_S_MAX = 180.0  # it has the lowest priority of all
+MAINTENANCE_WAIT_S_MAX = 180.0  # it has the lowest priority of all
 pytestmark = pytest.mark.cluster
 SNAPSHOT_AFTER = 500
 COUNT = SNAPSHOT_AFTER + 200
@@ -54,7 +54,7 @@ def test_subscriptions_are_recovered_from_snapshot_and_backup(tmp_data_dir: Path
     with cluster, cluster.client() as client:
         client.subscribe_many([{"id": f"n{i}", "expr": f"x = {i % 100}"} for i in range(COUNT)])
         client.unsubscribe_many([f"n{i}" for i in range(0, COUNT, 100)])
-        wait_until(lambda: snapshot_version(client) > 0, "a snapshot", KEEPER_WAIT_S_MAX)
+        wait_until(lambda: snapshot_version(client) > 0, "a snapshot", MAINTENANCE_WAIT_S_MAX)
         version = snapshot_version(client)
         client.subscribe("x = 0", id="later", valid_until=1 << 60, metadata={"title": "t"})
         before = client.status()

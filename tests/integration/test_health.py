@@ -108,9 +108,9 @@ def test_requests_that_need_a_frozen_child_fail_clearly(tmp_data_dir):
 
 def test_frozen_maintenance_process_is_replaced_and_its_job_completes(cluster, client, tmp_path):
     def freeze():
-        while (keeper := child(cluster, "maintenance.process")) is None:
+        while (process := child(cluster, "maintenance.process")) is None:
             time.sleep(0.001)
-        keeper.suspend()
+        process.suspend()
 
     thread = threading.Thread(target=freeze, daemon=True)
     thread.start()
