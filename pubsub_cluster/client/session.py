@@ -39,7 +39,7 @@ from pubsub_cluster.client.transport.connection import (
     Instructions,
     Request,
     check_version,
-    incarnation_of,
+    coordinator_run_of,
 )
 from pubsub_cluster.client.transport.credentials import NO_LOGIN, Login
 from pubsub_cluster.client.transport.heartbeat import HEARTBEAT_S, HeartbeatMonitor
@@ -667,7 +667,7 @@ class Session:
     def _begin(self, listener: BaseListener, header: Mapping[str, Any]) -> None:
         """Apply a `listen` reply: the first sequence number, its source and the multicast address."""
         assert self.connection.hello is not None
-        source = (*incarnation_of(self.connection.hello), header.get("number"))
+        source = (*coordinator_run_of(self.connection.hello), header.get("number"))
         sequence = header.get("sequence")
         if not isinstance(sequence, int):
             raise ProtocolError("the answer to `listen` lacks a sequence", seen=dict(header))

@@ -34,7 +34,7 @@ ALIGN_BYTES = 8
 
 _COUNTS = struct.Struct("<8I")
 RUN_ID_SIZE_BYTES = 8
-"""Size of the topic field that identifies a coordinator incarnation."""
+"""Size of the topic field that identifies a run of the coordinator."""
 
 _TOPIC = struct.Struct("<c8sIi")
 # On reconnect, a subscriber resends its topics in byte order; tokens must sort last.

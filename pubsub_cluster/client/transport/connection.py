@@ -3,7 +3,7 @@
 Retries follow ZeroMQ's Lazy Pirate pattern. To avoid resending large batches needlessly, an unanswered
 request first triggers a small ``hello`` probe:
 
-- The same coordinator incarnation replies: it is still working. The request is resent only if a message may
+- The same run of the coordinator replies: it is still working. The request is resent only if a message may
   have been dropped at either end, after three silent periods, and at most `RESENDS_MAX` times.
 - No reply: the probe is repeated. A TCP connection can die unnoticed, so it is replaced once it has made no
   progress (`tcp_link`) for two silent periods. A probe may wait behind a large message for much longer.
@@ -552,7 +552,7 @@ class Connection:
         is_working = message.header.get("working") is True
         is_compiling = message.header.get("compiling") is True
         self._compiles_until_s = now_s + WORKER_START_S_MAX if is_compiling else -math.inf
-        new_run = previous is not None and incarnation_of(previous) != incarnation_of(message.header)
+        new_run = previous is not None and coordinator_run_of(previous) != coordinator_run_of(message.header)
         new_place = new_run or self._greeting_new_socket
         self._greeting_new_socket, self._reconnect_pause_s = False, 0.0
         if new_place:
@@ -698,7 +698,7 @@ def hello_frames(client_id: str, request_id: str) -> list[Buffer]:
     )
 
 
-def incarnation_of(hello: Mapping[str, Any]) -> tuple[Any, Any]:
+def coordinator_run_of(hello: Mapping[str, Any]) -> tuple[Any, Any]:
     """Return what identifies one run of one cluster's coordinator."""
     return hello.get("cluster_id"), hello.get("life")
 

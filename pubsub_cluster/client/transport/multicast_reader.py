@@ -34,7 +34,7 @@ log = logging.getLogger("pubsub_cluster.client")
 
 
 class MulticastReader:
-    """Reads the multicast records of one coordinator incarnation.
+    """Reads the multicast records of one run of the coordinator.
 
     Parameters
     ----------
