@@ -1,4 +1,5 @@
-"""The longer request handlers. Short ones stand beside their declarations in `coordinator.requests`.
+"""The handlers of requests that need more than a few lines of code.
 
-Start with `publish`.
+A short handler stands beside its request's declaration in `coordinator.requests`. The longer handlers have
+modules here, so that the declarations stay easy to survey. Start with `publish`, which every event passes.
 """

@@ -1,4 +1,9 @@
-"""Every client request, declared once with its fields, reply, rights and handler."""
+"""Declares every client request once, with its fields, its reply, the rights that it needs and its handler.
+
+`coordinator.routing` checks and dispatches requests by these declarations, so no handler has to repeat the
+common checks. `declaration` says what a declaration consists of, and the requests are grouped into modules by
+subject. Long handlers are in `coordinator.handlers`.
+"""
 
 from __future__ import annotations
 

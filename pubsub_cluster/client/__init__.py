@@ -1,7 +1,10 @@
 """Blocking and asyncio clients for a running cluster.
 
-Start with `client`. The calls are in `operations.calls`, and `session` connects them to `transport`. Clients
-use ZeroMQ; the only shared memory they map is the broadcast ring.
+The two clients share their calls and their connection logic, and differ in how they wait, so that a feature
+is written only once. They reach the cluster over ZeroMQ and do not import Numba. The only shared memory that
+they map is the broadcast ring, from which they read multicast notifications.
+
+Start with `client`. The calls are in `operations.calls`, and `session` connects them to `transport`.
 """
 
 from __future__ import annotations

@@ -1,13 +1,14 @@
-"""The catalogue: every subscription, as columns in one sparse segment (or in private memory).
+"""The catalogue holds every subscription, as columns in one sparse segment (or in private memory).
 
     rows -> clauses -> literals -> predicates -> constants -> heap;  predicates -> attributes -> heap
     windows -> rows -> id text;  rows -> owners -> heap
 
-The catalogue is append-only. A batch is bound to the counts and version at its acceptance, and readers never
-look beyond those counts. Only ``removed_version`` changes in place, from 0 to the removing version, so
-readers of older versions are unaffected.
+The catalogue is append-only, so that workers can read it without a lock while the coordinator changes it. A
+batch is bound to the counts and the version at its acceptance, and readers never look beyond those counts.
+Only ``removed_version`` changes in place, from 0 to the version of the removal, which does not affect the
+readers of older versions. An update removes one row and appends another.
 
-Start with `writer`, then `reader`.
+Start with `writer`, then read `reader`.
 """
 
 from __future__ import annotations

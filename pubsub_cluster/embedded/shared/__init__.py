@@ -1,4 +1,9 @@
-"""`SharedIndex`: the workers' engine in a user's process, over a running cluster's segments.
+"""`SharedIndex`: runs the workers' engine in a user's process, on the segments of a running cluster.
 
-Start with `index`. `follower` keeps a `view` of the segments current, and `reporter` feeds the tuner.
+The caller matches events without a round trip to the coordinator, and without its own copy of the catalogue
+or the layout. The cluster keeps no list of these readers and sends them no messages. Instead, a reader
+follows a record in shared memory that names the current segments (`shm.index.state`).
+
+Start with `index`. `follower` keeps a `view` of the segments current, and `reporter` sends samples of the
+events for the tuner.
 """

@@ -1,7 +1,10 @@
-"""Encoding, validation and decoding of event batches.
+"""Encodes, validates and decodes batches of events.
 
-Start with `payload`, which encodes a batch as a header and buffers. `validation` checks a received payload,
-and `decode` turns it into the arrays of `protocol.batch.raw_batch`.
+A batch travels in a format close to what the publisher has, so that little is converted: dictionaries as
+MessagePack, columns as raw buffers, and JSON as it is.
+
+Start with `payload`, which encodes a batch as a header and buffers. `validation` checks the structure of a
+received payload, and `decode` turns the payload into the arrays of `protocol.batch.raw_batch`.
 """
 
 from __future__ import annotations

@@ -1,1 +1,6 @@
-"""Compiles regular expressions for `workers.kernels.strings.regex`."""
+"""Compiles regular expressions into programs for `workers.kernels.strings.regex`.
+
+RE2 defines the right answer, but calling it from Python costs more than most tests, so a kernel runs the
+usual patterns. `parser` reads a pattern, or leaves it to RE2. `programs` writes the program when a text first
+needs it.
+"""

@@ -1,4 +1,9 @@
-"""Makes the record of a *large batch*: a publication with too many matches for one turn of the poll loop.
+"""Makes the record of a *large batch*: a publication that is too much work for one turn of the poll loop.
 
-Reading order: `Recorder.keep`, `record`, `deduplication`.
+The matches are divided into buckets of about one step each, so that other clients are served in between. All
+tenants share the commit thread, so the bulk of the record is written ahead in small transactions, and counts
+only once a last transaction has committed the header. The result is still one record, so limits and the
+recognition of a resent batch work as for any publication.
+
+Read `Recorder.keep` first, then `record` and `deduplication`.
 """

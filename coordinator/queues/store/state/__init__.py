@@ -1,4 +1,7 @@
-"""Stores the alert state: what queues with a key or a cooldown remember.
+"""Stores the alert state, which is what queues with a key or a cooldown remember of earlier matches.
+
+The state is in the outbox's file, so that one transaction commits a publication's notifications together with
+the alerts that it has changed.
 
 The poll loop uses `deduplication.table`, which has a cache and a filter in front of the disk. It passes
 `jobs` to the outbox's threads, which run `reading` and `writing` on the tables of `schema`.
