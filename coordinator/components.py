@@ -1,4 +1,9 @@
-"""Constructs the coordinator's components and connects them. `server` runs them."""
+"""Constructs the coordinator's components, connects them, and closes them again.
+
+The wiring is kept here so that `server` has only the loop that runs the components. The connections to
+clients and child processes come from `Transports`, which the simulation replaces in order to run a real
+coordinator without sockets.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Checks the rights of each client request and routes it to its handler."""
+"""Checks the rights of each client request, and routes the request to its handler.
+
+Every request passes here, so what applies to all requests is done in one place, by their declarations in
+`coordinator.requests`. Any exception of a handler becomes an error reply, so that a bad request cannot end
+the coordinator. A handler that returns a generator is run in steps, as a task of the `runner`.
+"""
 
 from __future__ import annotations
 

@@ -1,8 +1,9 @@
-"""Runs all work that may take more than one turn of the poll loop.
+"""Runs all work that may take more than one turn of the poll loop, so that it holds up no other client.
 
-A *task* is a generator of `Steps`. The tasks of one *task queue* run in order, and the task queues take
-turns, a step each. They share one budget, so a turn does not grow with their number or their size. A tenant's
-task queues of one kind also share their turn, so it gains nothing by having many.
+A *task* is a generator of `Steps`. The tasks of one *task queue* run in order, so work that must not overlap
+needs no lock. The task queues take turns, a step each. They share one time budget, so a turn of the loop does
+not grow with their number or their size. A tenant's task queues of one kind also share their turn, so a
+tenant gains nothing by having many task queues.
 """
 
 from __future__ import annotations

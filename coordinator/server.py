@@ -1,10 +1,11 @@
 """The coordinator process: one poll loop for client requests, child processes and timers.
 
-It runs in one thread; the two commit threads (change log and outbox) report through its poller. `components`
-constructs what the loop drives, and `routing` picks each request's handler.
-Whatever may take longer than a turn is a task of the `runner`.
+The loop runs in one thread, and the two commit threads (change log and outbox) report through its poller.
+Every client waits during a *turn* of the loop, so the work of a turn must not grow with what is stored.
+Whatever may take longer is a task of the `runner`. `components` constructs what the loop drives, and
+`routing` picks each request's handler.
 
-Reading order: `run`, `serve_once`, `_on_page`, `carry_out`; then `coordinator.handlers.publish`.
+Read `run`, `serve_once`, `_on_page` and `carry_out` first, and then `coordinator.handlers.publish`.
 """
 
 from __future__ import annotations

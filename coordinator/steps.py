@@ -1,4 +1,8 @@
-"""Long work as a generator, which yields wherever the poll loop may do something else."""
+"""Lets long work be written as a generator, which yields wherever the poll loop may do something else.
+
+The work then reads as sequential code, and no other request is handled between two of its yields. A yield
+can also ask for a pause, or wait for a condition such as the end of a write. `runner` takes the steps.
+"""
 
 from __future__ import annotations
 

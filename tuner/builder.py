@@ -5,7 +5,9 @@
 3. Choose the tables, and place each clause in a table or a slot.
 4. Pack the entries (key or slot, residuals, target) into sections and assign them to partitions.
 
-All steps are vectorised; Python loops only over distinct strings, tables and Boolean programs.
+All steps are vectorised; Python loops only over distinct strings, tables and Boolean programs. Each build
+packs everything anew, because at the tuner's low priority, incremental packing does not improve the clients'
+latency.
 """
 
 from __future__ import annotations

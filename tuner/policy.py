@@ -1,8 +1,9 @@
-"""When events are sampled and the index is built, for every entrance. It has no clock and does no I/O.
+"""Decides when events are sampled and when the index is built. It has no clock and does no I/O.
 
-Matching pays for builds: one is due once the time that it might have saved has reached its price. That is the
-ski-rental rule, so a catalogue that is hardly used is hardly built. What new rows cost is measured. What a
-better sample or leaving out expired rows would save is unknown, so there all matching time counts.
+A build is due once the matching time that it might have saved has reached the time that the build takes. That
+is the ski-rental rule, so a catalogue that is hardly used is hardly ever indexed anew. The cost of new rows
+is measured. The gain from a better sample, or from leaving out expired rows, is unknown, so for these reasons
+all matching time counts.
 
 `Engine`, ``match`` and Spark's tasks build in their own process, and ask `reason_in_process`. The coordinator
 asks for workers and `SharedIndex` readers, and adds what needs a clock (`coordinator.tuning.rebuild_policy`).

@@ -1,4 +1,11 @@
-"""The worker's event loop: handles the coordinator's messages in order and writes result slots."""
+"""The worker's event loop, which handles the coordinator's messages in order and writes the result slots.
+
+A slow batch must not hold up the batches of other publishers. So a task that outlasts its time slice is
+*parked*: a fork matches it again (`slow_task`), while the loop serves other tasks. Longer chores, such as
+preparing a new generation, are done in slices between messages.
+
+The loop sends the heartbeats itself, because a thread would keep sending them during an endless loop.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Runs the kernels that merge the shards' matches and write a task's result (`shm.buffers.results`)."""
+"""Runs the kernels that merge the shards' matches and write a task's result (`shm.buffers.results`).
+
+With several shards, each shard returns only rows, and one more task merges them and writes the replies. That
+costs a round trip, but keeps this work for each match in a kernel, outside the coordinator. A result that
+does not fit the worker's result slot is passed on in several pages.
+"""
 
 from __future__ import annotations
 

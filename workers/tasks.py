@@ -1,4 +1,10 @@
-"""Finds the matches of a task: of one event, of a batch in the slab, or of several shards together."""
+"""Finds the matches of a task, by the method that suits the task's source.
+
+A single event travels in its task and takes a short path on reused buffers. A batch is read from the slab and
+matched against the worker's shard. A task can also merge the results of several shards, or test `clear_when`
+conditions. The task names its generation, catalogue counts, version and time, so a retry on another worker
+finds the same matches. `loop` decides when a task runs, and `results` writes the outcome.
+"""
 
 from __future__ import annotations
 

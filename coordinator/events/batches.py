@@ -1,6 +1,8 @@
-"""The batches in flight: their place in the slab, their replies and their notifications.
+"""Places batches in the slab for the workers, and turns their results into replies and notifications.
 
-A worker writes the body of each reply (`shm.buffers.results`), so that only its header is made here.
+The work for each match should stay out of the coordinator's single thread where it can. So a task has a
+*plan* that says which reply each publication wants, and the worker writes the body of each reply
+(`shm.buffers.results`). Only the reply's header is made here.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""Validates publish requests, as far as that does not depend on the cluster's state."""
+"""Validates a publish request, and turns it into a `Publication`.
+
+Only what does not depend on the cluster's state is checked here: the header's fields and the structure of the
+payload. The workers validate the events themselves. A publisher tends to repeat its name and the shape of its
+batches, so both are checked once and then remembered.
+"""
 
 from __future__ import annotations
 

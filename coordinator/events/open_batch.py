@@ -1,4 +1,9 @@
-"""A batch between its acceptance and its replies, and the views of its result that only some callers need."""
+"""Holds what the coordinator knows of a batch between its acceptance and its replies.
+
+A batch consists of one publication, or of several that were coalesced. It keeps the catalogue of its own
+epoch, because its result names rows by number, and a compaction renumbers them. The result stays in the bytes
+that the worker wrote, and the views of it that only some callers need are made on demand.
+"""
 
 from __future__ import annotations
 

@@ -1,8 +1,9 @@
 """Queues small publications and coalesces them into batches.
 
 Every batch has a fixed cost: a chunk, two messages, two process wake-ups and a call of each kernel. While the
-workers are busy, small requests therefore wait and are coalesced into a *group*. Rows combine with rows of
-the same format, and dense columns with the same shape. Each publication keeps its own id, reply and event
+workers are busy, small requests therefore wait and are coalesced into a *group*. No timer collects them,
+because a timer would delay every event; groups grow only when the workers fall behind. Rows combine with rows
+of the same format, and dense columns with the same shape. Each publication keeps its own id, reply and event
 indices.
 
 Publishers are served round-robin, each in arrival order.

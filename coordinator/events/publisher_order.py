@@ -1,11 +1,13 @@
-"""Has each publisher's batches delivered in the order sent, although they are matched in any order.
+"""Delivers each publisher's batches in the order in which they were sent, whatever order they are matched in.
 
-A publication takes a *turn* when it is accepted. Once matched, it is held until the publisher's earlier turns
-have ended. It waits only for work that the cluster has accepted, never for a client.
+Queues with a key or a cooldown depend on that order. A publication takes a *turn* when it is accepted. Once
+matched, it is held until the publisher's earlier turns have ended.
 
 A refused batch comes again later, so the order of arrival is not enough. A request may therefore name the
-batch that it comes `after`. If that one is missing or fails, this one is refused too, and the client resends
-it (`client.transport.send_order`).
+batch that it comes `after`. If that earlier batch is missing or fails, the request is refused too, and the
+client resends it (`client.transport.send_order`). A publication thus waits only for work that the cluster has
+accepted, never for a client, and an idle publisher needs neither a timer nor any state. Sequence numbers
+would need both, because a client may give up a batch.
 """
 
 from __future__ import annotations

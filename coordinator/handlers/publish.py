@@ -1,10 +1,12 @@
-"""The `publish` request.
+"""Handles the `publish` request, from its arrival through matching and delivery to its reply.
 
-Large batches are scheduled immediately or refused as busy (backpressure). Small ones wait in `PublishQueue`
-until a worker has capacity, so coalescing grows with load and adds no delay when idle. `Linger` may keep
-them there for a few milliseconds more, so that they share a commit.
+A request that is too big to be coalesced is scheduled at once, or refused as busy (backpressure). Small
+requests wait in `PublishQueue` until a worker has capacity, so coalescing grows with the load and adds no
+delay in an idle cluster. `Linger` may keep them there for a few milliseconds more, so that they share a
+commit.
 
-Reading order: `submit`, `place_waiting`, `done`, `_deliver`.
+If queues take some of the matches, the reply waits until those notifications are committed. A retry of a
+finished request gets the cached reply. Read `submit`, `place_waiting`, `done` and `_deliver`, in this order.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""The actions of the ``queue`` request."""
+"""Handles the actions of the ``queue`` request, with which clients manage named queues and consume from them.
+
+The handler checks who may use which queue, and leaves the notifications to `coordinator.queues`. An action
+that may go through a whole backlog runs in steps, so that other clients are served meanwhile, and its reply
+is sent when the last step is done.
+"""
 
 from __future__ import annotations
 

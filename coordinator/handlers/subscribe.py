@@ -1,4 +1,9 @@
-"""The `subscribe`, `update`, `unsubscribe` and `apply` requests, made idempotent by their request id."""
+"""Handles the requests that change subscriptions: `subscribe`, `update`, `unsubscribe` and `apply`.
+
+A client resends a request whose reply it has not seen, and the change must not be made twice. So the handler
+first looks the request id up in the reply cache. It passes a new request to `ChangeQueue`, which validates,
+commits and applies the changes, and then calls back with the answer.
+"""
 
 from __future__ import annotations
 

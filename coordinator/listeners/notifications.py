@@ -1,4 +1,9 @@
-"""Groups the matches of one publication into notifications by event and owner."""
+"""Groups the matches of one publication into notifications, one for each event and owner.
+
+Each owner's notifications are numbered consecutively, so that a client can detect a lost notification. A
+publication can have millions of matches, so the notifications are kept as arrays and built with NumPy,
+without a Python object for each.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""A round-robin queue of tasks, fair among publishers."""
+"""Holds the tasks that wait for a worker of one shard, and serves their publishers in turn.
+
+In a single FIFO queue, a publisher with many batches in flight would delay all others. So each publisher has
+a task queue of its own, and the task queues are served round-robin. Urgent tasks, and tasks that are put
+back, go ahead of all task queues.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,8 @@
-"""The life cycle of layout generations: attach, activate and unlink.
+"""Takes each generation of the layout through its life cycle: attach, activate and unlink.
 
-This part of the scheduler sees batches only as a reference count on each generation.
+Matching must go on while the layout is replaced. So the workers map a new generation before batches are bound
+to it, and the old generation is unlinked only after its last batch. This part of the scheduler sees batches
+only as a reference count on each generation.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Instructions that the scheduler returns for the coordinator to execute."""
+"""The instructions that the scheduler returns, such as sending a task or starting a worker.
+
+The scheduler does no I/O itself. The coordinator carries these instructions out, and a test can inspect them
+instead, without any process or socket.
+"""
 
 from __future__ import annotations
 

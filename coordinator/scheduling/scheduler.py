@@ -1,7 +1,8 @@
-"""Schedules batches, workers and generations; a pure state machine.
+"""Decides which worker runs which task, and when workers and generations are replaced.
 
-Inputs are method calls that carry the time; outputs are lists of instructions. There is no I/O, so tests can
-explore any interleaving. The invariants:
+The scheduler is a pure state machine. Its inputs are method calls that carry the time, and its outputs are
+lists of instructions. There is no I/O, so tests can explore any interleaving. Replicas form no fixed groups,
+because one slow worker would then stall a batch while another is idle. The invariants are:
 
 - A batch is bound at acceptance to a generation, catalogue counts and a worker pool, and has one task per
   shard. A task runs on any ready worker of its shard that has the generation mapped and a free result slot.

@@ -1,8 +1,8 @@
-"""Workers and worker pools.
+"""The scheduler's records of the workers, of the pools that they form, and of the batches bound to each pool.
 
-A pool has a fixed number of shards; replicas can be added or removed in place. Changing the shard count
-creates a new pool, which becomes active when all its workers are ready. The old pool stops after finishing
-the batches bound to it.
+A pool has a fixed number of shards, because mixing two partitionings in one batch would lose or repeat
+matches. Replicas can be added or removed in place. Changing the shard count creates a new pool, which becomes
+active when all its workers are ready. The old pool stops after finishing the batches that are bound to it.
 """
 
 from __future__ import annotations

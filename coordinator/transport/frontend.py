@@ -1,7 +1,8 @@
-"""The client-facing ROUTER sockets, local and TCP, which never block and never drop silently.
+"""The ROUTER sockets, local and TCP, on which the coordinator serves its clients.
 
-ROUTER_MANDATORY reports an unreachable or slow peer as an error. A reply that cannot be sent is counted, and
-`hello` tells the client. Its retry is served from the reply cache, or else recomputed.
+Sending never blocks, because one slow client would hold up all others. Nor does it drop a message silently:
+with ROUTER_MANDATORY, ZeroMQ reports an unreachable or slow peer as an error. A reply that cannot be sent is
+counted, and `hello` tells the client. The client's retry is served from the reply cache, or else recomputed.
 """
 
 from __future__ import annotations

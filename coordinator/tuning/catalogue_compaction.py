@@ -1,5 +1,8 @@
 """Compacts the catalogue by moving its live rows to a new segment, which starts a new *epoch*.
 
+Removed rows stay in an append-only catalogue until then. Reusing their places would break the order of
+appends and need lengths and reference counts everywhere, and compacting in place would stop matching.
+
 The tuner copies the live rows and builds a generation over the copy while the old catalogue keeps changing.
 The coordinator then catches the copy up in slices. Once every worker has mapped the new generation, it
 applies the last changes and cuts over in one step. Batches in flight keep using the old rows.

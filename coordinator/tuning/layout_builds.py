@@ -1,4 +1,10 @@
-"""Requests layout builds from the tuner and handles its messages."""
+"""Sends the tuner samples of events and requests for builds, and installs the layouts that it builds.
+
+The tuner runs in a process of its own, so the coordinator never waits for a build. To give it a sample
+without copying, the coordinator lends it the slab chunk of a matched batch. `rebuild_policy` says when a
+build is due. A finished layout goes to the scheduler, which binds batches to it once the workers have mapped
+it.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
-"""The blocking client: subscribe, publish, listen and administer a cluster.
+"""The blocking client, with which a program subscribes, publishes, listens and administers a cluster.
 
-Most methods wrap the coroutines in `operations.calls`, where they are documented.
+Most methods wrap the coroutines in `operations.calls`, where they are documented. `AsyncClient` exposes the
+same coroutines, so each call is written only once. `blocking` runs them here without an event loop.
 """
 
 from __future__ import annotations

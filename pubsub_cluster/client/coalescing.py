@@ -1,9 +1,9 @@
-"""Publishes a list of batches, coalescing compatible ones into one request.
+"""Publishes a list of batches, and combines compatible batches into one request.
 
 Each request has a fixed cost: a header, a reply and an entry in the reply cache. Batches with the same
-integer columns are therefore concatenated, and the reply is split. If the cluster rejects the coalesced batch
-(for too many matches, for example), its batches are retried one by one. So are those that it has refused in
-order to keep them behind that batch.
+integer columns are therefore concatenated, and the reply is split. If the cluster rejects the combined batch
+(for too many matches, for example), its parts are retried one by one. The client also retries the later
+batches that the cluster has refused in order to keep them behind the rejected batch.
 
 Without this module, a list of W0 column batches takes 1.6 times as long at 100 events each, and 1.1 at 1,000.
 """

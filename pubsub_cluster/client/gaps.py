@@ -1,9 +1,10 @@
-"""Establishes whether a gap in a live listener's sequence is a loss.
+"""Finds out whether a gap in a live listener's sequence numbers is a loss, or only a delay.
 
-A missing notification was sent, if at all, before the later ones that have arrived. So a ``ping`` that is
-sent now is answered behind it, and after the reply it is either here, in the ring, or lost. Records that
-come as messages take another connection, on which the ``ping`` asks for a mark. Time decides only when to
-ask.
+A timeout cannot decide that, because a busy host can delay a notification for any time. But a missing
+notification was sent, if at all, before the later notifications that have arrived. So the client sends a
+``ping``, whose reply comes behind it. After that reply, the notification has arrived, is in the ring, or is
+lost. Multicast records that come as messages take another connection, so the ``ping`` asks for a mark on that
+connection too. Time decides only when to ask.
 """
 
 from __future__ import annotations

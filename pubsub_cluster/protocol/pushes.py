@@ -1,6 +1,8 @@
-"""Notifications in bulk: one message per connection and publication.
+"""The format of notifications in bulk, with one message, or *push*, for each connection and publication.
 
-A live push holds arrays, which the coordinator only gathers and slices. A durable one holds stored rows.
+A live push holds arrays and has each event's JSON only once. The coordinator only gathers and slices these
+arrays, and so runs no Python code for each notification; the client makes the objects. A durable push holds
+rows as the outbox has stored them.
 """
 
 from __future__ import annotations

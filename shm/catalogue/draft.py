@@ -1,4 +1,8 @@
-"""Prepares an append to the catalogue so that it can be rolled back if it does not fit."""
+"""Prepares an append to the catalogue, so that the append can be rolled back if it does not fit.
+
+A new rule may add predicates, constants and names as well as its row, and any of their pools may be full. A
+draft collects these additions before the writer stores them, so that a refused rule leaves nothing behind.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,12 @@
-"""The catalogue's storage: columns, capacities and incremental page reservation.
+"""The catalogue's storage: its columns, their capacities, and the reservation of pages as they fill.
 
-The segment is sparse: its virtual size follows from `Limits.subscriptions_max` and the ratios below, its real
-size from what has been appended. Pools (all but the rows) are sized generously, since virtual size is free.
+The segment is *sparse*: it is created at its maximum size, and only the pages in use take memory. Resizing it
+would invalidate the readers' maps, and chaining several segments would add an indirection to every kernel.
+Pages are reserved before a change is committed, which makes a full ``/dev/shm`` an ordinary error instead of
+SIGBUS.
+
+The virtual size follows from `Limits.subscriptions_max` and the ratios below. The pools (everything but the
+rows) are sized generously, since virtual size is free.
 """
 
 from __future__ import annotations

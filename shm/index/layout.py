@@ -1,5 +1,8 @@
 """A layout: an immutable index of the catalogue, stored as the ``layout`` family of columns.
 
+Clauses are found by hashing, and not through a tree, because each level of a tree is a dependent load,
+whereas all hash probes of an event can be prefetched. Trees are used only inside large clause clusters.
+
 Predicates are numbered so that *points* (one label) come first, by attribute and label, then bits, then all
 others. The first two have a *flag*, set while an event that satisfies them is matched.
 

@@ -1,6 +1,7 @@
-"""Packs placed clauses into a layout's table areas and blob.
+"""Packs the placed clauses into a layout's table areas and its blob, which is the last step of a build.
 
-Tables are packed one at a time, so only one table's clauses are in memory.
+A table's area leads from a key to the sections in the blob that hold the key's clauses. Tables are packed one
+at a time, so that only one table's clauses are in memory.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Delta rows evaluated straight from the catalogue: free to add, and quick for few rows or few events.
+"""Evaluates delta rows straight from the catalogue, without an index.
+
+Adding a row then costs nothing, but every event must look at every row. That is the quickest method for few
+rows or few events. A call has a budget of steps, and gives up when the budget is spent, so that `index` can
+give the rows to another matcher.
 
 Without this module, subscribing an unkeyed rule and matching one event takes 4 to 9 times the CPU time.
 """

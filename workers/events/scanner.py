@@ -1,4 +1,9 @@
-"""Runs the scan kernel (`kernels.parsing.scan`) and owns its buffers, which are reused from call to call."""
+"""Runs the scan kernel (`kernels.parsing.scan`), which reads JSON and MessagePack events into arrays.
+
+The kernel allocates nothing, so the scanner owns its buffers and reuses them. A result is therefore valid
+only until the next call. The scanner follows the catalogue, so that it extracts the attributes that rules
+use, and has Python decode the values and events that the kernel leaves out.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,10 @@
-"""Prepares a layout for the match kernel: its encoder, input tables and scratch memory."""
+"""Prepares a layout for the match kernel, and runs the kernel on batches.
+
+A layout is read-only and shared between processes, but a kernel allocates nothing and needs memory to work
+in. `LayoutIndex` therefore holds what one user of a layout needs beside it: the encoder, the kernel's input
+tables, and scratch and output buffers. These buffers are reused, so only one thread may use an index at a
+time.
+"""
 
 from __future__ import annotations
 

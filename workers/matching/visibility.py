@@ -1,4 +1,11 @@
-"""Keeps only the subscriptions that are visible to a batch."""
+"""Keeps only the matches whose subscriptions are visible to a batch.
+
+The index ignores time and removals, so that neither needs a rebuild. This step drops the rows that were
+removed by the batch's version or are outside their validity window, and sorts the remaining rows by handle.
+
+It also drops each match whose owner is of another tenant than the event. That check is what separates
+tenants; the tenants' equalities in the index only save work.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Reads a batch, matches it and keeps the visible subscriptions: the one loop of every entrance.
+"""Reads a batch, matches it and keeps the visible subscriptions.
+
+The workers, `Engine`, `SharedIndex` and the Spark jobs all run these steps through `BatchRun`, so that they
+apply the same limits and give the same answers.
 
 The match limit counts visible subscriptions only. The kernels also count expired and removed rows, so a batch
 that overflows them is matched again in pieces.

@@ -1,4 +1,9 @@
-"""Stored publications, and each queue's part of them."""
+"""Describes the stored records, and each queue's *share* of them.
+
+Several queues may take the same notifications, but each queue settles them at its own pace. So a record holds
+the rows once, and a share has only the numbers of its queue's rows and the state of each notification. A
+record is deleted when its last share is settled.
+"""
 
 from __future__ import annotations
 

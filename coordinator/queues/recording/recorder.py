@@ -1,4 +1,12 @@
-"""Turns matched publications into records, and follows these until their commit. Start at `keep`."""
+"""Turns matched publications into records, and follows each record until its commit.
+
+A publication becomes one record, because a database row for each notification would need thousands of
+statements for one batch. Logging only the events, and matching them again after a crash, would need old
+versions of the catalogue.
+
+A record is first decided and built, which changes nothing, because a full queue may still refuse it. It is
+then staged and written, and consumers see it only after the commit. Start with `Recorder.keep`.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,10 @@
-"""Turns a publication's matches into a record: finds the queues of each owner, and builds the chunks."""
+"""Turns a publication's matches into a record: finds the queues of each owner, and builds the chunks.
+
+A record has a *row* for each notification, and each queue gets a *share* that points to rows instead of
+copying them. Queues that take every match use the same rows. A queue that deduplicates has rows of its own,
+because they list fewer subscriptions. The rows are divided into small *chunks*, so that a consumer reads only
+the chunks that it needs, and a stuck notification does not keep its whole publication on disk.
+"""
 
 from __future__ import annotations
 

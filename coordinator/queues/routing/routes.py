@@ -1,4 +1,9 @@
-"""Finds the queues of many owners at once. Owners that have the same queues have the same *route*."""
+"""Finds the queues of many owners at once.
+
+Owners that have the same queues have the same *route*. An owner's route is worked out when the owner matches,
+and is then remembered as a number, so that the matches of later publications can be routed with array
+operations.
+"""
 
 from __future__ import annotations
 

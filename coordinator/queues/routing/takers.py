@@ -1,4 +1,9 @@
-"""Finds the queues that take the matches of a publication."""
+"""Finds the queues that take each match of a publication.
+
+Some queues take the matches of every owner, and need no lookup. The other queues select owners, and `routes`
+finds them from the owner of each matched catalogue row. Queues that deduplicate are handled apart from the
+rest, because their matches must first be decided.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Calls that manage queues and consume from them."""
+"""The calls that manage named queues and consume from them.
+
+A consumer receives notifications under a *lease*, and acknowledges them once it has handled them. If the
+lease ends first, the cluster hands the notifications out again, so a consumer's crash loses nothing.
+`consuming` has the loop that receives and acknowledges on behalf of a handler.
+"""
 
 from __future__ import annotations
 

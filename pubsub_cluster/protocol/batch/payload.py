@@ -1,5 +1,8 @@
 """Encodes a batch of events as a payload: a header and a list of buffers.
 
+Dictionaries travel as MessagePack, because fast JSON encoders write NaN and infinities as ``null``, which
+means that a value is missing.
+
 Formats, by ``header["format"]``; every header has ``event_count`` (n), integers are little-endian:
 
 - ``json`` and ``msgpack``: buffers ``[offsets int64[n + 1], bytes]``, one object per event.

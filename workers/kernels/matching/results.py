@@ -1,4 +1,8 @@
-"""Merges the shards' matches, and writes them with the replies' bodies as `shm.buffers.results` describes."""
+"""Merges the shards' matches, and writes them with the replies' bodies as `shm.buffers.results` describes.
+
+A row may match in several shards, so the merge also removes repeats. The bodies are written in their wire
+format, so the coordinator can send a reply without looking at its matches.
+"""
 
 from __future__ import annotations
 
