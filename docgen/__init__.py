@@ -1,1 +1,5 @@
-"""Generators of the manual's reference pages. ``make docs`` runs them, and they are not in the wheel."""
+"""Generates the manual's reference pages from the code, so that they cannot drift away from it.
+
+``make docs`` runs the generators, and ``make docs-check`` fails if a page is stale. Start with `page`, which
+they share, and then read `commands`. This package is not in the wheel.
+"""

@@ -1,1 +1,5 @@
-"""Every feature through each interface. `meter` times the rows, and the other modules have their groups."""
+"""Times every feature through each interface, beside the code that a user would otherwise write.
+
+This covers the many paths that the benchmarks of matching do not take. Start with `meter`, which times one
+row of the results. `job_board` has the inputs and baselines, and the other modules each have a group of rows.
+"""

@@ -1,4 +1,8 @@
-"""A whole service under load. `phases` has the course of a run."""
+"""Measures a whole service under load, with a publisher, an editor of rules and a consumer at once.
+
+It uses only the public API, and `oracle` works out the right answers without any code of the product. Start
+with `phases`, which has the course of a run. `sites` lists the measured services.
+"""
 
 from importlib.util import find_spec
 from pathlib import Path

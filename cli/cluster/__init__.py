@@ -1,4 +1,5 @@
-"""Commands that run and administer a cluster.
+"""The commands for operators: they start, stop, inspect, tune and back up a cluster, and manage its accounts.
 
-Start with `start`.
+Most modules are named after their command. Read `start` first, because it shows how options become a running
+coordinator. `status` is a short example of a command that asks a running cluster.
 """

@@ -1,4 +1,5 @@
-"""Commands that subscribe, publish and listen.
+"""The commands that move data through a running cluster: they subscribe, publish, listen and consume.
 
-Start with `publish`.
+They reach the cluster through the Python client, and read files with `pubsub_cluster.readers`. Start with
+`publish` for events and `load` for subscriptions.
 """

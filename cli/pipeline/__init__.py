@@ -1,4 +1,5 @@
-"""Commands that prepare data, build layouts and match events on Spark.
+"""The ``pipeline`` commands, which prepare data, build layouts and match events on Spark.
 
-Start with `command`.
+The jobs themselves are in `pubsub_cluster.pipeline`; these modules add options, a session and reports. Start
+with `command`, which lists the commands, and then read `match`.
 """

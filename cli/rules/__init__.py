@@ -1,4 +1,5 @@
-"""Commands that match and explain rules without a cluster.
+"""The commands ``match``, ``check`` and ``explain``, with which users try rules on events.
 
-Start with `match`.
+They evaluate the rules in their own process, so they work without a cluster. Start with `match`, which runs
+rules over files by means of `pubsub_cluster.file_matching`.
 """

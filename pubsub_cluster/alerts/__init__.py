@@ -1,9 +1,12 @@
-"""Decides which matches are reported, given what is remembered of their keys. Nothing here does I/O.
+"""Decides which matches are reported, so that a lasting condition is not reported again with every event.
 
-An *alert* is the state of one key and one subscription in one queue. Start at `transitions`, which has the
-whole rule for one alert. `history` lists what a batch does to each alert, and `decision` applies the rule.
+An *alert* is the remembered state of one key and one subscription in one queue. Nothing here does I/O, so the
+coordinator and Spark streams can make the same decision while each stores the state in its own way.
 
-The other modules change no result. `columns` and `packing` hold many alerts, `copying` and `newcomers` decide
-equal alerts once, and `at_rest` finds those that a batch cannot change. Before a decision, `attributes` and
-`keys` read values from the events, and `ordering` finds the late ones.
+Start with `transitions`, which has the whole rule for one alert. `history` lists what a batch does to each
+alert, and `decision` applies the rule. Before a decision, `attributes` and `keys` read values from the
+events, and `ordering` finds the events that came late.
+
+The other modules change no result. `columns` and `packing` hold many alerts compactly, `copying` and
+`newcomers` decide equal alerts only once, and `at_rest` finds the alerts that a batch cannot change.
 """

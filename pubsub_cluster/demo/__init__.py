@@ -1,4 +1,5 @@
-"""The flights workload of the demo and the main-job benchmark.
+"""The data of the flights demo: a year of real flights as events, and generated alerts as subscriptions.
 
-Start with `dataset` (the events), then `alerts` (the subscriptions) and `stream` (publishing them).
+The command itself is in `cli.demo`. The data has its own package because benchmarks use it too. Start with
+`dataset` for the events, and then read `alerts` for the subscriptions and `stream` for publishing.
 """

@@ -1,7 +1,11 @@
 """Spark jobs that prepare data, compute statistics, build layouts and match events.
 
-Functions take and return DataFrames and use the caller's session. A cluster does not need this package or
-pyspark. Start with `match` for tables, `match_stream` for streams and `source` for a running cluster.
+They match tables and streams with the cluster's own engine, because a SQL join would be a second matcher with
+different semantics. The functions take and return DataFrames and use the caller's session. A cluster needs
+neither this package nor pyspark.
+
+Start with `batch`, which has `match` for tables. `stream` has `match_stream`, and `source` connects Spark to
+a running cluster.
 """
 
 from __future__ import annotations

@@ -1,4 +1,5 @@
-"""Runs a subscription over sampled or given events before it is made.
+"""Runs a subscription over sampled or given events, so that its author sees the effect before subscribing.
 
-Start with `run`. Everything here runs in the caller's process; a cluster only supplies its sample.
+Everything here runs in the caller's process, and a cluster only supplies its sample, so a slow preview does
+not delay matching. Start with `run`. `cost` estimates the cost of matching, and `report` presents the result.
 """

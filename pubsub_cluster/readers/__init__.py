@@ -1,7 +1,11 @@
-"""Streams events and subscriptions from files, folders, archives and pipes, detecting formats by content.
+"""Reads events and subscriptions from files, folders, archives and pipes, in the formats that users have.
 
-Start with `reader`. `containers` unpacks the input into `Source` objects, a `Format` turns each into `Block`
-objects, and `register_format` adds a format.
+Formats are detected by content, so a file need not have the right name, or any name. Input is streamed, so it
+may be larger than memory.
+
+Start with `reader`. `containers` unpacks the input into `Source` objects, and a `Format` turns each source
+into `Block` objects; `register_format` adds a format. `subscriptions` reads rules in the same way, and
+`messages` reads HTTP bodies and Kafka records.
 """
 
 from pubsub_cluster.readers.blocks import BadLine, Block, Note, parse_line

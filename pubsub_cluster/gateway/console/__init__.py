@@ -1,4 +1,5 @@
-"""The web console. Start at ``static/main.js`` for the page and at `routes` for its requests.
+"""The web console, in which people look at a cluster, edit rules and try events in a browser.
 
-The files in ``static`` are served without authentication.
+Start with ``static/main.js`` for the page, and with `routes` for the requests that the page makes. The files
+in ``static`` are served without authentication.
 """

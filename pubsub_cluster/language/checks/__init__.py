@@ -1,5 +1,9 @@
-"""Checks: the part of a subscription that the index cannot decide.
+"""Describes and stores *checks*: the parts of subscriptions that the index cannot decide.
 
-`compiler.split` divides an expression into a necessary condition and a check, `storage` attaches the check to
-the normal form, and `workers.checks` evaluates it on the index's candidates. See `docs/internals/checks.md`.
+Arithmetic, places and tests of an event's structure are matched in two steps. The index finds candidates by a
+*necessary condition*, a simpler expression that every matching event satisfies. The check then confirms each
+candidate.
+
+`compiler.split` divides an expression in this way. Start here with `storage`, which attaches the check to the
+normal form; `workers.checks` evaluates it. See also `docs/internals/checks.md`.
 """

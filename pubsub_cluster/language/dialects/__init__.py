@@ -1,4 +1,7 @@
-"""Front ends for the filter languages of other systems, and for a search box. Start at `translate`.
+"""Translates the filter languages of other systems, and the text of a search box, into expressions.
+
+Users can thus keep the filters that they already have, and no matcher needs to know a dialect. Start with
+`translate`, which chooses the front end.
 
 A filter is sent and stored as ``{"dialect": ..., "filter": ...}``, a shape of the JSON form, so whatever
 reads expressions reads filters too. This module has only that wrapper, and is cheap to import.

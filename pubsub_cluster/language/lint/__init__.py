@@ -1,5 +1,7 @@
-"""Refuses rules that cannot mean what was typed, and warns about those that probably do not.
+"""Refuses rules that cannot mean what was typed, and warns about rules that probably do not.
 
-Start with `linter`. `rules` checks compiled predicates, `unindexed` finds slow conditions, and `findings` has
-the type of a warning. The checks of strings and of the source are in `syntax`, because its writers use them.
+A mistaken rule is often valid and simply never matches, which its author may not notice. Start with `linter`.
+`rules` checks compiled predicates, `unindexed` finds slow conditions, and `findings` defines the type of a
+warning. The checks of strings and of the source text are in `syntax`, because the writers of expressions
+there use them too.
 """

@@ -1,1 +1,5 @@
-"""The algorithms, workloads and experiments of HTREE. `algorithms` gives its citation."""
+"""Reproduces the paper cited as HTREE: the H-Tree, a hash table over ranges.
+
+`algorithms` has the matchers and gives the full citation; start there, with `h_tree`. `range_workloads`
+generates the paper's inputs, and `experiments` tests the paper's claims on them.
+"""

@@ -1,4 +1,5 @@
-"""Reads and writes the pipeline's files.
+"""Finds and reads the input files of Spark jobs, and writes their output.
 
-Start with `listing`, which finds the input, and `frames`, which turns it into DataFrames.
+Spark lists and opens the files, so that its file systems and credentials apply. Start with `listing`, which
+finds the input, and then read `frames`, which turns it into DataFrames.
 """

@@ -1,1 +1,8 @@
-"""Keyed alerts on Spark; `pipeline.keyed.job` describes the steps of a micro-batch."""
+"""Turns matches into keyed alerts on Spark, by applying `pubsub_cluster.alerts` as the coordinator does.
+
+Start with `job`, which lists the steps of a micro-batch. `backtest` runs the same steps once over a table.
+
+The state is kept in Parquet tables in the checkpoint (`state`), because Spark's stateful operators do not
+fit. They run before ``foreachBatch`` with a function that is fixed at the start, so they cannot follow edited
+rules.
+"""

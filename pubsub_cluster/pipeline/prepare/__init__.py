@@ -1,4 +1,5 @@
-"""Turns raw tables into validated events and subscriptions.
+"""Turns raw files and tables into validated events and subscriptions.
 
-Start with `events`.
+Invalid rows are set aside with their reasons, so that users can correct their data before they match it.
+Start with `events`. `subscriptions` is the job for rules, and `flights` is a worked example.
 """

@@ -1,4 +1,9 @@
-"""The sources of rules, the layouts built from them, and how a stream follows them."""
+"""Turns each source of rules into a layout that Spark's workers can map, and keeps it current for a stream.
+
+Start with `opening`, which does this once for a batch job, and `sources`, which reads each kind of source.
+`following` is the entrance for streams. It stores changes as small layers, so that an edit does not rebuild
+the whole layout.
+"""
 
 from __future__ import annotations
 

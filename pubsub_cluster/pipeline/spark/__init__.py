@@ -1,4 +1,5 @@
-"""Finds Java and starts a Spark session.
+"""Sets up Spark itself: finds Java, starts a session, and packs what executors need.
 
-Start with `session`.
+Only commands create a session, because library functions use their caller's. Start with `session`. `features`
+hides the differences between Spark's versions and kinds of session.
 """

@@ -1,4 +1,9 @@
-"""The file formats, and the choice of one for a file. Start with `registry`."""
+"""The file formats for events: JSON, CSV, Excel, Parquet and Arrow.
+
+Each format is a function that recognises a file's first bytes and a function that yields blocks, so the
+reader can treat all formats alike. Start with `registry`, which chooses the format of a file. `json_text` has
+the simplest format.
+"""
 
 from pubsub_cluster.readers.formats.registry import Format, register_format
 

@@ -1,4 +1,6 @@
-"""Security logs as flat events, with the field names that Sigma rules use.
+"""Reads security logs as flat events, with the field names that Sigma rules use.
 
-`formats` reads the files that are not JSON or CSV. `exports` unwraps the events that other tools exported.
+Each tool saves the same log in its own shape, and a rule should match whichever tool was used. Start with
+`formats`, which reads the files that are not JSON or CSV. `exports` unwraps the events that other tools
+exported.
 """

@@ -1,5 +1,6 @@
-"""Reproductions of the papers' experiments: ``pubsub-cluster reproduce FIGURE``.
+"""The common form of the papers' experiments, which ``pubsub-cluster reproduce FIGURE`` runs.
 
-Start with `figures.FIGURES`. Each experiment returns an `outcome.Outcome`: CSV rows, a plot and verdicts.
-Claim ids such as RR-54, and their pass criteria, are defined in each paper's ``claims`` module.
+Start with `outcome`: each experiment returns an `Outcome` with CSV rows, a plot and verdicts on the paper's
+claims. `noise` and `mechanisms` keep an unsound measurement from giving a verdict. `papers.figures` lists the
+experiments. Each paper's ``claims`` module defines its claim ids, such as RR-54, and their pass criteria.
 """

@@ -1,6 +1,7 @@
-"""The matching algorithms of five papers, behind one interface.
+"""The interface of the papers' matchers, and the building blocks that several of them use.
 
-They serve as baselines, reproduce the papers' figures and can run in a cluster with ``start --engine``. The
-default engine does not need them. Each subpackage covers one paper and gives its citation. Start with
-`interface`, then `registry`.
+The common interface lets any matcher serve as a baseline, reproduce a paper's figures, or run in a cluster
+with ``start --engine``. Start with `interface`, and then read `naive`, the simplest matcher. `conjunctions`
+and `dimensions` convert subscriptions and events to the numbers that the algorithms read. `papers.matchers`
+lists all matchers by name.
 """

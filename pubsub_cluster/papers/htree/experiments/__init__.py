@@ -1,1 +1,5 @@
-"""Experiments and claims of HTREE (cited in `papers.htree.algorithms`). Start with `experiments`."""
+"""Repeats the experiments of HTREE, to test whether the paper's claims hold for our implementation.
+
+Start with `experiments`, which lists them by name. `claims` states each claim with its pass criterion, and
+`papers.htree.algorithms` gives the citation.
+"""

@@ -1,1 +1,5 @@
-"""Experiments and claims of LESUB (cited in `papers.lesub.algorithms`). Start with `experiments`."""
+"""Repeats the experiments of LESUB, to test whether the paper's claims hold for our implementation.
+
+Start with `experiments`, which lists them by name. `claims` states each claim with its pass criterion, and
+`papers.lesub.algorithms` gives the citation.
+"""
