@@ -1,4 +1,9 @@
-"""Assembles the HTTP application. As a command, it prints the OpenAPI document."""
+"""Assembles the HTTP application from the routes, the middleware and the state that they share.
+
+Every request passes through `http.middleware` before it reaches a route of `api` or `console`. A route uses a
+client with the caller's token. The gateway's own client has every right, so it must never carry a caller's
+request. Run as a command, this module prints the OpenAPI document.
+"""
 
 from __future__ import annotations
 

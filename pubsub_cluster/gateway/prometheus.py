@@ -1,4 +1,8 @@
-"""The cluster status as Prometheus metrics."""
+"""Presents a cluster's status as Prometheus metrics.
+
+Each `Metric` names the place of its value in a status reply, so the metrics need no counters of their own and
+agree with ``status``. A value that the reply lacks is left out.
+"""
 
 from __future__ import annotations
 
@@ -199,7 +203,7 @@ class StatusCollector(Collector):
             yield from _family(metric, stores)
         failing = [(labels, bool(one["write_error"])) for labels, one in stores if "write_error" in one]
         yield from _family(WRITES_FAILING, failing)
-        if "self_check" in status:  # a tenant's status has no verdict
+        if "self_check" in status:  # a tenant's status has no health status
             yield from _family(HEALTH, [({}, VERDICTS.index(health(status).verdict))])
         if turn := status.get("longest_turn"):
             yield from _family(LONGEST_TURN, [({"cause": turn["cause"]}, turn)])

@@ -1,4 +1,9 @@
-"""What the reader produces: blocks of records, errors and notes."""
+"""Defines what the reader produces: blocks of records, reports of bad lines, and notes for the user.
+
+A `Block` holds JSON lines or an Arrow table whatever the file's format was, because the matcher reads both
+without a Python object for each event. It also keeps each record's file and line, so that an error found
+later can still name its place.
+"""
 
 from __future__ import annotations
 

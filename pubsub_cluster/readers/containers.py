@@ -1,4 +1,9 @@
-"""Walks folders and unpacks compressed files and archives, also nested ones. No member is written by name."""
+"""Turns the inputs into plain files, by walking folders and unpacking compressed files and archives.
+
+Archives may be nested, so the expansion of each stored file is limited as a whole. No member is written to
+disk under its own name, so an archive cannot overwrite a file. A file that cannot be read is reported, and
+the next file is still read.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Splits lines of CSV into rows, and finds the rows that contradict a style of quoting."""
+"""Splits lines of CSV into rows, and finds the rows that contradict a style of quoting.
+
+A file does not say how its writer escapes quotes. With the wrong style, or with two stray quotes, several
+rows can silently become one. This module notices such rows, and looks for another style that explains them.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Converts dates in the formats that the user gave to ISO 8601."""
+"""Converts dates to ISO 8601, the form in which rules can compare them.
+
+Only the formats that the user gave are tried, because a text such as 01/02/2026 does not say which number is
+the month. If no value fits them, the user gets a note.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Applies the date formats and `lower_names` to events that were not read from cells, such as JSON."""
+"""Applies the date formats and `lower_names` to events that were not read from cells, such as JSON.
+
+The cells of tables are converted while they are read; this module gives other formats the same options. It
+also inspects a file's first events, and tells the user about dates and names that rules would miss.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""What senders put around JSON without changing it: Schema Registry's prefix, and form encoding."""
+"""Removes the framing that senders put around JSON: Schema Registry's prefix, and form encoding.
+
+Framing is recognised by content, because the content type is unreliable: ``curl -d`` labels JSON as a form. A
+form that carries no JSON becomes an event with the form's own fields.
+"""
 
 from __future__ import annotations
 

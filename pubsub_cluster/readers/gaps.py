@@ -1,4 +1,8 @@
-"""Signs that a file has, or had, more rules than can be read. Each gives an `Incomplete` note."""
+"""Looks for signs that a file has, or had, more rules than can be read, such as a pointer to a next page.
+
+`apply` removes the rules that it does not find, so reading only a part of a file would delete subscriptions.
+Each sign therefore gives an `Incomplete` note, which stops it.
+"""
 
 from __future__ import annotations
 

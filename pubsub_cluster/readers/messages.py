@@ -1,7 +1,7 @@
-"""Decodes one message, an HTTP body or a Kafka record, with the same parts that read files.
+"""Decodes one message, an HTTP body or a Kafka record, with the same code that reads files.
 
-The steps are: unpack, remove the framing, split into documents, and open envelopes. Callers pass on what
-`is_plain` accepts without any of them.
+A message is unpacked, freed of its framing and split into documents, and then its envelopes are opened. Plain
+JSON needs none of these steps, so callers first ask `is_plain` and pass such a message on unchanged.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Numbers as people write them: with a decimal point or comma, marks between thousands, and a currency."""
+"""Parses numbers as people write them: with a decimal point or comma, thousands separators and a currency.
+
+A numeral such as ``1,234`` has two readings, so it cannot be decided alone. `detect_decimal` therefore
+chooses the decimal mark that most of the unambiguous numbers use.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Options that override what the reader detects."""
+"""Defines `ReadOptions`, with which a user overrides what the reader detects.
+
+Detection can be wrong, and some facts, such as the format of dates, are never guessed. The commands and
+`read_events` pass the same options, so a file is read alike by both.
+"""
 
 from __future__ import annotations
 

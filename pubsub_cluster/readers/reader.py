@@ -1,4 +1,9 @@
-"""The reader behind every command that takes files."""
+"""Reads the events of files, folders, archives and pipes, for every command that takes files.
+
+`Reader` unpacks each input (`containers`), chooses its format (`formats.registry`), opens any envelopes and
+yields blocks of records. It streams, so its memory does not grow with the input. Bad records and guesses go
+to callbacks, so the caller decides whether one bad line ends the run.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""One unpacked file, as a format's `read` function sees it."""
+"""Presents one unpacked file to the `read` function of a format.
+
+`Source` does the work that formats have in common: it converts text to UTF-8, splits lines, groups records
+into blocks and reports bad records. A format therefore only has to parse, and need not know whether its bytes
+come from a file, an archive or a pipe.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Forward-only byte streams that can be inspected before they are read."""
+"""Provides byte streams whose start can be inspected before they are read.
+
+A format is detected from the first bytes, but a pipe or a decompressor cannot go back to them. `Stream`
+therefore keeps those bytes for the later read. If a format needs random access, such input is copied to a
+temporary file.
+"""
 
 from __future__ import annotations
 

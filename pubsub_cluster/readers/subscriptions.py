@@ -1,4 +1,9 @@
-"""Reads subscriptions: lines of text or JSON, JSON and YAML documents, and tables with an ``expr`` column."""
+"""Reads subscriptions from lines of text or JSON, JSON and YAML documents, and tables with a column ``expr``.
+
+`SubscriptionReader` builds on the reader of events, so rules can come in the same folders, archives and
+encodings. It yields items as `Client.subscribe_many` takes them. It also records what it skipped, because
+`apply` must not remove a rule merely because its file could not be read.
+"""
 
 from __future__ import annotations
 

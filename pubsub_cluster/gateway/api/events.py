@@ -1,4 +1,11 @@
-"""Publishing."""
+"""The route ``POST /v1/events``, which publishes a request's body as one batch and returns the matches.
+
+Plain JSON goes to the cluster undecoded, because the workers scan it anyway. Compressed bodies, forms, tables
+and envelopes are decoded here first. An invalid event keeps its position in the batch, so that the positions
+in the response are those of the request.
+
+After a request has passed this route, similar small requests may skip the framework (`http.admissions`).
+"""
 
 from __future__ import annotations
 

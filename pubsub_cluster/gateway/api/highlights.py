@@ -1,4 +1,8 @@
-"""Highlights over HTTP, with offsets as JavaScript counts them."""
+"""The route that returns the places in an event that make an expression match.
+
+Offsets count UTF-16 code units, so that JavaScript can use them as they are. The route avoids the caches of
+Python's `highlight`, so that no caller's event stays in the gateway.
+"""
 
 from __future__ import annotations
 

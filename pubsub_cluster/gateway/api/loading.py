@@ -1,4 +1,8 @@
-"""Loads the subscriptions of a bulk request."""
+"""Loads the subscriptions of a bulk request, a few thousand at a time so that other requests get their turn.
+
+An invalid item is reported and does not affect the others. The load stops only if invalid items far outnumber
+the rest, because the body is then probably the wrong file.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Waits for a queue's notifications on behalf of HTTP clients."""
+"""Waits for a queue's notifications on behalf of HTTP clients.
+
+It waits in short steps, so that it notices when the client has left or the gateway is stopping. Notifications
+that were leased for a client that has left are released at once. Each wait holds a connection, so the number
+of waits is limited to leave room for other requests.
+"""
 
 from __future__ import annotations
 

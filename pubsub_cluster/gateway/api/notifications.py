@@ -1,4 +1,8 @@
-"""Notifications as Server-Sent Events, and durable receivers."""
+"""The routes that stream an owner's notifications as Server-Sent Events, and manage durable receivers.
+
+A reader resumes by sending ``Last-Event-ID``, as SSE clients do by themselves. For a durable receiver, that
+header also acknowledges. `listening` connects a stream to the cluster, and `feeds` buffers its events.
+"""
 
 from __future__ import annotations
 

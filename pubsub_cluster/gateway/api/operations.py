@@ -1,4 +1,8 @@
-"""Probes, login, status, metrics, resizing and tuning."""
+"""The routes for running a cluster: health probes, login, status, metrics, resizing and tuning.
+
+``healthz`` says that the gateway runs, and ``readyz`` that the cluster can match events. Anyone may ask for
+readiness, so the answer is cached and such requests cannot burden the coordinator.
+"""
 
 from __future__ import annotations
 

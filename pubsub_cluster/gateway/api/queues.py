@@ -1,4 +1,9 @@
-"""Managing queues and consuming from them."""
+"""The routes that manage queues and consume from them.
+
+A consumer leases notifications with one request and settles them with another. The coordinator keeps the
+leases, so a consumer needs no lasting connection. `long_polls` waits for notifications, and `queue_models`
+defines the bodies.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Named sets of subscriptions, which a deployment replaces as a whole."""
+"""The routes for named sets of subscriptions, which a deployment replaces as a whole.
+
+A set's rules change in one atomic step, so no event meets a mixture of old and new rules. Requests for the
+same set take turns, because its queues are stored before its rules: the loser of a race would otherwise still
+store its queues.
+"""
 
 from __future__ import annotations
 

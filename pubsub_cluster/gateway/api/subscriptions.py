@@ -1,4 +1,9 @@
-"""Reading and changing subscriptions."""
+"""The routes that list, create, change and remove subscriptions.
+
+A change that depends on the present subscription reads it first, and writes on condition that it is still the
+same. If another request came in between, the change starts again, so neither edit is lost. `loading` handles
+bulk requests.
+"""
 
 from __future__ import annotations
 

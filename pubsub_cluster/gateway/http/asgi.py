@@ -1,4 +1,9 @@
-"""Presents one request of a connection to the ASGI application, and frames its response."""
+"""Presents one request of a connection to the ASGI application, and frames the response.
+
+The gateway has its own server (`server` says why), so it must supply the ``receive`` and ``send`` that
+FastAPI expects. If the application leaves a response unfinished, the connection is closed, because no further
+response could follow it.
+"""
 
 from __future__ import annotations
 

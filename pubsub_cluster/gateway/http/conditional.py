@@ -1,4 +1,8 @@
-"""Calls that read queues and sets with their tags, and change them on condition of a tag."""
+"""Adds conditional calls to the client: they read queues and sets with their tags, and change them by tag.
+
+The coordinator compares the tag as it makes the change, so that no other request can come in between.
+`preconditions` has the HTTP side of such requests.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Ends the open requests when the gateway stops."""
+"""Gives the open requests a short time to finish when the gateway stops.
+
+All requests share one deadline, so a slow request cannot delay the stop. A request that misses it gets an
+error which says that it may have been applied, and how to retry safely.
+"""
 
 from __future__ import annotations
 

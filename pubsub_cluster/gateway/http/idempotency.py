@@ -1,4 +1,9 @@
-"""Replays the response to a request that repeats an ``Idempotency-Key``."""
+"""Replays the response to a request that repeats an ``Idempotency-Key``, so that a client can retry safely.
+
+Recent successful responses are kept in memory, by account, method and key. A failed request is not kept, so
+it can be tried again. A fingerprint of the request reveals a key that is reused for a different request,
+which is refused.
+"""
 
 from __future__ import annotations
 

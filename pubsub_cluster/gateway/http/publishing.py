@@ -1,4 +1,9 @@
-"""The gateway's client, which can publish without a task and combines concurrent publishes."""
+"""The client through which the gateway publishes, built to make many small requests cheap.
+
+Sending a batch and waiting for its reply are separate calls, so a publish needs no asyncio task. Concurrent
+publishes are combined. A full queue is reported at once, because it can stay full for longer than an HTTP
+client would wait.
+"""
 
 from __future__ import annotations
 

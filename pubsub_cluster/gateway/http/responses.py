@@ -1,4 +1,8 @@
-"""JSON responses, and errors as problem details (RFC 9457)."""
+"""Encodes JSON responses, and presents errors as problem details (RFC 9457).
+
+The errors of the cluster and of FastAPI get the same form, so a client needs only one way to read them.
+Bodies are encoded directly, because FastAPI's conversion pass is slow.
+"""
 
 from __future__ import annotations
 

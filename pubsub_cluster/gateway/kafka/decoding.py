@@ -1,4 +1,8 @@
-"""Turns records into the events to match."""
+"""Turns Kafka records into the events to match.
+
+A record may hold several events, or none, so the result keeps the count for each record. An event that cannot
+be decoded is published as null. It thus keeps its position, and the cluster counts it as refused.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Matches a batch of JSON documents, waiting out outages and isolating documents that fail a whole batch."""
+"""Matches a batch of JSON documents on a cluster, without letting an outage or a bad document end the bridge.
+
+During an outage the batch is sent again with the same id, so that the cluster can recognise a retry. A batch
+that fails as a whole is halved until the document at fault is alone. No call waits long, because the bridge
+must keep polling Kafka.
+"""
 
 from __future__ import annotations
 

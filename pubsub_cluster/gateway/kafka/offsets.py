@@ -1,4 +1,9 @@
-"""Where the consumer starts, what it may commit, and whether its commits succeed."""
+"""Decides where the bridge starts to read, commits its offsets, and watches whether the commits succeed.
+
+librdkafka leaves two gaps. It commits nothing before it has consumed a record, so a bridge that starts at the
+end would skip to the end again at every restart. It also reports failed background commits only to a
+callback, where they would go unnoticed.
+"""
 
 from __future__ import annotations
 

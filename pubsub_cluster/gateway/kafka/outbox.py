@@ -1,4 +1,9 @@
-"""Produces records, and releases a batch's offsets once Kafka has acknowledged it and all earlier ones."""
+"""Writes results to Kafka, and says which offsets of the input are safe to commit.
+
+Committing an offset also commits everything before it. A batch's offsets are therefore released only when
+Kafka has acknowledged the results of that batch and of all earlier batches. If Kafka refuses a result, the
+bridge stops, and reads the unfinished records again after a restart.
+"""
 
 from __future__ import annotations
 

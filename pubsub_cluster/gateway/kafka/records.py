@@ -1,4 +1,8 @@
-"""The format of results and dead letters, within the producer's size limit."""
+"""Formats the results and dead letters that the bridge writes to Kafka.
+
+A record beyond the producer's size limit would stop the bridge. So a result that is too large becomes
+numbered parts, and a dead letter that is too large is truncated.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Divides received notifications into requests, and requests into lanes that may run concurrently."""
+"""Divides received notifications into requests, and the requests into *lanes* that may run concurrently.
+
+The requests of a lane are sent one after another. All notifications of an owner are in one lane, so they
+arrive in order. A failed request can be split into smaller requests, to find the notification that the target
+rejects.
+"""
 
 from __future__ import annotations
 

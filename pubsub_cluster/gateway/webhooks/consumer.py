@@ -1,4 +1,9 @@
-"""Receives from one queue of any tenant, keeps the leases alive, and settles in bulk."""
+"""Holds the webhook process's leases on one queue, which may belong to any tenant.
+
+Leases are short and are extended regularly, so a killed process delays its notifications only briefly. The
+outcomes of deliveries are collected for a moment and settled together, which saves requests to the
+coordinator.
+"""
 
 from __future__ import annotations
 

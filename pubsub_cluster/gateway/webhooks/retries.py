@@ -1,4 +1,8 @@
-"""When to try a notification again, and when to leave a target that is down alone."""
+"""Decides when to try a notification again, and when to pause a target that is down.
+
+Retry delays apply to each owner separately, so they alone would not protect a target with many owners.
+`Breaker` therefore pauses the whole target when it is unavailable or asks for a pause.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,10 @@
-"""Drains one queue into its webhook: each owner's notifications in order, and owners concurrently."""
+"""Delivers the notifications of one queue to its webhook.
+
+Each owner's notifications are sent in order, and different owners are served concurrently, so a slow owner
+does not hold up the rest. The sender leases about as much as the target has lately managed to take.
+`consumer` holds the leases, `batching` forms the requests, `target` posts them, and `retries` decides what
+follows a failure.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Posts to one webhook's URL, within its limits and the address policy."""
+"""Posts requests to the URL of one webhook, within its limits and the address policy.
+
+Each target has its own connections and name lookups, so a slow target delays no other. The policy is checked
+on the very address that is connected to, because a second lookup could give another answer. Errors quote
+neither the URL nor the response, which may hold secrets.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Converts a CloudEvent in binary mode to its structured JSON form, by the HTTP and Kafka bindings."""
+"""Converts a CloudEvent in binary mode to its structured JSON form, by the HTTP and Kafka bindings.
+
+In binary mode, the event's attributes travel in headers, where rules cannot see them. After the conversion,
+the same rule matches the event in either mode.
+"""
 
 from __future__ import annotations
 

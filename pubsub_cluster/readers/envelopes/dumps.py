@@ -1,4 +1,8 @@
-"""JSON as tools dump it: in a member of kcat's output, in a cell of CloudWatch's CSV, or after a key."""
+"""Takes JSON events out of the output of tools that dump them.
+
+kcat puts the event into a member of its own record, CloudWatch's console into a cell of CSV, and Kafka's
+console consumer after a key. With this module, users can try their rules on such a dump as it is.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Applies the option ``envelope`` to the blocks of a file."""
+"""Applies the option ``envelope`` to the blocks of a file, replacing each envelope by the events inside it.
+
+Those events share the envelope's line number, so that errors still point into the file. Without the option,
+the first lines of each block are inspected, and the user is warned of an envelope that stays closed.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Parquet and Arrow IPC (files and streams), through the optional pyarrow."""
+"""Reads Parquet and Arrow IPC, both files and streams, through the optional pyarrow.
+
+Rows are read a batch at a time and handed on as Arrow tables, so that columns can be matched without becoming
+JSON. Rows with NaN are refused here, as a cluster would refuse them, because in JSON the value would pass as
+null.
+"""
 
 from __future__ import annotations
 

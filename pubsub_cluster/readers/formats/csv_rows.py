@@ -1,4 +1,9 @@
-"""CSV and TSV. The standard library defines the result; `csv_arrow` reads regular stretches faster."""
+"""Reads CSV and TSV files, with one event for each row.
+
+The standard library's parser defines the result, and `csv_arrow` reads regular stretches faster. Exports
+differ in how they quote, so quotes are read as Excel writes them until a row contradicts that. `csv_dialect`
+finds the separator and the header, and `csv_cells` converts the cells to values.
+"""
 
 from __future__ import annotations
 

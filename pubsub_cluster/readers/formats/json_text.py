@@ -1,4 +1,9 @@
-"""JSON: one object per line, arrays, pretty-printed documents and wrappers such as ``{"Records": [...]}``."""
+"""Reads JSON: one object per line, arrays, pretty-printed documents and wrappers like ``{"Records": [...]}``.
+
+A file with one object per line is only split into lines, because the matcher scans the JSON itself. Any other
+layout goes through `json_cursor`, which holds one value at a time. Its records are numbered by position
+instead of by line.
+"""
 
 from __future__ import annotations
 

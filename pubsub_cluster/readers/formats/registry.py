@@ -1,4 +1,9 @@
-"""Chooses a file's format from its first bytes."""
+"""Chooses the format of a file from its first bytes.
+
+A pipe has no name, and a file's name may mislead, so the name decides only where the content does not. Binary
+formats are tried first, and CSV comes late because many other texts have commas too. Some formats that cannot
+be read are recognised as well, so that the error can say what the file is.
+"""
 
 from __future__ import annotations
 

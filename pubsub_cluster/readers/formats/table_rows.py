@@ -1,4 +1,8 @@
-"""Checks the header of a CSV file or a worksheet, and turns its rows of cells into events."""
+"""Checks the header of a CSV file or a worksheet, and turns its rows of cells into events.
+
+Both formats share this step, so that a sheet gives the same events as the CSV file that it would be saved as.
+Rows of totals are left out (`table_totals`).
+"""
 
 from __future__ import annotations
 

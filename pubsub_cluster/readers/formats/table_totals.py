@@ -1,4 +1,8 @@
-"""Finds rows of totals and subtotals: they are labelled so, and they add up. A firm may be named Total."""
+"""Finds the rows of totals and subtotals in a table, so that they are not matched as events.
+
+A label is not proof, because a firm may be named Total. A row therefore counts as a total only if it is
+labelled so and its numbers also add up.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Prepares Arrow tables for matching, and converts them to JSON lines with the same meaning."""
+"""Prepares Arrow tables for matching, and converts them to JSON lines for callers that need lines.
+
+An event must match the same rules in either form. The conversion therefore takes care of values that JSON
+would lose or spell differently, such as infinities.
+"""
 
 from __future__ import annotations
 

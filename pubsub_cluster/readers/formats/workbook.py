@@ -1,4 +1,9 @@
-"""Excel workbooks (.xlsx). One sheet is read, like the CSV file that it would be saved as."""
+"""Reads one sheet of an Excel workbook (.xlsx), with one event for each row.
+
+Cells become text first (`workbook_cells`) and then take the same way as the cells of a CSV file, so a sheet
+is read like the CSV file that it would be saved as. Unless the options name a sheet, the reader passes over
+hidden and empty sheets, and over covers without a table.
+"""
 
 from __future__ import annotations
 

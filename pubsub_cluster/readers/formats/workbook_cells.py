@@ -1,4 +1,8 @@
-"""Converts a cell of openpyxl to text, by its type and number format."""
+"""Converts a cell of openpyxl to text, so that a sheet can be read like a CSV file.
+
+The stored value alone does not say what the user sees. The number format decides whether a date has a time of
+day, and whether a code has leading zeros. Numbers keep only the digits that Excel itself would show.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Detects and reads log files that are neither JSON nor tables."""
+"""Detects and reads log files that are neither JSON nor tables, such as syslog and Windows XML.
+
+The other modules of this package parse single records; this module finds the records in a file. Detection
+looks at several lines, because a log may begin with a partial line or a banner.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Finds the rules of a CloudFormation or SAM template."""
+"""Finds the rules of a CloudFormation or SAM template, so that the template can be loaded as it is deployed.
+
+The properties of a resource may contain functions, which `intrinsics` evaluates. A SAM event is converted to
+the resource that SAM would generate. A rule that cannot be read gives an error that names its resource.
+"""
 
 from __future__ import annotations
 

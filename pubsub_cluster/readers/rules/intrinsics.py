@@ -1,4 +1,8 @@
-"""Evaluates CloudFormation's intrinsic functions, as far as a template and the given values decide them."""
+"""Evaluates CloudFormation's intrinsic functions, as far as a template and the given values decide them.
+
+A value that is known only on deployment is not guessed. It raises `Unresolved`, which says under which name
+the user can supply it. The work for one template is limited, because nested substitutions grow exponentially.
+"""
 
 from __future__ import annotations
 

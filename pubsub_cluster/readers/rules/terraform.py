@@ -1,4 +1,8 @@
-"""Finds the rules in the output of ``terraform show -json``, for a state or a plan."""
+"""Finds the rules in the output of ``terraform show -json``, for a state or a plan.
+
+Terraform has already evaluated the configuration there, so no HCL has to be parsed. The attributes are
+converted to the names of AWS's API, and attributes that are marked as sensitive are left out.
+"""
 
 from __future__ import annotations
 
