@@ -1,7 +1,8 @@
 """Finds the stored alerts that a batch leaves as they are, so that the decision need not see them.
 
-A price tick may match thousands of thresholds, of which a few differ from the tick before. The others are
-reported already, and stay so. Leaving nothing out is always right.
+A price tick may match thousands of thresholds, of which only a few differ from the tick before. The alerts of
+the other thresholds are already reported, and stay so. This module only saves time: the result is the same if
+it leaves out no alert.
 """
 
 from __future__ import annotations

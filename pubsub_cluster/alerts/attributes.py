@@ -1,4 +1,9 @@
-"""Reads the one value that each event has of an attribute, alone or as the only value of an array."""
+"""Reads from each event of a batch the value of one attribute, such as a queue's key or its `order_by`.
+
+An event has a value only if there is exactly one, either alone or as the only element of an array. Paths are
+read as rules read them. Where possible, only the members that can hold the value are decoded, which saves the
+cost of decoding whole events.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""The state of each alert (a key and a subscription), as columns."""
+"""Holds the states of many alerts as NumPy columns. An alert belongs to one key, subscription and queue.
+
+One event may concern a million alerts, which is too many for a Python object each. Columns also make it cheap
+to find the alerts that have equal states, so that the rule is applied to each distinct state only once.
+"""
 
 from __future__ import annotations
 

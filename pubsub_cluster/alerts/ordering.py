@@ -56,7 +56,7 @@ def zone_of(attribute: str, schema: Schema) -> tzinfo:
 
 
 def is_ahead_of_utc(zone: tzinfo) -> bool:
-    """Return whether a zone's times may look newer than they are if read as UTC, which 0.4.0 did."""
+    """Return whether a zone's times may look too new if read as UTC, as in the state stored by 0.4.0."""
     year = datetime.now(UTC).year
     days = [datetime(year, month, 1, tzinfo=UTC) for month in range(1, 13)]
     return any(day.replace(tzinfo=zone) < day for day in days)

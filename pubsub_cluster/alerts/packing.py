@@ -1,8 +1,8 @@
-"""Packs the alerts of keys into bytes. The bytes are stored, so their meaning must not change.
+"""Packs the alerts of keys into compact bytes. The bytes are stored, so their meaning must not change.
 
-A *pack* has some alerts of one key, as a MessagePack array to which later formats can append. Those of one
-event and queue differ only in their rules and the low bits of their sequences, so a *run* has the rest once.
-A pack has either no alarms, or only alarms with the same note.
+A *pack* holds some alerts of one key, as a MessagePack array to which later formats can append. The alerts of
+one event and queue differ only in their rules and in the low bits of their sequences, so they form a *run*,
+which stores the other fields once. A pack has either no alarms, or only alarms with the same note.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""The `Policy` of each queue that has a key or a cooldown."""
+"""Looks up the `Policy`, or alert settings, of each queue that has a key or a cooldown.
+
+The settings are also offered as columns, so that NumPy can select among the alerts of many queues at once.
+Alerts may outlast their queue, so a deleted queue has a policy too, which remembers nothing.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Encodes a batch as the header fields and buffers of a ``publish`` request."""
+"""Encodes a batch of events as the header fields and buffers of a ``publish`` request.
+
+Dictionaries travel as MessagePack, columns as raw buffers, and JSON as it is. Small buffers are packed into
+one frame, because a further frame would cost more than the copy. The cluster's limits are checked here,
+before sending, because its socket silently drops a message that is too large.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""The result of `explain`, for `Engine` and the clients."""
+"""Defines the result of `explain`, which says why a subscription matches an event or does not.
+
+An index only finds matches, so an explanation evaluates every node of the expression instead. It also covers
+the reasons outside the expression, such as a pause or a validity window. `Engine` and the clients return the
+same type.
+"""
 
 from __future__ import annotations
 

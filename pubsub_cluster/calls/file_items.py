@@ -1,4 +1,8 @@
-"""What `read_subscriptions` returns: the subscriptions, and why their files may hold more."""
+"""Defines what `read_subscriptions` returns: the subscriptions, and a record of what could not be read.
+
+`Client.apply` removes the rules that it is not given. The omissions therefore travel with the subscriptions,
+so that a skipped or damaged file does not cause its rules to be removed.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""`highlight` and `excerpt`: show why an event matched, without a cluster."""
+"""Implements `highlight` and `excerpt`, which show a reader the places that made an event match.
+
+Both need only the expression and the event, so a consumer can call them without a cluster. Recent expressions
+and events are cached, so that repeated calls need not parse them again.
+"""
 
 from __future__ import annotations
 

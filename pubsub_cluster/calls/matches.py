@@ -1,7 +1,8 @@
 """The result of publishing a batch: the subscriptions that each event matched.
 
-Match lists arrive as two flat arrays, offsets and handles, and stay so: the handles of event i are
-``handles[offsets[i]:offsets[i + 1]]``, ascending. Nothing is copied per event unless it is asked for.
+A batch may have millions of matches, so they stay in the two flat arrays in which they arrive. The handles of
+event i are ``handles[offsets[i]:offsets[i + 1]]``, in ascending order. Nothing is copied for an event unless
+the caller asks for it.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""Raises for refusals and warns of the linter's findings, for the clients and `Engine`."""
+"""Turns refused events and items into exceptions, and the linter's findings into warnings.
+
+The clients and `Engine` share this code, so that ``strict`` means the same in both. A bulk call may fail
+after a part of it has taken effect, so its exception carries the results up to that point. Such a call warns
+only once for each kind of finding.
+"""
 
 from __future__ import annotations
 

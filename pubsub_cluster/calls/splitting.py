@@ -1,4 +1,9 @@
-"""Splits frames and iterators of any length into batches, and joins the results."""
+"""Splits frames and iterators of any length into batches that fit the limits, and joins their results.
+
+A caller can thus publish a whole table with one call and get one result. Lists, dictionaries and JSON are
+never split, because each of them is one atomic batch. An event that is too large for any batch is refused
+alone.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Warns when events give seconds or milliseconds for a timestamp that counts microseconds."""
+"""Warns when events give seconds or milliseconds for a timestamp that counts microseconds.
+
+Such a number is valid and means a time in 1970, so rules would miss it without any error. Only the first
+value of each attribute is looked at, so the check soon costs nothing.
+"""
 
 from __future__ import annotations
 

@@ -1,11 +1,13 @@
-"""Matches log lines against rules; for Sigma rules, it caches the result for each distinct projection.
+"""Matches log lines against rules, and yields the detections in the order of the lines.
 
-An event's matches depend only on its projection (see `projection`). Results are cached under a 16-byte digest
-in two generations; the older is dropped when the newer fills. Projections are extracted from the raw lines,
-so only unusual lines and cache misses are decoded, and misses go to the engine as one batch per block. Output
-keeps line order. Attributes that no candidate rule reads are not validated.
+Log events repeat themselves, so for Sigma rules the result is cached for each distinct *projection*: the
+fields on which the matches depend (`projection`). Projections are extracted from the raw lines. Only unusual
+lines and cache misses are decoded, and the misses of a block go to the engine as one batch. Attributes that
+no candidate rule reads are therefore not validated.
 
-Other rules get whole events, because the engine reads their raw lines faster than they can be projected.
+The cache's keys are 16-byte digests. To bound its memory, it has two generations, and drops the older when
+the newer is full. Other rules get whole events, because the engine reads their raw lines faster than they can
+be projected.
 """
 
 from __future__ import annotations

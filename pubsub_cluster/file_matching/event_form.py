@@ -1,4 +1,9 @@
-"""Prepares decoded events for the rules of ``match``, ``explain`` and ``publish --sigma``."""
+"""Brings decoded events into the form that the rules expect.
+
+Fields are renamed as the user asked. For Sigma rules, an event is also unwrapped from its export, flattened
+and normalised. ``match``, ``explain`` and ``publish --sigma`` share this code, so that all three see the same
+event.
+"""
 
 from __future__ import annotations
 

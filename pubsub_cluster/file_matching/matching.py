@@ -1,7 +1,8 @@
-"""Adapts the embedded engine for `Detector`.
+"""Lets `Detector` match events with the embedded engine, and decides when the engine builds its index.
 
-Subscriptions are indexed with a sample of the first block, and from then on as in any engine. Sigma rules are
-separated mainly by the equalities in their gates, so they are indexed before the first event.
+A good index depends on the events, so subscriptions are indexed with a sample of the first block, and from
+then on as in any engine. Sigma rules need no sample. They differ mainly in the equalities that select their
+log source, so they are indexed before the first event.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
-"""Matches rules with the naive matcher, preparing each only when an event gets as far as it.
+"""Matches rules with the naive matcher, for logs that are too small to repay an index.
 
-Two necessary conditions spare most evaluations: the rule's channel and event id, and a text it must contain.
-Without the second, `match` takes 1.2 to 1.5 times the CPU time on small Windows logs.
+A rule is prepared only when an event first reaches it. Two necessary conditions spare most evaluations: the
+event must have the rule's channel and event id, and must contain a text that the rule requires. Without the
+second condition, `match` takes 1.2 to 1.5 times the CPU time on small Windows logs.
 """
 
 from __future__ import annotations
