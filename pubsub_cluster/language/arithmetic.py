@@ -1,4 +1,9 @@
-"""Comparison and arithmetic of values, as `docs/semantics.md` defines them."""
+"""Compares values and calculates with them, as `docs/semantics.md` defines it.
+
+Arithmetic is exact: a double stands for the shortest decimal that gives it, and only the value of a whole
+term is rounded. Two arrays are compared without trying every pair, so the time grows with their lengths and
+not with their product.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,8 @@
-"""The syntax tree of a subscription: `And`, `Or` and `Not` over predicates.
+"""Defines the syntax tree of a subscription: `And`, `Or` and `Not` over predicates.
 
-An `Atom` can be indexed. The other predicates, `Computed`, are evaluated on candidates (`language.checks`).
+The parsers of all forms and dialects produce this tree, so the general compiler and the naive matcher need to
+know only one input. An `Atom` is a predicate that can be indexed. The other predicates, called `Computed`,
+are evaluated on the candidates that the index finds (`language.checks`).
 
 Constants are kept as written; a timestamp is still a string, for example. The parsers produce only
 well-formed trees, and `syntax.wellformed` checks those built by hand. Checks that need the schema are in

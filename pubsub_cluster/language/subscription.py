@@ -1,4 +1,11 @@
-"""Compiles a subscription's expression, for the coordinator and for offline catalogue builds."""
+"""Compiles a subscription's expression to its normal form, for the coordinator and for offline builds.
+
+`ExpressionReader` first tries the fast paths, which reuse the work done for earlier rules. A rule that they
+decline is parsed and goes to the general compiler (`compiler.normalise`).
+
+`owned_form` then adds an equality on a reserved attribute for the owner's tenant. This lets the index skip
+the subscriptions of other tenants.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Identifies backups, which the cluster and `Engine.save` both write."""
+"""Recognises backups, which both the cluster and `Engine.save` write.
+
+A new backup may replace an earlier backup, even a damaged one, or an empty file. Any other existing path is
+refused, so that a mistyped path destroys no data.
+"""
 
 from __future__ import annotations
 

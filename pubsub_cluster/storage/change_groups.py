@@ -1,7 +1,10 @@
-"""The stored format of catalogue changes: groups encoded as MessagePack, after one byte that marks them.
+"""Encodes groups of catalogue changes for storage, as MessagePack after one byte that marks the format.
 
-A group is a row of the change log, or a column of a packed file in a backup or layout folder. Up to 0.8.0,
-groups had no mark. Those stay as they are, and their searches are migrated whenever they are decoded.
+Changes hold subscriptions as users wrote them, so a catalogue can be compiled from them again. A group is a
+row of the change log, or a column of a packed file in a backup or layout folder.
+
+Up to 0.8.0, groups had no mark. Such groups are not rewritten; their searches are migrated whenever they are
+decoded.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
-"""JSON objects that carry a checksum of their other members.
+"""Writes and reads JSON objects that carry a checksum of their other members.
 
-The checksum covers the values, not their spacing or order. To edit such a file by hand, delete that member.
+Damage can leave a file valid JSON with a wrong value, which only a checksum reveals. The checksum covers the
+values, not their spacing or order. To edit such a file by hand, delete the checksum's member.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""What subscriptions have besides their catalogue rows: metadata, a pause, a set and ``clear_when``.
+"""Keeps what a subscription has besides its catalogue row: metadata, a pause, a set and ``clear_when``.
 
-The change log is the source of all four. Snapshots and layout folders store a copy, so that a start need not
-read the whole log.
+The change log is the source of these four details. Snapshots and layout folders store a copy of them, so that
+a start need not read the whole log.
 """
 
 from __future__ import annotations

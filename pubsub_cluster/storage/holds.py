@@ -1,4 +1,9 @@
-"""Keeps a folder from being pruned while a process uses it, by a shared lock on one of its files."""
+"""Keeps a folder from being pruned while a process uses it.
+
+The process holds a shared lock on one of the folder's files, and the folder is deleted only if that file can
+be locked exclusively. The system releases a lock when its holder dies, so a crash leaves no hold behind. On a
+file system without locks, nothing can be held.
+"""
 
 from __future__ import annotations
 

@@ -6,10 +6,13 @@
     DIR/generation-000001/changes-00000.packed  the subscriptions as originally written
     DIR/generation-000001/refused/              rejected rows and their errors
 
-Each part is self-contained; a catalogue that fits on one host has one part. Damaged files are refused
-(`storage.packed_file`). Writing ``current.json`` activates a generation. The last few are kept and any that
-a reader holds (`storage.holds`). Matching needs only the parts; a cluster also imports the changes
-(`coordinator.maintenance.layout_import`). A part in another release's format is recompiled from the changes.
+Each part is self-contained, and a catalogue that fits on one host has one part. Matching needs only the
+parts. The changes are there for a cluster that imports the folder (`coordinator.maintenance.layout_import`),
+and for recompiling a part that has another release's format. Damaged files are refused
+(`storage.packed_file`).
+
+Writing ``current.json`` activates a generation, so readers never see an unfinished one. The last few
+generations are kept, and so is any generation that a reader holds (`storage.holds`).
 """
 
 from __future__ import annotations

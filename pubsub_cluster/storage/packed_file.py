@@ -1,4 +1,4 @@
-"""A checksummed container file of named columns.
+"""Stores named columns in one file with checksums, so that they can be memory-mapped and verified.
 
     magic and format (64 bytes) | section | section | ... | table of contents (JSON) | trailer (40 bytes)
 

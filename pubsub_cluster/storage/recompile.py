@@ -1,4 +1,8 @@
-"""Compiles a catalogue from stored changes, whose format does not depend on the release."""
+"""Compiles a catalogue again from the stored changes.
+
+The compiled form of rules may differ between releases, but the format of changes does not depend on the
+release. A layout folder that another release wrote can therefore still be used.
+"""
 
 from __future__ import annotations
 

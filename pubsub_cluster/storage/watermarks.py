@@ -1,9 +1,11 @@
-"""Persists the clock and commit watermarks across restarts.
+"""Stores how far the clock and the commits have advanced, so that a restart can notice a step backwards.
 
-The file is one memory-mapped page. Each watermark has two copies, written in turn and each followed by a
-check word, so one survives a torn write or a flipped bit. The page survives process crashes, but a power loss
-can lose recent updates. A commit watermark is written *after* the commit, so it can lag but never lead: a
-store that ends before it has lost data.
+A commit watermark is written *after* the commit, so it can lag but never lead. A store that ends before its
+watermark has therefore lost data.
+
+The file is one memory-mapped page, which survives the crash of a process, although a power loss can lose
+recent updates. Each watermark has two copies, written in turn and each followed by a check word, so that one
+copy survives a torn write or a flipped bit.
 """
 
 from __future__ import annotations

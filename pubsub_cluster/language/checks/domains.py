@@ -1,4 +1,8 @@
-"""What a schema allows in computed predicates."""
+"""Checks the attributes of a computed predicate against the schema.
+
+Arithmetic on an attribute that is declared as text could never match, and neither could an attribute that a
+closed schema lacks. Such a rule is refused when it is compiled, so that its author learns of the mistake.
+"""
 
 from __future__ import annotations
 

@@ -1,9 +1,11 @@
-"""Stores a check in a normal form, and so in the catalogue's existing columns.
+"""Stores a check inside a normal form, so that the catalogue needs no further columns for it.
 
-A check travels in *carriers*: negated predicates with an empty range. They always hold, so indexing,
-copying and compaction need not know them. One has the check's *shape*, which is its tree without the
-constants, as JSON, and is shared by similar subscriptions. Another has the constants.
-Further ones name the attributes that only the check reads, so that nobody prunes them from events.
+A check travels in *carriers*, which are negated predicates with an empty range. A carrier always holds, so
+indexing, copying and compaction can treat it as an ordinary predicate.
+
+The first kind of carrier holds the check's *shape*: its tree without the constants, as JSON. Similar
+subscriptions share a shape. The second kind holds the constants. Further carriers name the attributes that
+only the check reads, so that these attributes are not pruned from events.
 """
 
 from __future__ import annotations

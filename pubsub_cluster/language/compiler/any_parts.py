@@ -1,7 +1,8 @@
-"""Compiles ``ANY array (atom AND ...)`` atom by atom: the whole seldom repeats, but its atoms do.
+"""Compiles ``ANY array (atom AND ...)`` atom by atom, because the whole seldom repeats but its atoms do.
 
-Each atom is a predicate of the necessary condition and a piece of the check. The general compiler makes the
-carriers once for each shape of check.
+Each atom gives a predicate of the necessary condition and a piece of the check. The general compiler makes
+the carriers (`language.checks.storage`) once for each shape of check, so the stored form is defined only
+there.
 """
 
 from __future__ import annotations

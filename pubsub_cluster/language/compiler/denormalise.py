@@ -1,7 +1,7 @@
 """Converts a normal form back to a schema-free expression over canonical values.
 
-Timestamps, enum ranks and tree nodes appear as numbers, as they do in a `RawBatch`. This lets matchers that
-take expressions, such as those in `algorithms`, load a catalogue.
+This lets matchers that take expressions, such as those in `pubsub_cluster.papers`, load a catalogue.
+Timestamps, enum ranks and tree nodes appear as numbers, as they do in a `RawBatch`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Many numbered forms as columns, so that the linter and the catalogue need no Python code for each."""
+"""Arranges many numbered forms as NumPy columns.
+
+In a bulk load, the linter and the catalogue can then process all rules with array operations, and need not
+run Python code for each rule. A few forms are faster one by one (`FORMS_MIN`).
+"""
 
 from __future__ import annotations
 

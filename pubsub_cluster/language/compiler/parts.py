@@ -1,4 +1,9 @@
-"""The compiled conditions from which `from_conditions` puts a rule together, and their connectives."""
+"""Defines the compiled conditions, called *parts*, from which `from_conditions` puts a rule together.
+
+A part is cached under its source text, so a condition that recurs in many rules is compiled once. Parts can
+be joined with AND, OR and NOT without a syntax tree. A fast path raises `Declined` for a rule that needs a
+template or the general compiler.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,11 @@
 """Divides an expression with computed predicates into a necessary condition and a check.
 
-The necessary condition has only atoms, so it can be indexed. Together with the check it is equivalent to the
-expression. Negations are pushed down first: the negation of a necessary condition is not necessary.
+The necessary condition has only atoms, so the index can find candidates by it. The check then confirms each
+candidate, and the two together are equivalent to the expression. For example,
+``ANY items (sku = "x" AND qty > 5)`` is indexed as ``items.sku = "x" AND items.qty > 5``, and the check
+rejects events in which the two values belong to different items.
+
+Negations are pushed down first, because the negation of a necessary condition is not itself necessary.
 """
 
 from __future__ import annotations
@@ -45,7 +49,7 @@ from pubsub_cluster.language.values import fold
 ADDED_LEVELS = 4
 """A necessary condition is nested at most this much deeper than its expression."""
 ABSENCE_GROWTH_MAX = 4
-"""A catalogue has so many times the room for clauses that it had in 0.2.0."""
+"""Alternatives with ``x IS NULL`` may multiply the clauses by this factor. The catalogue has room for it."""
 
 _OfAtom = Callable[[Atom, str | None], Expression]
 _BoxOf = Callable[[Spatial], Box]
@@ -80,8 +84,8 @@ def necessary_condition(expression: Expression, schema: Schema, negated: bool, b
 def expansion_limits(expression: Expression, limits: Limits) -> Limits:
     """Return the limits for expanding an expression's necessary condition.
 
-    Releases up to 0.2.0 left an OR with ``x IS NULL`` out of the clauses, which it now multiplies by its
-    width. A rule that would so take far more of the catalogue than it did then becomes a program.
+    An OR with ``x IS NULL`` multiplies the clauses by its width. A rule that would thereby take far more of
+    the catalogue becomes a program instead.
     """
     without_absences, with_absences = _clause_counts(expression, False)
     if with_absences <= ABSENCE_GROWTH_MAX * max(without_absences, 1):

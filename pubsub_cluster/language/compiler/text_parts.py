@@ -1,4 +1,9 @@
-"""Compiles the new conditions of a rule in the text form."""
+"""Compiles the conditions of a rule in the text form that `from_conditions` has not met before.
+
+A rule is split into conditions without being parsed, so a piece is accepted only if it means the same between
+two ANDs. A condition that differs from a known condition only in its phrase is copied from it, because a
+site's searches mostly differ in that way.
+"""
 
 from __future__ import annotations
 

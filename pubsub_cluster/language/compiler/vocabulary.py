@@ -1,4 +1,9 @@
-"""Numbers predicates, so that the linter and the catalogue handle each distinct one once."""
+"""Numbers predicates, so that the linter and the catalogue handle each distinct predicate only once.
+
+The rules of a bulk load share most of their predicates. A `NumberedForm` refers to them by number, so later
+steps can look up their earlier results in an array. A vocabulary has limited room; when it is full, a new
+vocabulary is begun.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Converts rules, subscriptions and filter criteria in the shapes of AWS's API to subscription items."""
+"""Converts rules, subscriptions and filter criteria, in the shapes of AWS's API, to subscription items.
+
+Users can thus load the output of AWS's tools as it is. An export is told from a bare pattern by its shape. An
+entry that filters no events, such as a rule with only a schedule, gives no item.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Reads the list of values and operators that a pattern gives for one field."""
+"""Translates the list of values and operators that an EventBridge or SNS pattern gives for one field.
+
+The entries of the list are alternatives. The conditions follow AWS where it differs from the native
+operators: to AWS a null exists, an object does not, and a time is compared as text. `patterns` joins the
+fields.
+"""
 
 from __future__ import annotations
 

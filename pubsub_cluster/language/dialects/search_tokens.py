@@ -1,4 +1,8 @@
-"""Splits a typed search into operators and terms. A term of the full syntax is a pattern of words."""
+"""Splits a typed search into operators and terms, for `search_query` to parse.
+
+A term of the full syntax is a pattern of words. Any typed text must be a valid search, so a part that cannot
+mean what it seems to raises no error. It is recorded as a `Doubt`, of which the linter can warn.
+"""
 
 from __future__ import annotations
 

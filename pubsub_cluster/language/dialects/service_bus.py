@@ -1,4 +1,8 @@
-"""Azure Service Bus SQL filters: JMS selectors with scopes, and with the operators of C#."""
+"""Translates the SQL filters of Azure Service Bus: JMS selectors with scopes and the operators of C#.
+
+The parser extends that of `sql`. C# divides integers differently from other numbers, and a property's
+type is not known until an event arrives. So such a division becomes several cases, each with its condition.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Parses JMS message selectors by precedence climbing; `sql_logic` gives the operators their meaning."""
+"""Parses JMS message selectors, the ``sql`` dialect, by precedence climbing.
+
+This module has only the grammar. `sql_logic` gives the operators their meaning, because SQL has three truth
+values and expressions have two. The dialect of Service Bus overrides parts of the parser (`service_bus`).
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
 """Keeps the meaning of searches that were stored up to 0.8.0, when three options had other defaults.
 
-Such a search gets one member that states its old default. All other bytes stay, so that `unstated` can undo
-it: the state of an alert has a checksum of its rule, and another checksum would repeat the alert.
+Such a search gets one more member, which states its old default. All other bytes stay as they are, so that
+`unstated` can undo the change. That matters because the state of an alert has a checksum of its rule, and a
+different checksum would repeat the alert.
 """
 
 from __future__ import annotations

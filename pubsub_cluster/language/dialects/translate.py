@@ -1,4 +1,8 @@
-"""Chooses the front end for a wrapped filter."""
+"""Translates a wrapped filter into an expression tree, by calling the front end of its dialect.
+
+Each front end is a function that takes the filter and the limits. Its tree is checked afterwards like any
+other (`syntax.wellformed`), so a dialect cannot produce a rule that the native forms would refuse.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Tree builders that the front ends share."""
+"""Builds the pieces of expression trees that several dialects need.
+
+The builders flatten nested connectives and choose the simplest atom for a pattern. `text_equality` exists
+because the native ``=`` compares times as instants, where other systems compare their text.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""The result of a check."""
+"""Defines `Finding`, the linter's warning about one subscription, and its form in a reply.
+
+A finding has a stable code for programs, and a message that gives people the cause and the remedy. Some codes
+are only advice and never make a call fail, because the rule may well be right.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Runs the checks of `rules` on a compiled subscription: raises for a `Mistake`, and returns the warnings."""
+"""Checks a compiled subscription for mistakes, with the tests in `rules`.
+
+A rule that cannot mean what was typed is refused, and a doubtful rule gets warnings. A rule that is already
+stored stays valid. The linter runs in the coordinator's loop, so it must be quick: it checks each distinct
+predicate once, and checks huge expressions only in part.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Finds why a predicate misses the values that events really have, for previews and `explain`."""
+"""Finds why a predicate misses the values that events really have, for previews and `explain`.
+
+A rule can be valid and still not fit the data: it may misspell a name, differ in case, or compare text with a
+number. Such mistakes show only beside real events, so the linter alone cannot find them.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Summarises many events in bounded memory, and checks expressions against the summary."""
+"""Summarises many events, so that expressions can be checked against the data without keeping the events.
+
+The summary has the names of the attributes, and the kinds and first values of the attributes that are wanted.
+Its memory is therefore bounded. `mismatches` compares each predicate with those values.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Builds comparisons for the text and Python forms: an indexable `Atom` wherever one will do."""
+"""Builds the comparisons of the text and Python forms.
+
+A comparison becomes an `Atom` wherever an atom can express it, because only atoms can be indexed. Any other
+comparison becomes a computed predicate. Both forms share this code, so they make the same choice.
+"""
 
 from __future__ import annotations
 

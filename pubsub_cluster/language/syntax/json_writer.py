@@ -1,4 +1,8 @@
-"""Writes expressions in the JSON form, which `json_form` describes."""
+"""Writes an expression in the JSON form, which `json_form` describes.
+
+A tree that was built in Python is sent and stored in this form. Members that have their default value are
+left out, which keeps the result short.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""The lowest layer of the text parser: tokens, constants and names."""
+"""Steps through the tokens of a text, and reads constants and names.
+
+This is the lowest layer of the text parser. `text_terms` adds arithmetic, `text_predicates` adds predicates,
+and `text_form` adds connectives. The cursor knows the current token, so every layer's errors can point into
+the text.
+"""
 
 from __future__ import annotations
 

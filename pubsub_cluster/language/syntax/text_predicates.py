@@ -1,4 +1,8 @@
-"""Parses one predicate of the text form."""
+"""Parses one predicate of the text form, such as ``price < 90`` or ``dest IN ("LAX", "SFO")``.
+
+`PredicateParser` has one method for each kind of predicate. It leaves the sides of a comparison to
+`text_terms`, and `text_form` joins the predicates with AND, OR and NOT.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Parses the sides of a comparison: constants, attributes and arithmetic."""
+"""Parses the sides of a comparison in the text form: constants, attributes and arithmetic.
+
+Sums, products and factors each have a method, which gives the operators their precedence. Any constant is
+accepted here. `wellformed` refuses arithmetic on constants that are not numbers, so that all forms give the
+same error.
+"""
 
 from __future__ import annotations
 

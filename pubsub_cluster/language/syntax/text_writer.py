@@ -1,4 +1,8 @@
-"""Writes expressions in the text form."""
+"""Writes an expression in the text form, so that people can read and edit it.
+
+`parse_text` reads an equivalent tree from the result. The writer chooses spellings that the linter accepts,
+so that a rule which was printed can be subscribed again.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
-"""Schema-independent validation of expression trees.
+"""Checks that an expression tree is well formed, as far as that can be told without a schema.
 
-The JSON, text and Python forms share these checks, so the same mistake gets the same error. They cover
-operand types, 64-bit integers, NaN, Unicode, names and size limits. The compiler relies on them.
+The checks cover operand types, 64-bit integers, NaN, Unicode, names and size limits. The JSON, text and
+Python forms share them, so the same mistake gets the same error in each form. The compiler relies on its
+input having passed them.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""Reads a rule as it was written, which shows what compiling loses: quotes, brackets, tags and dialects."""
+"""Looks at a rule as it was written, for the checks that a compiled rule cannot answer.
+
+Compiling loses quotes, brackets, tags and dialects. Yet these show whether a strange constant or name is a
+mistake, or whether its author has confirmed it. `confirm` adds such confirmations to a rule without changing
+its meaning.
+"""
 
 from __future__ import annotations
 
