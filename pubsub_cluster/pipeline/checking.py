@@ -1,4 +1,7 @@
-"""Checks rules against the columns of a DataFrame, without reading an event."""
+"""Checks rules against the columns of a DataFrame, so that problems show before a job runs.
+
+Only the DataFrame's schema is read, so it may be empty or a stream. Each problem becomes a row of the result.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
-"""Rules as a base layout, and smaller layouts with later changes.
+"""Represents changing rules as *layers*: a base layout, and smaller layouts with later changes.
 
-A rule counts only in the newest layer that has its id, and a removal is a tombstone there. So a layer never
-changes, and some can be merged while others are added.
+An edit then builds only a small layer. A rule counts only in the newest layer that has its id, and a removal
+is a tombstone there. A layer therefore never has to change, so a replay finds the layers of its first
+attempt, and some layers can be merged while others are added.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""Matches one micro-batch of a stream, and hands the result to its output."""
+"""Matches one micro-batch of a stream, and hands the result to the stream's output.
+
+`BatchMatcher` is the stream's ``foreachBatch`` function. Matching happens there, and not in the query's fixed
+plan, so that each micro-batch can use the current rules. Spark Connect sends the function to the server, so
+it must be picklable.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,10 @@
-"""Puts an input and its rules together: binds the rules to the columns, and reports the invalid ones."""
+"""Puts an input and its rules together as a `Job`.
+
+The rules decide which columns are read, and the columns' types may in turn change what a rule means
+(`pipeline.typed`). So the input is planned again if the rewritten rules need other columns. Invalid rules
+become rejects in the result, unless the caller asked for a warning or an error, or the result has no place
+for them.
+"""
 
 from __future__ import annotations
 

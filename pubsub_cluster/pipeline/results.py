@@ -1,4 +1,9 @@
-"""Splits a matching result into matches and rejects, and writes both in one pass."""
+"""Splits the result of a matching job into matches and rejects, and writes both.
+
+A job returns both kinds of row in one DataFrame, and they are written in one pass, because Spark would
+otherwise match the events twice. A result that replaces an earlier result is staged first, so a failed job
+leaves the earlier result as it was.
+"""
 
 from __future__ import annotations
 

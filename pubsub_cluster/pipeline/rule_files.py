@@ -1,4 +1,8 @@
-"""Reads rule files and backups on the driver, with the readers of ``apply`` and `Engine.load`."""
+"""Reads rule files and backups on the driver.
+
+It uses the readers of ``apply`` and `Engine.load`, so a Spark job understands the same files as a cluster or
+an engine. Declarations of queues are ignored, because queues belong to a cluster.
+"""
 
 from __future__ import annotations
 

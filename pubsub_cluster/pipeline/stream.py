@@ -1,8 +1,8 @@
-"""Matches a stream of events on Spark.
+"""Matches a stream of events on Spark, one micro-batch at a time.
 
-Each micro-batch uses the layout generation that was active when it started, so a replay after a crash has the
-same result (`pipeline.streaming.records`). Tables take a replay once; Kafka may get it twice
-(`pipeline.streaming.sinks`).
+Each micro-batch records the layout generation that was active when it started. A replay after a crash
+therefore has the same result (`pipeline.streaming.records`). A Parquet folder or a Delta table gets the rows
+of a replayed micro-batch only once, but other outputs may get them twice (`pipeline.streaming.sinks`).
 
 A table has the columns of `match_events` plus ``batch_id`` and ``outcome`` (``match`` or ``reject``).
 """

@@ -1,4 +1,8 @@
-"""Puts the events of each key into the order in which they count, and leaves out the late ones."""
+"""Puts the events of each key into the order in which they count, and leaves out the late events.
+
+An alert depends on the order of its events, which Spark's shuffle does not keep. The order therefore comes
+from `order_by`, and from each event's place in its source.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Divides a task's rows into groups of whole buckets, and their events into pieces that fit into memory."""
+"""Divides a task's rows into groups of whole buckets, and their events into pieces that fit into memory.
+
+Spark limits only the rows of a batch, but a decision takes memory for each match and each alert. The order of
+a group's events is known only once all of them have arrived, so a large group waits in a file.
+"""
 
 from __future__ import annotations
 

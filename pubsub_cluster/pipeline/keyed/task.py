@@ -1,4 +1,9 @@
-"""The task that decides: the events and the state of some buckets in, notifications and new state out."""
+"""The task that decides which matches of a keyed stream become alerts.
+
+Keys are hashed into *buckets*. The task gets the events and the stored state of some buckets together, so it
+sees everything about a key and can decide alone. It applies `pubsub_cluster.alerts`, and yields both the
+notifications and the new state as rows.
+"""
 
 from __future__ import annotations
 

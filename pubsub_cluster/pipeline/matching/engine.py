@@ -1,7 +1,8 @@
-"""Runs the matching engine in a Python worker over memory-mapped layout parts.
+"""Runs the workers' matching engine in a Python worker of Spark, over the parts of a layout.
 
-Workers on a host map the same files and so share one copy of the layout. Engines are cached across tasks; a
-task carries only a `Selection`.
+Parts are memory-mapped files, so the workers of a host share one copy. A broadcast variable would be
+unpickled into each worker. Engines are cached across tasks, so a task only carries a `Selection` that names
+its parts.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Converts the events a Python worker receives, as columns or JSON, to payloads."""
+"""Converts the events that a Python worker receives, as columns or as JSON, to payloads.
+
+A payload is what a publisher would send to a cluster, so the engine reads and refuses events in the same way
+here. `Events` keeps the ids and file positions beside the payload, for the rows of the result.
+"""
 
 from __future__ import annotations
 

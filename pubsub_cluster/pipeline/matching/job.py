@@ -1,4 +1,8 @@
-"""Plans the matching of one input on the driver: what to read of each event, and the tasks."""
+"""Plans on the driver how one input is matched: what to read of each event, and which tasks to run.
+
+There is one task for each partition of the events and each bundle of catalogue parts (`plan`). Every bundle
+refuses the same events, so only the first bundle reports them. `task` has the code that the workers then run.
+"""
 
 from __future__ import annotations
 

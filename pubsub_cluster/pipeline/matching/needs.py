@@ -1,4 +1,8 @@
-"""Decides which columns of a table a job reads: those that the subscriptions or the schema concern."""
+"""Decides which columns of a table a job reads.
+
+Each column costs time on its way from Spark to Python, so a job leaves out the columns that neither the
+subscriptions nor the schema concern. A column is always read whole, because operators may test its structure.
+"""
 
 from __future__ import annotations
 

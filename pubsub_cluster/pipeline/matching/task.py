@@ -1,4 +1,9 @@
-"""The matching tasks run by Python workers: event batches in, match batches out."""
+"""The task that a Python worker runs: it takes Arrow batches of events and yields Arrow batches of matches.
+
+Events that cannot be matched are counted and returned as the last rows, so that one bad event does not fail
+the job unless it is ``strict``. Small result batches are joined, because Spark has a fixed cost for each
+batch.
+"""
 
 from __future__ import annotations
 

@@ -145,5 +145,5 @@ class Generations:
 
 
 def _origin(facts: Mapping[str, Any]) -> str:
-    """Release 0.4.0 stored none. Only a cluster's version has a space."""
+    """A manifest written by 0.4.0 has no origin. It is inferred: only a cluster's version has a space."""
     return str(facts.get("origin", "cluster" if " " in facts[VERSION_FACT] else ""))

@@ -1,4 +1,9 @@
-"""Turns any source of rules into a layout generation for one job."""
+"""Turns any source of rules into a layout generation for one job.
+
+Workers match only against layouts. A layout folder is used as it is, and other rules are built into a
+temporary folder on the driver. A DataFrame may run at any later time, so that folder stays until the process
+ends.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Invalid rules, and the one way in which all jobs report them."""
+"""Describes the invalid rules of a job, so that all jobs report them in the same way.
+
+An invalid rule matches nothing, which must not pass unnoticed. It becomes a reject row of the result, a
+warning if the job was told to skip such rules, or an error if the output has no place for it.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Reads each kind of rule source into the driver, and tells cheaply whether it has changed."""
+"""Reads each kind of rule source into the driver: files, tables, lists, engines and running clusters.
+
+A stream must often ask whether its rules have changed. So a source that can be read again also has a version
+(`version_of`), which is cheaper to get than building the rules again.
+"""
 
 from __future__ import annotations
 

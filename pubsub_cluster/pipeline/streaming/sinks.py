@@ -1,4 +1,9 @@
-"""Where a stream writes the result of each micro-batch: a folder, a table, Kafka, a function or a cluster."""
+"""Writes the result of each micro-batch to a folder, a table, Kafka, a function or a cluster.
+
+Spark replays a micro-batch after a crash, so a sink may be called twice with the same batch id. Parquet
+folders and Delta tables use that id to take the rows only once; other outputs may get them twice. `open_sink`
+checks the output before the stream starts.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Rewrites one rule for the typed columns of a table, or says why it cannot fit them."""
+"""Rewrites one rule for the typed columns of a table, so that it means what it would in Spark SQL.
+
+For example, an empty array is not null for Spark, and ``day + 1`` is the next day. A rule that cannot apply
+to a column's type raises `Misfit` with the reason, instead of silently matching nothing.
+"""
 
 from __future__ import annotations
 
