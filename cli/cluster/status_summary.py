@@ -25,7 +25,7 @@ FOOTER = "Counters are totals since the start. Details: --all"
 
 
 def headline(status: dict[str, Any]) -> list[str]:
-    """Return the verdict's line, then one line per problem."""
+    """Return the line with the health status, then one line per problem."""
     verdict, problems = health(status)
     workers = status["workers"]
     ready = f"{sum(one['ready'] for one in workers)} of {counted(len(workers), 'worker')} ready"

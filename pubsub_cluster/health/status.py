@@ -1,4 +1,8 @@
-"""The health verdict on a cluster's status."""
+"""Derives the health status of a cluster, which is healthy, degraded or unhealthy, from its status reply.
+
+An incident, such as a dropped notification, counts only for `RECENT_S`. A cluster that has recovered
+therefore becomes healthy again by itself.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +15,7 @@ from pubsub_cluster.base.tenants import DEFAULT_TENANT
 
 VERDICTS = ("healthy", "degraded", "unhealthy")
 RECENT_S = 60.0
-"""How long an incident counts against the verdict."""
+"""How long an incident counts against the health status."""
 OVERDUE_S = 3_600.0
 """How long a notification may wait, after any hold for its digest."""
 INCIDENTS = {
@@ -56,7 +60,7 @@ _STORES = {"durable": "change log", "durable_receivers": "outbox"}
 
 
 class Health(NamedTuple):
-    """A verdict (``healthy``, ``degraded`` or ``unhealthy``) and its reasons, the worst first."""
+    """A health status (``healthy``, ``degraded`` or ``unhealthy``) and its reasons, the worst first."""
 
     verdict: str
     problems: list[str]
