@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import tracemalloc
 from typing import Any
 
@@ -11,7 +12,7 @@ import pytest
 from pubsub_cluster import Engine
 from pubsub_cluster.base import budget
 from pubsub_cluster.base.errors import LimitError, PubSubError
-from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.coordinator.subscriptions.compiler_process import Outcome
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.language.subscription import ExpressionReader, compile_within_budget
@@ -93,3 +94,11 @@ def test_sigma_rules_need_a_fraction_of_the_budget(stride: int, monkeypatch: pyt
             expression = msgspec.json.encode(written)
             outcome = Outcome(compile_within_budget(expression, EMPTY_SCHEMA, Limits()))
             assert msgspec.msgpack.decode(msgspec.msgpack.encode(outcome), type=Outcome) == outcome
+
+
+def test_a_stored_rule_may_have_a_longer_pattern_than_a_new_one():
+    rule = f's MATCHES "[{"ab" * 33_000}]x"'
+    reader = ExpressionReader(EMPTY_SCHEMA, DEFAULT_LIMITS)
+    assert reader.stored_form_of(json.dumps(rule).encode())
+    with pytest.raises(LimitError, match="characters in a regular expression"):
+        Engine().subscribe(rule)
