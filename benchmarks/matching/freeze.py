@@ -3,7 +3,7 @@
     python -m benchmarks.matching.freeze W0 100000 20000
 
 Propagation (`papers.rr4089.algorithms`) answers all events, brute force the first ones; the total goes
-into ``workloads/expected.json``, and every later run with the same name, size, seed and events must find it.
+into ``bench/expected.json``, and every later run with the same name, size, seed and events must find it.
 """
 
 from __future__ import annotations
