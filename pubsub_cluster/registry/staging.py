@@ -681,8 +681,10 @@ class Staging:
         if "clear_when" not in body:
             record.clear_when = live.clear_when
         if "expr" not in body and not CHANGEABLE_KEYS.isdisjoint(body):
-            body = {"expr": msgspec.Raw(self._expression(name))}
-        form, expression = compiled or self.compile(body)
+            body = {}
+            form, expression = compiled or self._compile_stored(self._expression(name))
+        else:
+            form, expression = compiled or self.compile(body)
         if compiled is None and record.clear_when is not None:
             self.check_condition(name, record.clear_when, record.owner)
         if "join" in body:
@@ -796,12 +798,21 @@ class Staging:
         form = self.expressions.supported(self.pace.compile(expression, self.schema, self.limits))
         return Compiled(form, expression)
 
+    def _compile_stored(self, expression: bytes) -> Compiled:
+        try:
+            return self.compile({"expr": msgspec.Raw(expression)})
+        except LimitError:  # it was accepted under other limits, and its owner must still be able to pause it
+            return Compiled(self.expressions.stored_form_of(expression), expression)
+
     def check_condition(
         self, name: str, condition: bytes, owner: str, rule: Form | None = None
     ) -> Sequence[Finding]:
         """Validate a ``clear_when`` and return its warnings; raises what `compile` and `findings_of` do."""
 
         def form_of(one: bytes) -> Form:
+            live = self.find(name)
+            if live is not None and one == live.clear_when:
+                return self._compile_stored(one).form
             return self.compile({"expr": msgspec.Raw(one)}).form
 
         try:

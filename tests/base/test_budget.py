@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import tracemalloc
 from typing import Any
 
@@ -12,7 +11,7 @@ import pytest
 from pubsub_cluster import Engine
 from pubsub_cluster.base import budget
 from pubsub_cluster.base.errors import LimitError, PubSubError
-from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.coordinator.subscriptions.compiler_process import Outcome
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.language.subscription import ExpressionReader, compile_within_budget
@@ -96,9 +95,16 @@ def test_sigma_rules_need_a_fraction_of_the_budget(stride: int, monkeypatch: pyt
             assert msgspec.msgpack.decode(msgspec.msgpack.encode(outcome), type=Outcome) == outcome
 
 
-def test_a_stored_rule_may_have_a_longer_pattern_than_a_new_one():
+def test_a_stored_rule_above_a_limit_can_be_loaded_paused_and_resumed(monkeypatch, tmp_path):
     rule = f's MATCHES "[{"ab" * 33_000}]x"'
-    reader = ExpressionReader(EMPTY_SCHEMA, DEFAULT_LIMITS)
-    assert reader.stored_form_of(json.dumps(rule).encode())
+    with monkeypatch.context() as earlier:
+        earlier.setattr(budget, "PATTERN_LENGTH_MAX", 1 << 20)
+        engine = Engine()
+        engine.subscribe(rule, id="long")
+        engine.save(tmp_path / "saved")
+    engine = Engine.load(tmp_path / "saved")
+    for enabled in False, True:
+        engine.update("long", enabled=enabled)
+        assert engine.match({"s": "ax"}) == ["long"] * enabled
     with pytest.raises(LimitError, match="characters in a regular expression"):
-        Engine().subscribe(rule)
+        engine.subscribe(rule)
