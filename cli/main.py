@@ -24,6 +24,7 @@ from pubsub_cluster.cli.common import (
     reporting,
 )
 from pubsub_cluster.cli.groups import CommandGroup
+from pubsub_cluster.system.log_setup import printable
 from pubsub_cluster.system.streams import write_utf8
 
 SECTIONS = {
@@ -182,6 +183,8 @@ def run() -> int:
         note("Stopped.")
         return EXIT_INTERRUPTED
     except click.ClickException as error:
+        if type(error) in (click.UsageError, click.BadParameter, click.NoSuchOption):  # they quote arguments
+            vars(error)["message"] = printable(error.message)
         error.show()
         return error.exit_code
     except OSError as error:  # from printing the help or the version

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import shlex
 import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -12,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from pubsub_cluster.base.errors import StoreError
+from pubsub_cluster.base.shell import shell_word
 from pubsub_cluster.cli.common import (
     EXIT_ERROR,
     cluster_options,
@@ -105,7 +105,7 @@ def backup(
             f"{counted(found['accounts'], 'account')}, and all waiting notifications and alert state."
         )
         _note_omissions(found)
-        note(f"To recover: pubsub-cluster start --data {shlex.quote(found['directory'])}")
+        note(f"To recover: pubsub-cluster start --data {shell_word(found['directory'])}")
         note("That start turns the backup into a live data directory, so keep a copy of it.")
     elif not as_json:
         note(f"It also has {counted(found['queues'], 'queue')} and {counted(found['accounts'], 'account')}.")

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
+from pubsub_cluster.base.shell import shell_word
 from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, json_option, note
 from pubsub_cluster.cli.inline import FileOrJson, InlineJson, path_of
 from pubsub_cluster.cli.inputs import dialect_option, encoding_option, parameter_option, print_note
@@ -153,7 +153,7 @@ def build(
         if refused:
             note(f"They are in {made.location}/refused, each with its error; the others are in the layout.")
         elif not has_scheme(output):
-            note(f"Start from it: pubsub-cluster start --layout {shlex.quote(str(output))}")
+            note(f"Start from it: pubsub-cluster start --layout {shell_word(str(output))}")
     if refused:
         raise SystemExit(EXIT_ERROR)
 

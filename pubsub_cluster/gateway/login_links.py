@@ -9,11 +9,11 @@ from __future__ import annotations
 import contextlib
 import os
 import secrets
-import shlex
 import time
 from pathlib import Path
 
 from pubsub_cluster.base.errors import AuthenticationError, CallerError
+from pubsub_cluster.base.shell import shell_word
 from pubsub_cluster.protocol.access import token_hash
 from pubsub_cluster.system.users import as_owner_of
 
@@ -31,7 +31,7 @@ def new_login_link(data_dir: Path, url: str) -> str:
                 "the folder for login links belongs to another user than the cluster's",
                 seen=owner,
                 limit=os.geteuid(),
-                remedy=f"It holds only unused links. Remove it: sudo rm -r {shlex.quote(str(folder))}",
+                remedy=f"It holds only unused links. Remove it: sudo rm -r {shell_word(str(folder))}",
             )
         _remove_expired(data_dir)
         _path(data_dir, code).touch(mode=0o600)

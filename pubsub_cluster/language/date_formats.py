@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import re
-import shlex
 from collections.abc import Iterable
 from datetime import datetime
 from itertools import islice
+
+from pubsub_cluster.base.shell import shell_word
 
 DATE_LENGTH_MAX = 64
 SAMPLE_DATES = 64
@@ -79,7 +80,7 @@ def _swapped(date_format: str) -> str:
 
 
 def _option(date_format: str) -> str:
-    return f"--date-format {shlex.quote(date_format)}"
+    return f"--date-format {shell_word(date_format)}"
 
 
 def _directive(role: str, part: str) -> str:

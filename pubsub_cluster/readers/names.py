@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Collection
 
+from pubsub_cluster.base.shell import shell_word
 from pubsub_cluster.readers.options import ReadOptions
 
 NAMES_SHOWN_MAX = 3
@@ -24,7 +24,7 @@ def other_case_note(options: ReadOptions, names: Collection[str]) -> str | None:
     if all(name == name.lower() for name in used):
         remedy = "Use --lower-names."
     elif options.attributes and len(pairs) <= MAPS_SHOWN_MAX:
-        maps = " ".join(f"--map {shlex.quote(f'{name}={meant}')}" for name, meant in pairs.items())
+        maps = " ".join(f"--map {shell_word(f'{name}={meant}')}" for name, meant in pairs.items())
         remedy = f"Use {maps}."
     else:
         remedy = "Rename them in the file."

@@ -9,12 +9,12 @@ from __future__ import annotations
 import enum
 import json
 import re
-import shlex
 from collections.abc import Callable, Mapping
 from typing import Any
 
 from pubsub_cluster.base.errors import CallerError, ExpressionError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
+from pubsub_cluster.base.shell import shell_word
 from pubsub_cluster.language.dialects.lambda_filters import patterns_of
 
 SUBSCRIPTION_KEYS = ("FilterPolicy", "FilterPolicyScope", "TopicArn")
@@ -135,7 +135,7 @@ def criteria_item(
             text = (
                 f"the filters of {name} are encrypted, and this export leaves them out. "
                 "Replace it with the output of "
-                f"`aws lambda get-event-source-mapping --uuid {shlex.quote(str(name))}`, which "
+                f"`aws lambda get-event-source-mapping --uuid {shell_word(str(name))}`, which "
                 "needs the permission kms:Decrypt. If the mapping has no filters, delete its KMSKeyArn."
             )
             _tell(on_note, Incomplete(text))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from typing import NamedTuple
 
 import pyarrow as pa
@@ -11,6 +10,7 @@ from pyspark.sql import functions as F
 from pyspark.sql import types as T
 
 from pubsub_cluster.base.errors import CallerError
+from pubsub_cluster.base.shell import shell_word
 from pubsub_cluster.pipeline.io.positions import column_named
 from pubsub_cluster.pipeline.layers import Indexed, layers_of
 from pubsub_cluster.pipeline.matching.feeds import EventInput
@@ -81,7 +81,7 @@ class Shape(NamedTuple):
                     "a kept column has the same name as a column of the result",
                     seen=name,
                     remedy=f'Rename it: keep={{"{source}": "its_{name}"}}, or --keep '
-                    + shlex.quote(f"{source}=its_{name}"),
+                    + shell_word(f"{source}=its_{name}"),
                 )
             fields.append(T.StructField(name, events.kept_types.get(source, T.StringType())))
         fields.append(T.StructField(REJECT_COLUMN, T.StringType()))

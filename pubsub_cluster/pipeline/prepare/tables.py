@@ -12,7 +12,6 @@ positions (`pipeline.io.positions`). Undeclared attributes are dropped.
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Callable, Mapping, Sequence
 from functools import reduce
 from operator import or_
@@ -24,6 +23,7 @@ from pyspark.sql import types as T
 
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
+from pubsub_cluster.base.shell import shell_word
 from pubsub_cluster.language.schema import Attribute, Schema
 from pubsub_cluster.language.schema.declarations import nearest
 from pubsub_cluster.pipeline.io.bad_files import UNREADABLE, BadFile
@@ -82,7 +82,7 @@ def map_columns(mapping: Mapping[str, str]) -> Transform:
             raise CallerError(
                 "two columns would have the same name",
                 seen=repeated[0],
-                remedy=f"Rename the other column: --map {shlex.quote(repeated[0])}=OTHER",
+                remedy=f"Rename the other column: --map {shell_word(repeated[0])}=OTHER",
             )
         return raw.select([one.alias(new) for (one, _), new in zip(found.values(), names, strict=True)])
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import enum
 import re
-import shlex
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
@@ -18,6 +17,7 @@ from typing import Any
 import msgspec
 
 from pubsub_cluster.base.errors import EventError
+from pubsub_cluster.base.shell import shell_word
 from pubsub_cluster.language.cells import MARK_OF, MARKS, NUMBER_MARK, TEXT_MARK, TRUTH_MARK
 from pubsub_cluster.language.date_formats import formats_of
 from pubsub_cluster.readers.columns import column_names
@@ -180,7 +180,7 @@ class CellReader:
         if cell[:1] in GUARD_STARTS and _GUARD.fullmatch(cell):
             self._source.note(
                 f"cells like {cell[:40]} on line {line} were read without their guard against spreadsheets. "
-                f"--text {shlex.quote(column.name)} keeps it.",
+                f"--text {shell_word(column.name)} keeps it.",
                 topic="guard",
             )
             cell = _bare(cell)
@@ -327,7 +327,7 @@ class CellReader:
             raise EventError(
                 f"column {column.name!r} mixes the currencies {column.currency} and {currency}",
                 seen=cell,
-                remedy=f"Keep it as text with --text {shlex.quote(column.name)}, or declare it as a float in "
+                remedy=f"Keep it as text with --text {shell_word(column.name)}, or declare it as a float in "
                 "a schema to compare the bare amounts.",
             )
         column.currency = currency

@@ -9,10 +9,10 @@ from __future__ import annotations
 
 import json
 import re
-import shlex
 from collections.abc import Iterator
 
 from pubsub_cluster.base.errors import EventError
+from pubsub_cluster.base.shell import shell_word
 from pubsub_cluster.language.documents import repair_json
 from pubsub_cluster.readers.blocks import Block
 from pubsub_cluster.readers.envelopes.table import may_hold
@@ -139,5 +139,5 @@ def _note_doubts(source: Source) -> None:
     ):
         source.note(
             f"a document with the list {path!r} was read as one record. "
-            f"To read the list's elements instead, use --records {shlex.quote(path)}."
+            f"To read the list's elements instead, use --records {shell_word(path)}."
         )

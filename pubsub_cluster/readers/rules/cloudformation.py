@@ -6,12 +6,12 @@ the resource that SAM would generate. A rule that cannot be read gives an error 
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Any
 
 from pubsub_cluster.base.errors import ExpressionError
+from pubsub_cluster.base.shell import shell_word
 from pubsub_cluster.language.dialects.exports import (
     LAMBDA_MAPPING,
     PIPE,
@@ -190,4 +190,4 @@ def _is_disabled(rule: dict[str, Any]) -> bool:
 
 
 def _option(name: str) -> str:
-    return f"--parameter {shlex.quote(f'{name}=VALUE')}"
+    return f"--parameter {shell_word(f'{name}=VALUE')}"

@@ -1,13 +1,17 @@
 """Users' text stays text in a terminal: in JSON, in errors and in suggested commands."""
 
 import json
+import os
 import shlex
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
 
 from pubsub_cluster import Cluster
+from pubsub_cluster.base.shell import shell_word
 from pubsub_cluster.cli import main
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.cli.output.terminal import inert_json
@@ -65,3 +69,20 @@ def test_what_a_cluster_returns(tmp_data_dir, tmp_path):
 def test_no_command_prints_past_the_one_place():
     sources = Path(main.__file__).parent.rglob("*.py")
     assert [one.name for one in sources if "click.echo" in one.read_text()] == ["terminal.py"]
+
+
+@pytest.mark.parametrize(
+    "arguments", [["restore", "a", HOSTILE], ["status", f"--{HOSTILE}"], ["status", "--data", HOSTILE]]
+)
+def test_arguments_in_errors(arguments, monkeypatch, capsys):
+    monkeypatch.setattr(sys, "argv", ["pubsub-cluster", *arguments])
+    monkeypatch.setattr(main, "write_utf8", lambda: None)
+    assert main.run() != 0
+    lines = capsys.readouterr().err.split("\n")
+    assert all(line.isprintable() and not line.strip().startswith("Loaded 500") for line in lines)
+
+
+@pytest.mark.parametrize("name", ["plain", "it's here", HOSTILE, "a\\n'\t$HOME\udcff"])
+def test_a_shell_reads_a_suggested_word_as_the_same_text(name):
+    assert shell_word(name).isprintable()
+    assert subprocess.check_output(["bash", "-c", f"printf %s {shell_word(name)}"]) == os.fsencode(name)
