@@ -90,9 +90,12 @@ class SharedSession(Session):
             if not self.closed:
                 self._transport.wake_on(turns.waker.descriptor)
 
-    def __exit__(self, *_: object) -> None:
+    def __exit__(self, _type: object = None, error: object = None, _traceback: object = None) -> None:
         turns = self._turns
         try:
+            if error is not None and not isinstance(error, PubSubError | StopAsyncIteration):
+                # Ctrl-C may have dropped a request or a reply, and only a known loss lets one be resent.
+                self._transport.unsent_count += 1
             if turns.watcher is not None or turns.sleepers:
                 self._wake_others()
             elif self.closed:
