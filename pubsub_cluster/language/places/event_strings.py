@@ -21,7 +21,7 @@ from pubsub_cluster.language.values import Value
 TEXTS_KEPT_MAX = 4_096
 """Each has its words, which take a kilobyte even for a short one. Further texts are read for each term."""
 # What cannot be interrupted: flattening, and making the tree. A key's cost grows with its full name.
-_ITEM_S, _CONTAINER_S, _NAME_CHARACTER_S, _TREE_OBJECT_S = 1e-6, 2e-6, 2e-8, 5e-6
+_ITEM_S, _CONTAINER_S, _NAME_CHARACTER_S, _TREE_OBJECT_S = 1.3e-6, 2e-6, 2e-8, 5e-6
 _ITEMS_PER_STEP = 1_024
 _CONTAINERS = (dict, list, tuple)
 
