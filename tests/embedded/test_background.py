@@ -295,6 +295,7 @@ started, start = [], threading.Thread.start
 threading.Thread.start = lambda thread: (started.append(thread), start(thread))
 engine = Engine()
 engine.subscribe_many({"id": f"r{n}", "expr": f"a = {n % 99} AND b = {n % 98}"} for n in range(12_000))
+engine.rebuild()
 print(len(engine.match({"a": 1, "b": 1})), len(started))
 engine.unsubscribe_many(f"r{n}" for n in range(3_500))
 print(len(engine.match({"a": 1, "b": 1})), len(started))

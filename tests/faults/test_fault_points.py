@@ -61,7 +61,7 @@ def test_armed_fault_point_kills_once(tmp_path: Path, point: str, output: str) -
 def test_runner_lists_exactly_the_existing_fault_points() -> None:
     lists = [names for kinds in POINTS.values() for names in kinds] + list(RESTORE_POINTS.values())
     named = {name for names in lists for name in names.split()}
-    folders = ("coordinator", "registry", "shm", "system", "tuner", "workers")
+    folders = ("coordinator", "registry", "shm", "storage", "system", "tuner", "workers")
     sources = (path for folder in folders for path in (ROOT / "pubsub_cluster" / folder).rglob("*.py"))
     text = "\n".join(path.read_text() for path in sources)
     marked = {part.split('"')[0] for part in text.split('fault_point("')[1:]}

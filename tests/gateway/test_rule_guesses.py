@@ -101,7 +101,7 @@ def test_both_clients_refuse_an_emptied_file(served, tenant, client, tmp_path):
 def test_apply_removes_no_rule_that_on_bad_has_skipped(client, tmp_path):
     (path := tmp_path / "rules.csv").write_text("id,expr,enabled\na,n = 1,yes\nb,n = 1,yes\n")
     client.apply("table", read_subscriptions(path))
-    path.write_text("id,expr,enabled\na,n = 1,yes\nb,n = 1,ja\n")
+    path.write_text("id,expr,enabled\na,n = 1,yes\nb,n = 1,later\n")
     with pytest.raises(CallerError, match=r"rules\.csv:3: .* not a truth value"):
         client.apply("table", read_subscriptions(path, on_bad=lambda _: None))
     assert client.set_members("table") == ["a", "b"]

@@ -15,9 +15,7 @@ from pubsub_cluster import (
     LimitError,
     UnknownIdError,
 )
-from pubsub_cluster.coordinator.requests import check_request
 from pubsub_cluster.gateway.console.trial import Trial
-from pubsub_cluster.protocol.messages import Message, Op
 from tests.external.servers import free_ports
 from tests.support.commands import run
 
@@ -58,19 +56,12 @@ def test_both_clients_say_what_each_queue_would_do(cluster, client):
     assert str(client.explain("eve", EVENT)).endswith("no queue takes this subscription's owner")
 
 
-def test_an_engine_an_older_cluster_and_another_time_give_no_queues(client, monkeypatch):
+def test_an_engine_and_another_time_give_no_queues(client):
     engine = Engine()
     engine.subscribe("pay > 50", id="ann")
     plain = engine.explain("ann", EVENT)
     assert plain.queues is None and plain == client.explain("ann", EVENT)
     assert str(client.explain("ann", EVENT, at=2**70)) == str(plain)
-    ask = client._session.ask
-
-    async def ask_older(op, *rest):
-        return check_request(Message("unknown", "1", {}, [])) if op == Op.EXPLAIN else await ask(op, *rest)
-
-    monkeypatch.setattr(type(client._session), "ask", staticmethod(ask_older))
-    assert str(client.explain("ann", EVENT)) == str(plain)
 
 
 def test_an_account_learns_only_of_the_queues_that_it_may_read(cluster, client):

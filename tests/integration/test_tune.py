@@ -21,7 +21,6 @@ DEFAULTS = {
     "rp_min": "auto",
     "multicast_threshold": "auto",
     "multicast_groups": 100,
-    "tree": "auto",
     "frozen": False,
     "set": [],
 }
@@ -79,7 +78,7 @@ def test_invalid_setting_changes_nothing(client: Client) -> None:
     assert client.tune_show()["settings"] == before
 
 
-def test_the_tree_setting_changes_no_answer(client: Client) -> None:
+def test_boxes_of_two_ranges_match_in_a_built_layout(client: Client) -> None:
     boxes = [((n % 40, n % 40 + 5), (n // 40, n // 40 + 3)) for n in range(400)]
     made = client.subscribe_many(
         {"id": f"box{n}", "expr": f"x between {x[0]} and {x[1]} and y between {y[0]} and {y[1]}"}
@@ -99,10 +98,5 @@ def test_the_tree_setting_changes_no_answer(client: Client) -> None:
         for event in events
     ]
     assert len(handles) == len(boxes) and sum(map(len, expected)) > 100
-    for setting in (1, 0):
-        client.tune_set("tree", setting)
-        next_generation(client)
-        layout = client.tune_show()["layout"]
-        assert layout["tree_choice"]["is_used"] is False
-        assert [found.tolist() for found in client.publish(events)] == expected
-    client.tune_set("tree", None)
+    next_generation(client)
+    assert [found.tolist() for found in client.publish(events)] == expected

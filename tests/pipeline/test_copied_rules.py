@@ -22,7 +22,6 @@ from pubsub_cluster.pipeline.rules import compiled, copying, layer_store
 from pubsub_cluster.pipeline.rules import following as followers
 from pubsub_cluster.pipeline.storage.layouts import select_layers
 from pubsub_cluster.protocol.batch.payload import payload_from_dicts
-from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.protocol.paths import client_endpoint
 from pubsub_cluster.storage.layout_folder import changes_of_part, map_changes, map_part
 from tests.pipeline.keyed_site import KEYED, WARM, Site
@@ -217,16 +216,10 @@ def test_edits_during_the_start_are_not_lost(spark, cluster, request, tmp_path, 
     stream.follower.close()
 
 
-@pytest.mark.parametrize("obstacle", ["older", "format", "unshared"])
+@pytest.mark.parametrize("obstacle", ["format", "unshared"])
 def test_other_clusters_rules_are_compiled(spark, cluster, tmp_path, monkeypatch, obstacle):
-    address, reply = RunningCluster(cluster.data_dir, tenant=obstacle), following._reply
-    if obstacle == "older":
-        monkeypatch.setattr(
-            following,
-            "_reply",
-            lambda client, op, fields: reply(client, "x" if op == Op.ROWS else op, fields),
-        )
-    elif obstacle == "format":
+    address = RunningCluster(cluster.data_dir, tenant=obstacle)
+    if obstacle == "format":
         monkeypatch.setattr(compiled, "compiled_format", lambda: [0, 0])
     else:
         address = RunningCluster(tmp_path, client_endpoint(cluster.data_dir), tenant=obstacle)
