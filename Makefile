@@ -1,4 +1,4 @@
-# Every target does its own set-up: it needs only Python 3.11 to 3.14 with its venv module.
+# Every target does its own set-up: it needs only Python 3.14 with its venv module.
 #
 #   make demo           match real flights against alerts; DEMO_FLAGS=--no-spark skips Spark and its download
 #   make test           before a commit: the quick tests of every part; PYTEST_FLAGS='-k name' selects some
@@ -8,7 +8,7 @@
 #   make format         fix the style
 #   make site           build the manual, with search, in build/site
 #
-# PYTHON=python3.12 names the interpreter for .venv.
+# PYTHON=python3.15 names the interpreter for .venv.
 
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
@@ -87,8 +87,8 @@ test-external: $(VENV)/.installed-integration tools-typescript
 	$(BIN)/python -m pytest -m external --timeout 900 tests/external $(PYTEST_FLAGS)
 
 # The external tests by family. QUICK=1 selects the sample that .ci/run runs.
-.PHONY: test-network test-power test-typescript test-console test-kafka test-deploy test-long-streams test-spark-hosts test-lowest test-others
-FAMILIES = network power typescript console kafka deploy long-streams spark-hosts lowest
+.PHONY: test-network test-power test-typescript test-console test-kafka test-deploy test-long-streams test-spark-hosts test-others
+FAMILIES = network power typescript console kafka deploy long-streams spark-hosts
 TESTS_network = tests/external/network
 TESTS_power = tests/external/power
 TESTS_typescript = tests/external/test_typescript.py
@@ -97,7 +97,6 @@ TESTS_kafka = tests/external/test_kafka_bridge.py
 TESTS_deploy = tests/external/deploy
 TESTS_long-streams = tests/external/test_spark_long_streams.py
 TESTS_spark-hosts = $(filter-out $(TESTS_long-streams),$(wildcard tests/external/test_spark_*.py))
-TESTS_lowest = tests/external/test_lowest_versions.py
 TESTS_others = $(filter-out $(foreach one,$(FAMILIES),$(TESTS_$(one))),$(wildcard tests/external/test_*.py))
 $(addprefix test-,$(FAMILIES) others): test-%: tools-%
 	$(PYTEST) -m "external$(if $(QUICK), and quick)" --timeout 900 $(TESTS_$*) $(PYTEST_FLAGS)
@@ -188,7 +187,7 @@ test-latest:
 # One file for all supported Pythons. With UPGRADE= the pins that still fit are kept.
 constraints: | $(BIN)/python
 	$(PIP) uv
-	$(BIN)/uv pip compile pyproject.toml --quiet --all-extras --universal --python-version 3.11 $(UPGRADE) \
+	$(BIN)/uv pip compile pyproject.toml --quiet --all-extras --universal --python-version 3.14 $(UPGRADE) \
 		--no-annotate --custom-compile-command 'make constraints' --output-file constraints.txt
 
 matchers slow: export PUBSUB_CLUSTER_TESTS_SCALE ?= 1

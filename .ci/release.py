@@ -30,7 +30,6 @@ SIDE_BY_SIDE = {
     "others": "test-others",
     "deploy": "test-deploy",
     "kafka": "test-kafka",
-    "lowest": "test-lowest",
     "console": "test-console",
     "macos": "test-macos",
     "power": "test-power",

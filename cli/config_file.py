@@ -138,7 +138,7 @@ def batches_in_flight_max(config: ClusterConfig) -> int:
         return config.slab_chunks
     try:
         return fit_buffers(config, free_bytes + abandoned_bytes()).slab_chunks
-    except (StartError, OSError):  # `start` and `doctor` report it
+    except StartError, OSError:  # `start` and `doctor` report it
         return 0
 
 

@@ -183,7 +183,7 @@ class TaskMatcher:
             rows = single.match(
                 batch, counts, task.version, task.now_us, tenants if has_tenants else None, key
             )
-        except (EventError, LimitError):
+        except EventError, LimitError:
             return None
         self._one_offsets[1] = len(rows)
         delta_us = single.delta_ns // 1_000

@@ -24,7 +24,7 @@ jobs:
       fail-fast: false
       matrix:
         os: [ubuntu-latest]
-        python: ["3.11"]
+        python: ["3.14"]
         step:
           - wheel
           - lint
@@ -39,11 +39,11 @@ jobs:
           - demo
           - released
         include:
-          - { os: ubuntu-latest, python: "3.14", step: wheel }
-          - { os: ubuntu-latest, python: "3.14", step: tests-unit }
-          - { os: ubuntu-latest, python: "3.14", step: tests-cluster }
-          - { os: ubuntu-latest, python: "3.14", step: tests-spark }
-          - { os: ubuntu-latest, python: "3.14", step: tests-papers }
+          - { os: ubuntu-latest, python: "3.15", step: wheel }
+          - { os: ubuntu-latest, python: "3.15", step: tests-unit }
+          - { os: ubuntu-latest, python: "3.15", step: tests-cluster }
+          - { os: ubuntu-latest, python: "3.15", step: tests-spark }
+          - { os: ubuntu-latest, python: "3.15", step: tests-papers }
           - { os: ubuntu-24.04-arm, python: "3.14", step: quick-tests }
           - { os: macos-latest, python: "3.14", step: quick-tests }
           - { os: macos-latest, python: "3.14", step: all-macos }
@@ -88,7 +88,7 @@ jobs:
         run: tail -n 100 build/release/*.log
 
   windows:
-    name: library (3.11, windows-latest)
+    name: library (3.14, windows-latest)
     runs-on: windows-latest
     timeout-minutes: 30
     steps:
@@ -97,6 +97,6 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version: "3.14"
       - run: pip install -c constraints.txt . pytest pytest-timeout
       - run: pytest --noconftest tests/external/windows/test_library.py

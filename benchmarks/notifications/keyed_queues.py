@@ -131,7 +131,7 @@ def alarms(sensor_count: int, rounds: int) -> Results:
     """Compare a keyed queue with one that has `clear_when` and `notify_cleared`, in clusters of their own."""
     results = Results("alarms", sensor_count, targets={"clearing / keyed": "<= 1.5"})
 
-    def timed(clears: bool) -> Generator[float, None, None]:
+    def timed(clears: bool) -> Generator[float]:
         with Cluster() as cluster, cluster.client(timeout_s=300) as client:
             client.queue_put("q", key="sensor", notify_cleared=clears)
             rule = {"clear_when": "celsius < 6"} if clears else {}

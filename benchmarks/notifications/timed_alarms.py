@@ -36,7 +36,7 @@ TARGETS = {
 AFTERMATH_S = 1.0
 
 
-def timed(sensor_count: int, settings: dict[str, Any], above: int) -> Generator[float, None, None]:
+def timed(sensor_count: int, settings: dict[str, Any], above: int) -> Generator[float]:
     """Yield the CPU seconds of each round of readings."""
     with Cluster() as cluster, cluster.client(timeout_s=300) as client:
         client.queue_put("q", key="sensor", notify_cleared=True, **settings)

@@ -335,7 +335,7 @@ def _report_partial_load(tally: LoadTotals, reader: SubscriptionReader) -> Itera
     """Report the acknowledged progress if an error or Ctrl-C interrupts a load."""
     try:
         yield
-    except (PubSubError, KeyboardInterrupt):
+    except PubSubError, KeyboardInterrupt:
         _report(tally, reader, "")
         many = counted(tally.loaded_count, "subscription")
         note(

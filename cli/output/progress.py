@@ -119,5 +119,5 @@ class Progress:
 def _terminal_width() -> int:
     try:
         return os.get_terminal_size(sys.stderr.fileno()).columns or 80
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 80

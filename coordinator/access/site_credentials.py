@@ -125,7 +125,7 @@ def _contents_of(path: Path) -> bytes:
 def _secrets_in(contents: bytes) -> _Secrets | None:
     try:
         return msgspec.json.decode(contents.decode("utf-8-sig"), type=_Secrets)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
 
 
@@ -139,7 +139,7 @@ def _set_aside(path: Path, contents: bytes) -> None:
 def _works(found: _Secrets, accounts: Accounts) -> bool:
     try:
         public_key = zmq.curve_public(found.secret_key.encode()).decode()
-    except (ValueError, zmq.ZMQError):
+    except ValueError, zmq.ZMQError:
         return False
     known = {(one.public_key, one.token_hash) for one in accounts.by_name.values()}
     return public_key == found.public_key and (public_key, token_hash(found.token.encode())) in known

@@ -40,6 +40,6 @@ def _unchecked(path: Path) -> dict[str, object] | None:
     """Return the members of a readable file that has no checksum."""
     try:
         members = msgspec.json.decode(path.read_bytes(), type=dict[str, object])
-    except (OSError, ValueError, msgspec.DecodeError):
+    except OSError, ValueError, msgspec.DecodeError:
         return None
     return None if CHECKSUM_KEY in members else members

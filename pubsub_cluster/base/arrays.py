@@ -32,13 +32,7 @@ def expand_slices(start: npt.NDArray[Any], count: npt.NDArray[Any]) -> I8:
 
 def bit_counts(sets: U8) -> I8:
     """Return the number of set bits along the last axis."""
-    if hasattr(np, "bitwise_count"):
-        by_word = np.bitwise_count(sets)
-    else:  # NumPy 1: add neighbouring bits, pairs and nibbles, and then all bytes
-        by_word = sets - (sets >> 1 & 0x5555555555555555)
-        by_word = (by_word & 0x3333333333333333) + (by_word >> 2 & 0x3333333333333333)
-        by_word = ((by_word + (by_word >> 4)) & 0x0F0F0F0F0F0F0F0F) * 0x0101010101010101 >> 56
-    counts: I8 = by_word.sum(axis=-1, dtype=np.int64)
+    counts: I8 = np.bitwise_count(sets).sum(axis=-1, dtype=np.int64)
     return counts
 
 

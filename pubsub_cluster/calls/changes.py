@@ -290,7 +290,7 @@ def encode_items(items: Sequence[Mapping[str, Any]], fields: Fields, size_bytes_
             if any(type(item.get(name, 0)) is not int for item in items):
                 return None
         data = orjson.dumps(list(map(_with_wrapped_filter, items)) if "dialect" in names else items)
-    except (KeyError, ExpressionError, orjson.JSONEncodeError):
+    except KeyError, ExpressionError, orjson.JSONEncodeError:
         return None
     return None if b"null" in data or _ENCODED_MARK in data or len(data) > size_bytes_max else data
 
@@ -368,7 +368,7 @@ def subscriptions_from(
     try:
         good = cast(Sequence[dict[str, Any]], results)
         columns = {name: list(map(itemgetter(name), good)) for name in ("id", "handle", "clauses", "never")}
-    except (KeyError, TypeError):  # an error, or a broken result
+    except KeyError, TypeError:  # an error, or a broken result
         return [one if isinstance(one, PubSubError) else subscription_from(one) for one in results]
     names = set().union(*good)
     columns["revision"] = [one.get("revision", 0) for one in good] if "revision" in names else [0] * count

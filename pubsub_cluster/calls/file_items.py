@@ -55,14 +55,14 @@ class Omissions:
         return CallerError(condition, remedy=remedy, removed_count=len(removed), paths=[first, *others])
 
 
-class FileItems(Generator[dict[str, Any], None, None]):
+class FileItems(Generator[dict[str, Any]]):
     """A generator of subscriptions. Its `omissions` are complete once it has ended."""
 
     def __init__(self, items: Iterable[dict[str, Any]], omissions: Omissions) -> None:
         self._items = items if isinstance(items, Generator) else (item for item in items)
         self.omissions = omissions
 
-    def __iter__(self) -> Generator[dict[str, Any], None, None]:
+    def __iter__(self) -> Generator[dict[str, Any]]:
         return self._items
 
     def send(self, value: None) -> dict[str, Any]:

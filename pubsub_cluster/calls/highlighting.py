@@ -146,7 +146,7 @@ def marked_texts(event: Any, highlights: Iterable[Highlight]) -> Iterator[tuple[
         try:
             for step in path:
                 text = text[step]
-        except (LookupError, TypeError):
+        except LookupError, TypeError:
             text = None
         if not isinstance(text, str) or max(end for _, end in spans) > len(text):
             remedy = "Pass the event that `highlight` was given."
@@ -196,7 +196,7 @@ class _Caches:
     def document(self, event: Any) -> Document:
         try:
             key = msgspec.msgpack.encode(event)
-        except (TypeError, ValueError, OverflowError, RecursionError):
+        except TypeError, ValueError, OverflowError, RecursionError:
             return Document(event, self.schema, self.limits)
         if (latest := self._latest) is not None and latest[0] == key:
             return latest[1]

@@ -25,7 +25,7 @@ def run(coroutine: Coroutine[Any, Any, T]) -> T:
     raise RuntimeError("a blocking client call tried to wait on an event loop")
 
 
-def each(items: AsyncGenerator[T, None], guard: AbstractContextManager[None] = _NO_GUARD) -> Iterator[T]:
+def each(items: AsyncGenerator[T], guard: AbstractContextManager[None] = _NO_GUARD) -> Iterator[T]:
     """Iterate over an asynchronous generator that never suspends, holding `guard` during each step."""
     try:
         while True:

@@ -176,7 +176,7 @@ class CatalogueCalls:
 
     async def subscribe(
         self, items: Iterable[Mapping[str, Any]], retained: int
-    ) -> AsyncGenerator[list[Subscription | PubSubError], None]:
+    ) -> AsyncGenerator[list[Subscription | PubSubError]]:
         """Create subscriptions and yield lists of results in order, as they arrive."""
         more = {} if retained == RETAINED_DEFAULT else {"retained": retained}
         named = map(self.named, items)
@@ -189,7 +189,7 @@ class CatalogueCalls:
 
     async def update(
         self, items: Iterable[Mapping[str, Any]]
-    ) -> AsyncGenerator[list[Subscription | PubSubError], None]:
+    ) -> AsyncGenerator[list[Subscription | PubSubError]]:
         """Replace subscriptions; yields like `subscribe`."""
         reported: set[str] = set()
         async with aclosing(self._change(Op.UPDATE, items, _may_join(UPDATE_ITEM_FIELDS))) as found:
@@ -202,7 +202,7 @@ class CatalogueCalls:
         items: Iterable[Mapping[str, Any]],
         fields: Fields,
         more: Mapping[str, Any] = MappingProxyType({}),
-    ) -> AsyncGenerator[list[dict[str, Any] | PubSubError], None]:
+    ) -> AsyncGenerator[list[dict[str, Any] | PubSubError]]:
         # Items are read lazily; `more` holds extra header fields for each request.
         size_bytes_max = await self.limit("batch_size_bytes_max")
         earlier_id_count = self._id_count
@@ -283,9 +283,7 @@ class CatalogueCalls:
                             raise error
         return removed_count
 
-    async def pages(
-        self, owner: str | None, expired: bool = False
-    ) -> AsyncGenerator[list[dict[str, Any]], None]:
+    async def pages(self, owner: str | None, expired: bool = False) -> AsyncGenerator[list[dict[str, Any]]]:
         """Yield the items of all pages of the `list` request."""
         after: int | None = 0
         while after is not None:
@@ -321,7 +319,7 @@ class CatalogueCalls:
         name: str,
         parts: Iterable[tuple[_Part, bytes]],
         more: Mapping[str, Any] = MappingProxyType({}),
-    ) -> AsyncGenerator[tuple[_Part, Request], None]:
+    ) -> AsyncGenerator[tuple[_Part, Request]]:
         """Send JSON lists as requests; yield each part with its finished request, in order.
 
         A part is encoded while earlier ones are in flight.

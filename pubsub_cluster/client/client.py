@@ -47,7 +47,7 @@ def _blocking(
 
 
 def _iterating(
-    call: Callable[Concatenate[Calls, P], AsyncGenerator[R, None]],
+    call: Callable[Concatenate[Calls, P], AsyncGenerator[R]],
 ) -> Callable[Concatenate[Client, P], Iterator[R]]:
     @functools.wraps(call)
     def iterating(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> Iterator[R]:

@@ -61,7 +61,7 @@ class InFlight(NamedTuple):
 
 async def publish_list(
     session: Session, batches: Sequence[Batch], in_flight: int, publisher: BatchPublisher
-) -> AsyncGenerator[Matches, None]:
+) -> AsyncGenerator[Matches]:
     """Publish batches with at most `in_flight` of them unanswered; yield their matches in order.
 
     No batch is left half-sent while the caller handles a result.
@@ -139,9 +139,7 @@ def _shape_of(batch: Any) -> tuple[int, int]:
     return len(batch), len(column) if isinstance(column, np.ndarray) and column.ndim == 1 else 0
 
 
-async def _answers(
-    session: Session, sent: InFlight, publisher: BatchPublisher
-) -> AsyncGenerator[Matches, None]:
+async def _answers(session: Session, sent: InFlight, publisher: BatchPublisher) -> AsyncGenerator[Matches]:
     """Wait for a request's reply and yield the matches of each of its batches."""
     publication, batches = sent.publication, sent.batches
     try:

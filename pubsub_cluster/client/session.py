@@ -718,7 +718,7 @@ Sender: TypeAlias = Callable[[], Coroutine[Any, Any, Request]]
 
 async def ask_in_order(
     session: Session, senders: Iterable[Sender], in_flight: int
-) -> AsyncGenerator[Request, None]:
+) -> AsyncGenerator[Request]:
     """Send requests with at most `in_flight` unanswered and yield them, finished, in order."""
     waiting: deque[Request] = deque()
     try:

@@ -21,7 +21,7 @@ from pubsub_cluster.shm.catalogue import CatalogueCounts
 from pubsub_cluster.system.greenlets import threads_are_greenlets
 from pubsub_cluster.system.memory import release_thread_memory
 
-Job: TypeAlias = Generator[None, None, None]
+Job: TypeAlias = Generator[None]
 
 BACKGROUND_ITEMS_MIN = 20_000
 """Literals and constants in a catalogue from which a job takes too long for a caller to wait."""

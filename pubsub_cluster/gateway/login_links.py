@@ -43,7 +43,7 @@ def redeem(data_dir: Path, code: str) -> None:
     _remove_expired(data_dir)
     try:
         _path(data_dir, code).unlink()
-    except (FileNotFoundError, PermissionError):  # `login` explains the latter
+    except FileNotFoundError, PermissionError:  # `login` explains the latter
         raise AuthenticationError(
             "the login link is unknown, used or expired", remedy="Get a new one with `pubsub-cluster login`."
         ) from None

@@ -27,7 +27,7 @@ def parse_date(text: str, date_format: str) -> datetime | None:
     """Return the time that `text` gives in a format; None if it does not fit."""
     try:
         parsed = datetime.strptime(text, date_format)
-    except (ValueError, re.error):
+    except ValueError, re.error:
         return None
     # Without separators, `strptime` reads the code 101115 as a day of the year 1011.
     is_code = text.isdecimal() and (parsed.year < 1900 or parsed.strftime(date_format) != text)

@@ -243,8 +243,6 @@ class Inside:
     as_numbers: tuple[bool, bool] = (False, False)
 
 
-# Before Python 3.11.4, `dataclass` replaces this method if it is in the class's body.
-
 Spatial: TypeAlias = Within | Inside
 Computed: TypeAlias = Quantified | Is | Comparison | Spatial
 Connective: TypeAlias = And | Or | Not

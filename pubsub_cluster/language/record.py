@@ -210,7 +210,7 @@ def _size_of(expression: Any) -> int:
         return len(expression)
     try:
         return len(msgspec.json.encode(expression))
-    except (TypeError, ValueError, RecursionError):  # compiling it gives the reason
+    except TypeError, ValueError, RecursionError:  # compiling it gives the reason
         return 0
 
 

@@ -39,7 +39,7 @@ from pubsub_cluster.pipeline.matching.task import MatchOptions, match_batches
 from pubsub_cluster.pipeline.rules import RuleSource, RuleTable
 from pubsub_cluster.pipeline.rules.opening import open_rules, private_folder
 from pubsub_cluster.pipeline.rules.problems import invalid_rules_error, left_out_note
-from pubsub_cluster.pipeline.spark.features import error_condition, is_connect
+from pubsub_cluster.pipeline.spark.features import is_connect
 from pubsub_cluster.pipeline.storage.layouts import select_layers
 from pubsub_cluster.pipeline.timing import At, read_at
 from pubsub_cluster.pipeline.typed.layers import typed_rules
@@ -56,7 +56,7 @@ def is_declarative(events: DataFrame) -> bool:
     try:
         _ = is_connect(events.sparkSession) and events.schema
     except PySparkException as error:
-        if error_condition(error) != "ATTEMPT_ANALYSIS_IN_PIPELINE_QUERY_FUNCTION":
+        if error.getCondition() != "ATTEMPT_ANALYSIS_IN_PIPELINE_QUERY_FUNCTION":
             raise
         return True
     return False
@@ -108,7 +108,7 @@ def match_declaratively(
         F.date_format(F.timestamp_seconds(F.lit(0)), "VV").alias("zone"),
         F.regexp_extract_all(F.typeof(rows), F.lit(_COLLATED), 0).alias("collated"),
     )
-    # The name is in pyspark's module from 4.1 on, but not in its type stubs.
+    # The name is in pyspark's module, but not in its type stubs.
     function = cast(Any, F).arrow_udf(find, T.ArrayType(task.details))
     numbered = events.withColumn(_ID, own_id)
     found = numbered.withColumn(_FOUND, function.asNondeterministic()(rows, settings))

@@ -201,7 +201,7 @@ def _reject_columns(output: Location) -> list[str]:
         return part.spark.read.parquet(escape_glob(part)).columns
     try:
         return list(pq.read_schema(part).names)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return []
 
 

@@ -25,22 +25,18 @@ from __future__ import annotations
 
 from pyspark.sql import SparkSession
 
-from pubsub_cluster.pipeline.spark.features import has_version, require_version
+from pubsub_cluster.pipeline.streaming.data_source import (
+    FORMAT,
+    NOTIFICATION_SCHEMA,
+    TIMEOUT_S,
+    ClusterSource,
+)
 from pubsub_cluster.system.platforms import require_cluster_support
-
-if has_version(4, 1):
-    from pubsub_cluster.pipeline.streaming.data_source import (
-        FORMAT,
-        NOTIFICATION_SCHEMA,
-        TIMEOUT_S,
-        ClusterSource,
-    )
 
 __all__ = ["FORMAT", "NOTIFICATION_SCHEMA", "TIMEOUT_S", "ClusterSource", "register"]
 
 
 def register(session: SparkSession) -> None:
-    """Register the ``pubsub_cluster`` format with a session. Needs Spark 4.1 or later."""
+    """Register the ``pubsub_cluster`` format with a session."""
     require_cluster_support("the data source for Spark")
-    require_version(4, 1, "the pubsub_cluster data source", "publish with a Client in foreachPartition")
     session.dataSource.register(ClusterSource)

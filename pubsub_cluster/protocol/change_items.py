@@ -94,7 +94,7 @@ def parse_change(frames: list[Buffer]) -> Message | None:
         return None
     try:
         header = _decode(frames[1])
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+    except msgspec.MsgspecError, UnicodeDecodeError, RecursionError:
         return None
     buffers = frames[2:]
     if isinstance(header, _Unsubscribe):

@@ -301,7 +301,7 @@ def parse_publish(frames: list[Buffer]) -> PublishRequest | None:
         return None
     try:
         header = _publish_header(frames[1])
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+    except msgspec.MsgspecError, UnicodeDecodeError, RecursionError:
         return None
     return PublishRequest(header.op, header.request, header, frames[2:])
 

@@ -90,7 +90,7 @@ def parse_requests(frames: Sequence[Buffer]) -> list[list[Buffer]] | None:
         return None
     try:
         header = _requests(frames[1])
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+    except msgspec.MsgspecError, UnicodeDecodeError, RecursionError:
         return None
     if len(header.sizes) != len(header.requests) or len(header.requests) > REQUESTS_MAX:
         raise ProtocolError(
@@ -119,7 +119,7 @@ def parse_replies(frames: Sequence[Buffer]) -> list[Message]:
     if len(frames) == 3 and frames[0] == MAGIC and frames[1][: len(_REPLY_START)] != _REPLY_START:
         try:
             header = _replies(frames[1])
-        except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+        except msgspec.MsgspecError, UnicodeDecodeError, RecursionError:
             header = None
     if header is None or len(header.replies) != len(header.sizes):
         message = parse_message(frames)

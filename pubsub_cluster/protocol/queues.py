@@ -353,7 +353,7 @@ def _check_digest_time(settings: QueueSettings) -> None:
         )
     try:
         zoneinfo.ZoneInfo(settings.time_zone)
-    except (zoneinfo.ZoneInfoNotFoundError, ValueError, OSError):
+    except zoneinfo.ZoneInfoNotFoundError, ValueError, OSError:
         raise CallerError(
             "unknown time zone", seen=settings.time_zone, remedy="Give an IANA name, such as Europe/Berlin."
         ) from None

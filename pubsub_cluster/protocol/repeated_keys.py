@@ -35,7 +35,7 @@ def refuse_repeated_key(document: bytes) -> None:
     """Raise `ExpressionError` if a rule, a list of rules or a template repeats a key."""
     try:
         root = json.loads(document, object_pairs_hook=_Object)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return  # reported when the rules are read
     for key in _repeated_keys(root):
         raise ExpressionError(

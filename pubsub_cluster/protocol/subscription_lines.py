@@ -109,7 +109,7 @@ def _without_layout(expression: Any) -> Any:
 def _decoded(text: bytes) -> Any:
     try:
         return msgspec.json.decode(text)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return text  # it is refused when it is subscribed
 
 
@@ -125,7 +125,7 @@ def _plain_item(line: bytes) -> dict[str, Any] | None:
             is_native = b'"op"' in line and line.startswith(_NATIVE_STARTS)
             return {"expr": orjson.Fragment(bytes(_raw(line)))} if is_native else None
         item = _item(line)
-    except (msgspec.MsgspecError, RecursionError):
+    except msgspec.MsgspecError, RecursionError:
         return None
     body = item.body()
     body["expr"] = orjson.Fragment(expression := bytes(item.expr))

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import importlib
 import re
-import sys
 import zlib
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
@@ -25,7 +24,7 @@ OVERHEAD_BYTES_MAX = 2 << 20
 """By how much the compressed data of one message may exceed its content, as with empty blocks."""
 LZMA_MEMORY_BYTES_MAX = 260 << 20
 """The data chooses the size of its dictionary; that of `xz -9` has 64 MiB."""
-ZSTD = "compression.zstd" if sys.version_info >= (3, 14) else "backports.zstd"
+ZSTD = "compression.zstd"
 COMPRESSIONS = {"gzip": rb"\x1f\x8b", ZSTD: rb"\x28\xb5\x2f\xfd|[\x50-\x5f]\x2a\x4d\x18"}
 """The first bytes of the data that each module opens."""
 _PIECE_BYTES = 256 << 10

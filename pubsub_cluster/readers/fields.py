@@ -41,7 +41,7 @@ class FieldReader:
             event = parse_line(line)
             changed = event and self.value(event, "")
             return line if changed == event else encode_record(changed)
-        except (EventError, RecursionError, UnicodeError):
+        except EventError, RecursionError, UnicodeError:
             return line
 
     def inspect(self, lines: list[bytes]) -> None:

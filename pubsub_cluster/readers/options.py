@@ -104,7 +104,7 @@ class ReadOptions:
             check_date_format(date_format)
         try:
             "a".encode(self.encoding or "utf-8")
-        except (LookupError, ValueError):
+        except LookupError, ValueError:
             raise CallerError(
                 "unknown encoding",
                 seen=self.encoding,

@@ -88,7 +88,7 @@ def is_pipe(file: IO[bytes]) -> bool:
     """Return whether reading `file` may wait for a writer."""
     try:
         return not stat.S_ISREG(os.fstat(file.fileno()).st_mode)
-    except (OSError, ValueError, AttributeError):
+    except OSError, ValueError, AttributeError:
         return False
 
 

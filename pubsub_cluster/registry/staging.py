@@ -491,7 +491,7 @@ class Staging:
                     self._budget.renew()
                     form = form or self._quick_form(item.expr, expressions[number])
                     forms[number], owned[number] = form, owned_form(form, records[number].owner)
-                except (NotQuick, PubSubError):
+                except NotQuick, PubSubError:
                     pass
             if time.monotonic() > until_s:
                 stop = number + 1
@@ -645,7 +645,7 @@ class Staging:
             return []
         try:
             self.reserved = self._reserved_with(prepared.capacity)
-        except (LimitError, SegmentError):
+        except LimitError, SegmentError:
             return []
         handles = count(self.next_handle)
         changes: list[Change] = [
@@ -784,7 +784,7 @@ class Staging:
         given = body["expr"]
         try:
             expression = msgspec.json.encode(given)
-        except (TypeError, ValueError, RecursionError):
+        except TypeError, ValueError, RecursionError:
             Budget(self.limits).run(self.expressions.normalised, given)  # raises a more specific error
             raise
         if type(given) is str and (known := self.expressions.known.known_text(given, len(expression))):

@@ -23,6 +23,6 @@ def second_level_bytes(caches: Path = CACHES) -> int:
             level, size = ((cache / name).read_text().strip() for name in ("level", "size"))
             if level == "2":
                 return int(size[:-1]) * _UNITS[size[-1]] or USUAL_SECOND_LEVEL_BYTES
-        except (OSError, KeyError, ValueError, IndexError):
+        except OSError, KeyError, ValueError, IndexError:
             continue
     return USUAL_SECOND_LEVEL_BYTES

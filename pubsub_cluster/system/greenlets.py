@@ -13,7 +13,6 @@ import select
 import sys
 import threading
 from collections.abc import Callable
-from operator import attrgetter
 from typing import Any
 
 
@@ -35,16 +34,9 @@ def start_native_thread(target: Callable[[], object]) -> None:
     """Run a call that would block all greenlets; raises `RuntimeError` if no thread can start."""
     if sys.is_finalizing():
         raise RuntimeError("the interpreter is ending")
-    names, monkey = ["start_new_thread", "allocate_lock"], sys.modules.get("gevent.monkey")
-    start, new_lock = monkey.get_original("_thread", names) if monkey else attrgetter(*names)(_thread)
-    (starting := new_lock()).acquire()
-
-    def run() -> None:
-        starting.release()
-        target()
-
-    start(run, ())
-    starting.acquire()  # Python 3.11 crashes if it ends before a new thread has begun to run
+    monkey = sys.modules.get("gevent.monkey")
+    start = monkey.get_original("_thread", "start_new_thread") if monkey else _thread.start_new_thread
+    start(target, ())
 
 
 def unpatched_select(name: str) -> Any:

@@ -9,7 +9,7 @@ low-priority thread.
 
 import os
 import sys
-import threading  # before Python 3.13, the first thread to import it is taken for the main thread
+import threading
 
 _errors: list[BaseException] = []
 

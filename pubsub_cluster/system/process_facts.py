@@ -20,7 +20,7 @@ def process_start_ticks(pid: int) -> int | None:
     try:
         with open(f"/proc/{pid}/stat", "rb") as file:
             text = file.read()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return None
     fields = text[text.rfind(b")") + 2 :].split()
     if fields[_STATE] in (b"Z", b"X"):

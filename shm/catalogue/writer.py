@@ -202,7 +202,7 @@ class CatalogueWriter:
             )
             try:
                 self._store.make_room(ahead)
-            except (LimitError, SegmentError):
+            except LimitError, SegmentError:
                 ahead = CatalogueCounts(*map(max, self._ensured, wanted))
                 self._store.make_room(ahead)
             self._ensured = ahead

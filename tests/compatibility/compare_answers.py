@@ -48,7 +48,6 @@ def check_out(commit: str, folder: Path) -> None:
     if archive.returncode:
         raise SystemExit(f"git cannot read commit {commit}. In a shallow clone, run `git fetch --unshallow`.")
     with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
-        files.extraction_filter = getattr(tarfile, "data_filter", None)  # new in Python 3.11.4
         files.extractall(folder)
 
 

@@ -84,7 +84,6 @@ def answers(client: Client | Engine, events: list[dict[str, Any]]) -> list[list[
 def unpack(version: str, folder: Path) -> None:
     """Write what a release stored into `folder`."""
     with tarfile.open(RELEASES / f"{version}.tar.gz") as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # new in Python 3.11.4
         archive.extractall(folder)
 
 

@@ -26,7 +26,6 @@ EXPECTED = [
 @pytest.fixture(params=["tree", "tables"])
 def folder(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
     with tarfile.open(Path(__file__).parents[1] / "vectors" / "released_layouts.tar.gz") as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # new in Python 3.11.4
         archive.extractall(tmp_path)
     return tmp_path / str(request.param)
 

@@ -46,7 +46,6 @@ def matches(rule, title, **options):
 @pytest.mark.cluster
 def test_a_cluster_starts_with_a_watchlist_in_capitals_that_0_3_0_stored(tmp_data_dir):
     with tarfile.open(Path(__file__).with_name("watchlist-0.3.0.tar.gz")) as tar:
-        tar.extraction_filter = getattr(tarfile, "data_filter", None)
         tar.extractall(tmp_data_dir)
     (tmp_data_dir / "data").chmod(0o700)
     with Cluster(tmp_data_dir / "data", pin=False) as cluster, cluster.client(timeout_s=300) as client:

@@ -2,10 +2,8 @@
 
 import fcntl
 import os
-import re
 import shutil
 import subprocess
-import sys
 from pathlib import Path
 
 CACHE = Path(os.environ.get("PUBSUB_CLUSTER_TEST_DOWNLOADS", "~/.cache/pubsub-cluster-tests")).expanduser()
@@ -40,14 +38,3 @@ def jars(coordinates):
         subprocess.run(copy.split(), cwd=folder, check=True)
 
     return cached(coordinates.replace(":", "-"), install) / "lib"
-
-
-def packages(*requirements):
-    """A folder for PYTHONPATH with these Python packages, kept apart from the tests' own environment."""
-
-    def install(folder):
-        pip = [sys.executable, "-m", "pip", "install", "--quiet", "--no-compile", "--target", str(folder)]
-        subprocess.run([*pip, *requirements], check=True)
-
-    name = re.sub(r"[^\w.]+", "-", requirements[0])
-    return cached(f"{name}-{sys.implementation.cache_tag}", install)

@@ -1,4 +1,4 @@
-"""A Spark driver in its own process, so that tests can choose its version, jars and executors.
+"""A Spark driver in its own process, so that tests can choose its jars and executors.
 
 The process reads Python source, a JSON string per line, and answers with the value of the variable `answer`.
 """
@@ -13,8 +13,6 @@ import sys
 import traceback
 from importlib.util import find_spec
 from pathlib import Path
-
-from tests.external.downloads import packages
 
 ROOT = Path(__file__).parents[2]
 JAVA_OPTIONS = "-Xss8m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC"
@@ -57,12 +55,11 @@ class Driver:
 
 
 @contextlib.contextmanager
-def spark_driver(folder, settings, jars=(), version=None):
-    """Yield a `Driver` that works in `folder`, with the installed pyspark or another `version`."""
+def spark_driver(folder, settings, jars=()):
+    """Yield a `Driver` that works in `folder`."""
     from pubsub_cluster.workers.compilation.store import KernelStore, cache_roots
 
-    older = [packages(f"pyspark=={version}")] if version else []
-    pyspark = older[0] / "pyspark" if older else Path(find_spec("pyspark").origin).parent
+    pyspark = Path(find_spec("pyspark").origin).parent
     home, python = folder / "spark", folder / "python"  # executors work below SPARK_HOME
     (home / "jars").mkdir(parents=True)
     for name in ("python", "bin"):
@@ -74,9 +71,9 @@ def spark_driver(folder, settings, jars=(), version=None):
     python.chmod(0o755)
     env = os.environ | {
         "SPARK_HOME": str(home),
-        "SPARK_SCALA_VERSION": "2.12" if str(version).startswith("3.") else "2.13",
+        "SPARK_SCALA_VERSION": "2.13",
         "PYSPARK_PYTHON": str(python),
-        "PYTHONPATH": os.pathsep.join(map(str, [*older, ROOT])),
+        "PYTHONPATH": str(ROOT),
         "AWS_EC2_METADATA_DISABLED": "true",
     }
     settings = {

@@ -21,8 +21,8 @@ SETTINGS = {"key": "room", "notify_cleared": True}
 FLAGS = "--key room --notify-cleared"
 
 
-def connector(scala, spark):
-    found = jars(f"org.apache.spark:spark-sql-kafka-0-10_{scala}:{spark}")
+def connector():
+    found = jars(f"org.apache.spark:spark-sql-kafka-0-10_2.13:{version('pyspark')}")
     return [*found.glob("*kafka*"), *found.glob("commons-pool2*")]
 
 
@@ -44,7 +44,7 @@ def test_alerts_survive_edits_and_killed_executors_and_drivers(tmp_path, kafka):
     with standalone(tmp_path) as hosts, Cluster(workers=1, pin=False) as cluster, cluster.client() as client:
         pack = f"pubsub-cluster pipeline pack --master {hosts.master} --output env.tar.gz"
         *submit, script, _ = shlex.split(hosts.shell(pack, hosts.private).finish().splitlines()[-1])
-        submit += ["--jars", ",".join(map(str, connector("2.13", version("pyspark"))))]
+        submit += ["--jars", ",".join(map(str, connector()))]
         history = History(client, random.Random(1), room_count=40, order_by="time", **SETTINGS)
         client.subscribe_many(fillers(0, 2_500))
         state, sent = hosts.lake / "state", []
@@ -96,10 +96,10 @@ def test_alerts_survive_edits_and_killed_executors_and_drivers(tmp_path, kafka):
         assert told_in(pq.read_table(hosts.lake / "out").to_pylist()) == history.told
 
 
-def test_spark_3_5_has_keyed_alerts_following_and_scale_out(tmp_path, kafka):
+def test_keyed_alerts_following_and_scale_out_on_a_hadoop_file_system(tmp_path, kafka):
     mount = {"spark.hadoop.fs.viewfs.mounttable.store.link./mount": tmp_path.as_uri()}
     with (
-        spark_driver(tmp_path, mount, connector("2.12", "3.5.10"), "3.5.10") as driver,
+        spark_driver(tmp_path, mount, connector()) as driver,
         Cluster(workers=1, pin=False) as cluster,
         cluster.client() as client,
         cluster.client(tenant="scaled") as scaled,
@@ -135,7 +135,7 @@ def test_the_example_and_the_guide_run(tmp_path, kafka):
     kafka.produce(
         "listings", [json.dumps({"id": name, "title": name, "price": one}).encode() for name, one in prices]
     )
-    with spark_driver(tmp_path, {}, connector("2.13", version("pyspark"))) as driver:
+    with spark_driver(tmp_path, {}, connector()) as driver:
         example = f"runpy.run_path({str(ROOT / 'examples/spark_alerts.py')!r})"
         driver.python(f"import pathlib, runpy; {example}['main'](spark, pathlib.Path('example').absolute())")
         told = driver.rows(f"SELECT event_id, state, celsius FROM parquet.`{tmp_path}/example/alerts`")

@@ -222,7 +222,7 @@ def judge(data_dir: Path, expected: Opened, read: Callable[[Path], Opened]) -> s
     is_found = find_damage(copy_of(data_dir, data_dir.with_name("checked"))).total > 0
     try:
         found = read(data_dir)
-    except (StoreError, StartError):
+    except StoreError, StartError:
         return REFUSED if is_found else "refused, but not found by verify"
     # A lookup cannot tell a lost key from a new one, so the check after each start reports that.
     if found.alerts != expected.alerts and not (is_found and found.alerts < expected.alerts):

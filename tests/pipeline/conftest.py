@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from pubsub_cluster.pipeline.spark.features import has_version
 from pubsub_cluster.pipeline.spark.small_jobs import QUICK_START
 
 if TYPE_CHECKING:
@@ -49,7 +48,7 @@ def spark(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SparkSession]:
             spark__sql__artifact__isolation__enabled="false",  # or each stream would compile them again
             spark__sql__ui__explainMode="simple",
             spark__driver__extraJavaOptions=JAVA_OPTIONS,
-            **(connect if find_spec("grpc") and has_version(4, 1) else {}),
+            **(connect if find_spec("grpc") else {}),
         )
     try:
         yield session
@@ -67,8 +66,6 @@ def spark(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SparkSession]:
 def connect_url(spark: SparkSession) -> str:
     """Return the Spark Connect URL of the same JVM, for ``SPARK_REMOTE``."""
     pytest.importorskip("grpc", reason="the extra `connect` is not installed")
-    if not has_version(4, 1):
-        pytest.skip("the pipeline needs Spark 4.1 for Spark Connect")
     assert spark._jvm is not None
     service = getattr(spark._jvm, "org.apache.spark.sql.connect.service.SparkConnectService$")
     return f"sc://localhost:{getattr(service, 'MODULE$').localPort()}/;token={CONNECT_TOKEN}"

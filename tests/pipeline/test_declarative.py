@@ -4,8 +4,6 @@ import os
 import subprocess
 import sys
 
-import pytest
-
 DEFINITIONS = """
 from pyspark import pipelines as dp
 from pyspark.sql import SparkSession
@@ -49,7 +47,6 @@ def declared_stream():
 
 
 def test_match_defines_a_materialized_view_and_a_streaming_table(spark, connect_url, tmp_path):
-    pytest.importorskip("pyspark.pipelines", reason="declarative pipelines came with Spark 4.1")
     spark.sql(f"CREATE TABLE declared_countries (country CHAR(4)) USING parquet LOCATION '{tmp_path}/uk'")
     spark.sql("INSERT INTO declared_countries VALUES ('UK')")
     (tmp_path / "steps.py").write_text(DEFINITIONS)

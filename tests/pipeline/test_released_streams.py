@@ -23,7 +23,6 @@ RELEASES = Path(__file__).parents[1] / "compatibility" / "releases"
 
 def unpack_stream(version: str, name: str, target: Path) -> Path:
     with tarfile.open(RELEASES / f"{version}.tar.gz") as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # new in Python 3.11.4
         archive.extractall(target)
     old = bytes(Path(json.loads((target / "stream.json").read_text())["folder"]).with_name(name))
     folder = target / name

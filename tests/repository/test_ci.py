@@ -35,7 +35,7 @@ STARTED_BY = {
     "external/macos/absent_names.py": "external/macos/run",
     "external/network/name_server.py": "external/network/test_connecting.py",
     "external/network/programs.py": "external/network/sites.py",
-    "external/spark_driver.py": "external/test_spark_versions.py",
+    "external/spark_driver.py": "external/test_spark_storage.py",
     "faults/small_shm.py": "faults/test_environment.py",
     "pipeline/connect_session.py": "pipeline/test_connect.py",
     "support/forking.py": "conftest.py",

@@ -23,10 +23,10 @@ elif sys.argv[1] == "--version":
 @pytest.mark.parametrize(
     ("installed", "chosen", "warning"),
     [
-        ({"python3": 15, "python3.12": 12}, "Python 3.12", ""),
+        ({"python3": 15, "python3.14": 14}, "Python 3.14", ""),
         ({"python3": 14}, "Python 3.14", ""),
-        ({"python3": 15}, "Python 3.15", "newer than the supported 3.11 to 3.14"),
-        ({"python3": 10}, "", "No Python 3.11 to 3.14 was found"),
+        ({"python3": 15}, "Python 3.15", ""),
+        ({"python3": 13}, "", "No Python 3.14 or later was found"),
     ],
 )
 def test_the_set_up_prefers_a_supported_python(installed, chosen, warning, tmp_path):

@@ -21,7 +21,7 @@ class Usage(NamedTuple):
 
     own_s: float = 0.0
     reaped_s: float = 0.0
-    running: dict[int, "Usage"] = {}  # noqa: RUF012 - never changed
+    running: dict[int, Usage] = {}  # noqa: RUF012 - never changed
 
     def since(self, earlier):
         """Return the CPU time that this tree of processes has used since an earlier reading."""

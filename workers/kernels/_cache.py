@@ -65,10 +65,8 @@ class KernelCache(caching.NullCache):
             STORE.write(self.file_name(sig, cres.target_context), serialize.dumps(_stored_form(cres)))
 
 
-def _stored_form(result: Any) -> tuple[list[str] | None, tuple[Any, ...]]:
-    """Return the external symbols of a compile result, if known, and the state to rebuild it from."""
-    if numba.version_info.short != NUMBA_TESTED:
-        return None, result._reduce()
+def _stored_form(result: Any) -> tuple[list[str], tuple[Any, ...]]:
+    """Return the external symbols of a compile result, and the state to rebuild it from."""
     (name, kind, (machine_code, _)), *rest = result._reduce()
     module = result.library._final_module
     # Other kernels link this one's `Helper`, so of its IR Numba needs only the names that it defines.

@@ -15,7 +15,6 @@ from collections.abc import Callable, Iterator
 from contextvars import ContextVar
 from typing import Any
 
-import numba
 from numba.core import codegen, compiler, registry, typed_passes, types, untyped_passes
 from numba.core.compiler_lock import global_compiler_lock
 
@@ -66,10 +65,6 @@ def target_cpu() -> str:
     return str(registry.cpu_target.target_context.codegen().magic_tuple()[1])
 
 
-def _if_tested(pipeline: type) -> Any:
-    return pipeline if numba.version_info.short == _cache.NUMBA_TESTED else compiler.Compiler
-
-
 class _HelperLibrary(codegen.JITCodeLibrary):
     """LLVM IR that is linked into kernels and never run by itself."""
 
@@ -107,7 +102,7 @@ class Helper(registry.CPUDispatcher):
 
     def __init__(self, function: Callable[..., Any], options: dict[str, Any]) -> None:
         options = {**options, "no_cpython_wrapper": True}
-        super().__init__(function, targetoptions=options, pipeline_class=_if_tested(_HelperCompiler))
+        super().__init__(function, targetoptions=options, pipeline_class=_HelperCompiler)
 
     def get_call_template(self, args: Any, kws: Any) -> Any:
         """Type a call without specialising on constants; LLVM propagates them when it inlines."""
@@ -128,7 +123,7 @@ class Kernel(registry.CPUDispatcher):
 
     def __init__(self, function: Callable[..., Any], options: dict[str, Any]) -> None:
         self._helper = Helper(function, options)
-        super().__init__(function, targetoptions=dict(options), pipeline_class=_if_tested(_KernelCompiler))
+        super().__init__(function, targetoptions=dict(options), pipeline_class=_KernelCompiler)
         self._cache: _cache.KernelCache = _cache.KernelCache(function, options)
         KERNELS.append(self)
 

@@ -83,5 +83,5 @@ def _address(text: str) -> tuple[int, bytes]:
     version, family = (6, socket.AF_INET6) if ":" in text else (4, socket.AF_INET)
     try:
         return version, ipaddress.ip_address(text).packed if "%" in text else socket.inet_pton(family, text)
-    except (OSError, ValueError):  # a NUL, or what UTF-8 cannot write, is a ValueError
+    except OSError, ValueError:  # a NUL, or what UTF-8 cannot write, is a ValueError
         return 0, b""

@@ -40,7 +40,7 @@ class LastBackup:
             stored = msgspec.convert(decode_checked(self._path.read_bytes()), _Stored)
         except FileNotFoundError:
             stored = _Stored()
-        except (OSError, ValueError, msgspec.DecodeError):
+        except OSError, ValueError, msgspec.DecodeError:
             stored = _Stored(error=f"its record, {LAST_BACKUP_FILE}, cannot be read")
         self.taken_at, self.error, self.is_source = stored.taken_at, stored.error, False
 

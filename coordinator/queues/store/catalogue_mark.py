@@ -36,7 +36,7 @@ def read(connection: sqlite3.Connection) -> CatalogueMark | None:
     """Return the stored mark; None if there is none, or it is damaged."""
     try:
         return msgspec.convert(decode_checked(read_meta(connection, _KEY) or b""), CatalogueMark)
-    except (ValueError, msgspec.ValidationError):
+    except ValueError, msgspec.ValidationError:
         return None
 
 

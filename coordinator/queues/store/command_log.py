@@ -41,5 +41,5 @@ def scan(connection: sqlite3.Connection) -> Iterator[Command | None]:
     for (value,) in connection.execute(f"SELECT CAST(value AS BLOB) {_ROWS} ORDER BY key").fetchall():
         try:
             yield msgspec.convert(decode_checked(value or b""), Command)
-        except (ValueError, msgspec.ValidationError):
+        except ValueError, msgspec.ValidationError:
             yield None

@@ -164,7 +164,7 @@ def _move_records(connection: sqlite3.Connection, owners: dict[int, str]) -> Non
             record = _converted(
                 _header_of_1(*row) if is_first_format else _header_of_2(*row), row[-1], owners
             )
-        except (TypeError, ValueError, LookupError, OverflowError):
+        except TypeError, ValueError, LookupError, OverflowError:
             continue  # the stored count then reports it as missing
         outbox_format.insert_records(connection, [record])
         moved_bytes += len(row[-1])

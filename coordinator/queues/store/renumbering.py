@@ -35,7 +35,7 @@ class _Recovery(msgspec.Struct):
 def _last_recovery(connection: sqlite3.Connection) -> _Recovery:
     try:
         return msgspec.convert(decode_checked(read_meta(connection, _KEY) or b""), _Recovery)
-    except (ValueError, msgspec.ValidationError):
+    except ValueError, msgspec.ValidationError:
         return _Recovery()
 
 

@@ -46,7 +46,7 @@ def read(connection: sqlite3.Connection, deletes_damaged: bool = False) -> tuple
         try:
             row = msgspec.convert(decode_checked(value or b""), _Row)
             found[row.handle] = row.times_us
-        except (ValueError, msgspec.ValidationError):
+        except ValueError, msgspec.ValidationError:
             damaged_count += 1
             if deletes_damaged:
                 connection.execute(f"DELETE {_ROWS} AND CAST(value AS BLOB) IS ?", (value,))

@@ -221,20 +221,20 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
 
     def _subscribe(
         self, items: Iterable[Mapping[str, Any]], retained: int, replace: bool, set: str | None
-    ) -> AsyncGenerator[list[Subscription | PubSubError], None]:
+    ) -> AsyncGenerator[list[Subscription | PubSubError]]:
         items = (joining(one, set) for one in items)
         return self._replace(items, retained) if replace else self._catalogue.subscribe(items, retained)
 
     async def _replace(
         self, items: Iterable[Mapping[str, Any]], retained: int
-    ) -> AsyncGenerator[list[Subscription | PubSubError], None]:
+    ) -> AsyncGenerator[list[Subscription | PubSubError]]:
         coming = iter(items)
         while part := list(islice(coming, ITEMS_PER_REQUEST)):
             yield [result for result, _ in await create_or_replace(self._catalogue, part, retained)]
 
     async def subscribe_stream(
         self, items: Iterable[Any], *, retained: int = RETAINED_DEFAULT, strict: bool = True
-    ) -> AsyncGenerator[Subscription | PubSubError, None]:
+    ) -> AsyncGenerator[Subscription | PubSubError]:
         """Like `subscribe_many`, but yield the results, for inputs that do not fit in memory.
 
         Items are read a few thousand ahead of the results. A refused item yields its error. With `strict`,
@@ -430,7 +430,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
 
     async def subscriptions(
         self, *, owner: str | None = None, expired: bool = False
-    ) -> AsyncGenerator[Listed, None]:
+    ) -> AsyncGenerator[Listed]:
         """Yield all subscriptions, or those of one owner, oldest first, fetching one page at a time.
 
         A subscription that exists throughout is yielded exactly once, with an expression it had during the
@@ -594,7 +594,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         ids: bool = False,
         valid_until: Validity | None = None,
         strict: bool = True,
-    ) -> AsyncGenerator[Matches, None]:
+    ) -> AsyncGenerator[Matches]:
         """Publish batches with up to `in_flight` outstanding; yield their matches in order.
 
         The cluster coalesces queued batches of up to a few thousand events, so a larger `in_flight` lowers
@@ -640,7 +640,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         answer: AnswerName,
         ids: bool,
         valid_until: Validity | None,
-    ) -> AsyncGenerator[Matches, None]:
+    ) -> AsyncGenerator[Matches]:
         if isinstance(batches, list | tuple) and in_flight >= PARTS_IN_FLIGHT:
 
             async def again(batch: Batch) -> Matches:

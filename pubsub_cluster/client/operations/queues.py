@@ -308,7 +308,7 @@ class QueueCalls:
                 return items
             after = reply.header["next"]
 
-    async def queue_active(self, name: str, owner: str | None = None) -> AsyncGenerator[Alarm, None]:
+    async def queue_active(self, name: str, owner: str | None = None) -> AsyncGenerator[Alarm]:
         """Yield the open alarms of a queue with `notify_cleared`, or one owner's, fetching a page at a time.
 
         They come in no particular order. An alarm that is open throughout the iteration is yielded exactly

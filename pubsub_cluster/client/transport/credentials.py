@@ -74,7 +74,7 @@ def _read(path: str | os.PathLike[str]) -> dict[str, Any]:
     except OSError as error:
         remedy = _PERMISSION_REMEDY if isinstance(error, PermissionError) else _REMEDY
         raise CallerError("the credentials file cannot be read", seen=error.strerror, remedy=remedy) from None
-    except (ValueError, RecursionError, msgspec.DecodeError):
+    except ValueError, RecursionError, msgspec.DecodeError:
         raise CallerError("the credentials file is not a JSON object in UTF-8", remedy=_REMEDY) from None
 
 
@@ -88,6 +88,6 @@ def _key(fields: Mapping[str, Any], name: str) -> bytes:
     key = _text(fields, name).encode(errors="replace")
     try:
         zmq.curve_public(key)  # checks the length and the encoding
-    except (ValueError, zmq.ZMQError):
+    except ValueError, zmq.ZMQError:
         raise CallerError(f"`{name}` in the credentials is not a CURVE key", remedy=_REMEDY) from None
     return key

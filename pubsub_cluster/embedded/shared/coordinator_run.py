@@ -56,7 +56,7 @@ def _identify(data_dir: Path) -> tuple[str, Owner]:
             seen=error.strerror,
             remedy="Give the cluster's data directory, and run as the cluster's user.",
         ) from None
-    except (ValueError, KeyError):
+    except ValueError, KeyError:
         name = None
     if name is None:
         raise unavailable(data_dir, f"{FACTS_FILE} is incomplete")

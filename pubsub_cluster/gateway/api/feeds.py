@@ -89,7 +89,7 @@ class Feed:
         """Return whether a durable stream's last id is from a lost host, which may have had more for it."""
         return bool(event_id) and self.acknowledged - int(event_id.rpartition("-")[2]) >= RECOVERY_JUMP_MIN
 
-    async def read(self, position: int | None) -> AsyncGenerator[bytes, None]:
+    async def read(self, position: int | None) -> AsyncGenerator[bytes]:
         """Yield the stream from `position`; None reports a gap of unknown size and starts with the oldest."""
         self.reader_count += 1
         metrics.STREAMS.inc()

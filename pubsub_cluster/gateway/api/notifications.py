@@ -33,7 +33,7 @@ class EventStream(StreamingResponse):
 
     media_type = "text/event-stream"
 
-    def __init__(self, events: AsyncGenerator[bytes, None], status_code: int = 200) -> None:
+    def __init__(self, events: AsyncGenerator[bytes], status_code: int = 200) -> None:
         super().__init__(events, status_code, {"X-Accel-Buffering": "no"})  # for nginx
         self._events = events
 

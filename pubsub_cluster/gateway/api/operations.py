@@ -74,7 +74,7 @@ class Readiness:
     async def _ask(self) -> bool:
         try:
             found = await asyncio.wait_for(self._client.status(), READY_WAIT_S_MAX)
-        except (PubSubError, TimeoutError):
+        except PubSubError, TimeoutError:
             return False
         return {one["shard"] for one in found["workers"] if one["ready"]} >= set(range(found["shards"]))
 

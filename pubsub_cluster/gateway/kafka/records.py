@@ -101,7 +101,7 @@ def headers_of(record: Message) -> Headers:
     """Return a record's headers; none if they cannot be read."""
     try:
         headers: Any = record.headers()
-    except (UnicodeDecodeError, SystemError):  # a header's name is not UTF-8
+    except UnicodeDecodeError, SystemError:  # a header's name is not UTF-8
         return []
     return headers or []
 

@@ -30,7 +30,7 @@ def retry_after_s(header: str, now_s: float) -> float:
         else:
             date = parsedate_to_datetime(header)
             wait_s = date.replace(tzinfo=date.tzinfo or UTC).timestamp() - now_s
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return 0.0
     return min(max(wait_s, 0.0), RETRY_AFTER_S_MAX)
 

@@ -102,7 +102,7 @@ class ConditionCompiler:
                 else None
                 for data in expressions
             ]
-        except (msgspec.MsgspecError, UnicodeDecodeError):
+        except msgspec.MsgspecError, UnicodeDecodeError:
             return [None] * len(expressions)
 
     def _joined(self, spellings: list[_Spelling], compile_new: Callable[[_Spelling], Part]) -> Form | None:

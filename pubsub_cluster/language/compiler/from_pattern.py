@@ -82,7 +82,7 @@ class PatternCompiler:
             given = _decode_wrapped(data).filter
             text = given.encode() if isinstance(given, str) else _encode(given)
             written = _decode_members(text)
-        except (msgspec.MsgspecError, UnicodeError, RecursionError):
+        except msgspec.MsgspecError, UnicodeError, RecursionError:
             return None
         # The decoder drops all but the last of repeated keys, and with them some quotes.
         if not 0 < len(written) <= MEMBERS_MAX or _encode(written).count(b'"') != text.count(b'"'):
@@ -108,7 +108,7 @@ class PatternCompiler:
         try:
             lone = self._older.get(pattern) or self._lone_predicate(pattern)
             compound = None if lone else self._compiled(pattern, key)
-        except (PubSubError, UnicodeError):
+        except PubSubError, UnicodeError:
             return None
         if len(pattern) > MEMBER_SIZE_BYTES_MAX:
             return lone or compound

@@ -123,7 +123,7 @@ class TemplateCompiler:
                 if kind and kind != _AGAIN
             ]
             return template.normal_form(given)
-        except (Unsuited, PubSubError):
+        except Unsuited, PubSubError:
             return None
 
     def _of_json(self, obj: Any) -> NormalForm | None:
@@ -134,7 +134,7 @@ class TemplateCompiler:
                 return None
             template = self._template(tuple(skeleton), self._json_probe)
             return template.normal_form(given) if isinstance(template, Template) else None
-        except (Unsuited, PubSubError, RecursionError):
+        except Unsuited, PubSubError, RecursionError:
             return None
 
     def _template(self, skeleton: Skeleton, probe_of: _Probe) -> Template | int | None:
@@ -157,7 +157,7 @@ class TemplateCompiler:
                 type(one) is Atom and one.operator in WORD_OPERATORS for one, _ in predicates_of(probe)
             ):
                 return Template(probe, stand_ins, self._schema, self._limits, self._meanings)
-        except (Unsuited, PubSubError):
+        except Unsuited, PubSubError:
             pass
         return None
 

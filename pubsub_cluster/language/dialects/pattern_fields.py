@@ -36,8 +36,7 @@ _TEXT_OPERATORS: Final = ("prefix", "suffix", "equals-ignore-case", "wildcard")
 OPERATORS: Final = (*_TEXT_OPERATORS, "anything-but", "numeric", "cidr", "exists", "exactly")
 _AFFIXES: Final = {"prefix": Operator.PREFIX, "suffix": Operator.SUFFIX}
 _IS_SCALAR: Final = Atom(ELEMENT, Operator.EXISTS)
-# `|(?!)`: before Python 3.11.5 a possessive group keeps the position of its last, failed repetition.
-_WILDCARD: Final = re.compile(r"(?:[^*\\]|\\[*\\]|\*(?!\*)|(?!))*+")
+_WILDCARD: Final = re.compile(r"(?:[^*\\]|\\[*\\]|\*(?!\*))*+")
 _IPV6: Final = re.compile(r"(?:[0-9a-fA-F]{0,4}:){2,7}[0-9a-fA-F]{0,4}")
 
 

@@ -127,5 +127,5 @@ def decoded_json(value: Any) -> Any:
     """Return the value that a string spells, or None if it is not JSON. Other values stay as they are."""
     try:
         return msgspec.json.decode(value) if isinstance(value, str) else value
-    except (msgspec.MsgspecError, ValueError, RecursionError):
+    except msgspec.MsgspecError, ValueError, RecursionError:
         return None

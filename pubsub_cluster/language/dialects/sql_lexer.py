@@ -12,13 +12,12 @@ from pubsub_cluster.base.limits import INT64_MIN
 from pubsub_cluster.language.positions import check_unicode, error_at
 
 _KEYWORDS = frozenset({"AND", "OR", "NOT", "BETWEEN", "IN", "LIKE", "ESCAPE", "IS", "NULL"})
-# `|(?!)`: before Python 3.11.5 a possessive group keeps the position of its last, failed repetition.
 _TOKEN = re.compile(
     r"""(?P<space>\s+|--[^\n\r]*|/\*.*?\*/)
     |(?P<integer>(?:0[xX][0-9a-fA-F]++|[0-9]++)[lL]?(?![\w.]))
     |(?P<float>(?:[0-9]++\.?[0-9]*+|\.[0-9]++)(?:[eE][+-]?[0-9]++)?[fFdD]?)
     |(?P<scope>(?i:user|sys)\.(?=[\["]))
-    |(?P<word>[\w$]++(?:\.[\w$]++|(?!))*+)
+    |(?P<word>[\w$]++(?:\.[\w$]++)*+)
     |(?P<quoted>'(?:[^']|'')*+'|"(?:[^"]|"")++"|\[(?:[^]]|\]\])++\])
     |(?P<sign><>|!=|<=|>=|/(?!\*)|[-+*%=<>(),])""",
     re.VERBOSE | re.DOTALL,

@@ -35,7 +35,7 @@ def with_old_defaults(expression: bytes) -> bytes:
         return expression
     try:
         searches = dict(_searches_in(expression))
-    except (msgspec.MsgspecError, ValueError, RecursionError):  # compiling it reports the fault
+    except msgspec.MsgspecError, ValueError, RecursionError:  # compiling it reports the fault
         return expression
     for node, given in searches.items():
         at = node.index(given, node.find(_FILTER_KEY) + len(_FILTER_KEY))

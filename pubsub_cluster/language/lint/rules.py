@@ -41,15 +41,14 @@ _BOUNDARY: Final = re.compile(
 _ENDS_CONDITION: Final = re.compile(r"\s*+(?:\Z|[)|&])|\s++(?i:AND|OR)\b")
 _UNQUOTED_VALUE: Final = re.compile(r"-?(?!0\d)[0-9]{1,18}(?:\.[0-9]{1,18})?|(?i:true|false)")
 _IN_BACKQUOTES: Final = "If it is right, put it in backquotes."
-# `|(?!)`: before Python 3.11.5 a possessive group keeps the position of its last, failed repetition.
-_NUMBER: Final = r"-?\d++(?:\.\d++|(?!))?+(?:e[+-]?\d++|(?!))?+"
+_NUMBER: Final = r"-?\d++(?:\.\d++)?+(?:e[+-]?\d++)?+"
 _INTERVALS: Final = re.compile(
-    rf"{QUOTED}|(?P<closed>(?<![\w.$@:-])IN\s*+\[(?:{QUOTED}|[^][)\"'`]|(?!))*+\])"
+    rf"{QUOTED}|(?P<closed>(?<![\w.$@:-])IN\s*+\[(?:{QUOTED}|[^][)\"'`])*+\])"
     rf"|\bBETWEEN\s++(?P<lo>{_NUMBER})\s++AND\s++(?P<hi>{_NUMBER})",
     re.IGNORECASE | re.DOTALL,
 )
 _WORD: Final = r"[^\W\d][\w.-]*+"
-_LONE_WORD: Final = re.compile(rf"\s*+({_WORD})(?:\s++OR\s++{_WORD}|(?!))*+\s*+", re.IGNORECASE)
+_LONE_WORD: Final = re.compile(rf"\s*+({_WORD})(?:\s++OR\s++{_WORD})*+\s*+", re.IGNORECASE)
 _WORD_AFTER_STRING: Final = re.compile(
     rf"(?:{QUOTED})(?:(?<!`)(?:\s*+IGNORE\s++(?:CASE|ACCENTS)){{0,2}}\s*+(?:OR\s|\|\|)\s*+({_WORD})"
     r"(?=\s*+(?:\Z|[)|&]|(?:AND|OR)\b)))?",

@@ -135,7 +135,7 @@ class Attribute:
             raise CallerError(f"{what}: unknown `unit`", seen=self.unit, limit=list(UNIT_NS))
         try:
             _time_zone(self.zone)
-        except (KeyError, ValueError, TypeError, OSError):
+        except KeyError, ValueError, TypeError, OSError:
             raise CallerError(
                 f"{what}: unknown `zone`",
                 seen=self.zone,

@@ -41,7 +41,7 @@ def read_area(given: Any, corner_count_max: int = INT64_MAX) -> bytes:
     if isinstance(given, str):
         try:
             given = msgspec.json.decode(given.removeprefix("\ufeff"))
-        except (msgspec.MsgspecError, UnicodeError, RecursionError):
+        except msgspec.MsgspecError, UnicodeError, RecursionError:
             raise ExpressionError(
                 "the area is not GeoJSON", seen=given, remedy=f"Write {_EXAMPLE}."
             ) from None

@@ -24,7 +24,7 @@ QUOTED: Final = "|".join(rf"\br{q}[^{q}]*+{q}|{q}(?:[^{q}\\]|\\.)*+{q}" for q in
 _NEAR_MISREAD_US: Final = range(MISREAD_EPOCH_US.start - 1, MISREAD_EPOCH_US.stop + 1)  # open ends too
 _CONSTANT_KEYS: Final = ("value", "lo", "hi")
 _NUMBERS: Final = re.compile(
-    rf"{QUOTED}|(?<![\w.$@:-])IN\s*+\((?P<list>(?:{QUOTED}|[^][)\"'`]|(?!))*+)\)"
+    rf"{QUOTED}|(?<![\w.$@:-])IN\s*+\((?P<list>(?:{QUOTED}|[^][)\"'`])*+)\)"
     r"|(?:(?<![<>])=|<>)\s*+(?P<single>0[0-9]{2,}+)(?![.e])",
     re.IGNORECASE | re.DOTALL,
 )

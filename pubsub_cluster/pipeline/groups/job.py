@@ -40,7 +40,6 @@ from pubsub_cluster.pipeline.groups.cells import (
     totals_of,
 )
 from pubsub_cluster.pipeline.outputs import inputs_of, with_inputs
-from pubsub_cluster.pipeline.spark.features import collect_arrow
 from pubsub_cluster.pipeline.storage.layouts import open_layout, select_parts
 from pubsub_cluster.storage.layout_folder import LayoutGeneration
 from pubsub_cluster.tuner.multicast.clustering import CellGrouping, form, group_members
@@ -133,7 +132,7 @@ def choose_grid(
     LimitError
         The grid would have too many cells.
     """
-    picked = collect_arrow(_picked(events, attributes).orderBy(F.rand(SAMPLE_SEED)).limit(SAMPLE_EVENTS))
+    picked = _picked(events, attributes).orderBy(F.rand(SAMPLE_SEED)).limit(SAMPLE_EVENTS).toArrow()
     batch = pa.record_batch([column.combine_chunks() for column in picked.columns], schema=picked.schema)
     raw = read_events(batch, schema)
     if raw.event_count and len(raw.refused) == raw.event_count:
@@ -151,7 +150,7 @@ def weigh_cells(events: DataFrame, grid: Grid, schema: Schema = EMPTY_SCHEMA) ->
     """
     picked = _picked(events, [dimension.attribute for dimension in grid.dimensions])
     counted = picked.mapInArrow(partial(count_batches, grid=grid, schema=schema), "cell long, count long")
-    table = collect_arrow(counted.groupBy("cell").agg(F.sum("count").alias("count")))
+    table = counted.groupBy("cell").agg(F.sum("count").alias("count")).toArrow()
     cell, count = table.column("cell").to_numpy(), table.column("count").to_numpy()
     inside = cell >= 0
     weight = np.zeros(grid.cell_count)
@@ -305,7 +304,7 @@ def _totals(interests: DataFrame, grid: Grid) -> tuple[CellTotals, int]:
     added = parts.groupBy("cell").agg(
         F.sum("size").alias("size"), F.bit_xor("low").alias("low"), F.bit_xor("high").alias("high")
     )
-    return totals_of(collect_arrow(added), grid)
+    return totals_of(added.toArrow(), grid)
 
 
 def _form(
@@ -321,7 +320,7 @@ def _form(
             remedy="Keep fewer cells, or raise `driver_bytes_max`.",
             limit_name="driver_bytes_max",
         )
-    bits = kept_members(collect_arrow(of_kept.select("cells")), len(kept.cell))
+    bits = kept_members(of_kept.select("cells").toArrow(), len(kept.cell))
     formed = form(options.method, kept.weight, bits, options.group_count, options.measure)
     return formed, bit_counts(group_members(bits, formed.group))
 

@@ -6,7 +6,6 @@ from pyspark.errors import AnalysisException
 from pyspark.sql import DataFrame
 
 from pubsub_cluster.base.errors import CallerError
-from pubsub_cluster.pipeline.spark.features import error_condition
 
 
 def write_parquet(table: DataFrame, path: str, mode: str) -> None:
@@ -27,7 +26,7 @@ def write_parquet(table: DataFrame, path: str, mode: str) -> None:
     try:
         table.write.mode(mode).parquet(path)
     except AnalysisException as error:
-        if error_condition(error) != "PATH_ALREADY_EXISTS":
+        if error.getCondition() != "PATH_ALREADY_EXISTS":
             raise
         raise CallerError(
             "the output exists", seen=path, remedy="Give another --output, or --overwrite to replace it."

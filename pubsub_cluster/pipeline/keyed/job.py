@@ -40,7 +40,7 @@ from pubsub_cluster.pipeline.streaming.records import BatchRecord, read_batch
 from pubsub_cluster.protocol.queues import QueueSettings
 
 TASK_SIZE_BYTES = 128 << 20  # of the runs that are written again
-ARROW_SIZE_BYTES, ARROW_ROWS = 8 << 20, 2_048  # of a batch; Spark 3.5 can only count its rows
+ARROW_SIZE_BYTES = 8 << 20  # of a batch
 
 
 @dataclass
@@ -146,9 +146,8 @@ class KeyedAlerts:
 def _configure(spark: SparkSession) -> None:
     """The session is the stream's own copy."""
     spark.conf.set("spark.sql.inMemoryColumnarStorage.compressed", False)
-    unit, limit = ("Records", ARROW_ROWS) if spark.version.startswith("3.") else ("Bytes", ARROW_SIZE_BYTES)
-    if spark.conf.get(name := f"spark.sql.execution.arrow.max{unit}PerBatch", None) is None:
-        spark.conf.set(name, limit)
+    if spark.conf.get(name := "spark.sql.execution.arrow.maxBytesPerBatch", None) is None:
+        spark.conf.set(name, ARROW_SIZE_BYTES)
 
 
 def _store(decided: DataFrame, state: State, batch_id: int) -> list[str]:

@@ -79,7 +79,7 @@ def migrate(
 
 
 def _old_query(spark: SparkSession, requests: Location) -> DataFrame:
-    """Spark 3.5 has no reader for a state store. So the query runs once more, on an empty request."""
+    """Return the query of 0.4.0 with an empty request, so that one more run puts out its whole state."""
     empty = spark.sql(f"SELECT 0L {BUCKET}, X'' {VALUE}, -1L written_by, -1L asked_by")
     empty.write.parquet(spark_path(requests), "append")
     # With a pattern, Spark accepts the absolute paths in the log of a checkpoint that has moved.

@@ -123,7 +123,7 @@ class State:
         path = self.folder / f"{batch_id}.json"
         try:
             return msgspec.convert(load_json(path), _Record)
-        except (FileNotFoundError, ValueError, msgspec.ValidationError):
+        except FileNotFoundError, ValueError, msgspec.ValidationError:
             raise incomplete(path) from None
 
     def _sync(self, batch_id: int) -> None:

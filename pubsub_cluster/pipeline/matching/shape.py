@@ -8,6 +8,7 @@ import pyarrow as pa
 from pyspark.sql import DataFrame
 from pyspark.sql import functions as F
 from pyspark.sql import types as T
+from pyspark.sql.pandas.types import to_arrow_type
 
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.base.shell import shell_word
@@ -26,7 +27,6 @@ from pubsub_cluster.pipeline.matching.result_rows import (
     ResultRows,
 )
 from pubsub_cluster.pipeline.matching.rule_metadata import read_metadata
-from pubsub_cluster.pipeline.spark.features import arrow_type
 from pubsub_cluster.protocol.envelopes import check_envelope
 
 _ADDED_BY_STREAMS = ("outcome", "batch_id", "generation")
@@ -123,7 +123,7 @@ class Shape(NamedTuple):
 
 def arrow_schema(columns: T.StructType) -> pa.Schema:
     """Return the schema in which a worker returns these columns."""
-    return pa.schema([(field.name, arrow_type(field.dataType)) for field in columns])
+    return pa.schema([(field.name, to_arrow_type(field.dataType, timezone="UTC")) for field in columns])
 
 
 def opens_envelopes(events: EventInput, envelope: str | None) -> bool:

@@ -248,7 +248,7 @@ def _typed(ids: pa.Array, id_type: pa.DataType) -> pa.Array:
     """Cast ids; those that do not fit become null."""
     try:
         return ids.cast(id_type)
-    except (pa.ArrowInvalid, pa.ArrowNotImplementedError):
+    except pa.ArrowInvalid, pa.ArrowNotImplementedError:
         if len(ids) <= 1:
             return pa.nulls(len(ids), id_type)
     return pa.concat_arrays([_typed(ids.slice(at, 1), id_type) for at in range(len(ids))])

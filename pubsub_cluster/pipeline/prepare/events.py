@@ -26,7 +26,6 @@ from pubsub_cluster.pipeline.prepare.tables import (
     rejected_values,
     rejects_of_files,
 )
-from pubsub_cluster.pipeline.spark.features import require_version
 from pubsub_cluster.pipeline.storage.sharing import check_shared
 from pubsub_cluster.readers.options import ReadOptions
 
@@ -118,7 +117,6 @@ def prepare_events(
     listing = list_input(spark, paths, form)
     renamed = dict(mapping or {}) | ({id_column: EVENT_ID} if id_column else {})
     output = absolute(output)
-    require_version(4, 0, "preparing events", "match the files as they are")
     check_output(output, output_kinds.EVENTS, listing.places, spark)
     check_shared(output, spark)
     events, rejects = f"{output}/{EVENTS_FOLDER}", f"{output}/{REJECTS_FOLDER}"

@@ -41,7 +41,7 @@ from pubsub_cluster.pipeline.prepare.tables import (
     rejects_of_files,
     validate,
 )
-from pubsub_cluster.pipeline.spark.features import is_local, require_version
+from pubsub_cluster.pipeline.spark.features import is_local
 from pubsub_cluster.pipeline.storage.files import Location, locate_table, remove, scratch_folder, writing_into
 from pubsub_cluster.pipeline.storage.remote import ConnectPath
 from pubsub_cluster.pipeline.storage.sharing import check_shared
@@ -124,7 +124,6 @@ def prepare_flights(
     folder = (data_folder() if folder is None else folder).absolute()
     schema = flights_schema()
     output = absolute(output)
-    require_version(4, 0, "preparing the flights", "run this step on a newer local Spark")
     check_output(output, output_kinds.EVENTS, [folder], spark)
     check_shared(output, spark)
     events, rejects = f"{output}/{EVENTS_FOLDER}", f"{output}/{REJECTS_FOLDER}"

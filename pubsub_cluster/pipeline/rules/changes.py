@@ -25,7 +25,6 @@ from pubsub_cluster.pipeline.rules import sources
 from pubsub_cluster.pipeline.rules.compiled import CompiledRules
 from pubsub_cluster.pipeline.rules.sources import Followed
 from pubsub_cluster.pipeline.running_cluster import RunningCluster
-from pubsub_cluster.pipeline.spark.features import collect_arrow
 
 DRIVER_ROWS_MAX = 2_000
 """The driver compiles this many rules in the time that the jobs to compare or build them would take."""
@@ -125,7 +124,7 @@ def _of_rules(rules: Rules, version: str) -> Reading:
 
 def _of_table(table: DataFrame, version: str, stack: contextlib.ExitStack) -> Reading:
     frame, has_handles = sources.standard_frame(table)
-    head = collect_arrow(frame.limit(DRIVER_ROWS_MAX + 1))
+    head = frame.limit(DRIVER_ROWS_MAX + 1).toArrow()
     if len(head) <= DRIVER_ROWS_MAX:
         return Reading(version, Form(has_handles), sources.with_ids(head.to_pylist()))
     # Spark's cache knows a table by its path, and would give another stream outdated rows.

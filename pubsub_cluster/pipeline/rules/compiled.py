@@ -99,7 +99,7 @@ def _as_described(change: Change, version: int, limits: Limits) -> Change:
             record = record_of(item, limits)
             metadata, clear_when = record.metadata, record.clear_when
         expression = msgspec.json.encode(decode(change.expression or b""))
-    except (CallerError, msgspec.MsgspecError, RecursionError):  # an earlier release may have accepted it
+    except CallerError, msgspec.MsgspecError, RecursionError:  # an earlier release may have accepted it
         raise NotSharedError("a rule is no longer valid") from None
     return msgspec.structs.replace(
         change,

@@ -32,7 +32,6 @@ from pubsub_cluster.pipeline.rules import changes
 from pubsub_cluster.pipeline.rules.changes import Form, Reading, Row
 from pubsub_cluster.pipeline.rules.compiled import CompiledRules, NotSharedError
 from pubsub_cluster.pipeline.rules.copying import copy_rules
-from pubsub_cluster.pipeline.spark.features import collect_arrow
 from pubsub_cluster.pipeline.storage.files import (
     Location,
     local_copy,
@@ -148,7 +147,7 @@ class LayerStore:
             if self.is_shared():
                 rows.write.parquet(spark_path(target))
                 return Layer(name, self._frame(Layer(name, 0)).count())
-            rows = list(collect_arrow(rows).to_pylist())
+            rows = list(rows.toArrow().to_pylist())
         rest = iter(rows)
         with _writing_rows(target) as add:
             while group := list(itertools.islice(rest, _GROUP_ROWS)):

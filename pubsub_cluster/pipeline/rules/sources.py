@@ -48,7 +48,7 @@ from pubsub_cluster.pipeline.rule_files import (
 )
 from pubsub_cluster.pipeline.running_cluster import RunningCluster
 from pubsub_cluster.pipeline.spark.failures import job_errors
-from pubsub_cluster.pipeline.spark.features import collect_arrow, is_connect, require_connector
+from pubsub_cluster.pipeline.spark.features import is_connect, require_connector
 from pubsub_cluster.pipeline.storage.files import local_copy, locate, names_in
 from pubsub_cluster.pipeline.storage.remote import escape_glob
 from pubsub_cluster.storage.layout_folder import CURRENT_FILE, LayoutGeneration, generation_numbers
@@ -235,7 +235,7 @@ def _frame_rules(table: DataFrame) -> Rules:
         )
     frame, has_handles = standard_frame(table)
     with job_errors():
-        rows = with_ids((collected := collect_arrow(frame)).to_pylist())
+        rows = with_ids((collected := frame.toArrow()).to_pylist())
     for row in () if has_handles else rows:
         del row["handle"]
     null_count = collected["id"].null_count * ("id" in with_standard_names(table).columns)

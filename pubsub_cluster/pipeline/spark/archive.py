@@ -109,7 +109,7 @@ def _is_packed(archive: Path) -> bool:
         with tarfile.open(archive) as tar:
             first = tar.next()
             return first is not None and first.name == LAUNCHER and first.isfile()
-    except (OSError, EOFError, tarfile.TarError):
+    except OSError, EOFError, tarfile.TarError:
         return False
 
 

@@ -27,7 +27,7 @@ def is_small(inputs: Iterable[str | Path]) -> bool:
             size_bytes += os.stat(file).st_size
             if size_bytes > SMALL_BYTES_MAX or count >= SMALL_FILES_MAX:
                 return False
-    except (OSError, ValueError):  # no local file has this name, as with a URI
+    except OSError, ValueError:  # no local file has this name, as with a URI
         return False
     return True
 

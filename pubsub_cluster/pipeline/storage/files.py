@@ -73,7 +73,7 @@ def names_in(folder: Location) -> list[str]:
     """Return the sorted entries of a folder; none if it does not exist."""
     try:
         return sorted(os.listdir(folder) if isinstance(folder, Path) else folder.names())
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return []
 
 

@@ -14,7 +14,6 @@ from urllib.parse import unquote, urlsplit
 from pubsub_cluster.base.errors import CallerError, StoreError
 from pubsub_cluster.pipeline.io.paths import local_path
 from pubsub_cluster.pipeline.spark.failures import root_cause
-from pubsub_cluster.pipeline.spark.features import error_condition
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
@@ -223,7 +222,7 @@ class ConnectPath(RemotePath):
         try:
             _ = table.schema
         except PySparkException as error:
-            if error_condition(error) == "PATH_NOT_FOUND":
+            if error.getCondition() == "PATH_NOT_FOUND":
                 raise FileNotFoundError(self.uri) from None
             raise self._failed(root_cause(error)) from None
         return table

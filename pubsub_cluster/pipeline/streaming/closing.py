@@ -46,10 +46,7 @@ class ClosingQuery(StreamingQuery):
 
     def _with_metrics(self, progress: Any) -> Any:
         if progress and (row := self._metrics(progress)):
-            # Spark 3.5 gives plain JSON, and later versions a subclass of dict that holds rows.
-            progress.setdefault("observedMetrics", {})[METRICS_NAME] = (
-                row.asDict() if type(progress) is dict else row
-            )
+            progress.setdefault("observedMetrics", {})[METRICS_NAME] = row
         return progress
 
     @jvm_errors()

@@ -1,4 +1,4 @@
-"""The class behind `pipeline.source`; importing it needs Spark 4.1."""
+"""The data source that `pipeline.source` registers with Spark."""
 
 from __future__ import annotations
 

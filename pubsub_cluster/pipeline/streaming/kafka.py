@@ -16,7 +16,7 @@ REJECTS_TOPIC_SUFFIX = ".rejects"
 _SPLITTING = {"minpartitions", "maxrecordsperpartition"}  # these divide a partition among tasks
 _BROKER = r"[^/,@\s]+:\d+"
 _ADDRESS = re.compile(rf"kafka://({_BROKER}(?:,{_BROKER})*)/([\w.-]+(?:,[\w.-]+)*)", re.ASCII)
-_PACKAGE = "org.apache.spark:spark-sql-kafka-0-10_{scala}:{version}"
+_PACKAGE = "org.apache.spark:spark-sql-kafka-0-10_2.13:{version}"
 
 
 class Topics(NamedTuple):

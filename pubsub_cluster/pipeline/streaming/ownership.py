@@ -47,7 +47,7 @@ def query_id(checkpoint: Location) -> str:
         return str(orjson.loads((checkpoint / "metadata").read_bytes())["id"])
     except FileNotFoundError:
         return ""
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         raise StoreError(
             "the checkpoint is damaged",
             seen=str(checkpoint / "metadata"),

@@ -30,7 +30,7 @@ def encoded_values(array: pa.Array) -> list[Any]:
     try:
         array.validate(full=True)
         encoded = _encoded(array)
-    except (OverflowError, TypeError, ValueError):  # a wide integer, or a value that refuses its event
+    except OverflowError, TypeError, ValueError:  # a wide integer, or a value that refuses its event
         return json_values(array)
     return [value and msgspec.Raw(value) for value in encoded.to_pylist()]
 

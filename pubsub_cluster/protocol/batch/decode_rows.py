@@ -232,7 +232,7 @@ class _Column:
                     return False
                 if is_single:
                     self.built = built
-        except (OverflowError, UnicodeEncodeError):
+        except OverflowError, UnicodeEncodeError:
             return False
         return True
 

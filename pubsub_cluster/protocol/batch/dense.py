@@ -214,5 +214,5 @@ def _texts(
     header = {"format": "columns", "event_count": event_count, "columns": described}
     try:
         return orjson.dumps(header), orjson.dumps([event_count * item_bytes] * len(names))
-    except (orjson.JSONEncodeError, TypeError):
+    except orjson.JSONEncodeError, TypeError:
         return None

@@ -53,8 +53,8 @@ def is_frame(batch: Any) -> bool:
 def _is_columns(batch: Mapping[str, Any]) -> bool:
     """Tell columns from one event. An array beside a scalar counts as columns, and is then refused."""
     values = batch.values()
-    # Some arrays of pandas 1 have no `__array__`, and those of Arrow have no `ndim`.
-    if any(getattr(one, "ndim", 1) for one in values if hasattr(one, "__array__") or hasattr(one, "isna")):
+    # Arrow's arrays have no `ndim`.
+    if any(getattr(one, "ndim", 1) for one in values if hasattr(one, "__array__")):
         return True
     if all(isinstance(one, Sequence) and not isinstance(one, str | bytes) for one in values):
         raise EventError(

@@ -118,7 +118,7 @@ def pack_event(event: Any) -> bytes:
     """Encode one event as MessagePack, or raise one of `ENCODE_ERRORS`."""
     try:
         return _ENCODER.encode(event)
-    except (OverflowError, UnicodeEncodeError):
+    except OverflowError, UnicodeEncodeError:
         return _ENCODER.encode(packable(event))
 
 
@@ -395,7 +395,7 @@ def _list_buffers(values: list[Any]) -> tuple[str, list[Buffer]] | None:
             return "int64", [_bytes_of(np.array(values, dtype="<i8"))]
         if kinds == {float}:
             return "float64", [_bytes_of(np.array(values, dtype="<f8"))]
-    except (OverflowError, UnicodeEncodeError):
+    except OverflowError, UnicodeEncodeError:
         pass  # rows can carry wide integers and lone surrogates
     return None
 

@@ -141,7 +141,7 @@ def open_put_events(entry: Event, context: Context) -> list[Event] | None:
     if type(seconds := entry.get("Time")) in (int, float):  # as the SDKs send it
         try:
             event["time"] = datetime.fromtimestamp(entry["Time"], UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-        except (ValueError, OverflowError, OSError):
+        except ValueError, OverflowError, OSError:
             raise EventError("the Time of a PutEvents entry is not in epoch seconds", seen=seconds) from None
     return [event]
 

@@ -79,6 +79,6 @@ def _json_key(line: bytes) -> tuple[Any, bytes] | None:
         return None
     try:
         key, end = json.JSONDecoder().raw_decode(text := line.decode(errors="replace"))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     return (key, text[end + 1 :].encode()) if _AFTER_JSON_KEY.match(text, end) else None

@@ -128,7 +128,7 @@ def envelope_of(document: bytes) -> str | None:
             try:
                 if (events := kind.open(entry, context)) is not None:
                     return None if events == [found] else name
-            except (EventError, LimitError):
+            except EventError, LimitError:
                 return name
     return None
 

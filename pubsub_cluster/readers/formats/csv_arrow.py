@@ -57,7 +57,7 @@ def read_table(text: bytes, first_line: int, dialect: CsvDialect, cells: CellRea
         texts = _split(text[:stop], len(last_lines), dialect)
         columns = dict(pair for each in cells.columns for pair in _members(texts[each.idx], each, cells))
         _require(len(columns) <= TABLE_COLUMNS_MAX)
-    except (pa.ArrowInvalid, EventError, _IrregularError):
+    except pa.ArrowInvalid, EventError, _IrregularError:
         return None
     next_line = first_line + int(last_lines[-1]) + 1
     numbers: Sequence[int] = range(first_line, next_line)
@@ -189,7 +189,7 @@ def _typed(array: Any, column: Column, cells: CellReader) -> Any:
     if column.kind is Kind.NUMBER:
         try:
             return _numbers(array, column, cells)
-        except (pa.ArrowInvalid, _IrregularError):  # such as amounts with a currency
+        except pa.ArrowInvalid, _IrregularError:  # such as amounts with a currency
             return _by_distinct(array, partial(cells.plain_number, column))
     array = _without(array, list(MISSING))
     if column.kind is Kind.BOOLEAN:

@@ -111,9 +111,8 @@ def _open_row_pattern(dialect: CsvDialect) -> re.Pattern[str]:
     separator = re.escape(dialect.separator)
     quoted, bare = '(?:[^"]++|"")*+', f"[^{separator}\\r\\n]*+"
     opening = ' *+"' if dialect.is_padded else '"'
-    # `|(?!)`: before Python 3.11.5 a possessive group keeps the position of its last, failed repetition.
     return re.compile(
-        f'{quoted}(?:"{bare}{separator}(?:(?!{opening}){bare}{separator}|(?!))*+{opening}{quoted}|(?!))*+'
+        f'{quoted}(?:"{bare}{separator}(?:(?!{opening}){bare}{separator})*+{opening}{quoted})*+'
     )
 
 

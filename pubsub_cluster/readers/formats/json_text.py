@@ -40,7 +40,7 @@ def is_documents(head: bytes) -> bool:
     text = head.decode(errors="replace")
     try:
         _, end = json.JSONDecoder().raw_decode(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         # Objects without a comma between them are lines, after a first line that was cut off.
         return bool(_OPEN_DOCUMENT.match(head)) and not re.match(rb".*\n\{.*\}\s*\n\{", head)
     return "\n" in text[:end] or text[end:].lstrip(" \t\r").startswith("{")

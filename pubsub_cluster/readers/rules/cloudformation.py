@@ -52,7 +52,7 @@ def template_items(
     try:
         for name, resource in resources.items():
             yield from reader.items(name, resource)
-    except (OverflowError, RecursionError):
+    except OverflowError, RecursionError:
         yield ExpressionError(
             f"Resources.{name}: its functions refer to themselves or produce too much, in characters",
             limit=WORK_MAX,

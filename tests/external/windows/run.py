@@ -18,7 +18,7 @@ from tests.external.downloads import cached
 from tests.external.servers import HOST, free_ports
 
 ROOT = Path(__file__).parents[3]
-PYTHON_VERSION = "3.11"
+PYTHON_VERSION = "3.14"
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 # pip evaluates markers for this system, so it leaves out colorama.
 REQUIREMENTS = [*(one.partition(";")[0] for one in PROJECT["dependencies"]), "pytest-timeout", "colorama"]

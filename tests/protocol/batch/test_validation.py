@@ -125,7 +125,7 @@ def test_damaged_payloads_are_refused_or_decoded(
             buffers[at], buffers[0] = buffers[0], buffers[at]
     try:
         check_payload(header, buffers)
-    except (ProtocolError, LimitError):
+    except ProtocolError, LimitError:
         return
     check_arrays(decode_payload(header, buffers, SCHEMA))
 

@@ -6,7 +6,6 @@ import gc
 import os
 import subprocess
 import sys
-import tomllib
 from collections import namedtuple
 from pathlib import Path
 from typing import Any
@@ -22,8 +21,6 @@ from pubsub_cluster.workers.kernels import _cache, _compiler
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 
 pytestmark = pytest.mark.skipif(numba.config.DISABLE_JIT, reason="nothing is compiled")
-
-HAS_OWN_PIPELINE = numba.version_info.short == _cache.NUMBA_TESTED
 
 
 @pytest.fixture(autouse=True)
@@ -54,54 +51,38 @@ def test_a_helper_is_compiled_once_for_all_constants() -> None:
         item(np.array([3, 4]), 0)
 
 
-@pytest.mark.parametrize("tested", [(0, 0), _cache.NUMBA_TESTED])
-def test_bounds_are_checked_on_request_in_either_pipeline(
-    tested: Any, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_bounds_are_checked_on_request(monkeypatch: pytest.MonkeyPatch) -> None:
     values = np.array([3, 4])
     assert kernel(first_two)(values) == 7  # this unchecked code must not be loaded below
     monkeypatch.setattr(numba.config, "BOUNDSCHECK", 1)
-    monkeypatch.setattr(_cache, "NUMBA_TESTED", tested)
     monkeypatch.setitem(globals(), "item", leaf(item.py_func))
     assert kernel(first_two)(values) == 7
     with pytest.raises(IndexError):
         kernel(first_two)(values[:1])
 
 
-def test_the_tested_numba_is_pinned_and_the_newest_that_is_admitted():
-    root = Path(__file__).parents[3]
-    project = tomllib.loads((root / "pyproject.toml").read_text())["project"]
-    major, minor = _cache.NUMBA_TESTED
-    assert f"numba>=0.62,<{major}.{minor + 1}" in project["dependencies"]
-    assert f"\nnumba=={major}.{minor}." in (root / "constraints.txt").read_text()
-
-
 PROGRAM = """
 import sys
 import numpy as np
-from pubsub_cluster.workers.kernels import _cache, _compiler
+from pubsub_cluster.workers.kernels import _compiler
 
 def second(values):
     return {result}
 
-_cache.NUMBA_TESTED = {tested}
 second = _compiler.Kernel(second, dict(nopython=True, _nrt={allocates}))
 print(second(np.array([3, 4])), len(second.stats.cache_hits), "numba.np.linalg" in sys.modules)
 """
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(
-    ("allocates", "tested", "loads_registries"),
-    [(False, _cache.NUMBA_TESTED, False), (True, _cache.NUMBA_TESTED, True), (False, (0, 0), True)],
-)
-def test_a_new_process_loads_numbas_registries_only_if_needed(allocates, tested, loads_registries, tmp_path):
+@pytest.mark.parametrize("allocates", [False, True])
+def test_a_new_process_loads_numbas_registries_only_if_needed(allocates, tmp_path):
     program = tmp_path / "program.py"
     result = "values.copy()[1]" if allocates else "values[1]"
-    program.write_text(PROGRAM.format(result=result, tested=tested, allocates=allocates))
+    program.write_text(PROGRAM.format(result=result, allocates=allocates))
     environment = os.environ | {CACHE_VARIABLE: str(tmp_path / "cache")}
     runs = [subprocess.check_output([sys.executable, program], env=environment, text=True) for _ in range(2)]
-    assert runs == ["4 0 True\n", f"4 1 {loads_registries or not HAS_OWN_PIPELINE}\n"]
+    assert runs == ["4 0 True\n", f"4 1 {allocates}\n"]
 
 
 def test_reordered_tuple_fields_are_another_signature() -> None:

@@ -1,15 +1,11 @@
-"""The pipeline on older Spark versions, and on Delta tables, whose connector lags behind the newest Spark."""
-
-import os
-import subprocess
-import sys
+"""The pipeline on Delta tables, and on a file system that only Hadoop can read."""
 
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from tests.external.downloads import jars, packages
-from tests.external.spark_driver import ROOT, spark_driver
+from tests.external.downloads import jars
+from tests.external.spark_driver import spark_driver
 
 pytestmark = pytest.mark.external
 RULES = """{"id": "de", "expr": "country = 'DE' AND user.age > 1"}\n"""
@@ -36,14 +32,13 @@ def matched(folder):
     return sorted(pq.read_table(folder)["event_id"].to_pylist())
 
 
-def test_pipeline_runs_on_spark_3_5(tmp_path):
+def test_pipeline_runs_on_a_hadoop_file_system(tmp_path):
     write_inputs(tmp_path)
     mount, at = (
         {"spark.hadoop.fs.viewfs.mounttable.store.link./mount": tmp_path.as_uri()},
         "viewfs://store/mount",
     )
-    with spark_driver(tmp_path, mount, version="3.5.10") as driver:
-        assert driver.python("answer = spark.version") == "3.5.10"
+    with spark_driver(tmp_path, mount) as driver:
         driver.pipeline(f"build rules.ndjson --output {at}/layout")
         driver.pipeline(f"match {at}/events --layout {at}/layout --output matches")
         driver.pipeline("stream events --layout layout --output streamed --checkpoint state --once")
@@ -53,27 +48,12 @@ def test_pipeline_runs_on_spark_3_5(tmp_path):
             f"groups --events events --layout layout --attributes country --output {at}/groups"
         )
         driver.pipeline("prepare subscriptions rules.ndjson --output rules")
-        assert "needs Spark 4.0" in driver.pipeline(
-            "prepare events events --schema schema.json --output prepared", 1
-        )
-        with pytest.raises(AssertionError, match=r"needs Spark 4\.1"):
-            driver.python("from pubsub_cluster.pipeline.source import register; register(spark)")
 
 
-@pytest.mark.parametrize("name", ["typed_rules", "backtest"])
-def test_comparisons_with_spark_sql_and_streams_hold_on_spark_3_5(name):
-    older = packages("pyspark==3.5.10")
-    env = os.environ | {"PYTHONPATH": str(older), "SPARK_HOME": str(older / "pyspark")}
-    command = [sys.executable, "-m", "pytest", "-q", "-m", "not slow", f"tests/pipeline/test_{name}.py"]
-    done = subprocess.run(command, cwd=ROOT, env=env, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stdout
-
-
-def test_pipeline_runs_on_spark_4_0_with_delta(tmp_path):
+def test_pipeline_runs_on_delta_tables(tmp_path):
     write_inputs(tmp_path)
-    lib = jars("io.delta:delta-spark_4.0_2.13:4.4.1")
-    with spark_driver(tmp_path, DELTA, [*lib.glob("delta*"), *lib.glob("unity*")], "4.0.5") as driver:
-        assert driver.python("answer = spark.version") == "4.0.5"
+    lib = jars("io.delta:delta-spark_4.3_2.13:4.5.0")
+    with spark_driver(tmp_path, DELTA, [*lib.glob("delta*"), *lib.glob("unity*")]) as driver:
         driver.pipeline("build rules.ndjson --output layout")
         driver.python(
             f"spark.read.parquet('events').write.save('{tmp_path}/table', 'delta', partitionBy='country')"
