@@ -14,7 +14,7 @@ import time
 from collections import Counter, deque
 from collections.abc import Callable, Hashable, Iterator
 from dataclasses import dataclass
-from typing import Any, Literal, NamedTuple, TypeAlias, TypeVar
+from typing import Any, Literal, NamedTuple, TypeAlias
 
 from pubsub_cluster.base.errors import BusyError, PubSubError
 from pubsub_cluster.coordinator.steps import Condition, Steps
@@ -32,7 +32,6 @@ ENTRY_SIZE_BYTES = 4 << 10
 RETRY_AFTER_S = 0.05
 
 Kind: TypeAlias = Literal["delivery", "queue", "receive", "scan", "sweep", "summaries", "compaction"]
-_Key = TypeVar("_Key")
 OnError: TypeAlias = Callable[[PubSubError], None]
 CAUSES: dict[Kind, str] = {
     "delivery": "queues",
@@ -210,7 +209,7 @@ class Runner:
                 del self._order[key]
 
 
-def _rotated(order: dict[_Key, Any]) -> Iterator[_Key]:
+def _rotated[Key](order: dict[Key, Any]) -> Iterator[Key]:
     """Yield each key, after moving it to the end."""
     for _ in range(len(order)):
         key = next(iter(order))

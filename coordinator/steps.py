@@ -11,7 +11,6 @@ from collections.abc import Callable, Generator, Iterable, Iterator
 from typing import TypeAlias, TypeVar
 
 Result = TypeVar("Result")
-Item = TypeVar("Item")
 Condition: TypeAlias = Callable[[], object]
 Steps: TypeAlias = Generator[Condition | float | None, None, Result]
 """After each step it yields None, seconds to pause, or a condition that is true when the next begins.
@@ -39,7 +38,7 @@ class _Abandoned(Exception):
     """Ends guarded work. The guard's own error could be taken for one that the work expects, and ignored."""
 
 
-def guarded(steps: Steps[Result], error_of: Callable[[], Exception | None]) -> Steps[Result]:
+def guarded[Result](steps: Steps[Result], error_of: Callable[[], Exception | None]) -> Steps[Result]:
     """Run work until `error_of` returns an error before a step. Then let it clean up, and raise the error."""
     try:
         while (error := error_of()) is None:
@@ -53,7 +52,7 @@ def guarded(steps: Steps[Result], error_of: Callable[[], Exception | None]) -> S
     raise error
 
 
-def slices_of(
+def slices_of[Item](
     items: Iterable[Item], weight_of: Callable[[Item], int], count_max: int, weight_max: int
 ) -> Iterator[list[Item]]:
     """Yield the items a step's worth at a time. A slice ends with the item that reaches a limit."""

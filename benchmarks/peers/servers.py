@@ -9,11 +9,9 @@ import tempfile
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import TypeVar
 
 from benchmarks.peers.process import EXIT_WAIT_S, DriverError
 
-T = TypeVar("T")
 START_WAIT_S = 120.0
 
 
@@ -22,7 +20,7 @@ def private_folder(cleanup: contextlib.ExitStack) -> Path:
     return Path(cleanup.enter_context(tempfile.TemporaryDirectory(prefix="psc-peers-")))
 
 
-def start(
+def start[T](
     cleanup: contextlib.ExitStack,
     command: Sequence[str],
     folder: Path,

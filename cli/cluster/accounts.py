@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -26,8 +26,6 @@ from pubsub_cluster.protocol.access import QUOTAS, Role
 if TYPE_CHECKING:
     from pubsub_cluster.client import Client
     from pubsub_cluster.client.operations.accounts import AccountCalls
-
-R = TypeVar("R")
 
 
 @click.group(cls=CommandGroup, synonyms={"create": "add", "delete": "revoke", "remove": "revoke"})
@@ -138,7 +136,7 @@ def whoami(connect: Callable[[], Client], as_json: bool) -> None:
     emit_json(found) if as_json else echo_lines(fields(found))
 
 
-def _quota_options(command: Callable[..., R]) -> Callable[..., R]:
+def _quota_options[R](command: Callable[..., R]) -> Callable[..., R]:
     for name, meaning in reversed(QUOTAS.items()):
         command = click.option(f"--{name.replace('_', '-')}", metavar="N|none", help=f"Maximum {meaning}.")(
             command
@@ -178,7 +176,7 @@ def quota(tenant: str, data_dir: Path | None, as_json: bool, **given: str | None
     emit_json(found) if as_json else echo_lines(table(("quota", "limit", "used"), rows))
 
 
-def _call(data_dir: Path | None, call: Callable[[AccountCalls], Coroutine[Any, Any, R]]) -> R:
+def _call[R](data_dir: Path | None, call: Callable[[AccountCalls], Coroutine[Any, Any, R]]) -> R:
     """Make a call on the running cluster, or else on its files."""
     import asyncio
 

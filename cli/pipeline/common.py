@@ -7,7 +7,7 @@ import os
 import re
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -19,7 +19,6 @@ from pubsub_cluster.pipeline.io.paths import has_scheme
 
 REJECTS_SHOWN_MAX = 20
 SETTINGS_KEY = "pubsub_cluster.spark_settings"
-R = TypeVar("R")
 
 
 class PathOrUri(click.Path):
@@ -39,7 +38,7 @@ def key_values(ctx: click.Context, param: click.Parameter, given: Sequence[str])
     return dict(one.split("=", 1) for one in given)
 
 
-def cores_option(command: Callable[..., R]) -> Callable[..., R]:
+def cores_option[R](command: Callable[..., R]) -> Callable[..., R]:
     """Add ``--cores``; the command gets `cores`."""
     return click.option(
         "--cores",
@@ -48,7 +47,7 @@ def cores_option(command: Callable[..., R]) -> Callable[..., R]:
     )(command)
 
 
-def format_options(command: Callable[..., R]) -> Callable[..., R]:
+def format_options[R](command: Callable[..., R]) -> Callable[..., R]:
     """Add ``--format`` and ``--table``; the command gets `form` and `is_table`."""
     formats = click.Choice(["csv", "ndjson", "parquet", "orc", "delta", "iceberg", "hudi"])
     command = click.option(
@@ -57,7 +56,7 @@ def format_options(command: Callable[..., R]) -> Callable[..., R]:
     return click.option("--format", "form", type=formats, help="Input format [default: detected].")(command)
 
 
-def result_options(command: Callable[..., R]) -> Callable[..., R]:
+def result_options[R](command: Callable[..., R]) -> Callable[..., R]:
     """Add the options that `match` and `stream` pass on unchanged; the command gets them as `shared`."""
     options = {
         "keep": click.option("--keep", multiple=True, metavar="COLUMN[=NAME]", callback=_kept,

@@ -56,7 +56,7 @@ def prepare() -> None:
     """
 
 
-def _shared_options(command: Callable[..., R]) -> Callable[..., R]:
+def _shared_options[R](command: Callable[..., R]) -> Callable[..., R]:
     from pubsub_cluster.cli.pipeline.common import cores_option
 
     for option in (

@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 from collections.abc import Callable, Iterable
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -17,8 +17,6 @@ from pubsub_cluster.pipeline.running_cluster import RunningCluster
 if TYPE_CHECKING:
     from pubsub_cluster.language.schema import Schema
 
-R = TypeVar("R")
-
 
 def schema_of_rules(schema_file: Path | InlineJson | None, paths: Iterable[str]) -> Schema:
     """Return the schema of ``--schema``, or else that of a backup among the paths."""
@@ -27,7 +25,7 @@ def schema_of_rules(schema_file: Path | InlineJson | None, paths: Iterable[str])
     return backup_schema(paths) if schema_file is None else schema_in(schema_file)
 
 
-def rule_name_options(command: Callable[..., R]) -> Callable[..., R]:
+def rule_name_options[R](command: Callable[..., R]) -> Callable[..., R]:
     """Add the options of ``apply`` that determine ids and owners."""
     owners = click.option(
         "--owner-from-id", is_flag=True, help="Make each rule that names no owner its own owner."
@@ -38,7 +36,7 @@ def rule_name_options(command: Callable[..., R]) -> Callable[..., R]:
     return name(owners(command))
 
 
-def connection_options(command: Callable[..., R]) -> Callable[..., R]:
+def connection_options[R](command: Callable[..., R]) -> Callable[..., R]:
     """Add the options that name a running cluster; the command gets `cluster`."""
 
     @functools.wraps(command)

@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import KW_ONLY, dataclass, field
 from functools import cached_property
 from types import ModuleType
-from typing import TYPE_CHECKING, Any, ClassVar, Generic, NamedTuple, TypeVar, get_args
+from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple, TypeVar, get_args
 
 import msgspec
 
@@ -20,7 +20,6 @@ from pubsub_cluster.protocol.messages import Fields, Message, Op
 if TYPE_CHECKING:  # the gateway reads the declarations too
     from pubsub_cluster.coordinator.components import Components
 
-_Fields = TypeVar("_Fields")
 _Kind = TypeVar("_Kind", bound="type[Request[Any]]")
 
 
@@ -43,12 +42,12 @@ class Call(NamedTuple):
     stop: Callable[[], None]
 
 
-class Request(msgspec.Struct, Generic[_Fields], frozen=True):
+class Request[Reply](msgspec.Struct, frozen=True):
     """The fields of a request; see `requests.fields`. The type argument is its reply."""
 
     declared: ClassVar[Declaration]
 
-    def handle(self, call: Call) -> _Fields | Reply | Steps[_Fields] | None:
+    def handle(self, call: Call) -> Reply | Reply | Steps[Reply] | None:
         """Return the reply, the steps that compute it, or None if a component sends it.
 
         This runs in the poll loop, so it must not block. It must keep to ``call.who.scope``.

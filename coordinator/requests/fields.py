@@ -12,7 +12,7 @@ msgspec's own validation cannot replace the checks: their codes, `seen` and `lim
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, NamedTuple, TypeVar, get_args
+from typing import Any, NamedTuple, get_args
 
 import msgspec
 
@@ -21,7 +21,6 @@ from pubsub_cluster.protocol.messages import Fields
 from pubsub_cluster.protocol.queues import read_fields
 
 ENVELOPE = frozenset({"op", "request"})
-_Value = TypeVar("_Value")
 
 
 class Inline(NamedTuple):
@@ -120,6 +119,6 @@ def a_list(condition: str) -> Callable[[Any], list[Any]]:
     return check
 
 
-def or_null(check: Callable[[Any], _Value]) -> Callable[[Any], _Value | None]:
+def or_null[Value](check: Callable[[Any], Value]) -> Callable[[Any], Value | None]:
     """Return a check that also accepts null."""
     return lambda value: None if value is None else check(value)

@@ -10,7 +10,7 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from contextvars import ContextVar
-from typing import Any, TypeVar
+from typing import Any
 
 RISK_S_MIN = 0.1
 """A worst case is rarely reached, so a step that cannot take longer than this always runs."""
@@ -20,7 +20,6 @@ DEADLINE_REMEDY = (
     "Simplify the subscription, publish fewer events or shorter texts and arrays, or raise batch_deadline_s."
 )
 
-T = TypeVar("T")
 _active: ContextVar[Watch | None] = ContextVar("watch", default=None)
 
 
@@ -56,7 +55,7 @@ def stop_extending_slice() -> None:
         watch.may_extend = False
 
 
-def outside_slice(work: Callable[..., T], *arguments: Any) -> T:
+def outside_slice[T](work: Callable[..., T], *arguments: Any) -> T:
     """Call `work`, which has no steps, without using up a `TimeSlice`."""
     if _active.get() is None:
         return work(*arguments)

@@ -5,14 +5,13 @@ Small batches find the caches cold, so NumPy's Python wrappers such as `np.diff`
 
 from __future__ import annotations
 
-from typing import Any, TypeVar
+from typing import Any
 
 import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import I8, U4, U8
 
-_Whole = TypeVar("_Whole", bound="np.integer[Any]")
 _MIX = np.uint64(0x9E3779B97F4A7C15)
 _HALF = np.uint64(32)
 
@@ -34,7 +33,7 @@ def run_starts(values: np.ndarray, *others: np.ndarray) -> I8:
     return is_first.nonzero()[0]
 
 
-def distinct(values: npt.NDArray[_Whole]) -> npt.NDArray[_Whole]:
+def distinct[Whole: "np.integer[Any]"](values: npt.NDArray[Whole]) -> npt.NDArray[Whole]:
     """Return the distinct values, ascending."""
     if len(values) < 2:
         return values
@@ -42,7 +41,9 @@ def distinct(values: npt.NDArray[_Whole]) -> npt.NDArray[_Whole]:
     return ordered[run_starts(ordered)]
 
 
-def distinct_with_indices(values: npt.NDArray[_Whole]) -> tuple[npt.NDArray[_Whole], I8]:
+def distinct_with_indices[Whole: "np.integer[Any]"](
+    values: npt.NDArray[Whole],
+) -> tuple[npt.NDArray[Whole], I8]:
     """Return the distinct values, ascending, and the index of each value among them."""
     if len(values) < 2:
         return values, np.zeros(len(values), np.int64)

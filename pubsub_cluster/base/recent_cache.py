@@ -5,11 +5,9 @@ from __future__ import annotations
 from collections import OrderedDict, deque
 from collections.abc import Hashable
 from dataclasses import dataclass, field
-from typing import Generic, TypeVar
 
 PARTIES_MAX = 4
 """The whole cache holds as much as this many parties at their limits."""
-_Value = TypeVar("_Value")
 
 
 @dataclass(slots=True)
@@ -19,25 +17,25 @@ class _Party:
     size_bytes: int = 0
 
 
-class RecentCache(Generic[_Value]):
+class RecentCache[Value]:
     """Keeps each party's latest `count_max` entries, up to `size_bytes_max`; the oldest go first."""
 
     def __init__(self, count_max: int, size_bytes_max: int) -> None:
         self._count_max, self._size_bytes_max = count_max, size_bytes_max
-        self._entries: OrderedDict[Hashable, tuple[_Value, int, _Party]] = OrderedDict()
+        self._entries: OrderedDict[Hashable, tuple[Value, int, _Party]] = OrderedDict()
         self._parties: dict[Hashable, _Party] = {}
         self._size_bytes = 0
 
-    def get(self, key: Hashable) -> _Value | None:
+    def get(self, key: Hashable) -> Value | None:
         """Return the value of a key."""
         entry = self._entries.get(key)
         return None if entry is None else entry[0]
 
-    def oldest(self) -> _Value | None:
+    def oldest(self) -> Value | None:
         """Return the value that was added first."""
         return next(iter(self._entries.values()))[0] if self._entries else None
 
-    def add(self, name: Hashable, key: Hashable, value: _Value, size_bytes: int) -> None:
+    def add(self, name: Hashable, key: Hashable, value: Value, size_bytes: int) -> None:
         """Add an entry of the party `name`; the key must be new."""
         party = self._parties.get(name) or self._parties.setdefault(name, _Party(name))
         self._entries[key] = value, size_bytes, party

@@ -10,7 +10,7 @@ from __future__ import annotations
 import functools
 import hashlib
 import re
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from pubsub_cluster.base.errors import CallerError
 
@@ -22,7 +22,6 @@ SHARED = -1
 """In place of a tenant's key: several tenants use something."""
 _LABEL = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.@-]{0,63}")
 _PREFIX = re.compile(f"{MARK}({_LABEL.pattern})/")
-_Name = TypeVar("_Name")
 
 
 class Scope(NamedTuple):
@@ -55,7 +54,7 @@ def prefix_of(tenant: str) -> str:
     return "" if tenant == DEFAULT_TENANT else f"{MARK}{tenant}/"
 
 
-def qualified(tenant: str, name: _Name) -> _Name | str:
+def qualified[Name](tenant: str, name: Name) -> Name | str:
     """Return a client's name as it is stored. Other values pass through, for `check_name` to refuse.
 
     Raises

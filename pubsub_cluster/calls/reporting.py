@@ -8,7 +8,7 @@ only once for each kind of finding.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from pubsub_cluster.base.errors import PubSubError, UnknownIdError
 from pubsub_cluster.base.flags import flag
@@ -16,8 +16,6 @@ from pubsub_cluster.base.user_warnings import SubscriptionWarning, warn
 from pubsub_cluster.calls.changes import Subscription
 from pubsub_cluster.calls.matches import Matches
 from pubsub_cluster.language.lint.findings import ADVICE_CODES
-
-T = TypeVar("T")
 
 
 def report_refused(matches: Matches, strict: bool) -> Matches:
@@ -84,7 +82,7 @@ class RefusedItems:
             raise _error("item", *self._first, self._count, self._total, results)
 
 
-def report_refused_items(results: list[T], strict: bool, is_removal: bool = False) -> list[T]:
+def report_refused_items[T](results: list[T], strict: bool, is_removal: bool = False) -> list[T]:
     """Return the results of a bulk change, unless an item was refused and `strict` is set."""
     if flag("strict", strict):
         refused = RefusedItems(is_removal)

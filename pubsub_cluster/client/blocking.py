@@ -8,13 +8,12 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Coroutine, Iterator
 from contextlib import AbstractContextManager, nullcontext
-from typing import Any, TypeVar
+from typing import Any
 
-T = TypeVar("T")
 _NO_GUARD = nullcontext()
 
 
-def run(coroutine: Coroutine[Any, Any, T]) -> T:
+def run[T](coroutine: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine to completion; raise `RuntimeError` if it suspends."""
     try:
         coroutine.send(None)
@@ -25,7 +24,7 @@ def run(coroutine: Coroutine[Any, Any, T]) -> T:
     raise RuntimeError("a blocking client call tried to wait on an event loop")
 
 
-def each(items: AsyncGenerator[T], guard: AbstractContextManager[None] = _NO_GUARD) -> Iterator[T]:
+def each[T](items: AsyncGenerator[T], guard: AbstractContextManager[None] = _NO_GUARD) -> Iterator[T]:
     """Iterate over an asynchronous generator that never suspends, holding `guard` during each step."""
     try:
         while True:

@@ -49,7 +49,6 @@ from pubsub_cluster.protocol.messages import (
 )
 
 REQUESTS_IN_FLIGHT = 4
-_Id = TypeVar("_Id")
 _Part = TypeVar("_Part", bound=Sequence[Any])
 
 
@@ -128,7 +127,7 @@ def _may_join(fields: Fields) -> Fields:
     return fields._replace(optional=fields.optional | {"join"})
 
 
-def _listed(ids: Iterable[_Id]) -> list[_Id]:
+def _listed[Id](ids: Iterable[Id]) -> list[Id]:
     if isinstance(ids, str | bytes):
         raise CallerError(
             "a list of ids is needed, not one id",

@@ -13,7 +13,7 @@ from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Itera
 from datetime import datetime
 from functools import partial
 from types import TracebackType
-from typing import Any, Concatenate, ParamSpec, TypeVar, overload
+from typing import Any, Concatenate, overload
 
 from pubsub_cluster.base.flags import flag
 from pubsub_cluster.calls.changes import Validity
@@ -31,11 +31,8 @@ from pubsub_cluster.client.transport.credentials import Credentials, login_for
 from pubsub_cluster.protocol.messages import ALL_OWNERS, UNMATCHED, WINDOW_DEFAULT
 from pubsub_cluster.protocol.paths import with_environment
 
-P = ParamSpec("P")
-R = TypeVar("R")
 
-
-def _blocking(
+def _blocking[**P, R](
     call: Callable[Concatenate[Calls, P], Coroutine[Any, Any, R]],
 ) -> Callable[Concatenate[Client, P], R]:
     @functools.wraps(call)
@@ -46,7 +43,7 @@ def _blocking(
     return blocking
 
 
-def _iterating(
+def _iterating[**P, R](
     call: Callable[Concatenate[Calls, P], AsyncGenerator[R]],
 ) -> Callable[Concatenate[Client, P], Iterator[R]]:
     @functools.wraps(call)
@@ -59,7 +56,7 @@ def _iterating(
     return iterating
 
 
-def _bulk(method: Callable[Concatenate[Client, P], R]) -> Callable[Concatenate[Client, P], R]:
+def _bulk[**P, R](method: Callable[Concatenate[Client, P], R]) -> Callable[Concatenate[Client, P], R]:
     """Wrap a method whose iterator or progress callback may block, so that other threads need not wait."""
 
     @functools.wraps(method)

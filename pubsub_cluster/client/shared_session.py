@@ -90,7 +90,7 @@ class SharedSession(Session):
             if not self.closed:
                 self._transport.wake_on(turns.waker.descriptor)
 
-    def __exit__(self, _type: object = None, error: object = None, _traceback: object = None) -> None:
+    def __exit__(self, _type: object = None, error: object = None, *_: object) -> None:
         turns = self._turns
         try:
             if error is not None and not isinstance(error, PubSubError | StopAsyncIteration):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import islice
-from typing import Any, TypeAlias, TypeVar
+from typing import Any, TypeAlias
 
 import msgspec
 import numpy as np
@@ -32,7 +32,6 @@ from pubsub_cluster.protocol.messages import Fields
 from pubsub_cluster.registry.clock import check_timestamp
 
 Event: TypeAlias = Mapping[str, Any] | bytes | bytearray | memoryview | str | Any  # or what `fields_of` reads
-T = TypeVar("T")
 
 _IN_PLACE_BYTES_MIN = 1 << 15  # below this, the array operations cost more than they save
 _IN_PLACE_LINE_BYTES_MAX = 512  # the saving is per line, and the cost per byte
@@ -121,7 +120,7 @@ def timestamp_of(at: Any) -> int:
     return timestamp
 
 
-def chunks_of(items: Iterable[T], convert: Callable[[T], T] | None = None) -> Iterator[list[T]]:
+def chunks_of[T](items: Iterable[T], convert: Callable[[T], T] | None = None) -> Iterator[list[T]]:
     """Split the items of a bulk call into the parts that are applied at once, converting each."""
     if isinstance(items, str | bytes | Mapping):
         raise CallerError("expected many items, not one", seen=items, remedy="Put it in a list.")

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from itertools import accumulate, pairwise
-from typing import Annotated, NamedTuple, TypeVar
+from typing import Annotated, NamedTuple
 
 import msgspec
 import numpy as np
@@ -18,7 +18,6 @@ from pubsub_cluster.protocol.blocks import Row
 
 NOTIFICATION = np.dtype([("sequence", "<u8"), ("event_index", "<u4"), ("match_count", "<u4")])
 MATCH = np.dtype([("handle", "<u8"), ("id_size", "<u4")])
-_Item = TypeVar("_Item")
 
 
 class Push(msgspec.Struct, array_like=True, gc=False):
@@ -100,7 +99,7 @@ def split_text(bounds: list[int], text: bytes) -> list[str]:
     return [decoded[first:stop] for first, stop in pairwise(bounds)]
 
 
-def grouped(items: list[_Item], bounds: list[int]) -> Iterable[tuple[_Item, ...]]:
+def grouped[Item](items: list[Item], bounds: list[int]) -> Iterable[tuple[Item, ...]]:
     """Return the items between consecutive bounds, as tuples. No group may be empty."""
     if len(items) == len(bounds) - 1:
         return zip(items)

@@ -8,7 +8,7 @@ import re
 import secrets
 import zoneinfo
 from datetime import timedelta
-from typing import Annotated, Any, Literal, TypeAlias, TypeVar
+from typing import Annotated, Any, Literal, TypeAlias
 from urllib.parse import urlsplit
 
 import msgspec
@@ -40,7 +40,6 @@ ACTIONS = (
 READING_ACTIONS = ("get", "list", "check", "dead", "waiting", "watch", "active")
 Key: TypeAlias = str | tuple[str, ...]
 _KeyPart = Annotated[str, Meta(min_length=1, max_length=1_024)]
-_Fields = TypeVar("_Fields", bound=msgspec.Struct)
 
 
 class Webhook(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -215,7 +214,7 @@ class Waiting(DeadLetters, frozen=True):
     cursor: Annotated[str, Meta(pattern="^[0-9a-f]{24}$", max_length=24)] | None = None
 
 
-def read_fields(given: Any, kind: type[_Fields], what: str) -> _Fields:
+def read_fields[Fields: msgspec.Struct](given: Any, kind: type[Fields], what: str) -> Fields:
     """Convert JSON values to `kind`; raise `CallerError`, which names the field but never quotes a value."""
     try:
         return msgspec.convert(given, kind)

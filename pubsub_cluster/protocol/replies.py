@@ -3,11 +3,10 @@
 A docstring or description that the gateway uses appears in the OpenAPI document.
 """
 
-from typing import Annotated, Any, Generic, Literal, NotRequired, TypeAlias, TypedDict, TypeVar
+from typing import Annotated, Any, Literal, NotRequired, TypeAlias, TypedDict
 
 from msgspec import Meta
 
-_Result = TypeVar("_Result")
 Microseconds: TypeAlias = Annotated[int | None, Meta(description="Microseconds since the epoch.")]
 Report: TypeAlias = dict[str, Any]
 """A reply that is mostly diagnostic. The OpenAPI document has the members that do not change."""
@@ -17,10 +16,10 @@ class Done(TypedDict):
     """A reply without fields."""
 
 
-class Result(TypedDict, Generic[_Result]):
+class Result[Value](TypedDict):
     """A reply with one value."""
 
-    result: _Result
+    result: Value
 
 
 class Greeting(TypedDict):

@@ -301,8 +301,8 @@ class BatchSlab(SlabReader):
         if len(blocks) == 1:
             content[head.start_bytes : head.stop_bytes] = blocks[0]
             return self._free.pop()
-        place = np.frombuffer(content[head.start_bytes : head.stop_bytes], np.uint8)
-        place = place.reshape(head.buffer_count, -1)
+        flat = np.frombuffer(content[head.start_bytes : head.stop_bytes], np.uint8)
+        place = flat.reshape(head.buffer_count, -1)
         for number, block in enumerate(blocks):
             part = np.frombuffer(block, np.uint8).reshape(head.buffer_count, -1)[:, :size_bytes]
             place[:, number * size_bytes : (number + 1) * size_bytes] = part

@@ -19,7 +19,7 @@ The arrays are read-only, in both private and shared memory.
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -51,8 +51,6 @@ COMPUTED_WORDS = 4
 IS_TERM, OF_ONE_TENANT = 1, 2
 
 PREPARED_FROM_TEXTS, PREPARED_FROM_CONSTANTS, PREPARED_FROM_LITERALS = 256, 65_536, 32_768
-
-ArrayT = TypeVar("ArrayT", bound=npt.NDArray[Any])
 
 
 class LayoutView(NamedTuple):
@@ -173,7 +171,7 @@ def computed_name(number: int) -> str:
     return f"(computed {number + 1})"
 
 
-def frozen(array: ArrayT) -> ArrayT:
+def frozen[ArrayT: npt.NDArray[Any]](array: ArrayT) -> ArrayT:
     """Return a read-only view; kernels are compiled for read-only inputs only."""
     view = array.view()
     view.flags.writeable = False

@@ -14,7 +14,7 @@ predicates are further necessary conditions; candidates are still confirmed by t
 from __future__ import annotations
 
 import itertools
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterator
 from functools import cached_property
 from typing import NamedTuple, assert_never
@@ -75,7 +75,7 @@ def choose_computed(
     if source.is_left_out is None:
         return source
     shapes = _likeliest_shapes(catalogue, source, row_chances(work))
-    candidates: Counter[Hashable] = Counter()
+    candidates: defaultdict[Hashable, float] = defaultdict(float)
     rows: Counter[Hashable] = Counter()
     items: dict[Hashable, Item] = {}
     users: dict[Hashable, set[int]] = {}

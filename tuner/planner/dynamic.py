@@ -21,7 +21,7 @@ clusters.
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import numpy as np
 
@@ -39,9 +39,6 @@ SAMPLE_PER_TABLE = 1_024
 
 CHANGE_SHARE = 8
 """That estimate is refreshed once one in this many subscriptions has changed."""
-
-Store = TypeVar("Store", bound=ClusterStore)
-Sums = TypeVar("Sums", bound=CandidateSums)
 
 
 @dataclass(frozen=True)
@@ -81,7 +78,7 @@ class Decision:
         }
 
 
-class Maintenance(Generic[Store, Sums]):
+class Maintenance[Store: ClusterStore, Sums: CandidateSums]:
     """Maintains clusters with the dynamic algorithm.
 
     Parameters

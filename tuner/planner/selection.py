@@ -9,7 +9,7 @@ from __future__ import annotations
 import heapq
 import itertools
 from abc import ABC, abstractmethod
-from typing import Any, Generic, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol
 
 import numpy as np
 
@@ -44,11 +44,7 @@ class Evaluated(Protocol):
         """The table's key."""
 
 
-Key = TypeVar("Key", bound=tuple[Any, ...])
-Table = TypeVar("Table", bound=Evaluated)
-
-
-class Selection(ABC, Generic[Key, Table]):
+class Selection[Key: tuple[Any, ...], Table: Evaluated](ABC):
     """A lazily re-evaluated queue of candidates, and the tables chosen from it within `max_bytes`."""
 
     def __init__(self, max_bytes: float) -> None:

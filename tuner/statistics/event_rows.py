@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import TypeVar
 
 import numpy as np
 import numpy.typing as npt
@@ -17,7 +16,6 @@ from pubsub_cluster.protocol.batch.raw_batch import (
     TextEntries,
 )
 
-EntriesT = TypeVar("EntriesT", NumberEntries, TextEntries, BooleanEntries)
 NO_ENTRIES = AttributeEntries()
 
 
@@ -83,19 +81,25 @@ def text_list(texts: TextEntries) -> list[bytes]:
     ]
 
 
-def _moved(entries: EntriesT, first_event: int) -> EntriesT:
+def _moved[EntriesT: (NumberEntries, TextEntries, BooleanEntries)](
+    entries: EntriesT, first_event: int
+) -> EntriesT:
     moved: EntriesT = entries._replace(event=entries.event + np.int32(first_event))
     return moved
 
 
-def _joined(pieces: list[EntriesT]) -> EntriesT | None:
+def _joined[EntriesT: (NumberEntries, TextEntries, BooleanEntries)](
+    pieces: list[EntriesT],
+) -> EntriesT | None:
     if not pieces:
         return None
     joined: EntriesT = type(pieces[0])(*map(np.concatenate, zip(*pieces, strict=True)))
     return joined
 
 
-def _pick_rows(entries: EntriesT, picked: npt.NDArray[np.integer]) -> EntriesT:
+def _pick_rows[EntriesT: (NumberEntries, TextEntries, BooleanEntries)](
+    entries: EntriesT, picked: npt.NDArray[np.integer]
+) -> EntriesT:
     """Copy the rows of picked events; `TextEntries.data` stays as it is."""
     wanted = picked.astype(entries.event.dtype)
     first = np.searchsorted(entries.event, wanted, "left")

@@ -80,7 +80,7 @@ def _to_defer(columns: CatalogueColumns, literal: I4, clause: I8, row_count: int
     kind, flags = columns.predicate_kind[predicate], columns.predicate_flags[predicate]
     is_slow = (kind == PredicateKind.COMPARE) | (columns.predicate_operator[predicate] == _MATCHES)
     if not is_slow.any():
-        return predicate[:0]
+        return np.empty(0, np.int32)
     is_equality = (kind == PredicateKind.RANGE) & (flags & (HAS_LO | HAS_HI | HI_OPEN) == HAS_LO | HAS_HI)
     is_equality &= columns.predicate_lo_whole[predicate] == columns.predicate_hi_whole[predicate]
     is_rare = (is_equality | (kind == PredicateKind.SET)) & (uses <= max(RARE_USES, RARE_SHARE * row_count))

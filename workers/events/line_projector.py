@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from itertools import accumulate
-from typing import Any, Generic, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol
 
 import numpy as np
 
@@ -39,10 +39,7 @@ class Source(Protocol):
         """Attributes that belong to the projection."""
 
 
-AnySource = TypeVar("AnySource", bound=Source)
-
-
-class Projected(NamedTuple, Generic[AnySource]):
+class Projected[AnySource: Source](NamedTuple):
     """Projections of n lines.
 
     Attributes
@@ -60,7 +57,7 @@ class Projected(NamedTuple, Generic[AnySource]):
     text: bytes
 
 
-class LineProjector(Generic[AnySource]):
+class LineProjector[AnySource: Source]:
     """Projects lines on the attributes that their class reads.
 
     Parameters

@@ -23,8 +23,6 @@ from pubsub_cluster.workers.compilation.store import KernelStore, cache_roots
 from pubsub_cluster.workers.kernels._digest import code_digest
 
 STORE = KernelStore(cache_roots())
-NUMBA_TESTED = (0, 68)
-"""This module and `_compiler` rely on internals of Numba, so any other release takes Numba's own route."""
 
 _VERSIONS = (numba.__version__, llvmlite.__version__, np.__version__, sys.implementation.cache_tag)
 _SETTINGS = ("BOUNDSCHECK", "OPT", "LOOP_VECTORIZE", "SLP_VECTORIZE", "DEBUGINFO_DEFAULT")
@@ -55,7 +53,7 @@ class KernelCache(caching.NullCache):
         if content is None:
             return None
         symbols, state = pickle.loads(content)
-        if symbols is None or not all(map(llvm.address_of_symbol, symbols)):
+        if not all(map(llvm.address_of_symbol, symbols)):
             target_context.refresh()  # defines the rest of Numba's runtime
         return compiler.CompileResult._rebuild(target_context, *state)
 

@@ -11,7 +11,7 @@ import enum
 import os
 from collections.abc import Callable, Mapping
 from types import FunctionType
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 os.environ.setdefault("NUMBA_NUM_THREADS", "1")
 
@@ -22,8 +22,6 @@ from pubsub_cluster.workers.kernels._compiler import Helper, Kernel
 from pubsub_cluster.workers.kernels._target import choose_runnable_target
 
 choose_runnable_target()  # before the first kernel is declared
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 
 class Status(enum.IntEnum):
@@ -70,12 +68,12 @@ _OPTIONS: dict[str, Any] = {
 _IS_INTERPRETED = bool(numba.config.DISABLE_JIT)  # type: ignore[attr-defined]
 
 
-def kernel(function: F) -> F:
+def kernel[F: Callable[..., Any]](function: F) -> F:
     """Compile `function` at its first call, without the interpreter lock and with a cache on disk."""
     return function if _IS_INTERPRETED else cast(F, Kernel(function, _OPTIONS))
 
 
-def routine(function: F) -> F:
+def routine[F: Callable[..., Any]](function: F) -> F:
     """Compile a function that only kernels call, without forcing it inline: for rare paths.
 
     An array is passed to it as seven words.
@@ -83,12 +81,12 @@ def routine(function: F) -> F:
     return function if _IS_INTERPRETED else cast(F, Helper(function, _OPTIONS))
 
 
-def leaf(function: F) -> F:
+def leaf[F: Callable[..., Any]](function: F) -> F:
     """Compile a function that only kernels call, and inline it into each caller."""
     return function if _IS_INTERPRETED else cast(F, Helper(function, {**_OPTIONS, "forceinline": True}))
 
 
-def uncompiled(function: F) -> F:
+def uncompiled[F: Callable[..., Any]](function: F) -> F:
     """Return a kernel as plain Python. It may call only `prefetch` and functions of its own module."""
     if not isinstance(function, Kernel):
         return function

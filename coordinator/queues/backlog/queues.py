@@ -11,7 +11,6 @@ import secrets
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 import msgspec
 
@@ -29,7 +28,6 @@ ALL_WAITING = -1
 """As `moved_through`, until the start has read the queue's records and so knows its last sequence."""
 MARKED_ORDER = "m"
 """Begins an `order_token` unless 0.4.0 made it, which did not store in which forms the times have come."""
-_Key = TypeVar("_Key")
 
 
 class LastCommand(msgspec.Struct, frozen=True):
@@ -510,11 +508,11 @@ def unknown_queue(name: str) -> UnknownQueueError:
     )
 
 
-def _add(index: dict[_Key, dict[Queue, None]], key: _Key, queue: Queue) -> None:
+def _add[Key](index: dict[Key, dict[Queue, None]], key: Key, queue: Queue) -> None:
     index.setdefault(key, {})[queue] = None
 
 
-def _discard(index: dict[_Key, dict[Queue, None]], key: _Key, queue: Queue) -> None:
+def _discard[Key](index: dict[Key, dict[Queue, None]], key: Key, queue: Queue) -> None:
     del index[key][queue]
     if not index[key]:
         del index[key]

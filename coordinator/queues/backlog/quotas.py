@@ -7,7 +7,7 @@ from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from itertools import islice, repeat
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from pubsub_cluster.base.errors import BusyError, LimitError
 from pubsub_cluster.base.tenant_share import (
@@ -26,7 +26,6 @@ FULL_RETRY_AFTER_S = 0.5
 QUEUES_PER_CHOICE = 64
 LITTLE_BACKLOG_RATIO = 16
 """A queue has little backlog if the mean of its tenant's queues is this many times as large."""
-_Holder = TypeVar("_Holder")
 
 
 class OutboxQuotas(NamedTuple):
@@ -253,7 +252,7 @@ def fair_cuts(backlog: Backlog, amount: Callable[[Queue], int], excess: int) -> 
         yield from _levelled([(queue, amount(queue)) for queue in own], cut)
 
 
-def _levelled(amounts: list[tuple[_Holder, int]], excess: int) -> Iterator[tuple[_Holder, int]]:
+def _levelled[Holder](amounts: list[tuple[Holder, int]], excess: int) -> Iterator[tuple[Holder, int]]:
     """Cut the largest amounts to a common level. For 9, 7 and 2 and an excess of 4, the cuts are 3 and 1."""
     amounts.sort(key=lambda one: -one[1])
     total = level = 0

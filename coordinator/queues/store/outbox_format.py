@@ -13,7 +13,7 @@ from __future__ import annotations
 import sqlite3
 import zlib
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -53,7 +53,6 @@ encode = msgspec.msgpack.Encoder().encode
 _QUEUES, _HEADERS = msgspec.msgpack.Decoder(StoredQueue), msgspec.msgpack.Decoder(RecordHeader)
 _DEFINITIONS, _PROGRESS = msgspec.msgpack.Decoder(Definition), msgspec.msgpack.Decoder(Progress)
 _JOURNAL = msgspec.msgpack.Decoder(JournalEntry)
-Value = TypeVar("Value", StoredQueue, Definition, RecordHeader, JournalEntry)
 
 
 class LogRange(msgspec.Struct, frozen=True):
@@ -372,7 +371,7 @@ def _columns(value: StoredQueue | Definition | RecordHeader | JournalEntry) -> t
     return value.number, zlib.crc32(encoded), encoded
 
 
-def _checked(
+def _checked[Value: (StoredQueue, Definition, RecordHeader, JournalEntry)](
     decoder: msgspec.msgpack.Decoder[Value], number: int, checksum: Any, encoded: bytes | None
 ) -> Value | None:
     if not encoded or zlib.crc32(encoded) != checksum:
@@ -384,7 +383,7 @@ def _checked(
     return value if value.number == number else None
 
 
-def _scan(
+def _scan[Value: (StoredQueue, Definition, RecordHeader, JournalEntry)](
     connection: sqlite3.Connection, table: str, decoder: msgspec.msgpack.Decoder[Value]
 ) -> Iterator[tuple[int, Value | None]]:
     reached = 0

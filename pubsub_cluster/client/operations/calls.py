@@ -16,7 +16,7 @@ from datetime import datetime
 from functools import partial
 from itertools import islice
 from numbers import Integral
-from typing import TYPE_CHECKING, Any, Literal, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Literal, TypeAlias
 
 from pubsub_cluster.base.errors import CallerError, EventError, PubSubError, UnknownQueueError
 from pubsub_cluster.base.flags import flag
@@ -78,7 +78,6 @@ PENDING_MAX = 512
 """Maximum `publish_soon` requests in flight; more would overflow the socket queues."""
 
 AnswerName: TypeAlias = Literal["handles", "counts", "none"]
-_Pending = TypeVar("_Pending", bound=BasePending)
 _PUBLISH = Op.PUBLISH  # looking up a member of an enumeration is slow
 
 
@@ -760,10 +759,10 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
             self._units = UnitCheck(Schema.from_json(schema) if schema else EMPTY_SCHEMA)
 
 
-async def soon(
+async def soon[Pending: BasePending](
     calls: Calls,
-    kind: Callable[[Session, Request, Publication], _Pending],
-    on_answer: Callable[[_Pending], object] | None,
+    kind: Callable[[Session, Request, Publication], Pending],
+    on_answer: Callable[[Pending], object] | None,
     batch: Batch,
     *,
     answer: AnswerName,
@@ -771,7 +770,7 @@ async def soon(
     batch_id: str | None,
     at: datetime | int | None,
     valid_until: Validity | None,
-) -> _Pending:
+) -> Pending:
     """Implement `publish_soon` for both clients."""
     publication = await calls._publication(batch, answer, ids, batch_id, at, valid_until)
     await calls._session.wait_for_capacity(PENDING_MAX)

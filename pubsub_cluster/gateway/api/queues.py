@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from itertools import groupby
 from operator import attrgetter
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any
 
 import msgspec
 from fastapi import APIRouter, Query, Request, Response
@@ -37,7 +37,6 @@ from pubsub_cluster.protocol.queues import (
 )
 from pubsub_cluster.protocol.replies import Settled
 
-_Body = TypeVar("_Body", bound=msgspec.Struct)
 _After = Annotated[int, Query(ge=0, le=INT64_MAX, description="`next` of the previous page.")]
 _Limit = Annotated[int, Query(ge=1, le=RECEIVE_MAX)]
 router = APIRouter(prefix="/v1/queues", tags=["queues"])
@@ -241,7 +240,7 @@ async def _json(request: Request) -> Any:
         raise CallerError("the body is not JSON", seen=reason, status=400) from None
 
 
-async def _body(request: Request, kind: type[_Body]) -> _Body:
+async def _body[Body: msgspec.Struct](request: Request, kind: type[Body]) -> Body:
     given = await _json(request)
     if isinstance(given, dict) and "owner" in given:
         given["owner"] = name_text(given["owner"])

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Awaitable, Callable
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any
 
 from fastapi import APIRouter, Query, Request, Response
 from fastapi.exceptions import RequestValidationError
@@ -56,7 +56,6 @@ from pubsub_cluster.language.record import (
 )
 from pubsub_cluster.protocol.messages import LISTED_MAX, RETAINED_DEFAULT, RETAINED_PER_REPLY_MAX, Op
 
-T = TypeVar("T")
 Expired = Annotated[bool, Query(description="Only those whose `valid_until` has passed.")]
 
 
@@ -240,7 +239,7 @@ def present_state(found: dict[str, Any]) -> State:
     return state_of(found["enabled"], found["valid_from"], found["valid_until"], time.time_ns() // 1_000)
 
 
-async def _write_as_read(
+async def _write_as_read[T](
     client: AsyncClient,
     id: str,
     conditions: Preconditions | None,

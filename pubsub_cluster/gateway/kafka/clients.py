@@ -7,7 +7,7 @@ import logging
 import threading
 import time
 from collections.abc import Callable, Iterator
-from typing import Any, TypeVar
+from typing import Any
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
@@ -18,7 +18,6 @@ from pubsub_cluster.gateway.kafka.settings import Settings
 
 CONNECT_S_MAX, CONNECT_STEP_S = 15.0, 0.2
 CLOSE_S_MAX = 10.0
-_Client = TypeVar("_Client")
 log = logging.getLogger(__name__)
 
 
@@ -34,9 +33,9 @@ class _RedactingLogger:
             log.log(level, "%s", self._settings.redacted(text))
 
 
-def new_client(
-    kind: Callable[[dict[str, Any]], _Client], role: str, settings: Settings, **callbacks: Any
-) -> _Client:
+def new_client[Client](
+    kind: Callable[[dict[str, Any]], Client], role: str, settings: Settings, **callbacks: Any
+) -> Client:
     """Return the ``consumer`` or the ``producer``, or raise `CallerError`."""
     try:
         return kind({**settings.client_properties(role), "logger": _RedactingLogger(settings), **callbacks})

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.checks.storage import shape_and_constants, typed_constants
@@ -23,8 +23,6 @@ from pubsub_cluster.language.expression import Atom, Expression, with_full_names
 from pubsub_cluster.language.predicate import Predicate
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.syntax.written import is_odd, repeats_scope
-
-_Spelling = TypeVar("_Spelling", bytes, str)
 
 
 class _Element(NamedTuple):
@@ -43,7 +41,7 @@ class _Model(NamedTuple):
     constants: Predicate
 
 
-class AnyParts(Generic[_Spelling]):
+class AnyParts[Spelling: (bytes, str)]:
     """Compiles such conditions in one form; raises `Declined` or `CallerError`.
 
     Parameters
@@ -62,17 +60,17 @@ class AnyParts(Generic[_Spelling]):
         schema: Schema,
         limits: Limits,
         vocabulary: Vocabulary,
-        atom_of: Callable[[_Spelling], Atom | None],
-        tree_of: Callable[[_Spelling, Limits], Expression],
+        atom_of: Callable[[Spelling], Atom | None],
+        tree_of: Callable[[Spelling, Limits], Expression],
     ) -> None:
         self._schema, self._vocabulary, self._numbering = schema, vocabulary, Spellings(vocabulary)
         self._limits = replace(limits, nesting_depth_max=limits.nesting_depth_max - 1)  # for the outer AND
-        self._atom_of: Callable[[_Spelling], Atom | None] = atom_of
-        self._tree_of: Callable[[_Spelling, Limits], Expression] = tree_of
-        self._elements: dict[tuple[str, _Spelling], _Element] = {}
+        self._atom_of: Callable[[Spelling], Atom | None] = atom_of
+        self._tree_of: Callable[[Spelling, Limits], Expression] = tree_of
+        self._elements: dict[tuple[str, Spelling], _Element] = {}
         self._models: dict[tuple[Any, ...], _Model] = {}
 
-    def part(self, spelling: _Spelling, array: str, atoms: Sequence[_Spelling]) -> Part:
+    def part(self, spelling: Spelling, array: str, atoms: Sequence[Spelling]) -> Part:
         """Compile a condition, given the spellings of its atoms."""
         known = self._elements.get
         elements = [known((array, one)) or self._element(array, one) for one in atoms]
@@ -82,7 +80,7 @@ class AnyParts(Generic[_Spelling]):
             model.outline, numbers, (model.carriers, with_members(model.constants, sum(constants, ())))
         )
 
-    def _element(self, array: str, spelling: _Spelling) -> _Element:
+    def _element(self, array: str, spelling: Spelling) -> _Element:
         atom = self._atom_of(spelling)
         if atom is None or atom.attribute is None or atom.other or atom.ignore_case or atom.ignore_accents:
             raise Declined
@@ -99,7 +97,7 @@ class AnyParts(Generic[_Spelling]):
             self._vocabulary.room -= 1
         return element
 
-    def _model(self, spelling: _Spelling, key: tuple[Any, ...], numbers: Sequence[int]) -> _Model:
+    def _model(self, spelling: Spelling, key: tuple[Any, ...], numbers: Sequence[int]) -> _Model:
         vocabulary, count = self._vocabulary, len(numbers)
         predicates = normalise(self._tree_of(spelling, self._limits), self._schema, self._limits).predicates
         if predicates[:count] != tuple(map(vocabulary.predicates.__getitem__, numbers)):

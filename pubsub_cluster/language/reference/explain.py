@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import lru_cache
 from itertools import islice
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from pubsub_cluster.language.areas import corner_count
 from pubsub_cluster.language.cells import MARK_OF, Cell
@@ -57,7 +57,6 @@ TAIL_LENGTH = 40
 CHILDREN_SHOWN_MAX = 12
 HOLDS, FAILS = "+", "-"
 CONTEXT_LENGTH, PLACES_SHOWN_MAX = 40, 8
-T = TypeVar("T")
 
 _text_of = lru_cache(8)(Text)  # predicates take turns on the same few texts
 
@@ -193,14 +192,14 @@ _NEVER = 1 << 40
 
 
 @dataclass(frozen=True, slots=True)
-class NearMiss(Generic[T]):
+class NearMiss[T]:
     """A subscription that missed an event, and by how many predicates."""
 
     subscription: T
     explained: Explained
 
 
-def nearest(
+def nearest[T](
     subscriptions: Iterable[tuple[T, Expression]],
     values: Values,
     count: int,

@@ -10,7 +10,7 @@ import os
 import posixpath
 import re
 from collections.abc import Callable, Iterable, Sequence
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from pyspark.sql import SparkSession
 
@@ -35,8 +35,6 @@ _TABLE_LOGS = {"_delta_log": "delta", ".hoodie": "hudi"}
 _ICEBERG_METADATA = re.compile(r"(.*)/metadata/[^/]+\.metadata\.json")
 _REMOTE_FOLDERS_PROBED_MAX = 16
 _IGNORED_SHOWN_MAX = 5
-
-R = TypeVar("R")
 
 
 class Listing(NamedTuple):
@@ -165,7 +163,7 @@ def format_of(files: Iterable[str]) -> str:
     return forms.pop()
 
 
-def skipping_bad_files(listing: Listing, run: Callable[[Listing], R], may_skip_all: bool = False) -> R:
+def skipping_bad_files[R](listing: Listing, run: Callable[[Listing], R], may_skip_all: bool = False) -> R:
     """Run a job, and again without each file in which Spark meets damage.
 
     Spark's own ``ignoreCorruptFiles`` would drop rows without a report, also after a network error.

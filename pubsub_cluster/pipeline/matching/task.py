@@ -11,7 +11,7 @@ import contextlib
 import functools
 import itertools
 from collections.abc import Callable, Collection, Iterator, Mapping
-from typing import TYPE_CHECKING, NamedTuple, ParamSpec, TypeAlias
+from typing import TYPE_CHECKING, NamedTuple, TypeAlias
 
 import numpy as np
 import pyarrow as pa
@@ -49,7 +49,6 @@ RESULT_ROWS, RESULT_SIZE_BYTES = 1 << 14, 8 << 20
 PIECE_MATCHES, FIRST_PIECE_EVENTS, GROWTH = 1 << 17, 256, 8
 NO_ID = "the event has no id"
 
-P = ParamSpec("P")
 Send: TypeAlias = Callable[[Events], None]
 Forward: TypeAlias = Callable[[Rejects], contextlib.AbstractContextManager[Send]]
 """Is called once in each task, and yields the function that takes the events that matched."""
@@ -99,7 +98,7 @@ class MatchOptions(NamedTuple):
     describe: Describe | None = None
 
 
-def _coalesce(work: Callable[P, Iterator[pa.RecordBatch]]) -> Callable[P, Iterator[pa.RecordBatch]]:
+def _coalesce[**P](work: Callable[P, Iterator[pa.RecordBatch]]) -> Callable[P, Iterator[pa.RecordBatch]]:
     """Coalesce small result batches, since Spark has a fixed cost per batch."""
 
     @functools.wraps(work)

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Self
 from urllib.parse import unquote, urlsplit
 
 from pubsub_cluster.base.errors import CallerError, StoreError
@@ -23,10 +23,9 @@ _CONNECT_ROW_BYTES = 4 << 20
 READ_ATTEMPTS_MAX = 20
 _REPLACED = re.compile(r"RemoteFileChangedException|Status Code: 412")
 """How S3A reports that an object was replaced between opening and reading it."""
-T = TypeVar("T")
 
 
-def _read_latest(read: Callable[[], T]) -> T:
+def _read_latest[T](read: Callable[[], T]) -> T:
     """Read again if a writer has replaced the file meanwhile, as a stream does with its records."""
     for _ in range(READ_ATTEMPTS_MAX - 1):
         try:

@@ -12,11 +12,10 @@ import ctypes
 import os
 import time
 from collections.abc import Callable, Iterable
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 import psutil
 
-T = TypeVar("T")
 ACCOUNTING_WAIT_S = 0.003  # another process's CPU clock is exact only once its threads have blocked
 IDLE_WINDOW_S, IDLE_SHARE, IDLE_WAIT_S_MAX = 0.2, 0.05, 120.0
 _LIBC = ctypes.CDLL(None)
@@ -83,7 +82,7 @@ class Stopwatch:
         return {pid: Usage(usage.own_s, 0.0) for pid, usage in usage_of(self._pids).items()}
 
 
-class Timed(NamedTuple, Generic[T]):
+class Timed[T](NamedTuple):
     """The result of a call and the time that it took."""
 
     result: T
@@ -91,7 +90,7 @@ class Timed(NamedTuple, Generic[T]):
     cpu_s: float
 
 
-def timed(call: Callable[[], T], *pids: int, tree: bool = False) -> Timed[T]:
+def timed[T](call: Callable[[], T], *pids: int, tree: bool = False) -> Timed[T]:
     """Time one call; the other arguments are those of `Stopwatch`."""
     watch = Stopwatch(*pids, tree=tree)
     return Timed(call(), watch.wall_s(), watch.cpu_s())

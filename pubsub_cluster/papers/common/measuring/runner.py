@@ -21,19 +21,19 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from pubsub_cluster.papers.common.measuring import quiet, record
 from pubsub_cluster.papers.common.measuring.clock import timed
 from pubsub_cluster.system.compiling import wait_for_kernels_at_start
 
-K = TypeVar("K")
-T = TypeVar("T")
 Options = argparse.Namespace
 Option = tuple[tuple[str, ...], dict[str, Any]]
 
 
-def alternate(contenders: Mapping[K, Callable[[], T]], rounds: int, warm_up: int = 0) -> dict[K, list[T]]:
+def alternate[K, T](
+    contenders: Mapping[K, Callable[[], T]], rounds: int, warm_up: int = 0
+) -> dict[K, list[T]]:
     """Call the contenders in turn (A B A B), so that noise affects all alike; return each one's results.
 
     The first `warm_up` rounds are additional and not returned.
@@ -45,7 +45,7 @@ def alternate(contenders: Mapping[K, Callable[[], T]], rounds: int, warm_up: int
     return {name: values[warm_up:] for name, values in results.items()}
 
 
-def median_cpu_s(
+def median_cpu_s[K, T](
     calls: Mapping[K, Callable[[], T]], rounds: int, warm_up: int = 0
 ) -> tuple[dict[K, float], dict[K, T]]:
     """Alternate calls in this process; return the median CPU seconds of each, and its last result."""

@@ -6,14 +6,13 @@ results and rebuild from `live` once the store `is_wasteful`, which makes deleti
 
 from __future__ import annotations
 
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import numpy as np
 
 from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.papers.common.matching.conjunctions import Conjunctions
 
-Array = TypeVar("Array", bound="np.ndarray[Any, Any]")
 WASTE_LEAST = 64
 """The number of deleted conjunctions that is always tolerated."""
 NOTHING = Conjunctions(
@@ -21,7 +20,7 @@ NOTHING = Conjunctions(
 )
 
 
-def grown(array: Array, size: int, fill: float = 0) -> Array:
+def grown[Array: "np.ndarray[Any, Any]"](array: Array, size: int, fill: float = 0) -> Array:
     """Return an array of at least `size` rows that begins as `array` does; it doubles, so growth is rare."""
     if size <= len(array):
         return array

@@ -185,7 +185,7 @@ def _scale_of(world: World, means: Means) -> Verdict:
     low = min(float(one.min()) for one in means.values())
     is_held = abs(zero) < 1e-9 and abs(whole - 100) < 1e-9 and top <= 100 + 1e-9
     ours = f"unicast {zero:.0f}, ideal {whole:.0f}, all else {low:.1f} to {top:.1f}"
-    return decided("RIABOV-16", is_held, ours)
+    return decided("RIABOV-16", bool(is_held), ours)
 
 
 def _sets(world: World) -> Verdict:
