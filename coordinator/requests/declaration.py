@@ -42,12 +42,12 @@ class Call(NamedTuple):
     stop: Callable[[], None]
 
 
-class Request[Reply](msgspec.Struct, frozen=True):
+class Request[Fields](msgspec.Struct, frozen=True):
     """The fields of a request; see `requests.fields`. The type argument is its reply."""
 
     declared: ClassVar[Declaration]
 
-    def handle(self, call: Call) -> Reply | Reply | Steps[Reply] | None:
+    def handle(self, call: Call) -> Reply | Fields | Steps[Fields] | None:
         """Return the reply, the steps that compute it, or None if a component sends it.
 
         This runs in the poll loop, so it must not block. It must keep to ``call.who.scope``.

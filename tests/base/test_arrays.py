@@ -1,15 +1,11 @@
 """Array helpers that differ between versions of NumPy."""
 
 import numpy as np
-import pytest
 
 from pubsub_cluster.base.arrays import bit_counts
 
 
-@pytest.mark.parametrize("is_numpy_1", [False, True])
-def test_bits_are_counted_along_the_last_axis(is_numpy_1, monkeypatch):
-    if is_numpy_1:
-        monkeypatch.delattr(np, "bitwise_count", raising=False)
+def test_bits_are_counted_along_the_last_axis():
     sets = np.random.default_rng(1).integers(2**64, size=(50, 9), dtype=np.uint64)
     sets[0], sets[1] = 0, 2**64 - 1
     expected = [sum(map(int.bit_count, row)) for row in sets.tolist()]

@@ -64,7 +64,7 @@ def check_core(
 ) -> None:
     """Build with some owners, insert the others, delete some; compare with brute force each time."""
     core = make()
-    built = data.draw(st.integers(0, len(catalogue)), "built")
+    built = data.draw(st.integers(0, len(catalogue)), label="built")
     live = {owner: mine for owner, mine in enumerate(catalogue) if owner < built}
 
     def check() -> None:
@@ -80,7 +80,9 @@ def check_core(
         live[owner] = catalogue[owner]
         core.insert(conjunctions_of([(owner, one) for one in catalogue[owner]]))
     check()
-    gone = data.draw(st.lists(st.sampled_from(sorted(live)), unique=True) if live else st.just([]), "deleted")
+    gone = data.draw(
+        st.lists(st.sampled_from(sorted(live)), unique=True) if live else st.just([]), label="deleted"
+    )
     for owner in gone:
         core.delete(owner)
         del live[owner]

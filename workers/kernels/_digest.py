@@ -84,6 +84,8 @@ class _Reading:
     def _described_rare(self, value: Any) -> object:
         if isinstance(value, np.ndarray | np.generic) and not value.dtype.hasobject:
             return type(value).__name__, str(value.dtype), value.shape, value.strides, value.tobytes()
+        if isinstance(value, slice):
+            return "slice", self._described((value.start, value.stop, value.step))
         if isinstance(value, enum.Enum):
             return self._described(type(value)), value.name
         if isinstance(value, ModuleType):

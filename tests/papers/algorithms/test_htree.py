@@ -96,7 +96,7 @@ def test_cores_agree_with_a_linear_scan(
 ) -> None:
     """Build with some rows, insert others, delete some and insert some again."""
     core, values = make_core(kind, plan), np.array(events)
-    built = data.draw(st.integers(0, len(rows)), "built")
+    built = data.draw(st.integers(0, len(rows)), label="built")
     order = core.build(columns(rows[:built]))
     assert sorted(order.tolist()) == list(range(built))
     mine = [rows[which] for which in order.tolist()]
@@ -122,7 +122,9 @@ def test_cores_agree_with_a_linear_scan(
             mine += step
         check()
         alive = np.flatnonzero(core.store.alive[: core.store.rows]).tolist()
-        gone = data.draw(st.lists(st.sampled_from(alive), unique=True) if alive else st.just([]), "gone")
+        gone = data.draw(
+            st.lists(st.sampled_from(alive), unique=True) if alive else st.just([]), label="gone"
+        )
         core.delete(np.array(gone, np.int64))
         check()
 

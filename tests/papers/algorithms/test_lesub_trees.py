@@ -48,7 +48,7 @@ def columns(catalogue: Any, first: int = 0) -> Conjunctions:
 def test_trees_agree_with_brute_force(make: Any, catalogue: Any, values: Any, data: st.DataObject) -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(store, "WASTE_LEAST", 1)  # so that deletions trigger a rebuild
-        patch.setattr(gather, "FOUND_LEAST", data.draw(st.sampled_from([1, 16]), "room"))
+        patch.setattr(gather, "FOUND_LEAST", data.draw(st.sampled_from([1, 16]), label="room"))
         check_core(make, catalogue, values, data)
 
 
@@ -61,7 +61,7 @@ def test_kernels_agree_with_their_references(catalogue: Any, values: Any, data: 
         (Neon(), neon, "query", slice(3)),
         (Hanson(), hanson.hanson_kernels, "search", slice(1, 2)),
     ]
-    built = data.draw(st.integers(0, len(catalogue)), "built")
+    built = data.draw(st.integers(0, len(catalogue)), label="built")
     for core, module, name, compared in places:
         core.build(columns(catalogue[:built]))
         core.insert(columns(catalogue[built:], built))
@@ -198,7 +198,7 @@ def test_hansons_trees_stay_balanced(catalogue: Any, data: st.DataObject) -> Non
                     intervals[begin + place] = float(lo), float(hi)
             check_forest(core, intervals)
         owners = st.lists(st.sampled_from(sorted(places)), unique=True) if places else st.just([])
-        for owner in data.draw(owners, "deleted"):
+        for owner in data.draw(owners, label="deleted"):
             core.delete(owner)
             for place in places[owner]:
                 intervals.pop(place, None)

@@ -150,9 +150,9 @@ class Trial:
     ) -> None:
         handles = range(len(expressions))
         self._expressions, self._schema = expressions, schema
-        self._built = data.draw(st.integers(0, len(expressions)), "built")
+        self._built = data.draw(st.integers(0, len(expressions)), label="built")
         some = st.lists(st.sampled_from(handles), unique=True) if expressions else st.just([])
-        self._deleted = set(data.draw(some, "deleted"))
+        self._deleted = set(data.draw(some, label="deleted"))
         self._batch = raw_batch([flatten_event(event, schema, DEFAULT_LIMITS) for event in events])
         naive = make_matcher("naive", schema)
         naive.build(list(enumerate(expressions)))

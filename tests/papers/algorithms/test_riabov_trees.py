@@ -238,15 +238,15 @@ def test_forest_follows_insertions_and_deletions(data: st.DataObject, name: str)
     seed = data.draw(st.integers(0, 1 << 16))
     dimensions, handles = 2, np.zeros(0, np.int64)
     lo, hi = np.zeros((2, 0)), np.zeros((2, 0))
-    if data.draw(st.booleans(), "built"):
+    if data.draw(st.booleans(), label="built"):
         lo, hi = random_boxes(seed, 50, 2)
         handles = np.arange(50) // 2
         forest.build(lo, hi, handles)
     with pytest.MonkeyPatch.context() as patched:
         patched.setattr(packed_tree, "BUFFER_BOXES", 8)
-        for step in range(data.draw(st.integers(1, 8), "steps")):
-            if data.draw(st.booleans(), "insert"):
-                more_dimensions = data.draw(st.integers(0, 1), "new dimensions")
+        for step in range(data.draw(st.integers(1, 8), label="steps")):
+            if data.draw(st.booleans(), label="insert"):
+                more_dimensions = data.draw(st.integers(0, 1), label="new dimensions")
                 wide = np.full((more_dimensions, lo.shape[1]), np.inf)
                 lo, hi, dimensions = (
                     np.vstack((lo, -wide)),

@@ -78,7 +78,7 @@ def test_each_subscription_is_in_its_cheapest_cluster_once(
     """Equalities come first (RR-15) and candidates are marked (RR-36), also after removals."""
     bound = clusters.store.bound
     parts = [equalities_and_others(clusters, number) for number in range(bound)]
-    gone = data.draw(st.lists(st.integers(0, bound - 1), unique=True) if bound else st.just([]), "gone")
+    gone = data.draw(st.lists(st.integers(0, bound - 1), unique=True) if bound else st.just([]), label="gone")
     # A removal changes the estimated selectivities but moves nothing: judge by those at placement.
     nu = clusters.held.nu.copy()
     clusters.remove(np.array(gone, np.int32))

@@ -137,7 +137,7 @@ def test_invalid_grid_is_refused() -> None:
 )
 def test_interests_of_rectangles_are_exact(rectangles: list[Any], draw: st.DataObject) -> None:
     """l(g) has exactly the subscribers one of whose rectangles, open below, meets g."""
-    negated = draw.draw(st.booleans(), "written with NOT")
+    negated = draw.draw(st.booleans(), label="written with NOT")
     form = "NOT ({0} <= {1} OR {0} > {2})" if negated else "{0} > {1} AND {0} <= {2}"
     grid = SQUARE
     ends = {"x": [-np.inf, *CUTS, np.inf], "y": [-np.inf, 0.0, 1.0, np.inf]}
@@ -211,10 +211,10 @@ def test_every_interested_owner_is_in_the_events_group(
     if not usable:
         return
     attributes = draw.draw(
-        st.lists(st.sampled_from(usable), min_size=1, max_size=3, unique=True), "grid over"
+        st.lists(st.sampled_from(usable), min_size=1, max_size=3, unique=True), label="grid over"
     )
-    grid = grid_of_sample([raw], attributes, draw.draw(st.integers(1, 4), "cells"))
-    owners = [draw.draw(st.sampled_from("abc"), "owner") for _ in case.expressions]
+    grid = grid_of_sample([raw], attributes, draw.draw(st.integers(1, 4), label="cells"))
+    owners = [draw.draw(st.sampled_from("abc"), label="owner") for _ in case.expressions]
     writer = owned_catalogue(zip(owners, case.expressions, strict=True), case.schema, limits)
     cell = grid.locate(raw)
     options = GroupOptions(draw.draw(st.integers(1, 3)), 4, draw.draw(st.sampled_from(METHODS)))

@@ -49,25 +49,25 @@ def test_churn_agrees_with_the_naive_matcher(case: Any, draw: st.DataObject) -> 
     """Additions, removals and batches in any order, at the current or an earlier version."""
     values = [flatten_event(event, case.schema, DEFAULT_LIMITS) for event in case.events]
     raw = raw_batch(values)
-    base_count = draw.draw(st.integers(0, len(case.expressions)), "rows in the layout")
+    base_count = draw.draw(st.integers(0, len(case.expressions)), label="rows in the layout")
     catalogue = Case(case.expressions[:base_count], case.schema, DEFAULT_LIMITS)
     engine = MatchEngine(catalogue.reader, case.schema)
     engine.attach_layout(1, build_layout(catalogue.reader, catalogue.writer.counts(), 1, None, 1))
     if keyed := delta_of(engine)._keyed:
         keyed._prune_in = 1
     expressions, removed, moments = list(case.expressions[:base_count]), {}, []
-    for version in range(1, draw.draw(st.integers(1, 12), "steps")):
-        if draw.draw(st.booleans(), "add"):
+    for version in range(1, draw.draw(st.integers(1, 12), label="steps")):
+        if draw.draw(st.booleans(), label="add"):
             expressions.append(draw.draw(st.sampled_from(case.expressions)))
             catalogue.add(expressions[-1:])
         elif len(expressions) > base_count:
-            row = draw.draw(st.integers(base_count, len(expressions) - 1), "remove")
+            row = draw.draw(st.integers(base_count, len(expressions) - 1), label="remove")
             if row not in removed:
                 removed[row] = version
                 catalogue.writer.columns.removed_version[row] = version
         moments.append((catalogue.writer.counts(), version))
-        counts, seen = draw.draw(st.sampled_from(moments[-3:]), "moment")
-        shard_count = draw.draw(st.sampled_from((1, 1, 1, 2)), "shards")
+        counts, seen = draw.draw(st.sampled_from(moments[-3:]), label="moment")
+        shard_count = draw.draw(st.sampled_from((1, 1, 1, 2)), label="shards")
         found: list[list[int]] = [[] for _ in values]
         for shard_idx in range(shard_count):
             result = engine.match(raw, 1, counts, shard_idx, shard_count, seen)

@@ -50,14 +50,14 @@ def made_of(catalogue: Case, predicate_count: int) -> tuple[KeyedRows, Encoder, 
 @given(case=cases(max_expressions=12), draw=st.data())
 def test_keyed_tables_and_matches_agree_with_the_reference(case: Any, draw: st.DataObject) -> None:
     """Tests match the labels, no clause is lost or changed, and every pair is found once."""
-    cut = draw.draw(st.integers(0, len(case.expressions)), "known")
+    cut = draw.draw(st.integers(0, len(case.expressions)), label="known")
     catalogue = Case(case.expressions[:cut], case.schema)
     predicate_count = catalogue.writer.counts().predicates
     catalogue.add(case.expressions[cut:])
     keyed, encoder, spaces, attributes = made_of(catalogue, predicate_count)
     attribute_count = len(attributes)
     shifts = draw.draw(
-        st.lists(st.integers(0, 3), min_size=attribute_count, max_size=attribute_count), "shifts"
+        st.lists(st.integers(0, 3), min_size=attribute_count, max_size=attribute_count), label="shifts"
     )
     keyed._code_shift = frozen(np.array(shifts, np.uint8))  # coarse codes, as with very many labels
     keyed.clear()
@@ -68,7 +68,7 @@ def test_keyed_tables_and_matches_agree_with_the_reference(case: Any, draw: st.D
                 unique=True,
                 max_size=4,
             ),
-            "pairs",
+            label="pairs",
         )
         keyed.clear()
     row_count = catalogue.writer.counts().rows
@@ -80,7 +80,10 @@ def test_keyed_tables_and_matches_agree_with_the_reference(case: Any, draw: st.D
     encoded = encoder.encode(raw_batch(values))
     removed = catalogue.writer.columns.removed_version
     removed[:row_count] = draw.draw(st.lists(st.integers(0, 3), min_size=row_count, max_size=row_count))
-    bounds = draw.draw(st.integers(0, row_count), "row stop"), draw.draw(st.integers(0, 3), "version")
+    bounds = (
+        draw.draw(st.integers(0, row_count), label="row stop"),
+        draw.draw(st.integers(0, 3), label="version"),
+    )
     events = encoded.entry_start, *(column[: encoded.entry_start[-1]] for column in encoded[2:4])
     expected = reference.match_keyed(keyed._tables, spaces.label_start, events, bounds, removed)
     for is_pruned in (False, False, True):  # scratch memory is as before

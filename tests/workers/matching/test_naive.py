@@ -33,18 +33,20 @@ def check(case: object, draw: st.DataObject, limits: Limits) -> None:
         for event in values
     ]
 
-    base_count = draw.draw(st.integers(0, len(expressions)), "rows in the layout")
+    base_count = draw.draw(st.integers(0, len(expressions)), label="rows in the layout")
     catalogue = Case(expressions[:base_count], schema, limits)
     engine = MatchEngine(catalogue.reader, schema)
     base_counts = catalogue.writer.counts()
     sample = EventSample()
-    if draw.draw(st.booleans(), "with a sample"):
+    if draw.draw(st.booleans(), label="with a sample"):
         sample.add(raw)
     layout = build_layout(catalogue.reader, base_counts, 1, sample, 1, PARTITION_COUNT)
-    shard_count = draw.draw(st.integers(1, 3), "shards")
+    shard_count = draw.draw(st.integers(1, 3), label="shards")
     deal = [draw.draw(st.integers(0, shard_count - 1)) for _ in range(PARTITION_COUNT)]
     found: list[set[int]] = [set() for _ in values]
-    for step in sorted(draw.draw(st.lists(st.integers(base_count, len(expressions)), max_size=2), "growth")):
+    for step in sorted(
+        draw.draw(st.lists(st.integers(base_count, len(expressions)), max_size=2), label="growth")
+    ):
         catalogue.add(expressions[catalogue.writer.counts().rows : step])
         engine.match(raw, 0, catalogue.writer.counts(), 0, shard_count)
     catalogue.add(expressions[catalogue.writer.counts().rows :])
