@@ -139,6 +139,7 @@ tools-kafka:
 
 tools-deploy:
 	@.ci/find-programs debootstrap:debootstrap
+	@command -v micromamba >/dev/null || { echo "This needs micromamba."; exit 1; }
 	@$(BIN)/python -c 'import sys, tests.external.deploy.machine as m; sys.exit(m.what_is_missing())'
 
 tools-macos:

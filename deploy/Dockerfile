@@ -1,7 +1,7 @@
 # Build it in the root of a checkout: docker build -f deploy/Dockerfile -t pubsub-cluster .
 # A million saved searches need --shm-size 1g, 5 GiB of memory and 10 GiB of disk:
 # see docs/operations/sizing.md.
-FROM python:3.13-slim AS base
+FROM python:3.14-slim AS base
 
 # For any x86-64 processor with AVX2. Others compile again at each start, unless you pass --build-arg CPU=generic.
 FROM base AS amd64

@@ -65,18 +65,24 @@ jobs:
   external:
     runs-on: ubuntu-latest
     container:
-      image: debian:12
+      image: debian:13
       options: --privileged --init --shm-size=4g
     timeout-minutes: 240
     steps:
       - run: >-
-          apt-get update && apt-get install -y git curl bzip2 procps build-essential python3-dev python3-venv
-          default-jdk-headless maven
+          apt-get update && apt-get install -y git curl bzip2 procps build-essential maven
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: "25"
       - uses: mamba-org/setup-micromamba@v2
       - if: github.event_name == 'schedule'
         run: apt-get install -y nats-server postgresql postgresql-postgis prometheus systemd wine wine64

@@ -1,5 +1,5 @@
 # The service `site` of deploy/compose.yaml, which passes the root of the checkout as `checkout`.
-FROM python:3.13-slim
+FROM python:3.14-slim
 
 COPY --from=checkout . /src
 RUN pip install --no-cache-dir --constraint /src/constraints.txt /src django \

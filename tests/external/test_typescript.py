@@ -56,7 +56,7 @@ def project(tmp_path_factory):
     guide = (ROOT / "docs" / "guides" / "typescript.md").read_text()
     (folder / "guide.ts").write_text("\n".join(re.findall(r"```ts\n(.*?)```", guide, re.DOTALL)))
     tools = SOURCE / "node_modules"
-    options = "--strict", "--target", "es2022", "--module", "nodenext", "--types", "node"
+    options = "--strict", "--target", "es2024", "--module", "nodenext", "--types", "node"
     run(folder, tools / ".bin" / "tsc", *options, "--typeRoots", tools / "@types", *folder.glob("*.ts"))
     (folder / "index.html").write_text(f'<script type="importmap">{json.dumps(IMPORTS)}</script>')
     return folder

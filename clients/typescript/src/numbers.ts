@@ -22,7 +22,7 @@ type Container = Record<string, unknown> & { [SPELLINGS]?: Spellings };
 /** Parses a subscription, or a page of them. */
 export function parseRules(text: string): unknown {
   const body = JSON.parse(text) as Container;
-  // Node.js 20 does not show a reviver the source text, so a second copy is parsed with these numbers in quotes.
+  // Most pages have no such number. For the others, a second copy is parsed with these numbers in quotes.
   const marked = text.replace(STRING_OR_NUMBER, (token) => (isChanged(token) ? `"${token}"` : token));
   if (marked.length === text.length) return body;
   const copies = rulesOf(JSON.parse(marked) as Container);

@@ -15,7 +15,7 @@ BASE_IMAGE = """
 docker image inspect python-stand-in >/dev/null || docker import --change "ENV PATH=$PATH" \
     /root/python-image.tar python-stand-in
 mkdir -p /root/cache
-printf 'FROM python-stand-in\\nCOPY . /opt/pubsub-cache' | docker build -t python:3.13-slim -f - /root/cache
+printf 'FROM python-stand-in\\nCOPY . /opt/pubsub-cache' | docker build -t python:3.14-slim -f - /root/cache
 """
 # The unit uses the image's kernels too, so it needs the same target processor.
 SHARE_KERNELS = """
@@ -75,7 +75,7 @@ def prepared(disk):
         machine.run(BASE_IMAGE)
         machine.run(recipe("docker build").splitlines()[0], timeout_s=BUILD_S_MAX)
         machine.run(SHARE_KERNELS)
-        machine.run(f"docker image prune --force; rm -rf /opt/alerts\n{recipe('python3 -m venv')}")
+        machine.run(f"docker image prune --force; rm -rf /opt/alerts\n{recipe('python3.14 -m venv')}")
         machine.run("/opt/alerts/bin/pip install -c constraints.txt django pytest-django")
     finally:
         machine.stop()

@@ -4,12 +4,16 @@
 set -euo pipefail
 export DEBIAN_FRONTEND=noninteractive LC_ALL=C.UTF-8
 
-debootstrap --variant=minbase --include=python3-venv,ca-certificates,netbase,tzdata trixie disk
+debootstrap --variant=minbase --include=ca-certificates,netbase,tzdata trixie disk
 rm disk/var/cache/apt/archives/*.deb
+# Debian 13 has only Python 3.13.
+micromamba create --quiet --yes --override-channels --channel conda-forge --always-copy \
+    --prefix "$PWD/disk/opt/python" --relocate-prefix /opt/python python=3.14
+ln -s /opt/python/bin/python3.14 disk/usr/bin/
 
-# The machine reaches no registry, so this stands in for the image python:3.13-slim.
+# The machine reaches no registry, so this stands in for the image python:3.14-slim.
 cp -a disk base
-chroot base python3 -m venv /usr/local
+chroot base python3.14 -m venv /usr/local
 cp constraints.txt needs.txt base/tmp/
 cp -L /etc/ssl/certs/ca-certificates.crt base/etc/ssl/certs/ # pip trusts what the host trusts
 chroot base /usr/local/bin/pip download --quiet --no-cache-dir --dest /wheels \
