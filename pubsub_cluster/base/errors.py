@@ -294,17 +294,20 @@ def _plain(value: Any, depth: int = 0) -> Any:
     return repr(value)[:SHOWN_TEXT_MAX]
 
 
-def shown(value: Any) -> str:
+def shown(value: Any, depth: int = 0) -> str:
     """Format a value for a message. Strings are quoted, so that ``"60"`` and ``60`` differ."""
     if value is None or isinstance(value, bool):
         return {None: "null", True: "true", False: "false"}[value]
     if isinstance(value, str):
         text = json.dumps(value, ensure_ascii=False)
         return text.encode(errors="backslashreplace").decode()  # a lone surrogate cannot be printed
+    if isinstance(value, list | tuple | dict) and depth >= SHOWN_DEPTH_MAX:
+        return "..."
     if isinstance(value, list | tuple):
-        return f"[{', '.join(shown(item) for item in value)}]"
+        return f"[{', '.join(shown(item, depth + 1) for item in value)}]"
     if isinstance(value, dict):
-        return f"{{{', '.join(f'{shown(str(name))}: {shown(item)}' for name, item in value.items())}}}"
+        members = (f"{shown(str(name))}: {shown(item, depth + 1)}" for name, item in value.items())
+        return f"{{{', '.join(members)}}}"
     return repr(value)
 
 
