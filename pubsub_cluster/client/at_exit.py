@@ -38,11 +38,11 @@ def register(publisher: Publisher) -> None:
 
 
 def _hook_child() -> None:
-    """Add the exit handler to a child of `multiprocessing`, which skips `atexit` if it was forked."""
+    """Add the exit handler to a child of `multiprocessing`, which forgets inherited `atexit` handlers."""
     global _hooked_pid, _finished_pid
     from multiprocessing.util import Finalize, is_exiting
 
-    if is_exiting():  # in a thread that has outlived the child's target; no further handler will run
+    if is_exiting():  # no further handler will run
         _finished_pid = os.getpid()
     elif _hooked_pid != os.getpid():
         _hooked_pid = os.getpid()

@@ -157,11 +157,10 @@ for call in "send", "publish_soon":
 
 LATE_THREAD = """
 import multiprocessing, sys, threading, time
-from multiprocessing.util import is_exiting
 from pubsub_cluster import Client
 
 def work():
-    while not is_exiting():
+    while threading.main_thread().is_alive():
         time.sleep(0.01)
     time.sleep(0.1)
     client = Client(sys.argv[1], timeout_s=60)

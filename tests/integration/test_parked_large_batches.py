@@ -18,8 +18,10 @@ LARGE_BATCH = [{"n": 150 + n % 100} for n in range(12_000)]
 
 @contextlib.contextmanager
 def large_batches_held(worker):
+    # Beside the output that pytest captures, the lock is the only empty file without a name.
+    files = {one: one.stat() for one in Path(f"/proc/{worker.pid}/fd").iterdir() if int(one.name) > 2}
     (lock,) = [
-        one for one in Path(f"/proc/{worker.pid}/fd").iterdir() if "large-batch-lock" in str(one.readlink())
+        one for one, status in files.items() if one.is_file() and not (status.st_nlink or status.st_size)
     ]
     with lock.open("wb") as file:
         fcntl.lockf(file, fcntl.LOCK_EX)

@@ -93,7 +93,7 @@ def test_inconsistent_or_truncated_archive_is_refused_by_member(tmp_path: Path) 
         (f"sel:\n  a: '{'*a?b' * 10_000}'\ncondition: sel", "LIKE pattern"),
         ("sel:\n  a|re: 'a{999999999}'\ncondition: sel", "does not compile"),
         (f"sel:\n  a|re: '{'|'.join(f'.{{1,900}}{c}' for c in 'abcdefghij')}'\ncondition: sel", "steps"),
-        (f"sel:\n  a|base64offset|contains: '{'a' * MEGABYTE}'\ncondition: sel", "UTF-8 bytes"),
+        (f"sel:\n  a|base64offset|contains: '{'a' * MEGABYTE}'\ncondition: sel", "grow the values"),
         (f"sel:\n  a|windash: '{' -a' * 5_000}'\ncondition: sel", "dash"),
     ],
 )
