@@ -15,7 +15,7 @@ function scripted(responses: Response[], options: Partial<ClientOptions> = {}) {
       requests.push(new Request(url, init));
       return new Promise((resolve, reject) => {
         const response = responses.shift();
-        if (response) resolve(response);
+        if (response) setImmediate(resolve, response); // like a real one, in a later turn of the event loop
         init?.signal?.addEventListener("abort", () => {
           reject(new Error("aborted"));
         });

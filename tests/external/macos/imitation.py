@@ -57,6 +57,10 @@ class System(types.ModuleType):
     def platform(self, name):
         vars(self)["platform"] = name
 
+    def __getattr__(self, name):
+        """Without this, the interpreter lets hot code read the module's dictionary, past the property."""
+        raise AttributeError(f"module 'sys' has no attribute {name!r}")
+
 
 Kevent = collections.namedtuple("Kevent", "ident filter flags")
 
