@@ -1,12 +1,13 @@
 /** Responses that a real cluster does not give on demand. */
 
 import assert from "node:assert/strict";
+import { once } from "node:events";
 import { test } from "node:test";
 import { Client, type ClientOptions } from "pubsub-cluster-client";
 import { all, failure, numbers, type Numbered } from "./scenarios.js";
 
 /** A client that gets these responses, and then none. */
-function scripted(responses: Response[], options: Partial<ClientOptions> = {}) {
+function scripted(responses: (Response | Promise<Response>)[], options: Partial<ClientOptions> = {}) {
   const requests: Request[] = [];
   const client = new Client({
     url: "http://gateway.test/prefix/",
@@ -15,7 +16,7 @@ function scripted(responses: Response[], options: Partial<ClientOptions> = {}) {
       requests.push(new Request(url, init));
       return new Promise((resolve, reject) => {
         const response = responses.shift();
-        if (response) setImmediate(resolve, response); // like a real one, in a later turn of the event loop
+        if (response) resolve(response);
         init?.signal?.addEventListener("abort", () => {
           reject(new Error("aborted"));
         });
@@ -246,9 +247,10 @@ test("a slow request outlives its copy, and a receive gets none", async () => {
 
 test("owners that finish during an acknowledgement share the next one", async () => {
   const items = Array.from({ length: 50 }, (_, n) => ({ owner: `o${n}`, receipt: `r${n}` }));
-  const settled = Array.from(items, () => Response.json({ settled: 1, late: 0 }));
-  const { client, requests } = scripted([Response.json({ items }), ...settled]);
   const stop = new AbortController();
+  const allHandled = once(stop.signal, "abort");
+  const settled = Array.from(items, () => allHandled.then(() => Response.json({ settled: 1, late: 0 })));
+  const { client, requests } = scripted([Response.json({ items }), ...settled]);
   await client.queues.consume(
     "q",
     (item) => {
