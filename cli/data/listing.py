@@ -66,7 +66,7 @@ def list_(
     """
     if expired and ids:
         raise click.UsageError("--expired cannot be combined with ids.")
-    from pubsub_cluster.cli.data.stored_mistakes import Confirmer  # imports NumPy
+    from pubsub_cluster.cli.data.stored_mistakes import Confirmer
     from pubsub_cluster.system.memory import rare_collections
 
     is_complete = True

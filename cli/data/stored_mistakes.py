@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -10,16 +11,16 @@ from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, for_stored_rules
 from pubsub_cluster.cli.common import note
 from pubsub_cluster.language.dialects import EXPRESSION_KEYS, dialect_of
-from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.lint.rules import window_mistake
 from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.language.subscription import ExpressionReader
 from pubsub_cluster.language.syntax.json_form import expression_from_any, expression_to_json
 from pubsub_cluster.language.syntax.mistakes import MISREAD_EPOCH_US
 from pubsub_cluster.language.syntax.written import confirm, needs_no_confirming
 
 if TYPE_CHECKING:
     from pubsub_cluster.client import Client
+    from pubsub_cluster.language.lint.linter import Linter
+    from pubsub_cluster.language.subscription import ExpressionReader
 
 NOTES_MAX = 20
 
@@ -32,8 +33,15 @@ class Confirmer:
         self._schema = Schema.from_json(greeting["schema"])
         self._tags_times = bool(self._schema.attributes)
         self._checks_windows = not greeting.get("injected_clock")
-        self._reader, self._linter = ExpressionReader(self._schema), Linter(self._schema)
         self._note_count = 0
+
+    @cached_property
+    def _checkers(self) -> tuple[ExpressionReader, Linter]:
+        """Most listings need neither, and importing them takes a fifth of a short listing's time."""
+        from pubsub_cluster.language.lint.linter import Linter
+        from pubsub_cluster.language.subscription import ExpressionReader
+
+        return ExpressionReader(self._schema), Linter(self._schema)
 
     def confirmed(self, description: dict[str, Any]) -> dict[str, Any]:
         """Change a description where it has a mistake, but not its meaning; return it."""
@@ -43,9 +51,10 @@ class Confirmer:
             if needs_no_confirming(given, self._tags_times):
                 continue
             encoded = msgspec.json.encode(given)
-            form = self._reader.stored_form_of(encoded)
+            reader, linter = self._checkers
+            form = reader.stored_form_of(encoded)
             try:
-                self._linter.check(form, encoded)
+                linter.check(form, encoded)
             except ExpressionError as error:
                 self._note(description["id"], error.condition)
                 if isinstance(given, str):
