@@ -48,6 +48,7 @@ def test_a_size_that_the_user_has_set_is_not_lowered(tmp_data_dir):
     assert "does not fit into the address space" in output and "10,000,000" in output and not log
 
 
+@pytest.mark.slow
 def test_stored_subscriptions_that_do_not_fit_refuse_the_start_and_stay(tmp_data_dir):
     assert run(tmp_data_dir, None, 270_000)[0].startswith("1 ")
     output, log = run(tmp_data_dir, 2)

@@ -147,7 +147,8 @@ def test_each_step_has_its_targets(run):
 
 def test_without_a_name_each_local_step_runs_once(run):
     steps = listed(run("--help").stdout)
-    local = [steps[name] for name in steps if not name.startswith(("tests-", "released", "all-macos"))]
+    only_by_name = "tests-", "released", "all-macos", "kernels-interpreted"
+    local = [steps[name] for name in steps if not name.startswith(only_by_name)]
     done = run()
     assert (done.returncode, sorted(made(done))) == (0, sorted(local))
 

@@ -64,7 +64,7 @@ def test_the_invariants_hold(first):
     assert sum(map(checked, range(first, first + GROUP)), Counter())["notified"]
 
 
-@pytest.mark.long
+@pytest.mark.slow
 def test_every_request_and_situation_occurs():
     missing = {*map(str, DECLARATIONS), *SITUATIONS, *(f"queue {action}" for action in ACTIONS)}
     missing |= {f"settle {action}" for action in ("ack", "nack", "release", "extend")}
