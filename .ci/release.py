@@ -28,7 +28,7 @@ SIDE_BY_SIDE = {
     "spark-hosts": "test-spark-hosts",
     "slow": "slow",
     "others": "test-others",
-    "kernel-coverage": "kernels-interpreted",
+    "kernels-interpreted": "kernels-interpreted",
     "deploy": "test-deploy",
     "kafka": "test-kafka",
     "console": "test-console",
