@@ -49,7 +49,7 @@ endif
 
 help:
 	@sed -n 's/^#   //p' Makefile
-	@echo; echo 'The other targets are in docs/internals/testing.md.'
+	@echo; echo 'The other targets are in CONTRIBUTING.md.'
 
 demo: $(VENV)/.installed-demo $(if $(filter --no-spark,$(DEMO_FLAGS)),,$(VENV)/.installed-spark)
 	$(BIN)/pubsub-cluster demo flights $(DEMO_FLAGS)
@@ -281,14 +281,12 @@ types: $(VENV)/.installed-dev
 
 # Documents that are generated from the code; docs-check fails when one of them is stale.
 docs: $(VENV)/.installed-dev
-	$(BIN)/python -m docgen.shared_memory
 	$(BIN)/python -m docgen.commands
 	$(BIN)/python -m docgen.configuration
 	$(BIN)/python -m docgen.python_reference
 	$(BIN)/python -m benchmarks.reports.figures
 
 docs-check: $(VENV)/.installed-dev
-	$(BIN)/python -m docgen.shared_memory --check
 	$(BIN)/python -m docgen.commands --check
 	$(BIN)/python -m docgen.configuration --check
 	$(BIN)/python -m docgen.python_reference --check

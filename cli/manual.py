@@ -30,8 +30,8 @@ def manual(page: str | None, as_json: bool) -> None:
 
     \b
     Example:
-      pubsub-cluster manual language
-      pubsub-cluster manual docs/guides/checking.md
+      pubsub-cluster manual rules
+      pubsub-cluster manual docs/guides/rule-sets.md
     """
     pages = sorted(path.relative_to(DOCS.parent).as_posix() for path in DOCS.rglob("*.md"))
     text = "\n".join(pages)

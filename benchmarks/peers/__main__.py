@@ -1,6 +1,6 @@
 """Compare Engine and a cluster with event-ruler, quamina, Lucene Monitor, RE2, Hyperscan and servers.
 
-A run is a workload or one of these. docs/benchmarks.md describes the method.
+A run is a workload or one of these. benchmarks/README.md describes the method.
 
 NATS      a cluster beside nats-server
 CHURN     an Engine's longest call under changes, and loading it from a file

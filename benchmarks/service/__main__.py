@@ -1,7 +1,7 @@
 """Whole sites, with events, edits and a consumer at once: ``python -m benchmarks.service``.
 
 Each round loads a new cluster, and prints each phase as it ends. --seconds is the length of a phase, --rate
-and --edits are per second, and --timeout is the clients' ``timeout_s``. docs/benchmarks.md has the method.
+and --edits are per second, and --timeout is the clients' ``timeout_s``. benchmarks/README.md has the method.
 
 --phases capacity measures full load with --events events. With --pairs, the site then runs on until that many
 matches, restarts, and saves old keys again.

@@ -231,7 +231,7 @@ def load(
     subscription id; its title, level and tags become metadata. An unsupported rule is reported with the
     reason and is never partly loaded. Events must be normalised, with `publish --sigma` or
     pubsub_cluster.sigma_rules.events. --dry-run lists each rule's status and estimated cost per event, most
-    expensive first (see docs/guides/sigma.md).
+    expensive first (see docs/guides/dialects.md).
 
     \b
     Example:

@@ -64,7 +64,7 @@ def subscribe(
     When the command returns, the subscription is on disk and applies to every later event. Matching
     retained events (see `publish --valid-until`) are printed, one per line.
 
-    EXPRESSION is in text form, or in JSON form if it begins with a brace; see docs/reference/language.md.
+    EXPRESSION is in text form, or in JSON form if it begins with a brace; see docs/guides/rules.md.
     Timestamps are RFC 3339 or microseconds since the epoch.
 
     \b

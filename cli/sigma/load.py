@@ -138,7 +138,7 @@ def _note_costs(priced: Sequence[tuple[Rule, float | None]], event_count: int) -
     costs = [cost or 0.0 for _, cost in priced]
     note(
         f"Expected cost: {sum(costs):,.1f} ns per event for all rules, {sum(costs[:TOP_RULES]):,.1f} of it "
-        f"for the first {TOP_RULES}, excluding the shared string search (docs/guides/sigma.md)."
+        f"for the first {TOP_RULES}, excluding the shared string search (docs/guides/dialects.md)."
     )
     if event_count:
         note(f"Statistics: a uniform sample of {counted(event_count, 'event')} from --sample.")

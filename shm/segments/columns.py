@@ -10,8 +10,7 @@ slots). Lengths are symbolic, and `column_plan` turns them into offsets. A segme
 A family's layout version is a checksum of its column names, dtypes, length symbols and framing. Changing
 those invalidates existing segments and stored files; descriptions can be edited freely.
 
-`docs/internals/shared-memory.md` is generated from this table by ``python -m docgen.shared_memory``
-(``--check`` compares). To add a column, add a line; to add a symbol, use it.
+To add a column, add a line; to add a symbol, use it.
 """
 
 from __future__ import annotations

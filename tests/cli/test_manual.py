@@ -21,9 +21,9 @@ def page_found(name: str) -> str:
     return found["page"]
 
 
-def test_a_name_finds_the_guide_and_a_folder_the_other_page():
+def test_a_page_is_found_by_its_name_with_or_without_its_folder():
     assert page_found("testing") == "docs/guides/testing.md"
-    assert page_found("internals/testing.md") == "docs/internals/testing.md"
+    assert page_found("guides/testing.md") == "docs/guides/testing.md"
 
 
 def test_the_paths_and_names_that_messages_quote_are_those_of_current_pages():
@@ -36,7 +36,7 @@ def test_the_paths_and_names_that_messages_quote_are_those_of_current_pages():
     text = "\n".join(file.read_text() for file in files)
     paths = set(re.findall(r"\bdocs/[\w/-]+\.md", text))
     names = set(re.findall(r"pubsub-cluster manual ([\w/.-]+)", text))
-    assert "docs/reference/language.md" in paths and "deploy" in names
+    assert "docs/guides/rules.md" in paths and "deploy" in names
     assert [path for path in paths if page_found(path) != path] == []
     assert all(page_found(name) for name in names)
 

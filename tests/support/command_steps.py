@@ -21,7 +21,7 @@ BOB, HIGH = f"bob{ODD}", {"id": "high", "owner": "ann", "expr": "price > 100"}
 # any white space, and "..." for anything. They run in this order, and `-` reads the previous one's output.
 STEPS = [
     ("doctor", "ok python", {"can_start": True}),
-    ("manual language", "# ...language", {"page": "docs/reference/language.md"}),
+    ("manual semantics", "# ...", {"page": "docs/semantics.md"}),
     ("status", "subscriptions 957 ... queues 5 (backlog 12, ... 3 dead)", {"subscriptions": 957}),
     ("status --all", f"default bob{SHOWN} phone no 3", {"durable_receivers": {"waiting": 3}}),
     ("status --tenant acme", "tenant acme subscriptions 1", {"delivery_queues": {"backlog": 1}}),

@@ -1,7 +1,7 @@
 """Drops the candidate matches whose check fails.
 
 The kernel decides nearly all of them, asking Python for tests such as regular expressions (see `answers`).
-The naive matcher decides the rest (`docs/internals/checks.md`).
+The naive matcher decides the rest.
 """
 
 from __future__ import annotations

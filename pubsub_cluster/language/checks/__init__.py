@@ -5,5 +5,5 @@ Arithmetic, places and tests of an event's structure are matched in two steps. T
 candidate.
 
 `compiler.split` divides an expression in this way. Start here with `storage`, which attaches the check to the
-normal form; `workers.checks` evaluates it. See also `docs/internals/checks.md`.
+normal form; `workers.checks` evaluates it.
 """

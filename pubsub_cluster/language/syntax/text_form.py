@@ -4,7 +4,7 @@
 
     origin = "JFK" AND dest IN ("LAX", "SFO") AND dep_delay > 60 AND NOT carrier = "UA"
 
-The grammar is in `docs/reference/language.md`. `text_predicates` and `text_terms` parse its lower rules.
+The grammar is in `docs/guides/rules.md`. `text_predicates` and `text_terms` parse its lower rules.
 
 An interval's bracket that faces outwards excludes its end: ``x IN [1, 5)`` and ``x IN [1, 5[`` hold for 1 but
 not for 5. With two parentheses it is a list, so the open interval is ``]1, 5[``. ``TRUE`` and ``FALSE`` in an

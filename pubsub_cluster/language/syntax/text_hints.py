@@ -14,7 +14,7 @@ from pubsub_cluster.language.syntax.text_lexer import Token, TokenKind, quoted
 
 OPERATORS_TEXT: Final = (
     "Operators: = != < <= > >= IN NOT IN BETWEEN EXISTS NOT EXISTS PREFIX SUFFIX CONTAINS LIKE MATCHES UNDER "
-    "IN_NETWORK CONTAINS WORDS IS WITHIN INSIDE (docs/reference/language.md)."
+    "IN_NETWORK CONTAINS WORDS IS WITHIN INSIDE (docs/guides/rules.md)."
 )
 _COMPARISONS: Final = frozenset({"=", "==", "!=", "<>", "<", "<=", ">", ">="})
 _WORDS: Final = {

@@ -47,7 +47,7 @@ def test_warnings_name_the_line(files: None, command: str) -> None:
 
 def test_manual_lists_and_prints_pages() -> None:
     assert "BETWEEN" in run("manual", "language").stdout
-    assert "docs/guides/checking.md" in run("manual").stdout
+    assert "docs/guides/rule-sets.md" in run("manual").stdout
     assert run("manual", "../README").exit_code == 1
     assert run("manual", "queues").stdout == run("manual", "guides/queues").stdout
     assert all(run("manual", Path(page).stem).exit_code == 0 for page in run("manual").stdout.split())

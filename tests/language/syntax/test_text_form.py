@@ -329,7 +329,7 @@ def test_limits_are_enforced() -> None:
         ('a endswith "x"', "Write SUFFIX."),
         ("a roughly 1", "Operators: = != < <="),
         ('a PREFX "1"', "Did you mean PREFIX? Operators"),
-        ("a 1", "docs/reference/language.md"),
+        ("a 1", "docs/guides/rules.md"),
         ("a IN (LAX)", 'in quotes: "LAX"'),
     ],
 )

@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import uuid
 from collections.abc import Iterator
-from pathlib import Path
 
 import numpy as np
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from docgen import shared_memory as columns_page
 from pubsub_cluster.base.errors import SegmentError
 from pubsub_cluster.shm.segments import columns
 from pubsub_cluster.shm.segments.column_plan import ColumnPlan, length_symbols, lengths_span, plan
@@ -75,17 +73,6 @@ def test_every_column_names_its_writer_and_readers() -> None:
         names = [column.name for column in family]
         assert len(set(names)) == len(names)
         assert all(column.writer and column.readers and column.ordered_by for column in family)
-
-
-def test_shared_memory_page_is_current(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    assert columns_page.main(["--check"]) == 0
-    page = tmp_path / "shm-layout.md"
-    monkeypatch.setattr(columns_page, "PAGE_PATH", page)
-    assert columns_page.main(["--check"]) == 1
-    assert columns_page.main([]) == 0
-    assert columns_page.main(["--check"]) == 0
-    page.write_text(page.read_text() + "edited")
-    assert columns_page.main(["--check"]) == 1
 
 
 def test_a_family_is_attached_by_name_alone(owner: Owner) -> None:
