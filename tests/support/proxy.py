@@ -101,15 +101,20 @@ class Proxy:
     def _accept(self) -> None:
         with contextlib.suppress(OSError):
             while True:
-                near, far = self._server.accept()[0], socket.socket()
-                first = near.recv(1 << 16) if self._delay_s else b""
-                if self._is_down or far.connect_ex(self._target):
-                    near.close()
-                    far.close()
-                    continue
+                self._connect(self._server.accept()[0], socket.socket())
+
+    def _connect(self, near: socket.socket, far: socket.socket) -> None:
+        # Either side may be killed at any moment, which must end only this connection.
+        with contextlib.suppress(OSError):
+            first = near.recv(1 << 16) if self._delay_s else b""
+            if not self._is_down:
+                far.connect(self._target)
                 far.sendall(first)
                 self._open |= {near, far}
                 threading.Thread(target=self._forward, args=(near, far), daemon=True).start()
+                return
+        near.close()
+        far.close()
 
     def _forward(self, near: socket.socket, far: socket.socket) -> None:
         back = threading.Thread(target=self._copy, args=(far, near), daemon=True)
