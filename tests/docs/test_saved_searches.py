@@ -14,15 +14,14 @@ from types import SimpleNamespace
 import pytest
 
 from pubsub_cluster import Cluster, ExpressionError
+from tests.docs.search_recipes import RECIPES
 from tests.simulation.cluster import SimulatedCluster
-from tests.support.manual import code_blocks, section
 from tests.support.queue_items import drain
 from tests.support.shared_data import SHARED, needs_data
 
 ROOT = Path(__file__).parents[2]
 INSTANT_S = 1.1  # until an instant mail is due; a simulated cluster does not really wait
 QUARTERS = SHARED / "data/places/quarters.json.gz"
-RECIPES = code_blocks(section("guides/search", "Recipes"))
 site = SimpleNamespace(**runpy.run_path(str(ROOT / "examples/marketplace.py")))
 
 
