@@ -26,7 +26,7 @@ UPGRADE ?= --upgrade
 DEMO_FLAGS ?=
 PYTEST_FLAGS ?=
 PYTEST = $(BIN)/python -m pytest --costs=build/$@-costs.csv
-MARKDOWN = README.md CONTRIBUTING.md CHANGELOG.md docs examples/job_board/README.md tests/vectors/FORMAT.md
+MARKDOWN = README.md CONTRIBUTING.md CHANGELOG.md docs benchmarks/README.md examples/job_board/README.md tests/vectors/FORMAT.md
 KERNEL_TESTS = tests/workers/kernels tests/workers/matching/test_tables.py tests/tuner/test_builder.py tests/workers/delta/test_keyed.py tests/papers/algorithms/test_riabov_trees.py
 MATCHER_TESTS = tests/papers/algorithms
 EXPERIMENT_TESTS = tests/papers/experiments
@@ -246,15 +246,11 @@ peers: $(VENV)/.installed-peers
 	$(BIN)/python -m benchmarks.reports.figures; $(BIN)/python -m benchmarks.reports.peers_chart; exit $$status
 
 # The parts that have a table in the manual; tests/docs/test_generated.py checks that.
-PARTS ?= service month division spark-costs systems delivery live-drift
+PARTS ?= service spark-costs first-run
 FIGURES_FLAGS ?= --keep
-FIGURES_service = benchmarks.service --seconds 20
-FIGURES_month = benchmarks.service --phases capacity --sites marketplace --sizes 1000000 --rounds 1 --pairs 120000000
-FIGURES_division = benchmarks.matching.division
+FIGURES_service = benchmarks.service --seconds 20 --sizes 1000000
 FIGURES_spark-costs = benchmarks.spark.costs --parts orders joins
-FIGURES_systems = benchmarks.papers.systems
-FIGURES_delivery = benchmarks.papers.delivery
-FIGURES_live-drift = benchmarks.papers.live_drift --plot docs/images/live-drift.svg
+FIGURES_first-run = benchmarks.breadth --only 'start/on 10,000' 'cold/on 10,000'
 
 # A part that fails does not stop the others.
 .PHONY: figures
@@ -283,12 +279,14 @@ types: $(VENV)/.installed-dev
 docs: $(VENV)/.installed-dev
 	$(BIN)/python -m docgen.commands
 	$(BIN)/python -m docgen.configuration
+	$(BIN)/python -m docgen.limits
 	$(BIN)/python -m docgen.python_reference
 	$(BIN)/python -m benchmarks.reports.figures
 
 docs-check: $(VENV)/.installed-dev
 	$(BIN)/python -m docgen.commands --check
 	$(BIN)/python -m docgen.configuration --check
+	$(BIN)/python -m docgen.limits --check
 	$(BIN)/python -m docgen.python_reference --check
 	$(BIN)/python -m benchmarks.reports.figures --check
 

@@ -13,20 +13,13 @@ from pubsub_cluster.cli.output.terminal import echo_lines
 DOCS = Path(__file__).resolve().parent.parent / "docs"
 
 
-def pages_named(name: str, pages: list[str]) -> list[str]:
-    """Return the pages that a name or the end of a path stands for; a guide goes before other pages."""
-    found = [path for path in pages if f"/{path}".endswith(f"/{name.removesuffix('.md')}.md")]
-    return [path for path in found if path.startswith("docs/guides/")] or found
-
-
 @click.command()
 @click.argument("page", required=False)
 @json_option
 def manual(page: str | None, as_json: bool) -> None:
     """Print a page of the manual, or list the pages.
 
-    PAGE is a name, or a path as messages give it. Where two pages have one name, it finds the guide.
-    For the other page, give its folder too, as in operations/spark.
+    PAGE is a name, or a path as messages give it.
 
     \b
     Example:
@@ -36,7 +29,7 @@ def manual(page: str | None, as_json: bool) -> None:
     pages = sorted(path.relative_to(DOCS.parent).as_posix() for path in DOCS.rglob("*.md"))
     text = "\n".join(pages)
     if page is not None:
-        found = pages_named(page, pages)
+        found = [path for path in pages if f"/{path}".endswith(f"/{page.removesuffix('.md')}.md")]
         if len(found) != 1:
             raise CallerError(
                 "this does not name one page", seen=page, limit=found or [Path(name).stem for name in pages]

@@ -31,7 +31,7 @@ prints the result as JSON.
 | Exit code | Meaning |
 |---|---|
 | 0 | success |
-| 1 | an [error](errors.md), or part of the input was refused |
+| 1 | an [error](protocol.md#errors), or part of the input was refused |
 | 2 | invalid command line |
 | 130 | stopped by Ctrl-C |
 """

@@ -213,14 +213,14 @@ In Python it is `Schema((Attribute("price", "float"), ...))`, or
 | `values` | an attribute | enumerated: the values in order; hierarchical: paths, ancestors are implied |
 | `ordered` | an attribute | enumerated only: `< <= > >=` and `BETWEEN` follow `values`. Default: false |
 | `unique` | an attribute | an event has at most one value, more are refused. Default: false |
-| `unit`, `zone` | an attribute | [timestamps](../guides/publishing.md#timestamps) only. Default: us, UTC |
+| `unit`, `zone` | an attribute | [timestamps](../guides/publishing.md) only. Default: us, UTC |
 | `domains` | the schema | a list of declarations like these, without `unique`; an attribute may name one |
 | `types` | the schema | a list of event types, maybe empty; it makes the schema closed. Default: no types |
 | `name`, `attributes` | an [event type](../semantics.md#event-types) | its name; a list of attributes |
 | `name`, `optional`, `multiple` | an attribute of a type | the last two default to false |
 
 One attribute of each domain (what the domains mean: [semantics.md](../semantics.md#domains); the expressions:
-[language.md](language.md)):
+[rules.md](../guides/rules.md)):
 """
 
 

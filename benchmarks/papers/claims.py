@@ -4,7 +4,7 @@
 
 Each experiment runs in its own process, to isolate its memory. ``--keep`` copies its CSV to
 ``benchmarks/results/papers/`` and updates its verdicts in ``benchmarks/results/claims.csv``, from which
-``docs/papers/`` is generated.
+``docs/papers.md`` is generated.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Write recorded benchmark results, and the table of unindexed conditions, into the manual.
+"""Write recorded benchmark results into the manual.
 
     python -m benchmarks.reports.figures [--check]
 
@@ -13,28 +13,27 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
-from benchmarks.matching import division
 from benchmarks.peers import alternatives, busy_site, report, ticks
 from benchmarks.peers.systems import CLUSTER, ENGINE
 from benchmarks.peers.workloads import WORKLOADS
 from benchmarks.reports import paper_figures, readme_claims, releases, sizing
-from benchmarks.reports.tables import NOT_MEASURED, Line, Table, markdown_table, provenance
+from benchmarks.reports.tables import NOT_MEASURED, Line, Table, cell, markdown_table, provenance
 from docgen.page import formatted
-from pubsub_cluster.language.lint.unindexed import UNINDEXED
 from pubsub_cluster.papers.common.measuring.record import ROOT, read
 
 BLOCK = re.compile(r"<!-- figures ([a-z0-9-]+): [^>]*-->\n.*?<!-- /figures -->", re.DOTALL)
 PAGES = (ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md")))
 # A cluster adds much the same to each workload, and the table of matchers has them all.
 CLUSTER_WORKLOADS = ("SERVICE", "MARKETPLACE", "NEWS", "WEBHOOKS")
+FIRST_RUNS = {
+    "Engine, 2,000 rules on 10,000": "a script with an `Engine`",
+    "Cluster, 2,000 rules on 10,000": "a script with a `Cluster`",
+    "match, 2,000 rules on 10,000": "the command `match`",
+}
 
 
 def _part(name: str) -> str:
     return f"make figures PARTS={name}"
-
-
-def _module(command: str) -> str:
-    return f"python -m benchmarks.{command}"
 
 
 def _costs_of(system: str) -> dict[str, str]:
@@ -64,52 +63,24 @@ def _peers_part(name: str, labels: dict[str, str]) -> Callable[[], str]:
     return table
 
 
-def _unindexed() -> str:
-    rows = [(one.name, f"`` {one.example} ``", one.reason, one.remedy) for one in UNINDEXED]
-    return markdown_table(("Condition", "Example", "Reason", "Remedy"), rows)
-
-
-def _as_named(*figures: str) -> dict[str, str]:
-    return {figure: figure for figure in figures}
-
-
-def _systems() -> str:
-    fastest_first = sorted(read("systems"), key=lambda line: -float(line["value"]))
-    labels = {line["figure"]: f"`{line['figure']}`" for line in fastest_first}
-    return Table("systems", _module("papers.systems --keep"), labels)()
+def _first_run() -> str:
+    """Return the time by the clock of short programs, with an empty kernel cache and a full one."""
+    lines = read("breadth")
+    wall = {(line["workload"], line["figure"]): cell(line) for line in lines}
+    rows = [
+        (label, wall["cold", f"{name}, wall"], wall["start", f"{name}, wall"])
+        for name, label in FIRST_RUNS.items()
+        if lines
+    ]
+    table = markdown_table(("program", "empty cache, s", "full cache, s"), rows)
+    return f"{table}\n\n{provenance(lines, 'breadth', _part('first-run'))}"
 
 
 BLOCKS: dict[str, Callable[[], str]] = {
     "service-claim": readme_claims.service,
-    "month-claim": readme_claims.month,
+    "size-claim": readme_claims.size,
     "sizing-example": sizing.example,
-    "division": lambda: sizing.division_table({name: f"{name}, µs" for name in division.DIVISIONS}),
-    "coordinator-limit": lambda: sizing.division_table(
-        {
-            division.WORKERS: "workers, CPU µs per event",
-            division.LOOP: "coordinator's loop, CPU µs per event",
-            division.LIMIT: "estimated limit, events/s",
-            division.FED: "estimated busy workers",
-        }
-    ),
-    "month": Table(
-        "service",
-        _part("month"),
-        {
-            "saved again: pairs": "remembered alerts",
-            "aged site's peak memory": "peak memory, MiB",
-            "aged site's peak /dev/shm": "peak `/dev/shm`, MiB",
-            "aged site's peak disk": "peak disk, MiB",
-            "rate of first batches": "new site, first batches after a restart, events/s",
-            "rate of batches": "new site, batches, events/s",
-            "rate of singles": "new site, single events/s",
-            "rate of old batches": "aged site, batches, events/s",
-            "notifications of old batches": "their notifications/s",
-            "old batches: time": "sustained for, s",
-            "restart with pairs: time": "restart of the aged site, s",
-        },
-        is_part=True,
-    ),
+    "first-run": _first_run,
     "service": Table(
         "service",
         _part("service"),
@@ -119,9 +90,6 @@ BLOCKS: dict[str, Callable[[], str]] = {
             "coordinator's CPU per notification": "coordinator, CPU µs per notification",
             "edited: delay p50": "median delay, ms",
             "edited: delay p99": "p99 delay, ms",
-            "edited: edit p99": "p99 time of an edit, ms",
-            "rebuilt: delay max": "longest delay during a rebuild, ms",
-            "rebuilt: bare sync max": "meanwhile, longest disk sync outside the cluster, ms",
         },
         run_per_row=True,
     ),
@@ -139,7 +107,6 @@ BLOCKS: dict[str, Callable[[], str]] = {
         run_per_row=True,
     ),
     "alternatives-claim": readme_claims.alternatives_table,
-    "news-claim": readme_claims.news,
     "peers-claim": lambda: report.claim(read(report.CSV)),
     "peers-headline": _peers_headline,
     "peers-losses": lambda: report.losses(read(report.CSV)),
@@ -212,30 +179,6 @@ BLOCKS: dict[str, Callable[[], str]] = {
         is_part=True,
         shows=lambda line: line["workload"].endswith("flights"),
     ),
-    "live-drift": Table(
-        "live_drift",
-        _module("papers.live_drift --keep --plot docs/images/live-drift.svg"),
-        _as_named(
-            *(
-                f"after {drift}: {figure}"
-                for drift in ("schema drift", "skew")
-                for figure in ("live cluster", "fresh build", "frozen tuner", "live / fresh")
-            )
-        ),
-    ),
-    "delivery": Table(
-        "delivery",
-        _module("papers.delivery --keep"),
-        {
-            "9 modes: interested in an event, of receivers": "listeners interested in an event, %",
-            "9 modes, 100 groups, from 50% on: messages, of unicast's": "messages, % of unicast",
-            "9 modes, 100 groups, from 50% on: receipts wasted, of all": "receipts wasted, %",
-            "9 modes, 1/8 as wide: interested in an event, of receivers": "narrow: listeners interested, %",
-            "9 modes, 1/8 as wide, 100 groups, from 50% on: messages, of unicast's": "narrow: messages, %",
-        },
-    ),
-    "systems": _systems,
-    "unindexed": _unindexed,
     **paper_figures.BLOCKS,
 }
 

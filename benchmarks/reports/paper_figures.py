@@ -1,12 +1,11 @@
-"""Tables of the papers' matchers, claims and verdicts, for ``docs/papers/``."""
+"""Tables of the papers' matchers, claims and verdicts, for ``docs/papers.md``."""
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Mapping
-from functools import partial
 
-from benchmarks.reports.tables import Line, markdown_table, provenance
+from benchmarks.reports.tables import markdown_table, provenance
 from pubsub_cluster.papers.common.experiments.outcome import Claim
 from pubsub_cluster.papers.common.measuring.record import read
 from pubsub_cluster.papers.htree.experiments.claims import CLAIMS as HTREE
@@ -27,35 +26,12 @@ COMMAND = "python -m benchmarks.papers.claims --scale paper --keep"
 VERDICTS = ("holds", "fails", "inconclusive", "not decided")
 
 
-def _page_name(paper: str) -> str:
-    return paper.lower().replace("-", "")
-
-
-def claims_of(paper: str) -> str:
-    """Return one paper's claims that fail, are inconclusive or need a caveat."""
-    lines = [line for line in read("claims") if line["claim"] in PAPERS[paper]]
-    holding, failing, inconclusive, _ = (
-        [line for line in lines if line["verdict"] == verdict] for verdict in VERDICTS
-    )
-    parts = [f"{len(holding)} of the {len(PAPERS[paper])} claims hold."]
-    sections: tuple[tuple[str, list[Line], list[str]], ...] = (
-        ("Claims that fail", failing, ["why"]),
-        ("Within timing noise", inconclusive, []),
-        ("Qualified verdicts", [line for line in lines if line["caveat"]], ["caveat"]),
-    )
-    for title, mine, more in sections:
-        if mine:
-            rows = [[line[column] for column in ("claim", "says", *more)] for line in mine]
-            parts += [f"## {title}", markdown_table(("claim", "the paper says", *more), rows)]
-    return "\n\n".join([*parts, provenance(lines, "claims", COMMAND)])
-
-
 def summary() -> str:
     """Return each paper's count of verdicts, and where they were measured."""
     lines = read("claims")
     verdicts = {line["claim"]: line["verdict"] for line in lines}
     counts = {
-        f"[{paper}]({_page_name(paper)}.md)": Counter(verdicts.get(name, "not decided") for name in claims)
+        paper: Counter(verdicts.get(name, "not decided") for name in claims)
         for paper, claims in PAPERS.items()
     }
     counts["all"] = sum(counts.values(), Counter[str]())
@@ -74,6 +50,4 @@ def matchers() -> str:
     return markdown_table(("name", "paper", "method"), rows)
 
 
-BLOCKS: dict[str, Callable[[], str]] = {"papers": summary, "matchers": matchers} | {
-    f"claims-{_page_name(paper)}": partial(claims_of, paper) for paper in PAPERS
-}
+BLOCKS: dict[str, Callable[[], str]] = {"papers": summary, "matchers": matchers}

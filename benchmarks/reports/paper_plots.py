@@ -1,4 +1,4 @@
-"""Redraw each paper's main figures from the recorded results, for ``docs/papers/``.
+"""Redraw each paper's main figures from the recorded results, for ``docs/papers.md``.
 
 python -m benchmarks.reports.paper_plots
 """

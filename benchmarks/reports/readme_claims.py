@@ -5,10 +5,8 @@ from __future__ import annotations
 import math
 
 from benchmarks.peers import alternatives, report, ticks
-from benchmarks.peers.systems import ENGINE, LUCENE
-from benchmarks.peers.workloads import WORKLOADS
-from benchmarks.reports import releases
-from benchmarks.reports.sizing import DAYS, DISK_FACTOR, SEARCHES, gib, memory_mib
+from benchmarks.reports import releases, sizing
+from benchmarks.reports.sizing import SEARCHES, gib
 from benchmarks.reports.tables import NOT_MEASURED, Line, markdown_table
 from pubsub_cluster.papers.common.measuring.record import read, rounded
 
@@ -35,43 +33,15 @@ def service() -> str:
     )
 
 
-def news() -> str:
-    """Return the time per real article."""
-    size = WORKLOADS["NEWS"].rules
-    lines = report.lines_of(read(report.CSV), "NEWS", size)
-    if not (value := _values(lines)):
+def size() -> str:
+    """Return what the example of the sizing page needs."""
+    if not (value := sizing.shown_figures()):
         return NOT_MEASURED
+    memory, disk = sizing.needs_mib(value)
     return (
-        f"The library matches a real news article against {size:,} searches in "
-        f"**{_roughly(value[f'{ENGINE}, batch'])} µs**, in batches and with the words' stems cached. "
-        f"Lucene Monitor takes {_roughly(value[f'{LUCENE}, batch'])} µs."
+        f"For a million saved searches and {sizing.MATCHES_PER_DAY / 1e6:.0f} million notifications a day, "
+        f"provide **{gib(memory)} GiB of memory and {gib(disk)} GiB of disk**."
     )
-
-
-def month() -> str:
-    """Return what an aged site needs and sustains. Only the paced run has edits, so its peaks count too."""
-    paced, aged = (
-        _values(report.lines_of(read("service"), name, SEARCHES))
-        for name in ("marketplace", "marketplace at capacity")
-    )
-    if not paced or "rate of old batches" not in aged:
-        return NOT_MEASURED
-    memory, shared, disk = (
-        max(paced[f"peak {what}"], aged[f"aged site's peak {what}"])
-        for what in ("memory", "/dev/shm", "disk")
-    )
-    return (
-        f"For a million saved searches and {aged['old: matches'] / DAYS / 1e6:.0f} million notifications a "
-        f"day, provide **{gib(memory_mib(memory, shared))} GiB of memory and "
-        f"{gib(DISK_FACTOR * disk)} GiB of disk**, with one worker. With a month's alerts stored, "
-        f"a short run in batches reached about {_roughly(aged['rate of old batches'])} listings and "
-        f"{_roughly(aged['notifications of old batches'])} notifications a second."
-    )
-
-
-def _roughly(number: float) -> str:
-    """Return two significant digits, as a reader would say the number."""
-    return rounded(float(f"{number:.2g}"))
 
 
 def alternatives_table() -> str:

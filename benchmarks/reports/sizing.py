@@ -1,14 +1,13 @@
-"""The formulas of docs/operations/sizing.md, and its example and tables of workers from recorded results."""
+"""The formulas of docs/operations/sizing.md, and its example from recorded results."""
 
 from __future__ import annotations
 
 import math
 from collections.abc import Mapping
 
-from benchmarks.matching import division
 from benchmarks.peers import report
-from benchmarks.reports.tables import NOT_MEASURED, cell, markdown_table, provenance
-from pubsub_cluster.papers.common.measuring.record import read, rounded, run_name
+from benchmarks.reports.tables import NOT_MEASURED
+from pubsub_cluster.papers.common.measuring.record import read, rounded
 
 SEARCHES, DAYS = 1_000_000, 30
 # `routing_bytes_max` is half of the memory, and the disk also holds a scrub's copy and two full backups.
@@ -17,11 +16,19 @@ MATCH_BYTES, KEY_BYTES = 11, 70
 BOTTLENECK_SHARE = 0.8
 # The example's load.
 BUSY_EVENTS_PER_S, KEYS_PER_DAY, MATCHES_PER_DAY = 200, 90_000, 4_000_000
+STATE_MIB = round(DAYS * (MATCH_BYTES * MATCHES_PER_DAY + KEY_BYTES * KEYS_PER_DAY) / 2**20)
 
 
-def memory_mib(peak_mib: float, shared_mib: float) -> float:
-    """Return the memory to provide for a cluster with one worker."""
-    return ROUTING_FACTOR * (PEAK_FACTOR * peak_mib + shared_mib)
+def shown_figures() -> dict[str, float]:
+    """Return the marketplace's figures as its tables show them, so that a reader can repeat the sums."""
+    lines = report.lines_of(read("service"), "marketplace", SEARCHES)
+    return {line["figure"]: float(rounded(float(line["value"])).replace(",", "")) for line in lines}
+
+
+def needs_mib(shown: Mapping[str, float]) -> tuple[float, float]:
+    """Return the memory and the disk to provide for a cluster with one worker."""
+    memory = ROUTING_FACTOR * (PEAK_FACTOR * shown["peak memory"] + shown["peak /dev/shm"])
+    return memory, DISK_FACTOR * (shown["peak disk"] + STATE_MIB)
 
 
 def gib(mib: float) -> int:
@@ -30,11 +37,9 @@ def gib(mib: float) -> int:
 
 
 def example() -> str:
-    """Return the formulas, filled in with the marketplace's figures as its tables show them."""
-    lines = report.lines_of(read("service"), "marketplace", SEARCHES)
-    if not lines:
+    """Return the formulas, filled in with the marketplace's figures."""
+    if not (shown := shown_figures()):
         return NOT_MEASURED
-    shown = {line["figure"]: float(rounded(float(line["value"])).replace(",", "")) for line in lines}
     event_us = shown["workers' CPU per batched event"]
     notification_us = shown["coordinator's CPU per notification"]
     per_event = shown["matches per event"]
@@ -43,8 +48,7 @@ def example() -> str:
     cores = matching + coordinator + 1
     events_per_s_max = BOTTLENECK_SHARE * 1e6 / (per_event * notification_us)
     peak, shared, stored = (shown[f"peak {what}"] for what in ("memory", "/dev/shm", "disk"))
-    state = round(DAYS * (MATCH_BYTES * MATCHES_PER_DAY + KEY_BYTES * KEYS_PER_DAY) / 2**20)
-    memory, disk = memory_mib(peak, shared), DISK_FACTOR * (stored + state)
+    memory, disk = needs_mib(shown)
     return (
         f"A marketplace has {SEARCHES:,} saved searches, one worker, and one queue that keeps its keys for "
         f"{DAYS} days. A day brings {KEYS_PER_DAY:,} listings and {MATCHES_PER_DAY:,} notifications, and the "
@@ -56,25 +60,10 @@ def example() -> str:
         f"memory      = {ROUTING_FACTOR} x ({PEAK_FACTOR} x {peak:,.0f} + {shared:,.0f}) "
         f"= {memory:,.0f} MiB\n"
         f"alert state = {DAYS} x ({MATCH_BYTES} x {MATCHES_PER_DAY:,} + {KEY_BYTES} x {KEYS_PER_DAY:,}) "
-        f"bytes = {state:,} MiB\n"
-        f"disk        = {DISK_FACTOR} x ({stored:,.0f} + {state:,}) = {disk:,.0f} MiB\n"
+        f"bytes = {STATE_MIB:,} MiB\n"
+        f"disk        = {DISK_FACTOR} x ({stored:,.0f} + {STATE_MIB:,}) = {disk:,.0f} MiB\n"
         "```\n\n"
         f"So provide **{math.ceil(cores)} cores, {gib(memory)} GiB of memory and {gib(disk)} GiB of disk**. "
         f"The coordinator's share reaches {BOTTLENECK_SHARE} at about {round(events_per_s_max, -1):,.0f} "
         "listings a second."
     )
-
-
-def division_table(labels: Mapping[str, str]) -> str:
-    """Return a row for each site and case of `benchmarks.matching.division`, with the figures in `labels`."""
-    lines = [line for line in read(division.CSV) if line["figure"].partition(": ")[2] in labels]
-    if not lines:
-        return NOT_MEASURED
-    cases: dict[tuple[str, str], dict[str, str]] = {}
-    for line in lines:
-        case, _, figure = line["figure"].partition(": ")
-        site = run_name(line["workload"], int(line["subscriptions"]))
-        cases.setdefault((site, case), {})[figure] = cell(line)
-    rows = [(*case, *(cells[figure] for figure in labels)) for case, cells in cases.items()]
-    table = markdown_table(("site", "events", *labels.values()), rows)
-    return f"{table}\n\n{provenance(lines, division.CSV, 'make figures PARTS=division')}"

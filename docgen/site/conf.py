@@ -4,7 +4,7 @@ project = html_title = "pubsub-cluster"
 extensions = ["myst_parser", "docgen.site.folders", "docgen.site.navigation"]
 root_doc = "docs/index"
 include_patterns = ["docs/**.md", "README.md", "CHANGELOG.md", "CONTRIBUTING.md", "tests/vectors/FORMAT.md"]
-include_patterns += ["examples/job_board/README.md"]
+include_patterns += ["examples/job_board/README.md", "benchmarks/README.md"]
 exclude_patterns = [".*", "build", "clients"]  # large folders that need no walk
 
 myst_heading_anchors = 6

@@ -10,10 +10,17 @@ import pytest
 
 from docgen.commands import walk
 from pubsub_cluster.cli.main import cli
+from tests.support.manual import section
 
 ROOT = Path(__file__).parents[2]
 MANUAL = sorted((ROOT / "docs").rglob("*.md"))
-PAGES = [ROOT / "README.md", ROOT / "CONTRIBUTING.md", ROOT / "CHANGELOG.md", *MANUAL]
+PAGES = [
+    ROOT / "README.md",
+    ROOT / "CONTRIBUTING.md",
+    ROOT / "CHANGELOG.md",
+    ROOT / "benchmarks/README.md",
+    *MANUAL,
+]
 PACKAGE = ROOT / "pubsub_cluster"
 PACKAGES = [file.parent.name for file in PACKAGE.glob("*/__init__.py")]
 FOLDERS = "|".join([*PACKAGES, "pubsub_cluster", "tests", "docs", "examples", r"\.ci"])
@@ -66,8 +73,7 @@ def test_names_are_defined_where_the_page_says(page: Path) -> None:
     for name, path in re.findall(rf"`([\w.]+)`\s+in\s+`((?:{FOLDERS})/[\w/]+\.py)`", prose(page)):
         for part in name.split("."):
             assert re.search(rf"(class |def |\n){part}\b", located(path).read_text()), (name, path)
-    # These two pages also name test helpers and the Makefile's variables.
-    if page.parent.name == "internals" and page.stem not in ("extending", "testing"):
+    if page.parent.name == "internals":
         names = re.findall(r"`([A-Z][\w.]+)`", prose(page))
         assert [name for name in names if not set(name.split(".")) <= source_words()] == []
 
@@ -108,6 +114,6 @@ def test_pages_named_in_the_source_exist() -> None:
 
 
 def test_troubleshooting_quotes_real_messages() -> None:
-    quoted = re.findall(r"^\| `([^`]+)`", prose(ROOT / "docs/operations/troubleshoot.md"), re.MULTILINE)
+    quoted = re.findall(r"^\| `([^`]+)`", section("operations/monitor", "Troubleshooting"), re.MULTILINE)
     assert quoted
     assert [message for message in quoted if message not in source()] == []

@@ -57,26 +57,8 @@ def test_the_claim_gives_rates_and_never_rounds_the_delay_down(monkeypatch: pyte
     assert numbers == ["4", "1,000,000", "5", "300", "1,200", "99", "8"]
 
 
-def test_the_month_provides_for_the_higher_peak_of_both_runs(monkeypatch):
-    aged = {
-        "aged site's peak memory": 900,
-        "aged site's peak /dev/shm": 1_100,
-        "aged site's peak disk": 3_100,
-    }
-    aged |= {"old: matches": 6e7}
-    aged |= {"rate of old batches": 504, "notifications of old batches": 8_962}
-    paced = {"peak memory": 1_900, "peak /dev/shm": 500, "peak disk": 900}
-    lines = [
-        dict(workload=workload, subscriptions="1000000", figure=name, value=str(value))
-        for workload, values in (("marketplace", paced), ("marketplace at capacity", aged))
-        for name, value in values.items()
-    ]
-    monkeypatch.setattr(readme_claims, "read", lambda _: lines)
-    assert re.findall(r"\d[\d,]*", readme_claims.month()) == ["2", "7", "13", "500", "9,000"]
-
-
 def test_the_deployment_files_provide_what_the_readme_advises():
-    memory, disk = re.findall(r"(\d+) GiB", readme_claims.month())
+    memory, disk = re.findall(r"(\d+) GiB", readme_claims.size())
     for name in "deploy/Dockerfile", "deploy/pubsub-cluster.service", "docs/operations/sizing.md":
         text = " ".join((figures.ROOT / name).read_text().split())
         assert f"{memory} GiB of memory and {disk} GiB of disk" in text, name
@@ -94,6 +76,7 @@ def test_the_example_of_sizing_follows_the_formulas_of_its_page(monkeypatch):
     for part in "1.00 + 0.10 + 1 = 2.10", "= 6,000 MiB", "= 8,000 MiB", "about 1,600 listings":
         assert part in text
     assert "3 cores, 6 GiB of memory and 8 GiB of disk" in text
+    assert "6 GiB of memory and 8 GiB of disk" in readme_claims.size()
     page = (figures.ROOT / "docs/operations/sizing.md").read_text()
     for formula in (
         f"memory = {sizing.ROUTING_FACTOR} x ({sizing.PEAK_FACTOR} x peak memory",
@@ -160,5 +143,5 @@ def test_the_python_reference_is_current() -> None:
 def test_the_python_reference_covers_every_export() -> None:
     covered = set(re.findall(r"`(\w+)`", python_reference.INTRODUCTION))
     covered |= {kind.__name__ for kind in python_reference.CLASSES}
-    covered |= set(re.findall(r"`(\w+Error)`", python_reference.PAGE.with_name("errors.md").read_text()))
+    covered |= set(re.findall(r"`(\w+Error)`", python_reference.PAGE.with_name("protocol.md").read_text()))
     assert {*pubsub_cluster.__all__, *client.__all__} <= covered

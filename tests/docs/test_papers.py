@@ -42,7 +42,7 @@ def test_recorded_verdicts_refer_to_existing_claims_and_experiments() -> None:
 
 
 def test_each_failing_claim_has_one_cause():
-    page = (ROOT / "docs/papers/README.md").read_text()
+    page = (ROOT / "docs/papers.md").read_text()
     cells = re.findall(r"^\| (?:the paper|the hardware|our implementation) \| (.*?) \|", page, re.M)
     failing = [row["claim"] for row in read("claims") if row["verdict"] == "fails"]
     assert sorted(", ".join(cells).split(", ")) == sorted(failing)

@@ -56,7 +56,7 @@ def test_no_results_file_mixes_processors(name):
 
 def test_no_table_of_the_product_mixes_releases():
     """The caption of a table names the releases of its rows."""
-    pages = [page for page in PAGES if page.parent.name != "papers"]
+    pages = [page for page in PAGES if page.stem != "papers"]
     text = " ".join(" ".join(page.read_text() for page in pages).split())
     named = re.findall(r"(?:Measured|ratios,) with (\d.*?)(?:, \d{4}-| on \d)", text)
     assert len(named) > 10

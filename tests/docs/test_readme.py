@@ -30,7 +30,7 @@ def blocks(page: str, language: str) -> str:
 
 @pytest.mark.quick
 @pytest.mark.cluster
-@pytest.mark.parametrize("page", ["README.md", "docs/guides/publishing.md", "docs/papers/README.md"])
+@pytest.mark.parametrize("page", ["README.md", "docs/guides/publishing.md", "docs/papers.md"])
 def test_python_prints_what_its_comments_say(page: str, capsys: pytest.CaptureFixture[str]) -> None:
     code = blocks(page, "python")
     scope: dict[str, Any] = {}
@@ -40,12 +40,6 @@ def test_python_prints_what_its_comments_say(page: str, capsys: pytest.CaptureFi
         if "cluster" in scope:
             scope["cluster"].stop()
     assert capsys.readouterr().out.splitlines() == re.findall(r"# (.*)", code) != []
-
-
-def test_the_manual_opens_with_the_example_of_the_readme():
-    assert (example := blocks("docs/index.md", "python")) and blocks("README.md", "python").startswith(
-        example
-    )
 
 
 def run_session(page: str, folder: Path, cleanup: str) -> str:
@@ -116,6 +110,6 @@ def test_guides_for_a_running_cluster_print_what_they_say(page, title, printed, 
 
 @pytest.mark.cluster
 def test_the_highlighting_guide_writes_its_mail(capsys):
-    text = section("guides/search", "Highlighting")
+    text = section("guides/rules", "Highlighting")
     exec("".join(code_blocks(text)), {})
     assert [capsys.readouterr().out] == code_blocks(text, "text")

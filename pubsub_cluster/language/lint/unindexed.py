@@ -1,6 +1,6 @@
 """Finds subscriptions that the index cannot narrow down, so that they are tested on every event.
 
-`UNINDEXED` is the one list of such conditions. The linter's warning and the manual's table both come from it.
+`UNINDEXED` is the one list of such conditions. The linter's warning takes its reason and remedy from it.
 """
 
 from __future__ import annotations
