@@ -84,8 +84,8 @@ asyncio counterparts, with the same arguments. Other pages cover [`attr`, `point
 `any_attribute`](../guides/rules.md), [`search`](../guides/rules.md#the-search-box),
 [`read_events`, `read_batches` and `read_subscriptions`](../guides/files.md#from-python),
 [`sns_event`](../guides/dialects.md), [`highlight` and `excerpt`](../guides/rules.md#highlighting),
-[`PubSubError`](protocol.md#errors) and [`Limits`](configuration.md#limits). Import [the Spark functions](#spark) from
-`pubsub_cluster.pipeline`.
+[`PubSubError`](protocol.md#errors) and [`Limits`](configuration.md#limits). Import
+[the Spark functions](#spark) from `pubsub_cluster.pipeline`.
 """
 
 
