@@ -53,7 +53,7 @@ def project(tmp_path_factory):
     assert [path.name for path in (folder / "node_modules").glob("[!.]*")] == [NAME]
     for path in (SOURCE / "test").glob("*.ts"):
         shutil.copy(path, folder)
-    guide = (ROOT / "docs" / "guides" / "typescript.md").read_text()
+    guide = (ROOT / "docs" / "guides" / "http.md").read_text()
     (folder / "guide.ts").write_text("\n".join(re.findall(r"```ts\n(.*?)```", guide, re.DOTALL)))
     tools = SOURCE / "node_modules"
     options = "--strict", "--target", "es2024", "--module", "nodenext", "--types", "node"
