@@ -90,7 +90,7 @@ def test_invitation_fields_match_the_code() -> None:
 
 
 def test_error_codes_match_the_code() -> None:
-    rows = table((Path(__file__).parents[2] / "docs" / "reference" / "errors.md").read_text())
+    rows = table(section("## Errors"))
     listed = {row[0].strip("`"): row[1] for row in rows}
     known = all_errors()
     assert set(listed) == set(known)
