@@ -9,6 +9,46 @@
 #   make site           build the manual, with search, in build/site
 #
 # PYTHON=python3.15 names the interpreter for .venv.
+#
+# Tests
+# `test-long` runs the tests marked long, and `test-all` those and the quick ones. SCALE=1 gives generated
+#  tests all their cases. `test-unit test-cluster test-spark test-papers` are `test-all` in four parts.
+# `slow` runs the tests that take over half a minute or gigabytes.
+# `kernels` tests the kernels as plain Python (`kernels-interpreted`) and with bounds checks (`kernels-checked`).
+# `matchers` tests the papers' matchers and experiments, and `matcher-kernels` their kernels in those two ways.
+# `compare-released` finds matches that the last release had and today's code lacks.
+# `test-latest` tests with the newest dependencies. `constraints` pins them; UPGRADE= keeps the existing pins.
+# `wheel-check` builds the wheel, and tries it outside the checkout.
+#
+# External tests, which run their servers on loopback or in namespaces
+# `test-network` runs the clients across links with outages and delay. It needs root.
+# `test-power` starts on a sample of the disks that a power loss could leave, and `power-loss` on all of them.
+#  Run that after changing what is written or synced.
+# `test-typescript`, `test-console` and `test-kafka` use Node.js, Chromium and a real broker.
+# `test-deploy` runs the manual's recipes under real systemd and Docker. It needs root.
+# `test-long-streams` runs hundreds of micro-batches, and `test-spark-hosts` separate executors, S3 and Kafka.
+# `test-others` runs the rest of tests/external, and `test-external` all of these families.
+# `test-macos` and `test-windows` run in an imitation of macOS, and under Wine.
+# For all of them, `test-release` needs root on x86-64 Linux, micromamba, Java 25, Maven, and Debian's
+#  nats-server, postgresql, postgresql-postgis, prometheus, systemd, wine and wine64.
+#
+# Faults
+# `simulate` runs the coordinator under seeded faults (SEEDS=1000). Run it after changing the coordinator.
+# `faults` kills and freezes the processes of a cluster under load (MINUTES=2). Run it after changing the
+#  client, the coordinator, the workers, the tuner or the storage.
+# `queue-faults`, `http-faults` and `kafka-faults` do that around queues, the gateway and the bridge.
+# `damage` flips bits in stored files. Run it after changing a stored format.
+# `fuzz` feeds random input to the parsers, the event scanner and the regular expressions.
+# `soak` runs 30 minutes of faults beside a heavy tenant. `site-soak` runs 90 days of a site on an injected
+#  clock; run it after changing keyed queues or digests.
+#
+# Other targets
+# `types` runs mypy, and `typescript` checks the TypeScript client. After changing an HTTP route, run
+#  `typescript-types`.
+# `docs` regenerates the references and tables of the manual, and `docs-check` fails if one is stale.
+# `figures` and `peers` record the manual's tables, and `bench-kafka` measures the bridge.
+# `job-board` starts the Django example.
+# `clean` removes the virtual environments and all that was built.
 
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
@@ -49,7 +89,7 @@ endif
 
 help:
 	@sed -n 's/^#   //p' Makefile
-	@echo; echo 'The other targets are in CONTRIBUTING.md.'
+	@echo; echo 'The top of the Makefile describes the other targets.'
 
 demo: $(VENV)/.installed-demo $(if $(filter --no-spark,$(DEMO_FLAGS)),,$(VENV)/.installed-spark)
 	$(BIN)/pubsub-cluster demo flights $(DEMO_FLAGS)
