@@ -1,6 +1,9 @@
 """Run what `make test` and `.ci/run` leave out: ``make test-release [ONLY='PART ...']``.
 
 Each part is a call of make. It gets one line here, and its output goes to build/release/PART.log.
+
+A slow or external test that is skipped fails here, because no other tier would run it. The one excuse is
+missing external data.
 """
 
 import os

@@ -3,6 +3,9 @@
 Upkeep, such as indexing the delta or mapping a layout, depends on the catalogue and not on any event. It
 often runs within the first task that needs it, but must not count against that batch. Outside a cluster's
 workers, these functions do nothing.
+
+After three deaths of workers in upkeep, a waiting batch is answered ``busy`` instead of being refused as
+poison, because its retry may be bound to a newer layout.
 """
 
 from __future__ import annotations

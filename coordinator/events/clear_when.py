@@ -1,4 +1,9 @@
-"""Looks up the `clear_when` of subscriptions, and has workers test it on some events of a publication."""
+"""Looks up the `clear_when` of subscriptions, and has workers test it on some events of a publication.
+
+A `clear_when` is not a rule in the index, because a condition such as ``celsius < 6`` holds for nearly every
+event, and a million such rules would all match. It is tested only on the events that follow a match of their
+key and do not match themselves. The publication waits for that test.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,10 @@
 
 Rows cover all versions without a gap: each begins right after its predecessor, even where compaction has
 removed the changes. A row's checksum covers all its columns.
+
+SQLite has no checksums of its own, so a damaged page could silently yield altered rows or too few rows. A
+stored row count would also reveal missing rows, but every commit and every compaction would have to update
+it.
 """
 
 from __future__ import annotations

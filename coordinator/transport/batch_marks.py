@@ -2,6 +2,9 @@
 
 The clients' ids are a random prefix and a count, so consecutive ones share a block of bits. No time limit
 applies, because a client resends for as long as its caller has chosen.
+
+A retry over HTTP has a new request id, so its batch id is marked instead. A caller may reuse such an id for
+other events, and that mark therefore includes a hash of the content.
 """
 
 from __future__ import annotations

@@ -6,6 +6,9 @@ statistics are `retune_interval_s` apart. Events that have become expensive (`Ev
 
 Under high churn the delta regrows during a build, so a costly delta waits several times longer. It is still
 built eventually, because recurring constants then enter the layout.
+
+A bulk load gets a build at each doubling even if no event comes. Otherwise the first event would wait while
+its worker or `SharedIndex` indexes a much larger delta.
 """
 
 from __future__ import annotations

@@ -9,4 +9,7 @@ events, and `ordering` finds the events that came late.
 
 The other modules change no result. `columns` and `packing` hold many alerts compactly, `copying` and
 `newcomers` decide equal alerts only once, and `at_rest` finds the alerts that a batch cannot change.
+
+The rule is not compiled, because Numba would add over 100 MiB to the coordinator, and a start with an empty
+kernel cache would have to wait for it.
 """

@@ -3,6 +3,8 @@
 A job is a generator. Up to its first ``yield`` it works on a snapshot and needs no lock. Each later step is
 short and runs under the engine's lock, in the job's thread or in a caller's: a lock is not fair, so busy
 callers could keep the thread out for ever, and a forked child has no such thread.
+
+A thread is enough, because most of a build's time is spent in NumPy, which releases the interpreter lock.
 """
 
 from __future__ import annotations

@@ -2,6 +2,11 @@
 
 Each `Metric` names the place of its value in a status reply, so the metrics need no counters of their own and
 agree with ``status``. A value that the reply lacks is left out.
+
+To add a metric, first put its value into the status; a simple counter only needs a name in
+`coordinator.resources.COORDINATOR_COUNTERS`. Then add it to `METRICS`, `WORKER_METRICS` or `QUEUE_FIGURES`,
+in seconds or bytes. A name that ends in ``_total`` makes a counter. The gateway's own metrics are in
+`gateway.http.metrics`, and their labels must never contain a client's text.
 """
 
 from __future__ import annotations

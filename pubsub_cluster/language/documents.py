@@ -2,6 +2,9 @@
 
 They define what a document means; the compiled scanner (`workers.events.scanner`) must agree with them. They
 add two things to msgspec: a lone surrogate reads as U+FFFD, and MessagePack carries integers of any size.
+
+The decoder is msgspec, because orjson silently turns 2^64 into a float, and the standard library is slow and
+accepts ``NaN`` and ``1e400``.
 """
 
 from __future__ import annotations

@@ -9,6 +9,10 @@ becomes a `SubscriptionRecord` in two steps:
    Spark job that works without one.
 
 Of the expression and ``clear_when``, only the size is checked here; `language.subscription` compiles them.
+
+To add a field, declare it in `SubscriptionRecord` and validate it in `record_of`. Add it to `ChangeItem` for
+the wire, to the end of `Change` for the stored formats, and to `SubscriptionItem` for OpenAPI. Then add valid
+and invalid values to ``tests/support/subscription_items.py``, which are tried on every interface.
 """
 
 from __future__ import annotations

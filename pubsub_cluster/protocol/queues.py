@@ -1,4 +1,19 @@
-"""The settings of a queue and the limits of its requests."""
+"""The settings of a queue and the limits of its requests.
+
+One struct, `QueueSettings`, validates requests, describes the HTTP body and is stored in the outbox. To add a
+setting, follow ``cooldown_s``:
+
+1. Add a field whose default keeps the old behaviour, because stored queues will get that default. Checks of
+   several settings, and a different default for new queues, go into `read_settings`.
+2. Implement it in `coordinator.queues`. It can change while the queue has a backlog. A setting for alerts
+   needs a field of `Policy` in `alerts.transitions`, an entry in `pipeline.keyed.settings`, and an argument
+   of Spark's matching functions.
+3. Add it to `queue_put` in `client.operations.queues`, to `cli.data.queues` and `cli.output.queue_text`, to
+   `QueueSummary` in `gateway.api.queue_models`, and to the console's ``queue-editor.js`` and
+   ``queue-details.js``.
+4. Describe it in the manual, run ``make docs typescript-types``, and test it across a restart.
+   ``tests/support/outbox_driver.py`` runs queues without a cluster.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,13 @@
 """Compare the matches of a release with today's: ``compare_answers.py RELEASE [LATER COMMIT]``.
 
 It fails unless `lost_matches.toml` has a reason for each lost match. All differences go to `REPORT`.
+
+The archives of the releases are too small to show that a stored rule has lost matches. So the same rules and
+events (`answer_inputs`) go to an `Engine` of each version.
+
+An entry ``[[lost]]`` has a ``reason``, the exact ``count`` of the matches that it explains, and regular
+expressions for the ``suite`` and optionally the ``rule``, its ``options`` and the ``event``. Keep the real
+suites in entries of their own, because they are skipped without the external data.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""The one setting for the number of cases that generated tests run."""
+"""The one setting for the number of cases that generated tests run.
+
+Write a test's full number of cases inside `scaled`. ``PUBSUB_CLUSTER_TESTS_SCALE``, or ``SCALE=`` with make,
+multiplies it, by 0.25 unless it is set. Before you lower a number, plant a few faults, and check that the
+test still finds them. Hypothesis draws the same examples in every run, unless ``HYPOTHESIS_PROFILE=random``.
+"""
 
 import math
 import os

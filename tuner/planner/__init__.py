@@ -7,4 +7,7 @@ algorithm makes the first choice, and a dynamic algorithm adjusts it for later l
 A *way* is one part of a table's key: an attribute looked up by label (``2 * attribute``) or by cell (``2 *
 attribute + 1``). *nu* is the probability that an event satisfies an access predicate. Start with `cost`, then
 `greedy`.
+
+The greedy algorithm runs again when most clauses are new or the events have changed much. Adjusting the old
+tables would then take longer than choosing new ones, and would end with longer keys that match more slowly.
 """

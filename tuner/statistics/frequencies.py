@@ -4,6 +4,8 @@ Counts are exact for attributes with few distinct values (`tuner.statistics.valu
 the other attributes and joint distributions. It keeps the k events with the smallest hash of their position
 (bottom-k; Cohen and Kaplan, PODC 2007), so it does not depend on how the input is split. A fraction p is
 estimated with standard error sqrt(p (1 - p) / k).
+
+Spark merges partial results in any order, which rules out frequent-item and randomised quantile sketches.
 """
 
 from __future__ import annotations

@@ -6,6 +6,13 @@ progress and of the journal are not counted: without one, notifications are only
 
 A large batch's chunks are written before its record. Meanwhile it has a progress row for the queue
 `NO_QUEUE`. That protects them from `delete_orphans`, and makes a start look for them after a crash.
+
+A record is divided into small chunks, so that a digest reads only the chunks that it needs, and a dead letter
+keeps only its own chunks on disk. The header lists the shares, so that a start reads no notifications.
+
+To extend the format without rewriting stored rows, append a field with a default, or add a table whose rows
+the state row counts. Older code ignores unknown fields of a definition and unknown rows of ``meta``, so these
+need no new version if ignoring them is safe.
 """
 
 from __future__ import annotations

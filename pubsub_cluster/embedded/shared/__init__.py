@@ -6,4 +6,8 @@ follows a record in shared memory that names the current segments (`shm.index.st
 
 Start with `index`. `follower` keeps a `view` of the segments current, and `reporter` sends samples of the
 events for the tuner.
+
+Both sides probe the coordinator's lease (`shm.segments.lease`) between the record and the data that it names.
+The probes take the same kernel lock, which orders the processes as a message would, and they tell a reader
+that the coordinator has died.
 """

@@ -5,6 +5,18 @@ Users can thus keep the filters that they already have, and no matcher needs to 
 
 A filter is sent and stored as ``{"dialect": ..., "filter": ...}``, a shape of the JSON form, so whatever
 reads expressions reads filters too. This module has only that wrapper, and is cheap to import.
+
+To add a dialect, follow `search_box`:
+
+1. Write a function that takes the filter and the `Limits`, and returns an `Expression`. Register it in
+   `DIALECTS`, and in `_FRONT_ENDS` in `translate`. Its name is stored with each subscription, so it cannot
+   change after a release.
+2. If its filters can begin with a brace, a bracket or a quote, add an exception to
+   `protocol.subscription_lines`, which takes such lines of a rule file for JSON.
+3. Name it in the help of ``--dialect``, the docstring of `subscribe`, the console's editor and
+   ``docs/guides/dialects.md``. Run ``make docs typescript-types``.
+4. Add a fuzz target to ``tests/support/input_fuzz.py``, and compare it with its reference implementation in
+   ``tests/external``.
 """
 
 from __future__ import annotations

@@ -1,6 +1,9 @@
 """A Debian machine with systemd and a Docker engine, in namespaces and cgroups of its own.
 
 It shares the host's kernel, has no route out, and keeps its disk between runs.
+
+It needs root, debootstrap and 5 GB in ``~/.cache/pubsub-cluster-tests``. A change of the dependencies makes a
+new machine there; delete the old folder yourself.
 """
 
 import hashlib

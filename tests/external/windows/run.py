@@ -1,6 +1,9 @@
 """Runs this folder's tests on a Windows CPython under Wine, against two clusters on loopback.
 
 Arguments go to pytest. The interpreter, its packages and its compiled kernels stay in the tests' cache.
+
+Wine has neither NTFS, nor Windows's network stack, nor its limit on committed memory. On Windows itself,
+install the package and run ``pytest --noconftest tests/external/windows/test_library.py``.
 """
 
 import contextlib

@@ -13,6 +13,9 @@ If a needle must begin or end at a word boundary, its automaton reads `BOUNDARY_
 text, and all its needles have that byte at their inner boundaries. Folding moves the boundaries around the
 long s and the Kelvin sign, which are no letters to RE2. A text with those is also searched by a *fallback*
 automaton, which has the same needles without boundaries.
+
+No library is used, because the libraries report every occurrence as a Python object, and leave anchors and
+deduplication to the caller. RE2's pattern sets exceed their memory on large rule sets.
 """
 
 from __future__ import annotations

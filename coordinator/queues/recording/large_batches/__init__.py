@@ -6,4 +6,8 @@ only once a last transaction has committed the header. The result is still one r
 recognition of a resent batch work as for any publication.
 
 Read `Recorder.keep` first, then `record` and `deduplication`.
+
+A start deletes the chunks that a crash has left without a header. Changes to the tenant's queues take effect
+only after the batch. Starting the batch again instead would let a tenant that often makes queues never finish
+one.
 """
