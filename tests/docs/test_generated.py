@@ -9,7 +9,7 @@ import pytest
 import pubsub_cluster
 from benchmarks.peers import report
 from benchmarks.reports import figures, paper_figures, readme_claims, releases, sizing, tables
-from docgen import commands, python_reference
+from docgen import commands, limits, python_reference
 from pubsub_cluster import client
 
 
@@ -145,3 +145,10 @@ def test_the_python_reference_covers_every_export() -> None:
     covered |= {kind.__name__ for kind in python_reference.CLASSES}
     covered |= set(re.findall(r"`(\w+Error)`", python_reference.PAGE.with_name("protocol.md").read_text()))
     assert {*pubsub_cluster.__all__, *client.__all__} <= covered
+
+
+def test_the_page_of_limits_follows_its_constants(monkeypatch):
+    assert limits.main(["--check"]) == 0
+    monkeypatch.setattr("pubsub_cluster.readers.source.LINE_SIZE_BYTES_MAX", 3 * 2**30)
+    assert "a longer one is refused | 3 GiB |" in limits.render()
+    assert limits.main(["--check"]) == 1
