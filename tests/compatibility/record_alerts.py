@@ -32,9 +32,10 @@ def reading(room: int, time: int, celsius: int) -> dict[str, int]:
 
 def _subscribe_search(client: Client | Engine) -> None:
     text = '"Marketing" "WHO" plans -6'
-    client.subscribe(
-        pubsub_cluster.search(text, fields=["text"], stemmed="english", exact_quotes=True), id="exact"
+    rule = pubsub_cluster.search(
+        text, fields=["text"], stemmed="english", syntax="simple", exact_quotes=True, match_case=True
     )
+    client.subscribe(rule, id="exact")
 
 
 def record_alerts() -> None:
