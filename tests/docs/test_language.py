@@ -1,4 +1,4 @@
-"""Every row of the operator table in `docs/reference/language.md` means the same in its three forms."""
+"""Every row of the operator table in `docs/guides/rules.md` means the same in its three forms."""
 
 from __future__ import annotations
 
@@ -12,8 +12,9 @@ import pytest
 from pubsub_cluster.language.expression import And, Atom, Expression, Operator, Or, predicates_of
 from pubsub_cluster.language.syntax.python_form import any_attribute, attr, point, to_expression
 from pubsub_cluster.language.syntax.text_form import parse_text
+from tests.support.manual import code_blocks
 
-PAGE = Path(__file__).parents[2] / "docs" / "reference" / "language.md"
+PAGE = Path(__file__).parents[2] / "docs" / "guides" / "rules.md"
 NAMES = {"point": point, "attr": attr, "any_attribute": any_attribute, "And": And, "Or": Or, "math": math}
 
 
@@ -45,12 +46,19 @@ def test_every_operator_has_a_row() -> None:
     assert {atom.operator for tree in trees for atom in atoms(tree)} == set(Operator)
 
 
+@pytest.mark.parametrize("page", ["rules.md", "rule-sets.md"])
+@pytest.mark.filterwarnings("ignore::pubsub_cluster.SubscriptionWarning")
+def test_the_examples_of_rules_hold(page: str) -> None:
+    text = PAGE.with_name(page).read_text().partition("## Deploying")[0]  # the rest needs a cluster
+    exec("".join(code_blocks(text)), {})
+
+
 def test_precedence_is_as_the_page_says() -> None:
     assert parse_text("a = 1 OR NOT b = 2 AND c = 3") == parse_text("a = 1 OR ((NOT b = 2) AND c = 3)")
     assert parse_text("a in ('x') and b Like 'y*'") == parse_text("a IN ('x') AND b LIKE 'y*'")
 
 
-def test_the_tags_are_read_as_the_page_says() -> None:
+def test_tags_stand_for_sequences_and_repeated_text() -> None:
     tagged = {"attr": "a", "op": "in", "value": {"$seq": {"from": 0, "count": 3, "step": 2}}}
     assert to_expression(tagged) == parse_text("a IN (0, 2, 4)")
     pieces = {"attr": "a", "op": "=", "value": {"$str": [["ab", 3]]}}

@@ -16,7 +16,7 @@ pytestmark = [
     pytest.mark.filterwarnings("ignore::pubsub_cluster.SubscriptionWarning"),
 ]
 
-GUIDE = Path(__file__).parents[2] / "docs/guides/search.md"
+GUIDE = Path(__file__).parents[2] / "docs/guides/rules.md"
 
 
 def lucene_answers(texts, articles):
