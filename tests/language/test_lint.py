@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from typing import Any
 
 import pytest
@@ -10,12 +9,16 @@ import pytest
 from pubsub_cluster import Attribute, Engine, Schema, SubscriptionWarning, attr
 from pubsub_cluster.language.lint.findings import COST_CODE
 from pubsub_cluster.language.lint.linter import lint
-from tests.support.manual import section
 
-GUIDE = section("guides/checking", "Reference: warnings")
 SCHEMA = Schema((Attribute("seen", "timestamp"), Attribute("labels", "string")))
 MISTAKES = [
-    *re.findall(r"(?m)^\| `(\w+)` \| `([^`]+)` \|", GUIDE),
+    ("bare_word", "k = 1 AND ts > now"),
+    ("stray_word", "colour = 'red' OR blue"),
+    ("ascii_boundary", r"title MATCHES '\bcafé\b'"),
+    ("never", "city IN ()"),
+    ("empty_range", "a = 1 OR price BETWEEN 200 AND 100"),
+    ("contradiction", "price > 200 AND price < 100"),
+    ("unindexed", "status != 'ok'"),
     *[("bare_word", text) for text in ("a > now", "src_ip = dst_ip", "user.id != ownerId")],
     *[
         ("stray_word", text)

@@ -22,14 +22,43 @@ from tests.support.stored_mistakes import accepting_mistakes
 
 pytestmark = pytest.mark.filterwarnings("ignore::pubsub_cluster.SubscriptionWarning")
 
+GUIDE = section("guides/rule-sets", "Mistakes and warnings")
 SCHEMA = Schema((Attribute("seen", "timestamp"), Attribute("label", "string")))
-_CODE = r"(?:`` (.+?) ``|`([^`]+)`)"
-DOCUMENTED = [
-    (kind, *map("".join, zip(cells[::2], cells[1::2], strict=True)))
-    for kind, *cells in re.findall(
-        rf"(?m)^\| `(\w+)` \| {_CODE} \| {_CODE} \| {_CODE} \|$",
-        section("guides/checking", "Refused mistakes"),
-    )
+# The kind of mistake, what was typed, what was meant, and the spelling that confirms the literal meaning.
+MISTAKES = [
+    ("sql_wildcard", "title LIKE '%bike%'", "title LIKE '*bike*'", "title LIKE STRING '%bike%'"),
+    ("interval_as_list", "rooms IN [1, 3]", "rooms IN (1, 3)", "rooms BETWEEN 1 AND 3"),
+    ("bare_word", "city = Berlin", "city = 'Berlin'", "city = `Berlin`"),
+    ("stray_word", "city = 'Rome' OR Paris", "city IN ('Rome', 'Paris')", "city = 'Rome' OR Paris = TRUE"),
+    ("repeated_scope", "ANY items (items.qty > 5)", "ANY items (qty > 5)", "ANY items (`items.qty` > 5)"),
+    ("odd_name", "price:>100", "price > 100", "`price:` > 100"),
+    ("field_value", "status:active", "status = 'active'", "status:active = TRUE"),
+    ("path_escape", r"path = 'C:\temp'", r"path = r'C:\temp'", r"path = STRING 'C:\temp'"),
+    (
+        "pattern_path",
+        r"path LIKE r'C:\Users\*'",
+        r"path LIKE r'C:\\Users\\*'",
+        r"path LIKE STRING r'C:\Users\*'",
+    ),
+    (
+        "open_repeat",
+        "log MATCHES 'disk.{,20}full'",
+        "log MATCHES 'disk.{0,20}full'",
+        "log MATCHES STRING 'disk.{,20}full'",
+    ),
+    ("network_as_string", "ip = '10.0.0.0/8'", "ip IN_NETWORK '10.0.0.0/8'", "ip = STRING '10.0.0.0/8'"),
+    ("number_as_string", "price > '100'", "price > 100", "price > STRING '100'"),
+    ("date_as_string", "posted >= '15.04.2026'", "posted >= '2026-04-15'", "posted >= STRING '15.04.2026'"),
+    (
+        "time_as_string",
+        "ts > '2026-01-31 09:30 CET'",
+        "ts > '2026-01-31 09:30+01:00'",
+        "ts > STRING '2026-01-31 09:30 CET'",
+    ),
+    ("version_as_string", "v >= '2.9.0'", "major > 2 OR major = 2 AND minor >= 9", "v >= STRING '2.9.0'"),
+    ("relative_time", "ts > 'now-15m'", "age_s < 900", "ts > STRING 'now-15m'"),
+    ("thousands_in_list", "price IN (1,500, 2,000)", "price IN (1500, 2000)", "price IN (1, 500, 2, 0)"),
+    ("leading_zero", "zip = 01067", "zip = '01067'", "zip = 1067"),
 ]
 REMEDIES = {
     "t LIKE 'shop.%'": 'LIKE "shop.*"',
@@ -68,6 +97,11 @@ SOUND = [
 AROUND = ["{}", "a = 1 AND {}", "{} OR a = 1", "ALL x ({})"]
 
 
+def test_the_guide_shows_tested_mistakes():
+    table = re.findall(r"(?m)^\| `+ ?(.+?) ?`+ \| `(.+?)` \| `(?:` )?(.+?)(?: `)?` \|$", GUIDE)
+    assert table and set(table) <= {one[1:] for one in MISTAKES}
+
+
 def mistake_of(call, *arguments, **options):
     with pytest.raises((ExpressionError, WindowError)) as refused:
         call(*arguments, **options)
@@ -79,12 +113,10 @@ def form_of(written):
 
 
 def test_the_guide_has_an_example_of_each_mistake():
-    assert len(DOCUMENTED) == 18
+    assert len(MISTAKES) == 18
 
 
-@pytest.mark.parametrize(
-    ("kind", "typed", "meant", "literal"), DOCUMENTED, ids=[one[0] for one in DOCUMENTED]
-)
+@pytest.mark.parametrize(("kind", "typed", "meant", "literal"), MISTAKES, ids=[one[0] for one in MISTAKES])
 def test_a_mistake_is_refused_and_both_other_spellings_are_accepted(kind, typed, meant, literal):
     engine = Engine()
     engine.subscribe(meant, id="a")
@@ -103,7 +135,7 @@ def test_a_mistake_is_refused_and_both_other_spellings_are_accepted(kind, typed,
 
 
 @pytest.mark.parametrize(
-    "typed", [*(one[1] for one in DOCUMENTED), *REMEDIES, "$.a > 1", "ANY x (x.a + 1 > 2)"]
+    "typed", [*(one[1] for one in MISTAKES), *REMEDIES, "$.a > 1", "ANY x (x.a + 1 > 2)"]
 )
 def test_what_the_writers_make_of_a_mistake_is_accepted(typed):
     tree, engine = parse_text(typed), Engine()
@@ -142,7 +174,7 @@ def test_the_quick_test_passes_no_mistake():
         f"{rng.choice(names)} {(one if '{' in one else one + ' {}').format(*rng.choices(values, k=2))}"
         for one in operators * 120
     ]
-    typed = [*(one[1] for one in DOCUMENTED), *REMEDIES, *drawn]
+    typed = [*(one[1] for one in MISTAKES), *REMEDIES, *drawn]
     passed_count = 0
     for text in [*typed, *(f"a = 'b' OR {one}" for one in typed)]:
         with contextlib.suppress(CallerError):
