@@ -2,7 +2,6 @@
 
 import json
 import random
-import re
 import shlex
 from importlib.metadata import version
 
@@ -15,10 +14,27 @@ from tests.external.downloads import jars
 from tests.external.spark_driver import ROOT, spark_driver
 from tests.external.standalone import standalone
 from tests.pipeline.alarm_history import History, told_in
+from tests.support.manual import code_blocks, section
 
 pytestmark = pytest.mark.external
 SETTINGS = {"key": "room", "notify_cleared": True}
 FLAGS = "--key room --notify-cleared"
+MARKING = """
+import json
+
+from pubsub_cluster import excerpt, highlight
+
+
+@F.udf
+def as_html(expr, title):
+    event = {"title": title}
+    return excerpt(event, highlight(json.loads(expr), event), "title", tag="b")
+
+
+marked = listings.join(searches.select("id", "expr"), "id").withColumn(
+    "html", as_html("expr", "latest.title")
+)
+"""
 
 
 def connector():
@@ -128,7 +144,7 @@ def test_keyed_alerts_following_and_scale_out_on_a_hadoop_file_system(tmp_path, 
 
 
 def test_the_example_and_the_guide_run(tmp_path, kafka):
-    guide = (ROOT / "docs/guides/spark-alerts.md").read_text().replace("broker:9092", kafka.servers)
+    guide = section("guides/spark", "Alerts").replace("broker:9092", kafka.servers)
     (tmp_path / "example").mkdir()
     (tmp_path / "searches.ndjson").write_text('{"id": "cheap", "owner": "ann", "expr": "price < 100"}')
     prices = [("bike", 80), ("sofa", 90), ("bike", 70), ("sofa", 200)]
@@ -140,7 +156,7 @@ def test_the_example_and_the_guide_run(tmp_path, kafka):
         driver.python(f"import pathlib, runpy; {example}['main'](spark, pathlib.Path('example').absolute())")
         told = driver.rows(f"SELECT event_id, state, celsius FROM parquet.`{tmp_path}/example/alerts`")
         assert told == [("0", "matched", "9"), ("4", "cleared", "7"), ("5", "matched", "12")]
-        files, backtest, first, mail, marking = re.findall(r"^```python\n(.*?)^```", guide, re.M | re.S)
+        files, first, mail, backtest = code_blocks(guide)
         shown = driver.python(f"{files}\nanswer = rows.select('state', 'celsius').collect()")
         assert shown == [["matched", "9"], ["cleared", "5"]]
         shown = driver.python(f"{backtest}\nanswer = counts.collect()")
@@ -148,7 +164,7 @@ def test_the_example_and_the_guide_run(tmp_path, kafka):
         driver.python(f"{first}\nquery.processAllAvailable(); query.stop()\nfirst = last = 0\n{mail}")
         assert driver.python("answer = mails.collect()") == [["ann", ["bike"]]]
         rule = {"id": "cheap", "expr": json.dumps(search("bike", fields=["title"]).written)}
-        driver.python(f"searches = spark.createDataFrame([{rule!r}])\n{marking}")
+        driver.python(f"searches = spark.createDataFrame([{rule!r}])\n{MARKING}")
         assert driver.python("answer = marked.select('html').collect()") == [["<b>bike</b>"]]
         driver.python(f"""
 events = spark.readStream.load(format="kafka", subscribe="listings", startingOffsets="earliest",

@@ -14,7 +14,7 @@ import pytest
 from pubsub_cluster import Cluster
 from pubsub_cluster.pipeline.prepare.flight_tables import data_folder
 from tests.external.downloads import jars
-from tests.external.spark_driver import ROOT, SEPARATE_EXECUTORS, spark_driver
+from tests.external.spark_driver import SEPARATE_EXECUTORS, spark_driver
 from tests.pipeline.flight_extract import write_extract
 from tests.pipeline.folders import write_folder
 from tests.support.manual import before, section
@@ -150,7 +150,7 @@ def test_kafka_to_kafka_resumes_from_a_checkpoint_on_s3(driver, kafka):
 
 
 def test_guide_examples_run(driver, s3, kafka, tmp_path):
-    """Runs every Python block and pipeline command in order, on every 400th flight."""
+    """Runs the Python blocks and pipeline commands in order, on every 400th flight."""
     extract = write_extract(tmp_path / "flights")
     driver.python(
         "import pathlib, pubsub_cluster.pipeline.prepare.flights as flights\n"
@@ -158,10 +158,13 @@ def test_guide_examples_run(driver, s3, kafka, tmp_path):
     )
     kafka.produce("flights", [b'{"event_id": 1, "dest": "LAX"}'])
     pages = (
-        before("guides/spark", "Input files and tables"),  # whose example has files of its own
-        (ROOT / "docs/operations/spark.md").read_text(),
-        section("guides/spark", "Reference"),
-    )
+        before("guides/spark", "Alerts"),
+        *re.findall(r"(?ms)^### Backtests$.*?(?=^#)", section("guides/spark", "Alerts")),
+        section("guides/spark", "Running on your own Spark"),
+        section("guides/spark", "Spark in front of a cluster"),
+    )  # `test_spark_alerts` runs the keyed streams
+    (driver.folder / "alerts.ndjson").write_text('{"id": "big", "expr": "price > 100"}')
+    (driver.folder / "orders.csv").write_text("event_id,price\n1,40\n2,250\n")
     guide = "".join(pages).replace("\\\n", "").replace("broker:9092", kafka.servers)
     with Cluster(pin=False) as cluster:
         for language, block in re.findall(r"^```(\w+)\n(.*?)^```", guide, re.M | re.S):

@@ -13,7 +13,7 @@ from tests.external.spark_driver import ROOT
 from tests.external.standalone import standalone
 
 pytestmark = pytest.mark.external
-GUIDE = "".join((ROOT / "docs" / part / "spark.md").read_text() for part in ("guides", "operations"))
+GUIDE = (ROOT / "docs/guides/spark.md").read_text()
 GUIDE_STEPS = ("prepare flights", "statistics", "build")
 LOST = "ExecutorLostFailure"
 JOB = """
