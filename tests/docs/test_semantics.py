@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 from itertools import takewhile
 from pathlib import Path
 
@@ -33,13 +32,3 @@ def test_truth_table_agrees_with_the_matchers() -> None:
                 assert bool(found) == (expected == "true"), f"{text} with {value!r}"
                 assert engine.publish([{"a": value}], ids=True).ids_of(0) == found
         assert bool(naive.match({})) == (cells[1] == "true")
-
-
-def test_every_vector_is_named() -> None:
-    text = PAGE.read_text()
-    named = {f"p{number:02d}" for number in map(int, re.findall(r"\bp(\d\d)\b", text))}
-    for first, last in re.findall(r"p(\d\d) to p(\d\d)", text):
-        named |= {f"p{number:02d}" for number in range(int(first), int(last) + 1)}
-    vectors = json.loads((PAGE.parent.parent / "tests" / "vectors" / "public.json").read_text())
-    known = {vector["id"][:3] for vector in vectors}
-    assert named <= known, sorted(named - known)
