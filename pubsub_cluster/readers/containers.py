@@ -46,6 +46,8 @@ _COMPRESSIONS = {
 }
 _COMPRESSION_SUFFIX = re.compile(r"\.(gz|bz2|xz|zstd?)$", re.IGNORECASE)
 _METADATA = re.compile(r"(^|/)(__MACOSX/|\.git/|\._[^/]*$|\.DS_Store$|\.[^/]*\.crc$|_SUCCESS$|~\$.*\.xls.$)")
+TABLE_LOGS = {"_delta_log": "delta", ".hoodie": "hudi"}
+"""The folders in which table formats record which of their files still count."""
 _OFFICE = {
     "xl/workbook.bin": "a binary Excel workbook",
     CONTENT_TYPES: "an Office document",
@@ -121,10 +123,23 @@ def _walk(
         elif above and path.is_symlink():
             raise UnsupportedFormatError("a link to a folder", "Name it to read it.")
         else:
+            _refuse_table(path)
             children = sorted(path.iterdir())
             for child in select(path, children) if select else children:
                 if not _METADATA.search(child.name + "/" * child.is_dir()):
                     yield from _walk(child, (*above, path), on_failure, select)
+
+
+def _refuse_table(folder: Path) -> None:
+    """Refuse the folder of a table, whose files also hold rows that were deleted or never committed."""
+    forms = [form for log, form in TABLE_LOGS.items() if (folder / log).is_dir()]
+    if any(folder.glob("metadata/*.metadata.json")):
+        forms.append("iceberg")
+    if forms:
+        raise EventError(
+            f"this {forms[0].title()} table cannot be read as files, which include deleted rows",
+            remedy="Use `pubsub-cluster pipeline`, or export the table to Parquet.",
+        )
 
 
 def _printable(name: str) -> str:

@@ -17,6 +17,7 @@ from pyspark.sql import SparkSession
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.pipeline.io.bad_files import BadFile, bad_file, cause_of, plain_path
 from pubsub_cluster.pipeline.io.paths import absolute, has_scheme
+from pubsub_cluster.readers.containers import TABLE_LOGS
 from pubsub_cluster.readers.partitions import Partition, partition_of, table_root
 
 FILE_FORMATS = ("parquet", "orc", "ndjson", "csv")
@@ -31,7 +32,6 @@ _SUFFIXES = {
 _COMPRESSED = re.compile(r"\.(gz|bz2|zstd?|snappy|lz4|deflate)$")
 _NOT_DATA = (".md", ".txt", ".crc", ".tmp", ".yaml", ".yml", ".toml")
 _GLOB = re.compile(r"[\\*?\[\]{}]")
-_TABLE_LOGS = {"_delta_log": "delta", ".hoodie": "hudi"}
 _ICEBERG_METADATA = re.compile(r"(.*)/metadata/[^/]+\.metadata\.json")
 _REMOTE_FOLDERS_PROBED_MAX = 16
 _IGNORED_SHOWN_MAX = 5
@@ -220,7 +220,7 @@ def _tables(spark: SparkSession, roots: set[str], files: dict[str, Partition]) -
     for folder in folders:
         is_local = os.path.isdir(folder)
         probes_left -= not is_local
-        for log, form in _TABLE_LOGS.items():
+        for log, form in TABLE_LOGS.items():
             place = f"{folder}/{log}"
             if os.path.isdir(place) if is_local else probes_left >= 0 and _exists(spark, place):
                 tables[folder] = form
