@@ -93,6 +93,8 @@ def test_arrow_columns_equal_their_python_values(draw: st.DataObject, count: int
     kind = draw.draw(st.sampled_from(sorted(kinds)))
     values = draw.draw(st.lists(kinds[kind] | st.none(), min_size=count + skip, max_size=count + skip))
     array = arrow_of(values, kind)[skip:]
+    if kind == "float32":  # which means its shortest decimal
+        values = [None if value is None else float(str(np.float32(value))) for value in values]
     expected = events_of({"x": values[skip:]})
     assert _same(events_of({"x": array}), expected)
     chunked = arrow.chunked_array([array, array[:0], array[:1]])
