@@ -278,7 +278,7 @@ soak: $(VENV)/.installed-dev
 
 # The runs that the manual's tables show.
 PEERS_FLAGS ?= --keep SERVICE EVENTBRIDGE MARKETPLACE NEWS WEBHOOKS AGENTS W0:1000000 NESTED:1000000 \
-	SEARCHES:1000000 SITE TICKS:1000000
+	SEARCHES:1000000 SITE TICKS:1000000 --mode key
 
 peers: $(VENV)/.installed-peers
 	$(BIN)/pubsub-cluster precompile
@@ -288,7 +288,7 @@ peers: $(VENV)/.installed-peers
 # The parts that have a table in the manual; tests/docs/test_generated.py checks that.
 PARTS ?= service spark-costs first-run
 FIGURES_FLAGS ?= --keep
-FIGURES_service = benchmarks.service --seconds 20 --sizes 1000000
+FIGURES_service = benchmarks.service --seconds 20 --sizes 1000000 --rounds 1
 FIGURES_spark-costs = benchmarks.spark.costs --parts orders joins
 FIGURES_first-run = benchmarks.breadth --only 'start/on 10,000' 'cold/on 10,000'
 

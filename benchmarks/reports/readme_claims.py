@@ -28,7 +28,7 @@ def service() -> str:
         f"On {lines[0]['cores']} cores, a cluster serves "
         f"**{SEARCHES:,} saved searches** with stemmed words, categories, prices and distances. "
         f"In a simulated marketplace, each second brings {edits} edits of searches, {events} listings and "
-        f"{notifications} durable notifications. In the median run, 99 % of the notifications arrive within "
+        f"{notifications} durable notifications. Of those, 99 % arrive within "
         f"**{math.ceil(value['edited: delay p99'])} ms**."
     )
 
