@@ -187,7 +187,7 @@ tools-macos:
 	@tests/external/macos/run $(BIN)/python -c pass
 
 .PHONY: compare-released
-RELEASE ?= 6e44d66c
+RELEASE ?= bbba2459
 compare-released: $(VENV)/.installed-dev
 	$(BIN)/python tests/compatibility/compare_answers.py $(RELEASE)
 
