@@ -46,7 +46,7 @@ def test_warnings_name_the_line(files: None, command: str) -> None:
 
 
 def test_manual_lists_and_prints_pages() -> None:
-    assert "BETWEEN" in run("manual", "language").stdout
+    assert "BETWEEN" in run("manual", "rules").stdout
     assert "docs/guides/rule-sets.md" in run("manual").stdout
     assert run("manual", "../README").exit_code == 1
     assert run("manual", "queues").stdout == run("manual", "guides/queues").stdout
