@@ -15,7 +15,7 @@ from tests.compatibility.record_queues import stream_command
 
 pytestmark = pytest.mark.external
 ROOT = Path(__file__).parents[2]
-LAST_RELEASE, LAST_VERSION = "6e44d66c", "0.8.0"
+LAST_RELEASE, LAST_VERSION = "bbba2459", "0.9.0"
 # After "name @", an old pip takes only a URL with a host.
 URL = ROOT.as_uri().replace("file://", "git+file://localhost", 1)
 VERSION = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
