@@ -20,7 +20,7 @@ RULES = [
     'a > {0} OR NOT t PREFIX "{1}"',
     't CONTAINS WORDS "runs {1}" STEMMED "english"',
     "ANY c (@ > {0} AND @ < {1})",
-    't BETWEEN "é{0}" AND "é{1}x"',
+    't BETWEEN STRING "é{0}" AND STRING "é{1}x"',
     "a = `b`",
 ]
 

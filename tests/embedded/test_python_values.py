@@ -79,7 +79,7 @@ def assert_first_matches(engine: Engine, values: list[Any]) -> None:
 def test_values_equal_their_constants(values: list[Any]) -> None:
     engine, v = Engine(), attr("v")
     for condition in (v == values[0], v != values[1], v >= values[0], v > values[1], v.is_in(values[:1])):
-        engine.subscribe(condition)
+        engine.subscribe(condition.expression)  # which confirms an order on text
     assert_first_matches(engine, values)
 
 

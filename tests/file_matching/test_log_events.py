@@ -276,7 +276,7 @@ def test_subscriptions_get_the_raw_lines_and_no_gate_is_tested(gate_tests: list[
     "condition",
     [
         'price = "{}"',
-        'price IN ("{0}", "1{0}") AND note > "w2"',
+        'price IN ("{0}", "1{0}") AND note > STRING "w2"',
         'price = "{0}" AND ANY ATTRIBUTE CONTAINS "w1"',
     ],
 )

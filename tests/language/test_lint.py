@@ -12,14 +12,12 @@ from pubsub_cluster.language.lint.linter import lint
 
 SCHEMA = Schema((Attribute("seen", "timestamp"), Attribute("labels", "string")))
 MISTAKES = [
-    ("bare_word", "k = 1 AND ts > now"),
     ("stray_word", "colour = 'red' OR blue"),
     ("ascii_boundary", r"title MATCHES '\bcafé\b'"),
     ("never", "city IN ()"),
     ("empty_range", "a = 1 OR price BETWEEN 200 AND 100"),
     ("contradiction", "price > 200 AND price < 100"),
     ("unindexed", "status != 'ok'"),
-    *[("bare_word", text) for text in ("a > now", "src_ip = dst_ip", "user.id != ownerId")],
     *[
         ("stray_word", text)
         for text in ("alerts", "bike or car", "(a = 'b' || c) AND d > 1", "ANY x (a = 'b' OR c)")
@@ -81,7 +79,7 @@ def test_a_word_boundary_at_a_letter_outside_ascii_gets_a_warning(test: str, cou
 
 
 def test_messages_escape_control_characters() -> None:
-    (finding,) = lint("`\x1b[2J` > b")
+    (finding,) = lint("`\x1b[2J` > 2 AND `\x1b[2J` < 1")
     assert finding.message.isprintable()
 
 

@@ -6,6 +6,8 @@ import contextlib
 import random
 import re
 import time
+from datetime import time as time_of_day
+from datetime import timedelta
 
 import pytest
 
@@ -47,16 +49,8 @@ MISTAKES = [
         "log MATCHES STRING 'disk.{,20}full'",
     ),
     ("network_as_string", "ip = '10.0.0.0/8'", "ip IN_NETWORK '10.0.0.0/8'", "ip = STRING '10.0.0.0/8'"),
-    ("number_as_string", "price > '100'", "price > 100", "price > STRING '100'"),
-    ("date_as_string", "posted >= '15.04.2026'", "posted >= '2026-04-15'", "posted >= STRING '15.04.2026'"),
-    (
-        "time_as_string",
-        "ts > '2026-01-31 09:30 CET'",
-        "ts > '2026-01-31 09:30+01:00'",
-        "ts > STRING '2026-01-31 09:30 CET'",
-    ),
-    ("version_as_string", "v >= '2.9.0'", "major > 2 OR major = 2 AND minor >= 9", "v >= STRING '2.9.0'"),
-    ("relative_time", "ts > 'now-15m'", "age_s < 900", "ts > STRING 'now-15m'"),
+    ("text_order", "size > '500MB'", "size_mb > 500", "size > STRING '500MB'"),
+    ("not_a_time", "day = DATE '5.3.2026'", "day = DATE '2026-03-05'", "day = STRING '5.3.2026'"),
     ("thousands_in_list", "price IN (1,500, 2,000)", "price IN (1500, 2000)", "price IN (1, 500, 2, 0)"),
     ("leading_zero", "zip = 01067", "zip = '01067'", "zip = 1067"),
 ]
@@ -76,7 +70,10 @@ REMEDIES = {
     r"t MATCHES 'C:\temp\.*\.exe'": r"r'C:\\temp\\.*\.exe'",
     "t MATCHES 'disk.{,20}full'": "{0,20}",
     "ip NOT IN ('::1', 'fe80::/10')": 'IN_NETWORK "fe80::/10"',
-    "t BETWEEN STRING '10' AND '90'": 'STRING "90"',
+    "t BETWEEN STRING '1 kg' AND '9 kg'": 'STRING "9 kg"',
+    "t < TIMESTAMP 'junk'": "2026-01-31",
+    "t IN (date'2026-03-05', date'2026-02-30')": "2026-01-31",
+    "t > 'PT3600S'": "seconds",
     "t IN (1,500, 2,500)": "IN (1500, 2500)",
     "t NOT IN (10,000)": "IN (10000)",
     "t IN (10115, 01067)": '"01067"',
@@ -88,7 +85,7 @@ SOUND = [
     "aws:secure = TRUE", "`aws:secure`", "dc:title = 'a'", r"t LIKE r'C:\\Users\\*'", r"t LIKE r'5\**'",
     r"t MATCHES r'C:\\Windows\\\w+'", r"t MATCHES 'Q:\swhat'", r"t MATCHES 'a\{,2}[{,2}]'", r"t = 'one\ntwo'",
     r"t CONTAINS 'see also\nexample.com'", "source = '0.0.0.0/0'", "cidr IN ('10.0.0.0/8', 'a')",
-    "t CONTAINS '10.0.0.0/8'", "t PREFIX '10'", "t > '2026-01-31'", "t >= '20260131'", "t < '2026.01.31'",
+    "t CONTAINS '10.0.0.0/8'", "t PREFIX '10'", "t > '2026-01-31'", "t >= '20260131'", "t < '2026-01'",
     "t < '2026-03-05 12:00:00'", "zip BETWEEN '10000' AND '19999'", "t IN (200,201, 404,500)", "t = 0.001",
     "t IN (22, 80,443)", "t IN (80,443, 8080)", "t IN (1,500)", "t IN (100,200,300)", "t IN ('1,000', '007')",
     "t = 09", "t >= 0900", "t = 'x = 007'", "t IN (1.005, 1e-005)", "ANY c (ANY c (t = 1))", "string = 'a'",
@@ -110,10 +107,6 @@ def mistake_of(call, *arguments, **options):
 
 def form_of(written):
     return normalise(expression_from_any(written))
-
-
-def test_the_guide_has_an_example_of_each_mistake():
-    assert len(MISTAKES) == 18
 
 
 @pytest.mark.parametrize(("kind", "typed", "meant", "literal"), MISTAKES, ids=[one[0] for one in MISTAKES])
@@ -199,7 +192,10 @@ def test_ordinary_rules_are_accepted(around):
     ("kind", "condition"),
     [
         ("sql_wildcard", attr("t").like("%bike%")),
-        ("number_as_string", (attr("a") == 1) & (attr("price") > "100")),
+        ("text_order", (attr("a") == 1) & (attr("price") > "$100")),
+        ("duration_order", attr("wait") > timedelta(hours=1)),
+        ("duration_order", attr("label").between(timedelta(0), timedelta(days=2, seconds=0.5))),
+        ("network_as_string", attr("hops")[0]["ip"] == "10.0.0.0/8"),
         ("path_escape", attr("path") == "C:\temp"),
         ("network_as_string", ~attr("ip").is_in(["10.0.0.0/8", "::1"])),
         ("repeated_scope", attr("items").any(attr("items.qty") > 5)),
@@ -232,7 +228,8 @@ def test_a_dialect_is_not_refused_but_a_native_part_beside_it_is():
 
 def test_warnings_hide_no_mistake():
     assert (
-        mistake_of(lint, " AND ".join(f"a > b{n}" for n in range(6)) + " AND c > '1'") == "number_as_string"
+        mistake_of(lint, " AND ".join(f"(a = 'b' OR c{n})" for n in range(6)) + " AND c > '1 m'")
+        == "text_order"
     )
 
 
@@ -256,7 +253,7 @@ def test_a_window_in_the_wrong_unit_is_refused(typed, literal, matches):
 
 
 def test_a_stored_mistake_loads_and_can_be_edited_but_not_copied(tmp_path):
-    old = {"expr": "city = Berlin", "clear_when": "price > '100'", "valid_from": 1767225600}
+    old = {"expr": "city = Berlin", "clear_when": "price > '$100'", "valid_from": 1767225600}
     with accepting_mistakes():
         before = Engine()
         before.subscribe_many([{"id": "a", **old}])
@@ -267,9 +264,9 @@ def test_a_stored_mistake_loads_and_can_be_edited_but_not_copied(tmp_path):
     engine.subscribe_many([{"id": "a", **old}], replace=True)
     assert engine.match({"city": "x", "Berlin": "x"}) == ["a"]
     assert mistake_of(engine.update, "a", "city = Paris") == "bare_word"
-    assert mistake_of(engine.update, "a", clear_when="price > '200'") == "number_as_string"
+    assert mistake_of(engine.update, "a", clear_when="price > '$200'") == "text_order"
     assert mistake_of(engine.update, "a", valid_from=1767225601) == "validity_unit"
-    assert mistake_of(engine.subscribe, "a = 1", clear_when=old["clear_when"]) == "number_as_string"
+    assert mistake_of(engine.subscribe, "a = 1", clear_when=old["clear_when"]) == "text_order"
     assert mistake_of(engine.subscribe, old["expr"]) == "bare_word"
 
 
@@ -282,37 +279,104 @@ def test_the_error_for_a_path_in_like_advises_a_pattern_that_matches():
 
 
 def test_a_confirmed_string_may_also_stand_where_it_is_no_mistake():
-    engine, text = Engine(), "price > STRING '100' AND code = '100'"
+    engine, text = Engine(), "price > STRING '$100' AND code = '$100'"
     as_json = [
-        {"attr": "price", "op": ">", "value": {"$str": "100"}},
-        {"attr": "code", "op": "=", "value": "100"},
+        {"attr": "price", "op": ">", "value": {"$str": "$100"}},
+        {"attr": "code", "op": "=", "value": "$100"},
     ]
     engine.subscribe(text, id="text")
     engine.subscribe({"and": as_json}, id="json")
-    assert engine.match({"price": "9", "code": "100"}) == ["text", "json"]
+    assert engine.match({"price": "$9", "code": "$100"}) == ["text", "json"]
 
 
 @pytest.mark.parametrize(
-    ("rule", "kind"),
+    "text",
     [
-        ("status_code >= '500'", "number_as_string"),
-        ("salary >= '0'", "number_as_string"),
-        ("price > '1,000'", "number_as_string"),
-        ("price > '9,99 '", "number_as_string"),
-        ("posted >= '15.04.2026 10:00'", "date_as_string"),
-        ("posted >= '15-Apr-2026'", "date_as_string"),
-        ("price IN (1,500,2,000)", "thousands_in_list"),
+        *(
+            "$5",
+            "1,000",
+            "9,99 ",
+            "500MB",
+            "warning",
+            "2.9.0",
+            "now-15m",
+            "-24h",
+            "9:00",
+            "25:00",
+            "2026-3-5",
+        ),
+        *("March 5, 2026", "15.04.2026 10:00", "2026-02-30", "2026-13", "2026-01-31 09:30 CET", "A1"),
     ],
 )
-def test_variants_of_a_mistake_are_refused_too(rule, kind):
-    with pytest.raises(ExpressionError) as refused:
-        Engine().subscribe(rule)
-    assert refused.value.fields["mistake"] == kind
+def test_an_order_on_other_text_needs_confirming_or_declaring(text):
+    for around in AROUND:
+        for test in "t < {}", "t >= {}", "t BETWEEN {} AND 'z'", "t NOT BETWEEN '' AND {}":
+            rule = around.format(test)
+            assert mistake_of(lint, rule.format(f"'{text}'")) == "text_order"
+            assert not lint(rule.format(f"STRING '{text}'"))
+    assert not lint(f"label < '{text}' OR t = '{text}' OR t PREFIX '{text}'", SCHEMA)
+    assert not lint({"dialect": "sql", "filter": f"t < '{text}'"})
+
+
+@pytest.mark.parametrize(
+    "constant",
+    [
+        *(
+            "2026-03-05",
+            "2026-03-05 09:30+01:00",
+            "2026-03",
+            "2026-W09",
+            "09:00",
+            "23:59:59",
+            "24:00",
+            "2020",
+        ),
+        *("-1.5", "01067", "m", "Mc", "é", "", time_of_day(9, 30, 0, 500)),
+    ],
+)
+def test_these_constants_may_be_ordered_and_print_as_they_are(constant):
+    engine, condition = Engine(), attr("t") >= constant
+    printed = repr(condition).removeprefix("<Condition ").removesuffix(">")
+    assert "STRING" not in printed
+    assert not engine.subscribe(condition).warnings and not engine.subscribe(printed).warnings
+
+
+@pytest.mark.parametrize("around", AROUND)
+def test_a_typed_constant_must_be_a_date_or_time(around):
+    engine = Engine()
+    for typed in "DATE 'March 5, 2026'", 'timestamp "junk"', "DATE '2026'", "DATE '1772708400'":
+        for error in engine.subscribe_many([{"expr": around.format(f"t = {typed}")}] * 5, strict=False):
+            assert error.fields["mistake"] == "not_a_time"
+    for sound in "t < DATE '2026-03-05'", "t = TIMESTAMP '2026-03-05'", "t IN ('update', 'DATE \"x\"')":
+        engine.subscribe(around.format(sound))
+
+
+def test_a_list_with_separators_of_thousands_needs_no_spaces_to_be_refused():
+    assert mistake_of(lint, "price IN (1,500,2,000)") == "thousands_in_list"
 
 
 def test_a_built_condition_is_confirmed_by_its_expression():
-    engine, condition = Engine(), search("bike") & (attr("mcc") >= "3000")
+    engine, condition = Engine(), search("bike") & (attr("seller") >= "Miller")
     with pytest.raises(ExpressionError, match=r"pass its `\.expression`"):
         engine.subscribe(condition)
     engine.subscribe(condition.expression, id="it")
-    assert engine.match({"title": "bike", "mcc": "3100"}) == ["it"]
+    assert engine.match({"title": "bike", "seller": "Smith"}) == ["it"]
+
+
+@pytest.mark.parametrize("around", AROUND)
+@pytest.mark.parametrize(
+    "rule",
+    [
+        *("qty_ordered != qty_shipped", "price != price_old", "card.country != ip.country_code"),
+        *("user.id = ownerId", "ip.a != ip.b", "arr_delay > dep_delay", "stock < minimum"),
+        *(f"{name} = '10.0.0.0/16'" for name in ("destination", "ip_range", "CidrIp", "address.subnet")),
+        "tag IN ('vpn', '10.0.0.0/8')",
+    ],
+)
+def test_related_names_and_networks_as_values_get_no_finding(around, rule):
+    assert not lint(around.format(rule))
+
+
+@pytest.mark.parametrize("name", ["client_ip", "source.ip", "srcaddr", "sourceIPAddress", "ipv4"])
+def test_a_network_is_refused_for_an_address(name):
+    assert mistake_of(lint, f"{name} = '10.0.0.0/8'") == "network_as_string"

@@ -52,8 +52,9 @@ KINDS: list[tuple[pa.DataType, list[Any], list[Any]]] = [
 ]
 ON_A_COLUMN = [
     "{0} > 5", "NOT {0} > 5", "{0} EXISTS", "NOT {0} EXISTS", "{0} CONTAINS 'sofa'", "{0}.a = 'sofa'",
-    "{0} >= '2026-'", "{0} = `{1}`", "{0} + {1} > 2", "{0} > 5 OR {1} EXISTS", "{0} IS PRESENT", "{0}[1] = 7",
+    "{0} = `{1}`", "{0} + {1} > 2", "{0} > 5 OR {1} EXISTS", "{0} IS PRESENT", "{0}[1] = 7",
     "ANY {0} (a = 'sofa' AND b > 0)", "ALL {0} (@ > 0)", "{0} EXISTS AND ANY ATTRIBUTE CONTAINS 'sofa'",
+    "{0} >= STRING '2026-'",
 ]  # fmt: skip
 ON_ANY: list[Any] = [
     "ANY ATTRIBUTE CONTAINS '2026'",

@@ -13,16 +13,18 @@ from pubsub_cluster import CallerError, Schema, SubscriptionWarning
 def test_each_kind_is_reported_with_its_first_line(spark: Any, tmp_path: Path) -> None:
     from pubsub_cluster.pipeline.prepare.subscriptions import prepare_subscriptions
 
-    (rules := tmp_path / "rules.ndjson").write_text("a = 1\ncity > Berlin\ncity > Paris\n")
-    with pytest.warns(SubscriptionWarning, match=r"rules.ndjson:2: .*Berlin.*\(2 in all\) \[bare_word\]"):
+    (rules := tmp_path / "rules.ndjson").write_text("a = 1\nlow > 2 AND low < 1\nb > 2 AND b < 1\n")
+    with pytest.warns(SubscriptionWarning, match=r"rules.ndjson:2: .*low.*\(2 in all\) \[contradiction\]"):
         assert prepare_subscriptions(spark, [str(rules)], Schema(), str(tmp_path / "out")).written == 3
 
 
 def test_a_build_reports_each_kind_with_its_first_id(spark: Any, tmp_path: Path) -> None:
     from pubsub_cluster.pipeline.building.job import build
 
-    rows = spark.sql("values ('a', 'k = 1'), ('c', 'city > Paris'), ('b', 'city > Berlin') as t(id, expr)")
-    with pytest.warns(SubscriptionWarning, match=r"'b': .*Berlin.*\(2 in all\) \[bare_word\]"):
+    rows = spark.sql(
+        "values ('a', 'k = 1'), ('c', 'c > 2 AND c < 1'), ('b', 'low > 2 AND low < 1') as t(id, expr)"
+    )
+    with pytest.warns(SubscriptionWarning, match=r"'b': .*low.*\(2 in all\) \[contradiction\]"):
         assert build(rows, tmp_path / "layout").subscriptions == 3
 
 

@@ -285,7 +285,10 @@ class Linter:
         if never(form):
             yield rules.NEVER
         if _is_text(expression):
-            if b"[" in expression or b"between" in expression.lower():
+            lowered = expression.lower()
+            if b"date" in lowered or b"timestamp" in lowered:
+                yield written.time_mistake(decoded(expression))
+            if b"[" in expression or b"between" in lowered:
                 yield from rules.interval_findings(decoded(expression))
             if _has_padding(expression) or _has_group(expression):
                 yield written.number_mistake(decoded(expression))

@@ -54,6 +54,7 @@ _WORD_AFTER_STRING: Final = re.compile(
     r"(?=\s*+(?:\Z|[)|&]|(?:AND|OR)\b)))?",
     re.IGNORECASE | re.DOTALL,
 )
+_WORD_BREAK: Final = re.compile(r"[._-]|(?<=[a-z])(?=[A-Z])")
 _FLAG_NAME: Final = re.compile(r"(?:\A|[._])(?i:is|has|can|was)[_A-Z]|\A(?i:true|false)\Z")
 
 
@@ -93,38 +94,42 @@ def is_harmless(atom: Atom, constant: object, schema: Schema) -> bool:
 
 def has_doubtful_name(predicate: Predicate | Atom) -> bool:
     """Return whether `name_finding` may find something."""
-    if predicate.other is not None or is_odd(predicate.attribute or ""):
+    if _equated(predicate) or is_odd(predicate.attribute or ""):
         return True
     if predicate.lo is True and ":" in (predicate.attribute or ""):
         return True
     return type(predicate) is Predicate and any(map(is_odd, predicate.also_in))
 
 
-def name_finding(predicate: Predicate, text: str, schema: Schema) -> Finding | Mistake | None:
+def name_finding(predicate: Predicate, text: str, schema: Schema) -> Mistake | None:
     """Check a doubtful name in the text form; backquotes or a declaration confirm it."""
-    name = predicate.other or predicate.attribute or ""
+    other = _equated(predicate)
+    name = other or predicate.attribute or ""
     if schema.get(name) is not None:
         return None
-    if name not in text:  # inside ANY or ALL it is written without its scope
-        name = name.rpartition(".")[2]
-    if f"{name}`" in text or name not in text:
+    while name not in text:  # inside ANY or ALL it is written without its scope
+        name = name.partition(".")[2]
+    if not name or f"{name}`" in text:
         return None
-    if predicate.other is None:
+    if other is None:
         if is_odd(predicate.attribute or ""):
             return written.odd_name(name, _IN_BACKQUOTES)
         return _field_value(name, text) if ":" in name else None
-    start = f"{cited(predicate.attribute)[1:-1]} is compared with the attribute {cited(name)[1:-1]}"
-    instead, to_confirm = _instead_of(name), "If you mean the attribute, put it in backquotes."
-    # Names that end alike, such as src_ip and dst_ip, are most likely two attributes.
-    if predicate.text_operator in ("=", "!=") and _last_part(name) != _last_part(predicate.attribute or ""):
-        return Mistake("bare_word", start, f"{instead[0].upper()}{instead[1:]}. {to_confirm}")
-    return Finding("bare_word", f"{start}; {instead}. {to_confirm}")
+    if _share_a_word(name, predicate.attribute or ""):
+        return None
+    return Mistake(
+        "bare_word",
+        f"{cited(predicate.attribute)[1:-1]} is compared with the attribute {cited(name)[1:-1]}",
+        f"{_instead_of(name)}. If you mean the attribute, put it in backquotes.",
+    )
 
 
 def selector_finding(predicate: Predicate, selector: str, schema: Schema) -> Finding | None:
     """Check an equality of two properties in a SQL selector; brackets or a declaration confirm it."""
     name = predicate.other
     if name is None or predicate.text_operator != "=" or schema.get(name) or f"[{name}]" in selector:
+        return None
+    if _share_a_word(name, predicate.attribute or ""):
         return None
     return Finding(
         "bare_word",
@@ -260,22 +265,27 @@ def _ascii_boundary(pattern: str, ignore_accents: bool) -> Iterator[Finding]:
         )
 
 
-def _last_part(name: str) -> str:
-    """Return the last word of a name such as ``user.id`` or ``srcPort``, in lower case."""
-    return re.split(r"[._-]|(?<=[a-z])(?=[A-Z])", name)[-1].lower()
+def _equated(predicate: Predicate | Atom) -> str | None:
+    """Return the name on the right of ``=`` or ``!=``, where it may be a string without its quotes."""
+    operator = predicate.operator if isinstance(predicate, Atom) else predicate.text_operator
+    return predicate.other if operator in ("=", "!=") else None
+
+
+def _share_a_word(name: str, other: str) -> bool:
+    """Return whether two names are related, as ``qty_ordered`` and ``qtyShipped`` are."""
+    words, others = ({word.lower() for word in _WORD_BREAK.split(one) if word} for one in (name, other))
+    return not words.isdisjoint(others)
 
 
 def _instead_of(word: str) -> str:
     if word.lower() in ("none", "nil", "undefined"):
-        return "for a missing value use IS NULL or IS NOT NULL"
+        return "For a missing value use IS NULL or IS NOT NULL"
     if word.lower() in ("now", "today", "sysdate", "current_timestamp", "current_date", "current_time"):
-        return "there is no current time, so write a timestamp in quotes"
+        return "There is no current time, so write a timestamp in quotes"
     if re.fullmatch(r"\$[\d.]+", word):
-        return "for a number leave out the $"
-    as_string = f"for a string write {_string(word.encode())}"
-    return (
-        f"to subtract put spaces around the -, and {as_string}" if re.search(r"-\d+\Z", word) else as_string
-    )
+        return "For a number leave out the $"
+    start = "To subtract put spaces around the -, and for" if re.search(r"-\d+\Z", word) else "For"
+    return f"{start} a string write {_string(word.encode())}"
 
 
 def _is_prefix(predicate: Predicate) -> bool:

@@ -11,7 +11,8 @@ import re
 from typing import Final, NamedTuple
 
 from pubsub_cluster.base.errors import CallerError, ExpressionError
-from pubsub_cluster.language.instants import is_time
+from pubsub_cluster.language.instants import instant_of
+from pubsub_cluster.language.numeric_text import is_numeric_text
 from pubsub_cluster.language.syntax.text_lexer import cited
 
 YEAR_US: Final = 365 * 86_400 * 10**6
@@ -19,9 +20,9 @@ MISREAD_EPOCH_US: Final = range(10**8, YEAR_US)
 """Where present-day seconds and milliseconds land when they are read as microseconds."""
 _ORDERING: Final = frozenset({"<", "<=", ">", ">=", "between"})
 STRING_LENGTH_MAX: Final = 512
+TIME_EXAMPLES: Final = "a date like 2026-01-31 or 2026-01-31T09:30:00+01:00"
 
 _SHOWN_LENGTH_MAX = 120
-_DIGIT_RANGE: Final = frozenset({("<", "9"), ("<=", "9")})  # bounds of a first character
 _ESCAPED: Final = re.compile(r"\\.", re.DOTALL)
 _CONTROL: Final = re.compile(r"[\a-\r]")
 _PATH: Final = re.compile(r"\A\*?[A-Za-z]:[\a-\r\\][a-z\\]\S|\A\\|\A[^ ]+[\a-\r][\w-]{1,64}\.[a-z]{2,4}\Z")
@@ -35,34 +36,13 @@ _SEPARATOR: Final = re.compile(r"\\\\|\\(?=[A-Za-z]{2}|\.[*+])")
 _AS_TYPED: Final = str.maketrans({"\t": r"\t", "\n": r"\n", "\r": r"\r"})
 _REGEX_ESCAPE: Final = re.compile(r"\\Q.*?(?:\\E|\Z)|\\.", re.DOTALL)
 _OPEN_REPEAT: Final = re.compile(r"\[\^?\]?[^]]*\]|\{,(\d{1,4})\}")
-_HOLDS_NETWORKS: Final = re.compile(r"(?i:cidr|subnet|network|prefix|range|route|block)[^.]*\Z")
-_HOLDS_CODES: Final = re.compile(r"(?i:zip|postal|post_?code|plz|sku|isbn|gtin|phone)[^.]*\Z")
-_MISORDERED: Final = re.compile(
-    r"(?:19|20)\d\d\.?(?:0[1-9]|1[0-2])\.?[0-3]\d(?:\d{4,6})?"  # with the year first, a date sorts rightly
-    r"|(?P<date>(?:\d\d?/\d\d?/(?:\d\d){1,2}|\d\d?[-.](?:\d\d?|[A-Za-z]{3})[-.](?:19|20)\d\d)"
-    r"(?:,? \d\d?:.*)?)"
-    r"|(?P<time>\d{4}-\d\d?-\d\d?[T ]\d\d?:\d.*)"
-    r"|(?P<version>(?:v\d+|\d+\.\d+)(?:\.\d+)+(?:[-+].*)?)"
-    r"|(?P<number>-?(?:0|[1-9]\d*)(?:,\d+)*(?:\.\d+)? ?)",
-    re.ASCII,
+_ADDRESS_NAME: Final = re.compile(r"(?!.*cidr).*(?:ip(?:v[46])?|addr(?:ess)?)", re.IGNORECASE)
+_SORTS_RIGHTLY: Final = re.compile(
+    r"[^\W\d_]{0,2}"  # a grade, or a part of the alphabet
+    r"|\d{4}-(?:0[1-9]|1[0-2]|W[0-5]\d)"
+    r"|(?:[01]\d|2[0-4]):[0-5]\d(?::[0-5]\d(?:\.\d+)?)?Z?"
 )
-_RELATIVE_TIME: Final = re.compile(
-    r"(?:now(?:\(\))?|today|yesterday|tomorrow)(?:\s*[-+]\s*(?:interval\s+)?p?t?\d.*|/[a-z]+)?"
-    r"|-\d+\s?(?:[smhdw]|min)(?:@\w+)?|\d+\s?[a-z]+ ago",
-    re.IGNORECASE,
-)
-_WRONG_ORDERS: Final = {
-    "date": ("so the year counts last", "Write dates like 2026-01-31, here and in the events."),
-    "time": ("because it is no valid time", "Write times like 2026-01-31T09:30:00+01:00."),
-    "version": (
-        'so "2.10.0" is below "2.9.0"',
-        "Compare its parts as numbers, or declare an ordered enumeration.",
-    ),
-    "number": (
-        'so no number matches and "9" is above "10"',
-        "Remove the quotes to compare numbers, and write NUMBER(name) if events have them as text.",
-    ),
-}
+_DURATION: Final = re.compile(r"-?P(?:\d+D|(?:\d+D)?T[\d.HM]+[HMS])")
 
 
 class Mistake(NamedTuple):
@@ -108,9 +88,14 @@ def string_mistake(name: str | None, operator: str, text: str, is_declared: bool
         )
     if operator == "like":
         return _sql_wildcard(text) or _glob_path(text)
-    if operator in _ORDERING and (operator, text) not in _DIGIT_RANGE:
+    if operator in _ORDERING:
         return _wrong_order(name, text, is_declared)
     return _network(name, text) if "/" in text and operator in ("=", "!=", "in", "not in") else None
+
+
+def is_date_or_time(text: str) -> bool:
+    """Return whether a constant compares as a date or as a time."""
+    return instant_of(text) is not None
 
 
 def without_escapes(regex: str) -> str:
@@ -163,28 +148,29 @@ def _open_repeat(pattern: str) -> Mistake | None:
 
 
 def _wrong_order(name: str | None, text: str, is_declared: bool) -> Mistake | None:
-    if _RELATIVE_TIME.fullmatch(text):
-        code, effect = "relative_time", "because there is no current time"
-        remedy = "Write a timestamp, or publish the age as a number."
+    """Refuse all but the texts that are known to be ordered rightly; the others are too many to list."""
+    if _DURATION.fullmatch(text):
+        kind, remedy = "duration_order", "Publish a duration as a number of seconds, and compare that."
+    elif is_declared or _SORTS_RIGHTLY.fullmatch(text) or is_numeric_text(text) or is_date_or_time(text):
+        return None
     else:
-        kind = found.lastgroup if (found := _MISORDERED.fullmatch(text)) else None
-        if kind is None or (is_declared and kind != "version"):
-            return None
-        if is_time(text) or (kind == "number" and _HOLDS_CODES.search(name or "")):
-            return None
-        code, (effect, remedy) = f"{kind}_as_string", _WRONG_ORDERS[kind]
-    condition = f"{cited(name)} is compared with {_string(text)} as a string, {effect}"
-    return Mistake(code, condition, f"{remedy} {_to_confirm(text)}", text)
+        kind = "text_order"
+        remedy = (
+            f"Compare a plain number, a time of day like 09:30, or {TIME_EXAMPLES}; there is no current "
+            "time. For levels or versions, declare an ordered enumeration."
+        )
+    condition = f"{cited(name)} is compared with {_string(text)} as text, one character at a time"
+    return Mistake(kind, condition, f"{remedy} {_to_confirm(text)}", text)
 
 
 def _network(name: str | None, text: str) -> Mistake | None:
-    if name is None or not (":" in text or text[0].isdigit()):
+    if not (":" in text or text[0].isdigit()) or not _ADDRESS_NAME.fullmatch(name or ""):
         return None
     try:
         network = ipaddress.ip_network(text)
     except ValueError:
         return None
-    if not network.prefixlen or _HOLDS_NETWORKS.search(name):  # as in audits of firewall rules
+    if not network.prefixlen:  # as in audits of firewall rules
         return None
     return Mistake(
         "network_as_string",

@@ -15,7 +15,13 @@ from typing import Any, Final
 import msgspec
 
 from pubsub_cluster.language.expression import ELEMENT, full_name
-from pubsub_cluster.language.syntax.mistakes import MISREAD_EPOCH_US, Mistake, string_mistake
+from pubsub_cluster.language.syntax.mistakes import (
+    MISREAD_EPOCH_US,
+    TIME_EXAMPLES,
+    Mistake,
+    is_date_or_time,
+    string_mistake,
+)
 from pubsub_cluster.language.syntax.text_lexer import TokenKind, cited, tokens_of
 
 QUOTED: Final = "|".join(rf"\br{q}[^{q}]*+{q}|{q}(?:[^{q}\\]|\\.)*+{q}" for q in "\"'`")
@@ -28,6 +34,7 @@ _NUMBERS: Final = re.compile(
     r"|(?:(?<![<>])=|<>)\s*+(?P<single>0[0-9]{2,}+)(?![.e])",
     re.IGNORECASE | re.DOTALL,
 )
+_MAY_BE_TYPED: Final = re.compile(r"""(?:date|timestamp)\s*+r?["']""", re.IGNORECASE)
 _PADDED: Final = re.compile(rf"{QUOTED}|(?<![\w.+-])(0[0-9]{{2,}}+)(?![.eE])", re.DOTALL)
 _GROUPED: Final = re.compile(r"-?[1-9][0-9]{0,2}(?:,[0-9]{3})*(?:\.[0-9]+)?")
 _STRING: Final = r"""(?:'[\w .,@-]*+'|"[\w .,@-]*+")"""
@@ -68,13 +75,16 @@ def native_predicates(written: Any) -> Iterator[tuple[dict[str, Any], str | None
     while pending:
         node, scope = pending.pop()
         if "where" in node:
-            path = node["attr"]
-            pending.append((node["where"], full_name(tuple(path) if type(path) is list else (path,), scope)))
+            pending.append((node["where"], _full_name(node["attr"], scope)))
         if "op" in node:
             yield node, scope
         elif "dialect" not in node:
             (operands,) = node.values()
             pending += [(one, scope) for one in reversed(operands if type(operands) is list else [operands])]
+
+
+def _full_name(path: str | list[str | int], scope: str | None) -> str:
+    return full_name((path,) if isinstance(path, str) else tuple(path), scope)
 
 
 def confirm(written: dict[str, Any], tags_times: bool = False) -> dict[str, Any]:
@@ -84,7 +94,7 @@ def confirm(written: dict[str, Any], tags_times: bool = False) -> dict[str, Any]
     """
     for node, scope in native_predicates(written):
         name = node.get("attr")
-        full = full_name((name,), scope) if type(name) is str else ELEMENT
+        full = _full_name(name, scope) if isinstance(name, str | list) else ELEMENT
 
         def tagged(one: Any, full: str = full, operator: str = node["op"]) -> Any:
             if type(one) is list:
@@ -135,6 +145,17 @@ def repeated_scope(name: str, scope: str | None, to_confirm: str) -> Mistake | N
     meant = cited(name[len(str(scope)) + 1 :] or ELEMENT)[1:-1]
     condition = f"inside ANY and ALL, {cited(name)} means {cited(f'{scope}.{name}')}"
     return Mistake("repeated_scope", condition, f"Write {meant}. {to_confirm}")
+
+
+def time_mistake(text: str) -> Mistake | None:
+    """Check the strings after DATE and TIMESTAMP in a valid text form."""
+    for before, token in pairwise(tokens_of(text) if _MAY_BE_TYPED.search(text) else ()):
+        is_typed = before.keyword in ("DATE", "TIMESTAMP") and token.kind is TokenKind.STRING
+        if is_typed and not is_date_or_time(token.value):
+            condition = f"""{cited(token.value, '"')} is neither a date nor a time"""
+            remedy = f"Write {TIME_EXAMPLES}. To compare text, write STRING in place of {before.keyword}."
+            return Mistake("not_a_time", condition, remedy)
+    return None
 
 
 def number_mistake(text: str) -> Mistake | None:

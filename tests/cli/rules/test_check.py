@@ -24,7 +24,7 @@ def files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, interpreted: None) ->
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("PUBSUB_CLUSTER_DATA", str(tmp_path / "none"))
     Path("events.csv").write_text("city,price\nBerlin,120\nParis,80\n")
-    Path("rules.txt").write_text("price > 100\ncity > Berlin\n")
+    Path("rules.txt").write_text("price > 100\nprice > 2 AND price < 1\n")
 
 
 def test_check_needs_no_cluster(files: None) -> None:
@@ -42,7 +42,7 @@ def test_check_needs_no_cluster(files: None) -> None:
 def test_warnings_name_the_line(files: None, command: str) -> None:
     result = run(*command.split())
     assert result.exit_code == 0
-    assert result.stderr.count("Warning: rules.txt:2: city is compared with the attribute Berlin") == 1
+    assert result.stderr.count("Warning: rules.txt:2: no single value of `price`") == 1
 
 
 def test_manual_lists_and_prints_pages() -> None:
@@ -73,8 +73,8 @@ def test_check_and_preview_use_a_running_cluster(tmp_data_dir: Path) -> None:
         assert client.preview("n < 5").match_rate == asyncio.run(match_rate()) == 0.25
         assert client.preview("n < 5", {"n": 1}).match_rate == 1
         assert "Matches 5 of 20" in run("check", "n < 5", "--data", tmp_data_dir).stdout
-        with pytest.warns(SubscriptionWarning, match="bare_word"):
-            client.subscribe("action = 1 AND n > limit")
+        with pytest.warns(SubscriptionWarning, match="contradiction"):
+            client.subscribe("n > 2 AND n < 1")
         assert "1970" in run("subscribe", "n = 1", "--valid-until", 1893456000, "--data", tmp_data_dir).stderr
         refusal = run("schema", "add-attribute", "ts", "--domain", "timestamp", "--data", tmp_data_dir)
         assert "pubsub-cluster list >" in refusal.stderr
@@ -96,4 +96,4 @@ def test_check_and_preview_use_a_running_cluster(tmp_data_dir: Path) -> None:
 def test_the_warning_about_speed_does_not_fail_a_strict_check() -> None:
     result = run("check", "status != 'ok'", "--strict")
     assert (result.exit_code, "[unindexed]" in result.stderr) == (0, True)
-    assert run("check", "status > ok", "--strict").exit_code == 1
+    assert run("check", "n > 2 AND n < 1", "--strict").exit_code == 1

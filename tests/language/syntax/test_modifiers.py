@@ -71,7 +71,7 @@ def test_an_order_comparison_with_a_relative_time_is_refused(constant):
     for written in ('ts < "{}"', 'a = 1 OR ts >= "{}"', 'ALL a (ts > "{}")'):
         with pytest.raises(ExpressionError, match="no current time"):
             lint(written.format(constant))
-    assert not lint(f'ts = "{constant}" OR ts PREFIX "{constant}" OR ts < "nowhere"')
+    assert not lint(f'ts = "{constant}" OR ts PREFIX "{constant}" OR ts < "no"')
 
 
 @pytest.mark.parametrize(
