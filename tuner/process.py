@@ -26,6 +26,7 @@ from pubsub_cluster.base.limits import INT64_MAX, Limits
 from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE
 from pubsub_cluster.health.feeds.checks import FeedChecks
 from pubsub_cluster.health.feeds.messages import CheckFeeds
+from pubsub_cluster.language.readings import source_name
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.batch import Buffer, Payload, check_payload, decode_payload
 from pubsub_cluster.protocol.batch.decode import exact_values
@@ -364,7 +365,7 @@ class TunerLoop:
 
     def _sample_for(self, catalogue: CatalogueReader, counts: CatalogueCounts) -> EventSample:
         """Return the events that a build is for: the current ones, and those of feeds that take turns."""
-        names = map(catalogue.attribute_name, range(counts.attributes))
+        names = {source_name(catalogue.attribute_name(at)) for at in range(counts.attributes)}
         feeds = [self._events, *self._turns.begin_build(self._events, names, time.monotonic())]
         samples = [feed.decoded(catalogue, counts) for feed in feeds]
         return samples[0] if len(samples) == 1 else EventSample.mixed(samples)

@@ -7,6 +7,7 @@ from typing import Any
 
 import numpy as np
 
+from pubsub_cluster.language.readings import shown_name
 from pubsub_cluster.shm.index.blob import NO_POSITION, TABLE_DIRECT, TABLE_INEXACT
 from pubsub_cluster.shm.index.layout import COMPUTED, LayoutView, computed_name
 from pubsub_cluster.tuner.model.configuration import BY_CELL, BY_LABEL
@@ -53,7 +54,7 @@ def describe_tables(layout: LayoutView, attribute_name: Callable[[int], str]) ->
 def _name_of(layout: LayoutView, attribute: int, attribute_name: Callable[[int], str]) -> str:
     own = int(layout.attribute_catalogue[attribute])
     if own != COMPUTED:
-        return attribute_name(own)
+        return shown_name(attribute_name(own))
     return computed_name(int(np.count_nonzero(layout.attribute_catalogue[:attribute] == COMPUTED)))
 
 

@@ -13,7 +13,6 @@ from pubsub_cluster.cli.cluster.tune_statistics import describe_statistics, impo
 from pubsub_cluster.cli.common import cluster_options, continues_after_interrupt, emit_json, json_option
 from pubsub_cluster.cli.groups import CommandGroup
 from pubsub_cluster.cli.output.terminal import echo, echo_lines
-from pubsub_cluster.language.instants import TIME_PREFIX
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -377,10 +376,7 @@ def _table_cell(name: str, found: dict[str, Any]) -> Any:
 
 def _key(found: dict[str, Any]) -> str:
     """Return a table's key as ``attribute[/slices], ...``."""
-    names = [
-        "(tenant)" if name == TENANT_ATTRIBUTE else name.replace(TIME_PREFIX, "(time) ")
-        for name in found["attributes"]
-    ]
+    names = ["(tenant)" if name == TENANT_ATTRIBUTE else name for name in found["attributes"]]
     parts = zip_longest(names, found.get("slices", ()))
     return ", ".join(f"{name}/{slices}" if slices else name for name, slices in parts)
 

@@ -23,21 +23,21 @@ from pubsub_cluster.alerts.columns import Mask
 from pubsub_cluster.base.arrays import I8, U8
 from pubsub_cluster.base.grouping import distinct, mixed
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
+from pubsub_cluster.language.readings import EPOCH_S_MIN
 from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
-from pubsub_cluster.language.timestamps import EPOCH, UNIT_NS, datetime_us, local_timestamp_us
+from pubsub_cluster.language.timestamps import EPOCH, UNIT_NS, datetime_us, read_time
 from pubsub_cluster.protocol.batch import Buffer, column_views
 
 AHEAD_S_MAX = 300  # a sender's clock may be so fast
 NO_SCALE, _TIME, _FIRST_NUMBERS = range(3)
 NO_RANK = INT64_MIN
-_DAY_S, _PRESENT_S_MIN = 86_400, 10**9  # an injected clock near 0 must not divide small versions
+_DAY_S, _PRESENT_S_MIN = 86_400, EPOCH_S_MIN  # an injected clock near 0 must not divide small versions
 _UNITS = (1, 10**3, 10**6, 10**9)
 _EXACT_SCALE_MIN = _FIRST_NUMBERS + 6  # above the present in microseconds, floats soon skip integers
 _TIME_RANK_MIN = np.float64(_PRESENT_S_MIN).view(np.int64)
 _DIGITS_MAX = 19
 _DECIMAL_TIME = re.compile(r"[1-4][0-9]{9}([0-9]{3}){0,2}\.[0-9]+")
 """Seconds, milliseconds or microseconds since the epoch. Other decimal text may be a version, as "1.10"."""
-_NOT_UTC = timezone(timedelta(hours=1))
 _NUMBER_UNITS = {_FIRST_NUMBERS + 2 * at: unit for at, unit in enumerate(_UNITS)}  # up to the present
 TIME_SCALES = (_TIME, *_NUMBER_UNITS)
 
@@ -133,24 +133,14 @@ def positions_of(
 def _time_us(value: str | datetime, zone: tzinfo, now_us: int, for_event_time: bool) -> int | None:
     if isinstance(value, datetime):
         return datetime_us(value)
-    if value[10:11] not in ("T", " ", "") and value[8:9] not in ("T", " "):
-        # Python would take a digit of the hour for the separator.
-        return _rare_form_us(value, zone, now_us, for_event_time)
+    if (time := read_time(value)) is None:
+        return None
+    if time.offset_us is not None or zone is UTC:
+        return time.instant_us()
     try:
-        moment = datetime.fromisoformat(value)  # several times as fast
-    except ValueError:
-        return _rare_form_us(value, zone, now_us, for_event_time)
-    return datetime_us(moment) if moment.tzinfo else _local_us(moment, zone, now_us, for_event_time)
-
-
-def _rare_form_us(text: str, zone: tzinfo, now_us: int, for_event_time: bool) -> int | None:
-    time_us = local_timestamp_us(text)
-    if time_us is None or zone is UTC or time_us == local_timestamp_us(text, _NOT_UTC):  # it has an offset
-        return time_us
-    try:
-        return _local_us(EPOCH + timedelta(microseconds=time_us), zone, now_us, for_event_time)
+        return _local_us(EPOCH + timedelta(microseconds=time.instant_us()), zone, now_us, for_event_time)
     except OverflowError:  # zones are undefined outside the years 1 to 9999
-        return time_us
+        return time.instant_us()
 
 
 def _local_us(shown: datetime, zone: tzinfo, now_us: int, for_event_time: bool) -> int:

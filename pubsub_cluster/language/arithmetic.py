@@ -16,8 +16,10 @@ from decimal import Decimal
 from fractions import Fraction
 from typing import Any
 
-from pubsub_cluster.language.expression import Operator
-from pubsub_cluster.language.instants import instant_of
+from pubsub_cluster.language.cells import Cell, comparable_readings
+from pubsub_cluster.language.expression import ORDERS, Operator, Reading
+from pubsub_cluster.language.readings import read, read_all
+from pubsub_cluster.language.timestamps import read_time
 from pubsub_cluster.language.values import Value, is_wide
 
 COMPARE: dict[Operator, Callable[[Any, Any], bool]] = {
@@ -48,27 +50,63 @@ def values_compare(comparison: Operator, left: Value, right: Value) -> bool:
     return COMPARE[comparison](left, right)
 
 
-def some_pair_compares(
-    comparison: Operator, left: Sequence[Value], right: Sequence[Value], as_text: bool
+def sides_compare(
+    comparison: Operator,
+    left: Sequence[Value],
+    right: Sequence[Value],
+    reading: Reading | None,
+    prepare: Callable[[str], str] = str,
 ) -> bool:
-    """Return whether a value of each side compares so.
+    """Return whether a value of each side compares so; for ``!=``, no two may be equal either.
 
-    Unless `as_text`, two times compare as instants, and a time has no order with other text.
+    `reading` is as in `Atom`, and `prepare` rewrites the texts.
     """
-    left_instants, right_instants = ({}, {}) if as_text else (_instants(left), _instants(right))
-    if not left_instants and not right_instants:
-        return _some_pair(comparison, left, right)
-    left_rest = [value for value in left if value not in left_instants]
-    right_rest = [value for value in right if value not in right_instants]
-    sides: list[tuple[Sequence[Value], Sequence[Value]]] = [(left_rest, right_rest)]
-    sides.append((list(left_instants.values()), list(right_instants.values())))
-    if comparison is Operator.NE:
-        sides += [(list(left_instants), right_rest), (left_rest, list(right_instants))]
-    return any(_some_pair(comparison, *pair) for pair in sides)
+    reads_numbers = reading is None and comparison in ORDERS
+    if reads_numbers:
+        left, right = (side[:1] if type(side) is Cell else side for side in (left, right))
+    left, right = comparable_readings(left, right)
+    if prepare is not str:
+        left, right = (
+            [prepare(one) if isinstance(one, str) else one for one in side] for side in (left, right)
+        )
+    pairs = [(left, right)]
+    if reading is not Reading.PLAIN:
+        pairs = _comparable_parts(left, right, reads_numbers, comparison is Operator.NE)
+    if comparison is Operator.NE and any(_some_pair(Operator.EQ, *pair) for pair in pairs):
+        return False
+    return any(_some_pair(comparison, *pair) for pair in pairs)
 
 
-def _instants(values: Sequence[Value]) -> dict[Value, int]:
-    return {value: instant for value in values if (instant := instant_of(value)) is not None}
+def _comparable_parts(
+    left: Sequence[Value], right: Sequence[Value], reads_numbers: bool, is_unequal: bool
+) -> list[tuple[Sequence[Value], Sequence[Value]]]:
+    """Return pairs of lists that compare as they are. Times and numbers have no order with other text."""
+    (left_times, left_rest), (right_times, right_rest) = _times_apart(left), _times_apart(right)
+    parts: list[tuple[Sequence[Value], Sequence[Value]]] = [(left_rest, right_rest)]
+    if reads_numbers:
+        left_words, right_words = (
+            [one for one in side if read(Reading.NUMBER, one) is None] for side in parts[0]
+        )
+        numbers = read_all(Reading.NUMBER, left_rest), read_all(Reading.NUMBER, right_rest)
+        parts = [(left_words, right_words), numbers]
+    for ones, others in (left_times, right), (left, right_times):
+        if ones and others:
+            parts.append((read_all(Reading.TIME, ones), read_all(Reading.TIME, others)))
+    if is_unequal:
+        left_texts, right_texts = (
+            [one for one in side if read(Reading.TIME, one) is None] for side in (left_rest, right_rest)
+        )
+        parts += [(left_times, right_texts), (left_texts, right_times)]
+    return parts
+
+
+def _times_apart(values: Sequence[Value]) -> tuple[list[Value], list[Value]]:
+    """Return the texts that are dates or times, and the other values."""
+    times: list[Value] = []
+    others: list[Value] = []
+    for one in values:
+        (times if isinstance(one, str) and read_time(one) else others).append(one)
+    return times, others
 
 
 def _some_pair(comparison: Operator, left: Sequence[Value], right: Sequence[Value]) -> bool:

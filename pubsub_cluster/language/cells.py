@@ -96,9 +96,14 @@ def shown(event: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def comparable_readings(left: Sequence[Value], right: Sequence[Value]) -> tuple[Sequence[Value], ...]:
-    """Return what to compare of two attributes. Two cells compare as numbers if they can, or else as text."""
-    if type(left) is not Cell or type(right) is not Cell:
-        return left, right
+    """Return what to compare of two attributes.
+
+    A cell has the kind of the other side's one value. Two cells are numbers if both can be, or else text.
+    """
+    sides = left, right
+    if Cell not in map(type, sides) or any(type(side) is not Cell and len(side) != 1 for side in sides):
+        return sides
     are_numbers = MARK_OF[type(left[0])] == MARK_OF[type(right[0])] == NUMBER_MARK
     mark = NUMBER_MARK if are_numbers else TEXT_MARK
-    return tuple([one for one in side if MARK_OF[type(one)] == mark] for side in (left, right))
+    mark = next((MARK_OF[type(side[0])] for side in sides if type(side) is not Cell), mark)
+    return tuple([one for one in side if MARK_OF[type(one)] == mark] for side in sides)

@@ -12,8 +12,8 @@ from typing import Any, NamedTuple, TypeAlias
 
 from pubsub_cluster.base.deadline import check_deadline
 from pubsub_cluster.language.events import FlatEvent
-from pubsub_cluster.language.instants import instant_of
-from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
+from pubsub_cluster.language.predicate import READING_OF_KIND, Predicate, PredicateKind, ValueKind
+from pubsub_cluster.language.readings import read_all
 from pubsub_cluster.language.reference.normal_form import predicate_holds
 from pubsub_cluster.language.strings.match import compile_rewritten
 from pubsub_cluster.language.strings.needles import TEXT_START, TEXT_STOP, needles_of
@@ -72,13 +72,12 @@ def finder_of(predicate: Predicate) -> Finder:
 
 def _values(sets: EventSets, name: str | None, kind: ValueKind) -> dict[Any, int]:
     """Return the events of each value of one kind, as its constant. The attribute None stands for all."""
-    if kind is ValueKind.TIME:
-        instants: dict[Any, int] = {}
-        for text, events in sets.table((_values, name, ValueKind.TEXT)).items():
-            if (instant := instant_of(text.decode())) is not None:
-                instants[instant] = instants.get(instant, 0) | events
-        return instants
     found: dict[Any, int] = {}
+    if reading := READING_OF_KIND.get(kind):
+        for at, event in enumerate(sets.events):
+            for number in read_all(reading, event.get(str(name), ())):
+                found[number] = found.get(number, 0) | 1 << at
+        return found
     types = _TYPES[kind]
     for at, event in enumerate(sets.events):
         for value in (
@@ -115,11 +114,8 @@ def _in_range(predicate: Predicate, sets: EventSets) -> int:
 
 def _other_than(predicate: Predicate, sets: EventSets) -> int:
     events_of = sets.table((_values, predicate.attribute, predicate.value_kind))
-    excluded = {value for kind, value in predicate.constants if kind is predicate.value_kind}
     found: _Sorted = sets.table((_sorted, predicate.attribute, predicate.value_kind))
-    if found.is_single:
-        return found.below[-1] & ~reduce(or_, [events_of.get(value, 0) for value in excluded], 0)
-    return reduce(or_, [events for value, events in events_of.items() if value not in excluded], 0)
+    return found.below[-1] & ~reduce(or_, [events_of.get(value, 0) for _, value in predicate.constants], 0)
 
 
 def _holding(predicate: Predicate, sets: EventSets) -> int:

@@ -14,7 +14,7 @@ from pubsub_cluster.base.deadline import CHECK_STEP, check_deadline
 from pubsub_cluster.language.cells import Cell
 from pubsub_cluster.language.documents import repair_key
 from pubsub_cluster.language.expression import Path, full_name, relative
-from pubsub_cluster.language.values import Value
+from pubsub_cluster.language.values import Value, is_null
 
 Node: TypeAlias = "Value | Cell | list[Node] | dict[str, list[Node]] | None"
 
@@ -44,7 +44,7 @@ def tree_of_document(value: Any, canonical: Callable[[str, Any], Value], name: s
     if isinstance(value, list | tuple):
         return [tree_of_document(each, canonical, name) for each in value]
     if not isinstance(value, dict):
-        return None if value is None else canonical(str(name), value)
+        return None if is_null(value) else canonical(str(name), value)
     node: dict[str, list[Node]] = {}
     members = {repair_key(key): member for key, member in value.items()}
     for key in sorted(members, key=len):  # an object comes before the dotted keys that extend it

@@ -1,13 +1,12 @@
 """Validates one event and flattens it to canonical values by attribute name.
 
-Nested keys are joined with dots, arrays become multiple values, and nulls and empty lists count as missing.
+Nested keys are joined with dots, arrays become multiple values, and nulls, NaN and empty lists are missing.
 Paths that join to the same name form one multi-valued attribute. A value that is not JSON, exceeds a limit or
 is outside its domain raises `EventError`; nothing is coerced or truncated.
 """
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterator
 from datetime import date, time, timedelta
 from itertools import repeat
@@ -21,7 +20,7 @@ from pubsub_cluster.language.event_tree import DocumentValues, tree_of_document
 from pubsub_cluster.language.names import check_name, utf8_size_bytes
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Attribute, DomainKind, Schema
 from pubsub_cluster.language.timestamps import iso_text
-from pubsub_cluster.language.values import Value, base_value, is_wide
+from pubsub_cluster.language.values import Value, base_value, is_null, is_wide
 
 FlatEvent: TypeAlias = dict[str, tuple[Value, ...]]
 
@@ -75,7 +74,7 @@ class EventReader:
                     is_object = isinstance(value, dict)
                     stack.append(self._members(f"{name}.", value) if is_object else zip(repeat(name), value))
                     break
-                if value is not None:
+                if not is_null(value):
                     if name not in self._known_names:
                         self.check_name(name)
                     found.setdefault(name, []).append(self.scalar(name, value))
@@ -169,10 +168,7 @@ class EventReader:
         kind = type(value)
         if kind is str:
             self.check_text(name, value)
-        elif kind is float:
-            if math.isnan(value):
-                raise EventError(f"attribute {name!r} is NaN", remedy="Leave it out.", attribute=name)
-        elif kind is not bool and kind is not int:
+        elif kind not in (bool, int, float):
             raise EventError(
                 f"attribute {name!r} has a value of an unsupported type",
                 seen=kind.__name__,

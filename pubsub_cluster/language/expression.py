@@ -15,7 +15,7 @@ import enum
 from collections.abc import Iterator
 from dataclasses import dataclass, field, fields, replace
 from operator import attrgetter
-from typing import Any, Literal, TypeAlias, TypedDict, assert_never, cast
+from typing import Any, TypeAlias, TypedDict, assert_never, cast
 
 Constant: TypeAlias = bool | int | float | str
 
@@ -46,6 +46,9 @@ class Operator(enum.StrEnum):
 
 
 COMPARISONS = frozenset({Operator.EQ, Operator.NE, Operator.LT, Operator.LE, Operator.GT, Operator.GE})
+ORDERS = frozenset({Operator.LT, Operator.LE, Operator.GT, Operator.GE, Operator.BETWEEN})
+EXCLUDED_BY = {Operator.NE: Operator.EQ, Operator.NOT_IN: Operator.IN}
+"""By exclusion: the test that no value may pass."""
 WORD_OPERATORS = frozenset({Operator.WORDS, Operator.WORD_PATTERN})
 TEXT_OPERATORS = frozenset(
     {
@@ -72,6 +75,15 @@ IGNORE_CASE_OPERATORS = frozenset(
         *WORD_OPERATORS,
     }
 )
+
+
+class Reading(enum.StrEnum):
+    """What a predicate makes of a value before it tests it (`language.readings`)."""
+
+    PLAIN = "plain"
+    NUMBER = "number"
+    TIME = "time"
+    DATE = "date"
 
 
 class Modifiers(TypedDict, total=False):
@@ -106,9 +118,9 @@ class Atom:
         Compare text without accents; for the operators that can ignore case.
     stemmed : str or None
         For `WORD_OPERATORS`: the language whose stems are compared, regardless of case.
-    compares : "text", "time" or None
-        Only in compiled expressions, which are read without their schema. With "text", strings are not read
-        as times. With "time" they are, and the constants are instants (`language.instants`).
+    reading : Reading or None
+        With None, the constants decide. Otherwise they are values of this reading, so numbers unless it is
+        `PLAIN`. Two attributes may have `PLAIN`, or `TIME` to read times but not numbers.
     """
 
     attribute: str | None
@@ -122,7 +134,12 @@ class Atom:
     other: str | None = None
     ignore_accents: bool = False
     stemmed: str | None = None
-    compares: Literal["text", "time"] | None = field(default=None, repr=False)
+    reading: Reading | None = None
+
+    @property
+    def is_on_text(self) -> bool:
+        """Whether its operator or a modifier applies only to strings."""
+        return self.operator in TEXT_OPERATORS or self.ignore_case or self.ignore_accents
 
 
 _test_of = attrgetter(*[field.name for field in fields(Atom)][1:])
@@ -211,12 +228,12 @@ Term: TypeAlias = int | float | Reference | Arithmetic
 
 @dataclass(frozen=True, slots=True)
 class Comparison:
-    """One of `COMPARISONS` on two terms; `compares` is as in `Atom`."""
+    """One of `COMPARISONS` on two terms; `reading` is as for an `Atom` with two attributes."""
 
     operator: Operator
     left: Term
     right: Term
-    compares: Literal["text"] | None = field(default=None, repr=False)
+    reading: Reading | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -224,7 +241,7 @@ class Within:
     """The event's `point` is at most `meters` from (`latitude`, `longitude`).
 
     `point` has the paths of a latitude and a longitude, or the one path of a GeoJSON point or position.
-    With two paths, `as_numbers` says for each whether a string is read as a number.
+    With two paths, `as_numbers` says for each whether it has ``NUMBER``, which a declared string needs.
     """
 
     point: tuple[Path, ...]

@@ -21,13 +21,13 @@ from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE
 from pubsub_cluster.language.checks.storage import expression_of_shape, has_check, shape_and_constants
 from pubsub_cluster.language.compiler.denormalise import expression_of
 from pubsub_cluster.language.expression import (
+    ORDERS,
     And,
     Arithmetic,
     Atom,
     Comparison,
     Computed,
     Expression,
-    Inside,
     Is,
     Not,
     Operator,
@@ -35,19 +35,27 @@ from pubsub_cluster.language.expression import (
     Path,
     Presence,
     Quantified,
+    Reading,
     Reference,
     Spatial,
     Term,
-    Within,
     full_name,
     paths_of,
+    references,
     with_full_names,
 )
 from pubsub_cluster.language.geometry import coordinate_paths
-from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind
+from pubsub_cluster.language.predicate import (
+    KIND_OF_READING,
+    READING_OF_KIND,
+    NormalForm,
+    Predicate,
+    PredicateKind,
+    ValueKind,
+)
+from pubsub_cluster.language.readings import with_numbers_read
 
 DERIVED = b"="  # begins an encoded ending; JSON never does
-_ORDERS = frozenset({Operator.LT, Operator.LE, Operator.GT, Operator.GE, Operator.BETWEEN})
 _FALSE = Or(())
 
 
@@ -57,7 +65,7 @@ def ending_of(form: NormalForm) -> Expression | None:
     if has_check(form):
         assert isinstance(rule, And)
         indexed, check = rule.children
-        rule = And((_without(indexed, set(_implied(check, None))), _unboxed(check)))
+        rule = And((_without(indexed, set(_implied(check, None))), check))
     if not (readings := readings_of(rule)):
         return None
     # With one reading, the thresholds' constants do not matter, so many rules share the result.
@@ -84,7 +92,7 @@ def readings_of(node: Expression) -> tuple[Expression, ...]:
 
 
 def _thresholds(node: Expression) -> Iterator[tuple[Atom | Computed, Expression]]:
-    """Yield each threshold with its reading. ``NOT BETWEEN`` is a negated one beside ``EXISTS``."""
+    """Yield each threshold with its reading."""
     if isinstance(node, Not):
         yield from _thresholds(node.child)
     elif isinstance(node, And | Or):
@@ -95,30 +103,32 @@ def _thresholds(node: Expression) -> Iterator[tuple[Atom | Computed, Expression]
 
 
 def has_kind(name: str | None, kind: ValueKind | None) -> Atom:
-    """Return the reading of an attribute's thresholds on texts, times or numbers."""
+    """Return the reading of an attribute's thresholds of one kind."""
     least = "" if kind is ValueKind.TEXT else -math.inf
-    return Atom(name, Operator.GE, least, compares="time" if kind is ValueKind.TIME else None)
+    return Atom(name, Operator.GE, least, reading=READING_OF_KIND.get(kind, Reading.PLAIN))
 
 
 def _reading(node: Expression) -> Expression | None:
     match node:
         case Atom(_, operator, other=str()) | Comparison(operator, Reference(), Reference()) if (
-            operator in _ORDERS
+            operator in ORDERS
         ):
             return Or((replace(node, operator=Operator.LT), replace(node, operator=Operator.GE)))
-        case Atom(name, operator, value) if operator in _ORDERS and value not in ("", -math.inf):
+        case Atom(name, operator, value) if operator in ORDERS and value not in ("", -math.inf):
             if isinstance(node.lo if value is None else value, str):
                 return has_kind(name, ValueKind.TEXT)
-            return has_kind(name, ValueKind.TIME if node.compares == "time" else ValueKind.NUMBER)
-        case Comparison(operator, left, right) if operator in _ORDERS and right != -math.inf:
-            operands = dict.fromkeys([*_references(left), *_references(right)])
-            tests = [Comparison(Operator.GE, one, -math.inf) for one in operands]
-            tests += [Comparison(Operator.NE, one, 0) for one in _divisors(left) + _divisors(right)]
+            return has_kind(name, KIND_OF_READING.get(node.reading or Reading.NUMBER, ValueKind.NUMBER))
+        case Comparison(operator, _, right) if operator in ORDERS and right != -math.inf:
+            read = with_numbers_read(node)
+            operands = dict.fromkeys(references(read.left, read.right))
+            divisors = _divisors(read.left) + _divisors(read.right)
+            tests = [Comparison(Operator.GE, one, -math.inf, node.reading) for one in operands]
+            tests += [Comparison(Operator.NE, one, 0, node.reading) for one in divisors]
             return And(tuple(tests))
         case Quantified(path, condition) if inner := readings_of(condition):
             return And((*_is_there(node), Quantified(path, And(inner), every=True)))
     if isinstance(node, Spatial):
-        points = [tuple(map(Reference, paths, node.as_numbers)) for paths in coordinate_paths(node)]
+        points = [[Reference(path, as_number=True) for path in paths] for paths in coordinate_paths(node)]
         return Or(tuple(_is_position(*point) for point in points))
     return None
 
@@ -137,17 +147,11 @@ def _is_there(node: Quantified) -> tuple[Expression, ...]:
     return Is(node.path, Presence.PRESENT), Not(Is(node.path, Presence.JSON_NULL))
 
 
-def _references(term: Term) -> list[Reference]:
-    if isinstance(term, Arithmetic):
-        return _references(term.left) + _references(term.right)
-    return [term] if isinstance(term, Reference) else []
-
-
 def _divisors(term: Term) -> list[Term]:
     """Return the divisors that depend on the event."""
     if not isinstance(term, Arithmetic):
         return []
-    own = [term.right] if term.operator in "/%" and _references(term.right) else []
+    own = [term.right] if term.operator in "/%" and any(references(term.right)) else []
     return _divisors(term.left) + _divisors(term.right) + own
 
 
@@ -199,18 +203,6 @@ def _implied(node: Expression, scope: str | None) -> Iterator[tuple[str | None, 
         yield from ((full_name(path, scope), Operator.EXISTS) for path in paths_of(node))
         for paths in coordinate_paths(node):
             yield from ((full_name(path, scope), Operator.BETWEEN) for path in paths)
-
-
-def _unboxed(node: Expression) -> Expression:
-    """Remove the box that `split` adds to a place whose coordinates may be text. 0, 0 would fail it."""
-    match node:
-        case And((Within() | Inside() as place, _, _)) if any(place.as_numbers):
-            return place
-        case And(children) | Or(children):
-            return type(node)(tuple(map(_unboxed, children)))
-        case Quantified(path, condition, every):
-            return Quantified(path, _unboxed(condition), every)
-    return node
 
 
 def _without(node: Expression, atoms: set[tuple[str | None, Operator]]) -> Expression:

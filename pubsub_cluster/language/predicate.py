@@ -1,20 +1,22 @@
 """Canonical predicates and normal forms: the input of every engine.
 
 A `Predicate` is an atom with its constants converted to the attribute's domain. Comparisons become ranges of
-one value kind, ``in`` becomes a set, and ``!=`` and ``not in`` become exclusions. Predicates are tuples, so a
-dictionary can intern them.
+one value kind, ``in`` becomes a set, and ``!=`` and ``not in`` become its negation. Predicates are tuples,
+so a dictionary can intern them.
 
 Value kinds and constants
     number: Python int or float, compared exactly; timestamps are int microseconds, enumerated values
     their rank, hierarchical values their pre-order number. text: UTF-8 bytes (byte order is code point
-    order). boolean: False and True. time: int microseconds, which a text has if it is an ISO date or time
-    (`language.instants`).
+    order). boolean: False and True. The other kinds are numbers too, but those of a reading
+    (`language.readings`): microseconds, days, or numbers that text may spell.
 """
 
 from __future__ import annotations
 
 import enum
 from typing import NamedTuple, TypeAlias
+
+from pubsub_cluster.language.expression import Reading
 
 CanonicalConstant: TypeAlias = bool | int | float | bytes
 
@@ -26,6 +28,16 @@ class ValueKind(enum.IntEnum):
     NUMBER = 2
     TEXT = 3
     TIME = 4
+    DATE = 5
+    NUMERIC = 6
+
+
+KIND_OF_READING = {
+    Reading.NUMBER: ValueKind.NUMERIC,
+    Reading.TIME: ValueKind.TIME,
+    Reading.DATE: ValueKind.DATE,
+}
+READING_OF_KIND: dict[ValueKind | None, Reading] = {kind: one for one, kind in KIND_OF_READING.items()}
 
 
 class PredicateKind(enum.IntEnum):
@@ -34,7 +46,7 @@ class PredicateKind(enum.IntEnum):
     EXISTS = 0  # some value of any kind
     RANGE = 1  # some value of `value_kind` between `lo` and `hi`
     SET = 2  # some value equal to one of `constants`
-    EXCEPT = 3  # some value of `value_kind` different from all `constants`
+    EXCEPT = 3  # some value of `value_kind` different from all `constants`; for unique attributes
     TEXT = 4  # some text for which `text_operator` holds with `constants`
     COMPARE = 5  # a value of `attribute` compares by `text_operator` with one of `other`
 
@@ -48,7 +60,8 @@ class Predicate(NamedTuple):
     attribute : str or None
         None: any attribute (kind TEXT only).
     value_kind : ValueKind or None
-        For RANGE and EXCEPT. For COMPARE, TEXT if strings are not read as times.
+        For RANGE and EXCEPT. For COMPARE, TEXT if values are compared as they are, and TIME if only times
+        are read.
     lo, hi : CanonicalConstant or None
         For RANGE; None is unbounded within the value kind.
     lo_open, hi_open : bool
@@ -57,8 +70,8 @@ class Predicate(NamedTuple):
         For SET and EXCEPT, sorted by kind and value and without repeats; for TEXT the pattern or
         patterns, as bytes of the text as written (not folded).
     text_operator : str
-        For TEXT one of ``= != in "not in" prefix suffix contains like matches in_network`` (the first four
-        only with a modifier); for COMPARE one of ``= != < <= > >=``; else empty.
+        For TEXT one of ``= in prefix suffix contains like matches in_network`` (the first two only
+        with a modifier); for COMPARE one of ``= != < <= > >=``; else empty.
     ignore_case, ignore_accents : bool
         For TEXT, and for COMPARE by ``=`` and ``!=``: texts are folded.
     other : str or None
@@ -85,10 +98,12 @@ class Predicate(NamedTuple):
     also_in: tuple[str, ...] = ()
 
     @property
-    def is_on_times(self) -> bool:
-        """Whether it tests the instants of an attribute's texts. A set has only such members, or none."""
+    def reading(self) -> Reading | None:
+        """What it tests of its attribute's values; as `Atom.reading`. All members of a set have the same."""
+        if self.kind is PredicateKind.COMPARE:
+            return None if self.value_kind is None else READING_OF_KIND.get(self.value_kind, Reading.PLAIN)
         kind = self.constants[0][0] if self.kind is PredicateKind.SET and self.constants else self.value_kind
-        return kind is ValueKind.TIME
+        return READING_OF_KIND.get(kind, Reading.PLAIN)
 
     def by_attribute(self) -> list[Predicate]:
         """Return predicates without `also_in`, of which one must hold."""

@@ -1,26 +1,30 @@
 """Converts timestamps between text, `datetime` and microseconds since the epoch.
 
-`timestamp_us` reads strict RFC 3339; `local_timestamp_us` also reads dates and the common ISO 8601 variants.
-Week dates and decimal commas are rejected because parsers disagree on them.
+`read_time` is the one grammar of times in text. Rules, declared timestamps, validity windows, `order_by` and
+Spark all use it or its twins. It takes ISO 8601 dates and times as the common languages print them. Week
+dates are left out, and so is a zone's name without an offset, because such names are ambiguous.
 """
 
 from __future__ import annotations
 
 import contextlib
+import functools
 import re
 from datetime import UTC, date, datetime, time, timedelta, tzinfo
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from pubsub_cluster.base.errors import CallerError, WindowError
 
-_RFC_3339: Final = re.compile(
-    r"([0-9]{4})-([0-9]{2})-([0-9]{2})[Tt ]([0-9]{2}):([0-9]{2}):([0-9]{2})(?:\.([0-9]+))?"
-    r"(?:[Zz]|([+-])([0-9]{2}):([0-9]{2}))"
+TIME_TEXT: Final = (
+    r"(?s)([0-9]{4}-[0-9]{2}-[0-9]{2})(?:[Tt ]([0-9][0-9]?):([0-9]{2})(?::([0-9]{2})(?:[.,]([0-9]+))?)?"
+    r"( UTC| GMT| ?(?:[Zz]|([+-][0-9]{2})(?::?([0-9]{2}))?)(?:\[.*| [A-Z].*)?)?)?"
 )
-_ISO_8601: Final = re.compile(
-    r"([0-9]{4}-[0-9]{2}-[0-9]{2})(?:[Tt ]([0-9]{2}:[0-9]{2})(:[0-9]{2}(?:\.[0-9]+)?)?"
-    r"(?:([Zz]| UTC)| ?([+-][0-9]{2})(?::?([0-9]{2}))?)?)?"
-)
+"""Groups: date, hour, minute, second, fraction, all of the zone, and its offset's hours and minutes."""
+BASIC_TIME_TEXT: Final = r"\A([0-9]{4})([0-9]{2})([0-9]{2})[Tt]([0-9]{2})([0-9]{2})([0-9]{2})"
+"""The start of a time without separators. Java reads both patterns as Python does."""
+DAY_US: Final = 86_400 * 10**6
+LAST_US: Final = 253_402_300_799_999_999  # the end of the year 9999, and so of ISO text
+_TIME, _BASIC_TIME = re.compile(TIME_TEXT), re.compile(BASIC_TIME_TEXT)
 UNIT_NS: Final = {"s": 10**9, "ms": 10**6, "us": 10**3, "ns": 1}
 """Nanoseconds in each unit that a timestamp attribute may declare."""
 EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
@@ -30,43 +34,56 @@ _EPOCH_DAY: Final = date(1970, 1, 1).toordinal()
 _LEAP_CYCLE_DAYS: Final = 146_097  # 400 years; the Gregorian calendar repeats after them
 
 
-def timestamp_us(text: str) -> int | None:
-    """Convert RFC 3339 text to microseconds since the epoch; return None if it is invalid.
+class WrittenTime(NamedTuple):
+    """A date or time as a text has it."""
 
-    An offset is required; ``-00:00`` means UTC. Digits past microseconds are cut, toward the past. A leap
-    second is the same instant as the second after it, as in POSIX time.
+    day: int  # since the epoch
+    clock_us: int | None = None  # since that day's midnight
+    offset_us: int | None = None
+
+    def instant_us(self, zone: tzinfo = UTC) -> int:
+        """Return the microseconds since the epoch. Without an offset, the time is one in `zone`."""
+        wall_us = self.day * DAY_US + (self.clock_us or 0)
+        if self.offset_us is not None:
+            return wall_us - self.offset_us
+        return wall_us if zone is UTC else wall_clock_us(wall_us, zone)
+
+
+def read_time(text: str) -> WrittenTime | None:
+    """Return the date or time that a text is, or None.
+
+    Digits past microseconds are cut. A leap second is the same instant as the next one, as in POSIX time.
     """
-    found = _RFC_3339.fullmatch(text)
-    if found is None:
+    if text[8:9] in ("T", "t"):
+        text = _BASIC_TIME.sub(r"\1-\2-\3T\4:\5:\6", text)
+    if (found := _TIME.fullmatch(text)) is None or (day := _day_of(found[1])) is None:
         return None
-    year, month, day, hour, minute, second = (int(part) for part in found.groups()[:6])
-    fraction, sign, offset_hour, offset_minute = found.groups()[6:]
+    _, hour, minute, second, fraction, zone, offset_hours, offset_minutes = found.groups("")
+    if not hour:
+        return WrittenTime(day)
+    if int(hour) > 23 or minute > "59" or offset_hours[1:] > "23" or offset_minutes > "59":
+        return None
+    offset = int(offset_hours) * 60 + int(offset_hours[0] + (offset_minutes or "0")) if offset_hours else 0
+    minutes, seconds = int(hour) * 60 + int(minute), int(second) if second else 0
+    if seconds > 59 + ((minutes - offset) % 1440 == 1439):
+        return None
+    clock_us = (minutes * 60 + seconds) * 10**6 + (int(fraction[:6].ljust(6, "0")) if fraction else 0)
+    return WrittenTime(day, clock_us, offset * 60 * 10**6 if zone else None)
+
+
+@functools.lru_cache(1_024)
+def _day_of(text: str) -> int | None:
+    year, month, day = map(int, text.split("-"))
     try:
         # `date` knows no year 0; the year 400 has the same calendar.
-        ordinal = date(year or 400, month, day).toordinal() - (0 if year else _LEAP_CYCLE_DAYS)
+        return date(year or 400, month, day).toordinal() - (0 if year else _LEAP_CYCLE_DAYS) - _EPOCH_DAY
     except ValueError:
         return None
-    offset_minutes = 0
-    if sign:
-        if int(offset_hour) > 23 or int(offset_minute) > 59:
-            return None
-        offset_minutes = int(offset_hour) * 60 + int(offset_minute)
-    utc_minutes = hour * 60 + minute - (-offset_minutes if sign == "-" else offset_minutes)
-    leap = second == 60 and utc_minutes % 1440 == 1439
-    if hour > 23 or minute > 59 or (second > 59 and not leap):
-        return None
-    seconds = ((ordinal - _EPOCH_DAY) * 1440 + utc_minutes) * 60 + second
-    return seconds * 1_000_000 + int((fraction or "0")[:6].ljust(6, "0"))
 
 
-def local_timestamp_us(text: str, zone: tzinfo = UTC) -> int | None:
-    """As `timestamp_us`, but the time, its seconds and the offset are optional; `zone` is the default."""
-    if (instant_us := timestamp_us(text)) is not None or (found := _ISO_8601.fullmatch(text)) is None:
-        return instant_us
-    day, clock, seconds, utc, hours, minutes = found.groups()
-    offset = f"{hours}:{minutes or '00'}" if hours else "Z"
-    instant_us = timestamp_us(f"{day}T{clock or '00:00'}{seconds or ':00'}{offset}")
-    return instant_us if instant_us is None or utc or hours else wall_clock_us(instant_us, zone)
+def timestamp_us(text: str, zone: tzinfo = UTC) -> int | None:
+    """Return the instant of a text that is a date or time; None for any other."""
+    return None if (found := read_time(text)) is None else found.instant_us(zone)
 
 
 def wall_clock_us(wall_us: int, zone: tzinfo) -> int:
@@ -133,22 +150,22 @@ def validity_us(name: str, value: Any) -> Any:
         value = value.isoformat()
     if not isinstance(value, str):
         return value
-    found = _ISO_8601.fullmatch(value)
+    found = read_time(value)
     # No schema gives a zone here, and `datetime.now()` and `datetime.utcnow()` look the same.
-    if found and found[2] and not (found[4] or found[5]):
+    if found and found.clock_us is not None and found.offset_us is None:
         raise WindowError(
             f"{name} has no time zone",
             seen=value,
             remedy="Add Z or an offset; in Python, use datetime.now(UTC) or .astimezone().",
         )
-    if (instant_us := local_timestamp_us(value)) is None:
+    if found is None:
         raise WindowError(
             f"{name} is not a timestamp",
             seen=value,
             limit="a date, RFC 3339 text with an offset, or microseconds since the epoch",
             remedy="Write it like 2026-01-31T12:00:00Z.",
         )
-    return instant_us
+    return found.instant_us()
 
 
 def parse_timestamp(name: str, text: str | None) -> int | None:

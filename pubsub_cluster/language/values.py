@@ -6,7 +6,7 @@ Numbers of both kinds, 64-bit integers and IEEE doubles, are compared by their *
 - -2**63 <= x < 2**63: ``whole = trunc(x)``, ``part = x - whole``; both are exact.
 - x >= 2**63: ``(INT64_MAX, x)``; x < -2**63: ``(INT64_MIN, x)``; infinities are ordinary members of these.
 
-Equal numbers have equal keys bit by bit (-0.0 becomes 0.0). NaN has no key; it is refused before.
+Equal numbers have equal keys bit by bit (-0.0 becomes 0.0). NaN has no key; it is a missing value.
 An event may hold a *wide* integer, one beyond 64 bits. It gets the key of the nearest double, and its exact
 value travels beside the keys (`RawBatch.wide`).
 """
@@ -90,6 +90,11 @@ def base_value(value: Any) -> Any:
     if isinstance(value, float):
         return float.__float__(value)
     return int.__int__(value) if isinstance(value, int) and type(value) is not bool else value
+
+
+def is_null(value: object) -> bool:
+    """Return whether an event's value is null. NaN counts as null, because data frames use it so."""
+    return value is None or (isinstance(value, float) and value != value)
 
 
 def is_wide(value: object) -> bool:

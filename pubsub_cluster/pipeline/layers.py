@@ -18,7 +18,7 @@ import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import U8
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
-from pubsub_cluster.language.instants import TIME_PREFIX
+from pubsub_cluster.language.readings import source_name
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.pipeline.directory import NO_ROW, Directory, map_directory
 from pubsub_cluster.storage.layout_folder import LayoutGeneration, part_attributes, part_tests_any_attribute
@@ -121,7 +121,7 @@ def is_live(
 
 @functools.lru_cache(1_024)
 def _facts_of(path: Path, *_version: object) -> PartFacts:
-    attributes = frozenset(name.removeprefix(TIME_PREFIX) for name in part_attributes(path))
+    attributes = frozenset(map(source_name, part_attributes(path)))
     directory = map_directory(path)
     has_conditions = directory is not None and bool((directory.status >= 0).any())
     return PartFacts(attributes, part_tests_any_attribute(path), directory is not None, has_conditions)

@@ -28,6 +28,7 @@ import orjson
 
 from pubsub_cluster.base.arrays import U8
 from pubsub_cluster.base.errors import StoreError
+from pubsub_cluster.language.readings import NAME_ERRORS
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.paths import make_directory, sync_directory
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue
@@ -270,7 +271,7 @@ def part_attributes(path: Path) -> list[str]:
             file.column(_CATALOGUE + name) for name in ("attribute_name_start", "attribute_name_size", "heap")
         )
         bounds = zip(start.tolist(), size.tolist(), strict=True)
-        return [heap[first : first + length].tobytes().decode() for first, length in bounds]
+        return [heap[first : first + length].tobytes().decode(errors=NAME_ERRORS) for first, length in bounds]
 
 
 def is_current(path: Path) -> bool:

@@ -2,7 +2,7 @@
 
 A round trip gives an equal predicate; integral numbers are decoded as int.
 
-A predicate on times is stored as one on the numbers of the hidden attribute (`language.instants`), so the
+A predicate on a reading is stored as one on the numbers of its hidden attribute (`language.readings`), so the
 index and the kernels need no kind for it. Its second attribute is the one that events have.
 """
 
@@ -15,8 +15,15 @@ import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8, expand_slices
 from pubsub_cluster.language.checks.storage import CARRIERS
-from pubsub_cluster.language.instants import TIME_PREFIX
-from pubsub_cluster.language.predicate import CanonicalConstant, Predicate, PredicateKind, ValueKind
+from pubsub_cluster.language.predicate import (
+    KIND_OF_READING,
+    READING_OF_KIND,
+    CanonicalConstant,
+    Predicate,
+    PredicateKind,
+    ValueKind,
+)
+from pubsub_cluster.language.readings import NAME_ERRORS, hidden_name, split_name
 from pubsub_cluster.language.values import number_key, number_of_key
 from pubsub_cluster.shm.catalogue.store import CatalogueColumns
 
@@ -66,7 +73,7 @@ _NUMBER, _TEXT = int(ValueKind.NUMBER), int(ValueKind.TEXT)
 _PREDICATE_KINDS = {int(kind): kind for kind in PredicateKind}
 _VALUE_KINDS = {int(kind): kind for kind in ValueKind}
 _RANGE_KINDS = PredicateKind.RANGE, PredicateKind.EXCEPT
-_TIME, _COMPARE = ValueKind.TIME, PredicateKind.COMPARE
+_COMPARE = PredicateKind.COMPARE
 
 
 class Heap:
@@ -131,8 +138,8 @@ def encode_predicates(
             stemmed,
             also_in,
         ) = predicate
-        if value_kind is _TIME or (members and members[0][0] is _TIME):
-            name, other, value_kind = f"{TIME_PREFIX}{name}", name, value_kind and ValueKind.NUMBER
+        if other is None and (reading := READING_OF_KIND.get(members[0][0] if members else value_kind)):
+            name, other, value_kind = hidden_name(reading, name), name, value_kind and ValueKind.NUMBER
         lo_key = hi_key = _NO_END
         flags = FLAG_IGNORE_CASE if folded else 0
         if lo is not None:
@@ -209,12 +216,14 @@ def decode_predicate(
         stemmed = _text(columns, first + count).decode()
     constants = [decode_constant(columns, idx) for idx in range(first, first + count)] if count else []
     if other is not None and kind is not _COMPARE:
-        attribute, other, value_kind = other, None, _TIME
-        constants = [(_TIME, instant) for _, instant in constants]
+        attribute, other, value_kind = other, None, KIND_OF_READING[split_name(str(attribute))[0]]
+        constants = [(value_kind, number) for _, number in constants]
     return Predicate(
         kind,
         attribute,
-        value_kind if kind in _RANGE_KINDS or (kind is _COMPARE and value_kind is ValueKind.TEXT) else None,
+        value_kind
+        if kind in _RANGE_KINDS or (kind is _COMPARE and value_kind is not ValueKind.BOOLEAN)
+        else None,
         lo,
         hi,
         bool(flags & FLAG_LO_OPEN),
@@ -259,14 +268,15 @@ def single_texts(columns: CatalogueColumns, predicates: I8) -> Iterator[tuple[in
 def attribute_name(columns: CatalogueColumns, attribute_idx: int) -> str:
     """Return an attribute's name."""
     start = int(columns.attribute_name_start[attribute_idx])
-    return columns.heap[start : start + int(columns.attribute_name_size[attribute_idx])].tobytes().decode()
+    stop = start + int(columns.attribute_name_size[attribute_idx])
+    return columns.heap[start:stop].tobytes().decode(errors=NAME_ERRORS)
 
 
 def event_attributes(columns: CatalogueColumns, predicates: I4 | I8) -> I4:
-    """Return the attribute that each predicate reads in an event: not the hidden one, for those on times."""
+    """Return the attribute that each predicate reads in an event: not the hidden one, for a reading."""
     other = columns.predicate_other[predicates]
-    is_on_times = (other >= 0) & (columns.predicate_kind[predicates] != _COMPARE)
-    return np.where(is_on_times, other, columns.predicate_attribute[predicates])
+    is_hidden = (other >= 0) & (columns.predicate_kind[predicates] != _COMPARE)
+    return np.where(is_hidden, other, columns.predicate_attribute[predicates])
 
 
 def further_attributes(columns: CatalogueColumns, predicates: I8) -> tuple[I8, I8]:

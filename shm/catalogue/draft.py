@@ -20,8 +20,8 @@ from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.language.compiler.form_columns import FORMS_MIN, FormColumns, taken
 from pubsub_cluster.language.compiler.vocabulary import UNNUMBERED, Form, NumberedForm, Vocabulary
-from pubsub_cluster.language.instants import TIME_PREFIX
-from pubsub_cluster.language.predicate import NormalForm, Predicate, ValueKind
+from pubsub_cluster.language.predicate import READING_OF_KIND, NormalForm, Predicate
+from pubsub_cluster.language.readings import NAME_ERRORS, hidden_name
 from pubsub_cluster.language.values import encode_texts
 from pubsub_cluster.shm.catalogue.bulk import RowColumns, numbered_literals
 from pubsub_cluster.shm.catalogue.codec import (
@@ -38,8 +38,6 @@ from pubsub_cluster.shm.catalogue.store import CatalogueColumns, CatalogueCounts
 Slices: TypeAlias = list[tuple[npt.NDArray[Any], int, npt.NDArray[Any]]]
 _Table: TypeAlias = tuple[Sequence[str], int, Sequence[Record]]  # columns, first item, a record per item
 _numbers_of, _carrier_of = attrgetter("numbers"), attrgetter("carrier")
-
-_TIME = ValueKind.TIME
 
 
 class NumberedRows(NamedTuple):
@@ -129,8 +127,8 @@ def forms_capacity(forms: Sequence[NormalForm]) -> CatalogueCounts:
                 names.append(name)
             if other is not None:
                 names.append(other)
-            elif kind is _TIME or (constants and constants[0][0] is _TIME):
-                names.append(f"{TIME_PREFIX}{name}")
+            elif reading := READING_OF_KIND.get(constants[0][0] if constants else kind):
+                names.append(hidden_name(reading, name))
             if also_in:
                 names += also_in
                 value_count += len(also_in)
@@ -146,7 +144,7 @@ def forms_capacity(forms: Sequence[NormalForm]) -> CatalogueCounts:
             for _, value in constants:
                 value_count += 1
                 heap += len(value) if type(value) is bytes else 0
-    heap += len("".join(names).encode())
+    heap += len("".join(names).encode(errors=NAME_ERRORS))
     return CatalogueCounts(
         0, 0, 0, clause_count, literal_count, predicate_count, value_count, heap, len(names), 0
     )
@@ -428,5 +426,5 @@ class Draft:
         return found
 
     def _stored(self, name: str) -> Record:
-        text = name.encode()
+        text = name.encode(errors=NAME_ERRORS)
         return self._heap.add(text), len(text)

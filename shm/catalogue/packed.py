@@ -10,6 +10,7 @@ import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.language.predicate import Predicate
+from pubsub_cluster.language.readings import NAME_ERRORS
 from pubsub_cluster.shm.catalogue.codec import decode_predicate
 from pubsub_cluster.shm.catalogue.copy import copy_live_rows
 from pubsub_cluster.shm.catalogue.store import FAMILY, CatalogueColumns, CatalogueCounts, CatalogueStore
@@ -74,5 +75,6 @@ def names_of(columns: CatalogueColumns, kind: Literal["attribute", "owner"], num
     start, size = (getattr(columns, f"{kind}_name_{part}")[numbers].tolist() for part in ("start", "size"))
     heap = columns.heap.data
     return [
-        str(heap[first : first + size_bytes], "utf-8") for first, size_bytes in zip(start, size, strict=True)
+        str(heap[first : first + size_bytes], "utf-8", NAME_ERRORS)
+        for first, size_bytes in zip(start, size, strict=True)
     ]

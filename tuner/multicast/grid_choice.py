@@ -17,6 +17,7 @@ import numpy as np
 from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.protocol.batch.raw_batch import RawBatch
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
+from pubsub_cluster.shm.catalogue.codec import event_attributes
 from pubsub_cluster.tuner.model.source import BLOCK_CLAUSES, Source, collect_source, gather
 from pubsub_cluster.tuner.multicast.grid import (
     OUTSIDE,
@@ -120,7 +121,7 @@ class _Estimate:
         self._used = np.zeros(counts.predicates, np.bool_)
         predicate = self._clauses.literal >> 1
         self._used[predicate] = True
-        attributes = reader.columns.predicate_attribute[predicate]  # negative for ANY ATTRIBUTE
+        attributes = event_attributes(reader.columns, predicate)  # negative for ANY ATTRIBUTE
         times = np.bincount(attributes[attributes >= 0], minlength=counts.attributes)
         common = np.argsort(-times[: counts.attributes], kind="stable")[:ATTRIBUTES_MAX]
         names = [reader.attribute_name(number) for number in common.tolist() if times[number]]

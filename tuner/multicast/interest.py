@@ -17,7 +17,9 @@ from typing import Any, NamedTuple, TypeAlias
 import numpy as np
 
 from pubsub_cluster.base.arrays import F8, I4, I8, U8
+from pubsub_cluster.language.expression import Reading
 from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
+from pubsub_cluster.language.readings import hidden_name
 from pubsub_cluster.language.reference.normal_form import predicate_holds
 from pubsub_cluster.language.values import number_key
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
@@ -272,7 +274,14 @@ class Literals:
         columns = reader.columns
         names = [reader.attribute_name(number) for number in range(counts.attributes)]
         number = names.index(dimension.attribute) if dimension.attribute in names else -2
-        is_mine = columns.predicate_attribute[: counts.predicates] == number
+        hidden = hidden_name(Reading.NUMBER, dimension.attribute)
+        attribute, kind = (
+            column[: counts.predicates] for column in (columns.predicate_attribute, columns.predicate_kind)
+        )
+        reads_text = (attribute == (names.index(hidden) if hidden in names else -2)) & (
+            kind == PredicateKind.RANGE
+        )
+        is_mine = (attribute == number) | reads_text
         is_mine &= columns.predicate_flags[: counts.predicates] & FLAG_ALSO_IN == 0  # another one may decide
         predicate = np.flatnonzero(is_mine if used is None else is_mine & used)
         self._position = np.full(counts.predicates, -1, np.int32)
@@ -282,6 +291,8 @@ class Literals:
             columns.predicate_value_kind[predicate] == ValueKind.NUMBER
         )
         self.cells[is_range] = _number_range_cells(columns, predicate[is_range], dimension)
+        if dimension.texts is not None:
+            self.cells[reads_text[predicate], 0, dimension.listed.start : dimension.listed.stop + 1] = True
         for at in np.flatnonzero(~is_range).tolist():
             self.cells[at] = literal_cells(reader.predicate(int(predicate[at])), dimension)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from pubsub_cluster.language.readings import shown_name
 from pubsub_cluster.tuner.messages import FrozenTable
 from pubsub_cluster.tuner.model.configuration import BY_CELL, BY_LABEL, Configuration, TableSchema
 from pubsub_cluster.tuner.model.slices import equal_slices
@@ -21,13 +22,16 @@ def frozen_configuration(frozen: Iterable[FrozenTable], work: BuildInput) -> Con
     frozen : iterable of FrozenTable
     work : BuildInput
     """
-    layout = {name: number for number, name in enumerate(work.attribute_names)}
-    first: list[tuple[int, ...]] = [()] * len(layout)
+    layout: dict[str, list[int]] = {}  # an attribute, and then the hidden one that has its ranges
+    for number, name in sorted(enumerate(work.attribute_names), key=lambda one: one[1] != shown_name(one[1])):
+        layout.setdefault(shown_name(name), []).append(number)
+    first: list[tuple[int, ...]] = [()] * len(work.attribute_names)
     schemas = set()
     for table in frozen:
         if not all(name in layout for name in table.attributes):
             continue
-        parts = sorted(zip((layout[name] for name in table.attributes), table.slices, strict=True))
+        named = zip(table.attributes, table.slices, strict=True)
+        parts = sorted({layout[name][-1 if count else 0]: count for name, count in named}.items())
         for attribute, count in parts:
             if count and not first[attribute]:
                 begin, stop = work.spaces.label_start[attribute : attribute + 2].tolist()

@@ -19,6 +19,7 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from pubsub_cluster.base.arrays import F8, I4, I8
+from pubsub_cluster.language.readings import shown_name
 from pubsub_cluster.shm.index.layout import COMPUTED
 from pubsub_cluster.tuner.messages import CREATED, REDISTRIBUTED, REMOVED, FrozenTable, Thresholds
 from pubsub_cluster.tuner.model.configuration import (
@@ -320,7 +321,7 @@ def _named(chosen: Configuration, work: BuildInput) -> tuple[FrozenTable, ...]:
     """Return tables by the names of their attributes."""
     found = []
     for schema in chosen.tables:
-        names = tuple(work.attribute_names[attribute] for attribute in schema.attributes)
+        names = tuple(shown_name(work.attribute_names[attribute]) for attribute in schema.attributes)
         parts = zip(*schema, strict=True)
         slices = (0 if cell == BY_LABEL else len(chosen.slices(attribute)) for attribute, cell in parts)
         found.append(FrozenTable(names, tuple(slices)))
@@ -403,5 +404,5 @@ def decision_record(decision: Decision, attribute_name: Any) -> dict[str, Any]:
     attribute_name : callable
         From a catalogue attribute to its name.
     """
-    attributes = [attribute_name(way >> 1) for way in decision.ways]
+    attributes = [shown_name(attribute_name(way >> 1)) for way in decision.ways]
     return {**decision.to_dict(), "attributes": attributes, "reason": REASONS[decision.kind]}

@@ -21,14 +21,15 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import F8, I4, I8
-from pubsub_cluster.language.instants import TIME_PREFIX
+from pubsub_cluster.language.expression import Reading
+from pubsub_cluster.language.readings import source_name, split_name
 from pubsub_cluster.protocol.batch.raw_batch import (
     AttributeEntries,
     NumberEntries,
     RawBatch,
     TextEntries,
-    instant_entries,
 )
+from pubsub_cluster.protocol.batch.raw_readings import with_readings
 from pubsub_cluster.shm.index.code_space import (
     FALSE_LABEL,
     FIRST_NUMBER_LABEL,
@@ -150,7 +151,7 @@ class EventSample:
         Batches are concatenated first: each lookup costs time proportional to the number of constants, even
         for a single event.
         """
-        names = {name.removeprefix(TIME_PREFIX): None for name in attribute_names}
+        names = dict.fromkeys(map(source_name, attribute_names))
         return label_statistics(spaces, attribute_names, join_batches(self._batches, names))
 
 
@@ -185,6 +186,7 @@ def label_statistics(
     event_count : int, optional
         All events.
     """
+    events = with_readings(events, attribute_names)
     label_count = np.diff(spaces.label_start).astype(np.int64)
     times = np.zeros(int(label_count.sum()))
     mass = np.ones(spaces.attribute_count)  # values in all events
@@ -193,10 +195,14 @@ def label_statistics(
     labels = np.zeros((kept, spaces.attribute_count), np.int32)
     for attribute, name in enumerate(attribute_names):
         first, stop = spaces.label_start[attribute : attribute + 2].tolist()
-        source = name.removeprefix(TIME_PREFIX)
+        reading, source = split_name(name)
         mine = None if counted is None else counted.get(source, NO_VALUES)
-        is_exact = mine is not None and mine.is_exact and source == name  # counted texts are only hashes
-        entries = events.attributes.get(name) if source == name else instant_entries(events, name)
+        entries, has_texts = (
+            events.attributes.get(name),
+            events.attributes.get(source, AttributeEntries()).texts,
+        )
+        is_as_counted = reading is Reading.PLAIN or (reading is Reading.NUMBER and not has_texts)
+        is_exact = mine is not None and mine.is_exact and is_as_counted  # counted texts are only hashes
         if entries is not None:
             event, found = encode_entries(spaces, attribute, entries)
             held = event < kept

@@ -29,6 +29,7 @@ from pubsub_cluster.language.expression import (
     Path,
     Presence,
     Quantified,
+    Reading,
     Reference,
     Term,
     Within,
@@ -37,6 +38,7 @@ from pubsub_cluster.language.expression import (
 )
 from pubsub_cluster.language.geometry import coordinate_paths
 from pubsub_cluster.language.predicate import Predicate
+from pubsub_cluster.language.readings import with_numbers_read
 from pubsub_cluster.workers.checks.outline import OutlineReader
 from pubsub_cluster.workers.kernels.checks import instructions as op
 from pubsub_cluster.workers.kernels.parsing.entries import (
@@ -47,6 +49,7 @@ from pubsub_cluster.workers.kernels.parsing.entries import (
     KIND_OBJECT,
     KIND_TEXT,
 )
+from pubsub_cluster.workers.kernels.parsing.readings import CODE_OF, PLAIN
 
 KEYS_MAX = 3
 _ORDERS = {Operator(name): orders for name, orders in op.ORDERS.items()}
@@ -95,7 +98,7 @@ def _keys_of(node: Expression) -> list[Atom]:
         return [key for child in node.children for key in _keys_of(child)][:KEYS_MAX]
     if not isinstance(node, Atom) or node.operator is not Operator.EQ or node.attribute is None:
         return []
-    return [] if node.other is not None or node.compares == "time" or _needs_python(node) else [node]
+    return [] if node.other is not None or node.reading in CODE_OF or _needs_python(node) else [node]
 
 
 class Assembler:
@@ -157,17 +160,16 @@ class Assembler:
                 loops, inner = self._positions(path, place)
                 number = self._reader.want(full_name(path, place.scope), with_structure=True)
                 return self._enter(loops, self._emit(op.TEST_KIND, inner, number, first=_KINDS[presence]))
-            case Comparison(operator, left, right):
-                last = self._emit(
-                    op.COMPARE, place, first=_ORDERS[operator], second=op.AS_TEXT if node.compares else 0
-                )
-                return self._operands(left, right, 0, op.AS_VALUE, place.then(last))
+            case Comparison(operator, reading=reading):
+                read, mode = with_numbers_read(node), op.comparison_mode(operator, reading)
+                last = self._emit(op.COMPARE, place, first=_ORDERS[operator], second=mode)
+                return self._operands(read.left, read.right, 0, 0, place.then(last))
             case Within() | Inside():
                 test, constant = (
                     (op.WITHIN, node.latitude) if isinstance(node, Within) else (op.INSIDE, node.area)
                 )
                 for paths in reversed(coordinate_paths(node)):
-                    latitude, longitude = map(Reference, paths, node.as_numbers)
+                    latitude, longitude = (Reference(path, as_number=True) for path in paths)
                     last = self._emit(test, place, constant=constant)
                     first = self._operands(latitude, longitude, 0, op.AS_OPERAND, place.then(last))
                     place = place._replace(if_false=first)
@@ -183,9 +185,7 @@ class Assembler:
         name = self._reader.want(full_name((atom.attribute,), place.scope))
         if atom.other is not None:
             other = self._reader.want(full_name((atom.other,), place.scope))
-            mode = op.comparison_mode(
-                operator.value, atom.ignore_case, atom.ignore_accents, atom.compares == "text"
-            )
+            mode = op.comparison_mode(operator, atom.reading, atom.ignore_case, atom.ignore_accents)
             return self._emit(op.TEST_PAIRS, place, name, first=other, second=mode)
         if _needs_python(atom):
             first = constant[0] if isinstance(constant, tuple) else constant
@@ -195,7 +195,7 @@ class Assembler:
             return instruction
         if operator is Operator.EXISTS:
             return self._emit(op.TEST_KIND, place, name, first=_SCALARS)
-        reading = op.ON_INSTANTS if atom.compares == "time" else 0
+        reading = CODE_OF.get(atom.reading or Reading.PLAIN, PLAIN) << op.READING_SHIFT
         if operator in _ORDERS:
             return self._emit(op.TEST_ORDER, place, name, constant, _ORDERS[operator], reading)
         if operator is Operator.BETWEEN:
@@ -231,7 +231,7 @@ class Assembler:
             return self._emit(op.LOAD_CONSTANT, place, constant=term, first=register)
         loops, inner = self._positions(term.path, place, is_single=True)
         name = self._reader.want(full_name(term.path, place.scope))
-        mode = op.AS_NUMBER if term.as_number else mode
+        mode |= op.AS_NUMBER * term.as_number
         return self._enter(loops, self._emit(op.LOAD, inner, name, first=register, second=mode))
 
     def _positions(self, path: Path, place: _Place, is_single: bool = False) -> tuple[list[int], _Place]:

@@ -12,9 +12,9 @@ from typing import NamedTuple
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8, U1
-from pubsub_cluster.language.instants import TIME_PREFIX
 from pubsub_cluster.language.values import nearest_float
-from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries, RawBatch, TextEntries, instant_entries
+from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries, RawBatch
+from pubsub_cluster.protocol.batch.raw_readings import with_readings
 from pubsub_cluster.shm.index.code_space import FIRST_NUMBER_LABEL, CodeSpaces
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.system.cpu_caches import second_level_bytes
@@ -22,10 +22,10 @@ from pubsub_cluster.workers.encoding.lookups import LookupTables, build_lookup, 
 from pubsub_cluster.workers.events.batch import EventBatch
 from pubsub_cluster.workers.events.dense import ColumnPlan, DenseColumns, PickedColumns
 from pubsub_cluster.workers.events.flat_batch import FlatBatch
+from pubsub_cluster.workers.events.readings import read_by_kernel
 from pubsub_cluster.workers.kernels._jit import FixedSignature
 from pubsub_cluster.workers.kernels.encoding import columns, encode
 from pubsub_cluster.workers.kernels.inputs import kernel_input
-from pubsub_cluster.workers.kernels.parsing.instants import read_instants
 from pubsub_cluster.workers.kernels.parsing.names import Trie
 from pubsub_cluster.workers.kernels.tables import EventTables
 from pubsub_cluster.workers.strings.bits import TextBits
@@ -95,9 +95,8 @@ class Encoder:
         test: I4 | None = None,
         tables: LookupTables | None = None,
     ) -> None:
-        self._names = list(attribute_names)
-        self._attribute_of = {name: attribute for attribute, name in enumerate(self._names)}
-        self._hidden = [name for name in self._names if name.startswith(TIME_PREFIX)]
+        self.names = list(attribute_names)
+        self._attribute_of = {name: attribute for attribute, name in enumerate(self.names)}
         self._text_bits = text_bits
         self.lookup = build_lookup(spaces, test) if tables is None else lookup_of(spaces, tables)
         self._trie: Trie | None = None
@@ -108,7 +107,7 @@ class Encoder:
 
     def lookups(self) -> list[tuple[str, str, int, str, int]]:
         """Return how the values of each attribute are looked up, with its name."""
-        return [(name, *choice) for name, choice in zip(self._names, choices_of(self.lookup), strict=False)]
+        return [(name, *choice) for name, choice in zip(self.names, choices_of(self.lookup), strict=False)]
 
     def encode_batch(self, batch: EventBatch) -> EncodedBatch:
         """Encode all events of a batch, from whatever form it has; refused ones come out empty.
@@ -136,7 +135,7 @@ class Encoder:
 
     def _encode_flat(self, batch: EventBatch, flat: FlatBatch) -> EncodedBatch:
         if batch.names.trie is not self._trie:
-            self._attribute_by_number = batch.names.positions_of(self._names)
+            self._attribute_by_number = batch.names.positions_of(self.names)
             self._trie = batch.names.trie
         attribute_of, out = self._attribute_by_number, self._row_buffers
         if flat.event_count != out.event_count or len(flat.name) > out.entry_count:
@@ -180,14 +179,11 @@ class Encoder:
 
     def encode(self, raw: RawBatch) -> EncodedBatch:
         """Encode all events of a decoded batch; refused ones come out empty."""
-        return self._encode_raw(raw, self._text_bits.evaluate(raw))
+        return self._encode_raw(with_readings(raw, self.names, read_by_kernel), self._text_bits.evaluate(raw))
 
     def _encode_raw(self, raw: RawBatch, bits: tuple[I8, I4]) -> EncodedBatch:
         known = self._attribute_of
-        given = raw.attributes | {
-            name: instant_entries(raw, name, instants_of_texts) for name in self._hidden
-        }
-        found = sorted((known[name], entries) for name, entries in given.items() if name in known)
+        found = sorted((known[name], entries) for name, entries in raw.attributes.items() if name in known)
         capacity = sum(len(kind.event) for _, entries in found for kind in entries if kind is not None)
         out = (np.empty(capacity, np.int32), np.empty(capacity, np.int32))
         segments: list[tuple[int, int, int]] = []
@@ -196,7 +192,7 @@ class Encoder:
             end, several = self._encode_attribute(attribute, entries, at, out)
             if raw.wide:
                 first_number = at + (0 if entries.booleans is None else len(entries.booleans.event))
-                _correct_rounding(out[1][first_number:], raw.wide_rows(self._names[attribute]))
+                _correct_rounding(out[1][first_number:], raw.wide_rows(self.names[attribute]))
             if several:
                 end = _make_distinct(at, end, out)
             segments.append((attribute, at, end))
@@ -288,14 +284,6 @@ class _RowBuffers:
         self.event_count, self.entry_count = event_count, entry_count
         labels = frozen(self.entry_start), frozen(self.entries[0]), frozen(self.entries[1])
         self.encoded = EncodedBatch(event_count, *labels, frozen(np.zeros(event_count + 1, np.int64)), _NONE)
-
-
-def instants_of_texts(texts: TextEntries) -> I8:
-    """Return the instant of each text, or `NO_INSTANT`."""
-    instants = np.empty(len(texts.event), np.int64)
-    bounds = kernel_input(texts.start, np.int64), kernel_input(texts.end, np.int64)
-    read_instants(*bounds, kernel_input(texts.data, np.uint8), instants)
-    return instants
 
 
 def _correct_rounding(label: I4, wide: Mapping[int, int]) -> None:

@@ -3,6 +3,9 @@
 JSON and MessagePack rows are scanned into a `FlatBatch`. Columns that need no conversion are used in place
 (`dense`). Anything else goes through `decode_payload`. `raw` lazily groups values by attribute; for scanned
 rows it has only the attributes that the scanner selected.
+
+In each of these forms, a batch has the hidden attributes (`language.readings`) that its `NameTable` wants. So
+its readers need not know of them.
 """
 
 from __future__ import annotations
@@ -24,11 +27,13 @@ from pubsub_cluster.protocol.batch.decode_rows import decode_event
 from pubsub_cluster.protocol.batch.event_types import checked_batch
 from pubsub_cluster.protocol.batch.payload import Buffer
 from pubsub_cluster.protocol.batch.raw_batch import RawBatch, TextEntries, event_values, raw_part
+from pubsub_cluster.protocol.batch.raw_readings import with_readings
 from pubsub_cluster.protocol.batch.row_times import with_times
 from pubsub_cluster.protocol.batch.tenants import raw_with_tenants
 from pubsub_cluster.workers.events.dense import ColumnReader, DenseColumns
 from pubsub_cluster.workers.events.flat_batch import FlatBatch, raw_of
 from pubsub_cluster.workers.events.names import NameTable
+from pubsub_cluster.workers.events.readings import read_by_kernel
 from pubsub_cluster.workers.events.scanner import Scanner
 from pubsub_cluster.workers.events.tenants import dense_with_tenants, flat_with_tenants
 
@@ -141,7 +146,7 @@ class EventBatch:
     def of_raw(cls, raw: RawBatch, names: NameTable) -> EventBatch:
         """Return a batch that is decoded already."""
         batch = cls({"format": "decoded", "event_count": raw.event_count}, [], names)
-        batch._raw = raw
+        batch._raw = with_readings(raw, names.hidden, read_by_kernel)
         return batch
 
     @cached_property
@@ -161,11 +166,12 @@ class EventBatch:
 
     @property
     def raw(self) -> RawBatch:
-        """Values by attribute; made at the first use."""
+        """Values by attribute, with the readings that `names` wants; made at the first use."""
         if self._raw is None:
-            self._raw = (
-                raw_of(self.flat, self.names) if self.flat is not None else decode_payload(*self._decode)
-            )
+            if self.flat is not None:
+                self._raw = raw_of(self.flat, self.names)
+            else:
+                self._raw = with_readings(decode_payload(*self._decode), self.names.hidden, read_by_kernel)
             if self.tenants is not None:
                 self._raw = raw_with_tenants(self._raw, self.tenants)
         return self._raw

@@ -16,7 +16,7 @@ from pubsub_cluster.base.arrays import I8, U1
 from pubsub_cluster.base.errors import ProtocolError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.cells import MARKS, NUMBER_MARK, TEXT_MARK, TRUTH_MARK
-from pubsub_cluster.language.instants import TIME_PREFIX
+from pubsub_cluster.language.readings import hidden_name
 from pubsub_cluster.language.schema import DomainKind, Schema
 from pubsub_cluster.protocol.batch.decode_columns import has_cells
 from pubsub_cluster.protocol.batch.payload import Buffer
@@ -26,6 +26,7 @@ from pubsub_cluster.shm.buffers.slab import SPARE_BYTES, ChunkBuffers
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.kernels._jit import FixedSignature
 from pubsub_cluster.workers.kernels.encoding import columns as kernels
+from pubsub_cluster.workers.kernels.parsing.readings import CODE_OF, NUMBER, PLAIN
 
 _UNCHANGED_TYPES: dict[DomainKind, frozenset[str]] = {
     DomainKind.INTEGER: frozenset(INTEGER_BYTES),
@@ -63,6 +64,8 @@ class _ColumnBuffers(NamedTuple):
     valid: int
     values: int
     offsets: int
+    unless: int = kernels.NO_BUFFER  # the validity of another column, whose rows this one leaves out
+    reading: int = PLAIN
 
 
 class ColumnPlan:
@@ -84,11 +87,18 @@ class ColumnPlan:
         self._known: tuple[int, Sequence[int]] = (-1, [])
 
     def readings(self) -> list[tuple[str, _ColumnBuffers]]:
-        """Return the columns with their attributes, and the texts again under the names of their instants."""
-        columns = list(zip(self.names, self.places, strict=True))
-        found = [(name, place) for name, place in columns if not name.startswith(TIME_PREFIX)]
-        texts = [(name, place) for name, place in columns if place.kind == kernels.TEXTS]
-        return found + [(TIME_PREFIX + name, place._replace(kind=kernels.INSTANTS)) for name, place in texts]
+        """Return the columns with their attributes, and again under the names of their readings."""
+        found = list(zip(self.names, self.places, strict=True))
+        numbers = {name: one for name, one in found if one.kind in (kernels.INTEGERS, kernels.DOUBLES)}
+        for name, place in found[:]:
+            if place.kind == kernels.TEXTS and name in numbers:  # a cell is read by its number
+                place = place._replace(unless=numbers[name].valid)
+                if place.unless == kernels.NO_BUFFER:
+                    continue
+            for reading, code in CODE_OF.items() if place.kind != kernels.BOOLEANS else ():
+                is_same = code == NUMBER and place.kind != kernels.TEXTS
+                found.append((hidden_name(reading, name), place if is_same else place._replace(reading=code)))
+        return found
 
     def _add(self, per_event: int, more: int) -> int:
         self._size_of.append((per_event, more))
@@ -160,10 +170,10 @@ class PickedColumns:
 
     def __init__(self, places: Sequence[_ColumnBuffers], attributes: Sequence[int]) -> None:
         self.has_gaps = len(set(attributes)) < len(attributes) or any(
-            one.valid != kernels.NO_BUFFER or one.kind == kernels.INSTANTS for one in places
+            one.valid != kernels.NO_BUFFER or one.reading != PLAIN for one in places
         )
         self._places = list(zip(places, attributes, strict=True))
-        self._buffers = sorted({buffer for place in places for buffer in place[2:]} - {kernels.NO_BUFFER})
+        self._buffers = sorted({buffer for place in places for buffer in place[2:6]} - {kernels.NO_BUFFER})
         self._known: dict[tuple[int, ...], I8] = {}
         self._known_numbers = 0
         self._buffer: U1 = np.empty(0, np.uint8)
@@ -192,8 +202,8 @@ class PickedColumns:
         if known is None:
             of = (*starts, kernels.NO_BUFFER)  # index -1 maps to NO_BUFFER
             rows = [
-                (place.kind, attribute, of[place.valid], of[place.values], of[place.offsets], place.item)
-                for place, attribute in self._places
+                (kind, attribute, of[valid], of[values], of[offsets], item, of[unless], reading)
+                for (kind, item, valid, values, offsets, unless, reading), attribute in self._places
             ]
             # Count the key too: it covers every buffer, however few columns are picked.
             self._known_numbers += len(of) + len(rows)

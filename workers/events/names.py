@@ -13,19 +13,19 @@ import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.base.limits import Limits
-from pubsub_cluster.language.instants import TIME_PREFIX
+from pubsub_cluster.language.readings import NAME_ERRORS, split_name
 from pubsub_cluster.language.schema import DomainKind, Schema
-from pubsub_cluster.language.values import encode_texts
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.kernels.parsing import names as kernels
 from pubsub_cluster.workers.kernels.parsing import tokens
+from pubsub_cluster.workers.kernels.parsing.readings import CODE_OF
 from pubsub_cluster.workers.kernels.parsing.scan import (
     FORBIDDEN,
+    NEXT_SHIFT,
     PADDING_BYTES,
+    READING_SHIFT,
     STRINGS,
     STRUCTURE,
-    TIMES,
-    TIMES_SHIFT,
     UNDECLARED,
     UNIQUE,
     WANTED,
@@ -47,12 +47,19 @@ _CANONICAL = {
 
 
 class NameTable:
-    """The trie of names under one schema. Declared attributes are always wanted: they must be checked."""
+    """The trie of names under one schema. Declared attributes are always wanted: they must be checked.
+
+    Attributes
+    ----------
+    hidden : list of str
+        The wanted names that are readings of others (`language.readings`).
+    """
 
     def __init__(self, schema: Schema, limits: Limits) -> None:
         self.schema = schema
         self.limits = limits
         self.epoch = 0
+        self.hidden: list[str] = []
         self._default_flags = FORBIDDEN if schema.closed else UNDECLARED
         self._flags = {
             each.name: WANTED
@@ -76,21 +83,23 @@ class NameTable:
         """Make the scanner emit these attributes, or give them other `flags`; known ones keep theirs."""
         flags = WANTED | self._default_flags if flags is None else flags
         new = {name: flags for name in names if name not in self._flags}
-        for hidden in [name for name in new if name.startswith(TIME_PREFIX)]:
-            new[hidden], source = FORBIDDEN, hidden.removeprefix(TIME_PREFIX)
-            if not source.startswith(TIME_PREFIX):  # or a rule could claim another one's hidden attribute
-                new[source] = self._flags.get(source, flags) | TIMES
-        self._write_flags(new)
+        if not new:
+            return
+        sources = {name: source for name in new if (source := split_name(name)[1]) != name}
+        new |= {source: flags for source in sources.values() if source not in self._flags}
+        self._write_flags(new, hidden := [*self.hidden, *sources])
         self._flags.update(new)  # last, so that a call that failed can be repeated
+        self.hidden = hidden
 
     def want_structure(self, name: str) -> None:
         """Make the scanner emit the nulls, objects and arrays of a wanted attribute too."""
         self._flags[name] |= STRUCTURE
-        self._write_flags({name: self._flags[name]})
+        self._write_flags({name: self._flags[name]}, self.hidden)
 
     def numbers_of(self, names: Sequence[str]) -> I4:
         """Return the numbers of names, adding those that are new."""
-        offsets, data = encode_texts(names)
+        encoded = [name.encode(errors=NAME_ERRORS) for name in names]
+        offsets, data = np.cumsum([0, *map(len, encoded)], dtype=np.int64), b"".join(encoded)
         while True:
             numbers = np.full(len(names), kernels.ROOT, np.int32)
             _insert(self.trie, numbers, data, offsets)
@@ -114,7 +123,7 @@ class NameTable:
                 node = self.trie.node[at].tolist()
                 segments.append(self.trie.heap[node[kernels.START] :][: node[kernels.SIZE]].tobytes())
                 at = node[kernels.PARENT]
-            name = self._names[number] = b".".join(reversed(segments)).decode()
+            name = self._names[number] = b".".join(reversed(segments)).decode(errors=NAME_ERRORS)
         return name
 
     def trim(self) -> None:
@@ -137,21 +146,24 @@ class NameTable:
         self._use(empty_trie(_NODES_MIN, _HEAP_BYTES_MIN, self._default_flags))
         self._names: dict[int, str] = {}
         self._wanted_nodes = 0
-        self._write_flags(self._flags)
+        self._write_flags(self._flags, self.hidden)
 
     def _use(self, trie: kernels.Trie) -> None:
         self.trie, self._state = trie, trie.state.data  # a memoryview reads faster than the array
 
-    def _write_flags(self, flags: dict[str, int]) -> None:
+    def _write_flags(self, flags: dict[str, int], hidden: Sequence[str]) -> None:
+        """Write the flags of some names, and link each attribute to a chain of its hidden ones."""
         before = self.count
         numbers = self.numbers_of(list(flags))
-        timed = [name for name in flags if flags[name] & TIMES]
-        hidden = dict(
-            zip(timed, self.numbers_of([TIME_PREFIX + name for name in timed]).tolist(), strict=True)
-        )
-        self.trie.node[numbers, kernels.FLAGS] = [
-            own | hidden.get(name, 0) << TIMES_SHIFT for name, own in flags.items()
-        ]
+        self.trie.node[numbers, kernels.FLAGS] = list(flags.values())
+        readings = list(map(split_name, hidden))
+        owns, sources = self.numbers_of(hidden), self.numbers_of([source for _, source in readings])
+        column = self.trie.node[:, kernels.FLAGS]
+        column[sources] &= (1 << NEXT_SHIFT) - 1
+        for (reading, _), own, source in zip(readings, owns.tolist(), sources.tolist(), strict=True):
+            following, source_flags = divmod(column.item(source), 1 << NEXT_SHIFT)
+            column[own] = following << NEXT_SHIFT | CODE_OF[reading] << READING_SHIFT
+            column[source] = (own + 1) << NEXT_SHIFT | source_flags
         self._wanted_nodes += self.count - before
 
 

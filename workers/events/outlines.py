@@ -70,7 +70,8 @@ def outline_of_columns(
     for at, name in enumerate(names):
         keys, strings, booleans = entries = raw.attributes.get(name, AttributeEntries())
         if name in structured and (events := _events(entries)):
-            add(np.unique(np.concatenate(events)), 2 * at, KIND_ARRAY, stop=2 * at + 1)
+            cells = (raw.cells or {}).get(name, ())  # a cell is one value
+            add(np.setdiff1d(np.concatenate(events), cells), 2 * at, KIND_ARRAY, stop=2 * at + 1)
         if keys is not None:
             add(keys.event, 2 * at, KIND_NUMBER, whole=keys.whole, part=keys.part)
         if strings is not None:

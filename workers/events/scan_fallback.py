@@ -11,7 +11,7 @@ from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.language.cells import Cell
 from pubsub_cluster.language.events import FlatEvent, event_reader
-from pubsub_cluster.language.instants import TIME_PREFIX, instant_of
+from pubsub_cluster.language.readings import read_all, split_name
 from pubsub_cluster.language.values import is_wide, nearest_float, number_key
 from pubsub_cluster.protocol.batch.decode_rows import decode_event
 from pubsub_cluster.protocol.batch.payload import Buffer
@@ -39,7 +39,7 @@ def complete(
     for event in np.flatnonzero(flat.event_first == FALLBACK).tolist():
         try:
             values = reader.flatten(decode_event(view[offsets[event] : offsets[event + 1]], batch_format))
-            decoded[event] = _with_instants(values, names)
+            decoded[event] = _with_readings(values, names)
         except EventError as error:
             error.fields["event_index"] = event
             flat.refused[event] = error.detached()
@@ -47,16 +47,12 @@ def complete(
     return _append_events(flat, len(view), decoded, names) if decoded else flat
 
 
-def _with_instants(values: FlatEvent, names: NameTable) -> FlatEvent:
-    """Add the hidden attributes that the kernel would have added, in place of any that the event has."""
-    found = {
-        name: own
-        for name, own in values.items()
-        if not name.startswith(TIME_PREFIX) or name not in names.wanted
-    }
-    for name, own in values.items():
-        if TIME_PREFIX + name in names.wanted:
-            found[TIME_PREFIX + name] = tuple(one for one in map(instant_of, own) if one is not None)
+def _with_readings(values: FlatEvent, names: NameTable) -> FlatEvent:
+    """Add the hidden attributes that the kernel would have added."""
+    found = dict(values)
+    for hidden in names.hidden:
+        reading, source = split_name(hidden)
+        found[hidden] = tuple(read_all(reading, values.get(source, ())))
     return found
 
 

@@ -193,7 +193,9 @@ class LayoutIndex:
         if not isinstance(batch, EventBatch):
             if not self._adds_attributes:
                 return self._encoder.encode(batch)
-            batch = EventBatch.of_raw(batch, NameTable(EMPTY_SCHEMA, DEFAULT_LIMITS))
+            names = NameTable(EMPTY_SCHEMA, DEFAULT_LIMITS)
+            names.want(self._encoder.names)
+            batch = EventBatch.of_raw(batch, names)
         if self._tests_default_tenant and batch.tenants is None:
             batch.set_tenants(np.zeros(batch.event_count, np.int64))
         encoded: EncodedBatch = batch.layout_labels or self._encoder.encode_batch(batch)

@@ -13,11 +13,14 @@ import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.language.cells import Cell
-from pubsub_cluster.language.instants import instant_of
+from pubsub_cluster.language.expression import Reading
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind
+from pubsub_cluster.language.readings import read
 from pubsub_cluster.language.reference.normal_form import predicate_holds
 from pubsub_cluster.language.strings.match import compile_text
 from pubsub_cluster.language.values import number_key, number_of_key
+from pubsub_cluster.protocol.batch.raw_batch import NumberEntries
+from pubsub_cluster.workers.events.readings import read_by_kernel
 from pubsub_cluster.workers.retained.columns import IS_CELL_PREFIX, Block, Column, Mask, Whole
 
 FEW_MEMBERS = 8
@@ -77,6 +80,8 @@ def _truth(block: Block, predicate: Predicate, among: I8 | None) -> Mask:
     count = block.event_count if among is None else len(among)
     if predicate.kind is PredicateKind.COMPARE:
         return _compared(block, predicate, np.arange(count) if among is None else among)
+    if predicate.reading is not Reading.PLAIN:
+        return _reading_truth(block, predicate, among)
     names = list(block.columns) if predicate.attribute is None else [predicate.attribute, *predicate.also_in]
     result: Mask | None = None
     for name in names:
@@ -84,6 +89,41 @@ def _truth(block: Block, predicate: Predicate, among: I8 | None) -> Mask:
         for hit in _hits(column, predicate, block.event_count, among) if column is not None else ():
             result = hit if result is None else result | hit
     return np.zeros(count, np.bool_) if result is None else result
+
+
+def _reading_truth(block: Block, predicate: Predicate, among: I8 | None) -> Mask:
+    """Do `_truth` for a predicate on a reading."""
+    name, reading, count = str(predicate.attribute), predicate.reading or Reading.PLAIN, block.event_count
+    column, members = block.columns.get(name, Column()), [one for _, one in predicate.constants]
+    numeric = predicate._replace(
+        value_kind=ValueKind.NUMBER, constants=tuple((ValueKind.NUMBER, one) for one in members)
+    )
+    truth, test = (
+        np.zeros(count if among is None else len(among), np.bool_),
+        _value_test(numeric, ValueKind.NUMBER),
+    )
+    assert test is not None
+
+    def holds(value: Any) -> bool:
+        found = read(reading, value.decode() if isinstance(value, bytes) else value)
+        return found is not None and test(found)
+
+    for coded in filter(None, (column.texts, column.wide)):
+        code = coded.code if coded.event is not None or among is None else coded.code[among]
+        hit = _spread(coded.event, _code_hits(holds, code, coded.distinct), count, among)
+        if coded is column.texts and IS_CELL_PREFIX + name in block.columns:  # a cell is read by its number
+            is_cell = _truth(block, Predicate(PredicateKind.EXISTS, IS_CELL_PREFIX + name), among)
+            hit &= ~(is_cell & _truth(block, Predicate(PredicateKind.RANGE, name, ValueKind.NUMBER), among))
+        truth |= hit
+    if (numbers := column.numbers) is not None:
+        if reading is not Reading.NUMBER:
+            event = np.arange(count, dtype=np.int32) if numbers.event is None else numbers.event
+            part = np.zeros(len(event)) if numbers.part is None else numbers.part
+            times = read_by_kernel(reading, NumberEntries(event, numbers.whole.astype(np.int64), part))
+            numbers = numbers._replace(event=times.event, whole=times.whole, part=None)
+        (hit,) = _hits(Column(numbers), numeric, count, among)
+        truth |= hit
+    return truth
 
 
 def _hits(column: Column, predicate: Predicate, event_count: int, among: I8 | None) -> Iterable[Mask]:
@@ -130,10 +170,6 @@ def _value_test(predicate: Predicate, kind: ValueKind) -> Callable[[Any], bool] 
     if predicate.kind is PredicateKind.TEXT:
         matches = compile_text(predicate)
         return (lambda value: matches(value.decode())) if kind is ValueKind.TEXT else None
-    if predicate.is_on_times and kind is ValueKind.TEXT:
-        test = _value_test(predicate, ValueKind.TIME)
-        assert test is not None
-        return lambda value: (instant := instant_of(value.decode())) is not None and test(instant)
     members = {constant for of, constant in predicate.constants if of is kind}
     if predicate.kind is PredicateKind.SET:
         return members.__contains__ if members else None

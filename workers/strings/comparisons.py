@@ -42,9 +42,7 @@ class Comparisons:
         comparisons = []
         for one in self._predicates:
             names = [str(one.attribute), str(one.other)]
-            mode = op.comparison_mode(
-                one.text_operator, one.ignore_case, one.ignore_accents, one.value_kind is not None
-            )
+            mode = op.comparison_mode(one.text_operator, one.reading, one.ignore_case, one.ignore_accents)
             comparisons.append(
                 [*(self._numbers.setdefault(name, len(self._numbers)) for name in names), mode]
             )

@@ -21,9 +21,8 @@ from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE
 from pubsub_cluster.health.feeds.rules import Rules
 from pubsub_cluster.language.checks.storage import names_read
 from pubsub_cluster.language.expression import And, Atom, Expression, Operator, Or
-from pubsub_cluster.language.instants import TIME_PREFIX
-from pubsub_cluster.language.numeric_text import is_numeric_text, is_unreadable_text
 from pubsub_cluster.language.predicate import PredicateKind, ValueKind
+from pubsub_cluster.language.readings import is_numeric_text, is_unreadable_text, source_name
 from pubsub_cluster.language.reference.normal_form import typed
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.shm.catalogue.codec import FLAG_HAS_HI, FLAG_HAS_LO, decode_constant, decode_end
@@ -77,7 +76,7 @@ class KeptEvents:
         return np.unique(clauses.row[by_clause != 0])
 
     def _passing(self, name: str, constants: Iterable[tuple[ValueKind, Any]]) -> int:
-        if name in (self._name, TENANT_ATTRIBUTE) or name.startswith(TIME_PREFIX):
+        if name in (self._name, TENANT_ATTRIBUTE) or source_name(name) != name:
             return self._all
         events, get = self._large, self._with_hash.get
         for kind, constant in constants:
@@ -96,7 +95,9 @@ class KeptEvents:
             isinstance(node, Atom)
             and node.operator in (Operator.EQ, Operator.IN)
             and node.attribute is not None
-            and not (node.other or node.ignore_case or node.ignore_accents or node.compares == "time")
+            and not (
+                node.other or node.ignore_case or node.ignore_accents or node.reading not in (None, "plain")
+            )
         ):
             constants = node.value if isinstance(node.value, tuple) else (node.value,)
             return self._passing(node.attribute, map(typed, constants)), 0

@@ -31,8 +31,8 @@ from pubsub_cluster.language.expression import (
     predicates_of,
     references,
 )
-from pubsub_cluster.language.numeric_text import is_numeric_text, is_unreadable_text
 from pubsub_cluster.language.predicate import NormalForm, PredicateKind, ValueKind
+from pubsub_cluster.language.readings import is_numeric_text, is_unreadable_text
 from pubsub_cluster.shm.catalogue.rows import check_carriers
 
 RECENT_VALUES, TEXTS_MIN = 256, 4  # an attribute is judged by these, so that one stray value does not count
@@ -225,5 +225,5 @@ def _readings(check: Expression, is_readable: bool) -> Iterator[tuple[str, bool]
                 if type(constant) in (int, float, str):
                     yield (
                         full_name((test.attribute,), scope),
-                        isinstance(constant, str) or test.compares == "time",
+                        isinstance(constant, str) or test.reading in ("time", "date"),
                     )

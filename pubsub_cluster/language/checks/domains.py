@@ -6,6 +6,7 @@ closed schema lacks. Such a rule is refused when it is compiled, so that its aut
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import assert_never
 
 from pubsub_cluster.base.errors import DomainError
@@ -14,13 +15,15 @@ from pubsub_cluster.language.expression import (
     Computed,
     Is,
     Quantified,
+    Reading,
+    Reference,
     Spatial,
     full_name,
     paths_of,
     point_references,
     references,
 )
-from pubsub_cluster.language.schema import DomainKind, Schema
+from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
 
 _NUMERIC = frozenset({DomainKind.INTEGER, DomainKind.FLOAT, DomainKind.TIMESTAMP})
 
@@ -42,12 +45,31 @@ def check_domains(node: Computed, schema: Schema, scope: str | None) -> None:
         assert_never(node)
     for reference in read:
         declared = schema.get(full_name(reference.path, scope))
-        if declared is None or declared.domain in allowed:
-            continue
-        if declared.domain is not DomainKind.STRING or not reference.as_number:
-            raise DomainError(
-                f"a number is needed, and attribute {declared.name!r} has domain {declared.domain}",
-                remedy="NUMBER(name) reads a number from a string.",
-                attribute=declared.name,
-                domain=str(declared.domain),
-            )
+        if reference.as_number:
+            check_number_source(declared)
+        elif declared is not None and declared.domain not in allowed:
+            raise _no_number(declared)
+
+
+def check_number_source(declared: Attribute | None) -> None:
+    """Raise `DomainError` unless ``NUMBER`` can read an attribute."""
+    if declared is not None and declared.domain not in _NUMERIC | {DomainKind.STRING}:
+        raise _no_number(declared)
+
+
+def _no_number(declared: Attribute) -> DomainError:
+    return DomainError(
+        f"a number is needed, and attribute {declared.name!r} has domain {declared.domain}",
+        remedy="NUMBER(name) reads a number from a string.",
+        attribute=declared.name,
+        domain=str(declared.domain),
+    )
+
+
+def with_declared_strings[Node: Computed](node: Node, schema: Schema, scope: str | None) -> Node:
+    """Return a predicate that needs no schema: a declared string is compared as it is."""
+    if not isinstance(node, Comparison):
+        return node
+    bare = [one for one in (node.left, node.right) if isinstance(one, Reference) and not one.as_number]
+    is_plain = schema.has_string(*[full_name(one.path, scope) for one in bare])
+    return replace(node, reading=Reading.PLAIN) if is_plain else node

@@ -21,6 +21,7 @@ from pubsub_cluster.language.expression import (
     Term,
     references,
 )
+from pubsub_cluster.language.readings import with_numbers_read
 
 _MIRRORED = {
     Operator.EQ: Operator.EQ,
@@ -58,6 +59,7 @@ def threshold_of(part: Expression) -> tuple[Term, Operator, int | float] | None:
     """Return a part as (term, operator, constant) if it compares a computed number with a constant."""
     if not isinstance(part, Comparison) or part.operator not in _MIRRORED:
         return None
+    part = with_numbers_read(part)
     term, operator, bound = part.left, part.operator, part.right
     if isinstance(term, int | float):
         term, operator, bound = bound, _MIRRORED[operator], term

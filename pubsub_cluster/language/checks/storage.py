@@ -33,6 +33,7 @@ from pubsub_cluster.language.expression import (
     Or,
     Presence,
     Quantified,
+    Reading,
     Reference,
     Term,
     Within,
@@ -150,8 +151,8 @@ def _carrier(role: str, name: str, constants: tuple[tuple[ValueKind, CanonicalCo
 def _shape(node: Expression | Term, constants: list[Any]) -> list[Any]:
     """Return a node as nested lists, and append its constants. Snapshots and layouts store these lists."""
     match node:
-        case Atom(compares=str(compares)) | Comparison(compares=str(compares)):
-            return ["compares", compares, _shape(replace(node, compares=None), constants)]
+        case Atom(reading=Reading() as reading) | Comparison(reading=Reading() as reading):
+            return ["reading", reading, _shape(replace(node, reading=None), constants)]
         case Atom(name, Operator.BETWEEN):
             constants += node.lo, node.hi
             return ["between", name, node.lo_open, node.hi_open]
@@ -207,8 +208,8 @@ def _shape(node: Expression | Term, constants: list[Any]) -> list[Any]:
 
 def _filled(shape: list[Any], constant: Callable[[], Any]) -> Any:
     match shape:
-        case ["compares", compares, node]:
-            return replace(_filled(node, constant), compares=compares)
+        case ["reading", reading, node]:
+            return replace(_filled(node, constant), reading=Reading(reading))
         case ["between", name, lo_open, hi_open]:
             return Atom(name, Operator.BETWEEN, None, constant(), constant(), lo_open, hi_open)
         case ["text", name, operator, count, ignore_case, other, accents, stemmed]:

@@ -2,7 +2,8 @@
 
 `canonical_literal` converts an atom's constants to the attribute's domain and expresses it as one of the
 kinds in `language.predicate`. An unsatisfiable atom becomes None. No atom is always true: all are false on a
-missing attribute except ``not exists``, which becomes a negated predicate.
+missing attribute except ``not exists``, which becomes a negated predicate. An atom that needs several
+predicates raises `Compound`.
 
 Ranges are normalised so that equal ranges compare equal. Bounds that exclude nothing are removed, and integer
 domains get closed integer bounds.
@@ -17,19 +18,42 @@ from functools import lru_cache
 from itertools import repeat
 from typing import Any, Final, NamedTuple
 
+import numpy as np
+
 from pubsub_cluster.base.errors import DomainError, ExpressionError
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
-from pubsub_cluster.language.expression import COMPARISONS, TEXT_OPERATORS, Atom, Operator
-from pubsub_cluster.language.instants import has_time, on_instants
-from pubsub_cluster.language.predicate import CanonicalConstant, Predicate, PredicateKind, ValueKind
+from pubsub_cluster.language.checks.domains import check_number_source
+from pubsub_cluster.language.expression import (
+    COMPARISONS,
+    EXCLUDED_BY,
+    ORDERS,
+    And,
+    Atom,
+    Expression,
+    Modifiers,
+    Not,
+    Operator,
+    Or,
+    Reading,
+    renamed,
+)
+from pubsub_cluster.language.predicate import (
+    KIND_OF_READING,
+    CanonicalConstant,
+    Predicate,
+    PredicateKind,
+    ValueKind,
+)
+from pubsub_cluster.language.readings import as_read, by_reading, read, reading_of
 from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
 from pubsub_cluster.language.strings.match import compile_operator
 from pubsub_cluster.language.strings.word_patterns import split_pattern
 from pubsub_cluster.language.syntax.wellformed import WITH_ORDER, checked_constant, common_type
+from pubsub_cluster.language.timestamps import DAY_US, LAST_US, wall_clock_us
 
 NUMBER: Final = ValueKind.NUMBER
 TEXT: Final = ValueKind.TEXT
-TIME: Final = ValueKind.TIME
+NUMERIC: Final = ValueKind.NUMERIC
 BOOLEAN: Final = ValueKind.BOOLEAN
 RANGE: Final = PredicateKind.RANGE
 
@@ -51,6 +75,8 @@ _PLAIN_FAMILY: Final = {
     DomainKind.BOOLEAN: BOOLEAN,
 }
 _WHOLE_DOMAINS: Final = frozenset({DomainKind.INTEGER, DomainKind.TIMESTAMP, DomainKind.ENUMERATED})
+_WITHOUT_READING: Final = frozenset({Operator.EXISTS, Operator.NOT_EXISTS, Operator.UNDER})
+_PAIR_KINDS: Final[dict[Reading | None, ValueKind]] = {Reading.PLAIN: TEXT, Reading.TIME: ValueKind.TIME}
 THRESHOLDS: Final = {
     Operator.GT: (True, Predicate(RANGE, None, lo_open=True)[5:]),
     Operator.GE: (True, Predicate(RANGE, None)[5:]),
@@ -65,6 +91,28 @@ class Literal(NamedTuple):
 
     predicate: Predicate
     negated: bool = False
+
+
+class Compound(ExpressionError):
+    """An atom is not one predicate; compile `expression` in its place. A fast path may decline it instead."""
+
+    def __init__(self, expression: Expression) -> None:
+        super().__init__("the atom needs several predicates")
+        self.expression = expression
+
+    def named(self, name: str | None) -> Expression:
+        """Return `expression` with another spelling of its one attribute."""
+
+        def walk(node: Any) -> Expression:
+            if isinstance(node, Atom):
+                return renamed(node, name)
+            return (
+                Not(walk(node.child))
+                if isinstance(node, Not)
+                else type(node)(tuple(map(walk, node.children)))
+            )
+
+        return walk(self.expression)
 
 
 def canonical_literal(atom: Atom, schema: Schema) -> Literal | None:
@@ -83,7 +131,7 @@ def canonical_literal(atom: Atom, schema: Schema) -> Literal | None:
         declared and the schema is closed.
     ExpressionError
         A pattern does not compile, a network does not parse, a boolean is compared by order.
-    MixedList
+    Compound
     """
     name = atom.attribute
     if name is None:
@@ -91,32 +139,119 @@ def canonical_literal(atom: Atom, schema: Schema) -> Literal | None:
     attribute = schema.resolve(name)
     if atom.other is not None:
         _check_comparable(atom, attribute, schema.resolve(atom.other))
-        is_text = atom.compares == "text" or schema.has_string(name, atom.other)
+        reading = Reading.PLAIN if schema.has_string(name, atom.other) else atom.reading
         return Literal(
             Predicate(
                 PredicateKind.COMPARE,
                 name,
-                TEXT if is_text else None,
+                _PAIR_KINDS.get(reading),
                 text_operator=atom.operator.value,
                 ignore_case=atom.ignore_case,
                 ignore_accents=atom.ignore_accents,
                 other=atom.other,
             )
         )
-    if atom.operator in TEXT_OPERATORS or atom.ignore_case or atom.ignore_accents:
-        if attribute is not None and attribute.domain is not DomainKind.STRING:
-            raise _unsuited(atom, attribute, "is for strings")
+    is_on_text = atom.is_on_text
+    if is_on_text and attribute is not None and attribute.domain is not DomainKind.STRING:
+        raise _unsuited(atom, attribute, "is for strings")
+    if atom.operator in EXCLUDED_BY:
+        return _exclusion(name, atom, attribute, schema)
+    if is_on_text:
         return _text_literal(name, atom)
-    if attribute is None and atom.compares is None and has_time(atom) and atom.operator is not Operator.UNDER:
-        atom = on_instants(atom) or atom
+    reading = atom.reading
+    if attribute is not None and reading in KIND_OF_READING:
+        check_number_source(attribute)
+        reading, attribute = reading if attribute.domain is DomainKind.STRING else None, None
+    elif reading is None and atom.operator not in _WITHOUT_READING:
+        if attribute is None:
+            reading, atom = _as_read(atom)
+        elif attribute.domain is DomainKind.TIMESTAMP:
+            atom = _with_whole_days(atom, attribute)
     literal = _MEANINGS[atom.operator](name, atom, attribute)
-    return Literal(_on_times(literal.predicate)) if atom.compares == "time" and literal else literal
+    if literal is None or reading is None or reading is Reading.PLAIN:
+        return literal
+    return Literal(_on_reading(literal.predicate, KIND_OF_READING[reading]))
 
 
-def _on_times(numeric: Predicate) -> Predicate:
-    """Return a predicate whose numbers are instants."""
-    instants = tuple([(TIME, instant) for _, instant in numeric.constants])
-    return Predicate(numeric.kind, numeric.attribute, numeric.value_kind and TIME, *numeric[3:7], instants)
+# -- readings -----------------------------------------------------------------------------------------------
+
+
+def _as_read(atom: Atom) -> tuple[Reading, Atom]:
+    """Return the reading that an atom tests of an undeclared attribute, and the atom with such constants."""
+    if not isinstance(atom.value, tuple):
+        reading, *constants = as_read(atom)
+        is_same = reading is Reading.PLAIN or constants == [atom.value, atom.lo, atom.hi]
+        return reading, atom if is_same else _with_constants(atom, *constants)
+    lists = by_reading(atom.value)
+    if len(lists) > 1:
+        raise Compound(Or(tuple(_with_constants(atom, own) for own in lists.values())))
+    ((reading, members),) = lists.items()
+    if reading is Reading.PLAIN:
+        return reading, atom
+    return reading, _with_constants(atom, tuple(read(reading, one) for one in members))
+
+
+def _with_constants(atom: Atom, value: Any, lo: Any = None, hi: Any = None) -> Atom:
+    ends = () if lo is None else (lo, hi, atom.lo_open, atom.hi_open)
+    return Atom(atom.attribute, atom.operator, value, *ends)
+
+
+def _on_reading(numeric: Predicate, kind: ValueKind) -> Predicate:
+    """Return a predicate whose numbers are those of a reading."""
+    members = tuple([(kind, number) for _, number in numeric.constants])
+    return Predicate(numeric.kind, numeric.attribute, numeric.value_kind and kind, *numeric[3:7], members)
+
+
+def _with_whole_days(atom: Atom, declared: Attribute) -> Atom:
+    """Return an atom on a declared timestamp in which each date covers its day in the attribute's zone."""
+
+    def end(constant: Any, is_last: bool = True) -> Any:
+        if not is_last or reading_of(constant, False) is not Reading.DATE:
+            return constant
+        last_us = wall_clock_us((read(Reading.DATE, constant) + 1) * DAY_US, declared.time_zone) - 1
+        return f"{np.datetime64(min(last_us, LAST_US), 'us')}Z"  # a number would be in the declared unit
+
+    name, operator, value = atom.attribute, atom.operator, atom.value
+    if operator is Operator.BETWEEN:
+        return _with_constants(atom, None, end(atom.lo, atom.lo_open), end(atom.hi, not atom.hi_open))
+    if operator in ORDERS:
+        return _with_constants(atom, end(value, operator in (Operator.LE, Operator.GT)))
+    if not isinstance(value, tuple):
+        return atom if end(value) is value else Atom(name, Operator.BETWEEN, lo=value, hi=end(value))
+    if Reading.DATE in by_reading(value):
+        raise Compound(Or(tuple(Atom(name, Operator.EQ, one) for one in value)))
+    return atom
+
+
+def _exclusion(name: str, atom: Atom, attribute: Attribute | None, schema: Schema) -> Literal | None:
+    """Return the meaning of ``!=`` or ``not in``: some value is of their kind, and no value is excluded."""
+    members: Any = atom.value if isinstance(atom.value, tuple) else (atom.value,)
+    if not members:
+        return Literal(Predicate(PredicateKind.EXISTS, name))
+    modifiers = Modifiers(ignore_case=atom.ignore_case, ignore_accents=atom.ignore_accents)
+    excluded = Atom(name, EXCLUDED_BY[atom.operator], atom.value, **modifiers, reading=atom.reading)
+    is_plain = not atom.is_on_text and atom.reading in (None, Reading.PLAIN)
+    has_times = is_plain and atom.reading is None and by_reading(members).keys() != {Reading.PLAIN}
+    if attribute is not None and is_plain:
+        constants = _typed_set(_with_constants(atom, members), attribute)
+        kind = constants[0][0]
+        if len(constants) == (2 if kind is BOOLEAN else attribute.value_count):
+            return None  # nothing is left
+        if attribute.unique and not (has_times and attribute.domain is DomainKind.TIMESTAMP):
+            return Literal(Predicate(PredicateKind.EXCEPT, name, kind, constants=constants))
+        raise Compound(And((Atom(name, Operator.EXISTS), Not(excluded))))
+    kinds = {_typed(one, None)[0] for one in {type(one): one for one in members}.values()}
+    if len(kinds) > 1:
+        return None  # no single value differs, within its kind, from constants of two kinds
+    if kinds == {BOOLEAN}:
+        comparable = Atom(name, Operator.IN, (False, True))
+    elif has_times:
+        comparable = Atom(name, Operator.GE, -math.inf, reading=Reading.TIME)
+    elif kinds == {TEXT}:
+        comparable = Atom(name, Operator.GE, "")
+    else:
+        comparable = Atom(name, Operator.GE, -math.inf, reading=atom.reading or Reading.PLAIN)
+    raise Compound(And((comparable, Not(excluded))))
 
 
 # -- constants ----------------------------------------------------------------------------------------------
@@ -196,27 +331,6 @@ def _member(name: str, atom: Atom, attribute: Attribute | None) -> Literal | Non
     return Literal(Predicate(PredicateKind.SET, name, constants=constants))
 
 
-def _unequal(name: str, atom: Atom, attribute: Attribute | None) -> Literal | None:
-    return _all_but(name, (_typed(atom.value, attribute),), attribute)
-
-
-def _not_member(name: str, atom: Atom, attribute: Attribute | None) -> Literal | None:
-    constants = _typed_set(atom, attribute)
-    if not constants:
-        return Literal(Predicate(PredicateKind.EXISTS, name))
-    if constants[0][0] is not constants[-1][0]:
-        return None  # no single value differs, within its kind, from constants of two kinds
-    return _all_but(name, constants, attribute)
-
-
-def _all_but(name: str, constants: tuple[TypedConstant, ...], attribute: Attribute | None) -> Literal | None:
-    kind = constants[0][0]
-    value_count = 2 if kind is BOOLEAN else attribute.value_count if attribute is not None else None
-    if len(constants) == value_count:
-        return None  # nothing is left
-    return Literal(Predicate(PredicateKind.EXCEPT, name, kind, constants=constants))
-
-
 def _ordered(name: str, atom: Atom, attribute: Attribute | None) -> Literal | None:
     _check_order(atom, atom.value, attribute)
     kind, value = _typed(atom.value, attribute)
@@ -230,25 +344,16 @@ def threshold(name: str, operator: Operator, number: float) -> Predicate:
     """Return the meaning of one of `THRESHOLDS` for an undeclared attribute and a valid, finite number."""
     is_lower_end, last_fields = THRESHOLDS[operator]
     end = _plain_number(number) if type(number) is float else number
-    fields = (RANGE, name, NUMBER, end, None) if is_lower_end else (RANGE, name, NUMBER, None, end)
+    fields = (RANGE, name, NUMERIC, end, None) if is_lower_end else (RANGE, name, NUMERIC, None, end)
     return tuple.__new__(Predicate, fields + last_fields)
 
 
 def _between(name: str, atom: Atom, attribute: Attribute | None) -> Literal | None:
     _check_order(atom, atom.lo, attribute)
     _check_order(atom, atom.hi, attribute)
-    return between(name, attribute, atom.lo, atom.hi, atom.lo_open, atom.hi_open)
-
-
-def between(
-    name: str, attribute: Attribute | None, lo: Any, hi: Any, lo_open: bool = False, hi_open: bool = False
-) -> Literal | None:
-    """Return the meaning of BETWEEN for an attribute and constants that are known to have an order."""
-    kind, lo = _typed(lo, attribute)
-    hi_kind, hi = _typed(hi, attribute)
-    if kind is not hi_kind:
-        return None
-    return _range(name, kind, attribute, lo, hi, lo_open, hi_open)
+    kind, lo = _typed(atom.lo, attribute)
+    hi_kind, hi = _typed(atom.hi, attribute)
+    return _range(name, kind, attribute, lo, hi, atom.lo_open, atom.hi_open) if kind is hi_kind else None
 
 
 def _under(name: str, atom: Atom, attribute: Attribute | None) -> Literal:
@@ -269,14 +374,12 @@ def _exists(name: str, atom: Atom, attribute: Attribute | None) -> Literal:
 
 _MEANINGS: Final[dict[Operator, Callable[[str, Atom, Attribute | None], Literal | None]]] = {
     Operator.EQ: _equal,
-    Operator.NE: _unequal,
     Operator.LT: _ordered,
     Operator.LE: _ordered,
     Operator.GT: _ordered,
     Operator.GE: _ordered,
     Operator.BETWEEN: _between,
     Operator.IN: _member,
-    Operator.NOT_IN: _not_member,
     Operator.EXISTS: _exists,
     Operator.NOT_EXISTS: _exists,
     Operator.UNDER: _under,
@@ -347,12 +450,12 @@ def _text_literal(name: str, atom: Atom) -> Literal | None:
         # UTF-8 never contains byte 255, so incrementing the last byte gives the exclusive upper bound.
         after = prefix[:-1] + bytes((prefix[-1] + 1,))
         return Literal(Predicate(RANGE, name, TEXT, prefix, after, False, True))
-    if operator is Operator.IN or operator is Operator.NOT_IN:
+    if operator is Operator.IN:
         constants = _typed_set(atom, None)
         if not constants:
-            return None if operator is Operator.IN else Literal(Predicate(PredicateKind.EXISTS, name))
+            return None
         if len(constants) == 1:
-            operator = Operator.EQ if operator is Operator.IN else Operator.NE
+            operator = Operator.EQ
         return Literal(
             Predicate(
                 PredicateKind.TEXT,

@@ -6,11 +6,11 @@ from typing import Final, cast
 
 from pubsub_cluster.base.limits import INT64_MAX, Limits
 from pubsub_cluster.language.compiler.arrangement import CHECK, DERIVED
-from pubsub_cluster.language.compiler.canonical import NUMBER, between, with_members
+from pubsub_cluster.language.compiler.canonical import NUMBER, canonical_literal, with_members
 from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.compiler.parts import Declined, Part
 from pubsub_cluster.language.compiler.vocabulary import Vocabulary
-from pubsub_cluster.language.expression import Path, Within
+from pubsub_cluster.language.expression import Atom, Operator, Path, Within
 from pubsub_cluster.language.geometry import around_circle, on_grid
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.syntax.wellformed import check_computed
@@ -52,13 +52,13 @@ class _Sides(dict[tuple[float, float], int]):
     """The numbers of one attribute's ranges, by their ends."""
 
     def __init__(self, name: str, schema: Schema, vocabulary: Vocabulary) -> None:
-        self._name, self._declared, self._vocabulary = name, schema.resolve(name), vocabulary
+        self._name, self._schema, self._vocabulary = name, schema, vocabulary
 
     def __missing__(self, ends: tuple[float, float]) -> int:
-        literal = between(self._name, self._declared, *ends)
+        literal = canonical_literal(Atom(self._name, Operator.BETWEEN, None, *ends), self._schema)
         if literal is None:
             raise Declined
-        if self._declared is not None:  # many ends may be rounded to one predicate
+        if self._schema.get(self._name) is not None:  # many ends may be rounded to one predicate
             self._vocabulary.room -= 1
         number = self[ends] = self._vocabulary.add(literal.predicate)
         return number

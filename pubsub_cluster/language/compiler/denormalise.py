@@ -12,8 +12,8 @@ from typing import Any
 
 from pubsub_cluster.language.checks.storage import CARRIERS, check_of
 from pubsub_cluster.language.expression import And, Atom, Expression, Modifiers, Not, Operator, Or
-from pubsub_cluster.language.instants import has_time
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind
+from pubsub_cluster.language.readings import readings_tested
 
 
 def expression_of(form: NormalForm) -> Expression:
@@ -55,10 +55,8 @@ def _all(children: list[Expression]) -> Expression:
 def atom_of(predicate: Predicate) -> Atom:
     """Return a predicate on one attribute as an atom over canonical values."""
     atom = _atom(predicate)
-    if predicate.is_on_times:
-        return replace(atom, compares="time")
-    is_text = predicate.value_kind is ValueKind.TEXT if atom.other else has_time(atom)
-    return replace(atom, compares="text") if is_text and predicate.kind is not PredicateKind.TEXT else atom
+    is_implied = not atom.other and readings_tested(atom) == {predicate.reading}
+    return atom if is_implied else replace(atom, reading=predicate.reading)
 
 
 def _atom(predicate: Predicate) -> Atom:
@@ -81,7 +79,7 @@ def _atom(predicate: Predicate) -> Atom:
             return Atom(name, operator, other=predicate.other, **_modifiers(predicate))
         case PredicateKind.TEXT:
             operator, members = Operator(predicate.text_operator), _members(predicate)
-            value = members if operator in (Operator.IN, Operator.NOT_IN) else members[0]
+            value = members if operator is Operator.IN else members[0]
             return Atom(name, operator, value, **_modifiers(predicate))
 
 

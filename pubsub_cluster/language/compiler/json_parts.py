@@ -15,7 +15,7 @@ from msgspec.structs import astuple
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN, Limits
 from pubsub_cluster.language.compiler.any_parts import AnyParts
 from pubsub_cluster.language.compiler.arrangement import ATOM
-from pubsub_cluster.language.compiler.canonical import THRESHOLDS, canonical_literal, threshold
+from pubsub_cluster.language.compiler.canonical import THRESHOLDS, threshold
 from pubsub_cluster.language.compiler.circle_parts import CircleParts
 from pubsub_cluster.language.compiler.parts import (
     SPELLING_SIZE_MAX,
@@ -52,7 +52,10 @@ class _PlainAtom(msgspec.Struct, forbid_unknown_fields=True, gc=False):
     other: ClassVar[None] = None
     ignore_case: ClassVar[bool] = False
     ignore_accents: ClassVar[bool] = False
-    compares: ClassVar[None] = None
+    reading: ClassVar[None] = None
+    lo: ClassVar[None] = None
+    hi: ClassVar[None] = None
+    is_on_text: ClassVar[bool] = False
 
 
 class _Circle(msgspec.Struct, forbid_unknown_fields=True, gc=False):
@@ -81,7 +84,9 @@ _NUMBERS: Final = int, float
 _SPACE: Final = b" \t\r\n"
 _connective: Final = re.compile(rb'[ \t\r\n]*"(and|or|not)"[ \t\r\n]*:').match
 # Computed predicates and filters are not worth parsing here. A tag may stand for any number of members.
-_is_no_atom: Final = re.compile(rb'"(?:where|left|area|dialect)":|"op": ?"is |\{\s*"(?!\$attr")').search
+_is_no_atom: Final = re.compile(
+    rb'"(?:where|left|area|dialect)":|"op": ?"is |\{\s*"(?!\$(?:attr|number)")'
+).search
 _may_replace_text: Final = re.compile(rb'"(?:text|filter)"\s*:|\\').search
 _decode_atom: Final = msgspec.json.Decoder(_PlainAtom).decode
 _decode_circle: Final = msgspec.json.Decoder(_Circle).decode
@@ -142,7 +147,7 @@ class JsonParts:
         ):  # most new atoms
             number = self._vocabulary.add(threshold(atom.attribute, atom.operator, atom.value))
             return self._spellings.keep(spelling, Part(ATOM, (number,)))
-        return self._spellings.keep_atom(spelling, canonical_literal(cast(Atom, atom), self._schema))
+        return self._spellings.keep_atom(spelling, cast(Atom, atom), self._schema)
 
     def _atom(self, spelling: bytes) -> Atom | _PlainAtom:
         if len(spelling) <= self._plain_size_bytes_max:

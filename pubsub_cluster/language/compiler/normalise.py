@@ -28,16 +28,24 @@ from typing import Final, NamedTuple, TypeAlias, cast
 from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, INT64_MIN, Limits, check_depth
 from pubsub_cluster.language.checks.storage import with_check
-from pubsub_cluster.language.compiler.canonical import Literal, canonical_literal, intersection
+from pubsub_cluster.language.compiler.canonical import Compound, Literal, canonical_literal, intersection
 from pubsub_cluster.language.compiler.split import (
     ADDED_LEVELS,
     check_for,
     expansion_limits,
     necessary_condition,
 )
-from pubsub_cluster.language.expression import WORD_OPERATORS, And, Atom, Computed, Expression, Not, Or
+from pubsub_cluster.language.expression import (
+    WORD_OPERATORS,
+    And,
+    Atom,
+    Computed,
+    Expression,
+    Not,
+    Or,
+    Reading,
+)
 from pubsub_cluster.language.geometry import shared_box
-from pubsub_cluster.language.instants import MixedList, with_lists_split
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 
@@ -93,12 +101,7 @@ def normalise(
         Nested too deep.
     """
     predicates = Predicates(schema, limits, expression)
-    try:
-        root = predicates.node(expression, False, 0)
-    except MixedList:
-        predicates = Predicates(schema, limits, split := with_lists_split(expression))
-        root = predicates.node(split, False, -1)  # the lists have become a level of their own
-    form = predicates.normal_form(root)
+    form = predicates.normal_form(predicates.node(expression, False, 0))
     return form if predicates.check is None or form.clauses == () else with_check(form, predicates.check)
 
 
@@ -159,7 +162,10 @@ class Predicates:
     def node(self, expression: Expression, negated: bool, depth: int) -> Node:
         """Return an expression, or its negation, folded, with negations at the predicates only."""
         if type(expression) is Atom:
-            return self.code(self.literal_of(expression), negated)
+            try:
+                return self.code(self.literal_of(expression), negated)
+            except Compound as compound:
+                return self.node(compound.expression, negated, -ADDED_LEVELS)
         if type(expression) is And or type(expression) is Or:
             if expression.typed is not None:  # its levels were checked as typed
                 depth = -SEARCH_LEVELS_MAX
@@ -196,7 +202,11 @@ class Predicates:
         nodes: list[Node] = []
         phrases: list[Predicate] = []
         for child in children:
-            literal = self.literal_of(child) if type(child) is Atom else None
+            try:
+                literal = self.literal_of(child) if type(child) is Atom else None
+                is_simple = type(child) is Atom
+            except Compound:
+                literal, is_simple = None, False
             if (
                 literal is not None
                 and literal[0].text_operator in WORD_OPERATORS
@@ -207,9 +217,7 @@ class Predicates:
             if phrases:
                 nodes += self.phrase_codes(phrases, negated)
                 phrases = []
-            nodes.append(
-                self.code(literal, negated) if type(child) is Atom else self.node(child, negated, depth)
-            )
+            nodes.append(self.code(literal, negated) if is_simple else self.node(child, negated, depth))
         return nodes + self.phrase_codes(phrases, negated) if phrases else nodes
 
     def phrase_codes(self, phrases: list[Predicate], negated: bool) -> list[Node]:
@@ -259,7 +267,7 @@ class Predicates:
     def is_unique(self, predicate: Predicate) -> bool:
         """Whether an event has at most one value for the predicate's attribute."""
         declared = self.schema.get(predicate.attribute) if predicate.attribute is not None else None
-        return declared is not None and declared.unique
+        return declared is not None and declared.unique and predicate.reading is Reading.PLAIN
 
 
 def joined(is_and: bool, children: Iterable[Node]) -> Node:

@@ -14,11 +14,12 @@ from typing import Any
 import msgspec
 
 from pubsub_cluster.language.compiler.arrangement import AND, ATOM, DERIVED, END, NOT, OR
-from pubsub_cluster.language.compiler.canonical import Literal
+from pubsub_cluster.language.compiler.canonical import Compound, Literal, canonical_literal
 from pubsub_cluster.language.compiler.normalise import in_any_of, phrase_test_of
 from pubsub_cluster.language.compiler.vocabulary import Vocabulary
-from pubsub_cluster.language.expression import WORD_OPERATORS
+from pubsub_cluster.language.expression import WORD_OPERATORS, And, Atom, Computed, Expression, Not, Or
 from pubsub_cluster.language.predicate import Predicate
+from pubsub_cluster.language.schema import Schema
 
 SPELLING_SIZE_MAX = 256
 """The longest source text of a condition that is cached."""
@@ -66,12 +67,28 @@ class Spellings(dict[bytes | str, int | Part]):
             self[spelling] = part.numbers[0] if part.outline == ATOM else part
         return part
 
-    def keep_atom(self, spelling: bytes | str, literal: Literal | None) -> Part:
+    def keep_atom(self, spelling: bytes | str, atom: Atom, schema: Schema) -> Part:
         """Number and remember the meaning of an atom; raises `Declined` if it has none."""
-        return self.keep(spelling, self.atom(literal, len(spelling)))
+        return self.keep(spelling, self.of_tree(atom, schema, len(spelling)))
+
+    def of_tree(self, tree: Expression, schema: Schema, size: int) -> Part:
+        """Number the predicates of connectives over atoms, given the size of their spelling."""
+        if isinstance(tree, Not):
+            return negation(self.of_tree(tree.child, schema, size))
+        if isinstance(tree, (And, Or)):
+            parts = [self.of_tree(child, schema, size // len(tree.children)) for child in tree.children]
+            if not parts:
+                raise Declined
+            return conjunction(parts) if isinstance(tree, And) else disjunction(parts, self._vocabulary)
+        if isinstance(tree, Computed):
+            raise Declined
+        try:
+            return self.atom(canonical_literal(tree, schema), size)
+        except Compound as compound:
+            return self.of_tree(compound.expression, schema, size)
 
     def atom(self, literal: Literal | None, size: int) -> Part:
-        """Only number it, given the size of its spelling."""
+        """Number one predicate."""
         if literal is None:
             raise Declined
         predicate, is_negated = literal

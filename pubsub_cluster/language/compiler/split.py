@@ -17,11 +17,11 @@ from dataclasses import replace
 from typing import assert_never
 
 from pubsub_cluster.base.limits import Limits
-from pubsub_cluster.language.checks.domains import check_domains
-from pubsub_cluster.language.compiler.canonical import Literal, canonical_literal
+from pubsub_cluster.language.checks.domains import check_domains, with_declared_strings
+from pubsub_cluster.language.compiler.canonical import Compound, Literal, canonical_literal
 from pubsub_cluster.language.compiler.denormalise import atom_of
 from pubsub_cluster.language.expression import (
-    ELEMENT,
+    EXCLUDED_BY,
     TEXT_OPERATORS,
     WORD_OPERATORS,
     And,
@@ -34,7 +34,7 @@ from pubsub_cluster.language.expression import (
     Or,
     Presence,
     Quantified,
-    Reference,
+    Reading,
     Spatial,
     full_name,
     has_computed,
@@ -42,7 +42,7 @@ from pubsub_cluster.language.expression import (
     renamed,
     with_full_names,
 )
-from pubsub_cluster.language.geometry import Box, coordinate_paths, shared_box
+from pubsub_cluster.language.geometry import Box, coordinate_paths
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.values import fold
 
@@ -63,9 +63,12 @@ def check_for(expression: Expression, schema: Schema) -> Expression:
     """Return the check, over canonical values. Raises as `normalise`."""
 
     def of_atom(atom: Atom, scope: str | None) -> Expression:
-        return checked_atom(atom, canonical_literal(with_full_names(atom, scope), schema))
+        try:
+            return checked_atom(atom, canonical_literal(with_full_names(atom, scope), schema))
+        except Compound as compound:
+            return _canonical(compound.named(atom.attribute), schema, scope, of_atom)
 
-    return undecided(expression, schema, of_atom, shared_box)
+    return undecided(expression, schema, of_atom)
 
 
 def necessary_condition(expression: Expression, schema: Schema, negated: bool, box_of: _BoxOf) -> Expression:
@@ -105,9 +108,9 @@ def _clause_counts(node: Expression, negated: bool) -> tuple[int, int]:
     return math.prod(filter(None, without)) if any(without) else 0, math.prod(counts)
 
 
-def undecided(expression: Expression, schema: Schema, of_atom: _OfAtom, box_of: _BoxOf) -> Expression:
+def undecided(expression: Expression, schema: Schema, of_atom: _OfAtom) -> Expression:
     """Return the conjuncts that need a check, with ``of_atom(atom, scope)`` in place of each atom."""
-    parts = [_canonical(each, schema, None, of_atom, box_of) for each in _computed_conjuncts(expression)]
+    parts = [_canonical(each, schema, None, of_atom) for each in _computed_conjuncts(expression)]
     return parts[0] if len(parts) == 1 else And(tuple(parts))
 
 
@@ -126,7 +129,7 @@ def _necessary(
     node: Expression, negated: bool, schema: Schema, scope: str | None, box_of: _BoxOf
 ) -> Expression:
     """Return a condition on the whole event that follows if the node, or its negation, holds."""
-    if isinstance(node, Spatial) and not any(node.as_numbers):
+    if isinstance(node, Spatial):
         return _TRUE if negated else Or(tuple(_boxes(node, box_of(node), schema, scope)))
     if isinstance(node, Not):
         return _necessary(node.child, not negated, schema, scope, box_of)
@@ -140,6 +143,8 @@ def _necessary(
         if scope is not None and negated is not (node.operator is Operator.NOT_EXISTS):
             return _TRUE
         atom = with_full_names(node, scope)
+        if scope is not None and node.operator in EXCLUDED_BY:
+            return Atom(atom.attribute, Operator.EXISTS)
         return Not(atom) if negated else atom
     if isinstance(node, Quantified) and node.every == negated:
         return _necessary(node.condition, negated, schema, full_name(node.path, scope), box_of)
@@ -156,42 +161,24 @@ def _boxes(node: Spatial, box: Box, schema: Schema, scope: str | None) -> Iterat
         latitude, longitude = (full_name(path, scope) for path in paths)
         if schema.closed and schema.get(latitude) is None:
             continue
-        band = Atom(latitude, Operator.BETWEEN, lo=south, hi=north)
+        across, along = (Reading.NUMBER if as_number else None for as_number in node.as_numbers)
+        band = Atom(latitude, Operator.BETWEEN, lo=south, hi=north, reading=across)
         for west, east in longitudes:
-            yield And((band, Atom(longitude, Operator.BETWEEN, lo=west, hi=east)))
+            yield And((band, Atom(longitude, Operator.BETWEEN, lo=west, hi=east, reading=along)))
 
 
-def _canonical(
-    node: Expression, schema: Schema, scope: str | None, of_atom: _OfAtom, box_of: _BoxOf
-) -> Expression:
+def _canonical(node: Expression, schema: Schema, scope: str | None, of_atom: _OfAtom) -> Expression:
     if isinstance(node, Not):
-        return Not(_canonical(node.child, schema, scope, of_atom, box_of))
+        return Not(_canonical(node.child, schema, scope, of_atom))
     if isinstance(node, And | Or):
-        return type(node)(
-            tuple([_canonical(child, schema, scope, of_atom, box_of) for child in node.children])
-        )
+        return type(node)(tuple([_canonical(child, schema, scope, of_atom) for child in node.children]))
     if isinstance(node, Atom):
         return of_atom(node, scope)
     check_domains(node, schema, scope)
     if isinstance(node, Quantified):
-        condition = _canonical(node.condition, schema, full_name(node.path, scope), of_atom, box_of)
+        condition = _canonical(node.condition, schema, full_name(node.path, scope), of_atom)
         return Quantified(node.path, condition, node.every)
-    if isinstance(node, Spatial) and any(node.as_numbers):
-        return _with_thresholds(node, box_of(node))
-    if isinstance(node, Comparison) and schema.has_string(*[full_name(one, scope) for one in paths_of(node)]):
-        return replace(node, compares="text")
-    return node
-
-
-def _with_thresholds(node: Spatial, box: Box) -> Expression:
-    """Add a place's box as thresholds on NUMBER. A layout can index these, while no range holds for text."""
-    latitude, longitude = (Reference(path, as_number=True) for path in node.point)
-
-    def between(term: Reference, lo: float, hi: float) -> Expression:
-        return And((Comparison(Operator.GE, term, lo), Comparison(Operator.LE, term, hi)))
-
-    longitudes = Or(tuple([between(longitude, *ends) for ends in box.longitudes]))
-    return And((node, between(latitude, *box.latitudes), longitudes))
+    return with_declared_strings(node, schema, scope)
 
 
 def checked_atom(atom: Atom, literal: Literal | None) -> Expression:
@@ -199,25 +186,22 @@ def checked_atom(atom: Atom, literal: Literal | None) -> Expression:
     if literal is None:
         return _FALSE
     if atom.other is not None:
-        return replace(atom, compares="text") if literal.predicate.value_kind else atom
+        return replace(atom, reading=literal.predicate.reading)
     if atom.ignore_accents and atom.value != ():
         return atom
     if atom.operator in TEXT_OPERATORS or (atom.ignore_case and atom.value != ()):
         return _text_test(atom)
     canonical = renamed(atom_of(literal.predicate), atom.attribute)
+    if canonical.operator is not Operator.EXISTS:  # a shape has no constants to tell its reading by
+        canonical = replace(canonical, reading=literal.predicate.reading)
     return Not(canonical) if literal.negated else canonical
 
 
 def _text_test(atom: Atom) -> Expression:
     """Return a text test as a LIKE pattern where possible, folded if it ignores case."""
     operator = atom.operator
-    if isinstance(atom.value, tuple) or operator is Operator.NE:
-        members = atom.value if isinstance(atom.value, tuple) else (atom.value,)
-        equalities = [replace(atom, operator=Operator.EQ, value=member) for member in members]
-        if operator is Operator.IN:
-            return Or(tuple(map(_text_test, equalities)))
-        differs = [Not(_text_test(renamed(each, ELEMENT))) for each in equalities]
-        return Quantified((str(atom.attribute),), And((Atom(ELEMENT, Operator.GE, ""), *differs)))
+    if isinstance(atom.value, tuple):
+        return Or(tuple(_text_test(replace(atom, operator=Operator.EQ, value=one)) for one in atom.value))
     if operator in (Operator.MATCHES, Operator.IN_NETWORK, *WORD_OPERATORS):
         return atom
     text = fold(str(atom.value)) if atom.ignore_case else str(atom.value)

@@ -8,20 +8,23 @@ from typing import Final
 
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.compiler.arrangement import ATOM
-from pubsub_cluster.language.compiler.canonical import canonical_literal
 from pubsub_cluster.language.compiler.parts import (
     Declined,
     Part,
     Spellings,
     conjunction,
-    disjunction,
-    negation,
 )
 from pubsub_cluster.language.compiler.text_parts import text_conditions
 from pubsub_cluster.language.compiler.vocabulary import Vocabulary
 from pubsub_cluster.language.dialects.sql import translate_selector
 from pubsub_cluster.language.dialects.sql_lexer import tokens_of
-from pubsub_cluster.language.expression import And, Atom, Constant, Expression, Not, Operator, Or
+from pubsub_cluster.language.dialects.sql_logic import as_in_sql
+from pubsub_cluster.language.expression import (
+    Atom,
+    Constant,
+    Operator,
+    predicates_of,
+)
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.syntax.wellformed import check_atom, check_tree
 
@@ -46,7 +49,7 @@ class SqlParts:
     """Compiles selectors of the dialect ``sql``; raises `Declined` or `CallerError`."""
 
     def __init__(self, schema: Schema, limits: Limits, vocabulary: Vocabulary) -> None:
-        self._schema, self._vocabulary = schema, vocabulary
+        self._schema = schema
         self._limits = replace(limits, nesting_depth_max=LEVELS_MAX)
         self._spellings = Spellings(vocabulary)  # apart, because the text form reads some differently
 
@@ -79,7 +82,7 @@ class SqlParts:
         else:
             atom = Atom(name, Operator.IN, tuple(map(_constant, _members(members))))
         check_atom(atom, self._limits)
-        return self._spellings.keep_atom(spelling, canonical_literal(atom, self._schema))
+        return self._spellings.keep_atom(spelling, as_in_sql(atom), self._schema)
 
     def _tokenised(self, selector: str) -> Part:
         spellings, keep = self._spellings, self._spellings.keep
@@ -94,17 +97,9 @@ class SqlParts:
         tree = translate_selector(spelling, self._limits)
         if check_tree(tree, self._limits) > len(spelling):  # the rule's size must bound its nodes
             raise Declined
-        return self._of_tree(tree, len(spelling))
-
-    def _of_tree(self, tree: Expression, size: int) -> Part:
-        if isinstance(tree, Atom) and tree.other is None:
-            return self._spellings.atom(canonical_literal(tree, self._schema), size)
-        if isinstance(tree, Not):
-            return negation(self._of_tree(tree.child, size))
-        if not isinstance(tree, And | Or) or not tree.children:
+        if any(isinstance(one, Atom) and one.other for one, _ in predicates_of(tree)):
             raise Declined
-        parts = [self._of_tree(child, size // len(tree.children)) for child in tree.children]
-        return conjunction(parts) if isinstance(tree, And) else disjunction(parts, self._vocabulary)
+        return self._spellings.of_tree(tree, self._schema, len(spelling))
 
 
 def _operands(selector: str) -> list[str] | None:

@@ -8,6 +8,7 @@ out once: the division into a necessary condition and a check, the clauses, and 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from functools import partial
 from itertools import groupby
 from operator import attrgetter
@@ -22,7 +23,13 @@ from pubsub_cluster.language.checks.storage import (
     typed_constants,
     with_carriers,
 )
-from pubsub_cluster.language.compiler.canonical import Literal, canonical_literal, with_members, with_phrase
+from pubsub_cluster.language.compiler.canonical import (
+    Compound,
+    Literal,
+    canonical_literal,
+    with_members,
+    with_phrase,
+)
 from pubsub_cluster.language.compiler.normalise import FALSE_NODE, in_any_of, normalise_literals
 from pubsub_cluster.language.compiler.split import (
     checked_atom,
@@ -32,6 +39,7 @@ from pubsub_cluster.language.compiler.split import (
 )
 from pubsub_cluster.language.expression import (
     COMPARISONS,
+    EXCLUDED_BY,
     WORD_OPERATORS,
     And,
     Atom,
@@ -44,6 +52,7 @@ from pubsub_cluster.language.expression import (
     Or,
     Quantified,
     Within,
+    full_name,
     has_computed,
     predicates_of,
     renamed,
@@ -117,8 +126,9 @@ class Template:
     def __init__(
         self, probe: Expression, stand_ins: Sequence[Any], schema: Schema, limits: Limits, meanings: Meanings
     ) -> None:
-        self._probe, self._schema, self._meanings = probe, schema, meanings
         self._limits = expansion_limits(probe, limits)
+        probe = _with_exclusions_split(probe, schema, None)
+        self._probe, self._schema, self._meanings = probe, schema, meanings
         self._given_count = len(stand_ins)
         self._slots = {constant: slot for slot, constant in enumerate(stand_ins)}
         self._unused = set(range(len(stand_ins)))
@@ -138,7 +148,7 @@ class Template:
                 assert_never(predicate)
         self._parts: list[_Part] = []
         self._part_numbers: dict[str, int] = {}
-        _, constants = shape_and_constants(undecided(probe, schema, self._marker, bounding_box))
+        _, constants = shape_and_constants(undecided(probe, schema, self._marker))
         # In the order of the stored constants: a slot, or the complement of a part's number.
         self._constants = [~one.start if type(one) is range else self._slot(one) for one in constants]
         self._leaves: list[int] = []  # the parts of the necessary condition, in order
@@ -217,6 +227,10 @@ class Template:
                 checked_constant(constant, self._limits)
         elif kind is not tuple or common_type(value, self._limits.string_size_bytes_max) is not str:
             check_atom(atom, self._limits)  # a list of short texts suits every atom that takes a list
+        if _is_split(atom, self._schema):
+            atom = _first_half(atom, self._schema)
+            in_check, value = in_check and renamed(atom, in_check.attribute), atom.value
+            is_plain = False
         literal = canonical_literal(atom, self._schema)
         if in_check is None:
             meaning = _Meaning(literal)
@@ -276,7 +290,7 @@ class Template:
         key = tuple([meaning.shape for meaning in meanings])
         if (known := self._shapes.get(key)) is None:
             atoms = cast(Iterator[Expression], (meaning.check for meaning in meanings))
-            check = undecided(self._probe, self._schema, lambda atom, scope: next(atoms), bounding_box)
+            check = undecided(self._probe, self._schema, lambda atom, scope: next(atoms))
             known = shape_and_constants(check)[0], names_read(check)
             if len(self._shapes) < VARIANTS_MAX:
                 self._shapes[key] = known
@@ -374,6 +388,33 @@ class Template:
     def _leaf(self, part: int) -> Atom:
         self._leaves.append(part)
         return Atom(None, Operator.EQ, len(self._leaves) - 1)
+
+
+def _is_split(atom: Atom, schema: Schema) -> bool:
+    """Return whether an atom, with its full name, is an exclusion that compiles to two predicates."""
+    declared = schema.get(atom.attribute or "")
+    return atom.operator in EXCLUDED_BY and atom.other is None and not (declared and declared.unique)
+
+
+def _with_exclusions_split(node: Expression, schema: Schema, scope: str | None) -> Expression:
+    """Write ``a != x`` as ``a != x AND NOT a = x``, whose first half then stands for its `_first_half`."""
+    if isinstance(node, Atom) and _is_split(with_full_names(node, scope), schema):
+        return And((node, Not(replace(node, operator=EXCLUDED_BY[node.operator]))))
+    if isinstance(node, And | Or):
+        return type(node)(tuple(_with_exclusions_split(one, schema, scope) for one in node.children))
+    if isinstance(node, Quantified):
+        inner = _with_exclusions_split(node.condition, schema, full_name(node.path, scope))
+        return replace(node, condition=inner)
+    return Not(_with_exclusions_split(node.child, schema, scope)) if isinstance(node, Not) else node
+
+
+def _first_half(exclusion: Atom, schema: Schema) -> Atom:
+    """Return the test that some value is of an exclusion's kind."""
+    try:
+        canonical_literal(exclusion, schema)
+    except Compound as compound:
+        return cast(Atom, cast(And, compound.expression).children[0])
+    raise Unsuited
 
 
 def _ends_of(box: Box) -> tuple[float, float, float, float]:

@@ -18,14 +18,24 @@ import json
 import math
 import re
 from collections.abc import Callable
+from dataclasses import replace
 from functools import lru_cache, partial
 from typing import Final, NamedTuple, cast
 
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.compiler.arrangement import AND, ATOM, END, NOT, OR
-from pubsub_cluster.language.compiler.canonical import Literal, canonical_literal
-from pubsub_cluster.language.expression import And, Atom, Constant, Expression, Modifiers, Not, Operator, Or
+from pubsub_cluster.language.expression import (
+    And,
+    Atom,
+    Constant,
+    Expression,
+    Modifiers,
+    Not,
+    Operator,
+    Or,
+    Reading,
+)
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.syntax.text_cursor import timestamp_constant
 from pubsub_cluster.language.syntax.text_form import parse_text
@@ -59,7 +69,7 @@ _IN: Final = _keyword("in", r"not\s+in")
 _MODIFIER: Final = rf"{_keyword('ignore case', 'ignore accents')}|{_keyword('stemmed')}\s*{_VALUE}"
 _PREDICATE: Final = rf"""
     (?P<leading>{_EXISTS})\s*(?P<existing>{_NAME})
-  | (?P<name>{_NAME})\s*(?:
+  | (?:(?P<name>{_NAME})|{_keyword("number")}\((?P<numeric>{_NAME})\))\s*(?:
         (?: (?P<test><=|>=|!=|<>|[=<>]|{_keyword(*sorted(WITH_TEXT))})\s*(?P<value>{_SCALAR})
           | (?P<member>{_IN})\s*\(\s*(?P<values>{_VALUE}(?:\s*,\s*{_VALUE})*)\s*\)
           | (?P<comparison><=|>=|!=|<>|[=<>])\s*(?P<other>{_NAME})
@@ -103,11 +113,10 @@ class TextCutter:
         # A text may be tried as a condition just before it is read as a whole.
         self.cut = lru_cache(1)(partial(_cut, limits, self._shape))
 
-    def literal(self, spelling: str) -> Literal | None:
-        """Return the meaning of one predicate; None if it is wrong, unusual or can never hold."""
+    def usual_atom(self, spelling: str) -> Atom | None:
+        """Return one predicate; None if it is wrong or unusual."""
         try:
-            atom = self.atom(spelling)
-            return None if atom is None else canonical_literal(atom, self._schema)
+            return self.atom(spelling)
         except PubSubError:
             return None
 
@@ -121,9 +130,15 @@ class TextCutter:
         parts = _parts(spelling)
         if parts is None:
             return None
-        leading, existing, name, test, value, member, values, sign, other, modifiers, lo, hi, trailing = (
-            parts.groups()
-        )
+        leading, existing, name, numeric, *rest = parts.groups()
+        test, value, member, values, sign, other, modifiers, lo, hi, trailing = rest
+        if numeric:
+            atom = (
+                None
+                if other or trailing or modifiers
+                else self._atom(f"{numeric} {spelling[parts.end(4) + 1 :]}")
+            )
+            return atom and replace(atom, reading=Reading.NUMBER)
         name = name or existing
         if len(name) > KEY_SIZE_MAX or len(modifiers or "") + len(other or "") > KEY_SIZE_MAX:
             return None

@@ -14,6 +14,7 @@ from typing import Final, cast
 
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.compiler.any_parts import AnyParts
+from pubsub_cluster.language.compiler.arrangement import ATOM
 from pubsub_cluster.language.compiler.canonical import TEXT, with_phrase
 from pubsub_cluster.language.compiler.circle_parts import CircleParts
 from pubsub_cluster.language.compiler.parts import (
@@ -92,8 +93,8 @@ class TextParts:
         return self._of_shape(text, *found)
 
     def _operand(self, spelling: str) -> Part:
-        if literal := self._cutter.literal(spelling):
-            return self._spellings.keep_atom(spelling, literal)
+        if atom := self._cutter.usual_atom(spelling):
+            return self._spellings.keep_atom(spelling, atom, self._schema)
         # Other texts were mostly split in a wrong place, and are cut once as a whole.
         is_promising = spelling.startswith(("(", "NOT ")) and spelling.count("(") == spelling.count(")")
         found = self._cutter.cut(spelling) if is_promising else None
@@ -102,17 +103,24 @@ class TextParts:
         return self._spellings.keep(spelling, self._of_shape(spelling, *found))
 
     def _of_shape(self, text: str, shape: Shape, atoms: Sequence[str]) -> Part:
-        lowered = text.lower()
-        if "words" in lowered or "exists" in lowered:  # such atoms may change the outline
+        if "words" in text.lower():  # an OR joins its phrases
             return self._of_tree(shape.tree, atoms)
         numbers = []
         for atom in atoms:
             known = self._spellings.get(atom)
-            numbers.append(known if isinstance(known, int) else self._atom(atom).numbers[0])
+            if not isinstance(known, int):
+                if (part := self._atom(atom)).outline != ATOM:
+                    return self._of_tree(shape.tree, atoms)
+                known = part.numbers[0]
+            numbers.append(known)
         return Part(shape.outline, numbers)
 
-    def _atom(self, atom: str) -> Part:
-        return self._spellings.part(atom) or self._spellings.keep_atom(atom, self._cutter.literal(atom))
+    def _atom(self, spelling: str) -> Part:
+        if known := self._spellings.part(spelling):
+            return known
+        if (atom := self._cutter.usual_atom(spelling)) is None:
+            raise Declined
+        return self._spellings.keep_atom(spelling, atom, self._schema)
 
     def _of_tree(self, tree: Expression, atoms: Sequence[str]) -> Part:
         if isinstance(tree, Atom):

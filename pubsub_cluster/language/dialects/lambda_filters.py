@@ -16,6 +16,7 @@ from pubsub_cluster.language.dialects.pattern_json import decode_pattern
 from pubsub_cluster.language.dialects.patterns import Combination, Translator, factored, translate_pattern
 from pubsub_cluster.language.dialects.trees import all_of, any_of
 from pubsub_cluster.language.expression import Atom, Expression, Is, Not, Operator, Presence
+from pubsub_cluster.language.readings import plain
 
 BROKER_CONTEXT = "$lambda"
 """The member of a Kafka or Amazon MQ record with its payload's ``format`` and, for MQ, its ``queue``."""
@@ -77,7 +78,7 @@ def _source_tests(mapping: dict[str, Any]) -> Iterator[Expression]:
             )
         if is_arn and ":kinesis:" in values[0]:  # a consumer of a stream gets the records of that stream
             values.append(values[0].partition("/consumer/")[0])
-        tests = [Atom(name, Operator.EQ, value) for value in dict.fromkeys(values)]
+        tests = [plain(Atom(name, Operator.EQ, value)) for value in dict.fromkeys(values)]
         yield any_of([*tests, Atom(name, Operator.NOT_EXISTS)])
 
 

@@ -1,8 +1,8 @@
 """Translates the list of values and operators that an EventBridge or SNS pattern gives for one field.
 
 The entries of the list are alternatives. The conditions follow AWS where it differs from the native
-operators: to AWS a null exists, an object does not, and a time is compared as text. `patterns` joins the
-fields.
+operators: to AWS a null exists, an object does not, and text is never read as a time or number.
+`patterns` joins the fields.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.language.dialects.pattern_json import InvalidPart, Place
-from pubsub_cluster.language.dialects.trees import any_of, like, text_equality
+from pubsub_cluster.language.dialects.trees import any_of, like
 from pubsub_cluster.language.expression import (
     ELEMENT,
     And,
@@ -30,7 +30,7 @@ from pubsub_cluster.language.expression import (
     Quantified,
     renamed,
 )
-from pubsub_cluster.language.instants import is_time
+from pubsub_cluster.language.readings import plain
 
 _TEXT_OPERATORS: Final = ("prefix", "suffix", "equals-ignore-case", "wildcard")
 OPERATORS: Final = (*_TEXT_OPERATORS, "anything-but", "numeric", "cidr", "exists", "exactly")
@@ -107,7 +107,7 @@ def read_field(items: list[Any], size: int, place: Place, name: str = ELEMENT) -
         else:
             values.append(item if isinstance(item, str | bool) else _number(item, at))
     if values:
-        found.accepted[:0] = _one_of(name, values)
+        found.accepted.insert(0, _one_of(name, values))
     return found
 
 
@@ -122,7 +122,7 @@ def _add_operator(found: Field, name: str, operand: Any, place: Place) -> None:
         found.excluded.append(_excluded(operand, place))
         found.may_be_null = True
     elif name == "numeric":
-        found.accepted.append(_numeric(found.name, operand, place))
+        found.accepted.append(plain(_numeric(found.name, operand, place)))
     elif name in ("prefix", "suffix") and isinstance(operand, tuple):
         _, text = _operator(operand, place, ("equals-ignore-case",))
         found.accepted.append(replace(_text_test(found.name, name, text, (*place, 0)), ignore_case=True))
@@ -142,7 +142,7 @@ def _text_test(attribute: str, name: str, text: Any, place: Place) -> Atom:
     if not isinstance(text, str):
         raise InvalidPart(place, "expected a string")
     if name == "exactly":
-        return text_equality(attribute, text)
+        return plain(Atom(attribute, Operator.EQ, text))
     if name == "wildcard":
         if not _WILDCARD.fullmatch(text):
             advice = "Two * cannot be adjacent, and a backslash escapes only * or another backslash."
@@ -172,7 +172,7 @@ def _excluded(operand: Any, place: Place) -> Expression:
         if type(value) not in (str, int, float) or (values and isinstance(values[0], str) != is_text):
             raise InvalidPart(at, "anything-but takes either strings or numbers")
         values.append(value if is_text else _number(value, at))
-    return any_of(_one_of(ELEMENT, values))
+    return _one_of(ELEMENT, values)
 
 
 def _numeric(attribute: str, operand: Any, place: Place) -> Atom:
@@ -202,13 +202,11 @@ def _one_or_more(operand: Any, place: Place) -> list[tuple[Any, Place]]:
     return [(each, (*place, index)) for index, each in enumerate(operand)]
 
 
-def _one_of(attribute: str, values: list[Any]) -> list[Atom]:
-    """Return alternatives for some values. AWS compares a time as text."""
-    times = [text_equality(attribute, value) for value in values if is_time(value)]
-    others = [value for value in values if not is_time(value)] if times else values
-    if len(others) == 1:
-        return [Atom(attribute, Operator.EQ, others[0]), *times]
-    return [Atom(attribute, Operator.IN, tuple(others)), *times] if others else times
+def _one_of(attribute: str, values: list[Any]) -> Atom:
+    """Return the test for some values."""
+    if len(values) == 1:
+        return plain(Atom(attribute, Operator.EQ, values[0]))
+    return plain(Atom(attribute, Operator.IN, tuple(values)))
 
 
 def _is_network(text: str) -> bool:

@@ -17,7 +17,15 @@ from pubsub_cluster.language.dialects import sql_logic as logic
 from pubsub_cluster.language.dialects.sql import SelectorParser
 from pubsub_cluster.language.dialects.sql_logic import Operand, Truth
 from pubsub_cluster.language.dialects.trees import FALSE, TRUE, all_of, any_of
-from pubsub_cluster.language.expression import Arithmetic, Comparison, Expression, Not, Operator, Reference
+from pubsub_cluster.language.expression import (
+    Arithmetic,
+    Comparison,
+    Expression,
+    Not,
+    Operator,
+    Reading,
+    Reference,
+)
 
 CASES_MAX = 16
 NODE_COST = 100  # against the budget; each quotient repeats its operands
@@ -111,7 +119,7 @@ def _integer_tests(*operands: Any) -> list[Expression]:
         spend_expansion(NODE_COST)
         match pending.pop():
             case Reference() as name:
-                tests[Comparison(Operator.EQ, Arithmetic("%", name, 1), 0)] = None
+                tests[Comparison(Operator.EQ, Arithmetic("%", name, 1), 0, Reading.PLAIN)] = None
             case Arithmetic(_, left, right):
                 pending += left, right
             case constant if type(constant) is not int:

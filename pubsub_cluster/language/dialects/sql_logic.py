@@ -27,8 +27,10 @@ from pubsub_cluster.language.expression import (
     Operator,
     Or,
     Presence,
+    Reading,
     Reference,
 )
+from pubsub_cluster.language.readings import plain, readings_tested
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,12 +103,17 @@ def comparison(sign: str, left: Operand, right: Operand) -> Truth:
 def compare(sign: str, left: Any, right: Any) -> Expression:
     """Return the native test for a comparison that has a property or arithmetic on one side."""
     if Arithmetic in (type(left), type(right)):
-        return Comparison(Operator(sign), left, right)
+        return Comparison(Operator(sign), left, right, Reading.PLAIN)
     if not isinstance(left, Reference):
-        return Atom(_name(right), Operator(sign.translate(str.maketrans("<>", "><"))), left)
+        return compare(sign.translate(str.maketrans("<>", "><")), right, left)
     if isinstance(right, Reference):
-        return Atom(_name(left), Operator(sign), other=_name(right))
-    return Atom(_name(left), Operator(sign), right)
+        return Atom(_name(left), Operator(sign), other=_name(right), reading=Reading.TIME)
+    return as_in_sql(Atom(_name(left), Operator(sign), right))
+
+
+def as_in_sql(atom: Atom) -> Atom:
+    """Return an atom that converts no value, unless it compares with a time, which selectors lack."""
+    return atom if Reading.TIME in readings_tested(atom) else plain(atom)
 
 
 def between(value: Operand, lo: Any, hi: Any, negated: bool, compared: Compare = comparison) -> Truth:
@@ -115,7 +122,7 @@ def between(value: Operand, lo: Any, hi: Any, negated: bool, compared: Compare =
     if negated:
         return disjunction([compared("<", value, lo), compared(">", value, hi)])
     if isinstance(value, Reference) and {type(lo), type(hi)} <= {int, float, str}:
-        return _if_known(Atom(_name(value), Operator.BETWEEN, lo=lo, hi=hi), value)
+        return _if_known(as_in_sql(Atom(_name(value), Operator.BETWEEN, lo=lo, hi=hi)), value)
     return conjunction([compared(">=", value, lo), compared("<=", value, hi)])
 
 
@@ -130,8 +137,8 @@ def membership(value: Operand, members: list[Any]) -> Truth:
     if not is_plain_list(members):
         remedy = "Put strings in single quotes. The dialect servicebus takes properties too."
         raise ExpressionError("IN takes constants of one type", remedy=remedy)
-    inside, outside = (Atom(_name(value), each, tuple(members)) for each in (Operator.IN, Operator.NOT_IN))
-    return Truth(inside, And((outside, Not(inside))))
+    tests = (Atom(_name(value), each, tuple(members)) for each in (Operator.IN, Operator.NOT_IN))
+    return Truth(*map(as_in_sql, tests))
 
 
 def likeness(value: Operand, pattern: str, escape: str | None) -> Truth:
@@ -223,7 +230,7 @@ def _known(operand: Operand) -> Expression:
         case Reference():
             return Atom(_name(operand), Operator.EXISTS)
         case Arithmetic():
-            return Comparison(Operator.EQ, operand, operand)
+            return compare("=", operand, operand)
         case Concatenation():
             return _known(operand.middle)
         case Truth():

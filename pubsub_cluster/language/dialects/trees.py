@@ -1,7 +1,6 @@
 """Builds the pieces of expression trees that several dialects need.
 
-The builders flatten nested connectives and choose the simplest atom for a pattern. `text_equality` exists
-because the native ``=`` compares times as instants, where other systems compare their text.
+The builders flatten nested connectives and choose the simplest atom for a pattern.
 """
 
 from __future__ import annotations
@@ -10,7 +9,7 @@ import re
 from collections.abc import Iterable
 
 from pubsub_cluster.language.expression import And, Atom, Expression, Operator, Or
-from pubsub_cluster.language.instants import is_time
+from pubsub_cluster.language.readings import plain
 
 TRUE, FALSE = And(()), Or(())
 _ONE_LITERAL = re.compile(r"(\*?)((?:[^*?\\]|\\.)*+)(\*?)", re.DOTALL)
@@ -43,12 +42,5 @@ def like(name: str, pattern: str) -> Atom:
     """Return the simplest atom for a native LIKE pattern."""
     if found := _ONE_LITERAL.fullmatch(pattern):
         operator, text = _BY_STARS[found[1], found[3]], re.sub(r"(?s)\\(.)", r"\1", found[2])
-        return text_equality(name, text) if operator is Operator.EQ else Atom(name, operator, text)
+        return plain(Atom(name, operator, text))
     return Atom(name, Operator.LIKE, pattern)
-
-
-def text_equality(name: str, text: str) -> Atom:
-    """Return the test for exactly this text. For a time, ``=`` would compare instants."""
-    if is_time(text):
-        return Atom(name, Operator.LIKE, re.sub(r"[*?\\]", r"\\\g<0>", text))
-    return Atom(name, Operator.EQ, text)

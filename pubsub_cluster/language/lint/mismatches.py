@@ -31,14 +31,14 @@ from pubsub_cluster.language.expression import (
     references,
 )
 from pubsub_cluster.language.geometry import coordinate_paths
-from pubsub_cluster.language.instants import has_time, instant_of
 from pubsub_cluster.language.lint.findings import UNREAD_CODE, Finding
-from pubsub_cluster.language.numeric_text import is_numeric_text, is_unreadable_text
+from pubsub_cluster.language.readings import is_numeric_text, is_unreadable_text, readings_tested
 from pubsub_cluster.language.schema import DomainKind, Schema
 from pubsub_cluster.language.strings.match import comparable, compile_operator
 from pubsub_cluster.language.syntax.mistakes import MISREAD_EPOCH_US
 from pubsub_cluster.language.syntax.text_lexer import cited
 from pubsub_cluster.language.syntax.text_writer import format_path
+from pubsub_cluster.language.timestamps import timestamp_us
 
 KIND_NAMES = {bool: "boolean", int: "number", float: "number", str: "string"}
 _COMPARED_MAX = 64  # constants, and values, in the search for near misses
@@ -274,9 +274,14 @@ def date_finding(atom: Atom, seen: Mapping[str, Collection[Any]]) -> Finding | N
 
 def _unread_time(atom: Atom, values: Collection[Any]) -> Finding | None:
     """Find text that looks like a time, but is not read as one by a comparison of instants."""
-    if atom.operator in TEXT_OPERATORS or atom.ignore_case or atom.ignore_accents or not has_time(atom):
+    if (
+        atom.operator in TEXT_OPERATORS
+        or atom.ignore_case
+        or atom.ignore_accents
+        or "time" not in readings_tested(atom)
+    ):
         return None
-    unread = (one for one in _texts(values) if _CLOCK.search(one) and instant_of(one) is None)
+    unread = (one for one in _texts(values) if _CLOCK.search(one) and timestamp_us(one) is None)
     if (text := next(unread, None)) is None:
         return None
     start = f"""{cited(atom.attribute)} holds {cited(text, '"')}, which is not read as a time."""

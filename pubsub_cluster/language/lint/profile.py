@@ -41,7 +41,7 @@ from pubsub_cluster.language.lint.mismatches import (
     numeric_text_finding,
     value_finding,
 )
-from pubsub_cluster.language.numeric_text import is_numeric_text, is_unreadable_text
+from pubsub_cluster.language.readings import is_numeric_text, is_unreadable_text
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.syntax.text_lexer import cited
 

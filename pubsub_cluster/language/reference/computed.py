@@ -8,20 +8,21 @@ from typing import assert_never
 
 from pubsub_cluster.base.deadline import CHECK_STEP, check_deadline
 from pubsub_cluster.language.areas import POSITION_SIZE_BYTES, is_inside
-from pubsub_cluster.language.arithmetic import as_written, calculate, rounded, some_pair_compares
+from pubsub_cluster.language.arithmetic import as_written, calculate, rounded, sides_compare
 from pubsub_cluster.language.event_tree import Node, flattened, members_at, values_at
 from pubsub_cluster.language.expression import (
     Arithmetic,
     Comparison,
     Is,
     Presence,
+    Reading,
     Reference,
     Spatial,
     Term,
     Within,
 )
 from pubsub_cluster.language.geometry import coordinate_paths, is_within
-from pubsub_cluster.language.numeric_text import as_number
+from pubsub_cluster.language.readings import read_all, with_numbers_read
 from pubsub_cluster.language.values import Value
 
 _VALUE_S = 1e-6
@@ -34,16 +35,17 @@ def computed_holds(node: Is | Comparison | Spatial, root: Node, scope: str | Non
     if isinstance(node, Spatial):
         return any(has_point(*point, node) for point in points_of(node, root, scope))
     if isinstance(node, Comparison):
+        node = with_numbers_read(node)
         left, right = term_values(node.left, root, scope), term_values(node.right, root, scope)
         check_deadline(CHECK_STEP, _VALUE_S * (len(left) + len(right)))
-        return some_pair_compares(node.operator, left, right, node.compares == "text")
+        return sides_compare(node.operator, left, right, node.reading)
     assert_never(node)
 
 
 def points_of(node: Spatial, root: Node, scope: str | None) -> Iterator[tuple[float, float]]:
     """Yield each latitude and longitude that a predicate finds in an event or element."""
     for paths in coordinate_paths(node):
-        latitude, longitude = (_number(one, root, scope) for one in map(Reference, paths, node.as_numbers))
+        latitude, longitude = (_number(Reference(path, as_number=True), root, scope) for path in paths)
         if latitude is not None and longitude is not None:
             yield latitude, longitude
 
@@ -71,7 +73,7 @@ def term_values(term: Term, root: Node, scope: str | None) -> list[Value]:
     if not isinstance(term, Reference):
         return [term]
     values = values_at(root, term.path, scope)
-    return [number for number in map(as_number, values) if number is not None] if term.as_number else values
+    return read_all(Reading.NUMBER, values) if term.as_number else values
 
 
 def _exact(term: Term, root: Node, scope: str | None) -> Fraction | None:

@@ -4,50 +4,51 @@ Every engine must agree with it. It evaluates each subscription's tree for each 
 an index. It compiles each atom to a closure once, and compares two arrays without trying every pair.
 
 Rules that are easy to get wrong: an atom is false on a missing attribute and true if any value satisfies it
-(`_some`); values of different kinds never compare, and a boolean is not a number (`KIND_OF`).
+(`_some`), except for ``!=`` and ``not in`` (`_exclusion_test`). Values of different kinds never compare, and
+a boolean is not a number (`KIND_OF`).
 """
 
 from __future__ import annotations
 
 import operator as python_operator
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, NoReturn, TypeAlias
 
 from pubsub_cluster.base.errors import DomainError, DuplicateIdError, UnknownIdError, WindowError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN, Limits
-from pubsub_cluster.language.arithmetic import COMPARE, KIND_OF, some_pair_compares
-from pubsub_cluster.language.cells import comparable_readings
-from pubsub_cluster.language.checks.domains import check_domains
+from pubsub_cluster.language.arithmetic import COMPARE, KIND_OF, sides_compare
+from pubsub_cluster.language.checks.domains import check_domains, check_number_source, with_declared_strings
 from pubsub_cluster.language.event_tree import element_values, tree_of
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.expression import (
-    TEXT_OPERATORS,
+    EXCLUDED_BY,
+    ORDERS,
     WORD_OPERATORS,
     And,
     Atom,
-    Comparison,
     Computed,
     Expression,
     Operator,
     Or,
     Quantified,
+    Reading,
     full_name,
-    paths_of,
+    with_constants,
     with_full_names,
 )
-from pubsub_cluster.language.instants import has_time, instant_of
+from pubsub_cluster.language.readings import as_read, by_reading, read, read_all, reading_of, readings_tested
 from pubsub_cluster.language.reference.computed import computed_holds
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Attribute, DomainKind, Schema
 from pubsub_cluster.language.strings.match import comparable, compile_operator
 from pubsub_cluster.language.syntax.wellformed import check_tree
+from pubsub_cluster.language.timestamps import DAY_US, wall_clock_us
 from pubsub_cluster.language.values import Value, fold
 
 Values: TypeAlias = Mapping[str, tuple[Value, ...]]
 Test: TypeAlias = Callable[[Values], bool]
 ValueTest: TypeAlias = Callable[[Any], bool]
 
-_ORDERED = frozenset({Operator.LT, Operator.LE, Operator.GT, Operator.GE})
 _MATCHED = frozenset({Operator.LIKE, Operator.MATCHES, Operator.IN_NETWORK, *WORD_OPERATORS})
 
 
@@ -77,11 +78,7 @@ def compile_expression(
         check_domains(expression, schema, scope)
         if isinstance(expression, Quantified):
             return _quantified_test(expression, schema, scope)
-        node = expression
-        if isinstance(node, Comparison) and schema.has_string(
-            *[full_name(one, scope) for one in paths_of(node)]
-        ):
-            node = replace(node, compares="text")
+        node = with_declared_strings(expression, schema, scope)
         return lambda values: computed_holds(node, tree_of(values), scope)
     if isinstance(expression, And):
         return all_of([compile_expression(child, schema, scope) for child in expression.children])
@@ -135,21 +132,50 @@ def _atom_test(atom: Atom, schema: Schema) -> Test:
         return lambda values: name not in values
     if atom.operator is Operator.UNDER:
         return _some(name, _under_test(atom, declared))
-    if atom.operator in TEXT_OPERATORS or atom.ignore_case or atom.ignore_accents:
-        if declared is not None and declared.domain is not DomainKind.STRING:
-            _refuse(atom, declared, "is for strings")
+    if atom.is_on_text and declared is not None and declared.domain is not DomainKind.STRING:
+        _refuse(atom, declared, "is for strings")
+    if atom.operator in EXCLUDED_BY:
+        return _exclusion_test(atom, name, schema)
+    if atom.is_on_text:
         return _some(name, _text_test(atom))
-    if (atom.operator in _ORDERED or atom.operator is Operator.BETWEEN) and declared is not None:
+    if atom.reading is not None and atom.reading is not Reading.PLAIN:
+        check_number_source(declared)
+        return _some(name, _constant_test(atom, None), atom.reading)
+    if declared is None and atom.reading is None:
+        return _reading_test(atom, name)
+    if declared is not None and atom.operator in ORDERS:
         _check_order(atom, declared)
-    if atom.compares == "time":
-        return _some(name, _on_instant(_constant_test(atom, None)))
-    if declared is None and atom.compares is None and has_time(atom):
-        return _some(name, _time_test(atom))
+    if declared is not None and declared.domain is DomainKind.TIMESTAMP and atom.reading is None:
+        return _some(name, _timestamp_test(atom, declared))
     return _some(name, _constant_test(atom, declared))
 
 
-def _some(name: str, value_test: ValueTest) -> Test:
+def _reading_test(atom: Atom, name: str) -> Test:
+    """Return the test of an undeclared attribute, whose constants decide how its values are read."""
+    if not isinstance(atom.value, tuple):
+        reading, *constants = as_read(atom)
+        return _some(name, _constant_test(with_constants(atom, *constants), None), reading)
+    lists = by_reading(atom.value).items()
+    return _any_of([_some(name, _in([read(reading, one) for one in own]), reading) for reading, own in lists])
+
+
+def _exclusion_test(atom: Atom, name: str, schema: Schema) -> Test:
+    """Some value could be compared with every constant, and no value equals one."""
+    is_excluded = _atom_test(replace(atom, operator=EXCLUDED_BY[atom.operator]), schema)
+    members: Any = atom.value if isinstance(atom.value, tuple) else (atom.value,)
+    kinds, reading = {KIND_OF[type(one)] for one in members}, atom.reading or Reading.PLAIN
+    if (declared := schema.get(name)) is not None and reading is Reading.PLAIN:
+        kinds = {KIND_OF[type(declared.canonical_constant(one))] for one in members}
+    elif kinds == {"text"} and readings_tested(atom) != {Reading.PLAIN}:
+        kinds, reading = {"number"}, Reading.TIME
+    is_comparable = _some(name, lambda value: kinds <= {KIND_OF[type(value)]}, reading)
+    return lambda values: is_comparable(values) and not is_excluded(values)
+
+
+def _some(name: str, value_test: ValueTest, reading: Reading = Reading.PLAIN) -> Test:
     """Some value of the attribute satisfies the test; false where it is missing."""
+    if reading is not Reading.PLAIN:
+        return lambda values: any(map(value_test, read_all(reading, values.get(name, ()))))
 
     def test(values: Values) -> bool:
         for value in values.get(name, ()):  # noqa: SIM110
@@ -174,33 +200,30 @@ def _constant_test(atom: Atom, declared: Attribute | None) -> ValueTest:
     if atom.operator is Operator.BETWEEN:
         return _between(canonical(atom.lo), canonical(atom.hi), atom.lo_open, atom.hi_open)
     if isinstance(atom.value, tuple):
-        members = [canonical(member) for member in atom.value]
-        return _not_in(members) if atom.operator is Operator.NOT_IN else _in(members)
+        return _in([canonical(member) for member in atom.value])
     constant = canonical(atom.value)
     kind, compare = KIND_OF[type(constant)], COMPARE[atom.operator]
-    if atom.operator in _ORDERED and kind == "boolean":
+    if atom.operator in ORDERS and kind == "boolean":
         return lambda value: False
     return lambda value: KIND_OF[type(value)] == kind and compare(value, constant)
 
 
-def _time_test(atom: Atom) -> ValueTest:
-    """Return the test of one value against constants of which at least one is a time."""
+def _timestamp_test(atom: Atom, declared: Attribute) -> ValueTest:
+    """Return the test of a declared timestamp, for which a date is all instants of that day in its zone."""
+
+    def order(constant: Any) -> Callable[[int], int]:
+        first = last = declared.canonical_constant(constant)
+        if reading_of(constant, False) is Reading.DATE:
+            last = wall_clock_us((read(Reading.DATE, constant) + 1) * DAY_US, declared.time_zone) - 1
+        bounds: Any = first, last
+        return lambda value: int(value > bounds[1]) - int(value < bounds[0])
+
     if atom.operator is Operator.BETWEEN:
-        lo, hi = instant_of(atom.lo), instant_of(atom.hi)
-        if lo is None or hi is None:
-            return _constant_test(atom, None)
-        return _on_instant(_between(lo, hi, atom.lo_open, atom.hi_open))
-    if not isinstance(atom.value, tuple):
-        return _on_instant(_constant_test(replace(atom, value=instant_of(atom.value)), None))
-    instants: list[Value] = [instant for one in atom.value if (instant := instant_of(one)) is not None]
-    others: list[Value] = [one for one in atom.value if instant_of(one) is None]
-    test, combine = (_in, any) if atom.operator is Operator.IN else (_not_in, all)
-    tests = _on_instant(test(instants)), test(others)
-    return lambda value: combine(one(value) for one in tests)
-
-
-def _on_instant(instant_test: ValueTest) -> ValueTest:
-    return lambda value: (instant := instant_of(value)) is not None and instant_test(instant)
+        lo, hi = order(atom.lo), order(atom.hi)
+        return lambda value: lo(value) >= atom.lo_open and -hi(value) >= atom.hi_open
+    orders = list(map(order, atom.value if isinstance(atom.value, tuple) else [atom.value]))
+    compare = COMPARE[Operator.EQ if atom.operator is Operator.IN else atom.operator]
+    return lambda value: any(compare(one(value), 0) for one in orders)
 
 
 def _between(lo: Value, hi: Value, lo_open: bool, hi_open: bool) -> ValueTest:
@@ -215,19 +238,6 @@ def _between(lo: Value, hi: Value, lo_open: bool, hi_open: bool) -> ValueTest:
 def _in(members: list[Value]) -> ValueTest:
     by_kind = _by_kind(members)
     return lambda value: value in by_kind[KIND_OF[type(value)]]
-
-
-def _not_in(members: list[Value]) -> ValueTest:
-    """One value differs from every member, so it has the kind of every member."""
-    by_kind = _by_kind(members)
-    kinds = [kind for kind, found in by_kind.items() if found]
-    if not kinds:
-        return lambda value: True
-    if len(kinds) > 1:
-        return lambda value: False
-    (kind,) = kinds
-    excluded = by_kind[kind]
-    return lambda value: KIND_OF[type(value)] == kind and value not in excluded
 
 
 def _by_kind(members: list[Value]) -> dict[str, set[Value]]:
@@ -248,10 +258,7 @@ def _text_test(atom: Atom) -> ValueTest:
     prepare = _preparation(atom)
     if isinstance(atom.value, tuple):
         members = {prepare(str(member)) for member in atom.value}
-        is_listed = atom.operator is Operator.IN
-        if not members:
-            return lambda value: not is_listed
-        return lambda value: type(value) is str and (prepare(value) in members) is is_listed
+        return lambda value: type(value) is str and prepare(value) in members
     pattern = prepare(str(atom.value))
     if compare is not None:
         return lambda value: type(value) is str and compare(prepare(value), pattern)
@@ -282,16 +289,12 @@ def _under_test(atom: Atom, declared: Attribute | None) -> ValueTest:
 def _comparison_of_attributes(atom: Atom, left_name: str, right_name: str, schema: Schema) -> Test:
     _check_comparable(atom, schema.resolve(left_name), schema.resolve(right_name))
     prepare = _preparation(atom)
-    as_text = prepare is not str or atom.compares == "text" or schema.has_string(left_name, right_name)
-
-    def prepared(side: Sequence[Value]) -> Sequence[Value]:
-        return side if prepare is str else [prepare(one) if isinstance(one, str) else one for one in side]
-
-    def test(values: Values) -> bool:
-        left, right = comparable_readings(values.get(left_name, ()), values.get(right_name, ()))
-        return some_pair_compares(atom.operator, prepared(left), prepared(right), as_text)
-
-    return test
+    reading = (
+        Reading.PLAIN if prepare is not str or schema.has_string(left_name, right_name) else atom.reading
+    )
+    return lambda values: sides_compare(
+        atom.operator, values.get(left_name, ()), values.get(right_name, ()), reading, prepare
+    )
 
 
 # -- what a schema refuses ----------------------------------------------------------------------------------
@@ -312,7 +315,7 @@ def _check_comparable(atom: Atom, left: Attribute | None, right: Attribute | Non
             continue
         if families[0] != families[1] and (hidden or len(known) == 2):
             _refuse(atom, side, "compares attributes of one domain")
-        if atom.operator in _ORDERED:
+        if atom.operator in ORDERS:
             _check_order(atom, side)
 
 

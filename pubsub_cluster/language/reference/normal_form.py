@@ -10,12 +10,11 @@ from collections.abc import Callable, Iterator, Mapping
 from functools import cache, partial
 from typing import Any
 
-from pubsub_cluster.language.arithmetic import some_pair_compares
-from pubsub_cluster.language.cells import comparable_readings
+from pubsub_cluster.language.arithmetic import sides_compare
 from pubsub_cluster.language.checks.storage import check_of
-from pubsub_cluster.language.expression import Operator
-from pubsub_cluster.language.instants import instant_of
-from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind
+from pubsub_cluster.language.expression import Operator, Reading
+from pubsub_cluster.language.predicate import KIND_OF_READING, NormalForm, Predicate, PredicateKind, ValueKind
+from pubsub_cluster.language.readings import read_all
 from pubsub_cluster.language.reference.naive import compile_expression
 from pubsub_cluster.language.strings.match import comparable, compile_text
 
@@ -34,18 +33,13 @@ def typed(value: Any) -> tuple[ValueKind, Any]:
 def predicate_holds(predicate: Predicate, values: Values) -> bool:
     """Return whether some value satisfies a predicate; `values` as `flatten_event` gives them."""
     if predicate.kind is PredicateKind.COMPARE:
-        sides = [
-            *comparable_readings(
-                *(values.get(str(name), ()) for name in (predicate.attribute, predicate.other))
-            )
-        ]
+        operator, reading = Operator(predicate.text_operator), predicate.reading
+        left, right = (values.get(str(name), ()) for name in (predicate.attribute, predicate.other))
         if any(ignored := (predicate.ignore_case, predicate.ignore_accents)):
-            sides = [
-                tuple(comparable(one, *ignored) if isinstance(one, str) else one for one in side)
-                for side in sides
-            ]
-        as_text = any(ignored) or predicate.value_kind is ValueKind.TEXT
-        return some_pair_compares(Operator(predicate.text_operator), sides[0], sides[1], as_text)
+            return sides_compare(
+                operator, left, right, Reading.PLAIN, lambda text: comparable(text, *ignored)
+            )
+        return sides_compare(operator, left, right, reading)
     return any(_value_holds(predicate, value) for value in _candidates(predicate, values))
 
 
@@ -97,13 +91,13 @@ def literals_hold(form: NormalForm, literal_holds: Callable[[int], bool]) -> boo
 def _candidates(predicate: Predicate, values: Values) -> Iterator[Any]:
     if predicate.attribute is None:
         return (value for entry in values.values() for value in entry)
-    return (value for name in (predicate.attribute, *predicate.also_in) for value in values.get(name, ()))
+    reading, names = predicate.reading or Reading.PLAIN, (predicate.attribute, *predicate.also_in)
+    return (value for name in names for value in read_all(reading, values.get(name, ())))
 
 
 def _value_holds(predicate: Predicate, value: Any) -> bool:
-    kind, constant = (ValueKind.TIME, instant_of(value)) if predicate.is_on_times else typed(value)
-    if constant is None:
-        return False
+    kind, constant = typed(value)
+    kind = KIND_OF_READING.get(predicate.reading or Reading.PLAIN, kind)
     if predicate.kind is PredicateKind.EXISTS:
         return True
     if predicate.kind is PredicateKind.SET:

@@ -23,7 +23,7 @@ from pubsub_cluster.base.extras import install_command
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.language.predicate import ValueKind
 from pubsub_cluster.language.schema.declarations import check_keys, flag, nearest, number_tree
-from pubsub_cluster.language.timestamps import UNIT_NS, local_timestamp_us
+from pubsub_cluster.language.timestamps import UNIT_NS, timestamp_us
 
 
 class DomainKind(enum.StrEnum):
@@ -317,7 +317,7 @@ def _converted(attribute: Attribute, value: Any, is_constant: bool = False) -> b
         if INT64_MIN <= value <= INT64_MAX or (domain is DomainKind.FLOAT and not is_constant):
             return value  # type: ignore[no-any-return]
     elif domain is DomainKind.TIMESTAMP:
-        if kind is str and (instant_us := local_timestamp_us(value, attribute.time_zone)) is not None:
+        if kind is str and (instant_us := timestamp_us(value, attribute.time_zone)) is not None:
             return instant_us
     elif kind is float and value == value:
         return value  # type: ignore[no-any-return]

@@ -27,7 +27,7 @@ from pubsub_cluster.base.limits import (
     PATTERN_STEPS_MAX,
     check_limit,
 )
-from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
+from pubsub_cluster.language.predicate import Predicate, PredicateKind
 from pubsub_cluster.language.strings.accents import unaccented
 from pubsub_cluster.language.strings.reading import AS_WRITTEN, Reading, reading_for, reading_of
 from pubsub_cluster.language.strings.word_patterns import (
@@ -84,20 +84,11 @@ def compile_rewritten(predicate: Predicate) -> TextTest:
     patterns = tuple(
         constant.decode() if isinstance(constant, bytes) else "" for _, constant in predicate.constants
     )
-    only_texts = all(kind is ValueKind.TEXT for kind, _ in predicate.constants)
     operator, ignore_case, reading = predicate.text_operator, predicate.ignore_case, reading_of(predicate)
     if operator == "matches words":
         return _compile_words(word_pattern_of(predicate), patterns[0])
-    if operator in ("in", "not in", "=", "!="):
-        texts = {
-            reading.text(text)
-            for text, (kind, _) in zip(patterns, predicate.constants, strict=True)
-            if kind is ValueKind.TEXT
-        }
-        if operator in ("in", "="):
-            return compile_member(texts, ignore_case)
-        # Values of different kinds never compare, so `not in` with a non-string member is false.
-        return compile_not_member(texts, ignore_case) if only_texts else lambda text: False
+    if operator in ("in", "="):
+        return compile_member(set(map(reading.text, patterns)), ignore_case)
     return _compile_operator(operator, patterns[0], ignore_case, reading)
 
 
@@ -168,14 +159,6 @@ def compile_member(texts: set[str], ignore_case: bool) -> TextTest:
         return texts.__contains__
     folded = {fold(text) for text in texts}
     return lambda text: fold(text) in folded
-
-
-def compile_not_member(texts: set[str], ignore_case: bool) -> TextTest:
-    """Return the test that a text is none of `texts`."""
-    if not ignore_case:
-        return lambda text: text not in texts
-    folded = {fold(text) for text in texts}
-    return lambda text: fold(text) not in folded
 
 
 def _compile_prefix(pattern: str, ignore_case: bool) -> TextTest:

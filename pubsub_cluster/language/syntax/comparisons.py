@@ -7,6 +7,7 @@ comparison becomes a computed predicate. Both forms share this code, so they mak
 from __future__ import annotations
 
 import math
+from dataclasses import replace
 from typing import Any, Final, Unpack
 
 from pubsub_cluster.base.errors import ExpressionError
@@ -23,10 +24,13 @@ from pubsub_cluster.language.expression import (
     Operator,
     Or,
     Path,
+    Quantified,
+    Reading,
     Reference,
     Term,
     at_path,
 )
+from pubsub_cluster.language.readings import plain
 
 _MIRRORED: Final = {
     Operator.LT: Operator.GT,
@@ -38,10 +42,10 @@ _MIRRORED: Final = {
 
 def compare(operator: Operator, left: Any, right: Any, **modifiers: Unpack[Modifiers]) -> Expression:
     """Return the comparison of two terms or constants, not yet checked by `wellformed`."""
-    if isinstance(left, Constant) and _is_plain(right):
+    if isinstance(left, Constant) and isinstance(right, Reference):
         operator, left, right = _MIRRORED.get(operator, operator), right, left
-    if _is_plain(left) and not isinstance(right, Reference | Arithmetic):
-        return at_path(left.path, Atom(ELEMENT, operator, right, **modifiers))
+    if isinstance(left, Reference) and not isinstance(right, Reference | Arithmetic):
+        return on_reference(left, Atom(ELEMENT, operator, right, **modifiers))
     if _is_plain(left) and _is_plain(right) and len(left.path) == len(right.path) == 1:
         return Atom(left.path[0], operator, other=right.path[0], **modifiers)
     if any(modifiers.values()):
@@ -51,19 +55,34 @@ def compare(operator: Operator, left: Any, right: Any, **modifiers: Unpack[Modif
     return Comparison(operator, left, right)
 
 
+def on_reference(subject: Reference, test: Atom) -> Expression:
+    """Return the test of an atom, whatever its own attribute, on an attribute with or without ``NUMBER``."""
+    if not subject.as_number:
+        return at_path(subject.path, test)
+    if test.operator in (Operator.EXISTS, Operator.NOT_EXISTS):
+        return number_exists(subject.path, test.operator is Operator.NOT_EXISTS)
+    return at_path(subject.path, replace(test, reading=Reading.NUMBER))
+
+
+def as_written(predicate: Expression) -> Expression:
+    """Return what ``STRING`` makes of a predicate: its dates, times and numbers in quotes are mere text."""
+    if isinstance(predicate, And | Or):
+        return type(predicate)(tuple(map(as_written, predicate.children)))
+    if isinstance(predicate, Quantified):
+        return replace(predicate, condition=as_written(predicate.condition))
+    if isinstance(predicate, Not):
+        return Not(as_written(predicate.child))
+    return plain(predicate) if isinstance(predicate, Atom) and predicate.reading is None else predicate
+
+
 def number_exists(path: Path, negated: bool = False) -> Expression:
     """Return ``EXISTS NUMBER(path)``, as a comparison that every number satisfies."""
-    test = Comparison(Operator.GE, Reference(path, as_number=True), -math.inf)
+    test = at_path(path, Atom(ELEMENT, Operator.GE, -math.inf, reading=Reading.NUMBER))
     return Not(test) if negated else test
 
 
 def term_test(term: Term, test: Atom, negated: bool = False) -> Expression:
-    """Apply the ``between`` or ``in`` of an atom to a term. Even negated, it needs the term's value.
-
-    ``NUMBER`` also takes ``exists``, whose negation holds without a value.
-    """
-    if test.operator is Operator.EXISTS and isinstance(term, Reference) and term.as_number:
-        return number_exists(term.path, negated)
+    """Apply the ``between`` or ``in`` of an atom to arithmetic. Even negated, it needs the term's value."""
     constants: Any = test.value
     if test.operator is Operator.IN and (test.ignore_accents or test.stemmed is not None):
         raise ExpressionError("arithmetic cannot ignore accents or be stemmed")

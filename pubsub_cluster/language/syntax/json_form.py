@@ -4,7 +4,8 @@ Shapes::
 
     {"and": [...]}   {"or": [...]}   {"not": x}
     {"attr": "a", "op": "exists"}
-    {"attr": {"$number": "a"}, "op": "exists"}                           a number, or numeric text
+    {"attr": {"$number": "a"}, "op": "=", "value": 5}                    a number, or numeric text
+    {"attr": "a", "op": "<", "value": 5, "reading": "plain"}             as in `Atom`; dialects compile to it
     {"attr": "a", "op": "<", "value": 5}
     {"attr": "a", "op": "in", "value": ["x", 2]}
     {"attr": "a", "op": "between", "lo": 1, "hi": 2, "hi_open": true}
@@ -22,7 +23,7 @@ Shapes::
 A constant may be tagged where JSON cannot carry it, or carries it at a risk: ``{"$float": "-Infinity"}``,
 ``{"$int": "9007199254740993"}``, ``{"$str": [["ab", 3]]}`` (repeated pieces), and in place of a list
 ``{"$seq": {"from": 0, "count": 3, "step": 2}}``. Writing uses `$float` for infinities and no other tag.
-``{"$str": "100"}`` confirms a string that the linter would take for a mistake.
+``{"$str": "100"}`` is mere text, even if it looks like a number, a time or a mistake.
 
 An atom with one untagged constant takes a fast path. Everything else takes the general path, which produces
 the error messages.
@@ -32,6 +33,7 @@ from __future__ import annotations
 
 import math
 import re
+from dataclasses import replace
 from typing import Any, Final
 
 from pubsub_cluster.base.budget import spend_expansion
@@ -65,12 +67,14 @@ from pubsub_cluster.language.expression import (
     Path,
     Presence,
     Quantified,
+    Reading,
     Reference,
     Within,
     at_path,
 )
+from pubsub_cluster.language.readings import plain
 from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.language.syntax.comparisons import compare, number_exists
+from pubsub_cluster.language.syntax.comparisons import compare, on_reference
 from pubsub_cluster.language.syntax.geojson import read_area
 from pubsub_cluster.language.syntax.json_writer import expression_to_json
 from pubsub_cluster.language.syntax.text_hints import json_operator_hint
@@ -215,6 +219,8 @@ class _Reader:
 
     def predicate(self, obj: dict[str, Any], depth: int) -> Expression:
         """Read any object that has an operator."""
+        if "reading" in obj:
+            return self.with_reading(obj, depth)
         operator = obj["op"]
         node: Computed
         if operator in ("any", "all"):
@@ -232,14 +238,14 @@ class _Reader:
             point, area, as_numbers = self.point_and(obj, "area")
             node = Inside(point, read_area(area, self.limits.nodes_per_subscription_max), as_numbers)
             self.count(corner_count(node.area) - 1)
-        elif operator in ("exists", "not exists") and _is_conversion(obj.get("attr")):
-            (subject,) = _members(obj, "attr")
-            test = number_exists(self.path(subject["$number"]), operator == "not exists")
-            self.count(check_tree(test, self.limits, depth) - 1)
-            return test
+        elif _is_conversion(obj.get("attr")):
+            subject = Reference(self.path(obj["attr"]["$number"]), as_number=True)
+            return self.checked(on_reference(subject, self.atom({**obj, "attr": ELEMENT})), depth)
         elif "left" in obj:
             left, right = (self.term(side, depth) for side in _members(obj, "left", "right"))
             node = Comparison(_operator(operator), left, right)
+            if any(isinstance(side, Reference) and side.as_number for side in (left, right)):
+                return self.checked(compare(node.operator, left, right), depth)
         elif type(obj.get("attr")) is list and len(obj["attr"]) > 1:
             path, atom = self.path(obj["attr"]), self.atom({**obj, "attr": ELEMENT})
             if atom.other is None:
@@ -251,6 +257,20 @@ class _Reader:
             return self.atom(obj)
         check_computed(node, self.limits, depth)
         return node
+
+    def checked(self, node: Expression, depth: int) -> Expression:
+        """Check a predicate that was put together from parts which are counted already."""
+        check_tree(node, self.limits, depth)
+        return node
+
+    def with_reading(self, obj: dict[str, Any], depth: int) -> Expression:
+        """Read a comparison, range or list that states its reading."""
+        if obj["reading"] not in tuple(Reading):
+            raise ExpressionError("unknown reading", seen=obj["reading"], limit=list(map(str, Reading)))
+        node = self.predicate({key: value for key, value in obj.items() if key != "reading"}, depth)
+        if not isinstance(node, Atom | Comparison):
+            raise ExpressionError("this predicate takes no `reading`", seen=obj)
+        return self.checked(replace(node, reading=Reading(obj["reading"])), depth)
 
     def point_and(self, obj: dict[str, Any], *keys: str) -> list[Any]:
         """Return the paths of a predicate's point, its other members, and which paths have `$number`."""
@@ -315,7 +335,7 @@ class _Reader:
             else:
                 atom = Atom(attribute, operator, self.constant(value), **modifiers)
         check_atom(atom, self.limits)
-        return atom
+        return plain(atom) if any(map(_has_text_tag, obj.values())) else atom
 
     def attribute(self, obj: dict[str, Any], operator: Operator) -> str | None:
         """Read the attribute's name; None is any attribute."""
@@ -424,6 +444,12 @@ def _operator(text: Any) -> Operator:
             remedy=json_operator_hint(text),
         )
     return operator
+
+
+def _has_text_tag(value: Any) -> bool:
+    if type(value) is list:
+        return dict in map(type, value) and any(map(_has_text_tag, value))
+    return type(value) is dict and type(value.get("$str")) is str
 
 
 def _is_conversion(value: Any) -> bool:

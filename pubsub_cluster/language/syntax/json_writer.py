@@ -22,6 +22,7 @@ from pubsub_cluster.language.expression import (
     Not,
     Path,
     Quantified,
+    Reading,
     Reference,
     Spatial,
     Term,
@@ -50,7 +51,7 @@ def _computed_to_json(node: Computed) -> dict[str, Any]:
             "op": node.operator.value,
             "left": _term_to_json(node.left),
             "right": _term_to_json(node.right),
-        }
+        } | ({"reading": node.reading.value} if node.reading else {})
     if isinstance(node, Spatial):
         paths = [
             _term_to_json(one) if one.as_number else _path_to_json(one.path) for one in point_references(node)
@@ -92,6 +93,10 @@ def _atom_to_json(atom: Atom) -> dict[str, Any]:
     if atom.lo_open or atom.hi_open or atom.ignore_case or atom.ignore_accents:
         flags = "lo_open", "hi_open", "ignore_case", "ignore_accents"
         obj.update({flag: True for flag in flags if getattr(atom, flag)})
+    if atom.reading is Reading.NUMBER:
+        obj["attr"] = {"$number": atom.attribute}
+    elif atom.reading is not None:
+        obj["reading"] = atom.reading.value
     if atom.stemmed is not None:
         obj["stemmed"] = atom.stemmed
     return obj

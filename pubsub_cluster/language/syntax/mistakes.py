@@ -11,8 +11,8 @@ import re
 from typing import Final, NamedTuple
 
 from pubsub_cluster.base.errors import CallerError, ExpressionError
-from pubsub_cluster.language.instants import is_time
 from pubsub_cluster.language.syntax.text_lexer import cited
+from pubsub_cluster.language.timestamps import read_time
 
 YEAR_US: Final = 365 * 86_400 * 10**6
 MISREAD_EPOCH_US: Final = range(10**8, YEAR_US)
@@ -170,7 +170,7 @@ def _wrong_order(name: str | None, text: str, is_declared: bool) -> Mistake | No
         kind = found.lastgroup if (found := _MISORDERED.fullmatch(text)) else None
         if kind is None or (is_declared and kind != "version"):
             return None
-        if is_time(text) or (kind == "number" and _HOLDS_CODES.search(name or "")):
+        if read_time(text) or (kind == "number" and _HOLDS_CODES.search(name or "")):
             return None
         code, (effect, remedy) = f"{kind}_as_string", _WRONG_ORDERS[kind]
     condition = f"{cited(name)} is compared with {_string(text)} as a string, {effect}"

@@ -48,7 +48,7 @@ from pubsub_cluster.language.expression import (
     Within,
     at_path,
 )
-from pubsub_cluster.language.syntax.comparisons import compare, number_exists, term_test
+from pubsub_cluster.language.syntax.comparisons import compare, number_exists, on_reference
 from pubsub_cluster.language.syntax.geojson import read_area
 from pubsub_cluster.language.syntax.json_form import expression_from_any, expression_to_json
 from pubsub_cluster.language.syntax.text_form import format_text
@@ -226,7 +226,7 @@ class Operand:
         return self._compare(Operator.EQ, value)
 
     def __ne__(self, value: ConstantLike | Operand) -> Condition:  # type: ignore[override]
-        """There is a value of the constant's kind, and it differs (unlike ``~(a == value)``)."""
+        """There is a value of the constant's kind (unlike with ``~(a == value)``), and none equals it."""
         return self._compare(Operator.NE, value)
 
     def __lt__(self, value: ConstantLike | Operand) -> Condition:
@@ -293,7 +293,7 @@ class NumericAttribute(Operand):
         """The number lies between `lo` and `hi`, the ends included unless they are open."""
         ends: dict[str, Any] = {"lo": _term(lo), "hi": _term(hi)}
         test = Atom(None, Operator.BETWEEN, **ends, lo_open=lo_open, hi_open=hi_open)
-        return _checked(term_test(self._term, test))
+        return _checked(on_reference(Reference(self._path, as_number=True), test))
 
     def exists(self) -> Condition:
         """The attribute has a number, or a string that spells one. Zero and negative numbers count."""

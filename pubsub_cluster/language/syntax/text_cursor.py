@@ -18,7 +18,6 @@ from pubsub_cluster.language.expression import (
     Path,
     full_name,
 )
-from pubsub_cluster.language.instants import instant_of
 from pubsub_cluster.language.positions import error_at
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.syntax.text_hints import hint, text_instead
@@ -26,6 +25,7 @@ from pubsub_cluster.language.syntax.text_lexer import Token, TokenKind, quoted, 
 from pubsub_cluster.language.syntax.wellformed import (
     WITH_TEXT,
 )
+from pubsub_cluster.language.timestamps import read_time
 
 TEXT_KEYWORDS: Final = {operator.name: operator for operator in WITH_TEXT - WORD_OPERATORS}
 TEST_KEYWORDS: Final = [*TEXT_KEYWORDS, "BETWEEN", "EXISTS", "IN"]
@@ -172,6 +172,5 @@ class Cursor:
 
 
 def timestamp_constant(text: str) -> str:
-    """Return the constant of ``TIMESTAMP 'text'``. A date alone would be compared as text."""
-    is_date = len(text) == len("2026-01-31") and instant_of(text) is not None
-    return f"{text}T00:00:00" if is_date else text
+    """Return the constant of ``TIMESTAMP 'text'``. A date alone means its midnight, and not its whole day."""
+    return f"{text}T00:00:00" if (time := read_time(text)) and time.clock_us is None else text

@@ -21,6 +21,7 @@ from pubsub_cluster.language.expression import (
     Modifiers,
     Not,
     Operator,
+    Or,
     Path,
     Presence,
     Reference,
@@ -30,7 +31,7 @@ from pubsub_cluster.language.expression import (
 )
 from pubsub_cluster.language.geometry import METERS_PER_UNIT
 from pubsub_cluster.language.positions import error_at
-from pubsub_cluster.language.syntax.comparisons import compare, number_exists, term_test
+from pubsub_cluster.language.syntax.comparisons import as_written, compare, on_reference, term_test
 from pubsub_cluster.language.syntax.geojson import read_area
 from pubsub_cluster.language.syntax.text_cursor import CONSTANT_WORDS, TEST_KEYWORDS, TEXT_KEYWORDS
 from pubsub_cluster.language.syntax.text_hints import operator_hint, table_hint
@@ -58,9 +59,11 @@ class PredicateParser(TermParser):
     """One method per kind of predicate."""
 
     def predicate(self) -> Expression:
-        start = self.peek()
+        start, first = self.peek(), self.cursor
         try:
             expression = self.unchecked_predicate()
+            if any(self.sees_text(at - self.cursor) for at in range(first, self.cursor)):
+                expression = as_written(expression)
             check_tree(expression, self.limits)
         except TextSyntaxError:
             raise
@@ -70,12 +73,13 @@ class PredicateParser(TermParser):
             ) from None
         return expression
 
+    def sees_text(self, ahead: int) -> bool:
+        return self.sees_word("STRING", ahead) and self.peek(ahead + 1).kind is TokenKind.STRING
+
     def unchecked_predicate(self) -> Expression:
         if self.sees_word("NOT") or self.sees_word("EXISTS"):
             existence = self.test(ELEMENT)
-            if self.sees_conversion():
-                return number_exists(self.reference().path, existence.operator is Operator.NOT_EXISTS)
-            return at_path(self.path(), existence)
+            return on_reference(self.reference(), existence)
         if self.sees_word("ANY") and self.sees_word("ATTRIBUTE", ahead=1):
             self.cursor += 2
             return self.test(None)
@@ -95,8 +99,8 @@ class PredicateParser(TermParser):
             right = self.side(after_equality=operator in (Operator.EQ, Operator.NE))
             if not isinstance(left, Constant) or not isinstance(right, Constant):
                 return compare(operator, left, right, **self.modifiers())
-        elif isinstance(left, Reference) and not left.as_number:
-            return self.attribute_test(left.path)
+        elif isinstance(left, Reference):
+            return self.value_test(left) if left.as_number else self.attribute_test(left.path)
         elif not isinstance(left, Constant):
             negated = self.accept_word("NOT")
             return term_test(left, self.test(ELEMENT), negated)
@@ -124,12 +128,17 @@ class PredicateParser(TermParser):
             return self.presence(path)
         if self.sees_word("WITHIN") or self.sees_word("INSIDE"):
             return self.place((path,))
-        if self.peek(1).keyword not in ("IN", "EXISTS") and self.accept_word("NOT"):
-            # Like NOT IN and !=, and as in SQL, this is false on a missing attribute.
-            return And(
-                (at_path(path, Atom(ELEMENT, Operator.EXISTS)), Not(at_path(path, self.test(ELEMENT))))
-            )
-        return at_path(path, self.test(ELEMENT))
+        return self.value_test(Reference(path))
+
+    def value_test(self, subject: Reference) -> Expression:
+        if self.peek(1).keyword in ("IN", "EXISTS") or not self.accept_word("NOT"):
+            return on_reference(subject, self.test(ELEMENT))
+        test = self.test(ELEMENT)
+        if test.operator is Operator.BETWEEN:
+            below, above = Atom(ELEMENT, Operator.LT, test.lo), Atom(ELEMENT, Operator.GT, test.hi)
+            return Or((on_reference(subject, below), on_reference(subject, above)))
+        # Like NOT IN and !=, and as in SQL, this is false on a missing attribute.
+        return And((on_reference(subject, Atom(ELEMENT, Operator.EXISTS)), Not(on_reference(subject, test))))
 
     def test(self, subject: str | None) -> Atom:
         """Read an operator and its constants."""

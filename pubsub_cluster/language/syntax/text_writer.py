@@ -6,6 +6,7 @@ so that a rule which was printed can be subscribed again.
 
 from __future__ import annotations
 
+import math
 from typing import Any, assert_never
 
 import msgspec
@@ -25,6 +26,7 @@ from pubsub_cluster.language.expression import (
     Path,
     Presence,
     Quantified,
+    Reading,
     Reference,
     Spatial,
     Term,
@@ -32,7 +34,6 @@ from pubsub_cluster.language.expression import (
     full_name,
     point_references,
 )
-from pubsub_cluster.language.syntax.comparisons import number_exists
 from pubsub_cluster.language.syntax.geojson import to_geojson
 from pubsub_cluster.language.syntax.mistakes import string_mistake
 from pubsub_cluster.language.syntax.text_cursor import RESERVED
@@ -87,8 +88,6 @@ def _format_computed(node: Computed, scope: str | None) -> str:
     if isinstance(node, Is):
         return f"{format_path(node.path, scope)} {node.presence.upper()}"
     if isinstance(node, Comparison):
-        if isinstance(node.left, Reference) and node == number_exists(node.left.path):
-            return f"EXISTS {_format_term(node.left, scope)}"
         return f"{_format_term(node.left, scope)} {node.operator} {_format_term(node.right, scope)}"
     if isinstance(node, Spatial):
         paths = ", ".join(_format_term(one, scope) for one in point_references(node))
@@ -121,9 +120,15 @@ def _format_atom(atom: Atom, name: str, scope: str | None) -> str:
 
     def constant(one: Any) -> str:
         full = atom.attribute and full_name((atom.attribute,), scope)
-        is_doubtful = isinstance(one, str) and string_mistake(full, operator.value, one) is not None
-        return "STRING " * is_doubtful + _format_constant(one)
+        is_tagged = isinstance(one, str) and (
+            atom.reading is Reading.PLAIN or string_mistake(full, operator.value, one) is not None
+        )
+        return "STRING " * is_tagged + _format_constant(one)
 
+    if atom.reading is Reading.NUMBER:
+        name = f"NUMBER({name})"
+        if operator is Operator.GE and atom.value == -math.inf:
+            return f"EXISTS {name}"
     if operator is Operator.EXISTS or operator is Operator.NOT_EXISTS:
         return f"{operator.value.upper()} {name}"
     if operator is Operator.BETWEEN:

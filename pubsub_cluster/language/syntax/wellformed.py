@@ -41,6 +41,7 @@ from pubsub_cluster.language.expression import (
     Or,
     Presence,
     Quantified,
+    Reading,
     Reference,
     Spatial,
     Within,
@@ -151,6 +152,8 @@ def check_atom(atom: Atom, limits: Limits = DEFAULT_LIMITS) -> None:
         )
     if atom.stemmed is not None:
         _check_stemmed(atom)
+    if atom.reading is not None:
+        _check_reading(atom)
     if atom.other is not None:
         _check_comparison_of_attributes(atom, limits)
         return
@@ -176,6 +179,26 @@ def check_atom(atom: Atom, limits: Limits = DEFAULT_LIMITS) -> None:
                 )
 
 
+def _check_reading(atom: Atom) -> None:
+    if atom.other is not None:
+        _check_pair_reading(atom.reading)
+    elif atom.reading is not Reading.PLAIN:
+        if atom.is_on_text or atom.operator not in COMPARISONS | WITH_LIST | WITH_ORDER:
+            raise ExpressionError(
+                f"`{atom.operator}` does not apply to a {atom.reading}",
+                limit="comparisons, `between` and `in`",
+            )
+        for constant in _constants(atom):
+            _check_term(constant, DEFAULT_LIMITS, 0)
+
+
+def _check_pair_reading(reading: Reading | None) -> None:
+    if reading not in (None, Reading.PLAIN, Reading.TIME):
+        raise ExpressionError(
+            "two attributes cannot have this reading", seen=reading, limit=["plain", "time"]
+        )
+
+
 def _ignored(atom: Atom) -> str:
     return "case" if atom.ignore_case else "accents"
 
@@ -192,6 +215,7 @@ def check_computed(node: Computed, limits: Limits = DEFAULT_LIMITS, depth: int =
     if isinstance(node, Comparison):
         if type(node.operator) is not Operator or node.operator not in COMPARISONS:
             raise ExpressionError(f"`{node.operator}` cannot compare two terms", limit=sorted(COMPARISONS))
+        _check_pair_reading(node.reading)
         node_count = _check_term(node.left, limits, depth) + _check_term(node.right, limits, depth)
     elif isinstance(node, Within):
         check_circle(node)

@@ -21,18 +21,15 @@ from pubsub_cluster.base.errors import CallerError, EventError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN, Limits
 from pubsub_cluster.language.events import EventReader
 from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
+from pubsub_cluster.language.timestamps import BASIC_TIME_TEXT, TIME_TEXT
 
 NUMBER_TEXT = r"\A *[+-]?([0-9]+([.][0-9]*)?|[.][0-9]+)([eE][+-]?[0-9]+)? *\z"
 POINT_ZERO = r"([0-9])[.]0*( *)\z"
-TIMESTAMP_TEXT = (
+_RFC_3339 = (
     r"\A[0-9]{4}-(0[1-9]|1[0-2])-(0[1-9]|[12][0-9]|3[01])[Tt ]([01][0-9]|2[0-3]):[0-5][0-9]:([0-5][0-9]|60)"
     r"([.][0-9]+)?([Zz]|[+-]([01][0-9]|2[0-3]):[0-5][0-9])\z"
 )
 OUT_OF_RANGE = "is outside the range of a double"
-_SHORT_TIMESTAMP_TEXT = (
-    r"\A([0-9]{4}-[0-9]{2}-[0-9]{2})(?:[Tt ]([0-9]{2}:[0-9]{2})(:[0-9]{2}(?:[.][0-9]+)?)?"
-    r"(?:[Zz]| UTC| ?([+-][0-9]{2})(?::?([0-9]{2}))?)?)?\z"
-)
 _NULL_TYPES = {
     DomainKind.INTEGER: "long", DomainKind.FLOAT: "long", DomainKind.BOOLEAN: "boolean",
     DomainKind.TIMESTAMP: "timestamp",
@@ -232,7 +229,21 @@ def _parsed(text: Column, domain: DomainKind, messages: _ErrorMessages, reason: 
 
 
 def _timestamp_us(text: Column) -> Column:
-    """Return RFC 3339 texts as microseconds since the epoch, as `language.timestamps.timestamp_us` does.
+    """Do what `language.timestamps.timestamp_us` does, in UTC and not in the session's zone."""
+    pattern, extended = rf"\A{TIME_TEXT}\z", F.regexp_replace(text, BASIC_TIME_TEXT, "$1-$2-$3T$4:$5:$6")
+
+    def group(number: int, default: str) -> Column:
+        return F.regexp_replace(F.regexp_extract(extended, pattern, number), r"\A\z", default)
+
+    clock = F.concat_ws(":", F.lpad(group(2, "0"), 2, "0"), group(3, "00"), group(4, "00"))
+    parts = group(1, ""), clock, group(5, "0"), group(7, "+00"), group(8, "00")
+    # As the element of an array, the rewritten text is computed once and not for each of its uses.
+    rewritten = F.transform(F.array(F.format_string("%sT%s.%s%s:%s", *parts)), _rfc_3339_us)[0]
+    return F.when(text.rlike(_RFC_3339), _rfc_3339_us(text)).otherwise(rewritten)
+
+
+def _rfc_3339_us(text: Column) -> Column:
+    """Return RFC 3339 texts as microseconds since the epoch, and others as null.
 
     The pattern fixes where everything stands, so that parts are cut out by position. Days are counted by
     arithmetic (eras of 400 years, years from March on), since Spark's dates know no year 0.
@@ -260,15 +271,4 @@ def _timestamp_us(text: Column) -> Column:
     digits = F.regexp_extract(text, r"[.]([0-9]{1,6})", 1)
     micros = F.when(digits == "", F.lit(0)).otherwise(F.rpad(digits, 6, "0").try_cast("long"))
     instant = ((days * 1440 + utc_minutes) * 60 + second) * 1_000_000 + micros
-    strict = F.when(text.rlike(TIMESTAMP_TEXT), F.when(is_right, instant.cast("long")))
-    return strict.when(text.rlike(_SHORT_TIMESTAMP_TEXT), _short_timestamp_us(text))
-
-
-def _short_timestamp_us(text: Column) -> Column:
-    """Read a timestamp that lacks its time, seconds or offset, in UTC and not in the session's zone."""
-
-    def group(number: int, default: str) -> Column:
-        return F.regexp_replace(F.regexp_extract(text, _SHORT_TIMESTAMP_TEXT, number), r"\A\z", default)
-
-    time = F.concat(group(2, "00:00"), group(3, ":00"), group(4, "+00"), F.lit(":"), group(5, "00"))
-    return F.unix_micros(F.try_to_timestamp(F.concat_ws("T", group(1, ""), time)))
+    return F.when(text.rlike(_RFC_3339), F.when(is_right, instant.cast("long")))

@@ -30,6 +30,7 @@ from pubsub_cluster.language.expression import (
     Path,
     Presence,
     Quantified,
+    Reading,
     Reference,
     Term,
     full_name,
@@ -39,14 +40,15 @@ from pubsub_cluster.language.expression import (
     relative,
     with_constants,
 )
-from pubsub_cluster.language.instants import has_time, instant_of, is_time
 from pubsub_cluster.language.lint.mismatches import constants_of
+from pubsub_cluster.language.readings import plain, reading_of, readings_tested
 from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
 from pubsub_cluster.language.syntax.mistakes import MISREAD_EPOCH_US
 from pubsub_cluster.language.syntax.text_lexer import cited
+from pubsub_cluster.language.timestamps import DAY_US, timestamp_us
 from pubsub_cluster.pipeline.matching.column_types import TIMES, UNTYPED, ColumnTypes, Family, ValueType
 from pubsub_cluster.pipeline.matching.flattening import needs_lost
-from pubsub_cluster.pipeline.typed.times import DAY_US, on_days, time_constant
+from pubsub_cluster.pipeline.typed.times import time_constant
 
 _TYPED_TIME: Final = re.compile(r"""TIMESTAMP\s*\\?['"]([^'"\\]*)""", re.IGNORECASE)
 _TYPED_DATE: Final = re.compile(r"""DATE\s*\\?['"](\d{4}-\d\d-\d\d)\\?['"]""", re.IGNORECASE)
@@ -115,8 +117,6 @@ class Binder:
                 if is_whole and node.presence is Presence.NOT_NULL:
                     return Is(path, Presence.PRESENT)
                 return replace(node, path=path)
-            if kind.family in TIMES and scope is None and name.find(".") < 0:
-                self._declare_time(name, kind)  # undeclared, a time column has two values
             return replace(node, path=path, condition=self._node(node.condition, name))
         point = [self._reference(one, scope, len(node.point) == 2)[0].path for one in point_references(node)]
         return replace(node, point=tuple(point))
@@ -173,14 +173,21 @@ class Binder:
         if atom.other is not None:
             [other], other_name, other_kind = self._column((atom.other,), scope)
             self._pair(name, kind, other_name, other_kind, atom.operator, atom.ignore_case)
-            return replace(atom, other=str(other))
+            return replace(atom, other=str(other), reading=_pair_reading(atom.reading, kind))
+        if atom.reading is Reading.NUMBER:
+            self._reference(Reference((str(attribute),), as_number=True), scope, True)
+            if kind.family not in TIMES:
+                return atom
+            self._declare_time(name, kind)
+            # As in arithmetic, a date counts days.
+            return _converted(atom, lambda days: days * DAY_US) if kind.family is Family.DATE else atom
         if kind.family is None or atom.operator in (Operator.EXISTS, Operator.NOT_EXISTS):
             return atom
-        reads_text = atom.operator in TEXT_OPERATORS or atom.ignore_case or atom.ignore_accents
+        reads_text = atom.is_on_text
         if kind.family in TIMES:
             self.declarations.setdefault(name, None)
             if not reads_text:
-                return _converted(atom, lambda constant: self._time(constant, name, kind))
+                return _converted(replace(atom, reading=None), lambda one: self._time(one, name, kind))
             # These read the ISO text, which for a timestamp is not the text that Spark's LIKE reads.
             if kind.family is Family.DATE or not _SQL_DIALECT.search(self._written):
                 return atom
@@ -198,7 +205,7 @@ class Binder:
             _check_collation(name, kind)
         if atom.operator in TEXT_OPERATORS:
             return atom
-        if has_time(atom) and not (atom.ignore_case or atom.ignore_accents):
+        if is_on_times := Reading.TIME in readings_tested(atom):
             if all(map(self._is_cast, constants_of(atom))):
                 self.declarations[name] = Attribute(name, DomainKind.STRING)
             else:
@@ -207,17 +214,21 @@ class Binder:
                     return self._in_session_zone(atom, name)
         days = set(_TYPED_DATE.findall(self._written)) if self._is_sql() else set()
         if (constants := constants_of(atom)) and days.issuperset(constants):
-            return on_days(atom)
-        if not kind.width:
-            return atom
-        return _converted(atom, lambda one: one.rstrip(" ").ljust(kind.width) if type(one) is str else one)
+            return replace(atom, reading=None)  # as after Spark's cast, a time counts as its day
+        if kind.width:
+            atom = _converted(
+                atom, lambda one: one.rstrip(" ").ljust(kind.width) if type(one) is str else one
+            )
+        return atom if is_on_times else plain(atom)
 
     def _in_session_zone(self, atom: Atom, name: str) -> Expression:
         """Compare the times in a string column, of which those without an offset are local."""
 
         def of(family: Family) -> Atom:
             convert = partial(time_constant, family=family, zone=self._zone(name), is_cast=False)
-            return _converted(atom, lambda one: convert(one) if is_time(one) else one)
+            return _converted(
+                atom, lambda one: convert(one) if reading_of(one, False) is Reading.TIME else one
+            )
 
         has_offset = Atom(atom.attribute, Operator.MATCHES, r":.*[A-Za-z+-]")
         return Or((And((has_offset, of(Family.INSTANT))), And((Not(has_offset), of(Family.LOCAL_TIME)))))
@@ -238,8 +249,8 @@ class Binder:
 
     def _is_cast(self, constant: Any) -> bool:
         """Return whether Spark would take a constant for a string. In JSON, a time has no other spelling."""
-        typed = map(instant_of, _TYPED_TIME.findall(self._written))
-        return self._is_sql() and instant_of(constant) not in set(typed) - {None}
+        typed = map(timestamp_us, _TYPED_TIME.findall(self._written))
+        return self._is_sql() and timestamp_us(str(constant)) not in set(typed) - {None}
 
     def _is_sql(self) -> bool:
         return self._written.startswith('"') or bool(_SQL_DIALECT.search(self._written))
@@ -281,6 +292,7 @@ class Binder:
         found = {one: self._reference(one, scope, not is_pair) for one in read}
         if is_pair:
             self._pair(*found[read[0]][1:], *found[read[1]][1:], node.operator)
+            node = replace(node, reading=_pair_reading(node.reading, found[read[0]][2]))
         times = {name: kind for _, name, kind in found.values() if kind.family in TIMES}
         for name, kind in times.items():
             if not is_pair and len({one.family for one in times.values()}) > 1:
@@ -325,6 +337,11 @@ class Binder:
 
     def _zone(self, name: str) -> tzinfo:
         return Attribute(name, DomainKind.TIMESTAMP, zone=self._columns.zone).time_zone
+
+
+def _pair_reading(reading: Reading | None, kind: ValueType) -> Reading | None:
+    """Return how a column compares with another one. Two string columns are never read as numbers."""
+    return reading or Reading.TIME if kind.family is Family.TEXT else reading
 
 
 def _misfit(name: str, kind: ValueType, what: str, remedy: str | None = None) -> Misfit:

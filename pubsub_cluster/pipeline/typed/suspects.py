@@ -13,9 +13,9 @@ import numpy.typing as npt
 
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.language.checks.storage import SHAPE, expression_of_shape
-from pubsub_cluster.language.expression import Atom, predicates_of
-from pubsub_cluster.language.instants import TIME_PREFIX, instant_of
+from pubsub_cluster.language.expression import Atom, Reading, predicates_of
 from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
+from pubsub_cluster.language.readings import source_name, split_name
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.pipeline.directory import Directory
 from pubsub_cluster.pipeline.matching.column_types import UNREADABLE, ColumnTypes, Family
@@ -29,13 +29,17 @@ from pubsub_cluster.shm.catalogue.codec import (
     further_attributes,
 )
 
-_ANY_KIND, _NO_KIND, _DATES = -1, -2, -3
+_ANY_KIND, _NO_KIND = -1, -2
 _KINDS = {
     None: _ANY_KIND,
     Family.NUMBER: ValueKind.NUMBER,
     Family.BOOLEAN: ValueKind.BOOLEAN,
     Family.TEXT: ValueKind.TEXT,
-    Family.DATE: _DATES,
+}
+_FAMILIES = {
+    Reading.NUMBER: {Family.NUMBER},
+    Reading.TIME: {Family.INSTANT, Family.LOCAL_TIME},
+    Reading.DATE: {Family.DATE},
 }
 
 
@@ -62,8 +66,6 @@ def suspect_rows(
     is_numeric = (own == ValueKind.NUMBER) & (other == ValueKind.NUMBER)
     is_suspect = np.where(kind == PredicateKind.COMPARE, ~is_numeric, is_suspect)
     is_suspect &= ~np.isin(table.predicate_operator, CARRIER_NUMBERS)
-    dates = np.flatnonzero(is_suspect & (own == _DATES) & (kind != PredicateKind.COMPARE)).astype(np.int32)
-    is_suspect[dates] = [not _has_only_dates(one) for one in catalogue.predicates(dates)]
     is_suspect |= (own == ValueKind.TEXT) & _may_have_date(catalogue)
     is_suspect |= is_renamed[table.predicate_attribute] | is_renamed[table.predicate_other]
     phrases, further = further_attributes(table, np.arange(len(kind)))
@@ -83,18 +85,19 @@ def suspect_rows(
 
 def is_replaced(name: str, columns: ColumnTypes, schema: Schema) -> bool:
     """Return whether every rule that names an attribute is rewritten or refused because of that."""
-    found, kind = columns.find(name := name.removeprefix(TIME_PREFIX))
+    found, kind = columns.find(name := source_name(name))
     return schema.get(name) is None and kind is not None and (found != name or kind.family in UNREADABLE)
 
 
 def _expected_kind(name: str, columns: ColumnTypes, schema: Schema) -> int:
     """Return the kind of constants with which a predicate on a stored attribute needs no binding."""
-    plain = name.removeprefix(TIME_PREFIX)
+    reading, plain = split_name(name)
     if schema.get(plain) is not None or (kind := columns.find(plain)[1]) is None or kind.family is None:
         return _ANY_KIND
-    if name != plain:  # its constants were read as times in UTC
-        is_right = kind.family in (Family.INSTANT, Family.LOCAL_TIME) and columns.zone == "UTC"
-        return _ANY_KIND if is_right else _NO_KIND
+    if reading is Reading.TIME and columns.zone != "UTC":  # its constants were read as times in UTC
+        return _NO_KIND
+    if reading is not Reading.PLAIN:
+        return _ANY_KIND if kind.family in _FAMILIES[reading] else _NO_KIND
     return _NO_KIND if kind.width or kind.collation else _KINDS.get(kind.family, _NO_KIND)
 
 
@@ -124,13 +127,6 @@ def _may_have_date(catalogue: CatalogueReader) -> npt.NDArray[np.bool_]:
     # The ends of a range of texts are numbers of constants.
     has_end = np.isin(table.predicate_lo_whole, dates) | np.isin(table.predicate_hi_whole, dates)
     return np.asarray((table.predicate_kind != PredicateKind.TEXT) & (has_member | has_end))
-
-
-def _has_only_dates(predicate: Predicate) -> bool:
-    constants = [predicate.lo, predicate.hi, *(one for _, one in predicate.constants)]
-    return all(
-        type(one) is bytes and instant_of(one.decode()) is not None for one in constants if one is not None
-    )
 
 
 def _is_plain_check(shape: Predicate, columns: ColumnTypes, schema: Schema) -> bool:

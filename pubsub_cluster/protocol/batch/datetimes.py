@@ -11,6 +11,7 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.base.limits import INT64_MAX
+from pubsub_cluster.language.timestamps import LAST_US
 
 TIME_KINDS = ("utc", "local", "date")
 """What a time column holds: instants, times without a zone, or dates."""
@@ -20,7 +21,6 @@ _LONGER_US = {
 }  # fmt: skip
 _SHORTER_PER_US = {"ns": 10**3, "ps": 10**6, "fs": 10**9, "as": 10**12}
 _YEARS_MAX = 10**12
-_LAST_US = 253_402_300_799_999_999  # the end of the year 9999
 
 
 def timestamps_of(
@@ -74,8 +74,8 @@ def iso_texts(values_us: npt.NDArray[np.int64], kind: str) -> list[str]:
     """Return what `language.timestamps.iso_text` gives for each value of a time column."""
     if kind == "utc":
         # West of UTC, the usual open end 9999-12-31 23:59:59 is in a year that ISO text cannot say.
-        is_open_end = (values_us > _LAST_US) & (values_us <= _LAST_US + 86_400 * 10**6)
-        values_us = np.where(is_open_end, _LAST_US, values_us)
+        is_open_end = (values_us > LAST_US) & (values_us <= LAST_US + 86_400 * 10**6)
+        values_us = np.where(is_open_end, LAST_US, values_us)
     texts: list[str] = np.datetime_as_string(
         values_us.view("datetime64[us]"), "D" if kind == "date" else "us"
     ).tolist()

@@ -141,9 +141,12 @@ def _rows(view: ColumnView, event_count: int) -> tuple[npt.NDArray[np.int32], In
     event = np.arange(event_count, dtype=np.int32)
     if view.list_offsets is not None:
         event = np.repeat(event, view.list_offsets[1:] - view.list_offsets[:-1])
-    if view.valid is None:
+    is_there = None if view.valid is None else view.valid[event] != 0
+    if view.type == "float64" and (is_nan := np.isnan(view.values)).any():
+        is_there = ~is_nan if is_there is None else is_there & ~is_nan
+    if is_there is None:
         return event, None
-    row = np.flatnonzero(view.valid[event])
+    row = np.flatnonzero(is_there)
     return (event, None) if row.size == event.size else (event[row], row)
 
 
@@ -191,10 +194,6 @@ class _Column:
             whole, part = number_keys_int64(values.astype(np.int64))
             return AttributeEntries(numbers=NumberEntries(self.event, whole, part))
         values = values.astype(np.float64)
-        is_nan = np.isnan(values)
-        if is_nan.any():
-            self._refuse_rows(np.flatnonzero(is_nan), lambda _: self.reader.check_scalar(name, float("nan")))
-            values[is_nan] = 0.0
         whole, part = number_keys_float64(values)
         if declared is not None and declared.domain is DomainKind.INTEGER and part.any():
             self._refuse_by_domain(np.flatnonzero(part), declared)
@@ -209,15 +208,13 @@ class _Column:
             distinct, at = np.unique(values, return_inverse=True)
             zone = declared.time_zone
             values = np.array([wall_clock_us(one, zone) for one in distinct.tolist()], np.int64)[at]
-        numbers = NumberEntries(self.event, *number_keys_int64(values))
         if declared is not None and declared.domain is DomainKind.TIMESTAMP:
-            return AttributeEntries(numbers=numbers)
+            return AttributeEntries(numbers=NumberEntries(self.event, *number_keys_int64(values)))
         offsets, data = encode_texts(iso_texts(values, kind))
         texts = TextEntries(
             self.event, offsets[:-1].copy(), offsets[1:].copy(), np.frombuffer(data, np.uint8)
         )
-        # Existing subscriptions may compare an undeclared time column with microseconds: give it both.
-        return AttributeEntries(numbers=numbers if declared is None else None, texts=texts)
+        return AttributeEntries(texts=texts)
 
     def _scaled(self, declared: Attribute, unit_ns: int) -> AttributeEntries:
         """Convert counts of a timestamp's unit to microseconds."""

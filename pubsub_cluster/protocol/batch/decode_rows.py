@@ -187,7 +187,9 @@ class _Column:
         if not self.kinds <= _SCALARS:
             wrong += self._where(lambda value: type(value) not in _SCALARS)
         if not self._is_plain(reader.limits.string_size_bytes_max):
-            wrong += self._where(lambda value: is_wide(value) or not _passes(reader, name, value))
+            wrong += self._where(
+                lambda value: is_wide(value) or value != value or not _passes(reader, name, value)
+            )
         declared = reader.schema.get(name)
         if declared is None:
             if reader.schema.closed:

@@ -9,13 +9,14 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.base.errors import EventError
+from pubsub_cluster.language.readings import source_name
 from pubsub_cluster.language.schema.event_types import EVENT_TYPE, EventTypes
 from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries, RawBatch, without_events
 
 
 def checked_batch(raw: RawBatch, types: EventTypes) -> RawBatch:
     """Return the batch with its invalid events rejected. Adds to `raw.refused` in place."""
-    names = list(raw.attributes)
+    names = [name for name in raw.attributes if source_name(name) == name]
     counts = np.zeros((len(names), raw.event_count), np.int32)
     for row, name in enumerate(names):
         counts[row] = _value_counts(raw.attributes[name], raw.event_count)

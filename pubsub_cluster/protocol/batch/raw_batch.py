@@ -8,7 +8,7 @@ in `language.values`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Collection, Mapping
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -16,7 +16,6 @@ import numpy.typing as npt
 
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.language.cells import Cell
-from pubsub_cluster.language.instants import NO_INSTANT, TIME_PREFIX, instant_of
 from pubsub_cluster.language.values import Value, number_of_key
 
 
@@ -166,24 +165,6 @@ def without_events(
         if any(rows is not None and rows.event.size for rows in (numbers, texts, booleans)):
             kept[name] = AttributeEntries(numbers, texts, booleans)
     return kept
-
-
-def _read_instants(texts: TextEntries) -> npt.NDArray[np.int64]:
-    bounds = zip(texts.start.tolist(), texts.end.tolist(), strict=True)
-    found = (instant_of(texts.data[start:end].tobytes().decode()) for start, end in bounds)
-    return np.array([NO_INSTANT if instant is None else instant for instant in found], np.int64)
-
-
-def instant_entries(
-    raw: RawBatch, hidden: str, read: Callable[[TextEntries], npt.NDArray[np.int64]] = _read_instants
-) -> AttributeEntries:
-    """Return the values of a hidden attribute (`language.instants`). Workers pass a kernel as `read`."""
-    texts = raw.attributes.get(hidden.removeprefix(TIME_PREFIX), AttributeEntries()).texts
-    if texts is None:
-        return AttributeEntries()
-    instants = read(texts)
-    rows = np.flatnonzero(instants != NO_INSTANT)
-    return AttributeEntries(NumberEntries(texts.event[rows], instants[rows], np.zeros(len(rows))))
 
 
 def event_values(raw: RawBatch, event_idx: int) -> dict[str, tuple[Value, ...]]:

@@ -40,10 +40,9 @@ def with_times(header: Mapping[str, Any], buffers: Sequence[Buffer], schema: Sch
                 if not is_wide(value := _decode_integer(row[name])):
                     columns[name][at] = value
     for name, values in columns.items():
-        is_declared = schema.get(name) is not None
         texts = iso_texts(np.array(list(values.values()), np.int64), kinds[name])
-        for (at, value), text in zip(values.items(), texts, strict=True):
-            rows[at][name] = text if is_declared else (value, text)
+        for at, text in zip(values, texts, strict=True):
+            rows[at][name] = text
     documents = [msgspec.msgpack.encode(row) if type(row) is dict else bytes(row) for row in rows]
     return payload_from_documents("msgpack", documents).buffers
 

@@ -18,6 +18,7 @@ from hypothesis import strategies as st
 from pubsub_cluster.base.errors import LimitError, SegmentError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind
+from pubsub_cluster.language.readings import DERIVED
 from pubsub_cluster.shm.catalogue import (
     NO_COUNTS,
     CatalogueCounts,
@@ -104,7 +105,9 @@ def test_equal_predicates_are_stored_once(found: list[Predicate]) -> None:
     writer.append_many([row(3, form)])
     assert counts.predicates == writer.counts().predicates == len(found)
     names = {n for p in found for n in (p.attribute, p.other) if n is not None}
-    assert counts.attributes == len(names) + len({p.attribute for p in found if p.is_on_times})
+    assert counts.attributes == len(names) + len(
+        {(p.attribute, p.reading) for p in found if p.reading in DERIVED and not p.other}
+    )
     needed = forms_capacity([form])
     assert counts.attributes <= needed.attributes and counts.heap <= needed.heap + len("owner")
     reader = CatalogueReader.of(writer)

@@ -14,7 +14,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, 
 
 from pubsub_cluster.base.errors import DuplicateIdError, LimitError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
-from pubsub_cluster.language.instants import TIME_PREFIX
+from pubsub_cluster.language.readings import DERIVED, hidden_name
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.language.syntax.python_form import to_json
 from pubsub_cluster.registry.registry import Registry
@@ -91,7 +91,7 @@ def test_copy_equals_a_fresh_load(load: list[tuple[NewRow, bool]], now_us: int) 
     )
     used = {predicate for row in live if row not in over for predicate in used_predicates(row)}
     names = {name for p in used for name in (p.attribute, p.other) if name is not None}
-    names |= {TIME_PREFIX + p.attribute for p in used if p.is_on_times}
+    names |= {hidden_name(p.reading, p.attribute) for p in used if p.reading in DERIVED and not p.other}
     assert counts.predicates == len(used) and counts.attributes == len(names)
     assert counts.owners == len({row.owner for row in live if row.owner is not None})
     assert counts[:3] == fresh.counts()[:3]  # rows, windows, bytes of ids

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from pubsub_cluster.base.arrays import I1, I4, I8, U1, U4
-from pubsub_cluster.language.predicate import PredicateKind
+from pubsub_cluster.language.predicate import PredicateKind, ValueKind
 from pubsub_cluster.shm.catalogue.codec import FLAG_ALSO_IN, FLAG_IGNORE_ACCENTS
 from pubsub_cluster.shm.index.code_space import IGNORE_CASE
 from pubsub_cluster.workers.kernels._jit import kernel, leaf, routine
@@ -35,6 +35,7 @@ from pubsub_cluster.workers.kernels.strings.regex import BYTES_PER_STEP
 from pubsub_cluster.workers.kernels.tables import Index
 
 _TEXT, _COMPARE = int(PredicateKind.TEXT), int(PredicateKind.COMPARE)
+_PLAIN = int(ValueKind.TEXT)
 
 
 class Rows(NamedTuple):
@@ -110,7 +111,9 @@ def _evaluate(
         mode = int64(tests.orders[tests.predicate_operator[predicate]])
         mode |= op.IGNORES_CASE if flags & IGNORE_CASE else 0
         mode |= op.IGNORES_ACCENTS if flags & FLAG_IGNORE_ACCENTS else 0
-        mode |= op.AS_TEXT if predicates.predicate_value_kind[predicate] else 0
+        value_kind = predicates.predicate_value_kind[predicate]
+        mode |= op.NO_NUMBERS if value_kind else 0
+        mode |= op.NO_TIMES if value_kind == _PLAIN or mode & (op.IGNORES_CASE | op.IGNORES_ACCENTS) else 0
         names = name, int64(work.name_of[tests.predicate_other[predicate]])
         verdict, steps = compare_pairs(outline, (start, stop), names, mode, tests.folding, work.pair_table)
     elif start != FALLBACK:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from pubsub_cluster.base.arrays import I4, I8
-from pubsub_cluster.language.instants import NO_INSTANT
 from pubsub_cluster.workers.kernels._jit import kernel, leaf, routine
 from pubsub_cluster.workers.kernels.catalogue import ConstantSource
 from pubsub_cluster.workers.kernels.checks import instructions as op
@@ -32,7 +31,7 @@ from pubsub_cluster.workers.kernels.checks.instructions import (
     Scratch,
     Screens,
 )
-from pubsub_cluster.workers.kernels.checks.numbers import as_double, cast_text, is_within
+from pubsub_cluster.workers.kernels.checks.numbers import as_double, is_within
 from pubsub_cluster.workers.kernels.checks.pairs import compare_pairs
 from pubsub_cluster.workers.kernels.checks.questions import text_verdict
 from pubsub_cluster.workers.kernels.checks.rows import PROGRAM_BITS
@@ -55,7 +54,7 @@ from pubsub_cluster.workers.kernels.parsing.entries import (
     KIND_TEXT,
     is_further_reading,
 )
-from pubsub_cluster.workers.kernels.parsing.instants import instant_at
+from pubsub_cluster.workers.kernels.parsing.readings import NUMBER, read_value
 from pubsub_cluster.workers.kernels.prefetch import prefetch
 from pubsub_cluster.workers.kernels.scalars import int64
 from pubsub_cluster.workers.kernels.tables import Index
@@ -91,15 +90,16 @@ def _test(
     step: I4, entry: int, constant: int, outline: Outline, constants: ConstantSource, scratch: Scratch
 ) -> int:
     """Return the verdict of a test on one entry."""
-    operation, first, second = step[op.OPERATION], int64(step[op.FIRST]), int64(step[op.SECOND])
+    operation, first, both = step[op.OPERATION], int64(step[op.FIRST]), int64(step[op.SECOND])
+    reading, second = both >> op.READING_SHIFT, both & (1 << op.READING_SHIFT) - 1
     value, data, heap = value_at(outline.values, entry), outline.data, constants.heap
     if operation == op.TEST_KIND:
         return HOLDS if first >> value[0] & 1 else FAILS
-    if second & op.ON_INSTANTS:
-        instant = instant_at(data, value[1], value[3]) if value[0] == KIND_TEXT else int64(NO_INSTANT)
-        if instant == NO_INSTANT:
+    if reading:
+        is_read, whole, part = read_value(reading, value, data)
+        if not is_read or _continues_cell(outline, entry):
             return FAILS
-        value, second = (int64(KIND_NUMBER), instant, 0.0, instant), second ^ op.ON_INSTANTS
+        value = int64(KIND_NUMBER), whole, part, whole
     bound = constant_at(constants, constant)
     if value[0] != bound[0] and (operation != op.TEST_MEMBER or second):
         return FAILS
@@ -122,22 +122,28 @@ def _test(
 
 @leaf
 def _load(step: I4, start: int, stop: int, outline: Outline, scratch: Scratch) -> int:
-    found, to, mode, registers = -1, int64(step[op.FIRST]), step[op.SECOND], scratch.registers
+    verdict, to, mode, registers = int64(FAILS), int64(step[op.FIRST]), step[op.SECOND], scratch.registers
+    is_found = False
     for entry in range(start, stop):
-        if outline.name[Index(entry)] == step[op.NAME] and outline.values.kind[Index(entry)] <= KIND_TEXT:
-            if found >= 0:
-                if _continues_cell(outline, entry):
-                    continue
-                return FAILS if mode == op.AS_OPERAND else UNDECIDED
-            found = entry
-    if found < 0:
-        return FAILS
-    kind, registers.whole[to], registers.part[to], registers.stop[to] = value_at(outline.values, found)
-    registers.kind[to] = kind
+        if outline.name[Index(entry)] != step[op.NAME] or _continues_cell(outline, entry):
+            continue
+        kind, whole, part, end = value = value_at(outline.values, entry)
+        is_value = kind <= KIND_TEXT
+        if mode & op.AS_NUMBER:
+            (is_value, whole, part), kind = read_value(int64(NUMBER), value, outline.data), int64(KIND_NUMBER)
+        if not is_value:
+            continue
+        if is_found:
+            return FAILS if mode & op.AS_OPERAND else UNDECIDED
+        registers.kind[to], registers.whole[to], registers.part[to], registers.stop[to] = (
+            kind,
+            whole,
+            part,
+            end,
+        )
+        is_found, verdict = True, HOLDS if kind == KIND_NUMBER or not mode & op.AS_OPERAND else FAILS
     forget_precision(scratch.precision, to)
-    if kind == KIND_TEXT and mode == op.AS_NUMBER:
-        return cast_text(registers, to, outline.data, scratch.text)
-    return HOLDS if kind == KIND_NUMBER or mode == op.AS_VALUE else FAILS
+    return verdict
 
 
 @leaf
@@ -219,7 +225,7 @@ def _on_registers(step: I4, at: int, outline: Outline, constants: ConstantSource
             return FAILS
         if is_too_close(registers, scratch.precision):
             return UNDECIDED
-        return HOLDS if order_of_values(left, right, outline.data, first | step[op.SECOND]) & first else FAILS
+        return HOLDS if order_of_values(left, right, outline.data, int64(step[op.SECOND])) & first else FAILS
     circle = (
         as_double(whole[at], part[at]),
         as_double(whole[at + 1], part[at + 1]),

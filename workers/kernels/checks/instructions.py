@@ -12,6 +12,7 @@ from typing import NamedTuple
 import numpy as np
 
 from pubsub_cluster.base.arrays import F8, I1, I4, I8, U1, U2
+from pubsub_cluster.language.expression import Reading
 from pubsub_cluster.workers.kernels._jit import leaf
 from pubsub_cluster.workers.kernels.strings.automaton import Folding
 from pubsub_cluster.workers.kernels.strings.regex import Regexes
@@ -40,10 +41,10 @@ TEST_MEMBER = 2  # number of constants, which are sorted; 1 for `not in`
 TEST_LIKE = 3  # 1 to ignore case; 1 if the constant is a phrase
 TEST_IN_PYTHON = 4  # no arguments: `Assembler.asked` has the test
 TEST_PAIRS = 5  # the other attribute's name; orders that pass, with IGNORES_CASE and the like
-LOAD = 6  # register; AS_VALUE, AS_OPERAND or AS_NUMBER. Fails without a value
+LOAD = 6  # register; AS_OPERAND and AS_NUMBER, or 0. Fails without a value
 LOAD_CONSTANT = 7  # register
 CALCULATE = 8  # register, combined with the next one; ADD and so on. Fails without a result
-COMPARE = 9  # orders of register 0 against register 1 that pass; AS_TEXT or 0
+COMPARE = 9  # orders of register 0 against register 1 that pass; the whole `comparison_mode`
 WITHIN = 10  # registers 0 and 1 are the point; three constants are the circle
 INSIDE = 11  # the same; one constant is the area
 REWIND = 12  # makes the next two start at the beginning of the scope; 0, FIRST_KEY or FURTHER_KEY
@@ -51,10 +52,10 @@ NEXT_ELEMENT = 13  # moves on to the next element, which becomes the scope one l
 NEXT_POSITION = 14  # the same for a position in the next array; 1 to be undecided if there are more arrays
 
 LESS, EQUAL, GREATER = 1, 2, 4
-IGNORES_CASE, IGNORES_ACCENTS, AS_TEXT = 8, 16, 32
-"""With any of these, two times are compared as text."""
-ON_INSTANTS = 64
-"""In SECOND of `TEST_ORDER` and `TEST_MEMBER`: the test is on the instants of texts."""
+IGNORES_CASE, IGNORES_ACCENTS, NO_TIMES, NO_NUMBERS = 8, 16, 32, 64
+"""For two attributes: texts are folded, or are not read as times or numbers."""
+READING_SHIFT = 8
+"""In SECOND of `TEST_ORDER` and `TEST_MEMBER`: the bits from here on are the reading to test."""
 ORDERS = {
     "=": EQUAL,
     "!=": LESS | GREATER,
@@ -65,7 +66,8 @@ ORDERS = {
 }
 FIRST_KEY, FURTHER_KEY = 1, 2
 """The loop needs only the elements in which `NAME` equals the constant. It follows its rarest key."""
-AS_VALUE, AS_OPERAND, AS_NUMBER = range(3)
+AS_OPERAND, AS_NUMBER = 1, 2
+"""An operand must be one number. With `AS_NUMBER`, only the values that read as numbers count."""
 ADD, SUBTRACT, MULTIPLY, DIVIDE, REMAINDER = range(5)
 
 DEPTH_MAX = REGISTERS_MAX = 64
@@ -190,11 +192,13 @@ def value_table() -> ValueTable:
     return ValueTable(head, link, length, parent, np.zeros(1, np.int64))
 
 
-def comparison_mode(operator: str, ignore_case: bool, ignore_accents: bool, as_text: bool) -> int:
-    """Return the last argument of `TEST_PAIRS`."""
-    return (
-        ORDERS[operator] | IGNORES_CASE * ignore_case | IGNORES_ACCENTS * ignore_accents | AS_TEXT * as_text
-    )
+def comparison_mode(
+    operator: str, reading: Reading | None, ignore_case: bool = False, ignore_accents: bool = False
+) -> int:
+    """Return the last argument of `TEST_PAIRS` and of `COMPARE`."""
+    is_plain = reading is Reading.PLAIN or ignore_case or ignore_accents
+    flags = IGNORES_CASE * ignore_case | IGNORES_ACCENTS * ignore_accents
+    return ORDERS[operator] | flags | NO_TIMES * is_plain | NO_NUMBERS * (reading is not None)
 
 
 @leaf

@@ -1,12 +1,13 @@
-"""Compares two attributes: some value of one must compare with some value of the other."""
+"""Compares two attributes: some value of one must compare with some value of the other.
+
+This is `language.arithmetic.sides_compare`, so for ``!=`` no two values may be equal either.
+"""
 
 from __future__ import annotations
 
 from pubsub_cluster.base.arrays import I1, I4, I8, U1
-from pubsub_cluster.language.instants import NO_INSTANT
 from pubsub_cluster.workers.kernels._jit import kernel, leaf, routine
 from pubsub_cluster.workers.kernels.checks.instructions import (
-    AS_TEXT,
     EQUAL,
     FAILS,
     GREATER,
@@ -14,11 +15,20 @@ from pubsub_cluster.workers.kernels.checks.instructions import (
     IGNORES_ACCENTS,
     IGNORES_CASE,
     LESS,
+    NO_NUMBERS,
+    NO_TIMES,
     TEST_STEPS,
     UNDECIDED,
     Outline,
 )
-from pubsub_cluster.workers.kernels.checks.values import Value, order_of, order_of_values, value_at
+from pubsub_cluster.workers.kernels.checks.values import (
+    Value,
+    is_time_text,
+    order_of,
+    order_of_values,
+    reads_numbers,
+    value_at,
+)
 from pubsub_cluster.workers.kernels.parsing.entries import (
     FALLBACK,
     KIND_BOOLEAN,
@@ -26,15 +36,15 @@ from pubsub_cluster.workers.kernels.parsing.entries import (
     KIND_TEXT,
     is_further_reading,
 )
-from pubsub_cluster.workers.kernels.parsing.instants import instant_at
+from pubsub_cluster.workers.kernels.parsing.readings import NUMBER, read_value
 from pubsub_cluster.workers.kernels.scalars import int64
 from pubsub_cluster.workers.kernels.strings.automaton import Folding, folded_char
 from pubsub_cluster.workers.kernels.tables import Index
 
 PAIR_STEPS_MAX, PROBES_MAX = 1 << 24, 128
 """An equality is left to Python if it takes more steps, or if more values collide in the hash table."""
-TIME_ENTRIES_MAX = 256
-"""Lists with times are left to Python if their scope has more entries, since each pair is tried."""
+READ_ENTRIES_MAX = 256
+"""Lists whose texts have readings are left to Python above so many entries, since each pair is tried."""
 SLICE_STEPS = 5_000_000
 """Between two looks at the batch's deadline."""
 
@@ -73,14 +83,23 @@ def _order_ignoring(left: Value, right: Value, data: U1, mode: int, folding: Fol
 
 @leaf
 def _order(outline: Outline, entry: int, other: int, mode: int, folding: Folding) -> tuple[int, int]:
-    """Return the order of two entries of one kind, or `UNDECIDED`, and the steps taken."""
+    """Return the order of two entries, or `UNDECIDED`, and the steps taken."""
     left, right = value_at(outline.values, entry), value_at(outline.values, other)
-    if left[0] != KIND_TEXT:
-        return order_of(left, outline.data, right, outline.data), 1
+    if left[0] != KIND_TEXT or right[0] != KIND_TEXT:
+        return order_of_values(left, right, outline.data, mode), 1
     steps = 1 + (min(left[3] - left[1], right[3] - right[1]) >> 3)
     if mode & (IGNORES_CASE | IGNORES_ACCENTS):
         return _order_ignoring(left, right, outline.data, mode, folding), 2 * steps
     return order_of_values(left, right, outline.data, mode), steps
+
+
+@leaf
+def _counts(outline: Outline, entry: int, mode: int) -> bool:
+    """Return whether an entry is a value to compare. Where numbers are read, a cell has only its first."""
+    kind = outline.values.kind[entry]
+    return kind <= KIND_TEXT and not (
+        reads_numbers(mode) and is_further_reading(kind, outline.values.part[entry])
+    )
 
 
 @leaf
@@ -90,10 +109,12 @@ def _compare_one(
     """Compare one entry with each entry called `name`; return the verdict and the steps taken."""
     kind, orders = outline.values.kind[entry], mode & _ORDERS
     verdict, steps = int64(FAILS), scope[1] - scope[0]
-    if kind > KIND_TEXT or (kind == KIND_BOOLEAN and orders != EQUAL and orders != LESS | GREATER):
+    if not _counts(outline, entry, mode) or (
+        kind == KIND_BOOLEAN and orders != EQUAL and orders != LESS | GREATER
+    ):
         return verdict, int64(0)
     for other in range(scope[0], scope[1]):
-        if outline.name[Index(other)] == name and outline.values.kind[other] == kind:
+        if outline.name[Index(other)] == name and _counts(outline, other, mode):
             order, more = _order(outline, entry, other, mode, folding)
             steps += more
             if order == UNDECIDED:
@@ -209,15 +230,16 @@ def _share_a_value(
 
 
 @leaf
-def _has_time(outline: Outline, scope: tuple[int, int], names: tuple[int, int]) -> bool:
+def _has_readings(outline: Outline, scope: tuple[int, int], names: tuple[int, int], mode: int) -> bool:
+    """Return whether some text of two attributes does not compare as it is."""
     for entry in range(scope[0], scope[1]):
-        kind, start, _, stop = value_at(outline.values, entry)
-        if (
-            outline.name[entry] in names
-            and kind == KIND_TEXT
-            and instant_at(outline.data, start, stop) != NO_INSTANT
-        ):
-            return True
+        value = value_at(outline.values, entry)
+        if outline.name[entry] in names and value[0] == KIND_TEXT:
+            if not mode & NO_TIMES and is_time_text(value, outline.data):
+                return True
+            is_further = is_further_reading(value[0], value[2])
+            if reads_numbers(mode) and (is_further or read_value(int64(NUMBER), value, outline.data)[0]):
+                return True
     return False
 
 
@@ -225,9 +247,9 @@ def _has_time(outline: Outline, scope: tuple[int, int], names: tuple[int, int]) 
 def _compare_each(
     outline: Outline, scope: tuple[int, int], names: tuple[int, int], mode: int, folding: Folding
 ) -> tuple[int, int]:
-    """As `compare_pairs`, pair by pair: times and other texts together have no single order."""
+    """As `compare_pairs`, pair by pair: texts with and without a reading have no single order."""
     steps = int64(0)
-    if scope[1] - scope[0] > TIME_ENTRIES_MAX:
+    if scope[1] - scope[0] > READ_ENTRIES_MAX:
         return UNDECIDED, steps
     for entry in range(scope[0], scope[1]):
         if outline.name[Index(entry)] == names[0]:
@@ -242,12 +264,23 @@ def _compare_each(
 def _compare_lists(
     outline: Outline, scope: tuple[int, int], names: tuple[int, int], mode: int, folding: Folding, table: I8
 ) -> tuple[int, int]:
-    if mode <= _ORDERS and _has_time(outline, scope, names):
-        return _compare_each(outline, scope, names, mode, folding)
-    mode |= AS_TEXT
-    if mode & _ORDERS == EQUAL:
-        return _share_a_value(outline, scope, names, mode, folding, table)
-    return _compare_extremes(outline, scope, names, mode, folding)
+    is_pairwise, orders = _has_readings(outline, scope, names, mode), mode & _ORDERS
+    verdict, steps = int64(FAILS), int64(0)
+    if not is_pairwise:
+        mode |= NO_TIMES | NO_NUMBERS
+    if orders in (EQUAL, LESS | GREATER):
+        equality = mode ^ orders | EQUAL
+        if is_pairwise:
+            verdict, steps = _compare_each(outline, scope, names, equality, folding)
+        else:
+            verdict, steps = _share_a_value(outline, scope, names, equality, folding, table)
+        if orders == EQUAL or verdict != FAILS:
+            return FAILS if orders != EQUAL and verdict == HOLDS else verdict, steps
+    if is_pairwise:
+        verdict, more = _compare_each(outline, scope, names, mode, folding)
+    else:
+        verdict, more = _compare_extremes(outline, scope, names, mode, folding)
+    return verdict, steps + more
 
 
 @leaf
@@ -259,20 +292,32 @@ def _is_one_cell(outline: Outline, run: tuple[int, int]) -> bool:
     return True
 
 
+@leaf
+def _of_kind(kinds: I1, run: tuple[int, int], kind: int) -> tuple[int, int]:
+    """Return a run from its first entry of a kind on."""
+    start, stop = run
+    while start < stop and kinds[start] != kind:
+        start += 1
+    return start, stop
+
+
 @routine
 def _compare_cells(
     outline: Outline, left: tuple[int, int], right: tuple[int, int], mode: int, folding: Folding
 ) -> tuple[int, int]:
     """Compare two runs of entries, of which at least one is a cell; as `cells.comparable_readings`."""
     kinds = outline.values.kind
-    kind = KIND_NUMBER if kinds[left[0]] == KIND_NUMBER and kinds[right[0]] == KIND_NUMBER else KIND_TEXT
-    for start, stop in (left, right):
-        if stop - start == 1:
-            kind = kinds[start]
-    for entry in range(left[0], left[1]):
-        if kinds[entry] == kind:
-            return _compare_one(outline, entry, right, int64(outline.name[right[0]]), mode, folding)
-    return int64(FAILS), int64(0)
+    if not reads_numbers(mode):
+        kind = KIND_NUMBER if kinds[left[0]] == KIND_NUMBER and kinds[right[0]] == KIND_NUMBER else KIND_TEXT
+        for start, stop in (left, right):
+            if stop - start == 1:
+                kind = kinds[start]
+        left, right = _of_kind(kinds, left, kind), _of_kind(kinds, right, kind)
+    if left[0] == left[1] or right[0] == right[1]:
+        return int64(FAILS), int64(0)
+    return _compare_one(
+        outline, left[0], (right[0], right[0] + 1), int64(outline.name[right[0]]), mode, folding
+    )
 
 
 @leaf

@@ -5,24 +5,25 @@ from __future__ import annotations
 from typing import TypeAlias
 
 from pubsub_cluster.base.arrays import U1
-from pubsub_cluster.language.instants import NO_INSTANT
 from pubsub_cluster.language.predicate import PredicateKind, ValueKind
 from pubsub_cluster.shm.index.code_space import HAS_HI, HAS_LO, HI_OPEN, LO_OPEN
 from pubsub_cluster.workers.kernels._jit import leaf, routine
 from pubsub_cluster.workers.kernels.catalogue import ConstantSource, PredicateSource
 from pubsub_cluster.workers.kernels.checks.instructions import (
-    AS_TEXT,
     EQUAL,
     FAILS,
     GREATER,
     HOLDS,
     LESS,
+    NO_NUMBERS,
+    NO_TIMES,
     UNDECIDED,
     Scratch,
     Values,
 )
 from pubsub_cluster.workers.kernels.parsing.entries import KIND_BOOLEAN, KIND_NUMBER, KIND_TEXT
-from pubsub_cluster.workers.kernels.parsing.instants import instant_at
+from pubsub_cluster.workers.kernels.parsing.readings import NUMBER, TIME, read_value
+from pubsub_cluster.workers.kernels.parsing.times import NO_TIME, time_at
 from pubsub_cluster.workers.kernels.scalars import int64
 from pubsub_cluster.workers.kernels.strings import like
 from pubsub_cluster.workers.kernels.strings.automaton import folded_char
@@ -69,17 +70,36 @@ def order_of(left: Value, left_data: U1, right: Value, right_data: U1) -> int:
 
 
 @leaf
-def order_of_values(left: Value, right: Value, data: U1, mode: int) -> int:
-    """Return `order_of` two values of an event, for a comparison with the orders and flags in `mode`.
+def reads_numbers(mode: int) -> bool:
+    """Return whether a comparison of two attributes reads text as numbers, as only an order does."""
+    return not mode & NO_NUMBERS and bool(mode & LESS) != bool(mode & GREATER)
 
-    Without `AS_TEXT`, two times compare as instants. A time differs from other text, without an order.
-    """
-    if not mode & AS_TEXT and left[0] == KIND_TEXT and right[0] == KIND_TEXT:
-        one, other = instant_at(data, left[1], left[3]), instant_at(data, right[1], right[3])
-        if one != NO_INSTANT and other != NO_INSTANT:
-            return EQUAL if one == other else LESS if one < other else GREATER
-        if one != other:
-            return LESS if mode == LESS | GREATER else 0
+
+@leaf
+def is_time_text(value: Value, data: U1) -> bool:
+    """Return whether a value is a text with a date or time."""
+    return value[0] == KIND_TEXT and time_at(data, value[1], value[3])[0] != NO_TIME
+
+
+@routine
+def _order_with_text(left: Value, right: Value, data: U1, mode: int) -> int:
+    has_time = not mode & NO_TIMES and (is_time_text(left, data) or is_time_text(right, data))
+    if has_time or reads_numbers(mode):
+        reading = int64(TIME if has_time else NUMBER)
+        (is_read, whole, part), other = read_value(reading, left, data), read_value(reading, right, data)
+        if is_read and other[0]:
+            kind = int64(KIND_NUMBER)
+            return order_of((kind, whole, part, whole), data, (kind, other[1], other[2], whole), data)
+        if is_read or other[0]:
+            return LESS if left[0] == right[0] and mode & (LESS | GREATER) == LESS | GREATER else 0
+    return order_of(left, data, right, data)
+
+
+@leaf
+def order_of_values(left: Value, right: Value, data: U1, mode: int) -> int:
+    """Return `order_of` two values of an event, read as `language.arithmetic.sides_compare` reads them."""
+    if left[0] == KIND_TEXT or right[0] == KIND_TEXT:
+        return _order_with_text(left, right, data, mode)
     return order_of(left, data, right, data)
 
 

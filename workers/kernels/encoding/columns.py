@@ -10,7 +10,6 @@ Integers of every width are read as eight bytes and shifted, so the payload need
 from __future__ import annotations
 
 from pubsub_cluster.base.arrays import I4, I8, U1
-from pubsub_cluster.language.instants import NO_INSTANT
 from pubsub_cluster.shm.index.code_space import FALSE_LABEL, MISSING_LABEL
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 from pubsub_cluster.workers.kernels.encoding.lookup import (
@@ -22,17 +21,16 @@ from pubsub_cluster.workers.kernels.encoding.lookup import (
     number_label,
     text_label,
 )
-from pubsub_cluster.workers.kernels.parsing.entries import key_of_double
-from pubsub_cluster.workers.kernels.parsing.instants import instant_at
+from pubsub_cluster.workers.kernels.parsing.entries import KIND_NUMBER, KIND_TEXT, key_of_double
+from pubsub_cluster.workers.kernels.parsing.readings import PLAIN, read_value
 from pubsub_cluster.workers.kernels.prefetch import prefetch
 from pubsub_cluster.workers.kernels.scalars import int8, int64, uint64
 from pubsub_cluster.workers.kernels.tables import Index
 from pubsub_cluster.workers.kernels.text import double_of, integer_of, load_word
 
-INTEGERS, DOUBLES, BOOLEANS, TEXTS, INSTANTS = range(5)
-"""The last are texts too, which are read as times."""
+INTEGERS, DOUBLES, BOOLEANS, TEXTS = range(4)
 COLUMN_TYPE, COLUMN_ATTRIBUTE, COLUMN_VALID, COLUMN_VALUES, COLUMN_OFFSETS, COLUMN_ITEM = 0, 1, 2, 3, 4, 5
-COLUMN_WIDTH = 6
+COLUMN_UNLESS, COLUMN_READING, COLUMN_WIDTH = 6, 7, 8
 NO_BUFFER = -1
 BLOCK_EVENTS = LINE_BYTES = 64
 _BYTES = 8
@@ -90,36 +88,39 @@ def direct_labels(
 @leaf
 def column_labels(
     data: U1,
-    column: tuple[int, int, int, int, int, int],
+    column: tuple[int, int, int, int, int, int, int, int],
     span: tuple[int, int],
     lookup: Lookup,
     to: tuple[int, int],
     label: I4,
 ) -> None:
     """Find the labels of the rows of `span` of one column; as `direct_labels`, `to` = (first, step)."""
-    kind, attribute, valid, values, offsets, item = column
+    kind, attribute, valid, values, offsets, item, unless, reading = column
     first, stop = span
     place, step = to
     for row in range(first, stop):
-        if valid != NO_BUFFER and data[valid + row] == 0:
-            found = int64(MISSING_LABEL)
-        elif kind >= TEXTS:
-            start = values + integer_of(load_word(data, offsets + _BYTES * row))
-            end = values + integer_of(load_word(data, offsets + _BYTES * (row + 1)))
-            if kind == TEXTS:
-                found = text_label(lookup.texts, attribute, data, start, end)
-            else:
-                whole, found = instant_at(data, start, end), int64(MISSING_LABEL)
-                if whole != NO_INSTANT:
-                    found = number_label(lookup.numbers, attribute, whole, 0.0)
+        found = int64(MISSING_LABEL)
+        if (valid != NO_BUFFER and data[valid + row] == 0) or (unless != NO_BUFFER and data[unless + row]):
+            pass
         elif kind == BOOLEANS:
             found = int64(FALSE_LABEL + (1 if data[values + row] else 0))
         else:
-            whole = load_integer(data, values + item * row, item)
-            part = 0.0
-            if kind == DOUBLES:
+            if kind == TEXTS:
+                start = values + integer_of(load_word(data, offsets + _BYTES * row))
+                end = values + integer_of(load_word(data, offsets + _BYTES * (row + 1)))
+                value = int64(KIND_TEXT), start, 0.0, end
+            elif kind == DOUBLES:
                 whole, part = key_of_double(double_of(load_word(data, values + item * row)))
-            found = number_label(lookup.numbers, attribute, whole, part)
+                value = int64(KIND_NUMBER), whole, part, whole
+            else:
+                value = int64(KIND_NUMBER), load_integer(data, values + item * row, item), 0.0, row
+            is_number, whole, part = kind != TEXTS, value[1], value[2]
+            if reading != PLAIN:
+                is_number, whole, part = read_value(reading, value, data)
+            elif kind == TEXTS:
+                found = text_label(lookup.texts, attribute, data, value[1], value[3])
+            if is_number:
+                found = number_label(lookup.numbers, attribute, whole, part)
         label[Index(place)] = found
         place += step
 
@@ -154,9 +155,9 @@ def encode_columns(
 
     ============  =============================================================================  ===
     data          uint8[], the payload and eight bytes more                                      in
-    columns       int64[c, 6], by attribute ascending: type, attribute, first byte of            in
+    columns       int64[c, 8], by attribute ascending: type, attribute, first byte of            in
                   validity (NO_BUFFER: all rows have values), values and text offsets;
-                  bytes of a value
+                  bytes of a value; first byte of a validity whose rows to leave out; reading
     span          (first, stop): n events of the payload                                         in
     has_gaps      whether a column has a validity; without, `entry_start` and the attributes     in
                   of `out` are not written: all events have all columns
@@ -177,11 +178,13 @@ def encode_columns(
             kind, attribute = columns[at, COLUMN_TYPE], columns[at, COLUMN_ATTRIBUTE]
             valid, values = columns[at, COLUMN_VALID], columns[at, COLUMN_VALUES]
             item = columns[at, COLUMN_ITEM]
-            if kind == INTEGERS and valid == NO_BUFFER and lookup.numbers.number_method[attribute] == DIRECT:
+            unless, reading = columns[at, COLUMN_UNLESS], columns[at, COLUMN_READING]
+            is_whole = kind == INTEGERS and valid == NO_BUFFER and reading == PLAIN
+            if is_whole and lookup.numbers.number_method[attribute] == DIRECT:
                 start = values + item * first, item
                 direct_labels(data, start, attribute, lookup.numbers, (to + at, end, width), out_label)
             else:
-                column = kind, attribute, valid, values, columns[at, COLUMN_OFFSETS], item
+                column = kind, attribute, valid, values, columns[at, COLUMN_OFFSETS], item, unless, reading
                 column_labels(data, column, (first, stop), lookup, (to + at, width), out_label)
         to = drop_gaps(first - begin, stop - begin, columns, to, entry_start, out) if has_gaps else end
     if has_gaps:

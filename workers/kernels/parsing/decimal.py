@@ -1,8 +1,8 @@
 """Converts w * 10**q, for w below 2**64, to the nearest double.
 
 Small cases take one exact multiplication or division. The rest use a table of 128-bit powers of five (Lemire,
-"Number parsing at a gigabyte per second", 2021). Subnormals, overflow and ambiguous roundings return NaN and
-are left to Python.
+"Number parsing at a gigabyte per second", 2021). That always decides the rounding (Mushtak and Lemire,
+"Fast number parsing without fallback", 2023). Subnormals and overflow return NaN and are left to Python.
 """
 
 from __future__ import annotations
@@ -14,7 +14,6 @@ from pubsub_cluster.workers.kernels.scalars import Word, float64, int64, uint64
 
 _EXPONENT_MIN, _EXPONENT_MAX = -342, 308
 _LOW = uint64(0xFFFFFFFF)
-_ALL = uint64(0xFFFFFFFFFFFFFFFF)
 _HALF = uint64(32)
 _ONE = uint64(1)
 _UNSETTLED = uint64(0x1FF)  # bits below the 53 of a double, the rounding bit and one more
@@ -29,7 +28,7 @@ def _power_of_five(exponent: int) -> int:
         return power >> shift if shift >= 0 else power << -shift
     power = 5**-exponent
     bits = (power - 1).bit_length()
-    found: int = (1 << (2 * bits + 128)) // power + 1
+    found: int = (1 << (bits + 127 if bits < 64 else 2 * bits + 128)) // power + 1
     return found >> (found.bit_length() - 128)
 
 
@@ -82,8 +81,6 @@ def nearest_double(digits: Word, exponent: int) -> float:
         low = low + more
         if more > low:
             high = high + _ONE
-    if low == _ALL:
-        return np.nan
     upper = int64(high >> uint64(63))
     cut = uint64(upper + 64 - 52 - 3)
     mantissa = high >> cut

@@ -64,11 +64,11 @@ def read_value(data: U1, at: int, stop: int) -> Token:
             token = tokens.LONG_NUMBER
         elif token == tokens.DOUBLE and width == 4:
             is_nan = number & 0x7FFF_FFFF > 0x7F80_0000
-            token = tokens.INVALID if is_nan else tokens.LONG_NUMBER
+            token = tokens.NULL if is_nan else tokens.LONG_NUMBER
         elif token == tokens.DOUBLE:
             double = text.double_of(word)
             if double != double:
-                return invalid
+                token = tokens.NULL
     if token == tokens.STRING:
         end = at + number
         if end > stop:

@@ -1,8 +1,9 @@
 """The event scanner: one pass over a JSON or MessagePack document that walks the trie of attribute names.
 
-Values of wanted attributes become entries. Everything else is validated and counted, so that whether an
-event is accepted never depends on the catalogue. The scanner refuses nothing itself: an event that is
-malformed, exceeds a limit, violates the schema or repeats a key is left to the plain decoder.
+Values of wanted attributes become entries, and so do their wanted readings (`language.readings`). Everything
+else is validated and counted, so that whether an event is accepted never depends on the catalogue. The
+scanner refuses nothing itself: an event that is malformed, exceeds a limit, violates the schema or repeats a
+key is left to the plain decoder.
 
 For attributes flagged `STRUCTURE`, nulls, objects and arrays become entries too (`workers.checks.outline`).
 """
@@ -13,7 +14,6 @@ from typing import NamedTuple
 
 from pubsub_cluster.base.arrays import I8, U1
 from pubsub_cluster.language.cells import MARKS
-from pubsub_cluster.language.instants import NO_INSTANT
 from pubsub_cluster.workers.kernels._jit import kernel, leaf, routine
 from pubsub_cluster.workers.kernels.parsing import json, msgpack, names, tokens
 from pubsub_cluster.workers.kernels.parsing.entries import (
@@ -30,8 +30,8 @@ from pubsub_cluster.workers.kernels.parsing.entries import (
     is_further_reading,
     key_of_double,
 )
-from pubsub_cluster.workers.kernels.parsing.instants import instant_at
 from pubsub_cluster.workers.kernels.parsing.names import NOT_FOUND, TRIE_FULL, Trie
+from pubsub_cluster.workers.kernels.parsing.readings import read_value
 from pubsub_cluster.workers.kernels.parsing.simd import BLOCK_BYTES, first_dot
 from pubsub_cluster.workers.kernels.scalars import int64
 from pubsub_cluster.workers.kernels.tables import Index
@@ -44,8 +44,8 @@ WANTED = 1 << 10
 UNIQUE = 1 << 11  # a second value sends the event to the plain decoder
 FORBIDDEN = 1 << 12  # any value does
 STRUCTURE = 1 << 13
-TIMES = 1 << 14  # a text that is a time gets a second entry, for the node in the bits from `TIMES_SHIFT` on
-TIMES_SHIFT = 16
+READING_SHIFT = 14  # two bits: the reading that a hidden attribute has
+NEXT_SHIFT = 16  # the rest: 1 + the next node in the chain from an attribute through its hidden ones, or 0
 
 STRINGS = tokens.STRING | tokens.ESCAPED_STRING
 FRAME_WORDS = 6
@@ -150,6 +150,23 @@ def _join_cell(entries: Entries, row: int, first_row: int, mark: int) -> bool:
 
 
 @leaf
+def _add_readings(data: U1, first: int, stop: int, trie: Trie, entries: Entries) -> int:
+    """Append the wanted readings of an event's entries; return the next row, `FALLBACK` or `ENTRIES_FULL`."""
+    row = stop
+    for at in range(Index(first), Index(stop)):
+        hidden = (trie.node[Index(entries.name[at]), names.FLAGS] >> NEXT_SHIFT) - 1
+        while hidden >= 0 and not is_further_reading(entries.kind[at], entries.part[at]):
+            if entries.kind[at] == KIND_UNCONVERTED or row == len(entries.name):
+                return int64(ENTRIES_FULL if row == len(entries.name) else FALLBACK)
+            flags, to = trie.node[Index(hidden), names.FLAGS], Index(row)
+            value = int64(entries.kind[at]), entries.whole[at], entries.part[at], entries.stop[at]
+            is_read, entries.whole[to], entries.part[to] = read_value(flags >> READING_SHIFT & 3, value, data)
+            entries.name[to], entries.kind[to] = hidden, KIND_NUMBER
+            row, hidden = row + int64(is_read), (flags >> NEXT_SHIFT) - 1
+    return row
+
+
+@leaf
 def _scan_event(
     data: U1, at: int, stop: int, row: int, trie: Trie, rules: ScanRules, stack: I8, entries: Entries
 ) -> tuple[int, int]:
@@ -167,6 +184,7 @@ def _scan_event(
     # The innermost container: the same two, a serial number (0 for an array), members read and announced.
     parent = parent_size = serial = position = length = 0
     last_key = names.ROOT
+    chains = int64(0)  # the flags of all entries
     first_row, mark = row, -1  # the next value is a further reading with this position in `cells.MARKS`
     if is_json:
         at = json.skip_space(data, at)
@@ -230,16 +248,9 @@ def _scan_event(
                 entries.name[to], entries.kind[to] = node, kind
                 entries.whole[to], entries.part[to], entries.stop[to] = whole, part, end
                 row += 1
-                if mark >= 0:
-                    if not _join_cell(entries, row - 1, first_row, mark):
-                        return FALLBACK, 0
-                elif flags & TIMES and kind == KIND_TEXT:
-                    if row == len(entries.name):
-                        return ENTRIES_FULL, 0
-                    to = Index(row)
-                    entries.name[to], entries.kind[to] = flags >> TIMES_SHIFT, KIND_NUMBER
-                    entries.whole[to], entries.part[to] = instant_at(data, whole, end), 0.0
-                    row += entries.whole[to] != NO_INSTANT
+                chains |= flags
+                if mark >= 0 and not _join_cell(entries, row - 1, first_row, mark):
+                    return FALLBACK, 0
             elif token == tokens.EXTENSION:
                 return FALLBACK, 0
 
@@ -247,7 +258,11 @@ def _scan_event(
             if is_json:
                 at = json.skip_space(data, at)
             if depth == 0:
-                return (row, unconverted) if at == stop else (FALLBACK, 0)
+                if at != stop:
+                    return FALLBACK, 0
+                return _add_readings(
+                    data, first_row, row, trie, entries
+                ) if chains >> NEXT_SHIFT else row, unconverted
             if is_json:
                 if data[Index(at)] != (json.CLOSE_OBJECT if serial else json.CLOSE_ARRAY):
                     break

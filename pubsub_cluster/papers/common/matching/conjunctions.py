@@ -19,11 +19,14 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import F8, I4, I8
-from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.expression import Expression
 from pubsub_cluster.language.predicate import Predicate, PredicateKind
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
-from pubsub_cluster.papers.common.matching.dimensions import Dimensions, unsupported_reason
+from pubsub_cluster.papers.common.matching.dimensions import (
+    Dimensions,
+    single_valued_form,
+    unsupported_reason,
+)
 from pubsub_cluster.papers.common.matching.row_matcher import RowMatcher
 
 ABSENT = math.nan
@@ -190,7 +193,7 @@ def columns_of(expressions: Mapping[int, Expression], dimensions: Dimensions, sc
 def _conjunctions_of(
     expression: Expression, dimensions: Dimensions, schema: Schema
 ) -> list[tuple[Triple, ...]]:
-    form = normalise(expression, schema)
+    form = single_valued_form(expression, schema)
     assert form.clauses is not None
     found: dict[tuple[Triple, ...], None] = {}
     for clause in form.clauses:

@@ -20,11 +20,13 @@ import numpy.typing as npt
 from pubsub_cluster.base.arrays import F8, I8
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.language.compiler.normalise import normalise
-from pubsub_cluster.language.expression import Expression, has_computed
-from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
+from pubsub_cluster.language.expression import Expression, Reading, has_computed
+from pubsub_cluster.language.predicate import KIND_OF_READING, NormalForm, Predicate, PredicateKind, ValueKind
+from pubsub_cluster.language.readings import hidden_name
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.papers.common.matching.interface import WHY_COMPUTED
-from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries, RawBatch, instant_entries
+from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries, RawBatch
+from pubsub_cluster.protocol.batch.raw_readings import read_entries, with_readings
 
 UNNAMED = -1.0
 """A text that no subscription names."""
@@ -58,6 +60,7 @@ class Dimensions:
         self._dimension: dict[tuple[str, ValueKind], int] = {}
         self._texts: dict[str, dict[bytes, int]] = {}
         self._compared: set[str] = set()
+        self._ranged: set[str] = set()  # their texts may spell numbers
 
     @property
     def count(self) -> int:
@@ -66,6 +69,9 @@ class Dimensions:
 
     def of(self, name: str, kind: ValueKind) -> int:
         """Return the dimension of an attribute and value kind, creating it if needed."""
+        if kind is ValueKind.NUMERIC:
+            kind = ValueKind.NUMBER
+            self._ranged.add(name)
         return self._dimension.setdefault((name, kind), len(self._dimension))
 
     def of_compared(self, name: str) -> int:
@@ -114,12 +120,18 @@ class Dimensions:
             ends = zip(texts.start.tolist(), texts.end.tolist(), strict=True)
             found = np.array([known.get(data[start:end], UNNAMED) for start, end in ends], np.float64)
             self._write((name, ValueKind.TEXT), texts.event, found, values)
-            if (name, ValueKind.TIME) in self._dimension:
-                times = instant_entries(RawBatch(len(values), {name: entries}, {}), name).numbers
-                assert times is not None
-                needs_fallback[times.event[~_is_double(times.whole) | (times.whole == self._absent)]] = True
-                self._write((name, ValueKind.TIME), times.event, times.whole.astype(np.float64), values)
+            if name in self._ranged:
+                needs_fallback[read_entries(Reading.NUMBER, texts).event] = True
             count += np.bincount(texts.event, minlength=len(values))
+        for reading in Reading.TIME, Reading.DATE:
+            key, hidden = (name, KIND_OF_READING[reading]), hidden_name(reading, name)
+            if key in self._dimension:
+                read = with_readings(RawBatch(len(values), {name: entries}, {}), [hidden]).attributes
+                if (times := read.get(hidden, AttributeEntries()).numbers) is not None:
+                    needs_fallback[times.event[~_is_double(times.whole) | (times.whole == self._absent)]] = (
+                        True
+                    )
+                    self._write(key, times.event, times.whole.astype(np.float64), values)
         if booleans is not None:
             self._write((name, ValueKind.BOOLEAN), booleans.event, booleans.value.astype(np.float64), values)
             count += np.bincount(booleans.event, minlength=len(values))
@@ -148,6 +160,39 @@ def is_point(predicate: Predicate) -> bool:
     return predicate.lo == predicate.hi and not predicate.lo_open and not predicate.hi_open
 
 
+def single_valued_form(expression: Expression, schema: Schema) -> NormalForm:
+    """Return the normal form for events with one value in each attribute, where ``!=`` is one predicate."""
+    form = normalise(expression, schema)
+    if form.clauses is None or not any(literal & 1 for clause in form.clauses for literal in clause):
+        return form
+    numbers: dict[Predicate, int] = {}
+    clauses = [
+        _with_exclusions([(form.predicates[code >> 1], code & 1) for code in one], schema)
+        for one in form.clauses
+    ]
+    codes = [[2 * numbers.setdefault(one, len(numbers)) + sign for one, sign in own] for own in clauses]
+    return NormalForm(tuple(numbers), tuple(tuple(sorted(set(own))) for own in codes))
+
+
+def _with_exclusions(clause: list[tuple[Predicate, int]], schema: Schema) -> list[tuple[Predicate, int]]:
+    """Join each negated equality or list with the test that its attribute has such a value."""
+    found, joined = [], set()
+    for one, is_negated in clause:
+        if is_negated and (one.kind is PredicateKind.SET or (one.lo is not None and is_point(one))):
+            members: Any = one.constants or ((one.value_kind, one.lo),)
+            kind, name = members[0][0], one.attribute
+            wanted = [Predicate(PredicateKind.RANGE, name, kind)]
+            wanted += [Predicate(PredicateKind.EXISTS, name)] * (schema.get(str(name)) is not None)
+            wanted.append(Predicate(PredicateKind.SET, name, constants=((kind, False), (kind, True))))
+            if (
+                is_there := next(((each, 0) for each in wanted if (each, 0) in clause), None)
+            ) and kind is members[-1][0]:
+                one, is_negated = Predicate(PredicateKind.EXCEPT, name, kind, constants=members), 0
+                joined.add(is_there)
+        found.append((one, is_negated))
+    return [one for one in found if one not in joined]
+
+
 def unsupported_reason(
     expression: Expression, schema: Schema, why_not: Mapping[PredicateKind, str], parts_max: int
 ) -> str | None:
@@ -165,7 +210,7 @@ def unsupported_reason(
     if has_computed(expression):
         return WHY_COMPUTED
     try:
-        form = normalise(expression, schema)
+        form = single_valued_form(expression, schema)
     except PubSubError as refused:
         return str(refused)
     if form.clauses is None:
@@ -192,7 +237,7 @@ def _reason_against_constants(predicate: Predicate) -> str | None:
     constants = [value for _, value in predicate.constants]
     if predicate.kind is PredicateKind.RANGE:
         constants = [value for value in (predicate.lo, predicate.hi) if value is not None]
-        is_listed = predicate.value_kind not in (ValueKind.NUMBER, ValueKind.TIME)
+        is_listed = predicate.value_kind in (ValueKind.TEXT, ValueKind.BOOLEAN)
         if is_listed and (predicate.lo is None or not is_point(predicate)):
             return "strings are encoded without an order"
     for value in constants:

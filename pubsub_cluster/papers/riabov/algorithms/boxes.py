@@ -69,7 +69,7 @@ def _sides(predicate: Predicate, space: Dimensions) -> list[Side]:
     if predicate.kind is PredicateKind.SET:
         return [_point(name, kind, value, space) for kind, value in predicate.constants]
     assert predicate.value_kind is not None
-    if predicate.value_kind not in (ValueKind.NUMBER, ValueKind.TIME):
+    if predicate.value_kind in (ValueKind.TEXT, ValueKind.BOOLEAN):
         return [_point(name, predicate.value_kind, predicate.lo, space)]
     lo = -math.inf if predicate.lo is None else float(predicate.lo)
     hi = math.inf if predicate.hi is None else float(predicate.hi)

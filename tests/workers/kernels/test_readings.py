@@ -1,4 +1,4 @@
-"""Times are instants: the kernels agree with the naive matcher at every entrance, also on ties."""
+"""Times and numbers in text: the kernels agree with the naive matcher at every entrance, also on ties."""
 
 import json
 import random
@@ -9,14 +9,16 @@ import pandas as pd
 import pytest
 from click.testing import CliRunner
 
-from pubsub_cluster import Attribute, Cluster, Engine, Schema, SharedIndex, attr
+from pubsub_cluster import Attribute, CallerError, Cluster, Engine, Schema, SharedIndex, attr
 from pubsub_cluster.cli.main import cli
-from pubsub_cluster.language.instants import NO_INSTANT, TIME_PREFIX, instant_of
+from pubsub_cluster.language.expression import Reading
+from pubsub_cluster.language.readings import DERIVED, hidden_name, read
 from pubsub_cluster.language.syntax.json_writer import expression_to_json
 from pubsub_cluster.language.syntax.text_form import parse_text
-from pubsub_cluster.language.values import encode_texts
-from pubsub_cluster.protocol.batch.raw_batch import TextEntries
-from pubsub_cluster.workers.encoding.encoder import instants_of_texts
+from pubsub_cluster.language.values import encode_texts, number_keys_float64, number_keys_int64
+from pubsub_cluster.protocol.batch.raw_batch import NumberEntries, TextEntries
+from pubsub_cluster.protocol.batch.raw_readings import read_entries
+from pubsub_cluster.workers.events.readings import read_by_kernel
 from tests.support.clusters import wait_until_indexed
 from tests.support.scale import scaled
 from tests.support.times import documents, time_text, workload
@@ -30,6 +32,7 @@ LOGGED = [  # ten o'clock, as other programs write it
     "2026-03-05 10:00:00.000 Z",
     "2026-03-05 10:00:00 GMT",
     "2026-03-05 9:00-01",
+    "20260305T110000+0100",
 ]
 
 
@@ -37,7 +40,51 @@ def ids_of(matches):
     return [sorted(matches.ids_of(at)) for at in range(matches.event_count)]
 
 
-def test_the_kernel_reads_times_as_python_does():
+def share_read_alike(reading, entries):
+    found, expected = read_by_kernel(reading, entries), read_entries(reading, entries)
+    assert set(zip(*(one.tolist() for one in found), strict=True)) == set(
+        zip(*(one.tolist() for one in expected), strict=True)
+    )
+    return len(found.event) / len(entries.event)
+
+
+def text_entries(texts):
+    offsets, data = encode_texts(texts)
+    return TextEntries(np.arange(len(texts)), offsets[:-1], offsets[1:], np.frombuffer(data, np.uint8))
+
+
+def test_the_kernel_reads_numbers_as_python_does():
+    draw, texts = random.Random(0), [str(sign * 2**63 + step) for sign in (1, -1) for step in (-1, 0, 1)]
+    for _ in range(scaled(200_000, at_least=10_000)):
+        digits = "".join(draw.choices("0001234567899", k=draw.choice([1, 3, 10, 13, 17, 19, 20, 25])))
+        at, power = (
+            draw.randrange(len(digits) + 1),
+            draw.choice(["", "", "e-7", "E+22", "e285", "e-310", "e00001"]),
+        )
+        text = (
+            draw.choice(["", "", "-", "+", " "])
+            + digits[:at]
+            + draw.choice(["", ".", "."])
+            + digits[at:]
+            + power
+        )
+        at = draw.randrange(len(text) + 1)
+        texts.append(text[:at] + draw.choice([*[""] * 12, *" \t.,-+e٣"]) + text[at:])
+        texts.append(f"{draw.randrange(2**54) / 2 ** draw.randrange(12):.{draw.randrange(8)}f}")  # near ties
+    assert 0.5 < share_read_alike(Reading.NUMBER, text_entries(texts)) < 0.95
+    assert share_read_alike(Reading.TIME, text_entries(texts)) > 0.01
+
+
+@pytest.mark.parametrize("reading", DERIVED)
+def test_the_kernel_reads_epoch_numbers_as_python_does(reading):
+    edges = [10**power + step for power in range(8, 19) for step in (-1, 0)]
+    floats = np.append(10 ** np.random.default_rng(0).uniform(8, 20, 2_000), [-1e9, np.inf])
+    for whole, part in number_keys_int64(np.array([*edges, 2**63 - 1])), number_keys_float64(floats):
+        assert share_read_alike(reading, NumberEntries(np.arange(len(whole)), whole, part)) > 0.2
+
+
+@pytest.mark.parametrize("reading", [Reading.TIME, Reading.DATE])
+def test_the_kernel_reads_times_as_python_does(reading):
     draw = random.Random(0)
     texts = ["", "0000-01-01", "9999-12-31T23:59:59.9999999-23:59", "2016-12-31T18:59:60-05:00"]
     texts += [
@@ -53,19 +100,23 @@ def test_the_kernel_reads_times_as_python_does():
             text[at : at + draw.choice([0, 1, 1, 30])] = draw.choice(["", *"0123456789:-+., [TZé"])
             text = text or ["0"]
         texts.append("".join(text))
-    offsets, data = encode_texts(texts)
-    entries = TextEntries(np.arange(len(texts)), offsets[:-1], offsets[1:], np.frombuffer(data, np.uint8))
-    found = [None if one == NO_INSTANT else one for one in instants_of_texts(entries).tolist()]
-    assert dict(zip(texts, found, strict=True)) == {text: instant_of(text) for text in texts}
-    assert 0.2 < found.count(None) / len(found) < 0.8
+    assert 0.2 < share_read_alike(reading, text_entries(texts)) < 0.8
 
 
 @pytest.mark.parametrize(
     ("rule", "holds", "fails"),
     [
-        (f"t = '{TEN}'", [TEN_IN_BERLIN, *LOGGED], ["2026-03-05T10:00:00+01:00", "2026-03-05 10:00 CET"]),
-        (f"t != '{TEN}'", ["2026-03-05"], [TEN_IN_BERLIN, "unknown", 5]),
-        (f"t > '{TEN}'", ["2026-03-05T10:00:00.5Z", "2026-03-06"], ["2026-03-05T11:00+02:00", "soon", 2**62]),
+        (
+            f"t = '{TEN}'",
+            [TEN_IN_BERLIN, *LOGGED, 1772704800, "1772704800000", 1772704800 * 10**9],
+            ["2026-03-05T10:00:00+01:00", "2026-03-05 10:00 CET"],
+        ),
+        (f"t != '{TEN}'", ["2026-03-05", 1772704801], [TEN_IN_BERLIN, "unknown", 5]),
+        (
+            f"t > '{TEN}'",
+            ["2026-03-05T10:00:00.5Z", "2026-03-06"],
+            ["2026-03-05T11:00+02:00", "soon", 10**11],
+        ),
         (f"t IN ('{TEN}', 'never', 7)", [TEN_IN_BERLIN, "never", 7], ["2026-03-05"]),
         (f"t NOT IN ('{TEN}', 'never')", ["2026-03-05"], [TEN_IN_BERLIN, "never"]),
         (f"t BETWEEN '2026-03-05' AND '{TEN}'", ["2026-03-04T23:00-02:00"], ["2026-03-05T01:00+02:00"]),
@@ -193,18 +244,10 @@ def test_a_preview_names_a_time_that_is_not_read():
     assert finding.code == "date_format" and "is not read as a time" in finding.message
 
 
-def test_an_event_cannot_supply_the_hidden_attribute():
-    engine, event = Engine(), {f"{TIME_PREFIX}t": instant_of(TEN)}
+def test_neither_an_event_nor_a_rule_can_name_a_hidden_attribute():
+    engine, hidden = Engine(), hidden_name(Reading.TIME, "t")
     engine.subscribe(f"t = '{TEN}'")
-    for _ in range(2):
-        assert ids_of(engine.publish([event, event], ids=True)) == [[], []]
-        assert ids_of(engine.publish(pd.DataFrame([event]), ids=True)) == [[]]
-        engine.rebuild()
-
-
-def test_a_rule_that_names_a_hidden_attribute_disturbs_no_other():
-    engine = Engine()
-    engine.subscribe(attr(f"{TIME_PREFIX}{TIME_PREFIX}t") > 1)
-    assert engine.match({"t": TEN}) == []
-    engine.subscribe(f"t = '{TEN}'", id="ten")
-    assert engine.match({"t": TEN}) == ["ten"]
+    event = json.dumps({hidden: read(Reading.TIME, TEN)}).encode()
+    assert ids_of(engine.publish([event, event], ids=True)) == [[], []]
+    with pytest.raises(CallerError, match="not valid Unicode"):
+        engine.subscribe(attr(hidden) > 1)
