@@ -19,6 +19,7 @@ from pubsub_cluster import (
     Attribute,
     CallerError,
     Engine,
+    EventError,
     EventValueWarning,
     Limits,
     Schema,
@@ -191,3 +192,14 @@ def test_validity_window_accepts_time_objects(end: Any) -> None:
     assert {engine.describe(id)["valid_until"] for id in "abc"} == {4_102_444_800 * 10**6}
     with pytest.raises(WindowError, match="no time zone"):
         engine.subscribe("v = 1", valid_until=datetime(2100, 1, 1))
+
+
+def test_a_dict_is_one_event_unless_it_could_be_columns() -> None:
+    engine = Engine()
+    engine.subscribe("Records.v = 1 OR to = 'bob'")
+    for records in ([{"v": 1}], (Record(1), Row(2)), [None, [{"v": 1}]]):
+        assert engine.publish({"Records": records}).counts.tolist() == [1]
+    assert engine.publish({"to": ["ann", "bob"], "cc": ["eva"]}).counts.tolist() == [1]
+    for columns in ({"to": ["ann", "bob"], "at": (TEN, None)}, {"to": []}, {}):
+        with pytest.raises(EventError, match="one event or columns"):
+            engine.publish(columns)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from itertools import chain
 from typing import Any
 
 from pubsub_cluster.base.errors import EventError
@@ -56,13 +57,21 @@ def _is_columns(batch: Mapping[str, Any]) -> bool:
     # Arrow's arrays have no `ndim`.
     if any(getattr(one, "ndim", 1) for one in values if hasattr(one, "__array__")):
         return True
-    if all(isinstance(one, Sequence) and not isinstance(one, str | bytes) for one in values):
+    if (
+        all(map(_is_list, values))
+        and len(set(map(len, values))) <= 1
+        and not any(_is_list(one) or fields_of(one) is not None for one in chain.from_iterable(values))
+    ):
         raise EventError(
-            "a dict that is empty or has only lists could be one event or columns",
+            "a dict that is empty, or has only lists of one length, could be one event or columns",
             seen=list(batch),
             remedy="For one event, pass [event]. For columns, pass NumPy arrays or a data frame.",
         )
     return False
+
+
+def _is_list(value: Any) -> bool:
+    return isinstance(value, Sequence) and not isinstance(value, str | bytes)
 
 
 def _of_objects(events: list[Any]) -> Payload:
