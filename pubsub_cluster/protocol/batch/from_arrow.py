@@ -16,6 +16,7 @@ import numpy.typing as npt
 
 from pubsub_cluster.base.errors import CallerError, EventError
 from pubsub_cluster.protocol.batch.arrow_values import doubles_of, json_values
+from pubsub_cluster.protocol.batch.pandas_index import PandasIndex
 from pubsub_cluster.protocol.batch.text_columns import Utf8Values
 
 _VIEWS = ("string_view", "binary_view")
@@ -50,7 +51,8 @@ def columns_of_arrow(given: Any) -> Mapping[str, Any] | None:
         )
     if len(set(given.schema.names)) < len(given.schema.names):
         raise CallerError("two columns of the table have the same name", seen=given.schema.names)
-    return dict(zip(given.schema.names, given.columns, strict=True))
+    table = PandasIndex(given.schema, given.__len__).restored(given)
+    return dict(zip(table.schema.names, table.columns, strict=True))
 
 
 def values_of_arrow(

@@ -7,6 +7,7 @@ a Series has already loaded it.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import lru_cache
 from typing import Any
 
 import numpy as np
@@ -15,11 +16,17 @@ import numpy.typing as npt
 from pubsub_cluster.base.errors import CallerError, EventError
 
 _MISSING = ("NAType", "NaTType")
+_CLASSES_MAX = 256  # cached, because each row of a batch may be asked about
 
 
 def is_pandas(given: Any) -> bool:
-    """Return whether `given` is a pandas object."""
-    return type(given).__module__.partition(".")[0] == "pandas"
+    """Return whether `given` is a pandas object, also of a subclass such as GeoPandas defines."""
+    return _is_of_pandas(type(given))  # type: ignore[arg-type]  # a class is hashable
+
+
+@lru_cache(_CLASSES_MAX)
+def _is_of_pandas(kind: type) -> bool:
+    return any(base.__module__.partition(".")[0] == "pandas" for base in kind.__mro__)
 
 
 def is_missing(value: Any) -> bool:
@@ -28,7 +35,9 @@ def is_missing(value: Any) -> bool:
 
 
 def columns_of_pandas(given: Any) -> Mapping[str, Any] | None:
-    """Return a DataFrame's columns by name, without its index, or None for a non-pandas object.
+    """Return a DataFrame's columns and named index levels by name, or None for a non-pandas object.
+
+    A column hides a level of the same name, which ``set_index(drop=False)`` leaves.
 
     Raises
     ------
@@ -55,7 +64,11 @@ def columns_of_pandas(given: Any) -> Mapping[str, Any] | None:
         )
     if len(set(names)) < len(names):
         raise CallerError("two columns of the DataFrame have the same name", seen=names)
-    return dict(given.items())
+    columns = dict(given.items())
+    for at, name in enumerate(given.index.names):
+        if name not in (None, "") and str(name) not in columns:
+            columns[str(name)] = given.index.get_level_values(at)
+    return columns
 
 
 def values_of_pandas(given: Any) -> tuple[Any, npt.NDArray[np.bool_] | None]:
@@ -70,7 +83,7 @@ def values_of_pandas(given: Any) -> tuple[Any, npt.NDArray[np.bool_] | None]:
     kind = given.dtype
     if isinstance(kind, np.dtype) and kind.kind not in "Of":
         return given.to_numpy(), None
-    if hasattr(kind, "pyarrow_dtype"):
+    if getattr(kind, "storage", "").startswith("pyarrow"):  # also the usual strings of pandas 3
         return getattr(given, "array", given).__arrow_array__(), None
     missing = np.asarray(given.isna(), np.bool_)
     valid = ~missing if missing.any() else None

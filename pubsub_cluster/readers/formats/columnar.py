@@ -15,6 +15,7 @@ from typing import Any
 
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.base.extras import install_advice
+from pubsub_cluster.protocol.batch.pandas_index import PandasIndex
 from pubsub_cluster.readers.blocks import Block
 from pubsub_cluster.readers.columns import TABLE_COLUMNS_MAX, check_columns, table_rows_max
 from pubsub_cluster.readers.source import Source
@@ -57,7 +58,9 @@ def read_parquet(source: Source) -> Iterator[Block]:
             schema = arrow.schema([(one.name, zoned.get(one.name, one.type)) for one in opened.schema_arrow])
             tables = (arrow.Table.from_batches([batch]).cast(schema) for batch in batches)
             batches = (batch for table in tables for batch in table.to_batches())
-        yield from _blocks(source, batches)
+        yield from _blocks(
+            source, batches, PandasIndex(opened.schema_arrow, lambda: opened.metadata.num_rows)
+        )
 
 
 def read_arrow(source: Source, validates: bool = False) -> Iterator[Block]:
@@ -70,11 +73,14 @@ def read_arrow(source: Source, validates: bool = False) -> Iterator[Block]:
 
     with _arrow("Arrow") as arrow:
         if not source.head.startswith(_ARROW_FILE):
-            yield from _blocks(source, map(checked, arrow.ipc.open_stream(io.BufferedReader(source.stream))))
+            stream = arrow.ipc.open_stream(io.BufferedReader(source.stream))
+            yield from _blocks(source, map(checked, stream), PandasIndex(stream.schema, None))
             return
         with source.stream.random_access() as file:
             opened = arrow.ipc.open_file(file)
-            yield from _blocks(source, map(checked, map(opened.get_batch, range(opened.num_record_batches))))
+            numbers = range(opened.num_record_batches)
+            index = PandasIndex(opened.schema, lambda: sum(len(opened.get_batch(at)) for at in numbers))
+            yield from _blocks(source, map(checked, map(opened.get_batch, numbers)), index)
 
 
 @contextlib.contextmanager
@@ -99,11 +105,11 @@ def _rows_per_table(row_bytes: int) -> int:
     return min(TABLE_ROWS_MAX, TABLE_SIZE_BYTES // (row_bytes + 1) + 1)
 
 
-def _blocks(source: Source, batches: Iterable[Any]) -> Iterator[Block]:
+def _blocks(source: Source, batches: Iterable[Any], index: PandasIndex) -> Iterator[Block]:
     from pubsub_cluster.readers.formats.tables import encoded_arrow_columns, event_table, is_flat, table_lines
 
     number = 1
-    for batch in filter(len, batches):
+    for batch in map(index.restored, filter(len, batches)):
         check_columns(names := batch.schema.names)
         if number == 1:
             _refuse_encoded(encoded_arrow_columns(batch.schema))

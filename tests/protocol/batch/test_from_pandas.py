@@ -110,3 +110,33 @@ def test_dataframe_is_encoded_like_its_columns() -> None:
     for value in (pd.NA, EPOCH, pd.NaT):
         assert not events_of({"a": value})[1]
     assert 0 in payload_of([{"many": [pd.NaT, EPOCH, pd.NA], "foreign": object()}]).refused
+
+
+def test_named_index_levels_are_attributes() -> None:
+    times = pd.date_range("2026-03-05", periods=3, tz="Asia/Tokyo")
+    rows = pd.DataFrame({"n": [1, 2, 3], "shop": ["é", None, "b"], "at": times, "level": [9, 8, 7]})
+    rows = rows.assign(kind=rows["shop"].astype("category"), gap=pd.array([WIDE, None, 0], "Int64"))
+    for names in (*rows.columns, ["shop", "at", "gap"], list(rows.columns)):
+        for part in (slice(None), slice(1, None), slice(None, None, -2), slice(0)):
+            assert events_of(rows.set_index(names)[part])[:2] == events_of(rows[part])[:2]
+    assert events_of(rows.set_index("shop", append=True)) == events_of(rows)
+
+
+def test_a_column_hides_an_index_of_its_name() -> None:
+    frame = pd.DataFrame({"n": [5]}, pd.MultiIndex.from_tuples([(1, 2, 3, 4)], names=["n", "m", "m", 0]))
+    assert events_of(frame)[0] == [{"n": (5,), "m": (2,), "0": (4,)}]
+
+
+def test_a_subclass_is_a_frame() -> None:
+    class Readings(pd.DataFrame):
+        pass
+
+    assert events_of(Readings({"n": [1, 2]})) == ([{"n": (1,)}, {"n": (2,)}], set(), "columns")
+
+
+@pytest.mark.skipif(not HAS_ARROW, reason="pandas then keeps Python strings")
+def test_text_is_sent_from_its_arrow_buffers(monkeypatch: pytest.MonkeyPatch) -> None:
+    texts = pd.Series(["a", None, "é"], dtype=pd.StringDtype("pyarrow", np.nan))
+    frame = pd.DataFrame({"s": pd.concat([texts, texts])})[1:4]
+    monkeypatch.setattr(type(texts.array), "to_numpy", None)
+    assert events_of(frame) == ([{}, {"s": ("é",)}, {"s": ("a",)}], set(), "columns")
