@@ -27,7 +27,7 @@ def sample_events(
     sources: Sequence[Input], logsources_file: Path | None, plain_text: bool
 ) -> Iterator[FlatEvent]:
     """Yield a seeded reservoir sample of normalised log events, skipping invalid lines."""
-    normaliser = Normaliser(logsource_table(logsources_file).aliases)
+    normaliser = Normaliser(logsource_table(logsources_file).aliases, objects=None)
     reader = event_reader(EMPTY_SCHEMA, DEFAULT_LIMITS)
     bad_count = 0
     for line in _picked_lines(sources, plain_text):

@@ -48,12 +48,10 @@ def sigma_form(
     """Return the event normalisation for Sigma rules under `schema`."""
     from pubsub_cluster.file_matching.event_form import EventForm
     from pubsub_cluster.language.schema import EMPTY_SCHEMA
-    from pubsub_cluster.sigma_rules.events import PUBLISHED_OBJECTS, Normaliser
+    from pubsub_cluster.sigma_rules.events import Normaliser
 
     table = logsource_table(logsources_file)
-    return EventForm(
-        Normaliser(table.aliases, objects=PUBLISHED_OBJECTS), renamed, schema=schema or EMPTY_SCHEMA
-    )
+    return EventForm(Normaliser(table.aliases, objects=None), renamed, schema=schema or EMPTY_SCHEMA)
 
 
 def check_assumed(table: LogSources, sources: Iterable[LogSource]) -> None:

@@ -72,11 +72,12 @@ class EventForm:
         self._reader = EventReader(schema, limits)
         self._flattener = EventReader(limits=limits)
         self._parents = {root for pair in self.renamed.items() for name in pair for root in roots_of(name)}
-        objects = set(normaliser.objects if normaliser else ())
+        objects = set((normaliser and normaliser.objects) or ())
         objects.update([old for old, new in self.renamed.items() if new in objects])
         for old, new in self._prefixes.items():
             objects.update([old + name.removeprefix(new) for name in objects if name.startswith(new)])
-        self._plain = Normaliser(aliases=(), objects=objects)
+        has_all = normaliser is not None and normaliser.objects is None
+        self._plain = Normaliser(aliases=(), objects=None if has_all else objects)
         self._object_keys = {name.rpartition(".")[2].encode() for name in objects}
 
     @property

@@ -8,23 +8,27 @@ Any faster reader must give the same guarantees:
 3. A missing field that has an alias is added with the values of the field that it names, if the event has
    that one and meets the condition. Aliases are looked up in the event as it came, never in one another.
 4. One value is a scalar, several are a list; the order of fields is the event's, aliases last.
-5. An object that rules test as a whole also has its compact JSON as a value.
+5. An object that rules may test as a whole also has its compact JSON as a value.
 
 `with_sigma_names` comes before all of this.
 """
 
 from __future__ import annotations
 
+import json
+import math
 import re
 from collections.abc import Collection, Iterable, Mapping
 from functools import lru_cache
 from itertools import product
+from operator import itemgetter
 from typing import Any, TypeAlias
 
 import msgspec
 
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
+from pubsub_cluster.language.documents import repair_text
 from pubsub_cluster.language.values import fold
 from pubsub_cluster.readers.logs.exports import MARKERS, unwrapped
 from pubsub_cluster.sigma_rules.logsources import Alias, Where, default_logsources
@@ -32,15 +36,11 @@ from pubsub_cluster.sigma_rules.modifiers import partial_references
 
 NormalEvent: TypeAlias = dict[str, "str | float | list[str | float]"]
 
-PUBLISHED_OBJECTS = (
-    "requestParameters",
-    "responseElements",
-    "Status",
-    "TargetResources",
-    "TargetResources.modifiedProperties",
-)
-"""Objects that published rules test as a whole; for publishers, who do not know a cluster's rules."""
+OBJECT_TEXTS_BYTES_MAX = DEFAULT_LIMITS.batch_size_bytes_max // 4
+"""Of one event, if every object gets its text. Each level repeats all below it, and the event must still fit
+into a batch, so outer objects come first, and one that exceeds the rest gets no text."""
 
+_Objects: TypeAlias = list[tuple[int, str, Any]]  # with their depth and name
 _Values: TypeAlias = dict[str, list["str | float"]]
 _WORD_START = re.compile(r"(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])")
 _WORDS_MAX = 6
@@ -56,19 +56,22 @@ class Normaliser:
         None: those of the package's table (`logsources.default_logsources`).
     fields : collection of str, optional
         The fields that the rules read: aliases of other fields are not added. None adds them all.
-    objects : collection of str
-        The fields that get their JSON text as a value if they hold an object.
+    objects : collection of str or None
+        The fields that get their JSON text as a value if they hold an object. None is all, for publishers,
+        who do not know a cluster's rules.
     """
 
     def __init__(
         self,
         aliases: Iterable[Alias] | None = None,
         fields: Collection[str] | None = None,
-        objects: Collection[str] = (),
+        objects: Collection[str] | None = (),
     ) -> None:
         found = default_logsources().aliases if aliases is None else aliases
         self.aliases = tuple(alias for alias in found if fields is None or alias.name in fields)
-        self.objects = frozenset({*objects, *(each.source for each in self.aliases if each.name in objects)})
+        if objects is not None:
+            objects = {*objects, *(each.source for each in self.aliases if each.name in objects)}
+        self.objects = objects
         self._candidates = lru_cache(_FIELD_SETS_MAX)(self._aliases_for)
         self.references = partial_references(fields or ())
 
@@ -105,11 +108,14 @@ class Normaliser:
             A key is no text, the nesting is too deep, or a value is of a type that JSON does not have.
         """
         values: _Values = {}
+        whole: _Objects = []
         for name, value in event.items():
             if type(value) is str:
                 values.setdefault(name, []).append(value)
             elif value is not None:
-                _flatten(values, name, value, self.objects)
+                _flatten(values, name, value, self.objects, whole)
+        if whole:
+            _add_texts(values, whole, OBJECT_TEXTS_BYTES_MAX if self.objects is None else math.inf)
         values.update(self.aliases_of(values))
         for test in self.references:
             if test.holds(values.get(test.field, ()), values.get(test.other, ())):
@@ -118,8 +124,8 @@ class Normaliser:
 
 
 def normalise(event: Mapping[str, Any]) -> NormalEvent:
-    """Return an event normalised by the package's own table; see `Normaliser`."""
-    return Normaliser().normalise(with_sigma_names(dict(event)))
+    """Return an event normalised for any rules, by the package's own table; see `Normaliser`."""
+    return Normaliser(objects=None).normalise(with_sigma_names(dict(event)))
 
 
 def with_sigma_names(event: dict[str, Any]) -> dict[str, Any]:
@@ -161,17 +167,18 @@ def value_texts(value: Any) -> list[str | float]:
     )
 
 
-def _flatten(values: _Values, name: str, value: Any, objects: Collection[str]) -> None:
-    """Flatten a non-string field into `values`."""
+def _flatten(
+    values: _Values, name: str, value: Any, objects: Collection[str] | None, whole: _Objects
+) -> None:
+    """Flatten a non-string field into `values`, and add the wanted `objects` in it to `whole`."""
     pending: list[tuple[tuple[str, ...], Any, int]] = [((name,), value, 0)]
-    whole: list[tuple[str, Any]] = []
     while pending:
         path, node, depth = pending.pop()
         if node is None:
             continue
         if isinstance(node, dict):
-            if objects and (full_name := _joined(path)) in objects:
-                whole.append((full_name, node))
+            if (full_name := _joined(path)) and (objects is None or full_name in objects):
+                whole.append((depth, full_name, node))
             inner = [((*path, key), child, depth + 1) for key, child in node.items()]
         elif isinstance(node, list | tuple):
             inner = [(path, child, depth + 1) for child in node]
@@ -181,12 +188,22 @@ def _flatten(values: _Values, name: str, value: Any, objects: Collection[str]) -
         if depth >= DEFAULT_LIMITS.nesting_depth_max:
             raise EventError("the event is nested too deeply", limit=DEFAULT_LIMITS.nesting_depth_max)
         pending.extend(reversed(inner))
-    for full_name, node in whole:
-        text = msgspec.json.encode(node)
+
+
+def _add_texts(values: _Values, whole: _Objects, room_bytes: float) -> None:
+    """Add the compact JSON of objects to `values`."""
+    for _, name, node in sorted(whole, key=itemgetter(0)):
+        try:
+            text = msgspec.json.encode(node)
+        except UnicodeEncodeError:
+            text = repair_text(json.dumps(node, ensure_ascii=False, separators=(",", ":"))).encode()
+        if len(text) > room_bytes:
+            continue
+        room_bytes -= len(text)
         # In overlapping pieces, because a string beyond the limit would hide the event from all rules.
         size = DEFAULT_LIMITS.string_size_bytes_max
         for start in range(0, max(len(text) - size // 2, 1), size // 2):
-            values.setdefault(full_name, []).append(text[start : start + size].decode(errors="ignore"))
+            values.setdefault(name, []).append(text[start : start + size].decode(errors="ignore"))
 
 
 def _joined(path: tuple[Any, ...]) -> str:

@@ -46,11 +46,14 @@ nested = st.recursive(
 @pytest.mark.parametrize(
     ("event", "expected"),
     [
-        ({"a": "x", "b": None, "c": [], "d": [None], "e": {}}, {"a": "x"}),
+        ({"a": "x", "b": None, "c": [], "d": [None], "e": {}}, {"a": "x", "e": "{}"}),
         ({"a": 3, "b": 2**70, "c": True, "d": False}, {"a": "3", "b": f"{2**70}", "c": "true", "d": "false"}),
         ({"a": 3.0, "b": 1e22}, {"a": [3.0, "3.0"], "b": [1e22, "1e+22"]}),
         ({"a": ["x", 1, None, ["y"]]}, {"a": ["x", "1", "y"]}),
-        ({"a": {"b": {"c": 1}, "d": [{"e": 1}, {"e": 2}]}}, {"a.b.c": "1", "a.d.e": ["1", "2"]}),
+        ({"a": {"b": {"c": 1}, "d": [{"e": 1}, {"e": 2}]}},
+         {"a.b.c": "1", "a.d.e": ["1", "2"], "a": '{"b":{"c":1},"d":[{"e":1},{"e":2}]}', "a.b": '{"c":1}',
+          "a.d": ['{"e":1}', '{"e":2}']}),
+        ({"a": {"b": "\ud800"}, "": {}}, {"a.b": "\ud800", "a": '{"b":"\ufffd"}'}),
         ({"SourceName": "s", "Hostname": "h"},
          {"SourceName": "s", "Hostname": "h", "Provider_Name": "s", "Computer": "h"}),
         ({"Message": ["m", 5]}, {"Message": ["m", "5"], "Data": ["m", "5"]}),
@@ -102,6 +105,12 @@ def test_normalisation_is_valid_and_idempotent(event: dict[str, Any]) -> None:
     assert normalise(texts) == normalise(normalise(texts))
 
 
+def test_the_texts_of_all_objects_leave_room_in_a_batch() -> None:
+    event = {"a": {"b": {"c": {"d": "x" * 400_000}}, "e": {"f": 1}}, "g": {"h": "x" * 1_100_000}}
+    assert set(normalise(event)) == {"a.b.c.d", "a.e.f", "g.h", "a", "a.b", "a.e"}
+    assert {"a.b.c", "g"} <= set(Normaliser(objects={"a.b.c", "g"}).normalise(event))
+
+
 def test_only_read_fields_are_kept() -> None:
     event = {"SourceName": "s", "Message": "m"}
     assert Normaliser(fields={"Provider_Name"}).normalise(event) == {**event, "Provider_Name": "s"}
@@ -142,4 +151,4 @@ def test_bad_mapping_files_are_refused(document: str, message: str, tmp_path: Pa
 
 
 def test_colliding_names_are_one_field_with_several_values():
-    assert normalise({"a": {"b": 2}, "a.b": "x"}) == {"a.b": ["2", "x"]}
+    assert normalise({"a": {"b": 2}, "a.b": "x"})["a.b"] == ["2", "x"]

@@ -15,9 +15,12 @@ from xml.sax.saxutils import escape
 import pytest
 from click.testing import CliRunner, Result
 
+from pubsub_cluster import Engine
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.cli.rules.detections import DetectionPrinter
+from pubsub_cluster.cli.sigma.publish import LogLines
 from pubsub_cluster.file_matching.rules import BookRule
+from pubsub_cluster.sigma_rules.events import normalise
 
 pytest.importorskip("sigma")
 
@@ -264,6 +267,7 @@ def test_csv_is_flushed(monkeypatch: pytest.MonkeyPatch) -> None:
         ({"requestParameters|contains": '"Status":"Suspended"'}, [1]),
         ({"requestParameters.rules|contains|all": ["Status", "Enabled"]}, [2]),
         ({"requestParameters": None}, [3]),
+        ({"requestParameters.rules": None}, [3]),
     ],
 )
 def test_rule_can_test_a_whole_object(tmp_path: Path, selection: Any, lines: list[int]) -> None:
@@ -271,6 +275,14 @@ def test_rule_can_test_a_whole_object(tmp_path: Path, selection: Any, lines: lis
     given = [{"rules": [{"Status": "Suspended"}]}, {"rules": [{"Status": "Enabled"}]}, None]
     log = "\n".join(json.dumps(event | {"requestParameters": each}) for each in given)
     assert found(f"{rule(tmp_path, selection, product='aws', service='cloudtrail')} -", stdin=log) == lines
+    from pubsub_cluster.sigma_rules.rules import load_rules
+
+    (loaded,) = load_rules([tmp_path / "rule.yml"]).rules
+    for convert in (LogLines({}, None), lambda line: normalise(json.loads(line))):  # as for a cluster
+        engine = Engine()
+        engine.subscribe(loaded.expression)
+        counts = engine.publish([convert(line.encode()) for line in log.splitlines()]).counts
+        assert [number for number, count in enumerate(counts, 1) if count] == lines
 
 
 def test_explain_normalises_for_an_expression_and_names_an_unused_rule(tmp_path: Path) -> None:

@@ -171,7 +171,7 @@ def test_log_is_published_as_match_reads_it(tmp_path: Path) -> None:
     ]
     sent = [convert(line) for line in lines]
     assert sent[1] == lines[1] and sent[3] == lines[3], "the cluster refuses them"
-    assert json.loads(sent[4]) == {"a.b": ["1", "2"]}
+    assert json.loads(sent[4]) == {"a.b": ["1", "2"], "a": '{"b":1}'}
     assert json.loads(sent[0]) == normalise(json.loads(lines[0]))
     assert json.loads(sent[2]) == normalise(
         {"EventID": 4688, **{k: v for k, v in json.loads(lines[2]).items() if k != "eid"}}
