@@ -189,7 +189,7 @@ class _Caches:
         # The length of a short search bounds the work, so it needs no tree to check against the limits.
         if self is _DEFAULT and len(data) <= KEPT_EXPRESSION_BYTES_MAX and _is_search(given):
             search = read_search(given["filter"])
-            if not search.may_need_point:
+            if not (search.may_need_point or search.may_have_number):
                 return search_marker(search)
         return marker_of(expression_from_any(given, self.limits, self.schema), self.schema)
 

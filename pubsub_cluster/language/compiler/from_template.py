@@ -264,7 +264,7 @@ def _cut_json(obj: Any, is_constant: bool, skeleton: list[Any], given: list[Any]
 def _cut_search(search: Search, skeleton: list[Any], given: list[Any], room: int) -> int:
     fields = search.fields or ("",)
     room -= len(search.text) * len(fields) + len("".join(fields)) + len(search.stemmed or "")
-    if room < 0 or search.may_need_point:
+    if room < 0 or search.may_need_point or search.may_have_number:
         raise Unsuited
     if search.syntax == "full" or search.may_be_exact:
         query = _cut_query(query_of(search), given)

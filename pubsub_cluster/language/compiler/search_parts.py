@@ -15,8 +15,9 @@ from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.compiler.parts import Declined, Part, conjunction, disjunction, negation
 from pubsub_cluster.language.compiler.vocabulary import Vocabulary
 from pubsub_cluster.language.dialects.search_box import Search, query_of, tree_of
+from pubsub_cluster.language.dialects.search_forms import whole_number
 from pubsub_cluster.language.dialects.search_query import Query, Words
-from pubsub_cluster.language.predicate import Predicate
+from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.schema import Schema
 
 # Searches within these bounds are far from the default limits, so their nodes and levels need no counting.
@@ -69,7 +70,7 @@ class SearchParts:
                 if word[:1] == "-" and _is_exclusion(word):
                     outline += NOT
                     word = word[1:]
-                if not _is_plain(word):
+                if not _is_plain(word) or (word.isdigit() and self._like.fields):
                     return None
                 if (number := self._numbers.get(word)) is None:
                     predicate = with_phrase(self._plain_model, word)
@@ -106,11 +107,22 @@ class SearchParts:
             # The general compiler may join a pattern's fields.
             if field_of.setdefault(query.pattern, query.field) != query.field or len(field_of) > TERMS_MAX:
                 raise Declined
-            return Part(DERIVED, (self._number(query),))
+            return self._equalities(query) if query.is_number else Part(DERIVED, (self._number(query),))
         parts = [self._of_query(one, field_of) for one in query.operands]
         if query.operator == "NOT":
             return negation(parts[0])
         return conjunction(parts) if query.operator == "AND" else disjunction(parts, self._vocabulary)
+
+    def _equalities(self, term: Words) -> Part:
+        """Compile a term that equals a number. A declared field is a string, or its words are refused."""
+        number = whole_number(term.pattern)
+        names = [term.field] if term.field else dict.fromkeys(self._like.fields or ())
+        numbers = [
+            self._vocabulary.add(Predicate(PredicateKind.RANGE, name, ValueKind.NUMBER, number, number))
+            for name in names
+            if self._schema.get(name) is None
+        ]
+        return Part(OR + DERIVED * len(numbers) + END, numbers)
 
     def _number(self, term: Words) -> int:
         return self._vocabulary.add(with_phrase(self._model(term), term.pattern))

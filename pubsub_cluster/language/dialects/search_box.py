@@ -17,7 +17,13 @@ import msgspec
 from pubsub_cluster.base.budget import spend_spellings
 from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.base.limits import Limits, check_limit
-from pubsub_cluster.language.dialects.search_forms import with_abbreviations, with_capitals, with_points
+from pubsub_cluster.language.dialects.search_forms import (
+    whole_number,
+    with_abbreviations,
+    with_capitals,
+    with_numbers,
+    with_points,
+)
 from pubsub_cluster.language.dialects.search_query import Group, Query, Words, parse_query
 from pubsub_cluster.language.dialects.search_tokens import (
     CURRENCIES,
@@ -37,6 +43,7 @@ RESPELT_TERMS_MAX = 4_000
 
 _MAY_ABBREVIATE = re.compile(r"[A-Z]{2}|\.[A-Za-z]")
 _MAY_LEAD = re.compile(r"(?<![A-Za-z0-9])\.[A-Za-z]")
+_MAY_BE_NUMBER = re.compile(r"[0-9](?<![A-Za-z0-9].)[0-9]*+(?![A-Za-z])")
 _NEGATIVE_NUMBER = rf"[{MINUS}][{CURRENCIES}]?\.?[\d¼-¾]"  # as in "sleeping bag (-10°C)"
 # A quote opens a phrase only at the start of a term, so the one in `27" monitor` does not.
 _BRACKETS = rf"\+?[)\]}}]*+[(\[{{\uff08]++(?!{_NEGATIVE_NUMBER})(?=[{MINUS}]|\+?[{QUOTES}])"
@@ -78,6 +85,11 @@ class Search(msgspec.Struct, forbid_unknown_fields=True):
     def may_need_point(self) -> bool:
         """Whether a term may be a substring, which only the general compiler and marker can handle."""
         return "." in self.text and self.syntax == "full" and _MAY_LEAD.search(self.text) is not None
+
+    @property
+    def may_have_number(self) -> bool:
+        """Whether a term may equal a number, which neither templates nor the quick marker can handle."""
+        return self.fields is not None and _MAY_BE_NUMBER.search(self.text) is not None
 
     @property
     def may_be_exact(self) -> bool:
@@ -151,7 +163,8 @@ def _respelt(query: Query, search: Search) -> Query:
         wider = with_abbreviations(query)
         query = wider if _atom_count(wider, len(search.fields or "*")) <= RESPELT_TERMS_MAX else query
     query = with_capitals(query) if search.has_capitals and search.may_be_exact else query
-    return with_points(query) if search.may_need_point else query
+    query = with_points(query) if search.may_need_point else query
+    return with_numbers(query) if search.may_have_number else query
 
 
 def _either(terms: Iterable[Term]) -> Query:
@@ -203,10 +216,13 @@ def _tree(query: Query, search: Search, fields: list[str | None]) -> Expression:
             if query.operator == "NOT"
             else (all_of if query.operator == "AND" else any_of)(parts)
         )
+    names = [query.field] if query.field else fields
+    if query.is_number:
+        return any_of(Atom(name, Operator.EQ, whole_number(query.pattern)) for name in names)
     operator, pattern, case, accents, stemmed = predicate_of(query, search)
     return any_of(
         Atom(name, operator, pattern, ignore_case=case, ignore_accents=accents, stemmed=stemmed)
-        for name in ([query.field] if query.field else fields)
+        for name in names
     )
 
 

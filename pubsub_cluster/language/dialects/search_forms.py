@@ -1,4 +1,4 @@
-"""Rewrites a query where capitals or points matter.
+"""Rewrites a query where capitals, points or numbers matter.
 
 A predicate ignores the case of all its words or of none. So a phrase in which one word needs capitals becomes
 two conditions: the phrase in any case, and that word in capitals.
@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from itertools import combinations
 
-from pubsub_cluster.base.limits import WORD_PATTERN_LENGTH_MAX
+from pubsub_cluster.base.limits import INT64_MAX, WORD_PATTERN_LENGTH_MAX
 from pubsub_cluster.language.dialects.search_query import Group, Query, Words, group_of, side_condition
 from pubsub_cluster.language.strings.spellings import NUMBER_END
 from pubsub_cluster.language.strings.words import HYPHENS
@@ -24,6 +24,22 @@ _BETWEEN_WORDS = re.compile(rf"[\s/_\u2013\u2014{HYPHENS}]")
 _POSSESSIVE = re.compile(r"['\u2019]s$")
 _AFTER_POINT = re.compile(r"(?<![^\s_/])\.[A-Za-z][A-Za-z0-9]*+")
 _PROXIMITY = re.compile(r" ~\d+$")
+_WHOLE_NUMBER = re.compile(rf"(0|[1-9][0-9]{{0,18}}){NUMBER_END}?")  # 007 is a code
+
+
+def whole_number(pattern: str) -> int | None:
+    """Return the number that a term is, if a rule can have it as a constant."""
+    found = _WHOLE_NUMBER.fullmatch(pattern)
+    return number if found and (number := int(found[1])) <= INT64_MAX else None
+
+
+def with_numbers(query: Query) -> Query:
+    """Let a term that is a whole number also equal that number, so that ``-2019`` excludes it too."""
+    if isinstance(query, Group):
+        return Group(query.operator, tuple(map(with_numbers, query.operands)))
+    if whole_number(query.pattern) is None:
+        return query
+    return Group("OR", (query, Words(query.pattern, query.field, is_number=True)))
 
 
 def with_capitals(query: Query) -> Query:

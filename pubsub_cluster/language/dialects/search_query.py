@@ -38,6 +38,7 @@ class Words(NamedTuple):
     is_exact: bool = False  # not stemmed
     keeps_case: bool = False
     is_substring: bool = False
+    is_number: bool = False  # it equals a number, and is not looked for in text
 
 
 class Group(NamedTuple):
