@@ -3,7 +3,7 @@
     POINT(lat, lon) WITHIN 500 m OF (48.1, 11.5) AND kind IN ("cafe", "bar")
                            ---       ----  ----              ---------------      four constants
 
-The constants of a search are its words and phrases.
+The constants of a search are its words, phrases and whole numbers.
 
 What is left is the rule's *skeleton*. When a skeleton has come several times, the parser reads it once more
 with stand-ins for the constants, so the grammar is defined only there. A wrong cut is harmless: a stand-in
@@ -32,6 +32,7 @@ from pubsub_cluster.language.dialects.search_box import (
     text_of,
     tree_of,
 )
+from pubsub_cluster.language.dialects.search_forms import whole_number
 from pubsub_cluster.language.dialects.search_query import Group, Query, Words
 from pubsub_cluster.language.expression import (
     ARITHMETIC_OPERATORS,
@@ -201,7 +202,8 @@ def _stand_in(kind: str, stand_ins: list[Any]) -> Any:
         )
         return to_geojson(stand_ins[-1])
     text = f"stand-in {number}x"  # a search rewrites an excluded phrase that ends with a digit
-    stand_ins.append({"number": number, "negative": -number, "text": text, "list": (text,)}[kind])
+    numbers = {"number": number, "negative": -number, "whole": int(number * 1e12)}
+    stand_ins.append({**numbers, "text": text, "list": (text,)}[kind])
     return stand_ins[-1]
 
 
@@ -264,9 +266,9 @@ def _cut_json(obj: Any, is_constant: bool, skeleton: list[Any], given: list[Any]
 def _cut_search(search: Search, skeleton: list[Any], given: list[Any], room: int) -> int:
     fields = search.fields or ("",)
     room -= len(search.text) * len(fields) + len("".join(fields)) + len(search.stemmed or "")
-    if room < 0 or search.may_need_point or search.may_have_number:
+    if room < 0 or search.may_need_point:
         raise Unsuited
-    if search.syntax == "full" or search.may_be_exact:
+    if search.syntax == "full" or search.may_be_exact or search.may_have_number:
         query = _cut_query(query_of(search), given)
         skeleton += Group, (query, search.fields, search.stemmed, search.ignore_accents, search.syntax)
         return room
@@ -282,7 +284,7 @@ def _cut_search(search: Search, skeleton: list[Any], given: list[Any], room: int
 def _cut_query(query: Query, given: list[Any]) -> Skeleton:
     """Return a query without its patterns, and append these to `given` from left to right."""
     if isinstance(query, Words):
-        given.append(query.pattern)
+        given.append(whole_number(query.pattern) if query.is_number else query.pattern)
         return query[1:]
     return query.operator, tuple([_cut_query(one, given) for one in query.operands])
 
@@ -290,7 +292,8 @@ def _cut_query(query: Query, given: list[Any]) -> Skeleton:
 def _joined_query(skeleton: Skeleton, stand_ins: list[Any]) -> Query:
     """Undo `_cut_query`, with stand-ins for the patterns."""
     if len(skeleton) != len(Group._fields):
-        return Words(_stand_in("text", stand_ins), *skeleton)
+        words = Words("", *skeleton)
+        return words._replace(pattern=str(_stand_in("whole" if words.is_number else "text", stand_ins)))
     return Group(skeleton[0], tuple([_joined_query(one, stand_ins) for one in skeleton[1]]))
 
 

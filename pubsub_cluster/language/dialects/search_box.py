@@ -88,7 +88,7 @@ class Search(msgspec.Struct, forbid_unknown_fields=True):
 
     @property
     def may_have_number(self) -> bool:
-        """Whether a term may equal a number, which neither templates nor the quick marker can handle."""
+        """Whether a term may equal a number, which the quick marker cannot handle."""
         return self.fields is not None and _MAY_BE_NUMBER.search(self.text) is not None
 
     @property

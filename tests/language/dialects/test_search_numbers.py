@@ -8,6 +8,7 @@ import pytest
 from pubsub_cluster import Attribute, Engine, Limits, Schema, attr, highlight, search
 from pubsub_cluster.calls.changes import expression_json
 from pubsub_cluster.language import subscription
+from pubsub_cluster.language.compiler.from_template import SIGHTINGS
 from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.reference.naive import holds
@@ -68,6 +69,7 @@ def test_fields_may_be_declared_as_strings(closed):
     assert len(highlight(search("porsche 911", FIELDS), car, schema=schema)) == 2
 
 
+@pytest.mark.long
 def test_all_compilers_agree():
     draw, reader = Random(1), ExpressionReader()
     terms = ["a", "-b", "7", "-7", "8", "07", '"7"', "OR", "year:7", "model:8", "(7 OR a)", "US", "7*", "7 8"]
@@ -76,9 +78,16 @@ def test_all_compilers_agree():
         for rule in (found & (attr("year") == 7), ~found, found | (attr("c") + 1 > 2)):
             expected = normalise(expression_from_any(rule.written))
             assert unnumbered(reader.form_of(expression_json(rule))) == expected, rule.written
-            assert reader.normalised(rule.written) == expected, rule.written
+            for _ in range(SIGHTINGS):
+                assert reader.normalised(rule.written) == expected, rule.written
 
 
 def test_a_search_with_a_number_needs_no_tree(monkeypatch):
+    reader = ExpressionReader()
+    rules = [search(f"a {n} -{n + 1}", FIELDS) | (attr("c") + 1 > n) for n in range(6)]
+    for rule in rules[:3]:
+        reader.normalised(rule.written)
     monkeypatch.delattr(subscription, "normalise")
+    for rule in rules[3:]:
+        assert reader.normalised(rule.written) == normalise(expression_from_any(rule.written))
     assert len(unnumbered(ExpressionReader().form_of(expression_json(search("a 7", FIELDS)))).clauses) == 4
