@@ -15,7 +15,7 @@ from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.compiler.parts import Declined, Part, conjunction, disjunction, negation
 from pubsub_cluster.language.compiler.vocabulary import Vocabulary
 from pubsub_cluster.language.dialects.search_box import Search, query_of, tree_of
-from pubsub_cluster.language.dialects.search_forms import whole_number
+from pubsub_cluster.language.dialects.search_forms import whole_number, with_numbers
 from pubsub_cluster.language.dialects.search_query import Query, Words
 from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.schema import Schema
@@ -50,6 +50,7 @@ class SearchParts:
             raise Declined
         self._like, self._schema, self._limits, self._vocabulary = like, schema, limits, vocabulary
         self._numbers: dict[str, int] = {}  # of plain words
+        self._whole_numbers: dict[str, Part] = {}
         self._models: dict[tuple[Any, ...], Predicate] = {}  # by all of a term but its pattern
         self._plain_model = self._model(Words(""))
 
@@ -63,15 +64,21 @@ class SearchParts:
         """Compile a text of plain words and exclusions, which need no escapes; return None for others."""
         if len(text) > TEXT_SIZE_MAX:
             return None
-        outline, numbers = "", []
+        outline, numbers = "", list[int]()
         for word in text.split(" "):
             number = self._numbers.get(word)
             if number is None:
                 if word[:1] == "-" and _is_exclusion(word):
                     outline += NOT
                     word = word[1:]
-                if not _is_plain(word) or (word.isdigit() and self._like.fields):
+                if not _is_plain(word):
                     return None
+                if word.isdigit() and self._like.fields:
+                    part = self._whole_numbers.get(word) or self._of_query(with_numbers(Words(word)), {})
+                    self._whole_numbers[word] = part
+                    outline += part.outline
+                    numbers += part.numbers
+                    continue
                 if (number := self._numbers.get(word)) is None:
                     predicate = with_phrase(self._plain_model, word)
                     number = self._numbers[word] = self._vocabulary.add(predicate)
