@@ -121,6 +121,9 @@ class Atom:
     reading : Reading or None
         With None, the constants decide. Otherwise they are values of this reading, so numbers unless it is
         `PLAIN`. Two attributes may have `PLAIN`, or `TIME` to read times but not numbers.
+    is_guess : bool
+        The equality with a number that a search adds for each field, not knowing the schema. Nobody wrote
+        it, so where it cannot fit, as on a declared string, it is false without an error or a warning.
     """
 
     attribute: str | None
@@ -135,6 +138,7 @@ class Atom:
     ignore_accents: bool = False
     stemmed: str | None = None
     reading: Reading | None = None
+    is_guess: bool = field(default=False, compare=False, repr=False)
 
     @property
     def is_on_text(self) -> bool:

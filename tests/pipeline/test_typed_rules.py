@@ -9,7 +9,7 @@ import pytest
 
 pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
 
-from pubsub_cluster import CallerError, Cluster, attr
+from pubsub_cluster import CallerError, Cluster, attr, search
 from pubsub_cluster.base.user_warnings import PubSubWarning, SubscriptionWarning
 from pubsub_cluster.pipeline import (
     RunningCluster,
@@ -318,3 +318,11 @@ def test_a_rule_with_a_null_id_runs_under_a_digest_and_says_so(spark, lines):
 def test_an_unknown_option_is_an_error_of_the_function_that_was_called(lines):
     with pytest.raises(TypeError, match=r"^match\(\) got an unexpected keyword argument 'owner'"):
         match(lines, ["customer > 1"], owner=True)
+
+
+def test_a_search_finds_whole_numbers_in_columns_of_any_type(spark):
+    rows = "(1, 'Porsche 911', 2019, true, DATE '2026-03-05'), (2, 'Porsche', 911, false, DATE '2019-03-05')"
+    events = table(spark, rows, "event_id, title, year, sold, day")
+    wanted = {"porsche 911": [1, 2], "year:2019": [1], "-year:2019": [2], "title:911": [1], "2019": [1, 2]}
+    rules = [{"id": text, "expr": search(text, ["title", "Year", "sold", "day"])} for text in wanted]
+    assert by_rule(match(events, rules, ids=True)) == wanted

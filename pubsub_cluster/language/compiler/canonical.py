@@ -137,6 +137,8 @@ def canonical_literal(atom: Atom, schema: Schema) -> Literal | None:
     if name is None:
         return Literal(_text_predicate(None, atom))
     attribute = schema.resolve(name)
+    if atom.is_guess and attribute is not None:
+        return None
     if atom.other is not None:
         _check_comparable(atom, attribute, schema.resolve(atom.other))
         reading = Reading.PLAIN if schema.has_string(name, atom.other) else atom.reading

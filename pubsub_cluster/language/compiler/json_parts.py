@@ -56,6 +56,7 @@ class _PlainAtom(msgspec.Struct, forbid_unknown_fields=True, gc=False):
     lo: ClassVar[None] = None
     hi: ClassVar[None] = None
     is_on_text: ClassVar[bool] = False
+    is_guess: ClassVar[bool] = False
 
 
 class _Circle(msgspec.Struct, forbid_unknown_fields=True, gc=False):

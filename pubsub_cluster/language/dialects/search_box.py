@@ -218,7 +218,7 @@ def _tree(query: Query, search: Search, fields: list[str | None]) -> Expression:
         )
     names = [query.field] if query.field else fields
     if query.is_number:
-        return any_of(Atom(name, Operator.EQ, whole_number(query.pattern)) for name in names)
+        return any_of(Atom(name, Operator.EQ, whole_number(query.pattern), is_guess=True) for name in names)
     operator, pattern, case, accents, stemmed = predicate_of(query, search)
     return any_of(
         Atom(name, operator, pattern, ignore_case=case, ignore_accents=accents, stemmed=stemmed)

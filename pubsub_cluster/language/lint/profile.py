@@ -16,6 +16,7 @@ from pubsub_cluster.language.dialects.lambda_filters import OPTIONAL_NAMES
 from pubsub_cluster.language.dialects.sns_messages import ENVELOPE
 from pubsub_cluster.language.events import FlatEvent
 from pubsub_cluster.language.expression import (
+    WORD_OPERATORS,
     Atom,
     Comparison,
     Expression,
@@ -107,7 +108,10 @@ class EventProfile:
         return list(dict.fromkeys(islice(found, FINDINGS_MAX)))
 
     def _findings(self, expression: Expression) -> Iterator[Finding | None]:
-        for predicate, scope in islice(predicates_of(expression), PREDICATES_MAX):
+        predicates = list(islice(predicates_of(expression), PREDICATES_MAX))
+        # A search that has a number fits both text and numbers in its fields.
+        either = {one.attribute for one, _ in predicates if isinstance(one, Atom) and one.is_guess}
+        for predicate, scope in predicates:
             for name in (full_name(path, scope) for path in paths_of(predicate)):
                 if not (self._kinds[name] or name in OPTIONAL_NAMES or self._is_other_sns_form(name)):
                     if name not in self._missing:
@@ -121,6 +125,10 @@ class EventProfile:
                 if as_text.code != UNREAD_CODE:  # mere advice must not hide a fault
                     continue
             if isinstance(predicate, Atom) and predicate.attribute is not None:
+                if predicate.attribute in either and (
+                    predicate.is_guess or predicate.operator in WORD_OPERATORS
+                ):
+                    continue
                 key = predicate, scope, *map(type, constants_of(predicate))  # 1 equals TRUE
                 if key not in self._atom_findings:
                     self._atom_findings[key] = self._of_atom(with_full_names(predicate, scope), scope)

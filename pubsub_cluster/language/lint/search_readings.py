@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterator
 
 from pubsub_cluster.language.dialects.search_box import Search
+from pubsub_cluster.language.dialects.search_forms import whole_number
 from pubsub_cluster.language.dialects.search_query import Group, Query, Words
 from pubsub_cluster.language.dialects.search_tokens import MINUS, QUOTES, Doubt, Doubts, Token, tokens_of
 from pubsub_cluster.language.strings.spellings import NUMBER_END
@@ -67,7 +68,12 @@ def _of_structure(search: Search, query: Query, doubts: Doubts) -> Iterator[tupl
         remedy = "Put longer alternatives in brackets or quotes"
         yield typed, f"offers a choice only between the words next to OR. {remedy}"
     for node in nodes:
-        if isinstance(node, Words) and node.field and _NUMBER.fullmatch(node.pattern):
+        if (
+            isinstance(node, Words)
+            and node.field
+            and _NUMBER.fullmatch(node.pattern)
+            and whole_number(node.pattern) is None
+        ):
             if Doubt.OPERATOR not in doubts and not _RANGE.search(
                 search.text
             ):  # those have their own warning

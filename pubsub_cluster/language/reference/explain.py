@@ -155,6 +155,8 @@ def _found(atom: Atom, test: Test, values: Values) -> dict[str, str]:
 
 
 def _hint(atom: Atom, truth: bool, values: Values, schema: Schema, scope: str | None) -> str | None:
+    if atom.is_guess:
+        return None
     if atom.attribute is not None and atom.attribute not in values:
         finding = missing_finding(atom.attribute, list(islice(values, HINTED_NAMES_MAX)))
     else:

@@ -124,6 +124,8 @@ def _atom_test(atom: Atom, schema: Schema) -> Test:
     if name is None:
         return _some_of_any_attribute(_text_test(atom))
     declared = schema.resolve(name)
+    if atom.is_guess and declared is not None:
+        return lambda values: False
     if atom.other is not None:
         return _comparison_of_attributes(atom, name, atom.other, schema)
     if atom.operator is Operator.EXISTS:

@@ -43,6 +43,7 @@ from pubsub_cluster.language.expression import (
 from pubsub_cluster.language.lint.mismatches import constants_of
 from pubsub_cluster.language.readings import plain, reading_of, readings_tested
 from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
+from pubsub_cluster.language.strings.spellings import NUMBER_END
 from pubsub_cluster.language.syntax.mistakes import MISREAD_EPOCH_US
 from pubsub_cluster.language.syntax.text_lexer import cited
 from pubsub_cluster.language.timestamps import DAY_US, timestamp_us
@@ -135,7 +136,7 @@ class Binder:
                 bound.append(node)
                 misfits.append((node, misfit))
             else:
-                fitting += [node] if isinstance(node, Atom) else []
+                fitting += [node] if isinstance(node, Atom) and bound[-1] != Or(()) else []
         for atom, error in misfits:
             if not any(_is_twin(atom, other) for other in fitting):
                 raise error
@@ -168,6 +169,9 @@ class Binder:
         if atom.attribute is None:
             return atom
         [attribute], name, kind = self._column((atom.attribute,), scope)
+        # The rewritten rule is stored as JSON, in which a guess would be an ordinary equality.
+        if atom.is_guess and (kind.family not in (None, Family.NUMBER) or self._schema.get(name) is not None):
+            return Or(())
         if attribute != atom.attribute:
             atom = replace(atom, attribute=str(attribute))
         if atom.other is not None:
@@ -374,7 +378,7 @@ def _is_twin(misfit: Atom, other: Atom) -> bool:
 
 
 def _spelling(constant: Any) -> str:
-    return str(constant).lower()
+    return str(constant).lower().removesuffix(NUMBER_END)
 
 
 def _shown(constant: Any) -> str:

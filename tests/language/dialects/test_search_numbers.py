@@ -11,6 +11,7 @@ from pubsub_cluster.language import subscription
 from pubsub_cluster.language.compiler.from_template import SIGHTINGS
 from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.events import flatten_event
+from pubsub_cluster.language.lint.profile import EventProfile
 from pubsub_cluster.language.reference.naive import holds
 from pubsub_cluster.language.subscription import ExpressionReader, unnumbered
 from pubsub_cluster.language.syntax.json_form import expression_from_any
@@ -91,3 +92,10 @@ def test_a_search_with_a_number_needs_no_tree(monkeypatch):
     for rule in rules[3:]:
         assert reader.normalised(rule.written) == normalise(expression_from_any(rule.written))
     assert len(unnumbered(ExpressionReader().form_of(expression_json(search("a 7", FIELDS)))).clauses) == 4
+
+
+def test_a_preview_finds_no_fault_with_text_or_numbers():
+    profile = EventProfile(FIELDS, Schema())
+    profile.add(flatten_event(CAR))
+    assert not profile.findings(search("porsche 911", FIELDS).expression)
+    assert profile.findings(search("porsche", FIELDS).expression)

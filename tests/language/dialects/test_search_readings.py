@@ -24,8 +24,8 @@ READINGS = {
     "(java or kotlin) and android": '(java OR kotlin) AND "and" AND android',
     "developer - (senior OR lead)": "developer AND (senior OR lead)",
     '"chief * officer"': '"chief officer"',
-    "price:500": "price:500",
-    "error NOT price:404": "error AND NOT price:404",
+    "price:4.5": "price:4.5",
+    "error NOT price:040": "error AND NOT price:040",
     "price:1..5": "price:1..5",
     "price:[1 to 5]": "price:1 AND to AND 5]",
 }
@@ -56,5 +56,6 @@ def test_clear_searches_get_none():
         "1,500 US$",
         "🚲",
         "a - b",
+        "price:500 -price:404",
     ):
         assert messages(typed) == [], typed
