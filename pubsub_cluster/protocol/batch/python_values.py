@@ -57,7 +57,7 @@ def fields_of(record: Any) -> dict[str, Any] | None:
         return {field.name: getattr(record, field.name) for field in dataclasses.fields(record)}
     if (
         is_pandas(record)
-        and kind.__name__ == "Series"
+        and any(base.__name__ == "Series" for base in kind.__mro__)
         and all(isinstance(name, str) for name in record.index)
     ):
         return dict(record.dropna().items())
@@ -66,7 +66,7 @@ def fields_of(record: Any) -> dict[str, Any] | None:
     fields = dict(record._asdict())
     if not is_pandas(record):
         return fields
-    fields.pop("Index", None)  # a row of `itertuples` means the same as in its frame
+    fields.pop("Index", None)  # a row of `itertuples` has lost the index's name
     return {
         name: value for name, value in fields.items() if not (isinstance(value, float) and value != value)
     }
