@@ -11,9 +11,9 @@ import re
 from typing import Final, NamedTuple
 
 from pubsub_cluster.base.errors import CallerError, ExpressionError
-from pubsub_cluster.language.instants import instant_of
-from pubsub_cluster.language.numeric_text import is_numeric_text
+from pubsub_cluster.language.readings import is_numeric_text
 from pubsub_cluster.language.syntax.text_lexer import cited
+from pubsub_cluster.language.timestamps import read_time
 
 YEAR_US: Final = 365 * 86_400 * 10**6
 MISREAD_EPOCH_US: Final = range(10**8, YEAR_US)
@@ -93,11 +93,6 @@ def string_mistake(name: str | None, operator: str, text: str, is_declared: bool
     return _network(name, text) if "/" in text and operator in ("=", "!=", "in", "not in") else None
 
 
-def is_date_or_time(text: str) -> bool:
-    """Return whether a constant compares as a date or as a time."""
-    return instant_of(text) is not None
-
-
 def without_escapes(regex: str) -> str:
     r"""Return a regular expression with a placeholder for each escape except ``\b``."""
     return _REGEX_ESCAPE.sub(lambda escape: escape[0] if escape[0] == r"\b" else "_", regex)
@@ -151,7 +146,7 @@ def _wrong_order(name: str | None, text: str, is_declared: bool) -> Mistake | No
     """Refuse all but the texts that are known to be ordered rightly; the others are too many to list."""
     if _DURATION.fullmatch(text):
         kind, remedy = "duration_order", "Publish a duration as a number of seconds, and compare that."
-    elif is_declared or _SORTS_RIGHTLY.fullmatch(text) or is_numeric_text(text) or is_date_or_time(text):
+    elif is_declared or _SORTS_RIGHTLY.fullmatch(text) or is_numeric_text(text) or read_time(text):
         return None
     else:
         kind = "text_order"
