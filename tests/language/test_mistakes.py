@@ -341,10 +341,16 @@ def test_these_constants_may_be_ordered_and_print_as_they_are(constant):
     assert not engine.subscribe(condition).warnings and not engine.subscribe(printed).warnings
 
 
-@pytest.mark.parametrize("around", AROUND)
+@pytest.mark.parametrize("around", [*AROUND, "ANY x (a = 1 AND {})"])
 def test_a_typed_constant_must_be_a_date_or_time(around):
     engine = Engine()
-    for typed in "DATE 'March 5, 2026'", 'timestamp "junk"', "DATE '2026'", "DATE '1772708400'":
+    for typed in (
+        "DATE 'March 5, 2026'",
+        'timestamp "junk"',
+        "DATE '2026'",
+        "TIMESTAMP '2026-3-5'",
+        "DATE '1772708400'",
+    ):
         for error in engine.subscribe_many([{"expr": around.format(f"t = {typed}")}] * 5, strict=False):
             assert error.fields["mistake"] == "not_a_time"
     for sound in "t < DATE '2026-03-05'", "t = TIMESTAMP '2026-03-05'", "t IN ('update', 'DATE \"x\"')":

@@ -10,7 +10,7 @@ from __future__ import annotations
 import math
 from typing import Final
 
-from pubsub_cluster.base.errors import DomainError, TextSyntaxError
+from pubsub_cluster.base.errors import DomainError, ExpressionError, TextSyntaxError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.expression import (
     WORD_OPERATORS,
@@ -59,7 +59,7 @@ class Cursor:
         return tuple(constants)
 
     def constant(self) -> Constant:
-        if self.sees_word("TIMESTAMP") and self.sees_typed_string():
+        if self.sees_word("TIMESTAMP") and self.sees_typed_string() and read_time(self.peek(1).value):
             self.cursor += 2
             return timestamp_constant(self.peek(-1).value)
         if self.sees_typed_string() or (self.sees_sign("+") and self.peek(1).kind is TokenKind.NUMBER):
@@ -173,4 +173,6 @@ class Cursor:
 
 def timestamp_constant(text: str) -> str:
     """Return the constant of ``TIMESTAMP 'text'``. A date alone means its midnight, and not its whole day."""
-    return f"{text}T00:00:00" if (time := read_time(text)) and time.clock_us is None else text
+    if (time := read_time(text)) is None:  # a fast path must decline this, or the linter would not see it
+        raise ExpressionError("not a date or time", seen=text)
+    return f"{text}T00:00:00" if time.clock_us is None else text
