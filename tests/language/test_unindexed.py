@@ -22,6 +22,7 @@ FURTHER = {
     unindexed.NEGATION: [
         "NOT a = 1", "a NOT IN (1, 2)", "a != 'x' IGNORE CASE", "NOT a CONTAINS 'x'", "NOT ANY x (a = 1)",
         "ANY x (NOT a = 1)", "NOT p WITHIN 5 km OF (52.5, 13.4)", "a + 1 != 2", "a EXISTS AND b != 1",
+        "a != TRUE", "a != '2026-03-05'", "ANY x (a != 1)", "a > 1 OR a != 0",
     ],
     unindexed.PATTERN: ["a LIKE '???'", "ANY x (a MATCHES '[0-9]+')"],
     unindexed.TWO_VALUES: ["a + 1 > b * 2", "ANY x (a > `b`)"],

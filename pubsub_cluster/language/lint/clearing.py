@@ -22,7 +22,7 @@ from pubsub_cluster.language.expression import (
     Within,
 )
 from pubsub_cluster.language.lint.findings import CLEAR_CODE, Finding
-from pubsub_cluster.language.lint.rules import span_of
+from pubsub_cluster.language.lint.rules import family_of, span_of
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.language.subscription import decoded
@@ -58,7 +58,7 @@ def implies(condition: NormalForm, rule: NormalForm) -> bool:
     def follows(first: int, second: int) -> bool:
         inner, outer = condition.predicates[first >> 1], rule.predicates[second >> 1]
         if (first ^ second) & 1:
-            return False
+            return not first & 1 and _are_apart(inner, outer)
         if inner == outer:
             return True
         return _is_narrower(outer, inner) if first & 1 else _is_narrower(inner, outer)
@@ -101,9 +101,8 @@ def _is_stricter(given: Expression, wanted: Expression) -> bool:
 
 def _comparison_of(atom: Atom) -> Predicate | None:
     """Return the predicate of an atom that compares an attribute with a constant."""
-    literal = (
-        canonical_literal(atom, EMPTY_SCHEMA) if atom.operator in COMPARISONS and not atom.other else None
-    )
+    is_simple = atom.operator in COMPARISONS - {Operator.NE} and not atom.other
+    literal = canonical_literal(atom, EMPTY_SCHEMA) if is_simple else None
     return None if literal is None or literal[1] else literal.predicate
 
 
@@ -117,13 +116,28 @@ def _is_stricter_threshold(given: Expression, wanted: Expression) -> bool:
     return (has_one_direction or operator is Operator.EQ) and COMPARE[wanted_operator](bound, wanted_bound)
 
 
+def _members(predicate: Predicate) -> set[tuple[ValueKind | None, Any]]:
+    """Return the values of an equality, or of a list that is not too long; none for other predicates."""
+    if predicate.kind is PredicateKind.SET and len(predicate.constants) <= MEMBERS_MAX:
+        return {(family_of(kind), value) for kind, value in predicate.constants}
+    is_point = (
+        predicate.kind is PredicateKind.RANGE and predicate.lo is not None and predicate.lo == predicate.hi
+    )
+    return {(family_of(predicate.value_kind), predicate.lo)} if is_point else set()
+
+
+def _are_apart(one: Predicate, other: Predicate) -> bool:
+    """Return whether both list values of one attribute and kind, and share none."""
+    if one.attribute != other.attribute or not (ones := _members(one)) or not (others := _members(other)):
+        return False
+    return ones.isdisjoint(others) and len({kind for kind, _ in ones | others}) == 1
+
+
 def _is_narrower(inner: Predicate, outer: Predicate) -> bool:
     if inner.attribute != outer.attribute or max(len(inner.constants), len(outer.constants)) > MEMBERS_MAX:
         return False
-    if inner.kind is PredicateKind.SET:
-        return _allows(outer, set(inner.constants))
-    if inner.kind is PredicateKind.RANGE and inner.lo is not None and inner.lo == inner.hi:
-        return _allows(outer, {(inner.value_kind, inner.lo)})
+    if members := _members(inner):
+        return _allows(outer, members)
     if inner.kind is outer.kind is PredicateKind.EXCEPT:
         return inner.value_kind is outer.value_kind and set(inner.constants).issuperset(outer.constants)
     narrow, wide = span_of(inner, EMPTY_SCHEMA), span_of(outer, EMPTY_SCHEMA)
@@ -132,9 +146,9 @@ def _is_narrower(inner: Predicate, outer: Predicate) -> bool:
 
 def _allows(predicate: Predicate, members: set[tuple[ValueKind | None, Any]]) -> bool:
     if predicate.kind is PredicateKind.SET:
-        return members.issubset(predicate.constants)
+        return members <= _members(predicate)
     kinds, values = zip(*members, strict=True)
-    if set(kinds) != {predicate.value_kind}:
+    if set(kinds) != {family_of(predicate.value_kind)}:
         return False
     if predicate.kind is PredicateKind.EXCEPT:
         return members.isdisjoint(predicate.constants)

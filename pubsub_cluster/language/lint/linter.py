@@ -11,6 +11,7 @@ import re
 import time
 from array import array
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from functools import lru_cache
 from itertools import compress, count, filterfalse, islice
 from typing import Any, TypeAlias, cast
@@ -29,7 +30,7 @@ from pubsub_cluster.language.checks.storage import (
     constants_of,
     expression_of_shape,
 )
-from pubsub_cluster.language.compiler.canonical import canonical_literal
+from pubsub_cluster.language.compiler.canonical import Compound, canonical_literal
 from pubsub_cluster.language.compiler.form_columns import FORMS_MIN, FormColumns, taken
 from pubsub_cluster.language.compiler.normalise import never, normalise
 from pubsub_cluster.language.compiler.vocabulary import NumberedForm, Vocabulary, unnumbered
@@ -73,7 +74,7 @@ Any other predicate has its own number. None stands for one that is suspect, or 
 """
 _KEYS = (1 << 30) - 1  # a collision only makes a rule doubtful
 _Found: TypeAlias = Iterator[Finding | Mistake | None]
-_RANGE, _NUMBER = PredicateKind.RANGE, ValueKind.NUMBER
+_RANGE, _NUMBERS = PredicateKind.RANGE, (ValueKind.NUMERIC, ValueKind.NUMBER)
 # Each begins with a plain character, which makes the search several times as fast as one for either.
 _has_padding, _has_group = re.compile(rb"0(?<![\d.]0)\d\d").search, re.compile(rb",(?<=\d,)\d{3}").search
 
@@ -205,7 +206,8 @@ class Linter:
                 continue
             predicate = vocabulary.predicates[number]
             subject: _Subject = predicate.attribute
-            is_numeric = predicate.kind is _RANGE and predicate.value_kind is _NUMBER
+            is_bounded = predicate.kind is _RANGE and (predicate.lo is not None or predicate.hi is not None)
+            is_numeric = is_bounded and predicate.value_kind in _NUMBERS
             if not is_numeric or subject not in self._clean_names:
                 if not unindexed.is_key(predicate):
                     self._weak.add(number)
@@ -216,7 +218,7 @@ class Linter:
                     continue
                 if predicate.text_operator in WORD_OPERATORS:
                     subject = cast(bytes, predicate.constants[0][1])
-                elif predicate.kind is not _RANGE or predicate.text_operator:
+                elif not is_bounded or predicate.text_operator:
                     subject = number
                 if is_numeric and self.schema.get(predicate.attribute or "") is None:
                     self._clean_names.add(predicate.attribute)
@@ -418,8 +420,10 @@ def _element_predicates(outline: list[Atom], constants: list[Any]) -> Iterator[P
                 text_operator=atom.operator,
                 ignore_accents=atom.ignore_accents,
             )
-        elif literal := canonical_literal(atom, EMPTY_SCHEMA):
-            yield literal.predicate
+        else:
+            with suppress(Compound):  # an exclusion that only the schema makes one predicate
+                if literal := canonical_literal(atom, EMPTY_SCHEMA):
+                    yield literal.predicate
 
 
 def _shape_of(predicates: Sequence[Predicate]) -> bytes:

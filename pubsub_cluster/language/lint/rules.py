@@ -191,7 +191,12 @@ def span_of(predicate: Predicate, schema: Schema) -> Span | None:
         return None  # a declared attribute is unique, which the compiler handles, or a list such as tags
     least, greatest = (b"", b"\xff") if kind is _TEXT else (-math.inf, math.inf)
     start = least if lo is None else lo, predicate.lo_open
-    return (name, kind), start, (greatest if hi is None else hi, not predicate.hi_open)
+    return (name, family_of(kind)), start, (greatest if hi is None else hi, not predicate.hi_open)
+
+
+def family_of(kind: ValueKind | None) -> ValueKind | None:
+    """Return one kind for all numbers, whether or not text may spell them."""
+    return ValueKind.NUMBER if kind is ValueKind.NUMERIC else kind
 
 
 def contradiction(spans: Iterable[Span | None]) -> Finding | None:

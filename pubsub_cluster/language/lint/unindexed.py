@@ -27,7 +27,7 @@ from pubsub_cluster.language.expression import (
     Spatial,
 )
 from pubsub_cluster.language.lint.findings import COST_CODE, Finding
-from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind
+from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.strings.needles import needles_of
 from pubsub_cluster.language.strings.regex_literals import surely_has_literal
 
@@ -79,7 +79,7 @@ TWO_VALUES: Final = Unindexed(
 NESTED_TERM: Final = Unindexed(
     "arithmetic inside NOT or ANY",
     "ANY items (price * qty > 1000)",
-    "Arithmetic and NUMBER are indexed only outside NOT and ANY.",
+    "Arithmetic is indexed only outside NOT and ANY.",
     "Add a plain condition on the element, or an equality with AND.",
 )
 EVERY_ELEMENT: Final = Unindexed(
@@ -106,15 +106,23 @@ _ANY_TEXT: Final = frozenset(
 _GLOB_LITERAL: Final = re.compile(rb"\w{3}")
 _KEY_OPERATORS: Final = COMPARISONS - {Operator.NE} | {Operator.IN, Operator.BETWEEN}
 _KEY_KINDS: Final = frozenset({PredicateKind.RANGE, PredicateKind.SET})
+_BOOLEANS: Final = (ValueKind.BOOLEAN, False), (ValueKind.BOOLEAN, True)
 
 
 def is_key(predicate: Predicate) -> bool:
     """Return whether the index can surely file a clause under a predicate; no pattern is parsed."""
     if predicate.kind is not PredicateKind.TEXT:
-        return predicate.kind in _KEY_KINDS
+        return predicate.kind in _KEY_KINDS and not _is_whole_kind(predicate)
     if predicate.text_operator == "like":
         return _GLOB_LITERAL.search(cast(bytes, predicate.constants[0][1])) is not None
-    return predicate.text_operator not in ("!=", "not in", "matches")
+    return predicate.text_operator != "matches"
+
+
+def _is_whole_kind(predicate: Predicate) -> bool:
+    """Return whether a predicate holds for every value of one kind, as the first half of ``!=`` does."""
+    if predicate.kind is PredicateKind.RANGE:
+        return predicate.lo is None and predicate.hi is None
+    return predicate.constants == _BOOLEANS
 
 
 def unindexed_by(form: NormalForm) -> Unindexed | None:
@@ -191,11 +199,11 @@ def _of_literal(predicates: Sequence[Predicate], literal: int) -> _Offer:
         return _CATCH_ALL, None
     if predicate.kind is PredicateKind.COMPARE:
         return _NOTHING, TWO_VALUES
-    if literal & 1 or predicate.kind is PredicateKind.EXCEPT or operator in ("!=", "not in"):
+    if literal & 1 or predicate.kind is PredicateKind.EXCEPT:
         return _NOTHING, NEGATION
     if is_key(predicate):
         return _KEY, None
-    if predicate.kind is PredicateKind.EXISTS or (operator, predicate.constants[0][1]) in _ANY_TEXT:
+    if predicate.kind is not PredicateKind.TEXT or (operator, predicate.constants[0][1]) in _ANY_TEXT:
         return _CATCH_ALL, None
     pattern = cast(bytes, predicate.constants[0][1])
     if len(pattern) > PATTERN_BYTES_MAX or (operator == "matches" and surely_has_literal(pattern.decode())):
