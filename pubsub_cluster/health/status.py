@@ -36,11 +36,11 @@ INCIDENTS = {
 """What each key of the status's ``incidents`` counts."""
 FEED_FAULTS = {
     "numeric_text": (
-        "numeric text where rules need a number",
-        "`{name}`{whose} has {fault}: write NUMBER({written}), or convert it before publishing",
+        "numeric text that rules do not convert",
+        "`{name}`{whose} has {fault}: quote the constant of an equality, or publish numbers",
     ),
     "unreadable_text": (
-        "text that NUMBER cannot read where rules need a number",
+        "text that is no number where rules need one",
         "`{name}`{whose} has {fault}, such as a currency or a time: convert it before publishing",
     ),
     "unrelated_events": (
@@ -184,11 +184,8 @@ def _feed_problems(status: dict[str, Any]) -> Iterator[str]:
     for kind, (fault, line) in FEED_FAULTS.items():
         visible = status.get(kind, [])
         for one in visible[:NAMED_MAX]:
-            from pubsub_cluster.language.syntax.text_writer import format_name  # loads NumPy
-
             whose = "" if one["tenant"] == DEFAULT_TENANT else f" of tenant {one['tenant']}"
-            name = one["attribute"]
-            yield line.format(name=name, written=format_name(name), whose=whose, fault=fault)
+            yield line.format(name=one["attribute"], whose=whose, fault=fault)
         if count := len(visible[NAMED_MAX:]):
             yield f"events have {fault} in {_counted(count, 'more case')}: see `status --json`"
         if (count := status.get(f"{kind}_count", 0) - len(visible)) > 0:

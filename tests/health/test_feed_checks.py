@@ -9,8 +9,6 @@ from tests.simulation.cluster import SimulatedCluster
 
 YARD = point("p", "lon").inside({"type": "Polygon", "coordinates": [[[1, 1], [3, 1], [2, 3]]]})
 
-TEXT_YARD = "POINT(NUMBER(p), lon) WITHIN 5 KM OF (1, 2)"
-
 
 @pytest.fixture
 def cluster():
@@ -28,38 +26,31 @@ def problems(cluster):
     return health(cluster.client().status()).problems
 
 
-@pytest.mark.parametrize(("name", "written"), [("unit price", "`unit price`"), ("in", "`in`"), ("p", "p")])
-def test_the_advice_is_a_valid_rule(cluster, name, written):
-    (client := cluster.client()).subscribe(f"{written} > 1")
-    cluster.advance(2)
-    client.publish([{name: "1.50"}] * 40)
-    [problem] = problems(cluster)
-    assert f"write NUMBER({written})," in problem
-    client.subscribe(f"NUMBER({written}) > 1")
-    assert client.publish({name: "1.50"}).match_count == 1
-
-
-def test_only_rules_that_need_a_number_count(cluster):
+def test_only_rules_that_do_not_read_numeric_text_count(cluster):
     client = cluster.client()
-    for rule in "NUMBER(p) > 1", "p = 1 OR p = '1'", "p IN ('1', '2')", "EXISTS p", "p > 1 OR NUMBER(p) > 1":
-        client.subscribe(rule)
-    client.subscribe("POINT(NUMBER(p), lon) WITHIN 5 KM OF (1, 2)")
-    client.subscribe("p > 1", valid_until="2001-01-01")
-    for rule in "p > 1", "p IN (1, 2)", "p != 1", "lon * p > 1", "ANY p (@ > 1 AND @ < 5)", YARD, ~YARD:
+    client.subscribe_many(["p > 1", "p = 1 OR p = '1'", "p IN ('1', '2')", "EXISTS p", "p = 1 OR p > 1"])
+    client.subscribe_many(
+        ["NUMBER(p) = 1", "lon * p = 1", "ANY p (@ > 1 AND @ < 5)", {"expr": YARD}, {"expr": ~YARD}]
+    )
+    client.subscribe("p = 1", valid_until="2001-01-01")
+    strict = [{"dialect": "sql", "filter": one} for one in ("p > 1", "lon * p > 1")]
+    for rule in "p = 1", "p IN (1, 2)", "p != 1", "ALL p (@ = 1)", *strict:
         client.subscribe(rule, id="r", replace=True)
         publish(cluster, client, "1.50")
         [problem] = problems(cluster)
-        assert "NUMBER(p)" in problem
+        assert problem.startswith("`p` has numeric text")
         client.update("r", enabled=False)
         assert not problems(cluster)
 
 
-@pytest.mark.parametrize("rule", ["p > 1", "p IN (1, 2)", "lon * p > 1"])
+@pytest.mark.parametrize("rule", ["p = 1", "p IN (1, 2)", "ALL p (@ = 1)"])
 @pytest.mark.parametrize(
     "harmless",
     [
-        "NUMBER(p) > {0}",
-        "NUMBER(p) > a{0}",
+        "p > {0}",
+        "NUMBER(p) = {0}",
+        "p = '2{0:03}-01-31'",
+        "p * 2 > a{0}",
         "p = {0} OR p = '{0}'",
         "p = {0} OR p CONTAINS '{0}'",
         "p IN ('{0}', 'x')",
@@ -71,19 +62,20 @@ def test_one_such_rule_is_found_among_many_others(cluster, rule, harmless):
     client.subscribe_many(rule if n == 51 else harmless.format(n) for n in range(100))
     publish(cluster, client, "1.50")
     [problem] = problems(cluster)
-    assert "NUMBER(p)" in problem
+    assert problem.startswith("`p` has numeric text")
 
 
 @pytest.mark.parametrize("rule", ["p > {}", "p = {}", "ANY p (@ > {})", "p[0] IN ({})"])
-def test_a_rule_on_times_needs_no_number(cluster, rule):
+@pytest.mark.parametrize("value", ["2026-01-31T11:00Z", "1769857200"])
+def test_a_rule_on_times_needs_no_number(cluster, rule, value):
     (client := cluster.client()).subscribe(rule.format("'2026-01-31T10:00Z'"))
     for _ in range(8):
-        publish(cluster, client, "2026-01-31T11:00Z")
+        publish(cluster, client, value)
     assert not problems(cluster)
 
 
 def test_the_problem_follows_the_events(cluster):
-    (client := cluster.client()).subscribe("p > 1")
+    (client := cluster.client()).subscribe("p = 1")
     for values, count in (["2", "3", 4], 1), ([3, 4], 0), (["2", *[3] * 9], 1), (["N/A", "", None], 0):
         for _ in range(24):
             publish(cluster, client, *values)
@@ -91,7 +83,7 @@ def test_the_problem_follows_the_events(cluster):
 
 
 def test_an_attribute_that_no_longer_comes_is_forgotten(cluster, monkeypatch):
-    (client := cluster.client()).subscribe("p > 1")
+    (client := cluster.client()).subscribe("p = 1")
     publish(cluster, client, "2")
     assert problems(cluster)
     monkeypatch.setattr("pubsub_cluster.health.feeds.numeric_text.KEPT_S", 0)
@@ -101,44 +93,38 @@ def test_an_attribute_that_no_longer_comes_is_forgotten(cluster, monkeypatch):
 def test_tenants_are_kept_apart(cluster, monkeypatch):
     monkeypatch.setattr("pubsub_cluster.health.feeds.rules.STEP_ROWS", 2)
     shop, other = cluster.client(tenant="shop"), cluster.client(tenant="other")
-    other.subscribe_many({"expr": f"p > {n}"} for n in range(20))
-    cluster.client().subscribe("p > 1")
+    other.subscribe_many({"expr": f"p = {n}"} for n in range(20))
+    cluster.client().subscribe("p = 1")
     publish(cluster, shop, "2")
     assert not problems(cluster)
-    shop.subscribe("p > 1")
+    shop.subscribe("p = 1")
     publish(cluster, other, 2)
     [problem] = problems(cluster)
     assert "shop" in problem
     assert shop.status()["numeric_text"] == [{"tenant": "shop", "attribute": "p"}]
     assert other.status()["numeric_text"] == []
     [problem] = health(cluster.parts.status() | cluster.parts.traffic_status("default")).problems
-    assert "other tenants" in problem and "NUMBER(p)" not in problem
+    assert "other tenants" in problem and "`p`" not in problem
 
 
 @pytest.mark.parametrize(
     "text", ["850 € VB", "$850.00", "850,00", "1\xa0050", "31.2 °C", "2026-01-31T10:00:00Z"]
 )
-def test_text_that_number_cannot_read_is_named_if_a_fifth_of_the_feed_has_it(cluster, text):
+def test_text_that_is_no_number_is_named_if_a_fifth_of_the_feed_has_it(cluster, text):
     client = cluster.client()
-    client.subscribe_many(["p CONTAINS '8'", "NUMBER(p) > 1 OR p = 'free'", "EXISTS p", "lon > 1"])
-    for rule in (
-        "NUMBER(p) < 900",
-        "NUMBER(p) BETWEEN 1 AND 9",
-        "p >= 1750000000",
-        "NUMBER(p) * 2 > lon",
-        TEXT_YARD,
-    ):
+    client.subscribe_many(["p CONTAINS '8'", "p > 1 OR p = 'free'", "EXISTS p", "lon > 1"])
+    for rule in "p < 900", "NUMBER(p) BETWEEN 1 AND 9", "p = 5", "p * 2 > lon", "ALL p (@ > 1)", YARD:
         client.subscribe(rule, id="r", replace=True)
         publish(cluster, client, text, 5, 6, 7, 8)
         [problem] = problems(cluster)
-        assert problem.startswith("`p` has text that NUMBER cannot read")
+        assert problem.startswith("`p` has text that is no number")
         assert client.status()["unreadable_text"] == [{"tenant": "default", "attribute": "p"}]
         client.update("r", enabled=False)
         assert not problems(cluster)
 
 
 def test_gaps_and_a_stray_value_are_no_problem(cluster):
-    (client := cluster.client()).subscribe("NUMBER(p) < 900")
+    (client := cluster.client()).subscribe("p < 900")
     client.publish({"p": "850 €"})
     for _ in range(6):
         publish(cluster, client, "850.00", 3, "N/A", "", None)
@@ -178,7 +164,7 @@ def test_a_wrapped_feed_is_named_until_a_rule_reads_it_or_none_is_left(cluster, 
     [
         "payload.user IS PRESENT",
         "ANY payload (price > 500)",
-        "NUMBER(payload.price) * 2 > 500",
+        "payload.price * 2 > 500",
         any_attribute.contains("zzz"),
     ],
 )
@@ -213,11 +199,11 @@ def test_a_feed_that_gets_a_wrapper_is_named_after_two_hours_and_forgotten_when_
         ("NOT EXISTS signature", True),
         ("TRUE", True),
         ("a = 1 OR NOT b = 2", True),
-        ("NOT NUMBER(a) * 2 > 1", True),
+        ("NOT a * 2 > 1", True),
         (" AND ".join(f"(a{n} = 1 OR NOT EXISTS b{n})" for n in range(12)), True),
         (" AND ".join(f"(a{n} = 1 OR NOT EXISTS b{n})" for n in range(12)) + " AND c = 1", False),
         ("a = 1 AND NOT EXISTS signature", False),
-        ("NUMBER(a) * 2 > 1", False),
+        ("a * 2 > 1", False),
         ("a != 1", False),
     ],
 )
@@ -236,10 +222,10 @@ def states(cellar):
 @pytest.mark.parametrize(
     "rule",
     [
-        "id = 'cellar' AND NUMBER(state) > 30",
+        "id = 'cellar' AND state > 30",
         "id IN ('attic', 'cellar') AND state > 30",
-        "(id = 'attic' AND NUMBER(state) > 40) OR (id = 'cellar' AND NUMBER(state) * 2 > 30)",
-        "(id = 'cellar' AND NUMBER(state) > 30) OR id = 'boot'",
+        "(id = 'attic' AND state > 40) OR (id = 'cellar' AND state * 2 > 30)",
+        "(id = 'cellar' AND state > 30) OR id = 'boot'",
         "(id = 'cellar' AND state > 30) OR id = 'boot'",
         "id = 'cellar' AND state > 30 AND " + " AND ".join(f"(a{n} > 1 OR b{n} > 1)" for n in range(12)),
     ],

@@ -20,9 +20,9 @@ from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE
 from pubsub_cluster.health.feeds.rules import Rules
 from pubsub_cluster.language.checks.storage import names_read
-from pubsub_cluster.language.expression import And, Atom, Expression, Operator, Or
+from pubsub_cluster.language.expression import And, Atom, Expression, Operator, Or, Reading
 from pubsub_cluster.language.predicate import PredicateKind, ValueKind
-from pubsub_cluster.language.readings import is_numeric_text, is_unreadable_text, source_name
+from pubsub_cluster.language.readings import is_numeric_text, is_unreadable_text, readings_tested, source_name
 from pubsub_cluster.language.reference.normal_form import typed
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.shm.catalogue.codec import FLAG_HAS_HI, FLAG_HAS_LO, decode_constant, decode_end
@@ -95,9 +95,8 @@ class KeptEvents:
             isinstance(node, Atom)
             and node.operator in (Operator.EQ, Operator.IN)
             and node.attribute is not None
-            and not (
-                node.other or node.ignore_case or node.ignore_accents or node.reading not in (None, "plain")
-            )
+            and not (node.other or node.is_on_text)
+            and readings_tested(node) == {Reading.PLAIN}
         ):
             constants = node.value if isinstance(node.value, tuple) else (node.value,)
             return self._passing(node.attribute, map(typed, constants)), 0

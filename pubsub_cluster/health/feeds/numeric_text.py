@@ -1,5 +1,7 @@
 """Finds attributes that a tenant's rules need as numbers, while its events have them as text with a digit.
 
+An equality takes no such text, and an order or arithmetic only that which spells a number.
+
 Rules are searched only for attributes that have had such text several times. A search compares them with the
 last events that had it, and stops once enough of those concern a rule. Later events get their own search.
 """
@@ -24,6 +26,7 @@ from pubsub_cluster.language.expression import (
     Atom,
     Comparison,
     Expression,
+    Reading,
     Reference,
     Spatial,
     full_name,
@@ -31,8 +34,17 @@ from pubsub_cluster.language.expression import (
     predicates_of,
     references,
 )
-from pubsub_cluster.language.predicate import NormalForm, PredicateKind, ValueKind
-from pubsub_cluster.language.readings import is_numeric_text, is_unreadable_text
+from pubsub_cluster.language.lint.mismatches import constants_of
+from pubsub_cluster.language.predicate import KIND_OF_READING, NormalForm, PredicateKind, ValueKind
+from pubsub_cluster.language.readings import (
+    hidden_name,
+    is_numeric_text,
+    is_unreadable_text,
+    readings_tested,
+    with_numbers_read,
+)
+from pubsub_cluster.language.reference.normal_form import typed
+from pubsub_cluster.shm.catalogue.codec import event_attributes
 from pubsub_cluster.shm.catalogue.rows import check_carriers
 
 RECENT_VALUES, TEXTS_MIN = 256, 4  # an attribute is judged by these, so that one stray value does not count
@@ -86,7 +98,7 @@ class _Attribute:
 
 
 class NumericText:
-    """Follows one kind of text in sampled values: that which ``NUMBER`` can read, or that which it cannot."""
+    """Follows one kind of text in sampled values: that which spells a number, or that which does not."""
 
     def __init__(self, is_readable: bool) -> None:
         self._is_readable = is_readable
@@ -150,7 +162,7 @@ class NumericText:
     def _search(self, rules: Rules, tenant: int, name: str, one: _Attribute) -> None:
         """Take one step in search of a tenant's rows that need a number in the attribute of some events."""
         rows, one.searched_rows = rules.step(one.searched_rows)
-        rows, ways = _ways(rules, rows[rules.tenants.of(rows) == tenant], rules.attributes[name])
+        rows, ways = _ways(rules, rows[rules.tenants.of(rows) == tenant], name)
         _, first, way_idx = np.unique(ways, return_index=True, return_inverse=True)
         is_needy = np.zeros(len(first), np.bool_)
         for count, at in enumerate(first.argsort().tolist()):
@@ -172,10 +184,10 @@ class NumericText:
                 one.row, one.concerned_bits = row, one.concerned_bits | concerned
 
 
-def _ways(rules: Rules, rows: I4, attribute: int) -> tuple[I4, I8]:
+def _ways(rules: Rules, rows: I4, name: str) -> tuple[I4, I8]:
     """Return the rows that test an attribute, and a number for how: the constants' types and the check."""
     columns, (rows, predicates) = rules.catalogue.columns, rules.predicates_of(rows)
-    is_own = columns.predicate_attribute[predicates] == attribute
+    is_own = event_attributes(columns, predicates) == rules.attributes[name]
     rows, predicates = rows[is_own], predicates[is_own]
     if not len(rows):
         return rows, predicates
@@ -185,11 +197,13 @@ def _ways(rules: Rules, rows: I4, attribute: int) -> tuple[I4, I8]:
     lists = predicates[is_list]
     last = columns.predicate_constant_start[lists] + columns.predicate_constant_count[lists] - 1
     kinds[is_list] = columns.constant_kind[last]  # a list is sorted by type, with texts last
+    for reading, kind in KIND_OF_READING.items():
+        if (hidden := rules.attributes.get(hidden_name(reading, name))) is not None:
+            kinds[columns.predicate_attribute[predicates] == hidden] = kind
     starts = run_starts(rows)
-    has_number = np.logical_or.reduceat(kinds == ValueKind.NUMBER, starts)
-    has_text = np.logical_or.reduceat(kinds == ValueKind.TEXT, starts)
+    kind_bits = np.bitwise_or.reduceat(1 << kinds.astype(np.int64), starts)
     rows = rows[starts]
-    return rows, 4 * check_carriers(columns, rows)[0].astype(np.int64) + 2 * has_number + has_text
+    return rows, check_carriers(columns, rows)[0].astype(np.int64) << max(ValueKind) + 1 | kind_bits
 
 
 def _needs_number(form: NormalForm, name: str, is_readable: bool) -> bool:
@@ -201,29 +215,28 @@ def _needs_number(form: NormalForm, name: str, is_readable: bool) -> bool:
             if predicate.kind is not PredicateKind.RANGE:  # the constants of a range only store a check
                 kinds.update(kind for kind, _ in predicate.constants)
     if (check := check_of(form)) is not None:
-        kinds.update(
-            ValueKind.TEXT if takes_text else ValueKind.NUMBER
-            for attribute, takes_text in _readings(check, is_readable)
-            if attribute == name
-        )
-    return ValueKind.NUMBER in kinds and ValueKind.TEXT not in kinds
+        kinds.update(kind for attribute, kind in _kinds_tested(check) if attribute == name)
+    kinds -= {None, ValueKind.BOOLEAN}
+    return bool(kinds) and kinds <= (
+        {ValueKind.NUMBER} if is_readable else {ValueKind.NUMBER, ValueKind.NUMERIC}
+    )
 
 
-def _readings(check: Expression, is_readable: bool) -> Iterator[tuple[str, bool]]:
-    """Yield each attribute that a check reads as a number or as text, and whether it takes such text."""
+def _kinds_tested(check: Expression) -> Iterator[tuple[str, ValueKind]]:
+    """Yield each attribute that a check reads as a number, as a time or as text."""
     for test, scope in predicates_of(check):
         if isinstance(test, Comparison):
-            sides = test.left, test.right
-            takes_any = all(isinstance(side, Reference) and not side.as_number for side in sides)
+            sides = (test := with_numbers_read(test)).left, test.right
+            takes_text = all(isinstance(side, Reference) and not side.as_number for side in sides)
             for one in references(*sides):
-                yield full_name(one.path, scope), (one.as_number and is_readable) or takes_any
+                kind = ValueKind.NUMERIC if one.as_number else ValueKind.NUMBER
+                yield full_name(one.path, scope), ValueKind.TEXT if takes_text else kind
         elif isinstance(test, Spatial):
-            for one in point_references(test):
-                yield full_name(one.path, scope), one.as_number and is_readable
+            yield from ((full_name(one.path, scope), ValueKind.NUMERIC) for one in point_references(test))
         elif isinstance(test, Atom) and test.attribute is not None:
-            for constant in test.value if isinstance(test.value, tuple) else (test.value, test.lo, test.hi):
-                if type(constant) in (int, float, str):
-                    yield (
-                        full_name((test.attribute,), scope),
-                        isinstance(constant, str) or test.reading in ("time", "date"),
-                    )
+            name = full_name((test.attribute,), scope)
+            for reading in readings_tested(test):
+                if reading is not Reading.PLAIN:
+                    yield name, KIND_OF_READING[reading]
+                else:
+                    yield from ((name, typed(one)[0]) for one in constants_of(test))
