@@ -12,14 +12,18 @@ from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.file_matching.event_form import EventForm
 from pubsub_cluster.file_matching.rules import RuleBook
 from pubsub_cluster.language.events import FlatEvent
+from pubsub_cluster.language.expression import Atom, Expression, Reading, predicates_of, with_full_names
 from pubsub_cluster.language.lint.findings import Finding
-from pubsub_cluster.language.lint.mismatches import is_local_date
+from pubsub_cluster.language.lint.mismatches import is_local_date, reading_for
 from pubsub_cluster.language.lint.profile import EventProfile, names_in
+from pubsub_cluster.language.readings import read
+from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.readers import Block
 from pubsub_cluster.readers.reader import with_lines
 
 EVENTS_MAX, RULES_MAX, SIZE_BYTES_MAX = 100, 20, 1 << 16
 DATE_RULES_MAX = 200
+_TIMES = Reading.TIME, Reading.DATE
 _YEAR = re.compile(rb"\d\d")
 
 
@@ -41,9 +45,9 @@ class IdleRules:
                 self._lines.append(line)
 
     def misread_dates(self, book: RuleBook, form: EventForm) -> Iterator[str]:
-        """Yield a message for each attribute whose dates a rule compares with those of another format."""
+        """Yield a message for each attribute whose dates a rule cannot read, or compares wrongly."""
         for name, finding in _date_findings(book, _events(form, filter(_YEAR.search, self._lines))):
-            yield f"{name} may match the wrong events: {finding}"
+            yield f"{name} misreads dates: {finding}"
 
     def causes(self, book: RuleBook, form: EventForm, matched: Container[str]) -> Iterator[str]:
         """Yield a message for each distinct cause; `matched` has the ids of the other rules."""
@@ -79,17 +83,26 @@ def _events(form: EventForm, lines: Iterable[bytes]) -> list[FlatEvent]:
 
 
 def _date_findings(book: RuleBook, events: list[FlatEvent]) -> Iterator[tuple[str, Finding]]:
-    """Name the first rule that misreads each attribute with dates; it may have matched too much."""
-    dated = {name for event in events for name, values in event.items() if any(map(is_local_date, values))}
+    """Name the first rule that misreads each attribute with dates; it may have matched other events."""
+    pairs = [(name, value) for event in events for name, values in event.items() for value in values]
+    dated = {name for name, value in pairs if is_local_date(value)}
+    undated = {name for name, _ in pairs} - {name for name, value in pairs if read(Reading.TIME, value)}
     tries_left = DATE_RULES_MAX
     for rule, tree in zip(book.rules, book.expressions, strict=True):
-        if not dated or not tries_left:
+        if not tries_left:
             return
-        if not dated.isdisjoint(names := names_in(tree)):
+        if (dated and not dated.isdisjoint(names_in(tree))) or _needs_times(tree, undated, book.schema):
             tries_left -= 1
-            profile = EventProfile(names, book.schema)
+            profile = EventProfile(names := names_in(tree), book.schema)
             for event in events:
                 profile.add(event)
             if found := [each for each in profile.findings(tree) if each.code == "date_format"]:
                 dated.difference_update(names)
+                undated.difference_update(names)
                 yield rule.id, found[0]
+
+
+def _needs_times(tree: Expression, names: Container[str | None], schema: Schema) -> bool:
+    """Return whether a rule compares one of some attributes with a date or time."""
+    atoms = (with_full_names(one, scope) for one, scope in predicates_of(tree) if isinstance(one, Atom))
+    return any(one.attribute in names and reading_for(one, schema) in _TIMES for one in atoms)

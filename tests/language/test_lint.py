@@ -22,6 +22,8 @@ MISTAKES = [
         ("stray_word", text)
         for text in ("alerts", "bike or car", "(a = 'b' || c) AND d > 1", "ANY x (a = 'b' OR c)")
     ],
+    ("contradiction", "a = 5 AND a > 10"),
+    ("contradiction", "a > '2026-03-05' AND a < '2026-03-01'"),
     ("contradiction", "city = 'a' AND city = 'b'"),
     ("contradiction", "a >= 1 AND a < 1 AND (b = 1 OR c = 1)"),
 ]
@@ -88,7 +90,9 @@ def test_messages_escape_control_characters() -> None:
     [
         ("p WITHIN 5 km OF (1, 2)", {"lat": 1, "lon": 2}, ["type_mismatch"]),
         ("p WITHIN 5 km OF (1, 2)", {"type": "Point", "coordinates": [2, 1]}, []),
-        ("POINT(p.lat, p.lon) WITHIN 5 km OF (1, 2)", {"lat": "1", "lon": "2"}, ["type_mismatch"]),
+        ("POINT(p.lat, p.lon) WITHIN 5 km OF (1, 2)", {"lat": "1", "lon": "2"}, []),
+        ("POINT(p.lat, p.lon) WITHIN 5 km OF (1, 2)", {"lat": "north", "lon": "2"}, ["type_mismatch"]),
+        ("p * 2 > 1", True, ["type_mismatch"]),
         ("p * 2 > 1", [1, 2], ["several_values"]),
         ("p[0] * 2 > 1 AND ANY p (@ * 2 > 1)", [1, 2], []),
     ],

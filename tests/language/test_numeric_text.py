@@ -1,6 +1,5 @@
-"""`NUMBER` tests for a number and reads positions, and the hints name it."""
+"""`NUMBER` tests for a number and reads positions."""
 
-import json
 import math
 import random
 
@@ -13,7 +12,6 @@ from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.language.syntax.python_form import to_expression, to_json
 from pubsub_cluster.language.syntax.text_form import format_text, parse_text
-from tests.support.commands import run
 
 PRICE = attr("price").as_number()
 PRICES = [0, -37.63, "0", " -1e3 ", "101.50", -math.inf, math.inf, ["N/A", "1"]]
@@ -101,71 +99,9 @@ def test_a_position_as_text_has_every_form_and_is_indexed(position):
             assert not Engine().subscribe(rule).warnings
 
 
-@pytest.mark.parametrize("rule", ["a > 1", "a IN (1, 2)", "a * 2 > 1", "POINT(a, b) WITHIN 1 km OF (2, 3)"])
-@pytest.mark.parametrize("value", ["2.0", "N/A"])
-def test_hints_name_number_for_numeric_text(rule, value):
-    engine, event = Engine(), {"a": value, "b": "3" if value == "2.0" else value}
-    engine.subscribe(rule, id="r")
-    assert ("NUMBER(a)" in str(engine.preview(rule, [{"a": ""}, event]).warnings)) is (value == "2.0")
-    assert ("NUMBER(a)" in str(engine.explain("r", event))) is (value == "2.0")
-
-
-def test_a_preview_names_number_for_mixed_types_and_is_content_with_it():
-    assert "NUMBER(a)" in str(Engine().preview("a > 1", [{"a": 2}, {"a": "2"}]).warnings)
-    assert not Engine().preview(places(TEXT_POINT, 0, 0)[0], [{"lat": "1", "lon": "1"}]).warnings
-
-
-@pytest.mark.parametrize(
-    "rule",
-    [
-        "NUMBER(p) < 900",
-        "EXISTS NUMBER(p)",
-        "p >= 1750000000",
-        "p * 2 > 3",
-        "POINT(NUMBER(p), q) WITHIN 5 KM OF (1, 2)",
-    ],
-)
-@pytest.mark.parametrize("text", ["850 € VB", "1,050.00", "2026-01-31T10:00:00Z"])
-def test_one_text_that_number_cannot_read_gets_a_hint(rule, text):
-    engine = Engine()
-    events = [{"p": one, "q": 2} for n in range(100) for one in (n, f"{n}.5")] + [{"p": text, "q": 2}]
-    assert any(f'NUMBER cannot read "{text}"' in one.message for one in engine.preview(rule, events).warnings)
-    assert f'NUMBER cannot read "{text}"' in str(engine.explain(engine.subscribe(rule).id, events[-1]))
-
-
-def test_gaps_get_no_hint_inside_number():
-    assert (
-        not Engine()
-        .preview("NUMBER(p) < 900", [{"p": one} for one in ("850.00", "N/A", "", None, 3)])
-        .warnings
-    )
-
-
 @pytest.mark.parametrize(
     ("options", "text"),
     [({}, "BETWEEN 5 AND 9"), ({"lo_open": True}, "IN (5, 9]"), ({"hi_open": True}, "IN [5, 9)")],
 )
 def test_between_is_the_rule_of_its_text(options, text):
     assert PRICE.between(5, 9, **options).expression == parse_text(f"NUMBER(price) {text}")
-
-
-@pytest.mark.parametrize(
-    ("rule", "values", "status"),
-    [
-        ('NUMBER(p) > 40 OR p = "2XL"', ["42", "2XL"], 0),
-        ("NOT EXISTS NUMBER(p)", ["42", "850 €"], 0),
-        ("p * 2 > 3", [4, "5"], 0),
-        ("p * 2 > 3", [4, "5 kg"], 0),
-        ("POINT(p, q) WITHIN 5 KM OF (1, 2)", [1, "1"], 0),
-        ("p * 2 > 3", ["5"], 1),
-        ("p * 2 > 3", ["5 kg"], 1),
-        ("p * 2 > 3", [[4, 5], "5"], 1),
-        ("NUMBER(p) + text > 3", ["5", "5 kg"], 1),
-        ("POINT(p, q) WITHIN 5 KM OF (1, 2)", ["1 N"], 1),
-    ],
-)
-def test_a_strict_check_shows_odd_text_and_fails_only_for_other_faults(rule, values, status):
-    events = json.dumps([{"p": one, "q": 2, "text": "7"} for one in values])
-    done = run("check", rule, "--events", events, "--strict")
-    assert done.exit_code == status
-    assert status or "[unread_text]" in done.output

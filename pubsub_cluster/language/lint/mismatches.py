@@ -1,7 +1,7 @@
 """Finds why a predicate misses the values that events really have, for previews and `explain`.
 
-A rule can be valid and still not fit the data: it may misspell a name, differ in case, or compare text with a
-number. Such mistakes show only beside real events, so the linter alone cannot find them.
+A rule can be valid and still not fit the data: it may misspell a name, differ in case, or meet amounts such
+as "850,00". Such mistakes show only beside real events, so the linter alone cannot find them.
 """
 
 from __future__ import annotations
@@ -12,33 +12,39 @@ import unicodedata
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property
-from itertools import islice, product
+from itertools import chain, islice, product
 from typing import Any
 
 from pubsub_cluster.base.errors import ExpressionError, shown
+from pubsub_cluster.language.cells import Cell
 from pubsub_cluster.language.date_formats import ISO_DATE, date_advice, formats_of
 from pubsub_cluster.language.expression import (
-    TEXT_OPERATORS,
+    ORDERS,
     WORD_OPERATORS,
     Atom,
     Comparison,
     Operator,
-    Path,
+    Reading,
     Reference,
     Spatial,
     full_name,
     point_references,
     references,
 )
-from pubsub_cluster.language.geometry import coordinate_paths
 from pubsub_cluster.language.lint.findings import UNREAD_CODE, Finding
-from pubsub_cluster.language.readings import is_numeric_text, is_unreadable_text, readings_tested
+from pubsub_cluster.language.readings import (
+    is_numeric_text,
+    is_unreadable_text,
+    read,
+    readings_tested,
+    with_numbers_read,
+)
 from pubsub_cluster.language.schema import DomainKind, Schema
 from pubsub_cluster.language.strings.match import comparable, compile_operator
-from pubsub_cluster.language.syntax.mistakes import MISREAD_EPOCH_US
+from pubsub_cluster.language.syntax.mistakes import MISREAD_EPOCH_US, TIME_EXAMPLES
 from pubsub_cluster.language.syntax.text_lexer import cited
-from pubsub_cluster.language.syntax.text_writer import format_path
-from pubsub_cluster.language.timestamps import timestamp_us
+from pubsub_cluster.language.syntax.text_writer import format_name
+from pubsub_cluster.language.timestamps import read_time
 
 KIND_NAMES = {bool: "boolean", int: "number", float: "number", str: "string"}
 _COMPARED_MAX = 64  # constants, and values, in the search for near misses
@@ -46,8 +52,7 @@ _SEARCHES = (Operator.PREFIX, Operator.SUFFIX, Operator.CONTAINS, *WORD_OPERATOR
 _SPACED = (Operator.PREFIX, Operator.SUFFIX, Operator.CONTAINS, Operator.LIKE)
 _SPACES = re.compile(r"\s+")
 _OTHER_SPACES = "the kind or number of its spaces, such as a no-break space."
-_ORDERING = (Operator.LT, Operator.LE, Operator.GT, Operator.GE, Operator.BETWEEN)
-_COMPARING = (*_ORDERING, Operator.EQ, Operator.NE, Operator.IN, Operator.NOT_IN, Operator.PREFIX)
+_COMPARING = (*ORDERS, Operator.EQ, Operator.NE, Operator.IN, Operator.NOT_IN, Operator.PREFIX)
 _ISO_START = re.compile(r"\d{4}-\d\d(-\d\d(?!\d)|-?$)")
 _FOREIGN_DATE = re.compile(r"\d\d?\.? \w{3,10}\.? \d{4}")  # 5. März 2026
 _CLOCK = re.compile(r"\d:\d\d|\dT\d{4}")
@@ -101,6 +106,14 @@ def constants_of(atom: Atom) -> tuple[Any, ...]:
     return tuple(each for each in (atom.value, atom.lo, atom.hi) if each is not None)
 
 
+def reading_for(atom: Atom, schema: Schema) -> Reading:
+    """Return what a predicate makes of values; PLAIN also if that depends on the value or the constant."""
+    if atom.other is not None or (atom.reading is None and schema.get(atom.attribute or "") is not None):
+        return Reading.PLAIN
+    readings = readings_tested(atom)
+    return Reading.PLAIN if Reading.PLAIN in readings else max(readings)
+
+
 def value_finding(
     atom: Atom, seen: Mapping[str, Collection[Any]], schema: Schema, scope: str | None = None
 ) -> Finding | None:
@@ -116,14 +129,14 @@ def value_finding(
             advice = 'its numbers count microseconds. Declare its unit, "s" or "ms", in the schema.'
             return Finding("timestamp_unit", f"{name} is in 1970: {advice}")
         return None
-    if kinds_of(values).isdisjoint(kinds_of(constants)):
+    if (finding := date_finding(atom, seen)) is not None:
+        return finding
+    if (reading := reading_for(atom, schema)) is not Reading.PLAIN:
+        return (_unread_number if reading is Reading.NUMBER else _unread_time)(name, values)
+    if kinds_of(values).isdisjoint(kinds_of(constants)) and not _are_converted(atom, values, constants):
         value, constant = _described(next(iter(values))), _described(next(iter(constants)))
         message = f"{name} holds {value} but is compared with {constant}; types are not converted."
         return Finding("type_mismatch", message + number_advice(atom, seen, scope))
-    if (finding := date_finding(atom, seen)) is not None:
-        return finding
-    if declared is None and (finding := _unread_time(atom, values)) is not None:
-        return finding
     if atom.operator in (Operator.EQ, Operator.IN) and atom.other is None:
         searched = values if isinstance(values, SeenValues) else SeenValues(islice(values, _COMPARED_MAX))
         for constant in islice(constants, _COMPARED_MAX):
@@ -139,18 +152,29 @@ def value_finding(
     return None
 
 
+def _are_converted(atom: Atom, values: Collection[Any], others: Collection[Any]) -> bool:
+    """Return whether a comparison of two attributes reads both as numbers, or both as times."""
+    if atom.other is None or atom.reading is Reading.PLAIN:
+        return False
+    reads_numbers = atom.reading is None and atom.operator in ORDERS
+    if reads_numbers and _has(Reading.NUMBER, values) and _has(Reading.NUMBER, others):
+        return True
+    has_time = any(type(one) is str and read_time(one) for one in chain(values, others))
+    return has_time and _has(Reading.TIME, values) and _has(Reading.TIME, others)
+
+
+def _has(reading: Reading, values: Collection[Any]) -> bool:
+    return any(read(reading, one) is not None for one in values)
+
+
 def number_advice(atom: Atom, seen: Mapping[str, Collection[Any]], scope: str | None) -> str:
-    """Return a further sentence if a predicate with full names compares text with a digit with a number."""
+    """Return a further sentence if a predicate with full names equates numeric text with a number."""
     values = seen.get(atom.attribute or "", ())
     others = constants_of(atom) if atom.other is None else seen.get(atom.other, ())
     for name, own, opposite in (atom.attribute, values, others), (atom.other, others, values):
-        if name is None or "number" not in kinds_of(opposite):
-            continue
-        if advice := _conversion_advice(own):
-            return f" {advice}"
-        if any(map(is_numeric_text, own)):
+        if name is not None and "number" in kinds_of(opposite) and any(map(is_numeric_text, own)):
             # Inside a scope, the rule may have written the name with a position, or relative to an element.
-            remedy = f"Write {_converted((name,))}" if scope is None else "Put it in NUMBER(...)"
+            remedy = f"Write NUMBER({format_name(name)})" if scope is None else "Put it in NUMBER(...)"
             return f" {remedy} to read the text as a number."
     return ""
 
@@ -158,47 +182,39 @@ def number_advice(atom: Atom, seen: Mapping[str, Collection[Any]], scope: str | 
 def numeric_text_finding(
     node: Comparison | Spatial, seen: Mapping[str, Collection[Any]], scope: str | None
 ) -> Finding | None:
-    """Find an operand or a coordinate that has text with a digit, which the predicate does not read.
-
-    It is a mismatch if a number is needed and occurs only as text. Otherwise the rule may be right.
-    """
+    """Find an operand or a coordinate with values that are not read as numbers."""
     if isinstance(node, Spatial):
-        read = needed = point_references(node)
-    elif all(isinstance(side, Reference) and not side.as_number for side in (node.left, node.right)):
-        return None  # it compares texts too
+        operands = [Reference(one.path, as_number=True) for one in point_references(node)]
     else:
-        read = list(references(node.left, node.right))
-        needed = list(references(*[one for one in (node.left, node.right) if not isinstance(one, Reference)]))
-    unread = None
-    for one in read:
+        node = with_numbers_read(node)
+        if all(isinstance(side, Reference) and not side.as_number for side in (node.left, node.right)):
+            return None  # it compares texts too
+        operands = list(references(node.left, node.right))
+    advice = None
+    for one in operands:
         values = seen.get(name := full_name(one.path, scope), ())
-        lacks_conversion = not one.as_number and any(map(is_numeric_text, values))
-        if advice := _conversion_advice(values):
-            message = f"{cited(name)} holds text where a number is needed. {advice}"
-        elif lacks_conversion:
-            remedy = _converted(one.path)
-            if isinstance(node, Spatial):
-                remedy = f"POINT({', '.join(map(_converted, coordinate_paths(node)[-1]))})"
-            message = f"{cited(name)} holds numbers as text. Write {remedy}."
-        else:
-            continue
-        if lacks_conversion and one in needed and "number" not in kinds_of(values):
-            return Finding("type_mismatch", message)
-        unread = unread or Finding(UNREAD_CODE, message)
-    return unread
+        if one.as_number or not values or "number" in kinds_of(values):
+            finding = _unread_number(cited(name), values)
+        else:  # a dialect's
+            value = _described(next(iter(values)))
+            finding = Finding("type_mismatch", f"{cited(name)} holds {value}; types are not converted.")
+        if finding is not None and finding.code != UNREAD_CODE:
+            return finding
+        advice = advice or finding
+    return advice
 
 
-def _conversion_advice(values: Collection[Any]) -> str:
-    if (text := next(filter(is_unreadable_text, values), None)) is None:
-        return ""
-    remedy = "convert such text to a number before publishing"
-    if ISO_DATE.match(text):
-        remedy += ", or declare a time column as a timestamp"
-    return f"""NUMBER cannot read {cited(text, '"')}: {remedy}."""
-
-
-def _converted(path: Path) -> str:
-    return f"NUMBER({format_path(path)})"
+def _unread_number(name: str, values: Collection[Any]) -> Finding | None:
+    """It is a mismatch if no value is a number. Otherwise the rule may be right, and "N/A" is just a gap."""
+    values = values[:1] if type(values) is Cell else values
+    text, has_number = next(filter(is_unreadable_text, values), None), _has(Reading.NUMBER, values)
+    if not values or (has_number and text is None):
+        return None
+    message = f"{name} holds {_described(text or next(iter(values)))}, which is not read as a number."
+    if text is not None:
+        message += " Convert such text before publishing"
+        message += ", or declare a time column as a timestamp." if ISO_DATE.match(text) else "."
+    return Finding(UNREAD_CODE if has_number else "type_mismatch", message)
 
 
 def _missing_modifier(atom: Atom, values: Collection[Any]) -> str:
@@ -239,7 +255,7 @@ def is_local_date(value: Any) -> bool:
 
 
 def date_finding(atom: Atom, seen: Mapping[str, Collection[Any]]) -> Finding | None:
-    """Find dates that compare wrongly as text, whether or not the predicate holds."""
+    """Find dates in another format than the predicate's, whether or not the predicate holds."""
     if atom.operator not in _COMPARING:
         return None
     values = _texts(seen.get(atom.attribute or "", ()))
@@ -249,7 +265,7 @@ def date_finding(atom: Atom, seen: Mapping[str, Collection[Any]]) -> Finding | N
         return None
     constant, is_iso = dates[0], _ISO_START.match(dates[0]) is not None
     formats = set(formats_of(constant))
-    if atom.operator in _ORDERING:  # only with the year first is the order of texts that of dates
+    if atom.operator in ORDERS:  # only with the year first is the order of texts that of dates
         formats = {each for each in formats if each.startswith("%Y")}
     if constant.isdecimal():  # it may be a code
         local = [each for each in values if is_local_date(each) and not each.isdecimal()]
@@ -268,24 +284,23 @@ def date_finding(atom: Atom, seen: Mapping[str, Collection[Any]]) -> Finding | N
     elif not is_iso and not local:
         remedies.append(f"Read files with {date_advice(dates) or 'dates like 2026-01-31'}.")
     value, constant = cited(wrong[0], '"'), cited(constant, '"')
-    start = f"{cited(atom.attribute)} holds {value} and is compared with {constant} as text, not as a date."
+    start = f"{cited(atom.attribute)} holds {value}, which does not compare as a date with {constant}."
     return Finding("date_format", " ".join([start, *remedies]))
 
 
-def _unread_time(atom: Atom, values: Collection[Any]) -> Finding | None:
-    """Find text that looks like a time, but is not read as one by a comparison of instants."""
-    if (
-        atom.operator in TEXT_OPERATORS
-        or atom.ignore_case
-        or atom.ignore_accents
-        or "time" not in readings_tested(atom)
-    ):
+def _unread_time(name: str, values: Collection[Any]) -> Finding | None:
+    """Find values that a comparison with a date or time does not read. A few words or zeros are just gaps."""
+    unread = [one for one in values if read(Reading.TIME, one) is None]
+    odd = [one for one in _texts(unread) if _CLOCK.search(one)]
+    if len(unread) == len(values):
+        odd += [one for one in unread if read(Reading.NUMBER, one)]
+    elif not odd:
         return None
-    unread = (one for one in _texts(values) if _CLOCK.search(one) and timestamp_us(one) is None)
-    if (text := next(unread, None)) is None:
-        return None
-    start = f"""{cited(atom.attribute)} holds {cited(text, '"')}, which is not read as a time."""
-    return Finding("date_format", f"{start} Write the events' times like 2026-01-31T09:30:00+01:00.")
+    return Finding(
+        "date_format" if odd else "type_mismatch",
+        f"{name} holds {_described((odd or unread)[0])}, which is not read as a time. Write {TIME_EXAMPLES}, "
+        "or a number since the epoch. In a workbook, give the column a date format.",
+    )
 
 
 def _texts(values: Collection[Any]) -> list[str]:

@@ -22,6 +22,7 @@ from pubsub_cluster.language.expression import (
     Expression,
     Is,
     Quantified,
+    Reading,
     Reference,
     Spatial,
     full_name,
@@ -40,9 +41,10 @@ from pubsub_cluster.language.lint.mismatches import (
     missing_finding,
     number_advice,
     numeric_text_finding,
+    reading_for,
     value_finding,
 )
-from pubsub_cluster.language.readings import is_numeric_text, is_unreadable_text
+from pubsub_cluster.language.readings import is_unreadable_text, read
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.syntax.text_lexer import cited
 
@@ -91,7 +93,8 @@ class EventProfile:
                 self._several.add(name)
             for at, value in enumerate(event[name]):
                 # A few odd texts must not be crowded out by many others.
-                form = is_cell and at > 0, type(value), is_numeric_text(value), is_unreadable_text(value)
+                readings = (read(one, value) is None for one in (Reading.NUMBER, Reading.TIME))
+                form = is_cell and at > 0, type(value), is_unreadable_text(value), *readings
                 if len(known := self._values[name].setdefault(form, {})) < VALUES_MAX:
                     known[value] = None
 
@@ -138,12 +141,8 @@ class EventProfile:
                     term for term in (predicate.left, predicate.right) if not isinstance(term, Reference)
                 ]
                 for operand in references(*terms):
-                    counts = self.kind_counts(name := full_name(operand.path, scope))
-                    if counts and "number" not in counts and not operand.as_number:
-                        yield Finding(
-                            "type_mismatch", f"{cited(name)} is used in arithmetic but holds no number."
-                        )
-                    elif name in self._several and scope is None and operand == Reference((name,)):
+                    name = full_name(operand.path, scope)
+                    if name in self._several and scope is None and operand.path == (name,):
                         yield Finding(
                             "several_values",
                             f"{cited(name)} is used in arithmetic but has several values. Use ANY for an "
@@ -170,13 +169,10 @@ class EventProfile:
     def _of_point(self, node: Spatial, scope: str | None) -> Finding | None:
         for coordinate in point_references(node):
             name = full_name(coordinate.path, scope)
-            if coordinate.as_number and any(map(is_numeric_text, self._seen(name))):
-                continue
             if finding := self._not_points.get(name):
                 return finding
-            counts = self.kind_counts(name)
             is_object = any(each.startswith(f"{name}.") for each in self._names)
-            if (counts or is_object) and "number" not in counts and f"{name}.coordinates" not in self._names:
+            if is_object and not self._kinds[name] and f"{name}.coordinates" not in self._names:
                 return Finding(
                     "type_mismatch",
                     f"{cited(name)} holds neither numbers nor a GeoJSON point. Name two numeric attributes "
@@ -193,9 +189,10 @@ class EventProfile:
 
     def _of_atom(self, atom: Atom, scope: str | None) -> Finding | None:
         names = [name for name in (atom.attribute, atom.other) if name is not None]
-        seen = {name: self._seen(name) for name in names}
+        reading = reading_for(atom, self._schema)
+        seen = {name: self._seen(name, by_terms=reading is Reading.NUMBER) for name in names}
         finding, wanted = value_finding(atom, seen, self._schema, scope), kinds_of(constants_of(atom))
-        if finding is not None or not wanted or self._schema.get(names[0]) is not None:
+        if finding or not wanted or reading is not Reading.PLAIN or self._schema.get(names[0]) is not None:
             return finding
         others = sum(count for kinds, count in self._kinds[names[0]].items() if kinds.isdisjoint(wanted))
         share = f"{others:,} of {self.event_count:,} events"
