@@ -9,7 +9,7 @@ from typing import Any
 from pubsub_cluster import Client, Cluster, attr
 
 MIDNIGHT_S, HOUR_S = 1_750_032_000, 3_600
-READING = attr("celsius").as_number()  # also reads text, such as "8.5"
+READING = attr("celsius")
 IS_PLAUSIBLE = READING.between(-55, 84)  # a faulty probe sends -127 or 85
 TEXTS = {
     "warm": {

@@ -29,11 +29,11 @@ def rule_of(form: Fields) -> Any:
     """Return the rule of a search form. Blank fields restrict nothing."""
     rule = search(form.get("q", ""), fields=["title", "text"], stemmed="english") & (attr("status") == "live")
     if form.get("price_max") not in (None, ""):
-        rule &= attr("price").as_number() <= float(form["price_max"])
+        rule &= attr("price") <= float(form["price_max"])
     if form.get("categories"):
         rule &= attr("category").is_in(form["categories"])
     if form.get("area"):
-        rule &= point(attr("lat").as_number(), attr("lon").as_number()).inside(form["area"])
+        rule &= point("lat", "lon").inside(form["area"])
     return rule
 
 

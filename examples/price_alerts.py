@@ -18,7 +18,7 @@ def create_queue(client: Client, **delivery: Any) -> None:
 
 def save_alert(client: Client, user: str, symbol: str, side: str, price: float) -> None:
     """Create or edit an alert. `side` is "above" or "below", and a user's id has no slash."""
-    quote = attr("price").as_number()  # also reads text, such as "101.50"
+    quote = attr("price")
     rule = (attr("symbol") == symbol) & {"above": quote > price, "below": quote < price}[side]
     id, owner = f"{user}/{side}/{symbol}", f"prices/{user}"
     client.subscribe(rule, id=id, owner=owner, replace=True)
