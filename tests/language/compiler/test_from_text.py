@@ -94,7 +94,8 @@ def test_fast_path_agrees_with_the_parser_under_any_schema(data: st.DataObject) 
 @pytest.mark.parametrize(
     ("text", "is_conjunction"),
     [
-        ('service = "a" AND level IN ("warn", "error") AND region NOT IN ("eu")', True),
+        ('service = "a" AND level IN ("warn", "error") AND region NOT IN ("eu")', False),
+        ("symbol = 'x' AND NUMBER(price) > 5 AND NUMBER(`a b`) BETWEEN 1 AND 2", True),
         ("a.b between 1 and 2.5 and (c='x AND y' and exists d)\n", True),
         (r'`a b` LIKE "*\\x*" IGNORE CASE AND ok = TRUE', True),
         ('ip IN_NETWORK "10.0.0.0/8" AND path MATCHES "a+"', True),

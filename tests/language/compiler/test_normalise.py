@@ -87,11 +87,11 @@ def test_normalisation_is_deterministic_and_never_is_sound(case: strategies.Case
         ('s = "é"', Predicate(RANGE, "s", TEXT, "é".encode(), "é".encode())),
         ("s = TRUE", Predicate(RANGE, "s", BOOLEAN, True, True)),
         ("s = 1.0", Predicate(RANGE, "s", NUMBER, 1, 1)),
-        ("s < 5", Predicate(RANGE, "s", NUMBER, None, 5, False, True)),
-        ("s >= 5", Predicate(RANGE, "s", NUMBER, 5)),
-        ("s < inf", Predicate(RANGE, "s", NUMBER, None, INF, False, True)),
-        ("s <= inf", Predicate(RANGE, "s", NUMBER)),
-        ("s <= -inf", Predicate(RANGE, "s", NUMBER, -INF, -INF)),
+        ("s < 5", Predicate(RANGE, "s", ValueKind.NUMERIC, None, 5, False, True)),
+        ("s >= 5", Predicate(RANGE, "s", ValueKind.NUMERIC, 5)),
+        ("s < inf", Predicate(RANGE, "s", ValueKind.NUMERIC, None, INF, False, True)),
+        ("s <= inf", Predicate(RANGE, "s", ValueKind.NUMERIC)),
+        ("s <= -inf", Predicate(RANGE, "s", ValueKind.NUMERIC, -INF, -INF)),
         ('s >= ""', Predicate(RANGE, "s", TEXT)),
         ('s <= ""', Predicate(RANGE, "s", TEXT, b"", b"")),
         ('s PREFIX "ab"', Predicate(RANGE, "s", TEXT, b"ab", b"ac", False, True)),
@@ -101,7 +101,7 @@ def test_normalisation_is_deterministic_and_never_is_sound(case: strategies.Case
         ),
         ('s PREFIX ""', Predicate(RANGE, "s", TEXT)),
         ('s CONTAINS "" IGNORE CASE', Predicate(RANGE, "s", TEXT)),
-        ("s IN [1, 5)", Predicate(RANGE, "s", NUMBER, 1, 5, False, True)),
+        ("s IN [1, 5)", Predicate(RANGE, "s", ValueKind.NUMERIC, 1, 5, False, True)),
         ("s IN (1.0, 1)", Predicate(RANGE, "s", NUMBER, 1, 1)),
         (
             's IN ("b", 2, "a", 1, TRUE)',
@@ -111,11 +111,10 @@ def test_normalisation_is_deterministic_and_never_is_sound(case: strategies.Case
                 constants=((BOOLEAN, True), (NUMBER, 1), (NUMBER, 2), (TEXT, b"a"), (TEXT, b"b")),
             ),
         ),
-        ("s != 5", Predicate(PredicateKind.EXCEPT, "s", NUMBER, constants=((NUMBER, 5),))),
-        (
-            "s NOT IN (2, 1, 2.0)",
-            Predicate(PredicateKind.EXCEPT, "s", NUMBER, constants=((NUMBER, 1), (NUMBER, 2))),
-        ),
+        ("s >= '05'", Predicate(RANGE, "s", ValueKind.NUMERIC, 5)),
+        ("s >= STRING '05'", Predicate(RANGE, "s", TEXT, b"05")),
+        ("s = '1970-01-03'", Predicate(RANGE, "s", ValueKind.DATE, 2, 2)),
+        ("NUMBER(s) >= 5", Predicate(RANGE, "s", ValueKind.NUMERIC, 5)),
         ("s NOT IN ()", Predicate(PredicateKind.EXISTS, "s")),
         ("EXISTS s", Predicate(PredicateKind.EXISTS, "s")),
         ("s < r", Predicate(PredicateKind.COMPARE, "s", text_operator="<", other="r")),
@@ -126,12 +125,6 @@ def test_normalisation_is_deterministic_and_never_is_sound(case: strategies.Case
             ),
         ),
         (
-            's NOT IN ("A") IGNORE CASE',
-            Predicate(
-                PredicateKind.TEXT, "s", constants=((TEXT, b"A"),), text_operator="!=", ignore_case=True
-            ),
-        ),
-        (
             'ANY ATTRIBUTE PREFIX ""',
             Predicate(PredicateKind.TEXT, None, constants=((TEXT, b""),), text_operator="prefix"),
         ),
@@ -139,6 +132,18 @@ def test_normalisation_is_deterministic_and_never_is_sound(case: strategies.Case
 )
 def test_undeclared_attributes_give_canonical_predicates(text: str, expected: Predicate) -> None:
     assert predicate(text) == expected
+
+
+@pytest.mark.parametrize(
+    ("text", "same"),
+    [
+        ("s != 'a'", "s >= '' AND NOT s = 'a'"),
+        ("s NOT IN ('A') IGNORE CASE", "s >= '' AND NOT s = 'A' IGNORE CASE"),
+        ("NUMBER(s) NOT IN (2, 1, 2.0)", "EXISTS NUMBER(s) AND NOT NUMBER(s) IN (1, 2)"),
+    ],
+)
+def test_an_exclusion_is_a_test_of_the_kind_and_a_negation(text: str, same: str) -> None:
+    assert form(text) == form(same)
 
 
 @pytest.mark.parametrize(

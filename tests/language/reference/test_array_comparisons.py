@@ -11,16 +11,16 @@ import pytest
 from pubsub_cluster import Engine
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.language import arithmetic
-from pubsub_cluster.language.arithmetic import COMPARE, some_pair_compares, values_compare
+from pubsub_cluster.language.arithmetic import COMPARE, sides_compare
 from pubsub_cluster.language.events import flatten_event
-from pubsub_cluster.language.expression import Operator
+from pubsub_cluster.language.expression import Operator, Reading
 from pubsub_cluster.language.reference.normal_form import form_holds
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.language.subscription import compile_within_budget
 
 NUMBERS = [0, -0.0, 1, 1.0, 1.5, -1, 2**53 + 1, 2.0**53, 2**64, 2**64 + 1, 2.0**64, math.inf, -math.inf]
-VALUES = [*NUMBERS, True, False, "", "1", "a", "A", "é", "\uffff", "\U0001f600"]
-TIMES = {"2026-03-05": 0, "2026-03-05T11:00+02": 9, "2026-03-05 09:00": 9, "2026-03-05T10:00Z": 10}
+VALUES = [*NUMBERS, True, False, "", "1", "01.5", "a", "A", "é", "\uffff", "\U0001f600"]
+TIMES = ["2026-03-05", "2026-03-05T11:00+02", "2026-03-05 09:00", "2026-03-05T10:00Z", 1772701200]
 SIZE = 2_000
 EVENT = {"a": list(range(SIZE)), "b": list(range(SIZE, 2 * SIZE)), "c": [1] * SIZE}
 MISSES = [
@@ -28,6 +28,7 @@ MISSES = [
     "a = `b` IGNORE CASE",
     "NUMBER(a) = NUMBER(b)",
     "NUMBER(c) != c",
+    "a != `a`",
     "NUMBER(a) > b",
     "a >= NUMBER(b)",
     "NUMBER(b) < NUMBER(a)",
@@ -43,15 +44,13 @@ def test_array_comparison_agrees_with_trying_every_pair(operator: Operator) -> N
     for _ in range(5_000):
         pool = rng.sample(rng.choice([VALUES, [*TIMES, "1", "2026-03-05T10", "a", 1]]), rng.randint(1, 8))
         left, right = (rng.choices(pool, k=rng.randrange(6)) for _ in range(2))
-        as_text = rng.random() < 0.2
-        pairs = [
-            (TIMES[one], TIMES[other]) if one in TIMES and other in TIMES and not as_text else (one, other)
-            for one in left
-            for other in right
-            if as_text or operator is Operator.NE or (one in TIMES) == (other in TIMES)
-        ]
-        expected = any(values_compare(operator, *pair) for pair in pairs)
-        assert some_pair_compares(operator, left, right, as_text) is expected, (left, right)
+        reading = rng.choice([None, None, Reading.TIME, Reading.PLAIN])
+
+        def some_pair(operator, left=left, right=right, reading=reading):
+            return any(sides_compare(operator, [one], [other], reading) for one in left for other in right)
+
+        expected = some_pair(operator) and not (operator is Operator.NE and some_pair(Operator.EQ))
+        assert sides_compare(operator, left, right, reading) is expected, (left, right)
         results.add(expected)
     assert results == {False, True}
 

@@ -76,10 +76,10 @@ SCHEMA = Schema(
         # several values
         ("a < 1 AND a > 2", {"a": [0, 3]}, True),
         ("a BETWEEN 1 AND 2", {"a": [0, 3]}, False),
-        ("a != 1", {"a": [1, 2]}, True),
+        ("a != 1", {"a": [1, 2]}, False),
         ("NOT a = 1", {"a": [1, 2]}, False),
         ("a NOT IN (1, 2)", {"a": [1, 2]}, False),
-        ("a NOT IN (1, 2)", {"a": [1, 3]}, True),
+        ("a NOT IN (1, 2)", {"a": [1, 3]}, False),
         ('a NOT IN (1, "x")', {"a": 3}, False),
         ("a NOT IN ()", {"a": 3}, True),
         ("a NOT IN ()", {}, False),

@@ -155,23 +155,11 @@ def test_prefix_suffix_and_contains_match(pattern: str, text: str, ignore_case: 
     assert text_test("suffix", pattern, ignore_case=ignore_case)(text) == left.endswith(right)
     assert text_test("contains", pattern, ignore_case=ignore_case)(text) == (right in left)
     assert text_test("=", pattern, ignore_case=ignore_case)(text) == (left == right)
-    assert text_test("!=", pattern, ignore_case=ignore_case)(text) == (left != right)
 
 
 def test_string_lists_match_with_and_without_case() -> None:
     assert text_test("in", "JFK", "lax", ignore_case=True)("LAX")
     assert not text_test("in", "JFK", "lax")("LAX")
-    assert text_test("not in", "JFK", "lax", ignore_case=True)("SFO")
-    assert not text_test("not in", "JFK", "lax", ignore_case=True)("jfk")
-    mixed = Predicate(
-        PredicateKind.TEXT,
-        "a",
-        constants=((ValueKind.NUMBER, 1), (ValueKind.TEXT, b"x")),
-        text_operator="not in",
-        ignore_case=True,
-    )
-    assert not compile_text(mixed)("y")
-    assert compile_text(mixed._replace(text_operator="in"))("X")
 
 
 @pytest.mark.parametrize(

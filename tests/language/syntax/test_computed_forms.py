@@ -22,7 +22,7 @@ from tests.support.compiled_text import by_conditions
     [
         ("a == 1 && !(b == 2) || !c", "a = 1 AND NOT b = 2 OR NOT c = TRUE"),
         ("a NOT LIKE 'x*'", "EXISTS a AND NOT a LIKE 'x*'"),
-        ("a NOT BETWEEN 1 AND 2", "EXISTS a AND NOT a BETWEEN 1 AND 2"),
+        ("a NOT BETWEEN 1 AND 2", "a < 1 OR a > 2"),
         ("a = 'O''Neil'", 'a = "O\'Neil"'),
         (r'''a = "\t''"""''', r'''a = "\t''\""'''),
         ("100 < price", "price > 100"),
