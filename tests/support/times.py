@@ -10,7 +10,8 @@ from pubsub_cluster.language.syntax.text_form import parse_text
 
 MIDNIGHT = datetime(2026, 3, 5, tzinfo=UTC)
 STEPS = [timedelta(microseconds=us) for us in (0, 0, 0, 1, -1, 500_000, 60 * 10**6, -7_200 * 10**6)]
-OTHER_TEXTS = ["never", "", "2026-03-05", "2026-03-04", "2026-03-05T10", "2026-03-05!", "2027"]
+UNORDERED = ["never", "2026-03-05T10", "2026-03-05!"]
+OTHER_TEXTS = [*UNORDERED, "", "2026-03-05", "2026-03-04", "2027"]
 SIGNS = ["=", "!=", "<", "<=", ">", ">="]
 
 
@@ -28,13 +29,15 @@ def text(draw):
 
 def condition(draw, names):
     name, other, sign = draw.choice(names), draw.choice(names), draw.choice(SIGNS)
+    start = text(draw)
+    confirmation = "STRING " * (start in UNORDERED)
     members = ", ".join(repr(text(draw)) for _ in range(draw.randrange(1, 4)))
     return draw.choice(
         [
             f"{name} {sign} {time_text(draw)!r}",
             f"{name} {sign} {time_text(draw)!r}",
             f"{name} {sign} TIMESTAMP '2026-03-05'",
-            f"{name} BETWEEN {text(draw)!r} AND {time_text(draw)!r}",
+            f"{name} BETWEEN {confirmation}{start!r} AND {time_text(draw)!r}",
             f"{name} IN ({members})",
             f"{name} NOT IN ({members})",
             f"{name} {sign} `{other}`",

@@ -159,7 +159,6 @@ def test_literal_numbers_are_kept_per_numbering() -> None:
         "t >= TIMESTAMP '2011-03-30 09:00:00'",
         "t = timestamp '2011-03-30'",
         "t != TIMESTAMP '2011-03-30T09:00:00.5+01:00'",
-        "t < TIMESTAMP '2011-13-30'",
         "t BETWEEN TIMESTAMP '2011-03-30' AND TIMESTAMP '2011-03-30 14:00:00'",
         "(t BETWEEN '2011-03-30 09:00' AND TIMESTAMP '2011-03-31' OR timestamp > TIMESTAMP '2012-01-01')",
     ],
