@@ -9,10 +9,11 @@ from pathlib import Path
 
 import pytest
 
+from pubsub_cluster import Engine
 from pubsub_cluster.language.expression import And, Atom, Expression, Operator, Or, predicates_of
 from pubsub_cluster.language.syntax.python_form import any_attribute, attr, point, to_expression
 from pubsub_cluster.language.syntax.text_form import parse_text
-from tests.support.manual import code_blocks
+from tests.support.manual import code_blocks, section
 
 PAGE = Path(__file__).parents[2] / "docs" / "guides" / "rules.md"
 NAMES = {"point": point, "attr": attr, "any_attribute": any_attribute, "And": And, "Or": Or, "math": math}
@@ -68,3 +69,15 @@ def test_tags_stand_for_sequences_and_repeated_text() -> None:
 def test_sql_habits_get_the_documented_hints() -> None:
     assert parse_text(r"a = 'it\'s'") == parse_text('a = "it\'s"')
     assert parse_text("NOT EXISTS gate") == parse_text("gate NOT EXISTS")
+
+
+def test_the_table_of_numbers_dates_and_text_is_true():
+    rows = re.findall(
+        r"(?m)^\| `(.+?)` \| (.+) \| (.+) \|$", section("guides/rules", "Numbers, dates and text")
+    )
+    assert rows
+    for rule, *cells in rows:
+        (engine := Engine()).subscribe(rule)
+        for is_match, cell in zip((True, False), cells, strict=True):
+            for value in json.loads(f"[{cell.replace('`', '')}]"):
+                assert bool(engine.match({rule.split()[0]: value})) is is_match, (rule, value)

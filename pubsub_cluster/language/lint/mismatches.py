@@ -213,7 +213,7 @@ def _unread_number(name: str, values: Collection[Any]) -> Finding | None:
     message = f"{name} holds {_described(text or next(iter(values)))}, which is not read as a number."
     if text is not None:
         message += " Convert such text before publishing"
-        message += ", or declare a time column as a timestamp." if ISO_DATE.match(text) else "."
+        message += ", or declare a time column as a timestamp." if ISO_DATE.match(str(text)) else "."
     return Finding(UNREAD_CODE if has_number else "type_mismatch", message)
 
 
