@@ -124,7 +124,7 @@ def _match_one() -> None:
     catalogue = CatalogueReader.of(writer)
     Visibility(catalogue).warm_up()
     engine, payload = MatchEngine(catalogue), one_event_payloads()[0]
-    event = engine.read(payload.header, payload.buffers)
+    event = engine.read(payload.header, payload.buffers, writer.counts())
     RowIds(catalogue).of(engine.single_event_matcher(EMPTY_GENERATION).match(event, writer.counts(), 0, 0))
 
 

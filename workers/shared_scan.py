@@ -17,6 +17,7 @@ import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import U1
 from pubsub_cluster.base.errors import EventError, error_from_dict
+from pubsub_cluster.language.readings import NAME_ERRORS
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.encoding.encoder import EncodedBatch
 from pubsub_cluster.workers.events.flat_batch import FlatBatch
@@ -32,7 +33,7 @@ _pack_texts = FixedSignature(pack_texts)
 
 class _Header(msgspec.Struct, array_like=True):
     arrays: list[tuple[str, int]]  # type and length
-    names: dict[int, str]
+    names: dict[int, bytes]
     refused: dict[int, dict[str, Any]]
     fallback_count: int
 
@@ -49,9 +50,10 @@ def write_scan(space: U1, flat: FlatBatch, names: NameTable, encoded: EncodedBat
         entries = slice(encoded.entry_start.item(-1))
         arrays += [encoded.entry_start, encoded.entry_attribute[entries], encoded.entry_label[entries]]
         arrays += [encoded.bit_start, encoded.bit]
+    numbers = np.flatnonzero(np.bincount(flat.name)).tolist()
     header = _Header(
         [(array.dtype.char, len(array)) for array in arrays],
-        {number: names.name_of(number) for number in np.flatnonzero(np.bincount(flat.name)).tolist()},
+        {number: names.name_of(number).encode(errors=NAME_ERRORS) for number in numbers},
         {event_idx: error.to_dict() for event_idx, error in flat.refused.items()},
         flat.fallback_count,
     )
@@ -75,7 +77,9 @@ def read_scan(space: U1, names: NameTable) -> tuple[FlatBatch, EncodedBatch | No
     (first, stop, name, kind, whole, part, end, *labels), texts = _views(space, size, header)
     names.trim()
     own_number = np.zeros(max(header.names, default=0) + 1, np.int32)
-    own_number[list(header.names)] = names.numbers_of(list(header.names.values()))
+    own_number[list(header.names)] = names.numbers_of(
+        [one.decode(errors=NAME_ERRORS) for one in header.names.values()]
+    )
     refused = {idx: cast(EventError, error_from_dict(body)) for idx, body in header.refused.items()}
     entries = frozen(own_number.take(name)), kind, whole, part, end, texts[: texts_size + PADDING_BYTES]
     flat = FlatBatch(len(first), first, stop, *entries, refused, None, header.fallback_count)

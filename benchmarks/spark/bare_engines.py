@@ -65,7 +65,7 @@ def _serve(folder: Path, workload: Workload, event_count: int, pipe: Any) -> Non
     ]
     while True:
         found = [
-            engine.match_batch(engine.read(header, buffers), GENERATION, counts)
+            engine.match_batch(engine.read(header, buffers, counts), GENERATION, counts)
             for header, buffers, _ in batches
         ]
         pipe.send(None)

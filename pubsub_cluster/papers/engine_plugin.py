@@ -113,7 +113,7 @@ class MatcherEngine(MatchEngine):
 
         def read() -> None:
             for payload in one_event_payloads():
-                assert self.read(payload.header, payload.buffers).raw.attributes
+                assert EventBatch(payload.header, payload.buffers, self._names).raw.attributes
             self._names.numbers_of(["a"])
 
         compile_cooperatively({f"matcher-{self._name}": self._match_sample, "read": read})
@@ -127,7 +127,7 @@ class MatcherEngine(MatchEngine):
                 matcher.insert(handle, expression)
             for events in (SAMPLE_EVENTS, SAMPLE_EVENTS[:1]):
                 payload = payload_from_dicts(events)
-                matcher.match(self.read(payload.header, payload.buffers).raw)
+                matcher.match(EventBatch(payload.header, payload.buffers, self._names).raw)
             for handle in range(len(sample)):
                 matcher.delete(handle)
         matcher.build([])

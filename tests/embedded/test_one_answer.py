@@ -55,7 +55,7 @@ def test_the_python_matcher_agrees_with_the_naive_matcher(seed, interpreted):
 @pytest.mark.cluster
 def test_a_cluster_agrees_beside_another_tenant_and_after_a_restart(tmp_data_dir):
     case, other = case_of(0), case_of(1)
-    with Cluster(tmp_data_dir, pin=False) as cluster, cluster.client() as client:
+    with Cluster(tmp_data_dir, pin=False, shards=2) as cluster, cluster.client() as client:
         with cluster.client(tenant="other") as neighbour:
             client.subscribe_many(case.items())
             case.check(client.publish)

@@ -61,7 +61,9 @@ def test_mapped_part_matches_like_its_source_catalogue(tmp_path: Path) -> None:
     engine = MatchEngine(part.catalogue)
     engine.attach_layout(1, part.layout)
     payload = payload_from_dicts(list(EVENTS))
-    result = engine.match_batch(engine.read(payload.header, payload.buffers), 1, part.layout.counts)
+    result = engine.match_batch(
+        engine.read(payload.header, payload.buffers, part.layout.counts), 1, part.layout.counts
+    )
     ids = [
         sorted(part.catalogue.subscription_id(row) for row in rows.tolist())
         for rows in np.split(result.rows, result.event_offsets[1:-1])

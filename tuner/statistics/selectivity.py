@@ -191,25 +191,24 @@ def label_statistics(
     times = np.zeros(int(label_count.sum()))
     mass = np.ones(spaces.attribute_count)  # values in all events
     present = np.ones(spaces.attribute_count)
+    events_per_sampled = 1 if event_count is None else event_count / max(events.event_count, 1)
     kept = min(events.event_count, EVENT_LABELS_MAX // max(spaces.attribute_count, 1))
     labels = np.zeros((kept, spaces.attribute_count), np.int32)
     for attribute, name in enumerate(attribute_names):
         first, stop = spaces.label_start[attribute : attribute + 2].tolist()
         reading, source = split_name(name)
-        mine = None if counted is None else counted.get(source, NO_VALUES)
-        entries, has_texts = (
-            events.attributes.get(name),
-            events.attributes.get(source, AttributeEntries()).texts,
-        )
-        is_as_counted = reading is Reading.PLAIN or (reading is Reading.NUMBER and not has_texts)
-        is_exact = mine is not None and mine.is_exact and is_as_counted  # counted texts are only hashes
+        entries, (_, *others) = events.attributes.get(name), events.attributes.get(source, AttributeEntries())
+        # Counted texts are only hashes, so the sample must tell their readings.
+        is_counted = reading is Reading.PLAIN or (reading is Reading.NUMBER and not any(others))
+        mine = counted.get(source, NO_VALUES) if counted is not None and is_counted else None
+        is_exact = mine is not None and mine.is_exact
         if entries is not None:
             event, found = encode_entries(spaces, attribute, entries)
             held = event < kept
             labels[event[held], attribute] = found[held]
             if mine is None:
-                present[attribute] += len(np.unique(event))
-                mass[attribute] = len(found)
+                present[attribute] += len(np.unique(event)) * events_per_sampled
+                mass[attribute] = len(found) * events_per_sampled
             if not is_exact:
                 times[first:stop] += np.bincount(found, minlength=stop - first)
         if mine is not None:

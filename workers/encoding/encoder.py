@@ -12,6 +12,7 @@ from typing import NamedTuple
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8, U1
+from pubsub_cluster.language.readings import shown_name
 from pubsub_cluster.language.values import nearest_float
 from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries, RawBatch
 from pubsub_cluster.protocol.batch.raw_readings import with_readings
@@ -107,7 +108,10 @@ class Encoder:
 
     def lookups(self) -> list[tuple[str, str, int, str, int]]:
         """Return how the values of each attribute are looked up, with its name."""
-        return [(name, *choice) for name, choice in zip(self.names, choices_of(self.lookup), strict=False)]
+        return [
+            (shown_name(name), *choice)
+            for name, choice in zip(self.names, choices_of(self.lookup), strict=False)
+        ]
 
     def encode_batch(self, batch: EventBatch) -> EncodedBatch:
         """Encode all events of a batch, from whatever form it has; refused ones come out empty.

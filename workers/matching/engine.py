@@ -106,10 +106,9 @@ class MatchEngine:
         self._limits = limits
         self._names = NameTable(schema, limits)
         self._column_reader = ColumnReader(schema, limits)
-        self._full_scanner = Scanner(self._names)
         self._scanners: WeakKeyDictionary[CatalogueReader, Scanner] = WeakKeyDictionary()
         # Cached by `read_one`: looking them up again costs an eighth of an event's matching time.
-        self._one_scanner = self._full_scanner
+        self._one_scanner = Scanner(self._names)
         self._one_counts: CatalogueCounts | None = None
         self._one_catalogue: CatalogueReader | None = None
         self._one_batch: EventBatch | None = None
@@ -193,13 +192,13 @@ class MatchEngine:
         self,
         header: Mapping[str, Any],
         buffers: Sequence[Buffer],
-        counts: CatalogueCounts | None = None,
+        counts: CatalogueCounts,
         catalogue: CatalogueReader | None = None,
     ) -> EventBatch:
         """Return the events of a checked payload, for `match_batch`; valid until the next read.
 
-        With the `counts` that the batch will be matched at, attributes that `catalogue` (by default the last
-        one attached) does not name are skipped.
+        The batch has the attributes and readings that `catalogue`, by default the last one attached, names
+        at the `counts` that it will be matched at.
         """
         scanner = self._scanner(counts, catalogue or self._catalogue)
         return EventBatch(
@@ -245,13 +244,10 @@ class MatchEngine:
                 encoded = batch.layout_labels = base.encode(batch)
         return encoded
 
-    def _scanner(self, counts: CatalogueCounts | None, catalogue: CatalogueReader) -> Scanner:
+    def _scanner(self, counts: CatalogueCounts, catalogue: CatalogueReader) -> Scanner:
         if self._names.schema is not self.schema:
             self._names = NameTable(self.schema, self._limits)
-            self._full_scanner = Scanner(self._names)
             self._scanners.clear()
-        if counts is None:
-            return self._full_scanner
         scanner = self._scanners.get(catalogue)
         if scanner is None:
             scanner = self._scanners[catalogue] = Scanner(
@@ -270,7 +266,7 @@ class MatchEngine:
         version: int = 0,
     ) -> MatchResult:
         """Match a decoded batch; see `match_batch`."""
-        batch = EventBatch.of_raw(raw, self._names)
+        batch = EventBatch.of_raw(raw, self._scanner(counts, self._catalogue).names)
         return self.match_batch(batch, generation, counts, shard_idx, shard_count, version)
 
     def match_batch(

@@ -172,7 +172,7 @@ class PayloadRun:
         engine, counts = self._loaded.engine, self._loaded.counts
         found = []
         for header, buffers in self._payloads:
-            batch = engine.read(header, buffers)
+            batch = engine.read(header, buffers, counts)
             result = engine.match_batch(batch, GENERATION, counts)
             found.append((result.event_offsets, result.rows))
         return lambda: np.concatenate([checksums.of_rows(*one) for one in found])

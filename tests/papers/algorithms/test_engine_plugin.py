@@ -71,7 +71,7 @@ class Live:
         counts, version = moment or self.now()
         payload, found = payload_from_dicts(EVENTS), [list[str]() for _ in EVENTS]
         for shard, engine in enumerate(self.engines):
-            batch = engine.read(payload.header, payload.buffers)
+            batch = engine.read(payload.header, payload.buffers, counts)
             result = engine.match_batch(batch, 0, counts, shard, len(self.engines), version)
             result = Visibility(self.reader).keep(result, counts, version, 0, batch.refused)
             for event, mine in enumerate(found):

@@ -58,7 +58,7 @@ def test_single_event_batches_give_the_same_statistics_as_one_batch(monkeypatch:
     monkeypatch.setattr(statistics, "encode_entries", counted)
     for mine, theirs in zip(one_by_one.statistics(spaces, names), expected, strict=True):
         assert np.array_equal(mine, theirs)
-    assert sorted(encoded) == ["a", "b", "c"]
+    assert sorted(encoded) == sorted(set(names) - {"e"}), "no event has e"
     assert len(np.unique(expected.events)) > 5
 
 

@@ -101,6 +101,7 @@ def test_keyed_delta_grows_and_chooses_pairs(monkeypatch: pytest.MonkeyPatch) ->
     draws += [{"and": [equals(a=3, b=5), {"not": {"attr": "c2", "op": ">", "value": 4}}]}]
     catalogue = Case(
         [equals(**{name: value}) for name in ("a", "b", "c0", "c1", "c2", "c3") for value in range(8)]
+        + [{"attr": "c2", "op": ">", "value": 4}]
     )
     base_count = catalogue.writer.counts().rows
     engine = engine_with(catalogue)

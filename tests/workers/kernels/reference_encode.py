@@ -95,10 +95,10 @@ def encode_entries(
 def encode_columns(
     data: Any, columns: Any, span: Any, has_gaps: Any, lookup: Any, entry_start: Any, out: Any
 ) -> None:
-    """See `columns.encode_columns`."""
+    """See `columns.encode_columns`; without readings, which `test_readings` covers."""
     to = 0
     for number, event in enumerate(range(*span), 1):
-        for kind, attribute, valid, values, offsets, item in columns.tolist():
+        for kind, attribute, valid, values, offsets, item, _, _ in columns.tolist():
             if valid != NO_BUFFER and not data[valid + event]:
                 continue
             if has_gaps:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
+from pubsub_cluster.language.readings import DERIVED
 from pubsub_cluster.language.values import number_key
 from pubsub_cluster.shm.index.code_space import (
     FALSE_LABEL,
@@ -35,6 +36,14 @@ def constant_label(spaces: CodeSpaces, attribute: int, kind: ValueKind, value: A
         return label if (label - FIRST_NUMBER_LABEL) % 2 else None
     label = text_label(spaces, attribute, value)
     return label if (label - first_text_label(spaces, attribute)) % 2 else None
+
+
+def as_stored(predicate: Predicate) -> Predicate:
+    """Return a predicate on a reading as one on the numbers of its hidden attribute."""
+    if predicate.kind is PredicateKind.COMPARE or predicate.reading not in DERIVED:
+        return predicate
+    members = tuple((ValueKind.NUMBER, one) for _, one in predicate.constants)
+    return predicate._replace(value_kind=ValueKind.NUMBER, constants=members)
 
 
 def labels_of(predicate: Predicate, spaces: CodeSpaces, attribute: int) -> set[int] | None:

@@ -163,7 +163,8 @@ def test_columns_encode_as_their_decoded_values(
     limits = Limits(string_size_bytes_max=size_max)
     payload = payload_from_columns(columns)
     raw = decode_payload(payload.header, payload.buffers, schema, limits)
-    batch = EventBatch(payload.header, payload.buffers, NameTable(schema, limits), schema, limits)
+    (names := NameTable(schema, limits)).want(exact.names)
+    batch = EventBatch(payload.header, payload.buffers, names, schema, limits)
     for encoder in (fast, exact):
         assert lists_of(encoder.encode_batch(batch)) == lists_of(encoder.encode(raw))
     assert batch.refused.keys() == raw.refused.keys()

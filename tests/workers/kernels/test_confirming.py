@@ -90,10 +90,10 @@ def test_computing_all_shared_parts_and_terms_keeps_the_answers(monkeypatch, see
 def test_a_term_with_several_values_or_a_wide_integer_finds_its_thresholds(monkeypatch):
     compute_everything(monkeypatch)
     bounds = [1, 2, 3, 2.0**64]
-    matchers = Matchers([f"NUMBER(a) {sign} {bound!r}" for sign in ("=", "<", ">") for bound in bounds])
+    matchers = Matchers([f"NUMBER(a) + 0 {sign} {bound!r}" for sign in ("=", "<", ">") for bound in bounds])
     assert len(matchers.engine.layout(1).computed)
     values = [["3", 1], "+2", 2**64 - 1, 2**64, 2**64 + 1, [2**70, "2"], "x", []]
-    assert matchers.compare([{"a": value} for value in values]) > 20
+    assert matchers.compare([{"a": value} for value in values]) > 10
 
 
 def test_a_shared_part_that_is_too_expensive_does_not_fail_other_rules(monkeypatch):

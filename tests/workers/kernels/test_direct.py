@@ -69,7 +69,7 @@ class Checked:
 
     def match(self, *events: Any, counts: Any = None, version: int = 0, shards: int = 1) -> list[list[int]]:
         counts, payload = counts or self.case.writer.counts(), payload_of(list(events))
-        batch = self.engine.read(payload.header, payload.buffers)
+        batch = self.engine.read(payload.header, payload.buffers, counts)
         answers = [
             rows_of_events(self.engine.match_batch(batch, self.generation, counts, shard, shards, version))
             for shard in range(shards)
@@ -245,7 +245,9 @@ def test_churn_across_keyed_parts_and_new_rows_stays_correct(
         events = [{"a": rng.randrange(4), "b": rng.randrange(3)} for _ in range(1 if version % 9 else 3)]
         header, buffers, _ = payload_of(events)
         answers = [
-            rows_of_events(engine.match_batch(engine.read(header, buffers), 1, counts, at, shards, seen))
+            rows_of_events(
+                engine.match_batch(engine.read(header, buffers, counts), 1, counts, at, shards, seen)
+            )
             for at, engine in enumerate(engines)
         ]
         found = [sorted({row for rows in parts for row in rows}) for parts in zip(*answers, strict=True)]

@@ -254,7 +254,7 @@ def payload_of(
             values = [value.encode() for value in values]
             content += np.cumsum([0, *map(len, values)]).astype(np.int64).tobytes()
             values = [b"".join(values)]
-        rows.append((kind, 1, valid, len(content), offsets, item))
+        rows.append((kind, 1, valid, len(content), offsets, item, columns.NO_BUFFER, 0))
         dtype = {columns.INTEGERS: f"<i{item}", columns.DOUBLES: "<f8", columns.BOOLEANS: np.uint8}.get(kind)
         content += values[0] if dtype is None else np.array(values, dtype).tobytes()
         if kind == columns.DOUBLES:

@@ -122,7 +122,9 @@ def check_tests(catalogue: Case, keyed: KeyedRows, spaces: Any, attributes: list
             assert found == NO_TEST
             continue
         attribute = attributes.index(named)
-        passing = reference.labels_of(catalogue.reader.predicate(predicate_idx), spaces, attribute)
+        passing = reference.labels_of(
+            reference.as_stored(catalogue.reader.predicate(predicate_idx)), spaces, attribute
+        )
         if found == NO_TEST and passing is not None:  # by order, where all gaps have one label
             methods = lookup.numbers.number_method[attribute], lookup.texts.text_method[attribute]
             assert HASH in methods

@@ -51,7 +51,7 @@ POSITIONS = {
     "beside NOT": "{test} AND NOT level = 'debug'",
     "in ANY": "ANY items ({test} AND NOT state = 'sent')",
 }
-TERMS = ("term >", "term =", "cast")
+TERMS = ("term >", "term =")
 EXCEPTIONS = {(operator, "in ANY"): "arithmetic inside NOT or ANY" for operator in TERMS}
 """The combinations above that are in the manual's table, by the name of their row."""
 

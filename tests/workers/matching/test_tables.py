@@ -110,13 +110,15 @@ def dense_case(seed: int) -> tuple[list[dict[str, Any]], list[dict[str, tuple[ob
 
     def literal(name: str) -> dict[str, Any]:
         value, kind = rng.randint(0, 5), rng.random()
+        # The ranges read the attribute itself, so that they share its tables with the equalities.
+        plain = {"attr": name, "reading": "plain"}
         if kind < 0.5:
             return {"attr": name, "op": "=", "value": value}
         if kind < 0.65:
             return {"attr": name, "op": "in", "value": [value, value + 1]}
         if kind < 0.9:
-            return {"attr": name, "op": "between", "lo": value - 0.5, "hi": value + rng.choice((0.6, 1.4))}
-        return {"not": {"attr": name, "op": rng.choice(("=", "<")), "value": value}}
+            return {**plain, "op": "between", "lo": value - 0.5, "hi": value + rng.choice((0.6, 1.4))}
+        return {"not": {**plain, "op": rng.choice(("=", "<")), "value": value}}
 
     expressions = [{"and": [literal(n) for n in rng.sample(NAMES, rng.randint(2, 4))]} for _ in range(400)]
     events: list[dict[str, tuple[object, ...]]] = []

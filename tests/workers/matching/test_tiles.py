@@ -71,7 +71,7 @@ def test_tiled_matching_equals_whole_batch_matching(
     payload = payload_from_columns(columns(with_gaps, with_texts))
     raw = decode_payload(payload.header, payload.buffers)
     for counts in (older, catalogue.writer.counts()):
-        batch = engine.read(payload.header, payload.buffers)
+        batch = engine.read(payload.header, payload.buffers, counts)
         assert batch.dense is not None
         expected = rows_of_events(engine.match(raw, 1, counts))
         assert rows_of_events(engine.match_batch(batch, 1, counts)) == expected
@@ -85,14 +85,14 @@ def test_match_limit_counts_all_tiles(tile_labels: int) -> None:
     exact, counts = 4 * EVENTS // 2, catalogue.writer.counts()
     for matches_max in (exact - 1, exact):
         engine = engine_of(catalogue, matches_max)
-        batch = engine.read(payload.header, payload.buffers)
+        batch = engine.read(payload.header, payload.buffers, counts)
         if matches_max == exact:
             assert len(engine.match_batch(batch, 1, counts).rows) == exact
             continue
         with pytest.raises(LimitError, match="matches too many subscriptions"):
             engine.match_batch(batch, 1, counts)
         few = payload_from_columns({"x": np.ones(2, np.int64), "y": np.ones(2, np.int64)})
-        found = engine.match_batch(engine.read(few.header, few.buffers), 1, counts)
+        found = engine.match_batch(engine.read(few.header, few.buffers, counts), 1, counts)
         assert rows_of_events(found) == [[0, 1, 2, 3]] * 2
 
 
@@ -103,7 +103,8 @@ def test_scratch_fits_the_widest_event(with_gaps: bool, monkeypatch: pytest.Monk
     catalogue = catalogue_of(SUBSCRIPTIONS)
     engine = engine_of(catalogue)
     payload = payload_from_columns(columns(with_gaps, with_texts=True))
-    found = engine.match_batch(engine.read(payload.header, payload.buffers), 1, catalogue.writer.counts())
+    counts = catalogue.writer.counts()
+    found = engine.match_batch(engine.read(payload.header, payload.buffers, counts), 1, counts)
     raw = decode_payload(payload.header, payload.buffers)
     index = engine._generations[1].base
     assert len(index._scratch.event_points) >= 3, "x, y and t"

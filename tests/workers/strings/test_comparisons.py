@@ -63,16 +63,19 @@ def test_attribute_comparison_agrees_with_trying_all_pairs(
     def prepared(value: Any) -> Any:
         return value.lower() if folded and isinstance(value, str) else value
 
-    expected = [
-        idx
-        for idx, event in enumerate(events)
-        if any(
+    def some_pair(event: dict[str, tuple[Any, ...]], name: str) -> bool:
+        return any(
             kind(x) is kind(y)
             and (kind(x) is not bool or name in ("=", "!="))
             and OPERATORS[name](prepared(x), prepared(y))
             for x in event.get("a", ())
             for y in event.get("b", ())
         )
+
+    expected = [
+        idx
+        for idx, one in enumerate(events)
+        if some_pair(one, name) and not (name == "!=" and some_pair(one, "="))
     ]
     bits = TextBits(
         [Predicate(PredicateKind.COMPARE, "a", text_operator=name, ignore_case=folded, other="b")]
