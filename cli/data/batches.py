@@ -25,7 +25,7 @@ class Batch(NamedTuple):
 
     Attributes
     ----------
-    data : bytes, pyarrow.Table or PubSubError
+    data : bytes, Payload, pyarrow.Table or PubSubError
         What `Client.publish` takes, or the reason why a single event could not be read.
     lines : sequence of int
         The line of each event; empty if the file has no lines to count.
@@ -113,15 +113,23 @@ class Batcher:
             start += len(rows)
 
     def _line_batches(self, block: Block, start: int, stop: int) -> Iterator[Batch]:
+        from pubsub_cluster.language.cells import RowLine
+        from pubsub_cluster.protocol.batch.payload import pack_line, payload_from_documents
+
+        has_cells = RowLine in map(type, some := block.lines[start:stop])
+
+        def joined(lines: list[bytes]) -> Any:
+            return payload_from_documents("msgpack", lines) if has_cells else b"\n".join([*lines, b""])
+
         lines: list[bytes] = []
         idxs: list[int] = []
         size_bytes = OFFSET_SIZE_BYTES
-        for record_idx, line in enumerate(map(bytes.strip, block.lines[start:stop]), start):
+        for record_idx, line in enumerate(map(pack_line if has_cells else bytes.strip, some), start):
             if not line:
                 continue
             line_bytes = len(line) + 1 + OFFSET_SIZE_BYTES
             if lines and (len(lines) == self._events_max or size_bytes + line_bytes > self._size_bytes_max):
-                yield _batch(block, b"\n".join([*lines, b""]), idxs)
+                yield _batch(block, joined(lines), idxs)
                 lines, idxs, size_bytes = [], [], OFFSET_SIZE_BYTES
             if not lines and line.startswith(b"["):  # the client would take the batch for an array
                 error = EventError("the event is not a JSON object", seen=line[:80].decode(errors="replace"))
@@ -131,7 +139,7 @@ class Batcher:
             idxs.append(record_idx)
             size_bytes += line_bytes
         if lines:
-            yield _batch(block, b"\n".join([*lines, b""]), idxs)
+            yield _batch(block, joined(lines), idxs)
 
 
 def _batch(block: Block, data: Any, idxs: Sequence[int]) -> Batch:

@@ -225,11 +225,11 @@ def _read_candidates(
 
 
 def _payloads(reader: Reader, fields: FieldSearch) -> Iterator[Payload]:
-    from pubsub_cluster.protocol.batch.payload import payload_from_documents
+    from pubsub_cluster.protocol.batch.payload import payload_from_lines
 
     for block in reader.blocks():
         fields.add(block)
-        yield payload_from_documents("json", [line for _, line in block.numbered()])
+        yield payload_from_lines([line for _, line in block.numbered()])
 
 
 def _print(origin: dict[str, Any], preview: Preview, as_json: bool) -> None:

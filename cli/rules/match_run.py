@@ -24,7 +24,6 @@ from pubsub_cluster.file_matching.matching import EngineMatcher
 from pubsub_cluster.file_matching.report import Totals
 from pubsub_cluster.file_matching.rules import RuleBook
 from pubsub_cluster.file_matching.warm_up import WarmUpMatcher, match_parts
-from pubsub_cluster.language.cells import shown
 from pubsub_cluster.readers import BadLine, Block, Reader, ReadOptions, parse_line
 from pubsub_cluster.readers.containers import Input
 from pubsub_cluster.readers.logs.exports import advice, omissions
@@ -158,7 +157,7 @@ class MatchRun:
 
     def _event(self, block: Block, record_idx: int) -> Event:
         text = with_lines(block).lines[record_idx]
-        event = self._form.unwrapped(shown(parse_line(text) or {}))
+        event = self._form.unwrapped(dict(parse_line(text) or {}))
         try:
             return self._form.flattened(event) if self._form.renamed else event
         except EventError:  # a field that no rule reads exceeds a limit

@@ -9,14 +9,12 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any
 
 import orjson
 
 from pubsub_cluster.base.errors import BusyError, LimitError
-from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.base.tenants import DEFAULT_TENANT, prefix_of, unqualified
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.events.clear_when import ClearWhenService, PublishedConditions
@@ -41,6 +39,7 @@ from pubsub_cluster.coordinator.transport.reply_cache import Reply
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.batch import events_as_json
 from pubsub_cluster.protocol.batch.payload import Payload
+from pubsub_cluster.protocol.batch.stored_events import stored_events
 from pubsub_cluster.protocol.messages import REPLY_FRAME_SIZE_BYTES_MAX, Answer
 from pubsub_cluster.registry.clock import Clock
 from pubsub_cluster.shm.buffers import results
@@ -258,8 +257,8 @@ class BatchService:
             merged,
             batch.catalogue,
             batch.counts.owners,
-            partial(events_as_json, *events),
-            INT64_MAX if _has_time_columns(events[0]) else batch.version,
+            partial(stored_events, *events),
+            batch.version,
             keys,
             size_bytes,
             Endings(conditions),
@@ -267,11 +266,6 @@ class BatchService:
             keys.positions,
             self._schema_now(),
         )
-
-
-def _has_time_columns(header: Mapping[str, Any]) -> bool:
-    """Return whether some values are stored as microseconds, so that the events cannot be matched again."""
-    return "times" in header or any("time" in column for column in header.get("columns", ()))
 
 
 def replies_of(batch: OpenBatch) -> Answered:

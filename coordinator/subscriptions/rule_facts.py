@@ -31,8 +31,8 @@ from pubsub_cluster.coordinator.queues.routing.intake import Matched
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.steps import Steps, slices_of
 from pubsub_cluster.coordinator.subscriptions.rule_texts import RuleTextCache
-from pubsub_cluster.protocol.batch.decode import events_as_json
 from pubsub_cluster.protocol.batch.payload import Payload, payload_from_documents
+from pubsub_cluster.protocol.batch.stored_events import payload_of_stored, stored_events
 from pubsub_cluster.protocol.queues import Key
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.catalogue.handle_rows import HandleRows
@@ -87,7 +87,7 @@ class RuleFacts:
 
     def trial(self, tenant: str, event: Payload, now_us: int) -> Matched:
         """Return one valid event as a publication without matches, whose keys and endings can be read."""
-        matched = self.publication(tenant, events_as_json(event.header, event.buffers, [0]), now_us)
+        matched = self.publication(tenant, stored_events(event.header, event.buffers, [0]), now_us)
         moment = matched.catalogue, self._registry.catalogue.counts(), matched.version, now_us
         conditions = PublishedConditions(
             self._workers, matched.publisher, event, len(event.buffers[1]), *moment
@@ -219,7 +219,7 @@ class RuleFacts:
 
     def keys(self, events: Sequence[bytes], key: Key) -> U8:
         """Return the hashes of the keys of stored events, in every `Spelling`."""
-        header, buffers, _ = payload_from_documents("json", list(events))
+        header, buffers, _ = payload_of_stored(list(events))
         parts = [[event_keys(header, buffers, (), *one) for one in part] for part in parts_to_hash(key)]
         return np.concatenate(spellings_of(parts))
 
@@ -240,7 +240,7 @@ def _task_of(tests: Sequence[_Test]) -> ClearTests:
     events, expressions = dict[bytes, int](), dict[bytes, int]()
     start = [events.setdefault(one.match.event, len(events)) for one in tests]
     numbers = [expressions.setdefault(one.expression, len(expressions)) for one in tests]
-    header, buffers, _ = payload_from_documents("json", list(events))
+    header, buffers, _ = payload_of_stored(list(events))
     return ClearTests(
         header, list(map(bytes, buffers)), list(expressions), numbers, start, [at + 1 for at in start]
     )

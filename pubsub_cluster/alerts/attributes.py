@@ -9,66 +9,60 @@ from __future__ import annotations
 
 import functools
 import operator
-import re
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from itertools import islice, pairwise
 from typing import Any
 
 import msgspec
 import numpy as np
+from msgspec.msgpack import Ext
 
 from pubsub_cluster.base.arrays import I8, U8
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.base.grouping import lengths_of
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN
-from pubsub_cluster.language.cells import MARK_START, MARKS
-from pubsub_cluster.language.documents import DECODERS
+from pubsub_cluster.language.cells import NUMBER, TEXT, TRUTH, Further, unpack
+from pubsub_cluster.language.documents import DECODERS, decode_extension
 from pubsub_cluster.language.expression import Path
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.language.syntax.text_cursor import Cursor
 from pubsub_cluster.protocol.batch import Buffer, column_views
 from pubsub_cluster.protocol.batch.datetimes import iso_texts
 from pubsub_cluster.protocol.batch.payload import DECODE_ERRORS
+from pubsub_cluster.protocol.batch.stored_events import event_of_stored
 from pubsub_cluster.protocol.batch.validation import ColumnView
 from pubsub_cluster.protocol.queues import Key
 
-_find_mark = re.compile(MARK_START).search
 _MSGPACK_ARRAY = b"\xdd"
 _first = operator.attrgetter("m0")
 
 
 def values_of(
-    header: Mapping[str, Any], buffers: Sequence[Buffer], refused: Collection[int], name: str
+    header: Mapping[str, Any],
+    buffers: Sequence[Buffer],
+    refused: Collection[int],
+    name: str,
+    as_key: bool = False,
 ) -> list[Any]:
-    """Return each event's value, or None. That of a time column is its ISO text."""
-    read = _column_values if header["format"] == "columns" else row_values
-    values = read(header, buffers, refused, (name,))
+    """Return each event's value, or None. A time is ISO text, and a cell is what it shows, or its key."""
+    read = column_values if header["format"] == "columns" else row_values
+    values = read(header, buffers, refused, (name,), as_key)
     if (path := path_of(name)) != (name,):
-        others = read(header, buffers, refused, path)
+        others = read(header, buffers, refused, path, as_key)
         values = [other if one is None else one for one, other in zip(values, others, strict=True)]
     return values
 
 
-def cell_keys(
-    header: Mapping[str, Any], buffers: Sequence[Buffer], refused: Collection[int], name: str
-) -> list[Any] | None:
-    """Return each event's value as a key if the attribute may have cells (`language.cells`); else None.
+def _cell_key(shown: Any, readings: Sequence[Any]) -> Any:
+    """Return a value as a key, given its readings if it is a cell (`language.cells`).
 
     What a cell shows depends on its column, so its key is its text: ``1.10`` is not ``1.1``. Only where JSON
     writes a reading in the same way is that reading the key, as it is for an event from JSON.
     """
-    if header["format"] == "columns":
-        if not any(one["name"][1:] == name and one["name"][0] in MARKS for one in header["columns"]):
-            return None
-    elif _find_mark(buffers[1]) is None:
-        return None
-    shown, *readings = (values_of(header, buffers, refused, mark + name) for mark in ("", *MARKS))
-    return list(map(_cell_key, shown, *readings))
-
-
-def _cell_key(shown: Any, number: Any, text: Any, truth: Any) -> Any:
-    text = shown if text is None else text
-    for reading in (shown, number, truth):
+    if not readings:
+        return shown
+    text = shown if readings[TEXT] is None else readings[TEXT]
+    for reading in (shown, readings[NUMBER], readings[TRUTH]):
         if type(reading) in (int, float, bool) and type(text) is str:
             written = str(reading).lower()
             if text.removesuffix(".0") == written.removesuffix(".0"):
@@ -76,23 +70,17 @@ def _cell_key(shown: Any, number: Any, text: Any, truth: Any) -> Any:
     return text
 
 
-def key_values(event: bytes, key: Key) -> dict[str, Any]:
-    """Return the value of each part of the key in an event's JSON."""
-    document, values = DECODERS["json"](event), {}
+def key_json(event: bytes, key: Key) -> bytes:
+    """Return the JSON of the key in a stored event: its value, or a list with that of each part."""
+    document, values = event_of_stored(event), []
     for name in (key,) if isinstance(key, str) else key:
         value = _only_value(document, (name,))
-        values[name] = _only_value(document, path_of(name)) if value is None else value
-    return values
-
-
-def key_json(event: bytes, key: Key) -> bytes:
-    """Return the JSON of the key in an event's JSON: its value, or a list with that of each part."""
-    values = key_values(event, key)
-    return msgspec.json.encode(values[key] if isinstance(key, str) else [values[name] for name in key])
+        values.append(_cell_key(*unpack(_only_value(document, path_of(name)) if value is None else value)))
+    return msgspec.json.encode(values[0] if isinstance(key, str) else values)
 
 
 def row_values(
-    header: Mapping[str, Any], buffers: Sequence[Buffer], refused: Collection[int], path: Path
+    header: Mapping[str, Any], buffers: Sequence[Buffer], refused: Collection[int], path: Path, as_key: bool
 ) -> list[Any]:
     """Do `values_of` for one path, in a batch of documents."""
     offsets, data = np.frombuffer(buffers[0], "<i8"), memoryview(buffers[1])
@@ -103,6 +91,8 @@ def row_values(
             None if at in refused else _only_value(decode(data[start:stop]), path)
             for at, (start, stop) in enumerate(pairwise(offsets.tolist()))
         ]
+    if header["format"] == "msgpack" and Ext in map(type, values):
+        values = [_cell_key(*one) if as_key else one[0] for one in map(unpack, values)]
     if kind := header.get("times", {}).get(name_of(path)):
         times = [at for at, one in enumerate(values) if type(one) is int and INT64_MIN <= one <= INT64_MAX]
         texts = iso_texts(np.array([values[at] for at in times], np.int64), kind)
@@ -111,12 +101,22 @@ def row_values(
     return values
 
 
-def _column_values(
-    header: Mapping[str, Any], buffers: Sequence[Buffer], refused: Collection[int], path: Path
+def column_values(
+    header: Mapping[str, Any], buffers: Sequence[Buffer], refused: Collection[int], path: Path, as_key: bool
 ) -> list[Any]:
-    view = next((one for one in column_views(header, buffers) if one.name == name_of(path)), None)
-    if view is None:
-        return [None] * int(header["event_count"])
+    """Do `values_of` for one path, in a batch of columns."""
+    name, missing = name_of(path), [None] * int(header["event_count"])
+    views = [
+        one for one in column_views(header, buffers) if one.name == name and (as_key or not one.is_further)
+    ]
+    found = {view.key: _values_of_view(view, refused, path) for view in views}
+    if len(found) < 2:
+        return found.get(name, missing)
+    readings = zip(*[found.get(Further(name, kind), missing) for kind in (NUMBER, TEXT, TRUTH)], strict=True)
+    return list(map(_cell_key, found[name], readings))
+
+
+def _values_of_view(view: ColumnView, refused: Collection[int], path: Path) -> list[Any]:
     values: list[Any] = [None]
     if view.text_offsets is not None:
         text = view.values.tobytes()
@@ -168,13 +168,10 @@ def _all_at_once(form: str, offsets: I8, data: memoryview, path: Path) -> list[A
         return None
     if len(events) != count:
         return None
-    if len(names) == len(path) == 1:
-        values = list(map(_first, events))
-        if list not in (kinds := set(map(type, values))) and msgspec.msgpack.Ext not in kinds:
-            return values
+    if len(names) == len(path) == 1 and list not in map(type, values := list(map(_first, events))):
+        return values
     members = (dict(zip(names, msgspec.structs.astuple(event), strict=True)) for event in events)
-    values = [_only_value(one, path) for one in members]
-    return None if msgspec.msgpack.Ext in set(map(type, values)) else values
+    return [_only_value(one, path) for one in members]
 
 
 @functools.lru_cache(1_024)
@@ -184,7 +181,7 @@ def _decoder(form: str, attribute: str) -> tuple[list[str], Callable[[Any], list
     event: Any = msgspec.defstruct("Keyed", [(field, Any, None) for field in rename], rename=rename, gc=False)
     if form == "json":
         return names, msgspec.json.Decoder(event).decode_lines
-    return names, msgspec.msgpack.Decoder(list[event]).decode
+    return names, msgspec.msgpack.Decoder(list[event], ext_hook=decode_extension).decode
 
 
 def name_of(path: Path) -> str:

@@ -16,7 +16,7 @@ from typing import Any
 
 import numpy as np
 
-from pubsub_cluster.alerts.attributes import cell_keys, name_of, of_events, path_of, row_values
+from pubsub_cluster.alerts.attributes import column_values, name_of, of_events, path_of, row_values
 from pubsub_cluster.base.arrays import I8, U8
 from pubsub_cluster.base.grouping import lengths_of, mixed
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
@@ -66,8 +66,6 @@ def event_keys(
     """Return a hash of each event's key; 0 if it lacks any part, or was refused."""
     if not isinstance(key, str):
         return functools.reduce(_joined, (event_keys(header, buffers, refused, one, spelling) for one in key))
-    if (cells := cell_keys(header, buffers, refused, key)) is not None:
-        return _of_values(cells, spelling)
     # An attribute may be called ``a[0]``, as a column of a file can.
     keys = _of_path(header, buffers, refused, (key,), spelling)
     if (path := path_of(key)) != (key,) and not keys.all():
@@ -90,10 +88,12 @@ def _of_path(
     attribute = name_of(path)
     if header["format"] == "columns":
         views = [view for view in column_views(header, buffers) if view.name == attribute]
+        if len(views) > 1:  # it has cells
+            return _of_values(column_values(header, buffers, refused, path, as_key=True), spelling)
         keys = _of_column(views[0], path, spelling) if views else np.zeros(header["event_count"], np.uint64)
         keys[list(refused)] = 0
         return keys
-    values = row_values(header, buffers, refused, path)
+    values = row_values(header, buffers, refused, path, as_key=True)
     return _of_values(values, spelling)
 
 

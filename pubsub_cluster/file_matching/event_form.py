@@ -17,7 +17,7 @@ from pubsub_cluster.file_matching.projection import (
     roots_of,
 )
 from pubsub_cluster.file_matching.renaming import renamed_event
-from pubsub_cluster.language.cells import MARKS
+from pubsub_cluster.language.cells import Row
 from pubsub_cluster.language.events import EventReader
 from pubsub_cluster.language.reference.naive import Values
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
@@ -129,6 +129,8 @@ class EventForm:
             The line is no event.
         """
         event = parse_line(line)
+        if isinstance(event, Row):
+            event = dict(event) if self.is_sigma else event.with_readings()
         if event is None or self.takes_tables:
             return event
         if self.is_sigma:
@@ -184,7 +186,6 @@ class EventForm:
             self.unused.discard(mapping)
             if event.get(new) is None:
                 event[new] = event.pop(old)
-                event |= {mark + new: event.pop(mark + old) for mark in MARKS if mark + old in event}
 
     def _without_objects(self, event: Event) -> Event:
         if self._normaliser is not None:

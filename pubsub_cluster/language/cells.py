@@ -1,76 +1,150 @@
 """Cells: values without a type, which rules may compare as a number, as text or as a truth value.
 
-The CSV cell ``09`` satisfies both ``hour >= 9`` and ``hour = '09'``. Its event shows one value, which is what
-notifications and keys use. Each further reading travels in a hidden member or column, whose name is a mark
-for the reading's kind followed by the attribute. An array could not do this job: arithmetic needs one value,
-and ``a < b`` must not hold because of the order of two texts.
+The CSV cell ``09`` satisfies both ``hour >= 9`` and ``hour = '09'``. Its event shows one of these readings,
+and receivers see only that one. An array could not do this job: arithmetic needs one value, and ``a < b``
+must not hold because of the order of two texts.
+
+No name stands for a reading, so nothing that a publisher calls a member can act on another one. A cell is a
+value of its own in MessagePack (`pack`), and has `Further` columns in a table. JSON has no cells.
 """
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
-from functools import lru_cache
+from collections.abc import Collection, Container, Iterable, Iterator, Mapping, Sequence
 from itertools import compress
-from typing import Any, Final
+from typing import Any, Final, NamedTuple, Self
 
+import msgspec
+from msgspec.msgpack import Ext
+
+from pubsub_cluster.language.documents import DECODERS, packable
 from pubsub_cluster.language.values import Value
 
-NUMBER_MARK, TEXT_MARK, TRUTH_MARK = MARKS = ("\ufdd0", "\ufdd1", "\ufdd2")
-"""Unicode reserves these noncharacters for a program's internal use. Readings come in this order."""
-MARK_START: Final = NUMBER_MARK.encode()[:2]
-"""The UTF-8 bytes that all marks begin with."""
-MARK_OF: Final[dict[type, str]] = {int: NUMBER_MARK, float: NUMBER_MARK, str: TEXT_MARK, bool: TRUTH_MARK}
+NUMBER, TEXT, TRUTH = KINDS = range(3)
+"""The kinds of readings, in the order that a cell has them."""
+KIND_OF: Final[dict[type, int]] = {int: NUMBER, float: NUMBER, str: TEXT, bool: TRUTH}
+CELL_EXTENSION: Final = 2
+"""MessagePack extension type of a cell: an array of the kind that it shows, and each reading or nil."""
+
+_encode = msgspec.msgpack.Encoder().encode
+_decode = msgspec.msgpack.Decoder(tuple[int, int | float | None, str | None, bool | None]).decode
 
 
 class Cell(tuple[Value, ...]):
-    """The readings of one cell, in the order of `MARKS`. Terms use only the first."""
+    """The readings of one cell, in the order of `KINDS`. Terms use only the first."""
 
     __slots__ = ()
 
     @classmethod
     def of(cls, readings: Iterable[Value]) -> Cell:
         """Return the cell with these readings, in any order."""
-        return cls(sorted(readings, key=lambda reading: MARK_OF[type(reading)]))
+        return cls(sorted(readings, key=lambda reading: KIND_OF[type(reading)]))
+
+
+def pack(shown: Value, readings: list[Any]) -> Value | Ext:
+    """Return a value with a reading or None for each of `KINDS`; the value itself if it has no others."""
+    readings[kind := KIND_OF[type(shown)]] = shown
+    if readings.count(None) == len(KINDS) - 1:
+        return shown
+    try:
+        return Ext(CELL_EXTENSION, _encode((kind, *readings)))
+    except OverflowError:
+        return Ext(CELL_EXTENSION, _encode(packable((kind, *readings))))
+
+
+def unpack(value: Any) -> tuple[Any, Sequence[Any]]:
+    """Undo `pack`. Anything but a well-formed cell is returned as it is, without readings."""
+    if type(value) is not Ext or value.code != CELL_EXTENSION:
+        return value, ()
+    try:
+        try:
+            kind, *readings = _decode(value.data)
+        except msgspec.ValidationError:  # its number may be a wide integer
+            kind, number, *others = DECODERS["msgpack"](value.data)
+            kind, _, *others = _decode(_encode((kind, None, *others)))
+            readings = [number if type(number) is int else None, *others]
+    except msgspec.MsgspecError, TypeError, ValueError, OverflowError, RecursionError:
+        return value, ()
+    is_valid = kind in KINDS and readings[kind] is not None and readings[NUMBER] == readings[NUMBER]
+    return (readings[kind], readings) if is_valid else (value, ())
+
+
+class Further(NamedTuple):
+    """In place of a name: the column that has one further reading of the cells of another."""
+
+    name: str
+    kind: int
 
 
 class Row(dict[str, Any]):
     """An event that looks like a plain dictionary, and keeps the further readings of its cells."""
 
-    __slots__ = ("_names", "_values")
-    _names: Sequence[str]
-    _values: Sequence[Any]
+    __slots__ = ("_sources",)
+    # Of each row that it was made from: the position of each cell and of its readings (or -1), and the values.
+    _sources: tuple[tuple[dict[str, list[int]], Sequence[Any]], ...]
 
     @classmethod
-    def of(cls, event: Mapping[str, Any]) -> Row:
-        """Hide the readings of an event."""
-        return next(cls.many(tuple(event), [tuple(event.values())]))
-
-    @classmethod
-    def many(cls, names: tuple[str, ...], rows: Iterable[Sequence[Any]]) -> Iterator[Row]:
-        """Yield the events of rows that have a value or None for each name, hidden ones included."""
-        is_shown, shown_names = _shown_of(names)
+    def many(cls, columns: Collection[str | Further], rows: Iterable[Sequence[Any]]) -> Iterator[Row]:
+        """Yield the events of rows that have a value or None for each column."""
+        names = {name: at for at, name in enumerate(columns) if not isinstance(name, Further)}
+        is_shown, places = [name in names for name in columns], dict[str, list[int]]()
+        for at, column in enumerate(columns):
+            if isinstance(column, Further) and column.name in names:
+                places.setdefault(column.name, [names[column.name], -1, -1, -1])[1 + column.kind] = at
         for values in rows:
-            row = cls(zip(shown_names, compress(values, is_shown), strict=True))
+            row = cls(zip(names, compress(values, is_shown), strict=True))
             if None in row.values():
                 row = cls({name: value for name, value in row.items() if value is not None})
-            row._names, row._values = names, values
+            row._sources = ((places, values),) if places else ()
             yield row
 
+    @classmethod
+    def of(cls, members: Mapping[Any, Any]) -> Row:
+        """Return the event of one row, given its values by column."""
+        return next(cls.many(members, [tuple(members.values())]))
+
+    @classmethod
+    def _joined(cls, first: Mapping[str, Any], second: Mapping[str, Any]) -> Self:
+        row = cls(first)
+        row.update(second)
+        row._sources = getattr(first, "_sources", ()) + getattr(second, "_sources", ())
+        return row
+
+    def copy(self) -> Self:
+        """Return a copy with the same readings."""
+        return self._joined(self, {})
+
+    def __or__(self, other: Any) -> Any:
+        return self._joined(self, other) if isinstance(other, dict) else NotImplemented
+
+    def __ror__(self, other: Any) -> Any:
+        return self._joined(other, self) if isinstance(other, dict) else NotImplemented
+
     def with_readings(self) -> dict[str, Any]:
-        """Return the event to publish. A value that the program has changed has no further readings."""
-        pairs = zip(getattr(self, "_names", ()), getattr(self, "_values", ()), strict=True)
-        whole = {name: value for name, value in pairs if value is not None}
-        event = {}
-        for name, value in self.items():
-            event[name] = value
-            if name in whole and whole[name] == value:
-                event |= {mark + name: whole[mark + name] for mark in MARKS if mark + name in whole}
+        """Return the event to publish, with its cells packed. A value that has been changed is no cell."""
+        event = dict(self)
+        for places, given in getattr(self, "_sources", ()):
+            values = *given, None
+            for name, (at, number, text, truth) in places.items():
+                if type(shown := values[at]) in KIND_OF and self.get(name) == shown:
+                    event[name] = pack(shown, [values[number], values[text], values[truth]])
         return event
 
 
-@lru_cache(256)
-def _shown_of(names: tuple[str, ...]) -> tuple[list[bool], list[str]]:
-    return [not is_reading(name) for name in names], [name for name in names if not is_reading(name)]
+class RowLine(bytes):
+    """The JSON of a row, which takes the row along. What is made from it is plain JSON again."""
+
+    row: Row
+
+
+def line_of(row: Row) -> bytes:
+    """Return the JSON of a row: a `RowLine` if its table has cells."""
+    text = msgspec.json.encode(row)
+    if not row._sources:
+        return text
+    line = RowLine(text)
+    line.row = row
+    return line
 
 
 class _Everything:
@@ -81,18 +155,8 @@ class _Everything:
         return "ALL_READINGS"
 
 
-ALL_READINGS: Final[Container[str]] = _Everything()
-"""The hidden names to produce for rules that are not known, such as those of a cluster."""
-
-
-def is_reading(name: object) -> bool:
-    """Return whether a member or column holds a further reading of another one."""
-    return isinstance(name, str) and name.startswith(MARKS)
-
-
-def shown(event: Mapping[str, Any]) -> dict[str, Any]:
-    """Return an event without its further readings."""
-    return {name: value for name, value in event.items() if not is_reading(name)}
+ALL_READINGS: Final[Container[Further]] = _Everything()
+"""The further readings to produce for rules that are not known, such as those of a cluster."""
 
 
 def comparable_readings(left: Sequence[Value], right: Sequence[Value]) -> tuple[Sequence[Value], ...]:
@@ -103,7 +167,7 @@ def comparable_readings(left: Sequence[Value], right: Sequence[Value]) -> tuple[
     sides = left, right
     if Cell not in map(type, sides) or any(type(side) is not Cell and len(side) != 1 for side in sides):
         return sides
-    are_numbers = MARK_OF[type(left[0])] == MARK_OF[type(right[0])] == NUMBER_MARK
-    mark = NUMBER_MARK if are_numbers else TEXT_MARK
-    mark = next((MARK_OF[type(side[0])] for side in sides if type(side) is not Cell), mark)
-    return tuple([one for one in side if MARK_OF[type(one)] == mark] for side in sides)
+    are_numbers = KIND_OF[type(left[0])] == KIND_OF[type(right[0])] == NUMBER
+    kind = NUMBER if are_numbers else TEXT
+    kind = next((KIND_OF[type(side[0])] for side in sides if type(side) is not Cell), kind)
+    return tuple([one for one in side if KIND_OF[type(one)] == kind] for side in sides)

@@ -1,10 +1,11 @@
 """The plain decoders of one event document, JSON or MessagePack.
 
 They define what a document means; the compiled scanner (`workers.events.scanner`) must agree with them. They
-add two things to msgspec: a lone surrogate reads as U+FFFD, and MessagePack carries integers of any size.
+add three things to msgspec: a lone surrogate reads as U+FFFD, the ``NaN`` of Python's `json.dumps` reads as
+null, and MessagePack carries integers of any size.
 
 The decoder is msgspec, because orjson silently turns 2^64 into a float, and the standard library is slow and
-accepts ``NaN`` and ``1e400``.
+accepts ``1e400``.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ WIDE_INTEGER_EXTENSION = 1
 """MessagePack extension type of an integer beyond 64 bits, written in ASCII decimal."""
 
 _NON_FINITE = re.compile(rb"\+?(nan|inf(?:inity)?)\b", re.IGNORECASE)
+_STRING_OR_NAN = re.compile(rb'"(?:[^"\\]++|\\.)*+"?|(NaN)', re.DOTALL)
 _SURROGATE_START = re.compile(rb"\\u[dD][89a-fA-F]")
 # Escaped backslashes and whole pairs are matched too, so that no match starts inside one.
 _SURROGATE = re.compile(
@@ -36,7 +38,9 @@ def repair_text(text: str) -> str:
 
 
 def repair_json(document: bytes) -> bytes:
-    """Return a JSON document with each escaped lone surrogate replaced by U+FFFD."""
+    """Return a JSON document with each escaped lone surrogate replaced by U+FFFD, and NaN by null."""
+    if b"NaN" in document:
+        document = _STRING_OR_NAN.sub(lambda found: b"null" if found[1] else found[0], document)
     if _SURROGATE_START.search(document) is None:
         return document
     return _SURROGATE.sub(lambda found: rb"\ufffd" if found[1] else found[0], document)
@@ -51,7 +55,7 @@ def decode_json(document: bytes | memoryview) -> Any:
 
 
 def non_finite_remedy(document: bytes | memoryview, error: Exception) -> str | None:
-    """Return advice if decoding has failed at ``NaN``, ``inf`` or the like, which some encoders write."""
+    """Return advice if decoding has failed at a word such as ``nan`` or ``Infinity``."""
     place = re.search(r"\(byte (\d+)\)$", str(error))
     # The decoder takes ``nan`` for the start of ``null``, and fails after that word's length.
     starts = () if place is None else (int(place[1]), max(int(place[1]) - len("null"), 0))
@@ -89,7 +93,8 @@ def repair_key(key: Any) -> Any:
     return repair_text(key) if isinstance(key, str) else key
 
 
-def _decode_extension(code: int, data: memoryview) -> Any:
+def decode_extension(code: int, data: memoryview) -> Any:
+    """Decode a wide integer, and keep any other extension, such as a cell."""
     if code != WIDE_INTEGER_EXTENSION:
         return msgspec.msgpack.Ext(code, bytes(data))
     return msgspec.json.decode(data, type=int)
@@ -97,6 +102,6 @@ def _decode_extension(code: int, data: memoryview) -> Any:
 
 DECODERS: Mapping[str, Callable[[bytes | memoryview], Any]] = {
     "json": decode_json,
-    "msgpack": msgspec.msgpack.Decoder(ext_hook=_decode_extension).decode,
+    "msgpack": msgspec.msgpack.Decoder(ext_hook=decode_extension).decode,
 }
 """By payload format."""

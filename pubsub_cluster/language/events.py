@@ -12,9 +12,11 @@ from datetime import date, time, timedelta
 from itertools import repeat
 from typing import Any, NoReturn, TypeAlias
 
+from msgspec.msgpack import Ext
+
 from pubsub_cluster.base.errors import DomainError, EventError, LimitError, PubSubError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
-from pubsub_cluster.language.cells import MARK_OF, MARKS, Cell, is_reading, shown
+from pubsub_cluster.language.cells import Cell, Row, unpack
 from pubsub_cluster.language.documents import repair_key, repair_text
 from pubsub_cluster.language.event_tree import DocumentValues, tree_of_document
 from pubsub_cluster.language.names import check_name, utf8_size_bytes
@@ -60,9 +62,12 @@ class EventReader:
         """Return the values of `event` by attribute; see `flatten_event`."""
         if not isinstance(event, dict):
             raise EventError("the event is not an object", seen=type(event).__name__, limit="a JSON object")
-        whole = None
-        if not self._known_names.issuperset(event) and any(map(is_reading, event)):
-            whole, event = event, shown(event)
+        if type(event) is Row:
+            event = event.with_readings()
+        unpacked = {}
+        if Ext in map(type, event.values()):
+            unpacked = {name: unpack(value) for name, value in event.items() if type(value) is Ext}
+            event = event | {name: shown for name, (shown, _) in unpacked.items()}
         found: dict[str, list[Value]] = {}
         # One iterator over (name, value) for each open object or array.
         stack = [self._members("", event)]
@@ -88,30 +93,15 @@ class EventReader:
                 if len(values) > 1 and name in self._declared and self._declared[name][0].unique:
                     refuse_several(name, len(values))
         flat = DocumentValues(zip(found, map(tuple, found.values()), strict=True))
-        if whole is not None:
-            cells = self._cells(whole, flat)
-            flat |= cells
-            event |= cells
+        for name, (_, readings) in unpacked.items():
+            # A declared attribute has a type, and so only one reading.
+            if len(flat.get(name, ())) == 1 and name not in self._declared:
+                cell = Cell(self.scalar(name, one) for one in readings if one is not None)
+                flat[name] = event[name] = cell
         flat.build_tree = lambda: tree_of_document(event, self.scalar)
         if self.schema.types is not None:
             self.schema.types.check_event(flat)
         return flat
-
-    def _cells(self, event: dict[str, Any], flat: FlatEvent) -> dict[str, Cell]:
-        """Join values with their further readings. A declared attribute has a type, and so only one."""
-        cells = {}
-        for name, values in flat.items():
-            if len(values) == 1 and type(event.get(name)) in MARK_OF and name not in self._declared:
-                further = [
-                    self.scalar(name, reading)
-                    for mark in MARKS
-                    if MARK_OF.get(type(reading := event.get(mark + name)))
-                    == mark
-                    != MARK_OF[type(values[0])]
-                ]
-                if further:
-                    cells[name] = Cell.of((*values, *further))
-        return cells
 
     def _members(self, prefix: str, members: Any) -> Iterator[tuple[str, Any]]:
         """Check the keys of an object; return its values with their full names."""
@@ -142,7 +132,7 @@ class EventReader:
                 check_name(name, limits=self.limits, error=EventError)
         except LimitError as found:
             raise as_event_error(found) from None
-        if len(self._known_names) < _KNOWN_NAMES_MAX and not is_reading(name):
+        if len(self._known_names) < _KNOWN_NAMES_MAX:
             self._known_names.add(name)
 
     def check_text(self, name: str, text: str) -> None:

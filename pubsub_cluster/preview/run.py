@@ -8,7 +8,6 @@ from itertools import islice
 from typing import Any
 
 import msgspec
-import numpy as np
 
 from pubsub_cluster.base.budget import Budget
 from pubsub_cluster.base.deadline import OutOfTime, TimeLimit
@@ -26,11 +25,9 @@ from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.subscription import decoded
 from pubsub_cluster.language.syntax.json_form import expression_from_any
 from pubsub_cluster.language.syntax.text_form import format_text
-from pubsub_cluster.language.values import is_wide
 from pubsub_cluster.preview.cost import CostEstimator
 from pubsub_cluster.preview.exchanged import ExchangeCounter, Points
 from pubsub_cluster.preview.report import Preview
-from pubsub_cluster.protocol.batch.datetimes import iso_texts
 from pubsub_cluster.protocol.batch.decode import event_as_json, flat_events
 from pubsub_cluster.protocol.batch.payload import Payload
 
@@ -218,8 +215,4 @@ def preview_all(
 
 def _example(payload: Payload, event_idx: int) -> dict[str, Any]:
     event: dict[str, Any] = msgspec.json.decode(event_as_json(payload.header, payload.buffers, event_idx))
-    times = {one["name"]: one["time"] for one in payload.header.get("columns", ()) if "time" in one}
-    for name, kind in payload.header.get("times", times).items():
-        if type(value := event.get(name)) is int and not is_wide(value):
-            (event[name],) = iso_texts(np.array([value], np.int64), kind)
     return event

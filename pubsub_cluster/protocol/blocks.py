@@ -42,10 +42,12 @@ class Block(msgspec.Struct, array_like=True, gc=False):
         Sequences alone repeat after a copy of the data directory is put back, and so may the clock.
     version : int
         Of the catalogue that the events were matched against. Like the nonce, it is only stored.
-        It is the largest integer if their JSON cannot be matched again, as with time columns.
+        It is the largest integer if they cannot be matched again, as when an earlier release stored them.
     cleared : dict of int to set of int
         By event, the handles whose match it has ended. It is only stored; a reply has ``states`` instead.
         A negative number is the complement of the place of a `MatchedRow` in its chunk.
+    cells : dict of int to bytes
+        By event, what follows its JSON in its stored form (`batch.stored_events`). It is only stored.
     """
 
     publisher: str
@@ -58,6 +60,7 @@ class Block(msgspec.Struct, array_like=True, gc=False):
     nonce: int = 0
     version: int = 0
     cleared: dict[int, set[int]] = {}
+    cells: dict[int, bytes] = {}
 
     def is_cleared(self, row: Row) -> bool:
         """Return whether a row says that its subscriptions have stopped matching."""
@@ -69,6 +72,8 @@ class Block(msgspec.Struct, array_like=True, gc=False):
         block = Block(self.publisher, self.batch_id, self.matched_at, events, rows, nonce=self.nonce)
         if self.cleared:
             block.cleared = {index: self.cleared[index] for index in events if index in self.cleared}
+        if self.cells:
+            block.cells = {index: self.cells[index] for index in events if index in self.cells}
         for name in include:
             texts = getattr(self, name)
             setattr(block, name, {one: texts[one] for row in rows for one in row.ids if one in texts})

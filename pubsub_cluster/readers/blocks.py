@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from pubsub_cluster.base.errors import EventError, PubSubError, error_from_dict
+from pubsub_cluster.language.cells import RowLine
 from pubsub_cluster.language.documents import decode_json, non_finite_remedy
 
 
@@ -29,6 +30,7 @@ class Block:
         The line on which each record starts or, unless `has_line_numbers`, its position. Both start at 1.
     lines : list of bytes
         One JSON document per record, not yet validated; a line may be blank. Empty if there is a `table`.
+        That of a row with cells is a `RowLine`.
     stored_bytes : int
         Bytes of the stored input consumed since the previous block, for a progress bar.
     path : str
@@ -116,6 +118,8 @@ def parse_line(line: bytes) -> dict[str, Any] | None:
     EventError
         The line is not JSON, or not an object.
     """
+    if type(line) is RowLine:
+        return line.row.copy()
     try:
         found = decode_json(line)
     except (msgspec.MsgspecError, ValueError, RecursionError) as error:

@@ -11,8 +11,10 @@ from collections.abc import Iterable, Iterator
 from typing import Any
 from urllib.parse import parse_qsl
 
+import msgspec
+
 from pubsub_cluster.base.errors import EventError
-from pubsub_cluster.language.cells import NUMBER_MARK, TRUTH_MARK
+from pubsub_cluster.language.cells import NUMBER, TRUTH, Further, Row, line_of
 from pubsub_cluster.readers.blocks import parse_line
 from pubsub_cluster.readers.numerals import marks_of, parse_number, split_amount
 from pubsub_cluster.readers.truth_values import TRUTH_VALUES
@@ -54,10 +56,10 @@ def is_form(body: bytes) -> bool:
     return _FORM.fullmatch(body) is not None
 
 
-def form_event(form: bytes, has_readings: bool = True) -> dict[str, Any]:
+def form_line(form: bytes) -> bytes:
     """Return the JSON object in a form's only field ``payload``, or else its fields as text.
 
-    Like a cell, a field has no type. With `has_readings`, it is also the number or truth value it spells.
+    Like a cell, a field has no type. It is also the number or truth value it spells.
 
     Raises
     ------
@@ -79,14 +81,14 @@ def form_event(form: bytes, has_readings: bool = True) -> dict[str, Any]:
             remedy = "Percent-encode it: with curl, --data-urlencode payload@FILE."
             raise EventError("the form's payload is not valid JSON", seen=text[:80], remedy=remedy) from None
         if len(pairs) == 1:
-            return payload
-    event: dict[str, Any] = {}
+            return msgspec.json.encode(payload)
+    event: dict[str | Further, Any] = {}
     for name, values in fields.items():
         event[name] = values[0] if len(values) == 1 else values
-        if has_readings and isinstance(text := event[name], str):
+        if isinstance(text := event[name], str):
             numeral, unit = split_amount(text.strip())
             marks = marks_of(numeral)  # browsers and programs write a point, if the mark is ambiguous
             number = parse_number(numeral, marks[0], unit) if marks else None
-            readings = {NUMBER_MARK: number, TRUTH_MARK: TRUTH_VALUES.get(text.strip().lower())}
-            event |= {mark + name: one for mark, one in readings.items() if one is not None}
-    return event
+            event[Further(name, NUMBER)] = number
+            event[Further(name, TRUTH)] = TRUTH_VALUES.get(text.strip().lower())
+    return line_of(Row.of(event))

@@ -17,6 +17,7 @@ from typing import NamedTuple
 import msgspec
 
 from pubsub_cluster.base.errors import CallerError, EventError, LimitError
+from pubsub_cluster.language.cells import RowLine
 from pubsub_cluster.protocol.batch.payload import DECODE_ERRORS
 from pubsub_cluster.readers import framing
 from pubsub_cluster.readers.compression import Allowance
@@ -149,13 +150,13 @@ def _json_text(body: bytes, headers: Headers) -> bytes:
         )
     is_declared = media_type(headers) == b"application/x-www-form-urlencoded"
     if framing.is_payload_form(body) or (is_declared and framing.is_form(body)):
-        return encode_record(framing.form_event(body))
+        return framing.form_line(body)
     return body.removeprefix(codecs.BOM_UTF8)
 
 
 def _split(text: bytes) -> Iterator[Entry]:
     """Yield the elements of arrays, the documents, or the lines of JSON."""
-    text = text.strip()
+    text = text if type(text) is RowLine else text.strip()
     is_array = text.startswith(b"[")
     if not is_array and _is_one_value(text):
         yield Entry(text)

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from pubsub_cluster.base.errors import CallerError
+from pubsub_cluster.language.cells import Further
 from pubsub_cluster.protocol.envelopes import check_envelope
 from pubsub_cluster.readers.dates import check_date_format
 
@@ -49,9 +50,8 @@ class ReadOptions:
         Gives the types of the CSV columns that it declares.
     attributes : collection of str
         Names that subscriptions use. A column or field that differs from one only in case is noted.
-    readings : container of str, optional
-        The hidden names of the further readings of cells (`language.cells`) to add to events: `ALL_READINGS`,
-        or a frozenset of those that the rules use.
+    readings : container of Further, optional
+        The further readings to give cells (`language.cells`): `ALL_READINGS`, or a frozenset of those in use.
     records : str, optional
         Dotted path of the list of records in each JSON document; ``.`` is the document itself.
     detected_envelopes : sequence of str
@@ -84,7 +84,7 @@ class ReadOptions:
     text_columns: Sequence[str] = ()
     schema: Schema | None = None
     attributes: Collection[str] = ()
-    readings: Container[str] | None = None
+    readings: Container[Further] | None = None
     records: str | None = None
     wrappers: Sequence[str] = ()
     plain_text: bool = False

@@ -16,7 +16,8 @@ from pathlib import Path
 from typing import IO, Any, TypeAlias, cast
 
 from pubsub_cluster.base.errors import EventError, PubSubError
-from pubsub_cluster.language.cells import ALL_READINGS, Row
+from pubsub_cluster.language.cells import ALL_READINGS, Row, line_of
+from pubsub_cluster.protocol.batch.from_arrow import column_keys
 from pubsub_cluster.protocol.envelopes import unopened_warning
 from pubsub_cluster.readers.blocks import BadLine, Block, Note, OnBad, OnNote, parse_line
 from pubsub_cluster.readers.containers import (
@@ -126,10 +127,8 @@ class Reader:
 
     def _events_of(self, block: Block) -> Iterator[dict[str, Any]]:
         if block.format == CSV.name and block.table is not None:
-            columns = (column.to_pylist() for column in block.table.columns)
-            return Row.many(tuple(block.table.column_names), zip(*columns, strict=True))
-        events = (event for _, event in self.decoded(with_lines(block)))
-        return map(Row.of, events) if block.format in (CSV.name, XLSX.name, "form") else events
+            return _rows_of(block.table)
+        return (event for _, event in self.decoded(with_lines(block)))
 
     def decoded(self, block: Block) -> Iterator[tuple[int, dict[str, Any]]]:
         """Yield the number and event of each line of a block, reporting those that are no JSON object."""
@@ -165,7 +164,7 @@ class Reader:
                 for block in chosen.read(source):
                     block.format, block.stored_bytes = chosen.name, unpacker.stored_bytes() - done_bytes
                     block.folder = place.folder
-                    self.columns.update(source.columns if block.table is None else block.table.column_names)
+                    self.columns.update(source.columns or (block.table.column_names if block.table else ()))
                     done_bytes += block.stored_bytes
                     for each in _opened(block, source, self.options.envelope):
                         if has_fields:
@@ -229,9 +228,15 @@ def _apply(fields: FieldReader, block: Block, is_first: bool) -> None:
         fields.inspect(start.lines)
 
 
+def _rows_of(table: Any) -> Iterator[Row]:
+    return Row.many(column_keys(table.schema), zip(*(one.to_pylist() for one in table.columns), strict=True))
+
+
 def with_lines(block: Block) -> Block:
     """Replace a block's table, if it has one, by JSON lines."""
-    if block.table is not None:
+    if block.table is not None and block.format == CSV.name:
+        block.lines, block.table = list(map(line_of, _rows_of(block.table))), None
+    elif block.table is not None:
         from pubsub_cluster.readers.formats.tables import table_lines
 
         block.lines, block.table = table_lines(block.table), None

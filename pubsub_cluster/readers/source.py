@@ -28,7 +28,7 @@ from pubsub_cluster.readers.streams import CHUNK_SIZE_BYTES, Stream
 LINE_SIZE_BYTES_MAX = 16 << 20
 NOTES_PER_FILE_MAX = 20
 
-Parse = Callable[[bytes], Mapping[str, Any] | None]
+Parse = Callable[[bytes], Mapping[str, Any] | bytes | None]
 """Returns the event of a text, or None if it is to be skipped. Raises `EventError`."""
 
 encode_record = msgspec.json.Encoder(decimal_format="number", enc_hook=str).encode

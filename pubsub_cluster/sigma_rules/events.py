@@ -151,7 +151,7 @@ def value_texts(value: Any) -> list[str | float]:
     Raises
     ------
     EventError
-        Not a JSON scalar, or NaN.
+        Not a JSON scalar.
     """
     kind = type(value)
     if kind is str:
@@ -160,8 +160,8 @@ def value_texts(value: Any) -> list[str | float]:
         return ["true" if value else "false"]
     if kind is int:
         return [str(value)]
-    if kind is float and value == value:
-        return [value, str(value)]
+    if kind is float:
+        return [value, str(value)] if value == value else []
     raise EventError(
         "a value is not a valid JSON scalar", seen=repr(value), limit="null, strings, numbers, booleans"
     )

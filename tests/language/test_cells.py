@@ -1,20 +1,24 @@
 """Cells with several readings: every matcher and form of batch agrees with the naive matcher."""
 
+import io
 import random
 
+import msgspec
 import orjson
 import pyarrow as pa
 import pytest
 
 from pubsub_cluster import Engine
-from pubsub_cluster.language.cells import MARK_OF, MARKS, NUMBER_MARK, TEXT_MARK, Row
+from pubsub_cluster.language.cells import CELL_EXTENSION, KIND_OF, KINDS, NUMBER, TEXT, Further, Row, line_of
 from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.syntax.json_form import expression_from_any, expression_to_json
 from pubsub_cluster.language.syntax.written import confirm
 from pubsub_cluster.protocol.batch import events_as_json
+from pubsub_cluster.protocol.batch.from_arrow import arrow_table
 from pubsub_cluster.protocol.batch.inputs import payload_of
+from pubsub_cluster.readers import read_batches, read_events
 
-NINE, TEN = {"a": "09", NUMBER_MARK + "a": 9}, {"b": 10, TEXT_MARK + "b": "10"}
+NINE, TEN = {"a": "09", Further("a", NUMBER): 9}, {"b": 10, Further("b", TEXT): "10"}
 CELLS = [(9, "09"), (9, "9"), (10, "10"), (1.1, "1.10"), (1, "1", True), ("f", False), ("true", True), ("x",)]
 RULES = [
     *(f"a {sign} {other}" for sign in ("=", "!=", "<", ">=") for other in (9, "b", "b + 0", "NUMBER(b)")),
@@ -48,31 +52,36 @@ def holds(rule, event):
     ],
 )
 def test_a_cell_is_one_value_with_several_readings(rule, expected):
-    assert holds(rule, NINE | TEN) is expected
+    assert holds(rule, Row.of(NINE | TEN)) is expected
 
 
-def members(name, cell, mark):
+def members(name, cell, kind):
     """Return a cell that shows its reading of one kind, or else its text."""
-    value = next(one for each in (mark, TEXT_MARK) for one in cell if MARK_OF[type(one)] == each)
-    return {name: value} | {MARK_OF[type(one)] + name: one for one in cell if one is not value}
+    value = next(one for each in (kind, TEXT) for one in cell if KIND_OF[type(one)] == each)
+    return {name: value} | {Further(name, KIND_OF[type(one)]): one for one in cell if one is not value}
 
 
 def batches(chance):
-    """Yield rows in any order of members, and columns, with the events that they hold."""
+    """Yield rows, lines and columns, with the events that they hold."""
     names = ("a", "b", "c.d")
     for _ in range(12):
-        marks = dict(zip(names, chance.choices(MARKS, k=3), strict=True))
+        kinds = dict(zip(names, chance.choices(KINDS, k=3), strict=True))
         events = [{} for _ in range(12)]
-        for name, mark in marks.items():
-            fitting = [cell for cell in CELLS if any(MARK_OF[type(one)] == mark for one in cell)]
+        for name, kind in kinds.items():
+            fitting = [cell for cell in CELLS if any(KIND_OF[type(one)] == kind for one in cell)]
             for event in chance.sample(events, 11):
-                event |= members(name, chance.choice(fitting), mark)
+                event |= members(name, chance.choice(fitting), kind)
         columns = dict.fromkeys(name for event in events for name in event)
-        yield events, pa.table({name: [event.get(name) for event in events] for name in columns})
-        yield events, events
-        yield events, b"\n".join(map(orjson.dumps, events))
-        yield events, [dict(chance.sample(list(event.items()), len(event))) for event in events]
-        yield events[:1], events[:1]
+        rows = list(map(Row.of, events))
+        yield rows, arrow_table({name: pa.array([event.get(name) for event in events]) for name in columns})
+        yield rows, rows
+        yield rows, list(map(line_of, rows))
+        yield (
+            rows,
+            {name: [event.get(name) for event in events] for name in columns}
+            | {"nested": pa.array([[1]] * len(events))},
+        )
+        yield rows[:1], rows[:1]
 
 
 @pytest.mark.parametrize("is_indexed", [False, True])
@@ -90,13 +99,53 @@ def test_the_kernels_agree_with_the_naive_matcher(is_indexed):
 
 
 def test_an_event_shows_one_value():
-    event = NINE | TEN
-    for batch in ([event], orjson.dumps(event), pa.Table.from_pylist([event])):
+    table = arrow_table({name: pa.array([value]) for name, value in (NINE | TEN).items()})
+    for batch in ([Row.of(NINE | TEN)], [line_of(Row.of(NINE | TEN))], table):
         header, buffers, _ = payload_of(batch)
         assert events_as_json(header, buffers, [0]) == [b'{"a":"09","b":10}']
 
 
-def test_a_changed_value_of_a_row_loses_its_readings():
-    row = Row.of(NINE | TEN)
-    row["a"] = "x"
-    assert row == {"a": "x", "b": 10} and row.with_readings() == {"a": "x"} | TEN
+def test_copies_of_a_row_keep_the_readings_of_the_values_that_stay():
+    row, rule = Row.of(NINE | TEN), "a = 9 AND b = '10'"
+    for copy in (row.copy(), row | {"feed": "a"}, {"feed": "a"} | row, Row.of(NINE) | Row.of(TEN)):
+        assert holds(rule, copy) and copy.items() >= {"a": "09", "b": 10}.items()
+    assert not holds("a = 9", row | {"a": "x"}) and holds("b = '10'", row | {"a": "x"})
+
+
+def test_a_cell_may_be_a_wide_integer():
+    engine = Engine()
+    engine.subscribe("a > 1e22 AND a PREFIX '100'", id="wide")
+    assert engine.match(Row.of({"a": 10**23, Further("a", TEXT): str(10**23)})) == ["wide"]
+
+
+@pytest.mark.parametrize(
+    "content",
+    [
+        [],
+        [3, 1, "1", None],
+        [1, 1, None, None],
+        [0, "1", "1", None],
+        [0, 1, 1, None],
+        [1, float("nan"), "1", None],
+        7,
+    ],
+)
+def test_a_malformed_cell_is_refused(content):
+    engine = Engine()
+    engine.subscribe("a = 1")
+    cell = msgspec.msgpack.Ext(CELL_EXTENSION, msgspec.msgpack.encode(content))
+    assert list(engine.publish([{"a": cell}, {"a": 1}, {"b": cell}], strict=False).refused) == [0, 2]
+
+
+@pytest.mark.parametrize("name", ["\ufdd0price", "\ufdd1price", "\ufdd2price", "price (as number)"])
+@pytest.mark.parametrize("row_count", [1, 20_000])
+def test_no_name_stands_for_a_reading(name, row_count):
+    engine, event = Engine(), {"price": "on request", name: 1}
+    engine.subscribe("price < 10 OR price = TRUE OR price = '1'", id="forged")
+    engine.subscribe({"attr": name, "op": "=", "value": 1}, id="own")
+    text = (f"price,{name}\n" + "on request,1\n" * row_count + "07,2\n").encode()
+    rows, tables = (read(io.BytesIO(text), format="csv") for read in (read_events, read_batches))
+    for batch in ([event], orjson.dumps(event), pa.Table.from_pylist([event]), [next(rows)], next(tables)):
+        assert engine.publish(batch, ids=True).ids_of(0) == ["own"]
+        header, buffers, _ = payload_of(batch)
+        assert orjson.loads(events_as_json(header, buffers, [0])[0]) == event

@@ -5,7 +5,7 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.language.cells import TEXT_MARK, TRUTH_MARK
+from pubsub_cluster.language.cells import TEXT, TRUTH, Further, Row
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.reference.naive import compile_expression
 from pubsub_cluster.language.syntax.json_form import expression_from_any
@@ -23,15 +23,19 @@ def full_search(draw: Random) -> dict[str, Any]:
     return {"dialect": "search", "filter": search | how}
 
 
-def cell_event(draw: Random) -> dict[str, Any]:
-    """Return a row of a CSV file, with the further readings of its cells."""
+def cell_members(draw: Random) -> dict[Any, Any]:
+    """Return a row of a CSV file by column, with the further readings of its cells."""
     hour, until, is_open = draw.randrange(7, 12), draw.randrange(7, 12), draw.random() < 0.5
     shown = {"hour": hour, "until": until, "open": str(is_open).lower()}
     return shown | {
-        f"{TEXT_MARK}hour": f"{hour:02}",
-        f"{TEXT_MARK}until": str(until),
-        f"{TRUTH_MARK}open": is_open,
+        Further("hour", TEXT): f"{hour:02}",
+        Further("until", TEXT): str(until),
+        Further("open", TRUTH): is_open,
     }
+
+
+def cell_event(draw: Random) -> dict[str, Any]:
+    return Row.of(cell_members(draw)).with_readings()
 
 
 KINDS = {
@@ -69,7 +73,11 @@ def case(seed: int, rules_per_kind: int = 40) -> Case:
 
     events = [event(draw) for _, event in KINDS.values() for _ in range(8)]
     events += mixed_catalogue.mixed_events(draw, 8)
-    cells = [cell_event(draw) for _ in range(12)]
+    cells = [cell_members(draw) for _ in range(12)]
     columns = {name: np.array([one[name] for one in cells]) for name in cells[0]}
-    batches = [(events, answers(events)), (events[:1], answers(events[:1])), (columns, answers(cells))]
+    batches = [
+        (events, answers(events)),
+        (events[:1], answers(events[:1])),
+        (columns, answers(list(map(Row.of, cells)))),
+    ]
     return Case([{"id": f"r{n}", "expr": one} for n, one in enumerate(expressions)], batches)

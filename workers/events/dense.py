@@ -15,13 +15,12 @@ import numpy as np
 from pubsub_cluster.base.arrays import I8, U1
 from pubsub_cluster.base.errors import ProtocolError
 from pubsub_cluster.base.limits import Limits
-from pubsub_cluster.language.cells import MARKS, NUMBER_MARK, TEXT_MARK, TRUTH_MARK
 from pubsub_cluster.language.readings import hidden_name
 from pubsub_cluster.language.schema import DomainKind, Schema
 from pubsub_cluster.protocol.batch.decode_columns import has_cells
 from pubsub_cluster.protocol.batch.payload import Buffer
 from pubsub_cluster.protocol.batch.raw_batch import TextEntries
-from pubsub_cluster.protocol.batch.validation import INTEGER_BYTES
+from pubsub_cluster.protocol.batch.validation import INTEGER_BYTES, kind_of_column
 from pubsub_cluster.shm.buffers.slab import SPARE_BYTES, ChunkBuffers
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.kernels._jit import FixedSignature
@@ -41,7 +40,6 @@ _KERNEL_TYPES = {
     "bool": kernels.BOOLEANS,
     "utf8": kernels.TEXTS,
 }
-_MARK_OF_TYPE = {"utf8": TEXT_MARK, "bool": TRUTH_MARK}
 _ANY_SIZE = -1
 _ITEM_BYTES = {kernels.INTEGERS: 8, kernels.DOUBLES: 8, kernels.BOOLEANS: 1, kernels.TEXTS: _ANY_SIZE}
 _has_nan = FixedSignature(kernels.has_nan)
@@ -75,7 +73,7 @@ class ColumnPlan:
     """
 
     def __init__(self, columns: Sequence[Mapping[str, Any]]) -> None:
-        self.names = [_attribute_of(column["name"]) for column in columns]
+        self.names = [column["name"] for column in columns]
         self.places: list[_ColumnBuffers] = []
         self._size_of: list[tuple[int, int]] = []  # bytes per event, and bytes more, of each buffer
         for column in columns:
@@ -301,13 +299,10 @@ class ColumnReader:
         return declared is None or column["type"] in _UNCHANGED_TYPES.get(declared.domain, frozenset())
 
     def _has_plain_cells(self, columns: Sequence[Mapping[str, Any]]) -> bool:
-        """Return whether each hidden column gives an undeclared attribute a reading of another kind."""
-        marks = {one["name"]: _MARK_OF_TYPE.get(one["type"], NUMBER_MARK) for one in columns}
-        return all(
-            name[0] == mark != marks.get(name[1:], mark) and has_cells(name[1:], self._schema)
-            for name, mark in marks.items()
-            if name.startswith(MARKS)
-        )
+        """Return whether each further column gives an undeclared attribute a reading of another kind."""
+        kinds = {one["name"]: kind_of_column(one["type"]) for one in columns if not one.get("further")}
+        further = [(one["name"], kind_of_column(one["type"])) for one in columns if one.get("further")]
+        return all(kinds.get(name, kind) != kind and has_cells(name, self._schema) for name, kind in further)
 
     def _has_long_text(self, dense: DenseColumns) -> bool:
         for place in dense.plan.places:
@@ -316,10 +311,6 @@ class ColumnReader:
                 if int(np.diff(offsets).max(initial=0)) > self._text_size_max:
                     return True
         return False
-
-
-def _attribute_of(column: str) -> str:
-    return column[1:] if column.startswith(MARKS) else column
 
 
 def _floats_of(plan: ColumnPlan) -> PickedColumns | None:

@@ -13,14 +13,14 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import I4
-from pubsub_cluster.language.cells import TEXT_MARK
 from pubsub_cluster.protocol.batch import BooleanEntries, NumberEntries, RawBatch, TextEntries
 
 Mask: TypeAlias = npt.NDArray[np.bool_]
 Whole: TypeAlias = npt.NDArray[Any]
 
-IS_CELL_PREFIX = TEXT_MARK
-"""Before an attribute, it names the column that has a value where the attribute's values are one cell."""
+IS_CELL_PREFIX = "\udcff"
+"""Before an attribute, it names the column that has a value where the attribute's values are one cell.
+It is not valid Unicode, so no attribute begins with it."""
 _NARROW: tuple[Any, ...] = (np.int8, np.int16, np.int32)
 
 

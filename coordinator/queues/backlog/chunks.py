@@ -1,7 +1,7 @@
 """The stored form of a `Block`, from which one row can be taken without decoding the others.
 
 A digest needs about one row of each chunk. Up to format 5 a chunk was a plain `Block`; those are converted
-when they are read.
+when they are read. Up to format 6 it had no `cells`, so its events are never tested again.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ import msgspec
 import numpy as np
 
 from pubsub_cluster.base.arrays import I8
+from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.protocol.blocks import Block, Excerpt, MatchedRow, Row
 
 BLANK = Row(0, "", (), ())
@@ -58,6 +59,7 @@ class Chunk(msgspec.Struct, array_like=True, gc=False):
     nonce: int = 0
     version: int = 0
     cleared: dict[int, set[int]] = {}
+    cells: dict[int, bytes] = {}
 
     @property
     def row_count(self) -> int:
@@ -68,7 +70,14 @@ class Chunk(msgspec.Struct, array_like=True, gc=False):
     def text_bytes(self) -> int:
         """The size of its events and included texts."""
         return sum(
-            map(len, [*self.events.values(), *[one.texts for one in (self.metadata, self.expr) if one]])
+            map(
+                len,
+                [
+                    *self.events.values(),
+                    *self.cells.values(),
+                    *[one.texts for one in (self.metadata, self.expr) if one],
+                ],
+            )
         )
 
     def excerpt(self, rows: Sequence[int]) -> Excerpt | None:
@@ -104,6 +113,7 @@ class Chunk(msgspec.Struct, array_like=True, gc=False):
             self.nonce,
             self.version,
             self.cleared,
+            self.cells,
         )
         for name in include:
             if (texts := getattr(self, name)) is not None:
@@ -130,7 +140,8 @@ class _Owned(msgspec.Struct, array_like=True, gc=False):
     owner: str
 
 
-_CHUNK_MARK = 0x90 + len(Chunk.__struct_fields__)  # its first byte; a block has fewer fields
+_CHUNK_MARK = 0x90 + len(Chunk.__struct_fields__)  # its first byte
+_FORMAT_6_MARK = 0x90 + 11  # the blocks of earlier formats have fewer fields
 _encode = msgspec.msgpack.Encoder().encode
 _BLANK_END = _encode(BLANK)[-3:]
 _decode_block, _decode_chunk = msgspec.msgpack.Decoder(Block).decode, msgspec.msgpack.Decoder(Chunk).decode
@@ -140,7 +151,11 @@ _decode_owned = msgspec.msgpack.Decoder(list[_Owned]).decode
 
 def decode_chunk(stored: bytes) -> Chunk:
     """Return a stored chunk of any format."""
-    return _decode_chunk(stored) if stored[0] == _CHUNK_MARK else chunk_of(_decode_block(stored))
+    if stored[0] == _CHUNK_MARK:
+        return _decode_chunk(stored)
+    chunk = _decode_chunk(stored) if stored[0] == _FORMAT_6_MARK else chunk_of(_decode_block(stored))
+    chunk.version = INT64_MAX
+    return chunk
 
 
 def chunk_of(block: Block) -> Chunk:
@@ -156,6 +171,7 @@ def chunk_of(block: Block) -> Chunk:
         block.nonce,
         block.version,
         block.cleared,
+        block.cells,
     )
 
 

@@ -38,6 +38,7 @@ from pubsub_cluster.coordinator.queues.routing.routes import Routes
 from pubsub_cluster.coordinator.queues.routing.takers import Takers
 from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
+from pubsub_cluster.protocol.batch.stored_events import SEPARATOR
 from pubsub_cluster.protocol.pushes import split_text
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
@@ -82,7 +83,7 @@ class Matched(NamedTuple):
     owner_count : int
         Of the catalogue.
     events_json : callable
-        Returns the JSON of events by their indices.
+        Returns events by their indices, as `stored_events` does.
     version : int
         Of the catalogue.
     keys_of : callable
@@ -330,6 +331,8 @@ class QueueIntake:
             )
             for events, own in _chunks(starts, counts, event_bytes, totals, sections)
         ]
+        if SEPARATOR in b"".join(texts):
+            _set_cells_apart(chunks)
         if is_cleared is not None:
             handles = catalogue.columns.handle.take(rows)
             _mark_cleared(chunks, is_cleared[order].nonzero()[0], offsets, event, handles)
@@ -457,6 +460,14 @@ def is_large_batch(takers: Takers, rows: I4, places_per_match: int = 1) -> bool:
 def _chunks_of(chunks: Sequence[Chunk], offsets: I8, match: I8) -> I8:
     """Return the chunk of each of some matches, given the first match of each row."""
     return offsets[list(accumulate([one.row_count for one in chunks]))].searchsorted(match, "right")
+
+
+def _set_cells_apart(chunks: list[Chunk]) -> None:
+    """Leave in `events` only what receivers may see."""
+    for chunk in chunks:
+        for index, stored in chunk.events.items():
+            if (at := stored.find(SEPARATOR)) >= 0:
+                chunk.events[index], chunk.cells[index] = stored[:at], stored[at:]
 
 
 def _mark_cleared(chunks: Sequence[Chunk], match: I8, offsets: I8, event: I8, handles: U8) -> None:

@@ -40,7 +40,7 @@ from pubsub_cluster.coordinator.queues.store.state.jobs import Update
 from pubsub_cluster.coordinator.queues.store.state.schema import Totals
 from pubsub_cluster.coordinator.storage.sqlite_checks import META_TABLE, DamagedError, insert_rows, is_damage
 
-OUTBOX_FORMAT = "6"
+OUTBOX_FORMAT = "7"
 _ROW = "number INTEGER PRIMARY KEY, checksum INTEGER NOT NULL, value BLOB NOT NULL"
 TABLES = {
     "meta": META_TABLE,

@@ -6,6 +6,7 @@ after a crash. Format 3 lacks only the table ``pair_log`` and some optional fiel
 which may have alerts that were written ahead, and blank rows. Format 6 has tables for the alert state instead
 of that log (`alert_migration`), and records that several publications share.
 It also has the table ``journal``, merged records, and `chunks` of another form; the old form is still read.
+Format 7 keeps the cells of events, in chunks and notes. Those of format 6 are read as they are.
 """
 
 from __future__ import annotations
@@ -17,8 +18,10 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.base.progress import Progress
 from pubsub_cluster.base.tenants import unqualified
+from pubsub_cluster.coordinator.queues.backlog.chunks import chunk_of
 from pubsub_cluster.coordinator.queues.backlog.stored import RecordHeader, StoredQueue, StoredShare
 from pubsub_cluster.coordinator.queues.store import outbox_format
 from pubsub_cluster.coordinator.queues.store.alert_migration import LOG_TABLE, move_log
@@ -44,7 +47,7 @@ from pubsub_cluster.coordinator.storage.sqlite_checks import (
 )
 from pubsub_cluster.protocol.blocks import Block, Row
 
-READABLE_FORMATS = ("1", "2", "3", "4", "5", OUTBOX_FORMAT)
+READABLE_FORMATS = ("1", "2", "3", "4", "5", "6", OUTBOX_FORMAT)
 MIGRATION_STEP_SIZE_BYTES = 4 << 20
 _TABLES_OF_3 = {name: table for name, table in TABLES.items() if name != "journal"}
 _OLDEST_OF_1 = """
@@ -80,7 +83,7 @@ def last_commit(connection: sqlite3.Connection) -> int:
     """Return the number of the last commit, in any of `READABLE_FORMATS`; 0 if there is none."""
     if not table_definitions(connection):
         return 0
-    if (found := _format(connection)) == OUTBOX_FORMAT:
+    if (found := _format(connection)) in ("6", OUTBOX_FORMAT):
         check_tables(connection, TABLES)
         if read_state(connection, OutboxState).alerts.has_tables:
             check_tables(connection, schema.TABLES)
@@ -107,6 +110,9 @@ def prepare(connection: sqlite3.Connection) -> bool:
             write_state(connection, read_state(connection, OutboxState))  # now with a secret
             schema.create(connection)
             connection.execute(TABLES["journal"])
+            write_meta(connection, "format", OUTBOX_FORMAT)
+    elif found == "6":
+        with transaction(connection):
             write_meta(connection, "format", OUTBOX_FORMAT)
     elif found != OUTBOX_FORMAT:
         check_structure(connection)  # new checksums must not hide old damage
@@ -186,7 +192,7 @@ def _converted(old: _OldHeader, encoded: bytes, owners: dict[int, str]) -> Store
     if zlib.crc32(encoded) != old.body_crc:
         raise ValueError("wrong checksum")
     body = msgspec.msgpack.decode(encoded, type=_OldBody)
-    block = Block(unqualified(old.publisher), old.batch_id, 0, dict(body.events), [])
+    block = Block(unqualified(old.publisher), old.batch_id, 0, dict(body.events), [], version=INT64_MAX)
     places: dict[tuple[str, int], int] = {}
     for owner, entries in body.parts.items():
         for place, handles, ids in entries:
@@ -197,6 +203,6 @@ def _converted(old: _OldHeader, encoded: bytes, owners: dict[int, str]) -> Store
         if one.receiver in owners:  # otherwise it was forgotten
             own = array("I", [places[owners[one.receiver], index] for index in one.event_idxs])
             shares.append(StoredShare(one.receiver, len(own), one.size_bytes, own.tobytes(), 0, one.first))
-    chunk = outbox_format.encode(block)
+    chunk = outbox_format.encode(chunk_of(block))
     origin = old.number, old.publisher, old.batch_id, old.fingerprint
     return StoredRecord(RecordHeader(*origin, shares, [len(block.rows)], [len(chunk)]), [chunk])

@@ -35,7 +35,7 @@ from pubsub_cluster.gateway.http.responses import REPORTED_MAX, json_body, probl
 from pubsub_cluster.gateway.http.rights import body_needs
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.timestamps import validity_us
-from pubsub_cluster.protocol.batch.payload import payload_from_documents
+from pubsub_cluster.protocol.batch.payload import payload_from_lines
 from pubsub_cluster.protocol.envelopes import ENVELOPE_CHOICES, check_envelope, unopened_warning
 from pubsub_cluster.protocol.messages import Answer, Op
 from pubsub_cluster.readers.envelopes.cloudevents import OPENING_CLOUDEVENTS, Headers, is_binary_mode
@@ -172,7 +172,7 @@ class _Publisher:
         for event_idx, error in refused.items():
             error.fields["event_index"] = event_idx
         texts = [b"null" if entry.error else entry.text for entry in decoded.entries]
-        payload = payload_from_documents("json", texts)
+        payload = payload_from_lines(texts)
         if exchange is not None:
             exchange.reserve(max(0, payload.size_bytes - body_size_bytes))
         options = self._options

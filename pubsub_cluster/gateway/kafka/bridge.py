@@ -28,7 +28,7 @@ from pubsub_cluster.gateway.kafka.outbox import Outbox
 from pubsub_cluster.gateway.kafka.positions import Position, Positions
 from pubsub_cluster.gateway.kafka.records import Outgoing, Place, dead_letter, results
 from pubsub_cluster.gateway.kafka.settings import Settings
-from pubsub_cluster.protocol.batch.decode import shown_json
+from pubsub_cluster.language.documents import repair_json
 from pubsub_cluster.protocol.envelopes import unopened_warning
 from pubsub_cluster.readers.envelopes.control import ControlLog
 
@@ -209,7 +209,7 @@ class Bridge:
                     yield settings.dead_letters, dead_letter(record, place, value, outcome, size_bytes_max)
                 elif outcome or settings.with_unmatched:
                     self.totals.match_count += len(outcome)
-                    event = shown_json(text) if settings.with_event else None
+                    event = repair_json(bytes(text)) if settings.with_event else None
                     for result in results(record, place, outcome, event, size_bytes_max):
                         yield settings.output, result
 

@@ -17,7 +17,7 @@ from typing import TypeAlias
 
 from pubsub_cluster.base.errors import ClusterError, LimitError, PoisonBatchError, PubSubError, QuotaError
 from pubsub_cluster.client import Client, Matches, Pending
-from pubsub_cluster.protocol.batch.payload import payload_from_documents
+from pubsub_cluster.protocol.batch.payload import payload_from_lines
 
 RETRY_S = 0.5
 Outcome: TypeAlias = list[str] | PubSubError
@@ -75,7 +75,7 @@ class MatchRequest:
             if self._unopened is not None:
                 self._client.report_unopened(self._unopened)
             # Not NDJSON: a document may have several lines.
-            payload = payload_from_documents("json", part.documents)
+            payload = payload_from_lines(part.documents)
             part.pending = self._client.publish_soon(payload, ids=True, batch_id=part.batch_id)
         return part.pending
 

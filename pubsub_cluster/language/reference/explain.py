@@ -15,7 +15,7 @@ from itertools import islice
 from typing import Any
 
 from pubsub_cluster.language.areas import corner_count
-from pubsub_cluster.language.cells import MARK_OF, Cell
+from pubsub_cluster.language.cells import KIND_OF, Cell
 from pubsub_cluster.language.event_tree import element_values, flattened, members_at, tree_of
 from pubsub_cluster.language.expression import (
     TEXT_OPERATORS,
@@ -168,8 +168,8 @@ def _seen(predicate: Atom | Computed, values: Values, scope: str | None) -> dict
     """Return what a predicate reads. Computed ones also see nulls and containers, which are shown empty."""
     paths = paths_of(predicate)
     if isinstance(predicate, Atom):
-        marks = {MARK_OF[type(one)] for one in constants_of(predicate)}
-        return {str(path[0]): _compared(values.get(full_name(path, scope), ()), marks) for path in paths}
+        kinds = {KIND_OF[type(one)] for one in constants_of(predicate)}
+        return {str(path[0]): _compared(values.get(full_name(path, scope), ()), kinds) for path in paths}
     tree, seen = tree_of(values), {}
     if pairs := coordinate_paths(predicate):
         paths = next((pair for pair in pairs if members_at(tree, pair[0], scope)), pairs[0])
@@ -182,11 +182,11 @@ def _seen(predicate: Atom | Computed, values: Values, scope: str | None) -> dict
     return seen
 
 
-def _compared(values: tuple[Value, ...], marks: set[str]) -> tuple[Value, ...]:
+def _compared(values: tuple[Value, ...], kinds: set[int]) -> tuple[Value, ...]:
     """Of a cell, show one reading: that of the constants' kind, if it has one."""
     if not isinstance(values, Cell):
         return tuple(values)
-    return (next((one for one in values if MARK_OF[type(one)] in marks), values[0]),)
+    return (next((one for one in values if KIND_OF[type(one)] in kinds), values[0]),)
 
 
 _NEVER = 1 << 40

@@ -11,20 +11,21 @@ import msgspec
 import numpy as np
 import pyarrow as pa
 
-from pubsub_cluster.alerts.attributes import cell_keys, values_of
+from pubsub_cluster.alerts.attributes import values_of
 from pubsub_cluster.alerts.columns import NO_KEY
 from pubsub_cluster.alerts.keys import Spelling, event_keys
 from pubsub_cluster.alerts.ordering import positions_in, repeats_hours
 from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.base.grouping import mixed
+from pubsub_cluster.language.cells import Row
 from pubsub_cluster.language.timestamps import iso_text
 from pubsub_cluster.pipeline.directory import name_of
 from pubsub_cluster.pipeline.keyed.records import buckets_of, split
 from pubsub_cluster.pipeline.matching.engine import BatchMatches
 from pubsub_cluster.pipeline.matching.events import Events, documents_of
-from pubsub_cluster.pipeline.matching.invalid_values import time_kinds
 from pubsub_cluster.pipeline.matching.result_rows import ID_COLUMN, KEY_COLUMN
 from pubsub_cluster.protocol.batch import column_views
+from pubsub_cluster.protocol.batch.datetimes import time_kinds
 from pubsub_cluster.protocol.batch.payload import Payload
 from pubsub_cluster.protocol.batch.slicing import take_payload
 from pubsub_cluster.protocol.batch.validation import ColumnView
@@ -70,7 +71,7 @@ class EventRows:
         }
         columns |= {
             KEY_COLUMN: pa.array(
-                _texts([cell_keys(*batch, name) or values_of(*batch, name) for name in names]),
+                _texts([values_of(*batch, name, as_key=True) for name in names]),
                 pa.string(),
                 mask=~has_key,
             ),
@@ -107,16 +108,21 @@ def _plain(value: Any) -> Any:
 
 def _as_documents(payload: Payload) -> dict[str, pa.Array]:
     header, count = (
-        {"format": payload.header["format"], "times": time_kinds(payload)},
+        {"format": payload.header["format"], "times": time_kinds(payload.header)},
         payload.header["event_count"],
     )
     if header["format"] == "columns":
         header["format"] = "msgpack"
-        events: list[dict[str, Any]] = [{} for _ in range(count)]
-        for view in column_views(payload.header, payload.buffers):
-            name, present = view.name, repeat(1) if view.valid is None else view.valid.tolist()
+        events: list[dict[Any, Any]] = [{} for _ in range(count)]
+        for view in (views := column_views(payload.header, payload.buffers)):
+            name, present = view.key, repeat(1) if view.valid is None else view.valid.tolist()
             for event, value in compress(zip(events, _cells(view), strict=True), present):
                 event[name] = value
+        if any(view.is_further for view in views):
+            keys = [view.key for view in views]
+            events = [
+                row.with_readings() for row in Row.many(keys, (list(map(one.get, keys)) for one in events))
+            ]
         documents = list(map(msgspec.msgpack.Encoder().encode, events))
     else:
         documents = documents_of(payload)

@@ -18,7 +18,8 @@ from pubsub_cluster.language.events import event_reader
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.pipeline.matching.engine import LIMITS, BatchMatches, PartsEngine, rows_using
 from pubsub_cluster.pipeline.matching.events import documents_of
-from pubsub_cluster.protocol.batch.decode import column_views, event_of_columns
+from pubsub_cluster.protocol.batch.datetimes import time_kinds
+from pubsub_cluster.protocol.batch.decode import column_views, events_of_columns
 from pubsub_cluster.protocol.batch.decode_rows import decode_event
 from pubsub_cluster.protocol.batch.payload import Payload, payload_from_dicts
 from pubsub_cluster.protocol.batch.slicing import take_payload
@@ -56,7 +57,7 @@ class LenientMatcher:
         if not events:
             return found
         repaired = payload_from_dicts(events)
-        repaired.header["times"] = time_kinds(payload)
+        repaired.header["times"] = time_kinds(payload.header)
         again = engine.match(repaired, at_us)
         refused, is_kept = dict(found.refused), np.ones(len(again.event), np.bool_)
         bounds = np.searchsorted(again.event, np.arange(len(events) + 1)).tolist()
@@ -128,18 +129,12 @@ def _decoded(payload: Payload, positions: list[int]) -> Iterator[tuple[int, dict
     form = payload.header["format"]
     if form == "columns":
         views = column_views(payload.header, payload.buffers)
-        yield from ((at, event_of_columns(views, at)) for at in positions)
+        yield from zip(positions, events_of_columns(views, positions), strict=True)
         return
     for at, document in zip(positions, documents_of(take_payload(payload, np.array(positions))), strict=True):
         with suppress(EventError):
             if isinstance(event := decode_event(document, form), dict):
                 yield at, event
-
-
-def time_kinds(payload: Payload) -> dict[str, str]:
-    """Return ``times`` for the header of the same events as documents."""
-    columns = payload.header.get("columns", ())
-    return payload.header.get("times") or {one["name"]: one["time"] for one in columns if "time" in one}
 
 
 def _skipped(column: str, error: PubSubError) -> str:

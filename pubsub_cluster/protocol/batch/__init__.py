@@ -6,7 +6,7 @@ MessagePack, columns as raw buffers, and JSON as it is.
 Start with `payload`, which encodes a batch as a header and buffers. `validation` checks the structure of a
 received payload, and `decode` turns the payload into the arrays of `protocol.batch.raw_batch`.
 
-Dictionaries do not travel as JSON, because fast JSON encoders write NaN and infinities as ``null``, which
+Dictionaries do not travel as JSON, because fast JSON encoders write infinities as ``null``, which
 means that the value is missing.
 """
 

@@ -5,6 +5,7 @@ NumPy's own conversion overflows silently.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any
 
 import numpy as np
@@ -68,6 +69,12 @@ def time_kind(given: Any, array: npt.NDArray[np.datetime64]) -> str:
         return "utc"
     is_date = np.datetime_data(array.dtype)[0] in ("Y", "M", "W", "D") or str(kind).startswith("date64")
     return "date" if is_date else "local"
+
+
+def time_kinds(header: Mapping[str, Any]) -> dict[str, str]:
+    """Return the kind of each time column of a batch, whether it travels as columns or as rows."""
+    columns = header.get("columns", ())
+    return header.get("times") or {one["name"]: one["time"] for one in columns if "time" in one}
 
 
 def iso_texts(values_us: npt.NDArray[np.int64], kind: str) -> list[str]:

@@ -15,10 +15,12 @@ import numpy as np
 
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
-from pubsub_cluster.language.cells import MARK_START, is_reading, shown
+from pubsub_cluster.language.cells import Row, unpack
 from pubsub_cluster.language.documents import DECODERS, repair_json
 from pubsub_cluster.language.events import FlatEvent, event_reader
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
+from pubsub_cluster.language.values import is_wide
+from pubsub_cluster.protocol.batch.datetimes import iso_texts, time_kinds
 from pubsub_cluster.protocol.batch.decode_columns import decode_columns
 from pubsub_cluster.protocol.batch.decode_rows import decode_event, decode_rows
 from pubsub_cluster.protocol.batch.payload import Buffer, Payload
@@ -27,7 +29,7 @@ from pubsub_cluster.protocol.batch.row_times import with_times
 from pubsub_cluster.protocol.batch.validation import ColumnView, split_columns
 
 _ROWS_AT_ONCE = 256
-_decode_members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
+_encode_shown = msgspec.json.Encoder(enc_hook=lambda cell: unpack(cell)[0]).encode
 
 
 def decode_payload(
@@ -133,28 +135,48 @@ def events_as_json(
 ) -> list[bytes]:
     """Return accepted events as the publisher gave them, as JSON.
 
-    Infinities become ``{"$float": "inf"}`` and ``{"$float": "-inf"}``. For repeated calls on one batch, pass
-    its `column_views` as `views`.
+    Time columns become ISO text, and infinities ``{"$float": "inf"}`` or ``{"$float": "-inf"}``. For repeated
+    calls on one batch, pass its `column_views` as `views`.
     """
-    if header["format"] == "columns":
-        views = column_views(header, buffers) if views is None else views
-        return [_as_json(event_of_columns(views, event_idx)) for event_idx in event_idxs]
-    offsets, data = memoryview(buffers[0]).cast("B").cast("q"), memoryview(buffers[1])
-    documents = [data[offsets[event_idx] : offsets[event_idx + 1]] for event_idx in event_idxs]
     if header["format"] == "json":  # strict decoders refuse a lone surrogate
-        return [shown_json(repair_json(bytes(one).rstrip())) for one in documents]
-    return [shown_json(_as_json(DECODERS["msgpack"](one))) for one in documents]
+        return [repair_json(bytes(one).rstrip()) for one in _documents(buffers, event_idxs)]
+    views = column_views(header, buffers) if views is None else views
+    shown = [view for view in views if not view.is_further]
+    return list(map(as_json, plain_events(header, buffers, event_idxs, shown)))
 
 
-def shown_json(event: bytes) -> bytes:
-    """Return a valid event without the further readings of its cells."""
-    return msgspec.json.encode(shown(_decode_members(event))) if MARK_START in event else event
+def plain_events(
+    header: Mapping[str, Any],
+    buffers: Sequence[Buffer],
+    event_idxs: Sequence[int],
+    views: Sequence[ColumnView],
+) -> list[dict[str, Any]]:
+    """Return accepted events of MessagePack or of `views`, with times as ISO text and cells packed."""
+    if header["format"] == "columns":
+        events = events_of_columns(views, event_idxs)
+    else:
+        events = list(map(DECODERS["msgpack"], _documents(buffers, event_idxs)))
+    for name, kind in time_kinds(header).items():
+        places = [(one, name) for one in events if type(one.get(name)) is int and not is_wide(one[name])]
+        if header["format"] == "columns":  # only a column can have several times
+            lists = [one[name] for one in events if type(one.get(name)) is list]
+            places += [(one, at) for one in lists for at in range(len(one))]  # type: ignore[misc]
+        texts = iso_texts(np.array([holder[at] for holder, at in places], np.int64), kind)
+        for (holder, at), text in zip(places, texts, strict=True):
+            holder[at] = text
+    return events
 
 
-def _as_json(event: Any) -> bytes:
-    text = msgspec.json.encode(event)
+def _documents(buffers: Sequence[Buffer], event_idxs: Sequence[int]) -> list[memoryview]:
+    offsets, data = memoryview(buffers[0]).cast("B").cast("q"), memoryview(buffers[1])
+    return [data[offsets[event_idx] : offsets[event_idx + 1]] for event_idx in event_idxs]
+
+
+def as_json(event: Any) -> bytes:
+    """Return what receivers see of one of `plain_events`."""
+    text = _encode_shown(event)
     # An infinity is written as null, so most events need no walk through their values.
-    return msgspec.json.encode(_tag_infinities(event)) if b"null" in text else text
+    return _encode_shown(_tag_infinities(event)) if b"null" in text else text
 
 
 def column_views(header: Mapping[str, Any], buffers: Sequence[Buffer]) -> list[ColumnView]:
@@ -162,12 +184,15 @@ def column_views(header: Mapping[str, Any], buffers: Sequence[Buffer]) -> list[C
     return list(split_columns(header, buffers)) if header["format"] == "columns" else []
 
 
-def event_of_columns(views: Sequence[ColumnView], event_idx: int) -> dict[str, Any]:
-    """Return one event of `column_views` as the publisher gave it; times are microseconds."""
-    found = ((view, _values_of_event(view, event_idx)) for view in views if not is_reading(view.name))
-    return {
-        view.name: values if view.list_offsets is not None else values[0] for view, values in found if values
-    }
+def events_of_columns(views: Sequence[ColumnView], event_idxs: Sequence[int]) -> list[dict[str, Any]]:
+    """Return some events of `column_views`, with their cells packed; times are microseconds."""
+    rows = ([_value_of_event(view, at) for view in views] for at in event_idxs)
+    return [row.with_readings() for row in Row.many([view.key for view in views], rows)]
+
+
+def _value_of_event(view: ColumnView, event_idx: int) -> Any:
+    values = _values_of_event(view, event_idx)
+    return None if not values else values if view.list_offsets is not None else values[0]
 
 
 def _values_of_event(view: ColumnView, event_idx: int) -> list[Any]:
@@ -185,7 +210,7 @@ def _values_of_event(view: ColumnView, event_idx: int) -> list[Any]:
 
 def _tag_infinities(value: Any) -> Any:
     """Replace infinities with tagged objects. Accepted events are shallow enough for recursion."""
-    if isinstance(value, float):
+    if isinstance(value := unpack(value)[0], float):
         return {"$float": "inf" if value > 0 else "-inf"} if math.isinf(value) else value
     if isinstance(value, dict):
         return {name: _tag_infinities(inner) for name, inner in value.items()}

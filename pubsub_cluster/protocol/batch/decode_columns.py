@@ -16,7 +16,7 @@ import numpy.typing as npt
 
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
-from pubsub_cluster.language.cells import MARKS
+from pubsub_cluster.language.cells import Further
 from pubsub_cluster.language.events import EventReader, refuse_count, refuse_several
 from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
 from pubsub_cluster.language.timestamps import UNIT_NS, wall_clock_us
@@ -66,11 +66,10 @@ def decode_columns(
     attributes: dict[str, AttributeEntries] = {}
     entry_count = np.zeros(event_count, dtype=np.int64)
     has_many = False
-    readings: dict[str, AttributeEntries] = {}
+    readings: dict[Further, AttributeEntries] = {}
     for view in split_columns(header, buffers):
-        is_hidden = view.name.startswith(MARKS)
-        name = view.name[1:] if is_hidden else view.name
-        if (names is not None and name not in names) or (is_hidden and not has_cells(name, reader.schema)):
+        name, is_further = view.name, view.is_further
+        if (names is not None and name not in names) or (is_further and not has_cells(name, reader.schema)):
             continue
         if picked is not None:
             view = pick_events(view, np.asarray(picked, np.int64))
@@ -79,11 +78,13 @@ def decode_columns(
             continue
         if view.list_offsets is not None:
             has_many = True
-        if not is_hidden:
+        if not is_further:
             entry_count += np.bincount(event, minlength=event_count)
         entries = _Column(view, event, row, reader, refused).entries()
-        if entries is not None:
-            (readings if is_hidden else attributes)[view.name] = entries
+        if entries is not None and isinstance(key := view.key, Further):
+            readings[key] = entries
+        elif entries is not None:
+            attributes[name] = entries
     entry_count_max = reader.limits.values_per_event_max
     if has_many or len(attributes) > entry_count_max:
         for event_idx in np.flatnonzero(entry_count > entry_count_max).tolist():
@@ -102,12 +103,11 @@ def has_cells(name: str, schema: Schema) -> bool:
 
 
 def _add_readings(
-    attributes: dict[str, AttributeEntries], readings: Mapping[str, AttributeEntries], event_count: int
+    attributes: dict[str, AttributeEntries], readings: Mapping[Further, AttributeEntries], event_count: int
 ) -> dict[str, npt.NDArray[np.int32]]:
-    """Add the entries of hidden columns to their attributes; return `RawBatch.cells`."""
+    """Add the entries of further columns to their attributes; return `RawBatch.cells`."""
     is_cell: dict[str, npt.NDArray[np.bool_]] = {}
-    for hidden, entries in readings.items():
-        name, kind = hidden[1:], MARKS.index(hidden[0])  # the order of `AttributeEntries` too
+    for (name, kind), entries in readings.items():  # `AttributeEntries` has the order of `cells.KINDS`
         if name in attributes and attributes[name][kind] is None and (added := entries[kind]) is not None:
             attributes[name] = attributes[name]._replace(**{AttributeEntries._fields[kind]: added})  # type: ignore[arg-type]
             is_cell.setdefault(name, np.zeros(event_count, np.bool_))[added.event] = True

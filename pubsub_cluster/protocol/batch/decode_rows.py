@@ -16,7 +16,7 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.base.errors import EventError
-from pubsub_cluster.language.cells import Cell, is_reading
+from pubsub_cluster.language.cells import Cell
 from pubsub_cluster.language.documents import DECODERS, non_finite_remedy
 from pubsub_cluster.language.events import EventReader
 from pubsub_cluster.language.values import (
@@ -177,8 +177,6 @@ class _Column:
 
     def suspects(self, name: str, reader: EventReader) -> list[int]:
         """Return the events whose value needs a closer look; leave the canonical values of the others."""
-        if is_reading(name):
-            return self.event_idxs
         try:
             reader.check_name(name)
         except EventError:

@@ -15,12 +15,15 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.base.errors import CallerError, EventError
+from pubsub_cluster.language.cells import Further
 from pubsub_cluster.protocol.batch.arrow_values import doubles_of, json_values
 from pubsub_cluster.protocol.batch.pandas_index import PandasIndex
 from pubsub_cluster.protocol.batch.text_columns import Utf8Values
 
 _VIEWS = ("string_view", "binary_view")
 _EXACT_DOUBLE_MAX = 2.0**53
+_KIND_NAMES = (" (as number)", " (as text)", " (as truth value)")
+_READING_OF = b"pubsub_cluster.reading_of"
 ENCODED_ROWS_MIN = 1_024
 """From this length, array operations encode a nested column faster than Python does."""
 
@@ -30,7 +33,7 @@ def is_arrow(given: Any) -> bool:
     return type(given).__module__.partition(".")[0] == "pyarrow"
 
 
-def columns_of_arrow(given: Any) -> Mapping[str, Any] | None:
+def columns_of_arrow(given: Any) -> Mapping[Any, Any] | None:
     """Return the columns of an Arrow table or record batch by name, or None for a non-Arrow object.
 
     Raises
@@ -49,10 +52,34 @@ def columns_of_arrow(given: Any) -> Mapping[str, Any] | None:
             limit="an Arrow table or record batch",
             remedy="For a reader, publish each record batch or `reader.read_all()`. Put an array in a table.",
         )
-    if len(set(given.schema.names)) < len(given.schema.names):
+    if len(set(keys := column_keys(given.schema))) < len(keys):
         raise CallerError("two columns of the table have the same name", seen=given.schema.names)
     table = PandasIndex(given.schema, given.__len__).restored(given)
-    return dict(zip(table.schema.names, table.columns, strict=True))
+    return dict(zip(keys if table is given else column_keys(table.schema), table.columns, strict=True))
+
+
+def arrow_table(columns: Mapping[str | Further, Any]) -> Any:
+    """Return Arrow arrays as a table. The metadata of its field, not its name, marks a `Further` column."""
+    arrow = sys.modules["pyarrow"]
+    fields, taken = [], set(columns)
+    for key, array in columns.items():
+        name, metadata = key, None
+        if isinstance(key, Further):
+            name, metadata = key.name + _KIND_NAMES[key.kind], {_READING_OF: key.name}
+            while name in taken:
+                name = f"_{name}"
+            taken.add(name)
+        fields.append(arrow.field(name, array.type, metadata=metadata))
+    return arrow.table(list(columns.values()), schema=arrow.schema(fields))
+
+
+def column_keys(schema: Any) -> list[Any]:
+    """Return the name or the `Further` of each column of an Arrow schema."""
+    keys: list[Any] = schema.names
+    for at, name in enumerate(keys):
+        if name.endswith(_KIND_NAMES) and (of := (schema.field(at).metadata or {}).get(_READING_OF)):
+            keys[at] = Further(of.decode(), _KIND_NAMES.index(name[name.rindex(" (") :]))
+    return keys
 
 
 def values_of_arrow(

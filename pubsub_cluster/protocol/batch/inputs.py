@@ -7,6 +7,7 @@ from itertools import chain
 from typing import Any
 
 from pubsub_cluster.base.errors import EventError
+from pubsub_cluster.language.cells import RowLine
 from pubsub_cluster.protocol.batch.from_arrow import is_arrow
 from pubsub_cluster.protocol.batch.from_pandas import is_pandas
 from pubsub_cluster.protocol.batch.from_polars import is_polars
@@ -15,8 +16,8 @@ from pubsub_cluster.protocol.batch.payload import (
     json_bytes,
     payload_from_columns,
     payload_from_dicts,
-    payload_from_documents,
     payload_from_json,
+    payload_from_lines,
 )
 from pubsub_cluster.protocol.batch.python_values import fields_of
 
@@ -76,5 +77,7 @@ def _is_list(value: Any) -> bool:
 
 def _of_objects(events: list[Any]) -> Payload:
     if all(isinstance(event, _JSON) for event in events):
-        return payload_from_documents("json", [json_bytes(event).strip() for event in events])
+        return payload_from_lines(
+            [one if type(one) is RowLine else json_bytes(one).strip() for one in events]
+        )
     return payload_from_dicts([event if (fields := fields_of(event)) is None else fields for event in events])

@@ -1,7 +1,7 @@
 """Encodes a batch of events as a payload: a header and a list of buffers.
 
-Dictionaries travel as MessagePack, because fast JSON encoders write NaN and infinities as ``null``, which
-means that a value is missing.
+Dictionaries travel as MessagePack, because fast JSON encoders write infinities as ``null``, which means that
+a value is missing.
 
 Formats, by ``header["format"]``; every header has ``event_count`` (n), integers are little-endian:
 
@@ -12,7 +12,8 @@ Formats, by ``header["format"]``; every header has ``event_count`` (n), integers
   ``bool`` ``uint8[k]``, for ``utf8`` two buffers, ``offsets int64[k + 1]`` and the bytes.
 
 An ``int64`` column with ``"time"`` holds microseconds since the epoch (`datetimes.TIME_KINDS`). So do the
-members of ``msgpack`` rows that ``header["times"]`` names (`row_times`).
+members of ``msgpack`` rows that ``header["times"]`` names (`row_times`). A column with ``"further"`` has
+further readings of the cells in the column of the same name (`language.cells`).
 
 Only encoding errors are detected here; the cluster validates the events. `python_values` converts the values
 that JSON lacks.
@@ -33,6 +34,7 @@ import numpy.typing as npt
 
 from pubsub_cluster.base.errors import CallerError, EventError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, check_limit
+from pubsub_cluster.language.cells import Further, Row, RowLine
 from pubsub_cluster.language.documents import decode_json, packable, repair_text, split_json_array
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.values import as_doubles, base_value, encode_texts
@@ -175,6 +177,21 @@ def payload_from_documents(format: str, documents: list[bytes]) -> Payload:
     return _rows_payload(format, documents, {})
 
 
+def payload_from_lines(lines: list[bytes]) -> Payload:
+    """Return a payload of JSON documents. If any is a `RowLine`, all become MessagePack, which has cells."""
+    if RowLine not in map(type, lines):
+        return _rows_payload("json", lines, {})
+    return _rows_payload("msgpack", list(map(pack_line, lines)), {})
+
+
+def pack_line(line: bytes) -> bytes:
+    """Convert a JSON document to MessagePack. A malformed one becomes nil, which is refused as well."""
+    try:
+        return pack_event(line.row.with_readings() if type(line) is RowLine else decode_json(line))
+    except ENCODE_ERRORS:
+        return _NIL
+
+
 def single_document(batch: Any) -> tuple[str, bytes] | None:
     """Return the format and document of a batch that is plainly one event, a dict or a line; else None."""
     kind = type(batch)
@@ -244,9 +261,8 @@ def payload_from_columns(columns: Any) -> Payload:
     columns : mapping of str to array or list, an Arrow table or record batch, or a pandas DataFrame
         One value per event: integers, floats, booleans or text as NumPy arrays, masked arrays, Arrow arrays,
         pandas Series, lists or anything `numpy.asarray` takes; ``datetime64`` becomes a time column.
-        None, NaT, NA, masked values and NaN from pandas are missing. Any other NaN is a value, which the
-        cluster refuses. Columns of mixed or other
-        Python values (lists for several values, say) are sent as rows.
+        None, NaT, NA, NaN and masked values are missing. Columns of mixed or other Python values (lists for
+        several values, say) are sent as rows.
 
     Raises
     ------
@@ -281,6 +297,8 @@ def payload_from_columns(columns: Any) -> Payload:
         described.append({"name": name, "type": column_type, "valid": is_masked, "many": False})
         if column.time is not None:
             described[-1]["time"] = column.time
+        if type(name) is Further:
+            described[-1] |= {"name": name.name, "further": True}
         buffers += column_buffers
     return Payload({"format": "columns", "event_count": event_count, "columns": described}, buffers, {})
 
@@ -424,6 +442,10 @@ def _as_rows(columns: Mapping[str, _Column], event_count: int) -> list[dict[str,
         for row, value, is_kept in zip(rows, listed, kept, strict=True):
             if is_kept and value is not None:
                 row[name] = value
+    if Further in map(type, columns):
+        return [
+            row.with_readings() for row in Row.many(columns, (list(map(one.get, columns)) for one in rows))
+        ]
     return rows
 
 

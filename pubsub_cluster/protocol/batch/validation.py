@@ -16,6 +16,7 @@ import numpy.typing as npt
 
 from pubsub_cluster.base.errors import ProtocolError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits, check_limit
+from pubsub_cluster.language.cells import NUMBER, TEXT, TRUTH, Further
 from pubsub_cluster.language.names import check_name
 from pubsub_cluster.protocol.batch.datetimes import TIME_KINDS
 from pubsub_cluster.protocol.batch.payload import Buffer
@@ -48,6 +49,8 @@ class ColumnView(NamedTuple):
     text_offsets : int64[k + 1] or None
     time : str or None
         One of `TIME_KINDS` if the values are microseconds since the epoch.
+    is_further : bool
+        It has further readings of the cells in the other column of this name.
     """
 
     name: str
@@ -57,6 +60,17 @@ class ColumnView(NamedTuple):
     values: npt.NDArray[Any]
     text_offsets: npt.NDArray[np.int64] | None
     time: str | None = None
+    is_further: bool = False
+
+    @property
+    def key(self) -> str | Further:
+        """What tells it from the other columns."""
+        return Further(self.name, kind_of_column(self.type)) if self.is_further else self.name
+
+
+def kind_of_column(column_type: str) -> int:
+    """Return which of `cells.KINDS` the values of a column are."""
+    return TEXT if column_type == "utf8" else TRUTH if column_type == "bool" else NUMBER
 
 
 def check_payload(
@@ -133,7 +147,8 @@ def split_columns(header: Mapping[str, Any], buffers: Sequence[Buffer]) -> Itera
             raise ProtocolError(
                 "the batch has fewer buffers than its header says", seen=len(buffers)
             ) from None
-        yield ColumnView(name, column_type, valid, list_offsets, values, text_offsets, column.get("time"))
+        time, is_further = column.get("time"), column.get("further", False)
+        yield ColumnView(name, column_type, valid, list_offsets, values, text_offsets, time, is_further)
     if next(rest, None) is not None:
         raise ProtocolError("the batch has more buffers than its header says", seen=len(buffers))
 
@@ -187,15 +202,12 @@ def _check_column_list(columns: Any, limits: Limits) -> None:
     check_limit(
         "attributes_per_event_max", len(columns), column_count_max, "columns in a batch", "Send rows instead."
     )
-    names: set[str] = set()
+    keys: set[str | Further] = set()
     for column in columns:
         if not isinstance(column, Mapping):
             raise ProtocolError("the description of a column is not an object", seen=column)
-        _check_keys(column, {"name", "type", "valid", "many", "time"})
+        _check_keys(column, {"name", "type", "valid", "many", "time", "further"})
         name = check_name(column.get("name"), what="name of a column", limits=limits, error=ProtocolError)
-        if name in names:
-            raise ProtocolError("two columns have the same name", seen=name)
-        names.add(name)
         if column.get("type") not in COLUMN_TYPES:
             raise ProtocolError(
                 f"column {name!r} has an unknown type", seen=column.get("type"), limit=list(COLUMN_TYPES)
@@ -206,9 +218,15 @@ def _check_column_list(columns: Any, limits: Limits) -> None:
                 seen=column["time"],
                 limit=list(TIME_KINDS),
             )
-        for flag in ("valid", "many"):
+        for flag in ("valid", "many", "further"):
             if type(column.get(flag, False)) is not bool:
                 raise ProtocolError(f"`{flag}` of column {name!r} is not true or false", seen=column[flag])
+        key = Further(name, kind_of_column(column["type"])) if column.get("further") else name
+        if key in keys:
+            raise ProtocolError("two columns have the same name", seen=name)
+        if key != name and (name not in keys or column.get("many") or "time" in column):
+            raise ProtocolError(f"a further column {name!r} must follow its cells, and have plain values")
+        keys.add(key)
 
 
 def _check_keys(found: Mapping[str, Any], known: set[str]) -> None:

@@ -12,7 +12,6 @@ from dataclasses import replace
 from typing import Any
 
 from pubsub_cluster.base.errors import EventError
-from pubsub_cluster.language.cells import shown
 from pubsub_cluster.readers.blocks import Block, object_in, parse_line
 from pubsub_cluster.readers.envelopes.aws import Context, Event, log_event
 from pubsub_cluster.readers.source import encode_record
@@ -44,7 +43,7 @@ def open_kcat(entry: Event, _: Context) -> list[Any] | None:
 def opened_log_table(block: Block) -> Block:
     """Give the rows of a download from CloudWatch's console the form of its other log events."""
     rows = (parse_line(line) or {} for line in block.lines)
-    named = ({key.removeprefix("@"): cell for key, cell in shown(row).items()} for row in rows)
+    named = ({key.removeprefix("@"): cell for key, cell in row.items()} for row in rows)
     return replace(block, lines=[encode_record(log_event(row, {})) for row in named])
 
 

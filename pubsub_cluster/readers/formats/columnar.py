@@ -1,16 +1,14 @@
 """Reads Parquet and Arrow IPC, both files and streams, through the optional pyarrow.
 
 Rows are read a batch at a time and handed on as Arrow tables, so that columns can be matched without becoming
-JSON. Rows with NaN are refused here, as a cluster would refuse them, because in JSON the value would pass as
-null.
+JSON.
 """
 
 from __future__ import annotations
 
 import contextlib
 import io
-from collections.abc import Iterable, Iterator, Sequence
-from itertools import compress
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 from pubsub_cluster.base.errors import EventError
@@ -116,25 +114,8 @@ def _blocks(source: Source, batches: Iterable[Any], index: PandasIndex) -> Itera
         step = min(_rows_per_table(batch.get_total_buffer_size() // len(batch)), table_rows_max(names))
         for first in range(0, len(batch), step):
             table = event_table(batch.slice(first, step), source.path, source.options.schema)
-            start, number = number, number + len(table)
-            table, numbers = _without_nan(source, table, range(start, number))
-            if not numbers:
-                continue
+            numbers = range(number, number := number + len(table))
             if table.num_columns <= TABLE_COLUMNS_MAX and is_flat(table):
                 yield source.block(numbers, [], has_line_numbers=False, table=table)
             else:
                 yield source.block(numbers, table_lines(table), has_line_numbers=False)
-
-
-def _without_nan(source: Source, table: Any, numbers: Sequence[int]) -> tuple[Any, Sequence[int]]:
-    """Refuse rows with NaN as the cluster does; in JSON it would pass as null."""
-    from pubsub_cluster.readers.formats.tables import nan_rows
-
-    if not (refused := nan_rows(table)):
-        return table, numbers
-    for at, name in sorted(refused.items()):
-        source.bad(
-            numbers[at], EventError(f"column {name!r} has NaN", remedy="Write missing values as null.")
-        )
-    kept = [at not in refused for at in range(len(table))]
-    return table.filter(kept), list(compress(numbers, kept))

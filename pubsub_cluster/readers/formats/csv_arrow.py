@@ -17,7 +17,8 @@ import pyarrow.compute as pc
 from pyarrow import csv as arrow_csv
 
 from pubsub_cluster.base.errors import EventError
-from pubsub_cluster.language.cells import NUMBER_MARK, TEXT_MARK, TRUTH_MARK
+from pubsub_cluster.language.cells import NUMBER, TEXT, TRUTH, Further
+from pubsub_cluster.protocol.batch.from_arrow import arrow_table
 from pubsub_cluster.readers.columns import TABLE_COLUMNS_MAX
 from pubsub_cluster.readers.csv_dialect import CsvDialect
 from pubsub_cluster.readers.formats.csv_cells import (
@@ -63,7 +64,7 @@ def read_table(text: bytes, first_line: int, dialect: CsvDialect, cells: CellRea
     numbers: Sequence[int] = range(first_line, next_line)
     if len(numbers) > len(last_lines):
         numbers = [first_line, *(last_lines[:-1] + first_line + 1).tolist()]
-    return Rows(pa.table(columns), numbers, next_line, text[stop:])
+    return Rows(arrow_table(columns), numbers, next_line, text[stop:])
 
 
 def _row_ends(text: bytes, separator: str) -> tuple[Any, Any]:
@@ -135,27 +136,27 @@ def _without(array: Any, missing: list[str]) -> Any:
     return pc.if_else(pc.is_in(array, pa.array(missing)), None, array)
 
 
-def _members(texts: Any, column: Column, cells: CellReader) -> Iterator[tuple[str, Any]]:
+def _members(texts: Any, column: Column, cells: CellReader) -> Iterator[tuple[str | Further, Any]]:
     """Yield the values of a column and its further readings."""
     if column.kind not in (Kind.VERBATIM, Kind.STRING):
         texts = _trimmed(texts)
     values = _typed(texts, column, cells)
     yield column.name, values
-    if not column.marks or values.null_count == len(values):
+    if not column.readings or values.null_count == len(values):
         return
     is_text = pa.types.is_string(values.type)
     if values.null_count > texts.null_count:
         texts = pc.if_else(values.is_valid(), texts, None)
-    if NUMBER_MARK in column.marks and is_text:
-        numbers = _by_distinct(texts, partial(cells.reading, column, NUMBER_MARK), MAY_BE_NUMBER)
+    if NUMBER in column.readings and is_text:
+        numbers = _by_distinct(texts, partial(cells.reading, column, NUMBER), MAY_BE_NUMBER)
         if numbers.null_count < len(numbers):
-            yield NUMBER_MARK + column.name, numbers
-    if TEXT_MARK in column.marks and not is_text:
-        yield TEXT_MARK + column.name, texts
-    if TRUTH_MARK in column.marks and not pa.types.is_boolean(values.type):
+            yield Further(column.name, NUMBER), numbers
+    if TEXT in column.readings and not is_text:
+        yield Further(column.name, TEXT), texts
+    if TRUTH in column.readings and not pa.types.is_boolean(values.type):
         found = pc.index_in(pc.utf8_lower(texts) if is_text else texts, pa.array(TRUTH_VALUES))
         if found.null_count < len(found):
-            yield TRUTH_MARK + column.name, pa.array(TRUTH_VALUES.values()).take(found)
+            yield Further(column.name, TRUTH), pa.array(TRUTH_VALUES.values()).take(found)
 
 
 def _by_distinct(texts: Any, number_of: Callable[[str], Any], pattern: str = "") -> Any:

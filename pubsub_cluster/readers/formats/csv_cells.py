@@ -18,7 +18,7 @@ import msgspec
 
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.base.shell import shell_word
-from pubsub_cluster.language.cells import MARK_OF, MARKS, NUMBER_MARK, TEXT_MARK, TRUTH_MARK
+from pubsub_cluster.language.cells import KIND_OF, KINDS, NUMBER, TEXT, TRUTH, Further, Row, line_of
 from pubsub_cluster.language.date_formats import formats_of
 from pubsub_cluster.readers.columns import column_names
 from pubsub_cluster.readers.csv_dialect import CsvDialect
@@ -86,8 +86,8 @@ class Column:
 
     Attributes
     ----------
-    marks : str
-        The kinds of further readings that rules may need, as in `cells.MARKS`.
+    readings : list of int
+        The `cells.KINDS` of the further readings that rules may need.
     decimal, currency : str or None
     may_have_thousands : bool
         Its numbers without a mark are all below 1,000, so 12.500 among them may be over a thousand.
@@ -105,7 +105,7 @@ class Column:
         if name in options.text_columns or "*" in options.text_columns:
             self.kind = Kind.VERBATIM
         wanted = options.readings if options.readings and self.kind is Kind.UNKNOWN else ()
-        self.marks = "".join(mark for mark in MARKS if mark + name in wanted)
+        self.readings = [kind for kind in KINDS if Further(name, kind) in wanted]
 
 
 class CellReader:
@@ -120,8 +120,8 @@ class CellReader:
         self._knows_rules = isinstance(source.options.readings, frozenset)
         self._examples = self._detect_marks(dialect.sample)
 
-    def events(self, rows: Sequence[tuple[int, list[str]]]) -> Iterator[tuple[int, dict[str, Any]]]:
-        """Convert numbered rows of cells to events."""
+    def events(self, rows: Sequence[tuple[int, list[str]]]) -> Iterator[tuple[int, bytes]]:
+        """Convert numbered rows of cells to the JSON of events."""
         reaching = [cells for _, cells in rows]  # short rows are not padded: the header may be far wider
         for column in self.columns:
             if column.kind is Kind.UNKNOWN:
@@ -131,18 +131,16 @@ class CellReader:
         for width, run in groupby(rows, lambda row: len(row[1])):
             lines, table = zip(*run, strict=True)
             by_column = list(zip(*table, strict=True))
-            members, errors = dict[str, list[Any]](), dict[int, EventError]()
+            members, errors = dict[str | Further, list[Any]](), dict[int, EventError]()
             for column in self.columns[: bisect_left(idxs, width)]:
                 cells = by_column[column.idx]
                 members |= self._plain_numbers(column, cells) or self._members(column, cells, lines, errors)
-            for line, *values in zip(lines, *members.values(), strict=True):
+            values = zip(*members.values(), strict=True) if members else [()] * len(lines)
+            for line, row in zip(lines, Row.many(members, values), strict=True):
                 if line in errors:
                     self._source.bad(line, errors[line])
                 else:
-                    yield (
-                        line,
-                        {name: one for name, one in zip(members, values, strict=True) if one is not None},
-                    )
+                    yield line, line_of(row)
 
     def infer(self, column: Column, cells: Sequence[str]) -> None:
         """Choose the type of an undeclared column, if `cells` has values."""
@@ -152,7 +150,7 @@ class CellReader:
         numbers = [cell for cell in sample if marks_of(_numeral(cell))]
         self._learn_mark(column, numbers)
         if self.dates.formats and any(map(self.dates.iso, map(_bare, sample))):
-            column.kind, column.marks = Kind.DATE, ""
+            column.kind, column.readings = Kind.DATE, []
         elif 2 * len(numbers) >= len(sample) and not any(_CODE.fullmatch(cell.strip()) for cell in numbers):
             column.kind = Kind.NUMBER
             self._note_numbers(column, numbers)
@@ -162,12 +160,12 @@ class CellReader:
             column.kind = Kind.TEXT
             self._note_text(column, list(map(_bare, sample)))
 
-    def reading(self, column: Column, mark: str, cell: str) -> Any:
+    def reading(self, column: Column, kind: int, cell: str) -> Any:
         """Return a cell's reading of one kind, or None if it has none."""
         cell = _bare(cell)
-        if mark == TEXT_MARK:
+        if kind == TEXT:
             return str(cell)
-        return TRUTH_VALUES.get(cell.lower()) if mark == TRUTH_MARK else self._number(column, cell)
+        return TRUTH_VALUES.get(cell.lower()) if kind == TRUTH else self._number(column, cell)
 
     def value(self, column: Column, cell: str, line: int) -> Any:
         """Return what a cell shows, or None if it is missing. Raises `EventError` for an ambiguous number."""
@@ -220,31 +218,31 @@ class CellReader:
 
     def _members(
         self, column: Column, cells: Sequence[str], lines: Sequence[int], errors: dict[int, EventError]
-    ) -> dict[str, list[Any]]:
+    ) -> dict[str | Further, list[Any]]:
         """Return a column's values and further readings by name, converting each distinct cell once."""
         known: dict[str, list[Any]] = {}
-        rows, missing = [], [None] * (1 + len(column.marks))
+        rows, missing = [], [None] * (1 + len(column.readings))
         for cell, line in zip(cells, lines, strict=True):
             if (found := known.get(cell)) is None or type(cell) is NumberCell:
                 try:
-                    shown = MARK_OF.get(type(value := self.value(column, cell, line)))
+                    shown = KIND_OF.get(type(value := self.value(column, cell, line)))
                     further = [
-                        None if not shown or m == shown else self.reading(column, m, cell)
-                        for m in column.marks
+                        None if shown in (None, kind) else self.reading(column, kind, cell)
+                        for kind in column.readings
                     ]
                     found = known[cell] = [value, *further]
                 except EventError as error:
                     found = missing
                     errors.setdefault(line, error)
             rows.append(found)
-        names = [mark + column.name for mark in ("", *column.marks)]
+        names: list[str | Further] = [column.name, *(Further(column.name, kind) for kind in column.readings)]
         return {
             name: list(one)
             for name, one in zip(names, zip(*rows, strict=True), strict=True)
             if one.count(None) < len(one)
         }
 
-    def _plain_numbers(self, column: Column, cells: Sequence[str]) -> dict[str, list[Any]] | None:
+    def _plain_numbers(self, column: Column, cells: Sequence[str]) -> dict[str | Further, list[Any]] | None:
         """As `_members`, ten times as fast, if the cells are numbers as JSON writes them."""
         if column.kind is not Kind.NUMBER or column.domain == "integer":
             return None
@@ -259,13 +257,13 @@ class CellReader:
             values = _decode_numbers(f"[{text}]")
         except msgspec.DecodeError:
             return None
-        members: dict[str, list[Any]] = {column.name: values}
-        if TEXT_MARK in column.marks:
-            members[TEXT_MARK + column.name] = [
+        members: dict[str | Further, list[Any]] = {column.name: values}
+        if TEXT in column.readings:
+            members[Further(column.name, TEXT)] = [
                 None if one is None else str(cell) for one, cell in zip(values, cells, strict=True)
             ]
-        if TRUTH_MARK in column.marks and not TRUTH_VALUES.keys().isdisjoint(cells):
-            members[TRUTH_MARK + column.name] = list(map(TRUTH_VALUES.get, cells))
+        if TRUTH in column.readings and not TRUTH_VALUES.keys().isdisjoint(cells):
+            members[Further(column.name, TRUTH)] = list(map(TRUTH_VALUES.get, cells))
         return members
 
     def _detect_marks(self, rows: Sequence[Sequence[str]]) -> dict[str, str]:
@@ -312,7 +310,7 @@ class CellReader:
                 if len(marks) == 1 and column.decimal is None:
                     column.decimal = mark
         except EventError as error:
-            is_used = NUMBER_MARK in column.marks if self._knows_rules else column.kind is not Kind.TEXT
+            is_used = NUMBER in column.readings if self._knows_rules else column.kind is not Kind.TEXT
             if is_used or column.domain:
                 raise
             if not self._knows_rules:

@@ -17,7 +17,7 @@ from pubsub_cluster.readers.containers import STDIN_NAME, UnsupportedFormatError
 from pubsub_cluster.readers.encodings import encoding_of, is_unmarked_utf16
 from pubsub_cluster.readers.envelopes import dumps
 from pubsub_cluster.readers.formats import columnar, csv_rows, json_text, workbook
-from pubsub_cluster.readers.framing import form_event, is_payload_form
+from pubsub_cluster.readers.framing import form_line, is_payload_form
 from pubsub_cluster.readers.logs.formats import LOG_FORMATS
 from pubsub_cluster.readers.source import Source
 
@@ -44,7 +44,7 @@ class Format(NamedTuple):
 
 
 def _read_forms(source: Source) -> Iterable[Block]:
-    return source.parsed_lines(lambda line: form_event(line, source.options.readings is not None))
+    return source.parsed_lines(form_line)
 
 
 JSON = Format("json", json_text.is_documents, json_text.read_documents)

@@ -93,16 +93,6 @@ def int96_types(file: Any) -> dict[str, pa.DataType]:
     return {field.name: kind for field in file.schema_arrow if (kind := zoned(field.type)) != field.type}
 
 
-def nan_rows(table: Any) -> dict[int, str]:
-    """Return the rows that have NaN at any depth, each with its first such column."""
-    rows: dict[int, str] = {}
-    for name, column in zip(table.schema.names, table.columns, strict=True):
-        if any(map(_may_have_nan, column.chunks)):
-            values = (value for chunk in column.chunks for value in json_values(chunk))
-            rows = {at: name for at, value in enumerate(values) if _has_nan(value)} | rows
-    return rows
-
-
 def is_flat(table: Any) -> bool:
     """Return whether all columns can be published as arrays."""
     return all(any(test(kind) for test in _FLAT) for kind in table.schema.types)
@@ -116,23 +106,6 @@ def table_lines(table: Any) -> list[bytes]:
         encode_record({name: value for name, value in zip(names, row, strict=True) if value is not None})
         for row in rows
     ]
-
-
-def _may_have_nan(array: Any) -> bool:
-    """Search the buffers, which for a slice also hold other rows."""
-    if pa.types.is_struct(array.type):
-        return any(map(_may_have_nan, array.flatten()))
-    for inner in ("values", "dictionary"):
-        if hasattr(array, inner):
-            return _may_have_nan(getattr(array, inner))
-    # `true_count` of this result crashes the process in pyarrow 15.
-    return bool(pa.types.is_floating(array.type) and pc.any(pc.is_nan(array)).as_py())
-
-
-def _has_nan(value: Any) -> bool:
-    if isinstance(value, dict | list):
-        return any(map(_has_nan, value.values() if isinstance(value, dict) else value))
-    return isinstance(value, float) and math.isnan(value)
 
 
 def _column(array: Any) -> Any:

@@ -14,6 +14,7 @@ from pubsub_cluster.workers.kernels.parsing.tokens import Token
 from pubsub_cluster.workers.kernels.scalars import uint64
 from pubsub_cluster.workers.kernels.tables import Index
 
+NIL = 0xC0
 _UINT_64, _INT_8, _INT_64 = 0xCF, 0xD0, 0xD3
 
 
@@ -25,7 +26,7 @@ def _formats() -> tuple[I8, I8, I8]:
         (tokens.OBJECT, 0x80, range(16)),
         (tokens.ARRAY, 0x90, range(16)),
         (tokens.STRING, 0xA0, range(32)),
-        (tokens.NULL, 0xC0, [0]),
+        (tokens.NULL, NIL, [0]),
         (tokens.BOOLEAN, 0xC2, [0, 1]),
         (tokens.EXTENSION, 0xD4, [1, 2, 4, 8, 16]),
         (tokens.INTEGER, 0xE0, range(-32, 0)),

@@ -13,7 +13,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from pubsub_cluster.base.arrays import I8, U1
-from pubsub_cluster.language.cells import MARKS
+from pubsub_cluster.language.cells import CELL_EXTENSION
 from pubsub_cluster.workers.kernels._jit import kernel, leaf, routine
 from pubsub_cluster.workers.kernels.parsing import json, msgpack, names, tokens
 from pubsub_cluster.workers.kernels.parsing.entries import (
@@ -52,8 +52,8 @@ FRAME_WORDS = 6
 _OPEN_ENTRY = 5  # the word of a frame that has its container's entry, or -1
 UNDECLARED = tokens.BOOLEAN | tokens.INTEGER | tokens.DOUBLE | STRINGS
 _DOT = ord(".")
-_MARK_0, _MARK_1, _NUMBER_MARK = MARKS[0].encode()
-_MARK_BYTES = 3
+_CELL_HEAD = 0x94  # MessagePack: an array of four
+_NO_SLOT, _LAST_SLOT = -1, 2  # the slots of a cell are `cells.KINDS`
 
 
 class ScanRules(NamedTuple):
@@ -113,40 +113,18 @@ def _implies_structure(trie: Trie, node: int, data: U1, start: int, stop: int) -
     return False
 
 
-@leaf
-def _is_reading(data: U1, start: int, stop: int) -> bool:
-    """Return whether a key begins with one of `cells.MARKS`."""
-    return bool(
-        data[Index(start)] == _MARK_0
-        and stop - start >= _MARK_BYTES
-        and data[Index(start + 1)] == _MARK_1
-        and _NUMBER_MARK <= data[Index(start + 2)] <= _NUMBER_MARK + 2
-    )
-
-
-@leaf
-def _mark_of(kind: int) -> int:
-    """Return the position in `cells.MARKS` of an entry's kind. Only numbers stay unconverted in a cell."""
-    return 1 if kind == KIND_TEXT else 2 if kind == KIND_BOOLEAN else 0
-
-
 @routine
-def _join_cell(entries: Entries, row: int, first_row: int, mark: int) -> bool:
-    """Join an entry to the cell before it, in the order of `cells.MARKS`; return False if it cannot be."""
-    kind, last = entries.kind[row], row - 1
-    if last < first_row or entries.name[last] != entries.name[row] or entries.kind[last] > KIND_UNCONVERTED:
+def _is_cell(data: U1, start: int, stop: int) -> bool:
+    """Return whether the content of an extension is a cell as `cells.pack` writes it."""
+    shown, at = data[start + 1], start + 2
+    if data[start - 1] != CELL_EXTENSION or data[start] != _CELL_HEAD or shown > _LAST_SLOT:
         return False
-    if mark != _mark_of(kind) or mark == _mark_of(entries.kind[last]):
-        return False
-    if mark < _mark_of(entries.kind[last]):
-        if is_further_reading(entries.kind[last], entries.part[last]):
+    for slot, allowed in enumerate((tokens.INTEGER | tokens.DOUBLE, tokens.STRING, tokens.BOOLEAN)):
+        is_nil = data[at] == msgpack.NIL
+        token, at, _, _ = msgpack.read_value(data, at, stop)
+        if not token & allowed and not (token == tokens.NULL and is_nil and slot != shown):
             return False
-        entries.kind[row], entries.kind[last] = entries.kind[last], kind
-        entries.whole[row], entries.whole[last] = entries.whole[last], entries.whole[row]
-        entries.stop[row], entries.stop[last] = entries.stop[last], entries.stop[row]
-        entries.part[last] = entries.part[row]
-    entries.part[row] = FURTHER_READING
-    return True
+    return at == stop
 
 
 @leaf
@@ -185,7 +163,8 @@ def _scan_event(
     parent = parent_size = serial = position = length = 0
     last_key = names.ROOT
     chains = int64(0)  # the flags of all entries
-    first_row, mark = row, -1  # the next value is a further reading with this position in `cells.MARKS`
+    first_row = row
+    slot, shown_slot, cell_row = int64(_NO_SLOT), int64(0), row  # while the next value is a reading of a cell
     if is_json:
         at = json.skip_space(data, at)
     while True:
@@ -197,11 +176,12 @@ def _scan_event(
             token, at, whole, part = msgpack.read_value(data, at, stop)
         if token == tokens.INVALID or (depth == 0 and token != tokens.OBJECT):
             return FALLBACK, 0
-        if mark >= 0:
-            if token >= tokens.NULL:
-                return FALLBACK, 0
-            value_count -= 1
-            if flags & UNDECLARED != UNDECLARED:  # a declared attribute has only one type
+        if token == tokens.EXTENSION and depth == 1 and _is_cell(data, at - whole, at):
+            at, slot, shown_slot, cell_row = at - whole + 2, 0, int64(data[at - whole + 1]), row
+            continue
+        if slot != _NO_SLOT and slot != shown_slot:
+            value_count -= token != tokens.NULL
+            if token == tokens.NULL or flags & UNDECLARED != UNDECLARED:  # a declared attribute has one type
                 flags = 0
         if flags & STRUCTURE and token >= tokens.NULL:
             if row == len(entries.name):
@@ -244,15 +224,19 @@ def _scan_event(
                     whole, part = key_of_double(part)
                 elif token == tokens.BOOLEAN:
                     kind = KIND_BOOLEAN
+                if slot > 0 and row > cell_row:
+                    part = FURTHER_READING
                 to = Index(row)
                 entries.name[to], entries.kind[to] = node, kind
                 entries.whole[to], entries.part[to], entries.stop[to] = whole, part, end
                 row += 1
                 chains |= flags
-                if mark >= 0 and not _join_cell(entries, row - 1, first_row, mark):
-                    return FALLBACK, 0
             elif token == tokens.EXTENSION:
                 return FALLBACK, 0
+        if slot != _NO_SLOT:
+            slot = slot + 1 if slot < _LAST_SLOT else _NO_SLOT
+            if slot != _NO_SLOT:
+                continue
 
         while True:  # close containers until one has another member
             if is_json:
@@ -279,7 +263,7 @@ def _scan_event(
                 return FALLBACK, 0
             at = json.skip_space(data, at + 1)
         position += 1
-        node, name_size, mark = parent, parent_size, -1
+        node, name_size = parent, parent_size
         if serial and is_json and parent != NOT_FOUND:
             # Events mostly have their keys in the same order, and comparing a key is quicker than finding it.
             expected = int64(trie.follower[Index(last_key + 1)])
@@ -295,10 +279,6 @@ def _scan_event(
             at, key_start, key_stop, is_plain = _read_key(data, at, stop, is_json)
             if at < 0:
                 return FALLBACK, 0
-            if depth == 1 and _is_reading(data, key_start, key_stop):
-                mark = data[Index(key_start + 2)] - _NUMBER_MARK
-                node = names.descend(trie, parent, data, key_start + _MARK_BYTES, key_stop, False)
-                continue
             name_size += 1 + key_stop - key_start
             if name_size > rules.name_size_max:
                 return FALLBACK, 0
