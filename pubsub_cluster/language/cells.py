@@ -80,7 +80,7 @@ class Row(dict[str, Any]):
     """An event that looks like a plain dictionary, and keeps the further readings of its cells."""
 
     __slots__ = ("_sources",)
-    # Of each row that it was made from: the position of each cell and of its readings (or -1), and the values.
+    # Of each row that it was made from: the positions of each cell and its readings (or -1), and the values.
     _sources: tuple[tuple[dict[str, list[int]], Sequence[Any]], ...]
 
     @classmethod

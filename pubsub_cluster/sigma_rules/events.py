@@ -29,7 +29,7 @@ import msgspec
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.documents import repair_text
-from pubsub_cluster.language.values import fold
+from pubsub_cluster.language.values import fold, is_null
 from pubsub_cluster.readers.logs.exports import MARKERS, unwrapped
 from pubsub_cluster.sigma_rules.logsources import Alias, Where, default_logsources
 from pubsub_cluster.sigma_rules.modifiers import partial_references
@@ -161,7 +161,7 @@ def value_texts(value: Any) -> list[str | float]:
     if kind is int:
         return [str(value)]
     if kind is float:
-        return [value, str(value)] if value == value else []
+        return [value, str(value)]
     raise EventError(
         "a value is not a valid JSON scalar", seen=repr(value), limit="null, strings, numbers, booleans"
     )
@@ -174,7 +174,7 @@ def _flatten(
     pending: list[tuple[tuple[str, ...], Any, int]] = [((name,), value, 0)]
     while pending:
         path, node, depth = pending.pop()
-        if node is None:
+        if is_null(node):
             continue
         if isinstance(node, dict):
             if (full_name := _joined(path)) and (objects is None or full_name in objects):

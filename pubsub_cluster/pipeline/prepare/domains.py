@@ -126,11 +126,6 @@ class _ErrorMessages:
         return self._of(0 if is_text else "".join(self._attribute.values) + "?")
 
     @property
-    def not_a_number(self) -> Column:
-        """NaN."""
-        return self._of(float("nan"))
-
-    @property
     def too_long(self) -> Column:
         """A text beyond the limit."""
         return self._of("x" * (self._limits.string_size_bytes_max + 1))
@@ -176,17 +171,16 @@ def _of_whole(whole: Column, domain: DomainKind, messages: _ErrorMessages) -> Ch
 
 
 def _of_double(number: Column, domain: DomainKind, messages: _ErrorMessages) -> CheckedColumn | None:
-    reason = F.when(F.isnan(number), messages.not_a_number).otherwise(messages.outside)
     if domain is DomainKind.FLOAT:
-        return CheckedColumn(F.when(~F.isnan(number), number), reason)
+        return CheckedColumn(number, messages.outside)
     if domain is DomainKind.INTEGER:
-        return CheckedColumn(_whole_of_double(number), reason)
+        return CheckedColumn(_whole_of_double(number), messages.outside)
     return None
 
 
 def _whole_of_double(number: Column) -> Column:
     """Return doubles that are whole numbers of 64 bits as long; all others are null."""
-    inside = (number >= F.lit(-_TWO_63)) & (number < F.lit(_TWO_63))  # NaN is above all numbers
+    inside = (number >= F.lit(-_TWO_63)) & (number < F.lit(_TWO_63))
     return F.when(inside & (F.rint(number) == number), number.try_cast("long"))
 
 

@@ -136,7 +136,9 @@ def validate(
         # the size limit of Spark's generated code, which then is not compiled.
         kept = [name for name in (*PLACE, EVENT_ID, *keep) if name in found and name not in schema.names]
         record = [F.col(CORRUPT)] if CORRUPT in found else []
-        raws = [found[each.name][0].alias(f"_raw{number}") for number, each in enumerate(attributes)]
+        raws = [
+            _without_nan(*found[each.name]).alias(f"_raw{number}") for number, each in enumerate(attributes)
+        ]
         values, problems, are_bad = [], [], [F.col(CORRUPT).isNotNull()] if record else []
         for number, attribute in enumerate(attributes):
             one = _checked(F.col(f"_raw{number}"), found[attribute.name][1], attribute, limits, parse_text)
@@ -162,6 +164,11 @@ def validate(
         )
 
     return validated
+
+
+def _without_nan(column: Column, kind: T.DataType) -> Column:
+    """NaN in an event is a missing value."""
+    return F.when(~F.isnan(column), column) if isinstance(kind, T.FloatType | T.DoubleType) else column
 
 
 def _checked(
