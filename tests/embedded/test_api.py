@@ -46,7 +46,7 @@ def test_match_returns_ids_oldest_first(event: Any) -> None:
 
 @pytest.mark.parametrize(
     "event",
-    [b"", b"{", b"[{}]", b"{}\n{}", b"7", b'{"x":"\xff"}', [{}], None, {"a": float("nan")}, {"a": object()}],
+    [b"", b"{", b"[{}]", b"{}\n{}", b"7", b'{"x":"\xff"}', [{}], None, {"a": b"bytes"}, {"a": object()}],
 )
 def test_match_raises_for_a_refused_event(event: Any) -> None:
     engine = Engine()

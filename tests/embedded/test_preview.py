@@ -67,7 +67,7 @@ def test_sound_expressions_have_no_warnings(text: str) -> None:
 
 
 def test_report_summarises_the_preview() -> None:
-    engine, events = Engine(), [*({"a": n, "b": n % 2} for n in range(9)), {"a": "9"}, {"a": np.nan}]
+    engine, events = Engine(), [*({"a": n, "b": n % 2} for n in range(9)), {"a": "9"}, {"a": b"bytes"}]
     report = json.loads(json.dumps(engine.preview("a > 2 AND b = 1", events, examples=1).to_json()))
     assert (report["match_rate"], report["refused_count"], report["examples"]) == (0.3, 1, [events[3]])
     assert report["conditions"] == [{"text": "a > 2", "match_count": 6}, {"text": "b = 1", "match_count": 4}]

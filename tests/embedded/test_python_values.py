@@ -26,6 +26,7 @@ from pubsub_cluster import (
     WindowError,
     attr,
 )
+from pubsub_cluster.language.schema import Attribute, Schema
 
 pd, pl, pa, pydantic = map(pytest.importorskip, ("pandas", "polars", "pyarrow", "pydantic"))
 TEN = datetime(2026, 3, 5, 10, tzinfo=UTC)
@@ -132,9 +133,9 @@ def test_unused_gaps_and_times_do_not_refuse_an_event() -> None:
 
 
 @pytest.mark.parametrize("other", [1, [1, 2], Decimal(1)])
-def test_an_undeclared_time_column_is_text_and_microseconds(other: Any) -> None:
+def test_an_undeclared_time_column_is_text(other: Any) -> None:
     engine, frame = Engine(), pd.DataFrame({"ts": [TEN, TEN + HOUR, None], "a": [other] * 3})
-    for constant in ("'2026-03-05T10:00:00Z'", SECONDS * 10**6):
+    for constant in ("'2026-03-05T10:00:00Z'", "'2026-03-05 11:00+01:00'"):
         for text, counts in {
             f"NOT ANY ts (@ = {constant})": [0, 1, 1],
             f"ts = {constant}": [1, 0, 0],
@@ -172,7 +173,8 @@ def test_seconds_on_a_timestamp_without_a_unit_warn_once() -> None:
 
 @pytest.mark.parametrize("limits", [Limits(events_per_batch_max=7), Limits(batch_size_bytes_max=100)])
 def test_frames_and_iterators_are_split(limits: Limits) -> None:
-    engine, values = Engine(limits=limits), [*map(float, range(49)), np.nan]
+    engine = Engine(schema=Schema((Attribute("v", "integer"),)), limits=limits)
+    values = [*map(float, range(49)), 0.5]
     engine.subscribe("v >= 20", id="x")
     for batch in (pa.table({"v": values}), ({"v": value} for value in values)):
         found = engine.publish(batch, ids=True, strict=False)

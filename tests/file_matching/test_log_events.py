@@ -29,7 +29,7 @@ from pubsub_cluster.sigma_rules.events import Normaliser, normalise
 from tests.support.vectors import load_vectors
 
 
-@pytest.mark.parametrize("line", [b"{", b"[1]", b"17", b'{"a": NaN}', b'{"a": 1e400}', b'{"a": "\xff"}'])
+@pytest.mark.parametrize("line", [b"{", b"[1]", b"17", b'{"a": nan}', b'{"a": 1e400}', b'{"a": "\xff"}'])
 def test_invalid_line_gets_a_reason(line: bytes) -> None:
     with pytest.raises(EventError, match="the line is"):
         parse_line(line)

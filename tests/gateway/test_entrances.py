@@ -48,7 +48,7 @@ BOTH = (HEAVY + LIGHT).encode()
 BAD_ENTRY = encoded({"Entries": [put_entry(HEAVY), put_entry("{"), put_entry(LIGHT), put_entry(HEAVY)]})
 INPUTS = {
     "object": (HEAVY.encode(), [YES]),
-    "lines": (f'{HEAVY}\r\n{{"kg": NaN}}\r\n{LIGHT}\r\n'.encode(), [YES, REFUSED, NO]),
+    "lines": (f'{HEAVY}\r\n{{"kg": nan}}\r\n{LIGHT}\r\n'.encode(), [YES, REFUSED, NO]),
     "array": (f"[{LIGHT},\n{HEAVY}]".encode(), [NO, YES]),
     "arrays": (f"[{LIGHT}]\n[{HEAVY}]".encode(), [NO, YES]),
     "carriage returns": (f"{HEAVY}\r{LIGHT}\r".encode(), [YES, NO]),
@@ -313,7 +313,7 @@ def test_a_form_is_an_event_of_its_fields(http):
 
 
 def test_nan_is_named_over_http(http):
-    assert "JSON has no NaN" in post(http, '{"kg": NaN}').json()["remedy"]
+    assert "JSON has no nan" in post(http, '{"kg": nan}').json()["remedy"]
 
 
 def test_registry_prefixes_may_span_chunks():

@@ -6,20 +6,23 @@ import os
 import subprocess
 import threading
 from functools import partial
+from unittest import mock
 from unittest.mock import Mock
 
 import pytest
 from click.testing import CliRunner
 from confluent_kafka import KafkaError, TopicPartition
 
-from pubsub_cluster import Cluster
+from pubsub_cluster import Cluster, Engine
 from pubsub_cluster.base.errors import ForbiddenError, PubSubError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.gateway.kafka import clients, offsets
+from pubsub_cluster.gateway.kafka.decoding import events_of
 from pubsub_cluster.gateway.kafka.matching import MatchRequest
 from pubsub_cluster.gateway.kafka.outbox import Outbox
 from pubsub_cluster.gateway.kafka.settings import Settings
+from pubsub_cluster.protocol.batch.payload import payload_from_lines
 from tests.external.servers import free_ports
 from tests.support import kafka_offset_cases as cases
 from tests.support.clusters import WAIT_S_MAX, stopped, wait_until
@@ -99,6 +102,15 @@ def test_a_record_becomes_a_result_or_a_dead_letter(topics, cluster):
     headers = dict(rejects[0].headers())
     assert json.loads(headers["pubsub.source"]) == source | {"offset": 1}
     assert json.loads(headers["pubsub.error"])["code"] == "bad_event"
+
+
+def test_a_form_keeps_its_cells_among_records_of_json():
+    records = [mock.Mock(value=lambda text=text: text) for text in (b'{"n": NaN}', b"n=09", b'{"n": x}')]
+    for record in records:
+        record.headers = lambda: [("content-type", b"application/x-www-form-urlencoded")]
+    (engine := Engine()).subscribe("n = 9 AND n = '09'")
+    found = engine.publish(payload_from_lines(events_of(records, None).documents()), strict=False)
+    assert found.counts.tolist() == [0, 1, 0] and list(found.refused) == [2]
 
 
 def test_oversized_records_batches_and_results_are_handled(topics, cluster):

@@ -315,7 +315,7 @@ def test_alarms_outlast_their_own_backup_but_clear_no_rule_of_another(tmp_path):
 def test_a_costly_key_is_read_in_steps_around_refused_events(client):
     client.queue_put("q", key=["d[0].id", "k"], notify_cleared=True)
     client.subscribe("v > 8", id="a")
-    values = {0: 9, 4_000: float("nan"), 4_500: 1}
+    values = {0: 9, 4_000: b"bytes", 4_500: 1}
     events = [{"d": [{"id": at in values}], "k": 1, "v": values.get(at, 0)} for at in range(5_000)]
     assert list(client.publish(events, strict=False).refused) == [4_000]
     assert told(client) == [("matched", "a", 9), ("cleared", "a", 1)]

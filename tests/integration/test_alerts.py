@@ -131,9 +131,7 @@ def test_another_key_starts_afresh_and_tenants_are_apart(client, cluster):
         for one in (client, other):
             one.subscribe("v > 0")
             one.queue_put("q", key="k")
-            one.publish(
-                [{"k": 1, "v": 1}, {"v": 1}, {"k": 1, "v": 1}, {"k": 1, "v": float("nan")}], strict=False
-            )
+            one.publish([{"k": 1, "v": 1}, {"v": 1}, {"k": 1, "v": 1}, {"k": 1, "v": b"bytes"}], strict=False)
         other.publish({"k": 1, "v": 0})
     client.dry_run([{"k": 1, "v": 0}])
     client.publish({"k": 1, "v": 1})

@@ -35,7 +35,7 @@ def client(cluster: Cluster) -> Iterator[Client]:
 def test_unmatched_events_are_delivered(client: Client) -> None:
     client.subscribe("x = 1", id="unmatched-one")
     with client.listen_unmatched(timeout_s=60.0) as unmatched:
-        client.publish([{"x": 1}, {"x": 2}, {"x": float("nan")}, {"y": "tea"}], batch_id="b1", strict=False)
+        client.publish([{"x": 1}, {"x": 2}, {"x": b"bytes"}, {"y": "tea"}], batch_id="b1", strict=False)
         client.publish([{"x": 1}], answer="none")
         client.publish({"x": np.array([1, 5])}, batch_id="b2")
         found = [next(unmatched) for _ in range(3)]

@@ -119,7 +119,7 @@ def test_sent_events_are_delivered_in_order_around_bad_ones(cluster: Cluster) ->
     with cluster.client(timeout_s=60.0, on_send_error=lambda _, error: failed.append(error.code)) as client:
         client.subscribe("sent >= 0", owner="ann")
         client.subscribe_many([{"expr": "z = 1"}] * (MATCHES_MAX + 1))
-        bad = {20: {"z": 1}, 90: {"sent": float("nan")}, 91: b'{"sent": 1}\n{"sent": 2}', 150: b'{"sent": '}
+        bad = {20: {"z": 1}, 90: {"sent": b"bytes"}, 91: b'{"sent": 1}\n{"sent": 2}', 150: b'{"sent": '}
         with (
             client.listen("ann", timeout_s=60.0) as live,
             client.listen("ann", durable="d", timeout_s=60.0) as stored,

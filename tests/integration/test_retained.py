@@ -74,7 +74,7 @@ def test_cluster_passes_the_retained_vectors(cluster: Cluster) -> None:
 def test_subscription_gets_the_count_and_newest_retained_events(cluster: Cluster) -> None:
     with cluster.client(publisher="ann") as client:
         client.publish(
-            [{"k": 1}, {"k": float("nan")}, {"k": 2}],
+            [{"k": 1}, {"k": b"bytes"}, {"k": 2}],
             at=END,
             batch_id="b1",
             valid_until=END + 50,

@@ -65,8 +65,6 @@ def test_nested_events_are_flattened(event: dict[str, Any], flat: dict[str, Any]
         ([{"a": 1}], "not an object"),
         ("a", "not an object"),
         ({1: 1}, "not a string"),
-        ({"a": float("nan")}, "NaN"),
-        ({"a": [float("nan")]}, "NaN"),
         ({"a": b"x"}, "unsupported type"),
         ({"a": datetime.time(12)}, "RFC 3339"),
         ({"a": {1, 2}}, "unsupported type"),

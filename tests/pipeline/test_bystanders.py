@@ -40,14 +40,14 @@ KINDS: list[tuple[pa.DataType, list[Any], list[Any]]] = [
     (pa.int64(), [1, 7], []),
     (pa.bool_(), [True, False], []),
     (pa.decimal128(30, 2), [Decimal(7), Decimal(2**70)], []),
-    (pa.float64(), [1.5, 7.0, math.inf], [math.nan]),
+    (pa.float64(), [1.5, 7.0, math.inf, math.nan], []),
     (pa.string(), ["sofa", "a bike"], [LONG, b"\xff"]),
     (pa.binary(), [], [b"\xff\x00"]),
     (pa.date32(), [date(2026, 1, 2)], []),
     (pa.timestamp("ms", "UTC"), [int(MOMENT.timestamp()) * 1_000], [2**63 - 1]),
-    (pa.list_(pa.float64()), [[1.0, 7.0], []], [[7.0, math.nan]]),
-    (PAIR, [{"a": "sofa", "b": 7.0}], [{"a": "sofa", "b": math.nan}]),
-    (pa.list_(PAIR), [[{"a": "sofa", "b": 1.0}]], [[{"a": "x", "b": math.nan}, {"a": "sofa"}]]),
+    (pa.list_(pa.float64()), [[1.0, 7.0], [], [7.0, math.nan]], []),
+    (PAIR, [{"a": "sofa", "b": 7.0}, {"a": "sofa", "b": math.nan}], [{"a": LONG, "b": 7.0}]),
+    (pa.list_(PAIR), [[{"a": "sofa", "b": 1.0}]], [[{"a": LONG, "b": 1.0}, {"a": "sofa"}]]),
     (pa.map_(pa.string(), pa.string()), [[("a", "sofa")]], [[("a", "bike"), ("k" * 2_000, "x")]]),
 ]
 ON_A_COLUMN = [
@@ -139,8 +139,8 @@ def test_a_search_with_fields_names_each_of_them(tmp_path: Path) -> None:
 def test_an_invalid_value_in_a_declared_column_rejects_the_event_for_all(
     tmp_path: Path, closed: bool
 ) -> None:
-    schema = Schema((Attribute("price", "integer"), Attribute("rating", "float")), closed=closed)
-    table = pa.table({"price": [80, 80], "rating": [4.5, math.nan]})
+    schema = Schema((Attribute("price", "integer"), Attribute("rating", "integer")), closed=closed)
+    table = pa.table({"price": [80, 80], "rating": [4.0, 4.5]})
     assert run(tmp_path, {"cheap": "price < 100"}, table, schema) == ({(0, "cheap")}, 1)
 
 

@@ -173,10 +173,10 @@ def test_state_survives_a_restart_and_a_replay(spark, tmp_path):
 
 
 def test_only_named_columns_are_read_and_their_invalid_values_clear_nothing(spark, tmp_path):
-    nan, rule = float("nan"), WARM | {"clear_when": "NOT (fan > 0)"}
+    nan, rule = float("nan"), WARM | {"clear_when": "NOT (fan PREFIX 'on')"}
     events = [
         one | {"fan": fan, "row_hash": b"\xff", "wind": nan}
-        for one, fan in zip(readings(9, 5, 5, 5), [1.0, 1.0, nan, 0.0], strict=True)
+        for one, fan in zip(readings(9, 5, 5, 5), ["on", "on", "x" * (1 << 21), "off"], strict=True)
     ]
     arrive(tmp_path, "a", events)
     frame = spark.readStream.schema(spark.read.parquet(f"{tmp_path}/in").schema).parquet(f"{tmp_path}/in")

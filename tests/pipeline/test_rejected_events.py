@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 import time
 from pathlib import Path
 
@@ -43,7 +42,7 @@ def pairs(result: DataFrame) -> list[tuple[int, str]]:
 def test_match_reads_only_named_columns_and_fails_for_a_reject(spark: SparkSession) -> None:
     events = spark.sql(
         "SELECT *, 52.5D lat, 13.4D lon, 9D fare, 2D tip, double('NaN') unrelated "
-        "FROM VALUES (1, 75D), (2, double('NaN')), (null, 75D) AS t(event_id, delay)"
+        "FROM VALUES (1, '75'), (2, repeat('x', 1 << 21)), (null, '75') AS t(event_id, delay)"
     ).coalesce(1)
     with pytest.raises(Exception, match=r"rejected input.*first '2'.*strict=False"):
         events.transform(match, "layout").collect()
@@ -71,7 +70,7 @@ def test_an_unnamed_csv_column_rejects_nothing(spark: SparkSession) -> None:
 @pytest.mark.parametrize("command", ["match in", "stream in --checkpoint checkpoint --once"])
 def test_a_strict_command_fails_and_writes_no_rows(command: str) -> None:
     Path("in").mkdir()
-    pq.write_table(pa.table({"event_id": [1, 2], "delay": [75.0, math.nan]}), "in/a.parquet")
+    pq.write_table(pa.table({"event_id": [1, 2], "delay": ["75", "x" * (1 << 21)]}), "in/a.parquet")
     done = CliRunner().invoke(pipeline, f"{command} --layout layout --output out --strict")
     assert "a strict job has rejected input" in str(done.exception) and "first '2'" in str(done.exception)
     assert not list(Path("out").rglob("*.parquet")) and not Path("checkpoint/commits/0").exists()

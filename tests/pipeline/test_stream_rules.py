@@ -99,13 +99,16 @@ def test_new_rules_take_no_match_from_an_old_one(spark: SparkSession) -> None:
     add_rule("cheap", "price < 100")
     add_rule("sofa", "sofa", dialect="search")
     add_rule("unrated", "NOT score > 4")
-    common, seen = {"title": "Sofa", "price": 80, "rating": 4.5, "score": 1.0, "digest": None}, Seen()
-    changes = {"rating": math.nan}, {"digest": b"\xff\x00"}, {"score": math.nan}
+    common, seen = {"title": "Sofa", "price": 80, "rating": 4.5, "score": "1", "digest": None}, Seen()
+    changes = {"rating": math.nan}, {"digest": b"\xff\x00"}, {"score": "x" * (1 << 21)}
     arrive(*({"event_id": at, **common, **one} for at, one in enumerate(changes)))
     once(spark, "rules", seen)
     assert seen == [(at, name) for at in range(3) for name in ("cheap", "sofa", "unrated")][:-1]
     [reject] = read_batch(Path("checkpoint"), 0).rejects
-    assert (reject["first"], reject["rows"], reject["reason"]) == ("2", 1, "attribute 'score' is NaN")
+    assert (reject["first"], reject["rows"]) == (
+        "2",
+        1,
+    ) and "'score' has a string that is too long" in reject["reason"]
 
 
 def test_a_rule_on_flattened_structure_does_not_stop_the_others(spark: SparkSession, tmp_path: Path) -> None:

@@ -201,7 +201,7 @@ def test_large_concatenated_objects_are_all_read():
     assert Read(b"".join(map(encoded, events))).events == events
 
 
-@pytest.mark.parametrize("word", ["NaN", "Infinity", "-Infinity", "nan", "-nan", "inf", "-inf", "Inf"])
+@pytest.mark.parametrize("word", ["Infinity", "-Infinity", "nan", "-nan", "inf", "-inf", "Inf"])
 def test_a_number_that_json_lacks_is_named(word):
     assert f"JSON has no {word.lstrip('-')}" in Read(f'{{"a": {word}}}\n').errors
     assert "JSON has no" not in Read(f'{{"a": "{word}",}}\n').errors

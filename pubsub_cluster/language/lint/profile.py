@@ -147,7 +147,7 @@ class EventProfile:
                         yield Finding(
                             "several_values",
                             f"{cited(name)} is used in arithmetic but has several values. Use ANY for an "
-                            "array, and declare a time column as a timestamp.",
+                            "array.",
                         )
             elif isinstance(predicate, Spatial):
                 yield self._of_point(predicate, scope)

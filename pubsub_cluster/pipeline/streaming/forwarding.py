@@ -18,7 +18,6 @@ from pubsub_cluster.pipeline.io.rejects import Rejects
 from pubsub_cluster.pipeline.matching.events import Events
 from pubsub_cluster.pipeline.matching.task import Send
 from pubsub_cluster.pipeline.running_cluster import RunningCluster
-from pubsub_cluster.pipeline.streaming.client_form import with_time_texts
 from pubsub_cluster.pipeline.streaming.publishing import EncodedRows, WriteOptions, publish_rows
 
 REFUSED = "the cluster refused the event"
@@ -49,7 +48,7 @@ class Forwarder:
                 if client is None:
                     opened = self.cluster.client(wait_for_quota=True, publisher=f"spark-{self.job}")
                     client = stack.enter_context(opened)
-                rows = EncodedRows(with_time_texts(events.payload), events.ids.cast(pa.string()))
+                rows = EncodedRows(events.payload, events.ids.cast(pa.string()))
                 options, prefix = WriteOptions({}, ordered=self.ordered), f"{partition}-{next(numbers)}"
                 done = publish_rows(client, [rows], options, prefix, f"{digest} {events.file}")
                 if self.ordered:

@@ -78,7 +78,7 @@ def test_check_and_preview_use_a_running_cluster(tmp_data_dir: Path) -> None:
         assert "1970" in run("subscribe", "n = 1", "--valid-until", 1893456000, "--data", tmp_data_dir).stderr
         refusal = run("schema", "add-attribute", "ts", "--domain", "timestamp", "--data", tmp_data_dir)
         assert "pubsub-cluster list >" in refusal.stderr
-        bad = [{"n": float("nan")}]
+        bad = [{"n": b"bytes"}]
         for publish in (
             lambda **how: client.publish(bad, **how),
             lambda **how: list(client.publish_stream([bad], **how)),

@@ -57,7 +57,7 @@ def test_oldest_events_are_dropped_and_counted(monkeypatch: pytest.MonkeyPatch, 
     assert store.search(50) == [6, 7, 8, 9]
     assert store.search(50, most=3) == [7, 8, 9]
     assert store.events.counts == wire.Counts(4, store.events.counts.size_bytes, 10, 0, 6)
-    store.add([10, float("nan"), 11], at=20, until=30)  # a refused event is not retained
+    store.add([10, b"bytes", 11], at=20, until=30)  # a refused event is not retained
     assert store.search(29) == [8, 9, 10, 11] and store.search(30) == [8, 9]
     store.events.tick(30)
     assert (store.events.counts.events, store.events.counts.expired) == (2, 2)

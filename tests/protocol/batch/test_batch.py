@@ -86,13 +86,13 @@ def test_json_decodes_as_it_flattens(
 ) -> None:
     lines = [json.dumps(event) for event in events]
     if as_array:
-        kept = [at for at, line in enumerate(lines) if not {"NaN", "Infinity"} & set(_words(line))]
+        kept = [at for at, line in enumerate(lines) if not {"Infinity"} & set(_words(line))]
         kept = [at for at in kept if "\\ud800" not in lines[at]]
         payload = payload_from_json("[" + ", ".join(lines[at] for at in kept) + "]")
         check_against_flatten(payload, [events[at] for at in kept], *cluster)
         return
     payload = payload_from_json("\n".join(lines))
-    finite = [None if {"Infinity", "NaN"} & set(_words(line)) else json.loads(line) for line in lines]
+    finite = [None if {"Infinity"} & set(_words(line)) else json.loads(line) for line in lines]
     check_against_flatten(payload, finite, *cluster)
 
 
@@ -122,7 +122,7 @@ def test_single_event_round_trips(events: list[dict[str, Any]]) -> None:
     for event_idx, event in enumerate(events):
         if event_idx not in raw.refused:
             assert json.loads(event_as_json(payload.header, payload.buffers, event_idx)) == json.loads(
-                json.dumps(_spelt(event)).replace("\\ud800", "\\ufffd")
+                json.dumps(_spelt(event)).replace("\\ud800", "\\ufffd"), parse_constant=lambda _: None
             )
 
 
@@ -188,8 +188,8 @@ def test_columns_are_built_from_arrays_and_lists() -> None:
         (np.array([1, 2**63, 2], dtype=np.uint64), []),
         (["x", "\ud800", "y"], []),
         ([np.int64(1), np.str_("x"), np.float32(0.5)], []),
-        ([1.0, math.nan, 2.0], [1]),
-        (np.array([1.0, math.nan, 2.0]), [1]),
+        ([1.0, math.nan, 2.0], []),
+        (np.array([1.0, math.nan, 2.0]), []),
         ([{1}, b"x", object()], [1, 2]),
     ],
 )
@@ -274,7 +274,7 @@ def test_json_lines_decode() -> None:
     )
     raw = decode_payload(payload.header, payload.buffers)
     assert raw.event_count == 10
-    assert sorted(raw.refused) == [2, 3, 4, 7, 8]
+    assert sorted(raw.refused) == [2, 4, 7, 8] and event_values(raw, 3) == {}
     assert event_values(raw, 1) == {"a": (12345678901234567890,)}
     assert event_values(raw, 6) == {"a": ("\ufffd",)}
     assert event_values(raw, 5) == {"a": (2,)}

@@ -124,7 +124,7 @@ def test_arrow_times_lists_and_decimals_are_encoded() -> None:
     )
     found, refused = events_of(table)
     assert not refused and found == [
-        {"when": (1_000_000, "1970-01-01T00:00:01"), "many": ("a", "b"), "sum": (2.5,)},
+        {"when": ("1970-01-01T00:00:01",), "many": ("a", "b"), "sum": (2.5,)},
         {},
     ]
     assert payload_from_columns({"t": arrow.array(["x", None])}).header["format"] == "columns"

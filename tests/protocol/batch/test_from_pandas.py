@@ -72,20 +72,20 @@ def test_missing_markers_are_accepted_in_any_column(missing: Any) -> None:
     assert refused.fields["attribute"] == "foreign"
 
 
-def test_nan_is_missing_only_in_pandas() -> None:
+def test_nan_is_missing() -> None:
     objects: Any = pd.Series(["a", np.nan], dtype="object")
     assert events_of({"x": objects})[:2] == ([{"x": ("a",)}, {}], set())
-    for column, refused in ((np.array([1.0, np.nan]), {1}), (pd.Series([1.0, np.nan]), set())):
-        assert events_of({"x": column})[:2] == ([{"x": (1,)}, {}], refused)
+    for column in (np.array([1.0, np.nan]), pd.Series([1.0, np.nan])):
+        assert events_of({"x": column})[:2] == ([{"x": (1,)}, {}], set())
 
 
-def test_undeclared_time_columns_are_microseconds_and_text() -> None:
+def test_undeclared_time_columns_are_text() -> None:
     second = EPOCH + datetime.timedelta(seconds=1)
     for zone in (None, "UTC", "Asia/Tokyo"):
         moment = second if zone is None else second.tz_localize("UTC").tz_convert(zone)
         for series in (pd.Series([moment, pd.NaT]), pd.Series([moment, pd.NaT]).astype("category")):
             text = "1970-01-01T00:00:01" + ("Z" if zone else "")
-            assert events_of({"t": series}) == ([{"t": (1_000_000, text)}, {}], set(), "columns")
+            assert events_of({"t": series}) == ([{"t": (text,)}, {}], set(), "columns")
     rows = payload_of([{"t": second.tz_localize("UTC")}, {"t": second}])
     raw = decode_payload(rows.header, rows.buffers, Schema((Attribute("t", DomainKind.TIMESTAMP),)))
     assert event_values(raw, 0) == event_values(raw, 1) == {"t": (1_000_000,)}

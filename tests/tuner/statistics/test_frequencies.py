@@ -281,7 +281,7 @@ def test_events_are_picked_in_the_requested_order(events: list[Event], data: st.
 
 
 def test_refused_events_are_not_counted() -> None:
-    payload = payload_from_dicts([{"a": 1}, {"a": float("nan")}, {"a": 1}])
+    payload = payload_from_dicts([{"a": 1}, {"a": b"bytes"}, {"a": 1}])
     raw = decode_payload(payload.header, payload.buffers)
     assert accepted_events(raw).tolist() == [0, 2]
     counter, sample = EventCounter(), EventSample()
