@@ -79,9 +79,9 @@ class Further(NamedTuple):
 class Row(dict[str, Any]):
     """An event that looks like a plain dictionary, and keeps the further readings of its cells."""
 
-    __slots__ = ("_sources",)
-    # Of each row that it was made from: the positions of each cell and its readings (or -1), and the values.
-    _sources: tuple[tuple[dict[str, list[int]], Sequence[Any]], ...]
+    __slots__ = ("_places", "_values")
+    _places: Mapping[str, Sequence[int]]  # of each cell and its readings among the values; -1 for none
+    _values: Sequence[Any]
 
     @classmethod
     def many(cls, columns: Collection[str | Further], rows: Iterable[Sequence[Any]]) -> Iterator[Row]:
@@ -95,7 +95,7 @@ class Row(dict[str, Any]):
             row = cls(zip(names, compress(values, is_shown), strict=True))
             if None in row.values():
                 row = cls({name: value for name, value in row.items() if value is not None})
-            row._sources = ((places, values),) if places else ()
+            row._places, row._values = places, values
             yield row
 
     @classmethod
@@ -105,14 +105,19 @@ class Row(dict[str, Any]):
 
     @classmethod
     def _joined(cls, first: Mapping[str, Any], second: Mapping[str, Any]) -> Self:
-        row = cls(first)
-        row.update(second)
-        row._sources = getattr(first, "_sources", ()) + getattr(second, "_sources", ())
+        row, places, values = cls({**first, **second}), dict[str, Sequence[int]](), list[Any]()
+        for one in first, second:
+            for name, own in getattr(one, "_places", {}).items():
+                places[name] = [at if at < 0 else at + len(values) for at in own]
+            values += getattr(one, "_values", ())
+        row._places, row._values = places, values
         return row
 
     def copy(self) -> Self:
         """Return a copy with the same readings."""
-        return self._joined(self, {})
+        row = type(self)(self)
+        row._places, row._values = getattr(self, "_places", {}), getattr(self, "_values", ())
+        return row
 
     def __or__(self, other: Any) -> Any:
         return self._joined(self, other) if isinstance(other, dict) else NotImplemented
@@ -122,12 +127,10 @@ class Row(dict[str, Any]):
 
     def with_readings(self) -> dict[str, Any]:
         """Return the event to publish, with its cells packed. A value that has been changed is no cell."""
-        event = dict(self)
-        for places, given in getattr(self, "_sources", ()):
-            values = *given, None
-            for name, (at, number, text, truth) in places.items():
-                if type(shown := values[at]) in KIND_OF and self.get(name) == shown:
-                    event[name] = pack(shown, [values[number], values[text], values[truth]])
+        event, values = dict(self), (*getattr(self, "_values", ()), None)
+        for name, (at, number, text, truth) in getattr(self, "_places", {}).items():
+            if type(shown := values[at]) in KIND_OF and event.get(name) == shown:
+                event[name] = pack(shown, [values[number], values[text], values[truth]])
         return event
 
 
@@ -140,7 +143,7 @@ class RowLine(bytes):
 def line_of(row: Row) -> bytes:
     """Return the JSON of a row: a `RowLine` if its table has cells."""
     text = msgspec.json.encode(row)
-    if not row._sources:
+    if not row._places:
         return text
     line = RowLine(text)
     line.row = row

@@ -70,7 +70,7 @@ def test_report_summarises_the_preview() -> None:
     engine, events = Engine(), [*({"a": n, "b": n % 2} for n in range(9)), {"a": "9"}, {"a": b"bytes"}]
     report = json.loads(json.dumps(engine.preview("a > 2 AND b = 1", events, examples=1).to_json()))
     assert (report["match_rate"], report["refused_count"], report["examples"]) == (0.3, 1, [events[3]])
-    assert report["conditions"] == [{"text": "a > 2", "match_count": 6}, {"text": "b = 1", "match_count": 4}]
+    assert report["conditions"] == [{"text": "a > 2", "match_count": 7}, {"text": "b = 1", "match_count": 4}]
     assert report["attributes"]["a"] == {"number": 9, "string": 1}
     assert [each["code"] for each in report["warnings"]] == ["mixed_types", "refused_events"]
     assert len(engine) == 0 and engine.preview("FALSE").match_rate is None

@@ -26,7 +26,6 @@ from pubsub_cluster import (
     WindowError,
     attr,
 )
-from pubsub_cluster.language.schema import Attribute, Schema
 
 pd, pl, pa, pydantic = map(pytest.importorskip, ("pandas", "polars", "pyarrow", "pydantic"))
 TEN = datetime(2026, 3, 5, 10, tzinfo=UTC)

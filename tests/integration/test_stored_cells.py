@@ -9,6 +9,7 @@ import msgspec
 import pyarrow as pa
 import pytest
 
+from pubsub_cluster import Attribute, Schema
 from pubsub_cluster.coordinator.queues.backlog.chunks import Chunk
 from pubsub_cluster.coordinator.queues.deduplication import notes
 from pubsub_cluster.coordinator.queues.store import outbox_format
@@ -29,8 +30,8 @@ QUEUES = {"digest": {"digest_s": 3_600}, "alarm": {"hold_s": 600}}
 TEN = datetime(2026, 3, 5, 10)
 
 
-def simulated(data_dir=None):
-    return SimulatedCluster(data_dir, has_tuner=False, workers=1)
+def simulated(data_dir=None, **settings):
+    return SimulatedCluster(data_dir, has_tuner=False, workers=1, **settings)
 
 
 @pytest.fixture(params=["rows", "lines", "columns"])
@@ -151,9 +152,7 @@ def test_no_member_clears_the_alarm_of_another_key(table, name):
 def test_a_time_column_is_the_text_of_its_rows_and_is_tested_again(time, other, is_declared):
     rows = [{"id": 1, "at": time, "n": other}, {"id": 2, "at": time.replace(day=2), "n": other}]
     found = []
-    with simulated() as cluster:
-        if is_declared:
-            cluster.client().schema_add_attribute("at", "timestamp")
+    with simulated(schema=Schema((Attribute("at", "timestamp"),) * is_declared)) as cluster:
         for tenant, batch in ("rows", rows), ("frame", pa.Table.from_pylist(rows)):
             prepare(client := cluster.client(tenant=tenant), "at >= '2026-03-01'")
             assert client.publish(batch).match_count == 2

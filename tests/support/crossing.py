@@ -142,12 +142,14 @@ class Batch(NamedTuple):
 
 def batches(draw):
     rows, flat = events_of(draw, [any_value] * 3), events_of(draw, [draw.choice(_COLUMNS) for _ in NAMES])
+    # A frame cannot tell null from a member that is absent.
+    present = [{name: value for name, value in one.items() if value == value} for one in flat]
     found = [
         Batch("rows", rows, rows),
         Batch("JSON", times.documents(json.loads(json.dumps(rows).replace("NaN", "null"))), rows),
         Batch("the rows of a frame", flat, flat),
-        Batch("pandas", pd.DataFrame(flat), flat),
-        Batch("Arrow", pa.Table.from_pylist(flat), flat),
+        Batch("pandas", pd.DataFrame(flat), present),
+        Batch("Arrow", pa.Table.from_pylist(flat), present),
     ]
     for is_large in False, True:
         table = table_of(draw, is_large)

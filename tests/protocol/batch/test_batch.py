@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 from pubsub_cluster.base.errors import CallerError, EventError, LimitError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.events import flatten_event
-from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
+from pubsub_cluster.language.schema import EMPTY_SCHEMA, Attribute, DomainKind, Schema
 from pubsub_cluster.language.values import number_key
 from pubsub_cluster.protocol.batch import (
     Payload,
@@ -211,7 +211,7 @@ def test_datetimes_not_representable_in_microseconds_are_refused(unit: str, coun
     days = {"Y": 365.2425, "M": 365.2425 / 12, "W": 7.0, "D": 1.0}
     seconds = {"h": 3_600.0, "m": 60.0, "s": 1.0, "ms": 1e-3, "us": 1e-6, "ns": 1e-9}
     unit_us = 1e6 * seconds.get(unit, 86_400 * days.get(unit, 0.0))
-    raw = decode_payload(payload.header, payload.buffers)
+    raw = decode_payload(payload.header, payload.buffers, Schema((Attribute("t", DomainKind.TIMESTAMP),)))
     for event, count in enumerate(counts):
         about = count * unit_us
         if abs(about) < 0.999 * 2**63:
