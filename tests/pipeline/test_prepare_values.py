@@ -12,6 +12,7 @@ import pytest
 from hypothesis import HealthCheck, Phase, given, seed, settings
 from hypothesis import strategies as st
 
+from pubsub_cluster.language.values import is_null
 from pubsub_cluster.base.errors import CallerError, EventError
 from pubsub_cluster.language.events import EventReader
 from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
@@ -173,7 +174,7 @@ def test_spark_validates_values_like_the_language(spark: SparkSession, rows: lis
                 given_value = row[raw_name(kind)]
                 if attribute is None:
                     continue
-                if given_value is None:
+                if is_null(given_value):
                     assert got[name] is None and name not in reasons
                     continue
                 reason, value = expected(kind, attribute, given_value)

@@ -98,7 +98,7 @@ def test_scale_out_does_not_replay_with_the_rules_of_0_2_0(spark: SparkSession, 
 def test_new_rules_take_no_match_from_an_old_one(spark: SparkSession) -> None:
     add_rule("cheap", "price < 100")
     add_rule("sofa", "sofa", dialect="search")
-    add_rule("unrated", "NOT score > 4")
+    add_rule("unrated", "NOT score = '5'")
     common, seen = {"title": "Sofa", "price": 80, "rating": 4.5, "score": "1", "digest": None}, Seen()
     changes = {"rating": math.nan}, {"digest": b"\xff\x00"}, {"score": "x" * (1 << 21)}
     arrive(*({"event_id": at, **common, **one} for at, one in enumerate(changes)))

@@ -93,11 +93,6 @@ def string_mistake(name: str | None, operator: str, text: str, is_declared: bool
     return _network(name, text) if "/" in text and operator in ("=", "!=", "in", "not in") else None
 
 
-def is_date_or_time(text: str) -> bool:
-    """Return whether a constant compares as a date or as a time."""
-    return read_time(text) is not None
-
-
 def without_escapes(regex: str) -> str:
     r"""Return a regular expression with a placeholder for each escape except ``\b``."""
     return _REGEX_ESCAPE.sub(lambda escape: escape[0] if escape[0] == r"\b" else "_", regex)
@@ -151,7 +146,7 @@ def _wrong_order(name: str | None, text: str, is_declared: bool) -> Mistake | No
     """Refuse all but the texts that are known to be ordered rightly; the others are too many to list."""
     if _DURATION.fullmatch(text):
         kind, remedy = "duration_order", "Publish a duration as a number of seconds, and compare that."
-    elif is_declared or _SORTS_RIGHTLY.fullmatch(text) or is_numeric_text(text) or is_date_or_time(text):
+    elif is_declared or _SORTS_RIGHTLY.fullmatch(text) or is_numeric_text(text) or read_time(text):
         return None
     else:
         kind = "text_order"

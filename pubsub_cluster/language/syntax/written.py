@@ -19,10 +19,10 @@ from pubsub_cluster.language.syntax.mistakes import (
     MISREAD_EPOCH_US,
     TIME_EXAMPLES,
     Mistake,
-    is_date_or_time,
     string_mistake,
 )
 from pubsub_cluster.language.syntax.text_lexer import TokenKind, cited, tokens_of
+from pubsub_cluster.language.timestamps import read_time
 
 QUOTED: Final = "|".join(rf"\br{q}[^{q}]*+{q}|{q}(?:[^{q}\\]|\\.)*+{q}" for q in "\"'`")
 """Patterns for the text form match strings too, so that nothing is found inside one."""
@@ -151,7 +151,7 @@ def time_mistake(text: str) -> Mistake | None:
     """Check the strings after DATE and TIMESTAMP in a valid text form."""
     for before, token in pairwise(tokens_of(text) if _MAY_BE_TYPED.search(text) else ()):
         is_typed = before.keyword in ("DATE", "TIMESTAMP") and token.kind is TokenKind.STRING
-        if is_typed and not is_date_or_time(token.value):
+        if is_typed and read_time(token.value) is None:
             condition = f"""{cited(token.value, '"')} is neither a date nor a time"""
             remedy = f"Write {TIME_EXAMPLES}. To compare text, write STRING in place of {before.keyword}."
             return Mistake("not_a_time", condition, remedy)

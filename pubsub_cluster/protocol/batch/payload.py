@@ -37,7 +37,7 @@ from pubsub_cluster.base.limits import DEFAULT_LIMITS, check_limit
 from pubsub_cluster.language.cells import Further, Row, RowLine
 from pubsub_cluster.language.documents import decode_json, packable, repair_text, split_json_array
 from pubsub_cluster.language.events import flatten_event
-from pubsub_cluster.language.values import as_doubles, base_value, encode_texts
+from pubsub_cluster.language.values import as_doubles, base_value, encode_texts, is_null
 from pubsub_cluster.protocol.batch.datetimes import time_kind, timestamps_of
 from pubsub_cluster.protocol.batch.from_arrow import columns_of_arrow, is_arrow, values_of_arrow
 from pubsub_cluster.protocol.batch.from_pandas import (
@@ -440,7 +440,7 @@ def _as_rows(columns: Mapping[str, _Column], event_count: int) -> list[dict[str,
         listed = values if isinstance(values, list) else values.tolist()
         kept = [True] * event_count if valid is None else valid.tolist()
         for row, value, is_kept in zip(rows, listed, kept, strict=True):
-            if is_kept and value is not None:
+            if is_kept and not is_null(value):  # as in columns, NaN leaves the member out
                 row[name] = value
     if Further in map(type, columns):
         return [

@@ -15,6 +15,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from pubsub_cluster.language.values import is_null
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.protocol.batch.arrow_values import doubles_of, json_values
@@ -103,7 +104,7 @@ def table_lines(table: Any) -> list[bytes]:
     names = table.schema.names
     rows = zip(*map(_values, table.columns), strict=True)
     return [
-        encode_record({name: value for name, value in zip(names, row, strict=True) if value is not None})
+        encode_record({name: value for name, value in zip(names, row, strict=True) if not is_null(value)})
         for row in rows
     ]
 
