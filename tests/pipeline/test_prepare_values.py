@@ -12,10 +12,10 @@ import pytest
 from hypothesis import HealthCheck, Phase, given, seed, settings
 from hypothesis import strategies as st
 
-from pubsub_cluster.language.values import is_null
 from pubsub_cluster.base.errors import CallerError, EventError
 from pubsub_cluster.language.events import EventReader
 from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
+from pubsub_cluster.language.values import is_null
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession

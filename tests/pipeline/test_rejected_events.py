@@ -42,7 +42,8 @@ def pairs(result: DataFrame) -> list[tuple[int, str]]:
 def test_match_reads_only_named_columns_and_fails_for_a_reject(spark: SparkSession) -> None:
     events = spark.sql(
         "SELECT *, 52.5D lat, 13.4D lon, 9D fare, 2D tip, double('NaN') unrelated "
-        "FROM VALUES (1, array(75D)), (2, array_repeat(75D, 1100000)), (null, array(75D)) AS t(event_id, delay)"
+        "FROM VALUES (1, array(75D)), (2, array_repeat(75D, 1100000)), (null, array(75D)) "
+        "AS t(event_id, delay)"
     ).coalesce(1)
     with pytest.raises(Exception, match=r"rejected input.*first '2'.*strict=False"):
         events.transform(match, "layout").collect()

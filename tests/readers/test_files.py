@@ -155,7 +155,7 @@ def test_parquet_values_and_partitions_are_read() -> None:
 def test_nan_is_a_missing_value(column: pa.Array) -> None:
     read = Read(written(pa.table({"n": [1, 2, 3], "x": column, "again": column})))
     assert read.numbers == [event["n"] for event in read.events] == [1, 2, 3]
-    assert not read.bad and read.events[1]["x"] in (None, [{"y": 2.0}, {"y": None}], {"k": None})
+    assert not read.bad and read.events[1].get("x") in (None, [{"y": 2.0}, {"y": None}], {"k": None})
 
 
 def test_spark_timestamps_are_read() -> None:

@@ -15,9 +15,9 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from pubsub_cluster.language.values import is_null
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
+from pubsub_cluster.language.values import is_null
 from pubsub_cluster.protocol.batch.arrow_values import doubles_of, json_values
 from pubsub_cluster.readers.partitions import partition_of, partition_types, partition_value
 from pubsub_cluster.readers.source import encode_record
