@@ -10,7 +10,7 @@ from __future__ import annotations
 import copy
 import time
 import weakref
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import pairwise
 
 import msgspec
@@ -142,10 +142,6 @@ class PublishedConditions(msgspec.Struct):
             self.service.readings.setdefault(self.catalogue, Readings()),
         )
         return readings.may_lack(self.catalogue, rows[rows != NO_ROW], self._values(events))
-
-    def are_bare(self, events: I8, names: Collection[str]) -> list[bool]:
-        """See `Conditions`."""
-        return [all(name in names for name in values) for values in self._values(events)]
 
     def _values(self, events: I8) -> Iterator[FlatEvent]:
         (header, buffers, _), registry = take_payload(self.events, events), self.service.registry

@@ -131,6 +131,11 @@ class Policy(Struct, frozen=True, cache_hash=True):
         return Policy(cooldown_us=0 if self.has_key else self.cooldown_us)
 
     @property
+    def minds_gaps(self) -> bool:
+        """Whether a gap keeps a match. Gaps protect alarms, but must not keep a sold listing in a digest."""
+        return not (self.is_digest or self.listens)
+
+    @property
     def minds_pauses(self) -> bool:
         """Whether `Happening.PAUSED` can have another effect than `Happening.MISS`."""
         return self.notifies_cleared or self.listens

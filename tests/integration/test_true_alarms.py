@@ -175,14 +175,16 @@ def test_a_reading_does_not_retire_a_watched_device(site):
 
 
 @pytest.mark.parametrize("is_crowded", [False, True])
-def test_only_a_bare_key_takes_a_listing_out_of_a_digest(site, is_crowded):
+def test_any_miss_takes_a_listing_out_of_a_digest_unless_there_is_a_clear_when(site, is_crowded):
     site.cluster.patch.setattr(table, "CROWDED_SIZE_BYTES", 1 if is_crowded else 10**6)
     site.client.queue_put("q", key="k", order_by="v", digest_s=HOUR)
-    site.client.subscribe("price < 100")
-    site.send(*[{"k": k, "v": 1, "price": 80} for k in (1, 2, 3)])
-    site.send({"k": 1}, {"k": 2, "v": 2}, {"k": 3, "v": 2, "views": 5})
+    site.client.subscribe("price < 100", owner="plain")
+    site.client.subscribe("price < 100", owner="explicit", clear_when="status = 'sold'")
+    site.send(*[{"k": k, "v": 1, "price": 80} for k in (1, 2, 3, 4)])
+    site.send({"k": 1}, {"k": 2, "v": 2, "deleted": True}, {"k": 3, "v": 2, "status": "sold"})
     site.send(after=DAY)
-    assert [one.event["k"] for one in drain(site.client, "q")] == [3]
+    mailed = sorted((one.owner, one.event["k"]) for one in drain(site.client, "q"))
+    assert mailed == [("explicit", 1), ("explicit", 2), ("explicit", 4), ("plain", 4)]
 
 
 @pytest.mark.long

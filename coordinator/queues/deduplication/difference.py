@@ -260,8 +260,8 @@ def _without_ignored_events(
     has_condition = np.zeros(len(stored.rules), np.bool_)
     queues = stored.shared.queue.repeat(stored.counts)[every]
     has_condition[every] = judge.takers.takes(queues, rows)
-    if condition.startswith(DERIVED):  # a bare key ends these too
-        has_condition[every] &= ~judge.policies.column("is_digest")[judge.policies.slots(queues)]
+    if condition.startswith(DERIVED):
+        has_condition[every] &= judge.policies.column("minds_gaps")[judge.policies.slots(queues)]
     bounds = np.cumsum([0, *[len(empty[at]) for at in chosen]])
     ends = yield from conditions.first_satisfying([condition] * len(chosen), events, bounds[:-1], bounds[1:])
     for at, own, end in zip(chosen, places, ends.tolist(), strict=True):

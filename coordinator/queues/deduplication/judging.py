@@ -13,7 +13,6 @@ from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.alerts.attributes import name_of, path_of
 from pubsub_cluster.alerts.columns import Alerts, Mask, counts_by_queue, handle_of
 from pubsub_cluster.alerts.copying import Copies
 from pubsub_cluster.alerts.decision import NO_MATCH, Decision, decide, report_early
@@ -105,7 +104,8 @@ class Judge(NamedTuple):
         queues = np.array([one.history.queue for one in questions], np.uint32)
         runs = {(id(one.key_events), one.start, one.stop): one for one in questions}.values()
         misses = distinct(events[[event for one in runs for event in one.key_events[one.start : one.stop]]])
-        with_gaps = self.endings.conditions.may_have_gaps(handles, misses)
+        minds_gaps = self.policies.column("minds_gaps")[self.policies.slots(queues)]
+        with_gaps = self.endings.conditions.may_have_gaps(handles[minds_gaps], misses)
         if not (
             with_gaps
             or self.endings.conditions.exist
@@ -121,15 +121,10 @@ class Judge(NamedTuple):
             (questions[at], condition)
             for at in active
             if (condition := conditions[at])
-            and not (questions[at].history.policy.listens and condition.startswith(DERIVED))
+            and (questions[at].history.policy.minds_gaps or not condition.startswith(DERIVED))
         ]
-        offsets, bare = (yield from self.endings.first_satisfying(tests, events)), dict[int, set[int]]()
-        for (question, condition), offset in zip(tests, offsets, strict=True):
-            if offset < 0 and question.history.policy.is_digest and condition.startswith(DERIVED):
-                if (queue := question.history.queue) not in bare:
-                    bare[queue] = self._bare_keys(queue, misses)
-                own = enumerate(question.key_events[question.start : question.stop])
-                offset = next((at for at, event in own if events.item(event) in bare[queue]), offset)
+        offsets = yield from self.endings.first_satisfying(tests, events)
+        for (question, _), offset in zip(tests, offsets, strict=True):
             question.answer_clear_when(offset)
         listening = [at for at in active if questions[at].history.policy.listens]
         for at, rule in zip(listening, self.identities(rows[listening]).tolist(), strict=True):
@@ -139,13 +134,6 @@ class Judge(NamedTuple):
             yield from self._answer_paused(
                 [questions[at] for at in (~is_active).nonzero()[0].tolist()], events
             )
-
-    def _bare_keys(self, queue: int, events: I8) -> set[int]:
-        """Return the events that have only a queue's key and order. They say that a listing is gone."""
-        settings = self.policies.definitions[queue].settings
-        key = settings.key if isinstance(settings.key, tuple) else (settings.key,)
-        names = {name for one in (*key, settings.order_by) if one for name in (one, name_of(path_of(one)))}
-        return set(events[self.endings.conditions.are_bare(events, names)].tolist())
 
     def _answer_paused(self, questions: list[Question], events: I8) -> Steps[None]:
         """A rule may have been paused because it is too slow, so its test must not get a batch refused."""

@@ -6,7 +6,7 @@ only after matching: a decision that lacks a test waits for a worker.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from typing import Protocol
 
 import numpy as np
@@ -27,9 +27,6 @@ class Conditions(Protocol):
 
     def may_have_gaps(self, handles: U4, events: I8) -> bool:
         """Return False if some events have a usable value for every threshold of some handles."""
-
-    def are_bare(self, events: I8, names: Collection[str]) -> list[bool]:
-        """Return which of some events have no value besides those of these attributes."""
 
     def of(self, handles: U4, with_gaps: bool = False) -> Steps[tuple[I4, list[bytes | None]]]:
         """Return the row and the `clear_when` of each handle; `NO_ROW` and None if it could not match.
