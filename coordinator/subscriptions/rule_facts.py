@@ -132,7 +132,7 @@ class RuleFacts:
         return False
 
     def stale(self, tenant: str, matches: Sequence[StoredMatch]) -> Steps[list[StoredMatch]]:
-        """Return the matches whose subscriptions are gone, or edited and not matching.
+        """Return the matches whose subscriptions are gone, paused, or edited and not matching.
 
         One that cannot be tested is not among them: a stale notification is better than a missing one.
         """
@@ -153,7 +153,7 @@ class RuleFacts:
     def _compare(
         self, tenant: str, matches: Sequence[StoredMatch]
     ) -> Steps[tuple[list[StoredMatch], list[_Test]]]:
-        """Return the matches of removed subscriptions, and a test for each match of an edited one."""
+        """Return the matches of removed or paused subscriptions, and a test for those of edited ones."""
         gone, tests = list[StoredMatch](), list[_Test]()
         for first in range(0, len(matches), STEP_MATCHES):
             if first:
@@ -178,13 +178,14 @@ class RuleFacts:
             self._testing.remove(tenant)
 
     def _look_up(self, tenant: str, matches: Sequence[StoredMatch]) -> tuple[I4, Mask, Mask]:
-        """Return the present row of each subscription, which are gone, and which have been edited."""
+        """Return the present row of each subscription, which are gone or paused, and which are edited."""
         registry, (ids, handles, versions, *_) = self._registry, zip(*matches, strict=True)
-        rows = np.array(registry.rows_of([qualified(tenant, one) for one in ids]), np.int32)
+        rows = np.array(registry.rows_of(names := [qualified(tenant, one) for one in ids]), np.int32)
         is_live = (rows >= 0) & (registry.catalogue.columns.handle[rows] == np.array(handles, np.uint64))
         is_edited = is_live.copy()
         is_edited[is_live] = registry.row_versions.versions_of(rows[is_live]) > np.array(versions)[is_live]
-        return rows, ~is_live, is_edited
+        is_paused = is_edited & np.array([name in registry.details.paused for name in names])
+        return rows, ~is_live | is_paused, is_edited & ~is_paused
 
     def _tests_of(self, matches: Iterator[StoredMatch], rows: I4) -> Steps[list[_Test]]:
         tests = []

@@ -305,16 +305,35 @@ def test_an_upload_counts_as_if_it_were_sorted(site):
     assert site.client.queue_get("q")["late"] == 0
 
 
-def test_no_digest_mails_a_removed_search(site):
-    site.client.queue_put("q", digest_s=HOUR)
-    for name in "kept", "edited", "removed":
-        site.client.subscribe("s = 'live'", id=name, owner=name)
+@pytest.mark.parametrize("key", [None, "k"])
+def test_a_digest_mails_only_what_its_searches_still_find(site, key):
+    site.client.queue_put("q", key=key, digest_s=HOUR)
+    for name in "kept", "widened", "edited", "paused", "resumed", "expired", "removed":
+        until = (site.now + MINUTE) * 10**6 if name == "expired" else None
+        site.client.subscribe("s = 'live'", id=name, owner=name, valid_until=until)
     site.send({"s": "live"})
+    site.client.update("widened", "s IN ('live', 'new')")
     site.client.update("edited", "s = 'new'")
+    site.client.update_many([{"id": name, "enabled": False} for name in ("paused", "resumed")])
+    site.client.update("resumed", enabled=True)
     site.client.unsubscribe("removed")
     site.restart()
     site.send(after=DAY)
-    assert sorted(one.owner for one in drain(site.client, "q")) == ["edited", "kept"]
+    assert sorted(one.owner for one in drain(site.client, "q")) == ["expired", "kept", "resumed", "widened"]
+
+
+def test_what_a_pause_has_left_out_of_a_retried_digest_counts_as_not_told(site):
+    site.client.queue_put("q", key="k", notify_once=True, digest_s=HOUR)
+    site.client.subscribe("s = 'live'", id="it")
+    site.send({"s": "live"})
+    site.send(after=DAY)
+    site.client.queue_nack("q", site.client.queue_receive("q"))
+    site.client.update("it", enabled=False)
+    assert not drain(site.client, "q")
+    site.client.update("it", enabled=True)
+    site.send({"s": "live"})
+    site.send(after=DAY)
+    assert len(drain(site.client, "q")) == 1
 
 
 @contextlib.contextmanager

@@ -19,6 +19,7 @@ class QueueLedger:
         self.model = KeyedModel(**settings) if "key" in settings else None
         self.replaces = self.model is not None and self.model.replaces
         self.is_digest = "digest_s" in settings or "digest_at" in settings
+        self._is_retested = self.is_digest and not settings.get("notify_cleared")
         self.drops = settings.get("on_full") == "drop_oldest"
         self.stored = {}  # by sequence
         self._history, self.deliveries = history, Deliveries(self, history)
@@ -93,16 +94,15 @@ class QueueLedger:
         return not (is_settled or notification.is_held(now, now))
 
     def _was_edited(self, notification, handle):
-        return (
-            len({one and one.expression for one in self._catalogue.since(notification.version, handle)}) > 1
-        )
+        forms = self._catalogue.since(notification.version, handle)
+        return len({one and (one.expression, one.is_enabled) for one in forms}) > 1
 
     def _is_stale(self, notification, handle):
-        """Return whether a receive may have tested it against an expression that it does not match."""
+        """Return whether a receive may have tested it against a rule that is paused or does not match."""
         self._note_tests()
         versions = [one for one in self._tested_versions if one >= notification.version]
         forms = [self._catalogue.at[one].get(handle) for one in versions]
-        return any(rule and notification.event["v"] <= rule.above for rule in forms)
+        return any(rule and not rule.matches(notification.event) for rule in forms)
 
     def _take(self, batch, attempt, fitting, notifications):
         new = {(one.event["room"], handle): one for one in notifications for handle in one.handles}
@@ -230,11 +230,11 @@ class QueueLedger:
     def leased(self, items, asked, lease_s, are_tests_reliable):
         """Check the reply to a receive as it is sent."""
         self.deliveries.leased(items, asked, lease_s)
-        for item in items if self.replaces and are_tests_reliable else ():
+        for item in items if self._is_retested and are_tests_reliable else ():
             one = self.stored[item.sequence]
             for handle in item.handles:
                 forms = self._catalogue.since(max(asked.version, one.version), handle)
-                is_match = any(rule and one.event["v"] > rule.above for rule in forms)
+                is_match = any(rule and rule.matches(one.event) for rule in forms)
                 require(is_match, "digests follow edits", self, one)
 
     def lease_begun(self, sequences):
@@ -299,8 +299,8 @@ class QueueLedger:
         return not (one.is_deleted or all(self._is_left_out(one, handle) for handle in owed))
 
     def _is_left_out(self, one, handle):
-        """Return whether a receive may have taken a removed or edited rule out of a keyed digest."""
+        """Return whether a receive may have taken a removed, paused or edited rule out of a digest."""
         if not self.is_digest:
             return False
         is_removed = None in self._catalogue.since(one.version, handle)
-        return is_removed or (self.replaces and self._is_stale(one, handle))
+        return is_removed or (self._is_retested and self._is_stale(one, handle))
