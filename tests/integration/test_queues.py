@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import math
+import shutil
 import time
 
 import pytest
@@ -238,6 +239,34 @@ def test_settings_progress_and_dead_letters_survive_a_restart(tmp_data_dir):
         ]
         found = client.queue_get("q")
         assert (found["attempts_max"], found["backlog"], found["dropped"]) == (1, 2, 0)
+
+
+@pytest.mark.parametrize("attempts_max", [1, 10])
+@pytest.mark.parametrize("action", ["queue_nack", "queue_release"])
+def test_a_receipt_that_was_handed_back_removes_nothing(client, action, attempts_max):
+    client.queue_put("q", attempts_max=attempts_max)
+    publish(client, "ann", "bob")
+    items = client.queue_receive("q")
+    getattr(client, action)("q", items[0])
+    assert client.queue_ack("q", items) == {"settled": 1, "late": 1}
+    assert seen(client.queue_waiting("q") + client.queue_dead_letters("q")) == [("ann", 0)]
+
+
+def test_a_receipt_of_a_lost_host_removes_only_what_its_snapshot_had(tmp_data_dir):
+    lost, snapshot = tmp_data_dir / "lost", tmp_data_dir / "snapshot"
+    with SimulatedCluster(lost, has_tuner=False) as cluster, cluster.client() as client:
+        client.subscribe("n >= 0")
+        client.queue_put("q")
+        client.publish({"n": 1})
+        cluster.stop()
+        shutil.copytree(lost, snapshot)
+        cluster.start()
+        client.publish({"n": 2})
+        old = client.queue_receive("q")
+    with SimulatedCluster(snapshot, has_tuner=False) as cluster, cluster.client() as client:
+        client.publish({"n": 3})
+        client.queue_ack("q", old)
+        assert [one.event["n"] for one in [*old, *client.queue_waiting("q")]] == [1, 2, 3]
 
 
 def test_an_event_that_resembles_a_tagged_number_is_received_as_published(client):

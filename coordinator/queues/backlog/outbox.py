@@ -191,7 +191,7 @@ class Outbox:
 
     def _count_missing(self, queue: Queue, row: StoredQueue) -> None:
         last = max(row.last, row.head - 1)
-        queue.kept = max(queue.kept, last)
+        queue.kept = queue.kept_at_start = max(queue.kept, last)
         queue.next = queue.kept + 1
         expected = (last - row.head + 1 if row.waiting is None else row.waiting) + queue.kept - last
         self._count_dropped(queue, max(0, expected - queue.waiting_count))

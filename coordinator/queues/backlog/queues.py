@@ -197,6 +197,8 @@ class Queue:
         The last sequence that a receiver has acknowledged.
     head, kept, next : int
         No sequence below `head` is held; the last committed one; the next to assign.
+    kept_at_start : int
+        The last sequence that an earlier run has committed.
     waiting_count, size_bytes : int
         Committed notifications that are not settled, including `dead_count` dead letters.
     is_open : bool
@@ -216,6 +218,7 @@ class Queue:
     acked: int = 0
     head: int = 1
     kept: int = 0
+    kept_at_start: int = 0
     next: int = 1
     dropped: int = 0
     waiting_count: int = 0

@@ -256,7 +256,8 @@ class QueueCalls:
         """Remove notifications that have been handled, given as items or receipts.
 
         Returns how many were ``settled`` within their lease, and how many were ``late``. Late notifications
-        are removed too, but may have been delivered again.
+        are removed too, but may have been delivered again. `queue_nack` and `queue_release` use up a receipt,
+        which then removes nothing.
         """
         return await self._settle("ack", name, receipts)
 
@@ -443,7 +444,7 @@ class QueueCalls:
 
     @cached_property
     def _handed_back(self) -> OrderedDict[str, None]:
-        """The latest receipts that were nacked or released. A redelivery has another receipt."""
+        """The latest receipts that were nacked or released. A cluster that restarts forgets which these are."""
         return OrderedDict()
 
     def _hand_back(self, name: str, request: Request) -> None:

@@ -85,7 +85,7 @@ def test_random_operations_keep_order_and_lose_nothing(seed, monkeypatch):
     driver = Driver(attempts_max=3, digest_s=digest_s, backlog_max=most, on_full="drop_oldest")
     waiting, dead, attempts, queued_s = {}, set(), Counter(), {}
     leased, stale, delayed, replayed, dropped = {}, [], {}, set(), 0
-    may_be_delayed, acknowledged_late = False, set()
+    may_be_delayed, acknowledged_late, lapsed, earlier = False, set(), set(), set()
 
     def fail(sequence, delay_s, may_die=True):
         del leased[sequence]
@@ -154,15 +154,20 @@ def test_random_operations_keep_order_and_lose_nothing(seed, monkeypatch):
         elif step == 14 and stale:
             number, old = draw.choice(stale)
             if leased.get(old, (None,))[0] != number:
-                assert not leases.nack(number, [old], 0, "late", driver.now_s)
-                assert leases.ack(number, [old], driver.now_s) == (False, old in waiting)
-                acknowledged_late.add(waiting.get(old))
-                remove(old)
+                if draw.random() < 0.3:
+                    assert not leases.nack(number, [old], 0, "late", driver.now_s)
+                    lapsed.discard((number, old))
+                counts = (number, old) in lapsed or (number, old) in earlier
+                assert leases.ack(number, [old], driver.now_s) == (False, counts and old in waiting)
+                if counts:
+                    acknowledged_late.add(waiting.get(old))
+                    remove(old)
         elif step == 15:
             driver.now_s += draw.choice([1, 6])
             leases.expire(driver.now_s)
             sizes = Counter(leased.values())
             for overdue in [s for s, (_, deadline_s) in leased.items() if deadline_s <= driver.now_s]:
+                lapsed.add((leased[overdue][0], overdue))
                 fail(overdue, 0, may_die=sizes[leased[overdue]] == 1)
             delayed = {s: due_s for s, due_s in delayed.items() if due_s > driver.now_s}
         elif step == 16:
@@ -183,7 +188,7 @@ def test_random_operations_keep_order_and_lose_nothing(seed, monkeypatch):
             if draw.random() < 0.5:
                 assert leases.skip({owner: {chosen}}, driver.now_s) == 1
                 dead.add(chosen)
-                leased.pop(chosen, None)
+                lapsed.add((leased.pop(chosen, [None])[0], chosen))
             else:
                 own = {s for s in alive if waiting[s] == owner}
                 assert leases.discard({owner: own}, driver.now_s) == len(own)
@@ -196,6 +201,7 @@ def test_random_operations_keep_order_and_lose_nothing(seed, monkeypatch):
         elif step == 18 and draw.random() < 0.3:
             driver.checkpoint()
             driver.restart()
+            earlier.update(stale)
             leased.clear()
             delayed.clear()
         queue, alive = driver.queue, [s for s in waiting if s not in dead]
