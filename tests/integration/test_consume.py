@@ -5,6 +5,7 @@ import threading
 from collections import Counter
 from datetime import timedelta
 from random import Random
+from typing import TYPE_CHECKING
 
 import pytest
 
@@ -12,6 +13,9 @@ from pubsub_cluster import CallerError, ReplyTimeoutError, UndeliverableError, U
 from pubsub_cluster.client import retry_delays
 from pubsub_cluster.client.operations import consuming
 from tests.simulation.cluster import SimulatedCluster
+
+if TYPE_CHECKING:
+    from pubsub_cluster import QueueItem
 
 HOUR_S = 3_600
 
@@ -271,3 +275,19 @@ def test_nothing_is_lost_or_reordered_through_failures_stops_and_crashes(cluster
         client.queue_consume("q", handler, wait_s=0, stop=(stop := threading.Event()))
     for own in sent.values():
         assert list(own) == list(range(1, 21)) and max(own.values()) <= 1 + events["crash"]
+
+
+def test_a_cron_job_waits_for_the_work_that_another_consumer_hands_back(cluster, client):
+    client.publish({"n": 1})
+    client.queue_receive("q", max=1)
+    client.queue_receive("q", lease_s=consuming.HOLD_S)
+    client.queue_consume("q", mailer := Mailer(), wait_s=0)
+    assert sorted(mailer.sent) == [("b", [1]), ("c", [1])]
+
+
+def test_a_handler_may_be_annotated_with_a_name_that_only_a_type_checker_imports(client):
+    def handler(owner: str, items: list[QueueItem]):
+        pass
+
+    client.publish({"n": 1})
+    assert client.queue_consume("q", handler, wait_s=0) == {"handled": 3, "failed": 0}

@@ -63,6 +63,19 @@ def test_a_slow_handler_keeps_its_lease_and_another_consumer_gets_the_rest(clust
     wait_until(lambda: not any("leases" in one.name for one in threading.enumerate()), "the thread's end")
 
 
+def test_a_hung_handler_loses_its_items_to_another_consumer(cluster, client, monkeypatch):
+    def hang(owner, items):
+        while not any(one.owner == owner for one in taken):
+            assert (received := client.queue_receive("q", wait_s=WAIT_S_MAX))
+            client.queue_ack("q", received)
+            taken.extend(received)
+
+    taken = []
+    monkeypatch.setattr(consuming, "RENEWED_LEASES_MAX", 1)
+    assert not consume_blocking(cluster, hang, wait_s=0, lease_s=0.5)["failed"]
+    assert [one.attempt for one in taken if one.owner == "a"] == [2]
+
+
 def test_a_coroutine_fails_only_its_owner_and_a_cancelled_one_costs_no_attempt(cluster, client):
     async def handler(owner, items):
         await asyncio.sleep(0)

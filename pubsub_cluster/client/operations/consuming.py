@@ -20,7 +20,7 @@ from dataclasses import dataclass, field
 from datetime import timedelta
 from functools import partial
 from itertools import chain
-from typing import Protocol, TypeVar
+from typing import Any, Protocol, TypeVar
 
 from pubsub_cluster.base.errors import CallerError, ClusterError, PubSubError, UndeliverableError
 from pubsub_cluster.client.blocking import run
@@ -39,9 +39,11 @@ from pubsub_cluster.protocol.queues import LEASE_S_DEFAULT, RECEIVE_DEFAULT, Rec
 from pubsub_cluster.system.greenlets import start_daemon
 
 HOLD_S = 0.2
+SHARING_S = 2 * HOLD_S  # by then, another consumer has handed back what it cannot begin
 STOP_S = 0.5  # how long a stop may go unnoticed while nothing is due
 PAUSE_S = 1.0  # after the cluster has failed
 QUIET_LEASES = 3  # a handler that takes longer is logged, and again whenever its time has doubled
+RENEWED_LEASES_MAX = 60  # then the handler counts as hung, and its lease ends as a failed attempt
 T = TypeVar("T")
 log = logging.getLogger("pubsub_cluster.client")
 
@@ -79,7 +81,7 @@ class ConsumeCalls(QueueCalls):
         handler : callable
             Called for one owner at a time, in the caller's thread. `AsyncClient` also takes a coroutine
             function. It must not modify an ``event``, which several owners' items may share. It must finish
-            its work before it returns, and has no time limit.
+            its work before it returns.
         wait_s : float
             Return once nothing has been due for this long: 0 for a cron job or a test. The default is never.
         stop : threading.Event or asyncio.Event, optional
@@ -87,7 +89,8 @@ class ConsumeCalls(QueueCalls):
         max : int
             As for `queue_receive`. Except in a digest, a handler gets at most this many items.
         lease_s : float
-            How long the items of a killed consumer wait. Leases are extended while a handler runs.
+            How long the items of a killed consumer wait. Leases are extended while a handler runs, for up to
+            60 times this long.
 
         Raises
         ------
@@ -183,6 +186,7 @@ class _Consumer:
         keeper, is_digest = _Keeper(self), await self._read_settings()
         count, idle_until_s = 1 if is_digest else self._count_max, time.monotonic() + wait_s
         owner_count = 1  # how many the handler can begin in `hold_s`; it is slow until it proves otherwise
+        has_waited = wait_s >= SHARING_S
         while not self._stop.is_set():
             poll_s = min(max(idle_until_s - time.monotonic(), 0.0), STOP_S)
             if items := await self._receive(count, poll_s):
@@ -195,9 +199,14 @@ class _Consumer:
                     owner_count = count = self._next_count(len(items), spent_s)
                 else:
                     owner_count = max(1, int(self.held.begun * self.hold_s / spent_s))
-                idle_until_s = time.monotonic() + wait_s
+                idle_until_s, has_waited = time.monotonic() + wait_s, wait_s >= SHARING_S
             elif time.monotonic() >= idle_until_s:
-                break
+                if has_waited or not (await self._queue())["leased"]:
+                    break
+                idle_until_s, has_waited = time.monotonic() + SHARING_S, True
+
+    async def _queue(self) -> dict[str, Any]:
+        return await self._patiently(partial(self.calls.queue_get, self.name))
 
     def _next_count(self, count: int, spent_s: float) -> int:
         """Lease few digests ahead: each comes whole at any `max`, and a sale cannot update a leased one."""
@@ -206,7 +215,7 @@ class _Consumer:
 
     async def _read_settings(self) -> bool:
         """Note the queue's attempts, and return whether it has digests."""
-        queue = await self._patiently(partial(self.calls.queue_get, self.name))
+        queue = await self._queue()
         self._attempts_max = queue["attempts_max"]
         return bool(queue["digest_s"] or queue.get("digest_at"))
 
@@ -341,7 +350,8 @@ class _Keeper(QueueCalls):
                         text = "queue %r: the handler for %r has run for over %g s; it may need a timeout"
                         log.warning(text, consumer.name, items[0].owner, quiet_s)
                         quiet_s *= 2
-                    run(self._look_after(held, is_first_time=held is not seen))
+                    if now_s - held.end_s < RENEWED_LEASES_MAX * consumer.lease_s:
+                        run(self._look_after(held, is_first_time=held is not seen))
                     seen, due_s = held, now_s + consumer.lease_s / 4
         finally:
             if hasattr(self, "_session"):

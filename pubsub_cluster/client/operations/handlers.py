@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import sys
+from annotationlib import Format
 from collections import deque
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future
@@ -20,7 +21,7 @@ Handler: TypeAlias = Callable[[str, list[QueueItem]], object]
 def check_handler(handler: Handler) -> None:
     """Refuse what would use up every notification's attempts."""
     try:
-        inspect.signature(handler).bind("owner", [])
+        inspect.signature(handler, annotation_format=Format.STRING).bind("owner", [])
     except TypeError:
         raise CallerError(
             "the handler cannot be called with an owner and a list of items",
