@@ -14,6 +14,7 @@ from pubsub_cluster.base.flags import flag
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.schema.declarations import nearest
+from pubsub_cluster.protocol.queues import BACKLOG_DEFAULT
 from pubsub_cluster.protocol.webhook_policy import AddressPolicy
 from pubsub_cluster.system.cpus import usable_cpu_count
 from pubsub_cluster.system.entry_points import engine_plugin
@@ -166,8 +167,8 @@ class ClusterConfig:
     retained_age_s: float = 86_400.0
     snapshot_after: int = 10_000
     durable_receivers_max: int = 1_000
-    durable_notifications_max: int = 100_000
-    durable_bytes_max: int = 256 << 20
+    durable_notifications_max: int = BACKLOG_DEFAULT
+    durable_bytes_max: int = 4 << 30
     durable_all_bytes_max: int = 4 << 30
     broadcast_ring_bytes: int = 16 << 20
     injected_clock: bool = False

@@ -20,6 +20,7 @@ from pubsub_cluster.base.tenants import DEFAULT_TENANT, tenant_of
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.queues.backlog.queues import Backlog, Queue, Queues
 from pubsub_cluster.coordinator.queues.backlog.shares import Share
+from pubsub_cluster.protocol.queues import BACKLOG_DEFAULT
 from pubsub_cluster.system.memory_limit import usable_memory_bytes
 
 FULL_RETRY_AFTER_S = 0.5
@@ -46,8 +47,8 @@ class OutboxQuotas(NamedTuple):
     """
 
     receivers_max: int = 1_000
-    notifications_max: int = 100_000
-    size_bytes_max: int = 256 << 20
+    notifications_max: int = BACKLOG_DEFAULT
+    size_bytes_max: int = 4 << 30
     shares_max: int = 1_000_000
     all_size_bytes_max: int = 4 << 30
     queues_max: int = 100_000
