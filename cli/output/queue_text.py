@@ -121,8 +121,8 @@ def _settings(queue: dict[str, Any]) -> dict[str, Any]:
         "when_full": f"{when_full}, at {counted(queue['backlog_max'], 'notification')}",
     }
     if queue.get("digest_at"):
-        weekday, _, time_of_day = queue["digest_at"].rpartition(" ")
-        days = f"every {weekday}" if weekday else "daily"
+        day, _, time_of_day = queue["digest_at"].rpartition(" ")
+        days = f"every month on day {day}" if day.isdigit() else f"every {day}" if day else "daily"
         shown["digest"] = f"{days} at {time_of_day} {queue['time_zone']}"
     if key := queue.get("key"):
         names = key if isinstance(key, str) else " + ".join(key)

@@ -42,7 +42,7 @@ ATTEMPTS_DEFAULT, WEBHOOK_ATTEMPTS_DEFAULT, ATTEMPTS_MAX = 10, 13, 10_000
 ERROR_LENGTH_MAX = 200
 KEY_TTL_S_DEFAULT, KEY_TTL_S_MAX = 30 * 86_400.0, 3_660 * 86_400.0
 WEEKDAYS = ("Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun")
-DIGEST_TIME = rf"^(({'|'.join(WEEKDAYS)}) )?([01][0-9]|2[0-3]):[0-5][0-9](:[0-5][0-9])?$"
+DIGEST_TIME = rf"^(({'|'.join(WEEKDAYS)}|[1-9]|1[0-9]|2[0-8]) )?([01][0-9]|2[0-3]):[0-5][0-9](:[0-5][0-9])?$"
 CATCHING_UP = "the cluster was started on a backup, or with --suspend-queues"  # a value of `suspended`
 KEY_PARTS_MAX = 32
 SILENCE_S_MIN = 0.1
@@ -257,10 +257,10 @@ def check_digest_spelling(given: dict[str, Any]) -> None:
     at = given.get("digest_at")
     if not re.fullmatch(DIGEST_TIME, "00:00" if at is None else str(at)):
         raise CallerError(
-            "`digest_at` is not a time of day, or a weekday and a time",
+            "`digest_at` is not a time of day, or a day and a time",
             seen=at,
-            limit=f"HH:MM, optionally after one of {', '.join(WEEKDAYS)}",
-            remedy='Write "08:00" for every day, or "Mon 08:00" for every week. In YAML, use quotes.',
+            limit=f"HH:MM, optionally after one of {', '.join(WEEKDAYS)} or 1 to 28",
+            remedy='Write "08:00" (daily), "Mon 08:00" (weekly) or "1 08:00" (monthly). In YAML, use quotes.',
         )
 
 

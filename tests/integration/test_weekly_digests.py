@@ -1,4 +1,4 @@
-"""`digest_at` with a weekday."""
+"""`digest_at` with a weekday or a day of the month."""
 
 import random
 from bisect import bisect_right
@@ -61,7 +61,7 @@ def test_the_time_is_that_of_a_watched_clock(zone, change):
 
 @pytest.mark.parametrize(
     "given", ["mon 08:00", "Monday 08:00", "Mon", "Mon 8:00", "Mon  08:00", "08:00 Mon", "Mon,Tue 08:00",
-              "Mon 24:00", "Mon 08:00\n", " 08:00", "weekly", 480],
+              "Mon 24:00", "Mon 08:00\n", " 08:00", "weekly", 480, "0 08:00", "01 08:00", "29 08:00"],
 )  # fmt: skip
 def test_another_spelling_is_shown_the_right_one(given):
     with (
@@ -69,6 +69,19 @@ def test_another_spelling_is_shown_the_right_one(given):
         pytest.raises(CallerError, match="Mon 08:00"),
     ):
         cluster.client().queue_put("q", digest_at=given)
+
+
+def test_a_monthly_digest_comes_on_its_day_in_its_zone():
+    due = datetime(2040, 4, 1, 6, tzinfo=UTC)
+    with SimulatedCluster(has_tuner=False, workers=1, injected_clock=True) as cluster:
+        client = cluster.client()
+        client.queue_put("q", key="id", digest_at="1 08:00", time_zone="Europe/Berlin")
+        client.subscribe("id > 0")
+        client.publish({"id": 1}, at=datetime(2040, 3, 1, 7, tzinfo=UTC))
+        client.publish({"id": 2}, at=due - MINUTE)
+        assert not drain(client, "q")
+        client.publish([], at=due)
+        assert [one.event["id"] for one in drain(client, "q")] == [1, 2]
 
 
 def test_keys_outlast_a_shorter_key_ttl_s_and_summer_time_counts():
@@ -96,13 +109,14 @@ def test_every_entrance_takes_it_and_it_is_stored(tmp_data_dir):
     def times(client):
         return {one["name"]: one["digest_at"] for one in client.queue_list()}
 
-    expected = {"command": "Mon 08:00", "file": "Tue 08:00", "http": "Sun 17:30:15"}
+    expected = {"command": "Mon 08:00", "file": "28 08:00", "http": "Sun 17:30:15"}
     rules, backup = tmp_data_dir / "rules.yaml", tmp_data_dir / "backup.packed"
-    rules.write_text("- queue: file\n  digest_at: Tue 08:00\n- {id: a, expr: x = 1}\n")
+    rules.write_text("- queue: file\n  digest_at: 28 08:00\n- {id: a, expr: x = 1}\n")
     with Cluster(tmp_data_dir / "data", http="127.0.0.1:0") as cluster, cluster.client() as client:
         run("queue", "put", "command", "--digest-at", "Mon 08:00")
         assert "every Mon at 08:00 UTC" in run("queue", "show", "command")
         run("apply", "--name", "rules", rules)
+        assert "every month on day 28 at 08:00 UTC" in run("queue", "show", "file")
         url = f"{client.status()['http']['url']}/v1/queues/http"
         headers = {"Authorization": f"Bearer {client.temporary_token()['token']}"}
         assert "Mon 08:00" in httpx.put(url, headers=headers, json={"digest_at": "Sunday"}, timeout=60).text

@@ -77,13 +77,13 @@ class DigestClock:
 def next_local_time(digest_at: str, zone_name: str, after_s: int) -> float:
     """Return the first instant after `after_s`, in seconds since the epoch, at which a zone has this time.
 
-    It comes once a day, or once a week if it has a weekday. If the clocks show it twice, the first counts. If
-    they skip 02:00 to 03:00, then 02:30 comes at 03:30.
+    It comes once a day, week or month. If the clocks show it twice, the first counts. If they skip 02:00 to
+    03:00, then 02:30 comes at 03:30.
     """
-    weekday, _, time_of_day = digest_at.rpartition(" ")
+    on, _, time_of_day = digest_at.rpartition(" ")
     zone, clock = ZoneInfo(zone_name), TimeOfDay.fromisoformat(time_of_day)
     today: date = datetime.fromtimestamp(after_s, zone).date()
-    days = (today + timedelta(count) for count in range(-1, 9))
-    chosen = (day for day in days if weekday in ("", WEEKDAYS[day.weekday()]))
+    days = (today + timedelta(count) for count in range(-1, 33))
+    chosen = (day for day in days if on in ("", WEEKDAYS[day.weekday()], str(day.day)))
     instants = (datetime.combine(day, clock, zone).timestamp() for day in chosen)
     return next(instant for instant in instants if instant > after_s)

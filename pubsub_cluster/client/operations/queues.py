@@ -109,8 +109,8 @@ class QueueCalls:
         cooldown_s : float, optional
             At most one notification per subscription in this time, and per key if there is one.
         digest_at, time_zone : str, optional
-            Hand out digests daily at a time such as ``"08:00"``, or weekly at one such as ``"Mon 08:00"``.
-            The zone is a name such as ``"Europe/Berlin"``, or else UTC.
+            Hand out digests daily at a time such as ``"08:00"``, weekly with ``"Mon 08:00"``, or monthly with
+            ``"1 08:00"``, on a day from 1 to 28. The zone is UTC, or one such as ``"Europe/Berlin"``.
         notify_cleared : bool, optional
             With `key`, also notify when a reported key stops matching. Items then have a ``state``.
         repeat : bool, optional

@@ -331,7 +331,7 @@ def test_a_queue_gets_event_time_or_silence(page, visit, client, expect, screens
 def test_a_queue_is_created_edited_and_deleted(page, visit, client, expect, screenshot):
     visit("Queues")
     page.get_by_role("button", name="New queue").click()
-    typed = {"Name": "hook", "Owners": f"ann\n{MARKUP}", "Key": "id", "Or daily or weekly at": "Mon 08:00"}
+    typed = {"Name": "hook", "Owners": f"ann\n{MARKUP}", "Key": "id", "Or at a fixed time": "Mon 08:00"}
     typed |= {"Webhook URL": "http://127.0.0.1:1/", "Webhook headers": "X-Key: a: b"}
     for label, text in typed.items():
         page.get_by_label(label, exact=True).fill(text)

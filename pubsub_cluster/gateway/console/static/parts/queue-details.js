@@ -28,14 +28,14 @@ export const lastError = ({ last_error }) => [
 ];
 
 /** Such as "at 08:00" after `daily`, or "Mon at 08:00" after `weekly`. */
-const digestTime = (at, daily, weekly = "") =>
-  at.includes(" ") ? weekly + at.replace(" ", " at ") : `${daily}at ${at}`;
+const digestTime = (at, daily, every) =>
+  at.includes(" ") ? every + at.replace(" ", " at ").replace(/^\d/, "month on day $&") : `${daily}at ${at}`;
 
 export function stateBadge({ state, digest_at, digest_s, time_zone, oldest_age_s }) {
   if (state !== "collecting") return badge(TONES[state], capitalised(state));
   if (!digest_at) return badge("neutral", `Due in ${duration(digest_s - oldest_age_s)}`);
   const isLocal = time_zone === Intl.DateTimeFormat().resolvedOptions().timeZone;
-  return badge("neutral", `Due ${digestTime(digest_at, "")}${isLocal ? "" : ` ${time_zone}`}`);
+  return badge("neutral", `Due ${digestTime(digest_at, "", /^\d/.test(digest_at) ? "each " : "")}${isLocal ? "" : ` ${time_zone}`}`);
 }
 
 /** Without `onEdit`, the queue cannot be edited. */

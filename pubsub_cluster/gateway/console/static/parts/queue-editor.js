@@ -16,7 +16,7 @@ const PLAIN = {
   order_by: ["Order events by", { placeholder: "Arrival" }],
   order_ttl_s: ["Forget the order after (s)", { type: "number", step: "any", placeholder: "As the key" }],
   digest_s: ["Digest after (s)", { type: "number", step: "any", placeholder: "None" }],
-  digest_at: ["Or daily or weekly at", { placeholder: "08:00, or Mon 08:00" }],
+  digest_at: ["Or at a fixed time", { placeholder: "08:00, Mon 08:00 or 1 08:00" }],
   time_zone: ["Time zone", { placeholder: "UTC" }],
   attempts_max: ["Attempts", { type: "number", placeholder: "10; 13 with a webhook" }],
   backlog_max: ["Largest backlog", { type: "number", placeholder: "10,000,000" }],
