@@ -66,7 +66,8 @@ def test_a_slow_handler_keeps_its_lease_and_another_consumer_gets_the_rest(clust
 def test_a_hung_handler_loses_its_items_to_another_consumer(cluster, client, monkeypatch):
     def hang(owner, items):
         while not any(one.owner == owner for one in taken):
-            assert (received := client.queue_receive("q", wait_s=WAIT_S_MAX))
+            received = client.queue_receive("q", wait_s=WAIT_S_MAX)
+            assert received
             client.queue_ack("q", received)
             taken.extend(received)
 

@@ -137,13 +137,11 @@ def test_the_verdict_names_a_webhook_whose_target_is_gone_until_it_is_back(statu
         wait_until(lambda: "`hook`" not in problems(client), "the delivery")
 
 
-@pytest.mark.cluster
 @pytest.mark.long
 def test_a_forgotten_receiver_holds_as_much_as_a_queue():
     with running() as cluster, cluster.client() as client:
-        client.subscribe("price > 0", owner="developer")
-        client.listen("developer", durable="trial").close()
+        client.listen("ann", durable="trial").close()
         client.queue_put("mail")
         for _ in range(11):
-            client.publish({"price": np.ones(10_000)}, answer="none")
+            client.publish({"n": np.ones(10_000)}, answer="none")
         assert client.queue_get("mail")["backlog"] == 110_000

@@ -444,7 +444,7 @@ class QueueCalls:
 
     @cached_property
     def _handed_back(self) -> OrderedDict[str, None]:
-        """The latest receipts that were nacked or released. A cluster that restarts forgets which these are."""
+        """The latest receipts that were nacked or released. A cluster forgets them when it restarts."""
         return OrderedDict()
 
     def _hand_back(self, name: str, request: Request) -> None:
