@@ -60,7 +60,7 @@ def unpack(value: Any) -> tuple[Any, Sequence[Any]]:
         try:
             kind, *readings = _decode(value.data)
         except msgspec.ValidationError:  # its number may be a wide integer
-            kind, number, *others = DECODERS["msgpack"](value.data)
+            kind, number, *others = DECODERS["msgpack"](bytes(value.data))
             kind, _, *others = _decode(_encode((kind, None, *others)))
             readings = [number if type(number) is int else None, *others]
     except msgspec.MsgspecError, TypeError, ValueError, OverflowError, RecursionError:

@@ -85,8 +85,8 @@ def test_a_row_that_an_edit_has_dropped_can_match_again(table):
         client.publish(table(FLATS))
         client.update("flat", RULE.format(100))
         assert delivered(cluster, client) == [[], []]
-        client.update("flat", RULE.format(420))
-        client.publish(table(FLATS))
+        client.update("flat", RULE.format(500))
+        client.publish(table(FLATS.replace("450", "550")))
         assert delivered(cluster, client) == [SHOWN, SHOWN]
 
 
