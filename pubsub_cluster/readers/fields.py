@@ -13,6 +13,7 @@ from itertools import islice
 from typing import Any
 
 from pubsub_cluster.base.errors import EventError
+from pubsub_cluster.language.cells import Further, Row, RowLine, line_of, unpack
 from pubsub_cluster.language.date_formats import formats_of
 from pubsub_cluster.readers.blocks import parse_line
 from pubsub_cluster.readers.dates import DateReader
@@ -40,7 +41,9 @@ class FieldReader:
         try:
             event = parse_line(line)
             changed = event and self.value(event, "")
-            return line if changed == event else encode_record(changed)
+            if changed == event:
+                return line
+            return _with_cells(changed, line.row) if type(line) is RowLine else encode_record(changed)
         except EventError, RecursionError, UnicodeError:
             return line
 
@@ -88,6 +91,16 @@ class FieldReader:
     def _note(self, name: str, values: list[str]) -> None:
         start = f"field {name!r} was read as text: it has values like {values[0]!r}."
         self._on_note(f"{start} {self._dates.remedy(values)}", name)
+
+
+def _with_cells(changed: dict[str, Any], row: Row) -> bytes:
+    """Return the line of a converted row. A value that has stayed the same is still a cell."""
+    further = {
+        Further(name, kind): reading
+        for name, (shown, readings) in zip(changed, map(unpack, row.with_readings().values()), strict=True)
+        for kind, reading in enumerate(readings if changed[name] == shown else ())
+    }
+    return line_of(Row.of(changed | further))
 
 
 def _sampled_values(lines: list[bytes]) -> Iterator[tuple[str, Any]]:

@@ -4,6 +4,7 @@ import io
 
 import pytest
 
+from pubsub_cluster import Engine, read_events
 from pubsub_cluster.file_matching.readings import readings_of
 from pubsub_cluster.language.cells import ALL_READINGS
 from pubsub_cluster.language.events import flatten_event
@@ -33,3 +34,11 @@ def test_a_rule_gets_the_readings_that_it_tests(rule, usual):
         return [holds(flatten_event(event)) for event in events]
 
     assert answers(readings_of([expression])) == answers(ALL_READINGS)
+
+
+def test_a_form_keeps_its_cells_when_its_names_and_dates_are_converted():
+    engine = Engine()
+    engine.subscribe("qty = 9 AND qty = '09' AND gift = true AND day = '2026-03-05'", id="it")
+    form = io.BytesIO(b"Qty=09&Gift=true&Day=05.03.2026\n")
+    [event] = read_events(form, format="form", lower_names=True, date_format="%d.%m.%Y")
+    assert engine.match(event) == ["it"]
