@@ -65,7 +65,7 @@ def test_a_cluster_agrees_beside_another_tenant_and_after_a_restart(tmp_data_dir
             other.check(neighbour.publish)
         case.check(client.publish)
         with SharedIndex(cluster.data_dir) as index:
-            case.check(index.publish)
+            case.check(index.match_many)
     with Cluster(tmp_data_dir, pin=False) as cluster, cluster.client() as client:
         case.check(functools.partial(client.publish, valid_until=datetime.now(UTC) + timedelta(minutes=5)))
         for id, rule in case.rules.items():
