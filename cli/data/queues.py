@@ -108,7 +108,7 @@ def _print_result(result: Any, text: str, as_json: bool) -> None:
     ),
     click.option("--digest", "digest_s", **SECONDS, help="Hold each owner's notifications this long."),
     click.option(
-        "--digest-at", metavar="TIME", help='Hand out digests at 08:00, "Mon 08:00" (weekly) or "1 08:00" (monthly).'
+        "--digest-at", metavar="TIME", help='Digests at 08:00, "Mon 08:00" (weekly) or "1 08:00" (monthly).'
     ),
     click.option("--time-zone", metavar="NAME", help="Of --digest-at, such as Europe/Berlin [default: UTC]."),
     *ALERT_OPTIONS,
