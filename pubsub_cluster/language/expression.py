@@ -286,7 +286,10 @@ def at_path(path: Path, atom: Atom) -> Expression:
         return renamed(atom, cast(str, path[0]))
     if atom.operator is Operator.NOT_EXISTS:
         return Not(Quantified(path, Atom(ELEMENT, Operator.EXISTS)))
-    return Quantified(path, renamed(atom, ELEMENT))
+    some = Quantified(path, atom := renamed(atom, ELEMENT))
+    if atom.operator in EXCLUDED_BY:
+        return And((some, Not(Quantified(path, replace(atom, operator=EXCLUDED_BY[atom.operator])))))
+    return some
 
 
 def relative(path: Path, scope: str | None) -> Path:

@@ -62,6 +62,7 @@ def predicate(draw, names=NAMES):
             f"{name} * 2 {sign} `{other}` + {number}",
             f"{name} + 15 {sign} `{other}`",
             f"{name}[0] {sign} {other}[0]",
+            f"{name}[0] {sign} {constant(draw)}",
             f"{name} MATCHES '^[e2][0-9]'",
             f"{name} CONTAINS WORDS 'bikes' STEMMED 'english'",
             f"{name} IS OBJECT",
