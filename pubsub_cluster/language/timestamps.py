@@ -17,7 +17,7 @@ from pubsub_cluster.base.errors import CallerError, WindowError
 
 TIME_TEXT: Final = (
     r"(?s)([0-9]{4}-[0-9]{2}-[0-9]{2})(?:[Tt ]([0-9][0-9]?):([0-9]{2})(?::([0-9]{2})(?:[.,]([0-9]+))?)?"
-    r"( UTC| GMT| ?(?:[Zz]|([+-][0-9]{2})(?::?([0-9]{2}))?)(?:\[.*| [A-Z].*)?)?)?"
+    r"( UTC| GMT| ?(?:[Zz]|([+-][0-9]{2})(?::?([0-9]{2}))?)(?:\[.*| [A-Z+-].*)?)?)?"
 )
 """Groups: date, hour, minute, second, fraction, all of the zone, and its offset's hours and minutes."""
 BASIC_TIME_TEXT: Final = r"\A([0-9]{4})([0-9]{2})([0-9]{2})[Tt]([0-9]{2})([0-9]{2})([0-9]{2})"

@@ -64,7 +64,8 @@ def _offset_minutes(data: U1, at: int, stop: int) -> int:
             minutes, at = _two_digits(data, after, stop), after + 2
     elif sign | _LOWER_CASE != _Z:
         return int64(_INVALID)
-    has_name = at + 1 < stop and data[at] == _SPACE and _UPPER_A <= data[at + 1] <= _UPPER_Z
+    initial = int64(data[at + 1]) if at + 1 < stop and data[at] == _SPACE else int64(0)
+    has_name = _UPPER_A <= initial <= _UPPER_Z or initial in (_PLUS, _MINUS)
     if hours > 23 or minutes > 59 or (at < stop and data[at] != _BRACKET and not has_name):
         return int64(_INVALID)
     return (60 * hours + minutes) * (-1 if sign == _MINUS else 1)
