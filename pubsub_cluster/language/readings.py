@@ -40,6 +40,7 @@ DIGITS_MAX, MAGNITUDE_MAX = 19, 300
 
 _HIDDEN: Final = {reading: chr(0xDCF8 + at) for at, reading in enumerate(DERIVED)}
 _READING_OF: Final = {mark: reading for reading, mark in _HIDDEN.items()}
+_is_month: Final = re.compile(r"[0-9]{4}-(?:0[1-9]|1[0-2])").fullmatch
 _decimal: Final = re.compile(
     r"[ \t\r\n]*+([+-]?)(?=\.?[0-9])([0-9]*+)(\.[0-9]*+)?(?:[eE]([+-]?[0-9]{1,4}))?[ \t\r\n]*+"
 ).fullmatch
@@ -137,6 +138,8 @@ def as_read(atom: Atom) -> tuple[Reading, Any, Any, Any]:
         return reading, read(reading, atom.value), None, None
     assert atom.lo is not None and atom.hi is not None
     lower, upper = reading_of(atom.lo, True), reading_of(atom.hi, True)
+    if upper in (Reading.DATE, Reading.TIME) and _is_month(str(atom.lo)) and not atom.lo_open:
+        return as_read(replace(atom, lo=f"{atom.lo}-01"))
     if lower is upper:
         return lower, None, read(lower, atom.lo), read(upper, atom.hi)
     if {lower, upper} != {Reading.DATE, Reading.TIME}:
