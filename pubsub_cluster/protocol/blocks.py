@@ -42,7 +42,7 @@ class Block(msgspec.Struct, array_like=True, gc=False):
         Sequences alone repeat after a copy of the data directory is put back, and so may the clock.
     version : int
         Of the catalogue that the events were matched against. Like the nonce, it is only stored.
-        It is the largest integer if they cannot be matched again, as when an earlier release stored them.
+        It is the largest integer if they cannot be matched again, as with the time columns of 0.9.0.
     cleared : dict of int to set of int
         By event, the handles whose match it has ended. It is only stored; a reply has ``states`` instead.
         A negative number is the complement of the place of a `MatchedRow` in its chunk.

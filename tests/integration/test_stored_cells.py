@@ -11,11 +11,10 @@ import pytest
 
 from pubsub_cluster import Attribute, Schema
 from pubsub_cluster.coordinator.queues.backlog.chunks import Chunk
-from pubsub_cluster.coordinator.queues.deduplication import notes
 from pubsub_cluster.coordinator.queues.store import outbox_format
 from pubsub_cluster.coordinator.queues.store.outbox_store import OUTBOX_FILE
 from pubsub_cluster.language.cells import ALL_READINGS
-from pubsub_cluster.readers import Reader, read_batches, read_events
+from pubsub_cluster.readers import Reader, read_batches
 from pubsub_cluster.readers.formats import csv_rows
 from pubsub_cluster.readers.options import ReadOptions
 from tests.simulation.cluster import SimulatedCluster
@@ -113,24 +112,20 @@ def test_open_alarms_show_the_keys_that_tell_them_apart(table, hold_s):
         assert {one.key for one in client.queue_active("alarms")} == {1.1, "1.10", 2}
 
 
-def test_what_format_6_has_stored_is_kept_after_an_edit(tmp_data_dir):
+def test_what_format_6_has_stored_is_tested_after_an_edit(tmp_data_dir):
     def without_cells(one):
         return msgspec.msgpack.encode(msgspec.structs.astuple(one)[:11] if isinstance(one, Chunk) else one)
 
-    def old_note(note):
-        return msgspec.msgpack.encode(msgspec.structs.replace(note, text=note.text.partition(b"\0")[0]))
-
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(outbox_format, "encode", without_cells)
-        patch.setattr(notes, "encode_note", old_note)
         with simulated(tmp_data_dir) as cluster:
-            prepare(client := cluster.client(), RULE.format(420))
-            client.publish(list(read_events(io.BytesIO(FLATS.encode()), format="csv")))
+            prepare(client := cluster.client(), "price < 420")
+            client.publish([{"id": 1, "price": 400}, {"id": 2, "price": 415}])
     with closing(sqlite3.connect(tmp_data_dir / OUTBOX_FILE)) as connection, connection:
         connection.execute("UPDATE meta SET value = '6' WHERE key = 'format'")
     with simulated(tmp_data_dir) as cluster:
-        (client := cluster.client()).update("flat", RULE.format(410))
-        assert delivered(cluster, client) == [SHOWN, SHOWN]
+        (client := cluster.client()).update("flat", "price < 410")
+        assert delivered(cluster, client) == [[{"id": 1, "price": 400}]] * 2
 
 
 @pytest.mark.parametrize("name", ["\ufdd1sensor", "sensor (as text)"])

@@ -1,7 +1,7 @@
 """The stored form of a `Block`, from which one row can be taken without decoding the others.
 
 A digest needs about one row of each chunk. Up to format 5 a chunk was a plain `Block`; those are converted
-when they are read. Up to format 6 it had no `cells`, so its events are never tested again.
+when they are read. Up to format 6 it had no `cells`.
 """
 
 from __future__ import annotations
@@ -14,7 +14,6 @@ import msgspec
 import numpy as np
 
 from pubsub_cluster.base.arrays import I8
-from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.protocol.blocks import Block, Excerpt, MatchedRow, Row
 
 BLANK = Row(0, "", (), ())
@@ -151,11 +150,8 @@ _decode_owned = msgspec.msgpack.Decoder(list[_Owned]).decode
 
 def decode_chunk(stored: bytes) -> Chunk:
     """Return a stored chunk of any format."""
-    if stored[0] == _CHUNK_MARK:
-        return _decode_chunk(stored)
-    chunk = _decode_chunk(stored) if stored[0] == _FORMAT_6_MARK else chunk_of(_decode_block(stored))
-    chunk.version = INT64_MAX
-    return chunk
+    is_chunk = stored[0] in (_CHUNK_MARK, _FORMAT_6_MARK)
+    return _decode_chunk(stored) if is_chunk else chunk_of(_decode_block(stored))
 
 
 def chunk_of(block: Block) -> Chunk:

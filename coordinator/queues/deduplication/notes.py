@@ -13,14 +13,12 @@ from pubsub_cluster.alerts.decision import NO_MATCH, Decision
 from pubsub_cluster.alerts.transitions import Alarm
 from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.coordinator.queues.deduplication.queue_policies import QueuePolicies
-from pubsub_cluster.protocol.batch.stored_events import SEPARATOR
 
 
 class Note(msgspec.Struct, array_like=True, gc=False):
     """A pending or updated alert's latest event in its stored form, or the JSON of an open alarm's key.
 
     It counts while its queue has these `key_changes`. The event was matched at this `version`; see `Block`.
-    It has a `SEPARATOR` even without cells. Up to format 6 it had none, and its cells were lost.
     """
 
     key_changes: int
@@ -60,8 +58,7 @@ def add_notes(decision: Decision, events: I8, source: NoteSource, policies: Queu
     after, event = decision.after, events[decision.noted[at]]
     wanted = list(zip(event.tolist(), after.queue[at].tolist(), after.alarm[at].tolist(), strict=True))
     indices = np.unique(event).tolist()
-    stored = (one if SEPARATOR in one else one + SEPARATOR for one in source.events_json(indices))
-    texts = dict(zip(indices, stored, strict=True))
+    texts = dict(zip(indices, source.events_json(indices), strict=True))
     notes, shared = {}, dict[object, bytes]()  # many queues must not mean many copies of an event
     for index, queue, alarm in set(wanted):
         defined = policies.definitions[queue]

@@ -34,7 +34,6 @@ from pubsub_cluster.coordinator.queues.routing.intake import Matched, QueueIntak
 from pubsub_cluster.coordinator.queues.store.state.jobs import Page, Ranges, Read, Waits
 from pubsub_cluster.coordinator.runner import Runner, TaskQueue
 from pubsub_cluster.coordinator.steps import Condition, Steps, awaited
-from pubsub_cluster.protocol.batch.stored_events import SEPARATOR
 
 CHECK_S, CHECKED_QUEUES, RETRY_S = 0.1, 1_000, 1.0  # with more queues than that, checks are rarer
 PAGE_ROWS, PAGE_SIZE_BYTES = 256, 48 << 10
@@ -215,8 +214,6 @@ class Timers:
         )
         event = np.fromiter(map(numbers.__getitem__, pending.note), np.int64, pending.size)
         notes = list(map(decode_heard, numbers))
-        for note in notes:
-            note.version = note.version if SEPARATOR in note.text else INT64_MAX
         matched = self.rules.publication(tenant, [one.text for one in notes], now.at_us)
         matched = matched._replace(version=max([matched.version, *[one.version for one in notes]]))
         own_notes, postponed = [notes[at] for at in event.tolist()], NO_ALERTS

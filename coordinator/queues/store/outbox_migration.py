@@ -18,7 +18,6 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.base.progress import Progress
 from pubsub_cluster.base.tenants import unqualified
 from pubsub_cluster.coordinator.queues.backlog.chunks import chunk_of
@@ -192,7 +191,7 @@ def _converted(old: _OldHeader, encoded: bytes, owners: dict[int, str]) -> Store
     if zlib.crc32(encoded) != old.body_crc:
         raise ValueError("wrong checksum")
     body = msgspec.msgpack.decode(encoded, type=_OldBody)
-    block = Block(unqualified(old.publisher), old.batch_id, 0, dict(body.events), [], version=INT64_MAX)
+    block = Block(unqualified(old.publisher), old.batch_id, 0, dict(body.events), [])
     places: dict[tuple[str, int], int] = {}
     for owner, entries in body.parts.items():
         for place, handles, ids in entries:
