@@ -1,7 +1,6 @@
 """A call that refuses an event or a rule handles the others, and then raises an error with all results."""
 
 import itertools
-import math
 import pickle
 
 import numpy as np
@@ -21,7 +20,7 @@ from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from tests.simulation.cluster import SimulatedCluster
 from tests.support.queue_items import drain
 
-GOOD, BAD = {"p": 2}, {"p": 2, "humidity": math.nan}
+GOOD, BAD = {"p": 2}, {"p": 2, "humidity": b"bytes"}
 LARGE = {"s": "x" * DEFAULT_LIMITS.batch_size_bytes_max}
 
 
@@ -167,7 +166,7 @@ def test_a_stream_of_subscriptions_raises_at_its_end(client):
     assert failures(client.subscribe_stream(["p >"], strict=False)) == [True]
 
 
-@pytest.mark.parametrize("event", [{"tags": ["python", "senior"]}, {"tags": ("python",), "n": []}, {}])
+@pytest.mark.parametrize("event", [{"tags": ["python", "senior"]}, {"tags": ("python",), "n": [1]}, {}])
 def test_a_dictionary_of_plain_lists_is_refused(own, event):
     assert "[event]" in raised(lambda: own.publish(event, strict=False)).remedy
     assert len(own.publish([event])) == len(own.publish({**event, "id": 1})) == 1

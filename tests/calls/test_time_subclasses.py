@@ -58,7 +58,7 @@ def test_in_constants(own, times):
         own.subscribe(attr("a") == value)
     own.subscribe(attr("a").between(times[0], times[0]))
     events = [{"a": text} for text in (MOMENT, MOMENT[:-1], DAY, "12:30:00")]
-    assert [len(own.publish([event])[0]) for event in events] == [3, 3, 1, 1]
+    assert [len(own.publish([event])[0]) for event in events] == [4, 4, 1, 1], "a date covers its day"
 
 
 def test_in_validity_and_at(own, times):

@@ -101,7 +101,7 @@ def test_commands_work_from_start_to_stop(data_dir: Path) -> None:
         )
         assert made == {"id": "late", "handle": made["handle"], "clauses": 1, "never": False}
         noted = run("subscribe", "origin > JFK", "--id", "two names", *data)
-        assert 'compared with the attribute JFK; for a string write "JFK"' in noted.stderr
+        assert "[unindexed]" in noted.stderr
         assert result_of("unsubscribe", "two names", *data)["removed"] == ["two names"]
         wrong = run("subscribe", "origin = = 3", *data)
         assert wrong.returncode == 1

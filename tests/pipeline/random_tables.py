@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
-from datetime import UTC, date, datetime, timedelta
+from datetime import UTC, date, datetime
 from decimal import Decimal
 from pathlib import Path
 from random import Random
@@ -67,21 +67,11 @@ class RandomTable:
             {"id": f"s{n}", "expr": one} for n, one in enumerate(self._draw_expressions(seed))
         ]
 
-    def expected(self, form: str = "parquet") -> list[tuple[int, str]]:
+    def expected(self) -> list[tuple[int, str]]:
         naive = NaiveMatcher()
         for one in self.subscriptions:
             naive.subscribe(one["id"], expression_from_json(one["expr"]))
-        events = self.events if form == "ndjson" else map(self._as_row, self.events)
-        return sorted((event["event_id"], name) for event in events for name in naive.match(event))
-
-    def _as_row(self, event: dict[str, Any]) -> dict[str, Any]:
-        """In a table, an undeclared time column is both its microseconds and its text."""
-        row = dict(event)
-        for name, shape in self._shape.children.items():
-            if name in row and shape.kind in ("date", "instant"):
-                elapsed = datetime.fromisoformat(row[name]).replace(tzinfo=None) - datetime(1970, 1, 1)
-                row[name] = [elapsed // timedelta(microseconds=1), row[name]]
-        return row
+        return sorted((event["event_id"], name) for event in self.events for name in naive.match(event))
 
     def write(self, root: Path, form: str) -> list[str]:
         paths = []

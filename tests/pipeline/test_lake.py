@@ -77,7 +77,7 @@ def test_random_tables_match_correctly_on_every_route(spark: SparkSession, tmp_p
     spark.conf.set("spark.sql.session.timeZone", "America/New_York")
     try:
         for form, route in product(("parquet", "ndjson"), ROUTES):
-            assert matched(spark, tmp_path / form, layout, route=route) == (lake.expected(form), []), (
+            assert matched(spark, tmp_path / form, layout, route=route) == (lake.expected(), []), (
                 form,
                 route,
             )

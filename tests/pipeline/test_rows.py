@@ -78,7 +78,7 @@ def test_engine_and_direct_route_equal_the_naive_matcher(
             parts.texts(matched, "id").to_pylist(),
             strict=True,
         )
-    assert sorted(pairs) == lake.expected(form)
+    assert sorted(pairs) == lake.expected()
 
 
 @pytest.mark.cluster

@@ -11,7 +11,7 @@ import pytest
 
 from pubsub_cluster import read_events, read_subscriptions
 from pubsub_cluster.readers.formats import columnar
-from tests.protocol.batch.test_from_pandas import events_of
+from tests.support.batch_values import events_of
 
 
 def stored(table: pa.Table, form: str) -> io.BytesIO:

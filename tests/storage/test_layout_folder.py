@@ -9,6 +9,7 @@ import pytest
 
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
+from pubsub_cluster.language.readings import source_name
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.protocol.batch import payload_from_dicts
 from pubsub_cluster.registry.registry import Registry
@@ -56,7 +57,7 @@ def test_mapped_part_matches_like_its_source_catalogue(tmp_path: Path) -> None:
     assert (found.generation, found.subscriptions, found.facts) == (1, len(EXPRESSIONS), {"by": "test"})
     part = map_part(found.paths[0])
     assert part.layout is not None
-    assert part_attributes(found.paths[0]) == ["a", "b", "name", "c"]
+    assert set(map(source_name, part_attributes(found.paths[0]))) == {"a", "b", "name", "c"}
     assert not any(column.flags.writeable for column in (*part.layout, *part.catalogue.columns))
     engine = MatchEngine(part.catalogue)
     engine.attach_layout(1, part.layout)

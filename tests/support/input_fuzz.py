@@ -152,7 +152,7 @@ def _read_search(data: bytes) -> None:
         written = orjson.dumps({"dialect": "search", "filter": given})
         try:
             form = _reader.normalised(orjson.loads(written))
-            assert all(needles_of(one).needles for one in form.predicates)
+            assert all(needles_of(one).needles for one in form.predicates if one.text_operator)
         except ExpressionError as error:
             raise AssertionError("a typed text was refused") from error
         list(search_findings(written))

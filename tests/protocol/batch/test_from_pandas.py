@@ -12,7 +12,8 @@ import pytest
 from pubsub_cluster.base.errors import CallerError, EventError
 from pubsub_cluster.calls.encoding import payload_of
 from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
-from pubsub_cluster.protocol.batch import check_payload, decode_payload, event_values
+from pubsub_cluster.protocol.batch import decode_payload, event_values
+from tests.support.batch_values import events_of
 
 if importlib.util.find_spec("pandas") is None:
     pytest.skip("pandas is not needed, and not installed", allow_module_level=True)
@@ -21,15 +22,6 @@ import pandas as pd
 HAS_ARROW = importlib.util.find_spec("pyarrow") is not None
 WIDE = 2**62 + 1  # not exact as a double
 EPOCH = pd.Timestamp("1970-01-01")
-
-
-def events_of(batch: Any) -> tuple[list[dict[str, Any]], set[int], str]:
-    """Return the values of every event, the refused events and the payload format."""
-    payload = payload_of(batch)
-    check_payload(payload.header, payload.buffers)
-    raw = decode_payload(payload.header, payload.buffers)
-    values = [event_values(raw, at) for at in range(raw.event_count)]
-    return values, set(raw.refused), payload.header["format"]
 
 
 @pytest.mark.parametrize(

@@ -133,7 +133,9 @@ def test_new_rules_with_known_words_need_no_search_of_their_own(monkeypatch):
     monkeypatch.setattr(catalogue, "predicate", lambda number: decoded.append(number) or decode(number))
     engine.prepare(1, writer.counts(), 0, 1, 0, 1_000)
     assert [decode(number).constants[0][1] for number in decoded] == [b"green"]
-    batch = engine.read(*payload_from_dicts([{"a": "red"}] * 1_500 + [{"a": "blue green"}])[:2])
+    batch = engine.read(
+        *payload_from_dicts([{"a": "red"}] * 1_500 + [{"a": "blue green"}])[:2], writer.counts()
+    )
     assert sorted(engine.match_batch(batch, 1, writer.counts()).rows) == [0] * 1_500 + [1, 2, 3]
 
 
