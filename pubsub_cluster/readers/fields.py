@@ -40,7 +40,7 @@ class FieldReader:
         """Return a JSON line with the options applied. A malformed one is left for its reader to report."""
         try:
             event = parse_line(line)
-            changed = event and self.value(event, "")
+            changed: Any = event and self.value(event, "")
             if changed == event:
                 return line
             return _with_cells(changed, line.row) if type(line) is RowLine else encode_record(changed)
