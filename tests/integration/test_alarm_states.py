@@ -92,6 +92,8 @@ def test_all_settings_agree_with_the_model_across_kills_resends_and_edits():
                 id: one.version for id, one in rules.items() if one.enabled and event.get("v", 0) > one.above
             }
             ended = {id for id, one in rules.items() if one.ends(event)}
+            if model.replaces:  # a digest has no gaps
+                ended |= {id for id, one in rules.items() if one.below is None}
             paused = {id for id, one in rules.items() if not one.enabled}
             model.take(event, matched, now_s, ended.__contains__, paused)
         pending = client.publish_soon(events, at=now_s * 10**6)

@@ -72,7 +72,11 @@ def test_a_history_equals_a_set_of_told_pairs(cluster, client, more):
             cluster.start()
         else:
             cluster.advance(0.3)
-            due = {pair: price for pair, price in waiting.items() if not more or price < limits[pair[0]]}
+            due = {
+                (name, key): price
+                for (name, key), price in waiting.items()
+                if not more or (price < limits[name] and name not in paused)
+            }
             found = [
                 ((id, one.event["id"]), one.event["price"]) for one in drain(client, "q") for id in one.ids
             ]

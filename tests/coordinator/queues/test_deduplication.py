@@ -110,7 +110,7 @@ def test_a_checkpoint_waits_for_the_next_record_but_not_for_long(tmp_path, monke
     with Site(tmp_path) as site:
         site.driver.create_queue("q", key="k")
         service, put, jobs = site.driver.service, site.driver.store.put, []
-        leases = service.consumers.of(service.outbox.queues.named("default", "q")).leases
+        queue = service.outbox.queues.named("default", "q")
         monkeypatch.setattr(site.driver.store, "put", lambda job: (jobs.append(type(job).__name__), put(job)))
         for n in range(3):
             service.tick(now_s := 1e9 + n / 10)
@@ -118,7 +118,7 @@ def test_a_checkpoint_waits_for_the_next_record_but_not_for_long(tmp_path, monke
             while service.recorder._outstanding or service._is_checkpointing:
                 assert select.select([service.wake_fd], [], [], 30)[0]
                 service.poll()
-            assert leases.ack(0, [n + 1], now_s) == (False, True)
+            assert service.outbox.settle(queue, [n + 1])
         assert jobs == ["StoredRecord", *["StoredRecord", "Checkpoint"] * 2]
         assert 0 < service.wait_s(now_s) < 0.2
         service.work(now_s + 0.2)

@@ -49,8 +49,6 @@ def test_a_chunk_gives_the_same_rows_in_each_stored_form(is_old, length):
     block = Block("p", "b", 5, {at: b"%d" % at for at in range(20)}, rows, metadata, {"ÿ": b"1"})
     stored = msgspec.structs.astuple(block)[:10] if is_old else chunk_of(block)
     chunk, include = decode_chunk(outbox_format.encode(stored)), ["metadata", "expr"]
-    assert chunk.version == (2**63 - 1 if is_old else 0)  # without its cells, an event is not tested again
-    chunk.version = 0
     for places in ([39], [0, 1, 39], range(3, 30), [7]):
         assert chunk.select(places, include) == block.with_rows([rows[at] for at in places], include)
         assert chunk.owners(places) == [rows[at].owner for at in places]

@@ -125,9 +125,9 @@ def test_an_item_whose_nack_failed_is_left_out_but_can_be_acknowledged_on_purpos
     assert client.queue_ack("q", items[1]) == IN_TIME
 
 
-def test_only_the_latest_receipts_are_remembered(client, monkeypatch):
+def test_the_cluster_ignores_a_used_receipt_that_the_client_has_forgotten(client, monkeypatch):
     monkeypatch.setattr(queues.QueueCalls, "_handed_back_max", 1)
     items = client.queue_receive("q")
     client.queue_nack("q", items, delay_s=60)
     client.queue_receive("q", ack=items)
-    assert numbers(client.queue_waiting("q")) == [2]
+    assert numbers(client.queue_waiting("q")) == [1, 2]
