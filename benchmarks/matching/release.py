@@ -18,6 +18,7 @@ from typing import Any
 
 import orjson
 
+from benchmarks.peers import searches
 from benchmarks.peers.workloads import WORKLOADS
 from benchmarks.workloads.conditions import expression
 from pubsub_cluster import Engine
@@ -30,7 +31,8 @@ ROUNDS = {"loading": 5, "batches": 21, "single events": 21}
 def steps_of(name: str) -> dict[str, Callable[[], int]]:
     """Return the timed calls of a workload; each returns a count to compare."""
     draw = WORKLOADS[name].draw(Random(1), RULES)
-    rules = [{"id": str(at), "expr": orjson.loads(expression(rule))} for at, rule in enumerate(draw.rules)]
+    text_of = searches.expression if name == "MARKETPLACE" else expression
+    rules = [{"id": str(at), "expr": text_of(rule).decode()} for at, rule in enumerate(draw.rules)]
     lines, engines = [orjson.dumps(draw.event(at)) for at in range(EVENTS)], [Engine()]
 
     def load() -> int:

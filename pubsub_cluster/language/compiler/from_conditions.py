@@ -23,7 +23,7 @@ import msgspec
 
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
-from pubsub_cluster.language.compiler.arrangement import ATOM, arrangement_of, normalise_outline
+from pubsub_cluster.language.compiler.arrangement import ATOM, OR, arrangement_of, normalise_outline
 from pubsub_cluster.language.compiler.canonical import RANGE
 from pubsub_cluster.language.compiler.json_parts import JsonParts, json_conditions
 from pubsub_cluster.language.compiler.parts import MEMBERS_PER_ENTRY, Declined, Part, Spellings
@@ -78,19 +78,27 @@ class ConditionCompiler:
             return None
 
     def known_text(self, text: str, size_bytes: int) -> Form | None:
-        """Do what `read` does for an AND of known atoms, given its size as JSON; otherwise return None."""
+        """Do what `read` does for an AND of known tests, given its size as JSON; otherwise return None."""
         if size_bytes > self._known_size_bytes_max:
             return None
         numbers: list[Any] = [*map(self._spellings.get, text.split(" AND "))]
         if None in numbers:
             return None
-        try:
-            has_repeats = len({*numbers}) < len(numbers)
-        except TypeError:  # a `Part` has no hash
+        outline = ATOM * len(numbers)
+        if Part in map(type, numbers):  # such as NOT IN, which is two predicates
+            parts, outline, numbers = numbers, "", []
+            for part in parts:
+                if type(part) is int:
+                    outline += ATOM
+                    numbers.append(part)
+                elif part.check or OR in part.outline or len(part.numbers) > 2:
+                    return None
+                else:
+                    outline += part.outline
+                    numbers += part.numbers
+        if len({*numbers}) < len(numbers) or (self._has_unique and self._may_intersect(numbers)):
             return None
-        if has_repeats or (self._has_unique and self._may_intersect(numbers)):
-            return None
-        arrangement = self._arrangement(ATOM * len(numbers))
+        arrangement = self._arrangement(outline) if len(outline) <= OUTLINE_SIZE_MAX else None
         return NumberedForm(self._vocabulary, numbers, arrangement) if arrangement else None
 
     def known_texts(self, expressions: Sequence[bytes]) -> list[Form | None]:
