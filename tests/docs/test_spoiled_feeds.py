@@ -141,4 +141,4 @@ def test_saved_searches(seed):
 def test_the_special_cases_that_the_saved_search_guide_names():
     bike, mail = {"id": 1, "price": 40}, ("instant", 1, 40)
     assert mails([(0, [bike]), (45 * DAY, [bike])]).count(mail) == 2
-    assert mails([(0, [bike]), (HOUR, [{"id": 1}])]) == [("daily", 1, 40), mail]
+    assert mails([(0, [bike]), (HOUR, [{"id": 1}])]) == [mail]
