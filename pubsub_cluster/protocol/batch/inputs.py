@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from codecs import BOM_UTF8
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import chain
 from typing import Any
@@ -16,6 +17,7 @@ from pubsub_cluster.protocol.batch.payload import (
     json_bytes,
     payload_from_columns,
     payload_from_dicts,
+    payload_from_documents,
     payload_from_json,
     payload_from_lines,
 )
@@ -76,6 +78,8 @@ def _is_list(value: Any) -> bool:
 
 
 def _of_objects(events: list[Any]) -> Payload:
+    if set(map(type, events)) == {bytes}:  # no Python call for each
+        return payload_from_documents("json", [one.removeprefix(BOM_UTF8).strip() for one in events])
     if all(isinstance(event, _JSON) for event in events):
         return payload_from_lines(
             [one if type(one) is RowLine else json_bytes(one).strip() for one in events]
