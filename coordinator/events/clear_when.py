@@ -38,7 +38,7 @@ from pubsub_cluster.shm.buffers.results import matches_of
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.catalogue.handle_rows import HandleRows
 from pubsub_cluster.shm.catalogue.readings import Readings
-from pubsub_cluster.shm.catalogue.rows import is_removed, is_visible
+from pubsub_cluster.shm.catalogue.rows import first_clauses, is_removed, is_visible
 from pubsub_cluster.storage.change_groups import RECOVERY_SEPARATOR, Change, recovery_condition
 from pubsub_cluster.system.memory import untouched_zeros
 from pubsub_cluster.workers.messages import CONDITION_FIELD, ClearTests, Sharing, slow_condition
@@ -138,7 +138,7 @@ class PublishedConditions(msgspec.Struct):
     def may_have_gaps(self, handles: U4, events: I8) -> bool:
         """See `Conditions`."""
         rows, readings = (
-            self._last_rows(handles),
+            self.last_rows(handles),
             self.service.readings.setdefault(self.catalogue, Readings()),
         )
         return readings.may_lack(self.catalogue, rows[rows != NO_ROW], self._values(events))
@@ -150,7 +150,7 @@ class PublishedConditions(msgspec.Struct):
     def of(self, handles: U4, with_gaps: bool = False) -> Steps[tuple[I4, list[bytes | None]]]:
         """See `Conditions`."""
         rows, tenant, known = (
-            self._last_rows(handles),
+            self.last_rows(handles),
             tenant_of(self.publisher),
             self.service.known(self.catalogue, with_gaps),
         )
@@ -165,7 +165,7 @@ class PublishedConditions(msgspec.Struct):
         """See `Conditions`."""
         rows, known = known_rows.copy(), self.service.known(self.catalogue, with_gaps)
         if len(unknown := ((rows == NO_ROW) | (rows >= self.counts.rows)).nonzero()[0]):
-            rows[unknown] = self._last_rows(handles[unknown])
+            rows[unknown] = self.last_rows(handles[unknown])
         numbers = yield from self._numbers(known, rows)
         number = int(np.bincount(numbers).argmax())
         tenant, condition = known.entries[number]
@@ -173,15 +173,15 @@ class PublishedConditions(msgspec.Struct):
         self.rows = {condition: int(rows.max())}
         return condition if tenant == tenant_of(self.publisher) else None, rows
 
-    def recoveries(self, handles: U4, needs_clear_when: bool) -> Steps[list[bytes | None]]:
-        """Return the `recovery_condition` of each handle; None if it is removed, or lacks what is needed."""
-        catalogue, tenant, rows = self.catalogue, tenant_of(self.publisher), self._last_rows(handles)
+    def recoveries(self, handles: U4, default: bytes | None) -> Steps[list[bytes | None]]:
+        """See `Conditions`."""
+        catalogue, tenant, rows = self.catalogue, tenant_of(self.publisher), self.last_rows(handles)
         live = rows[(rows != NO_ROW) & ~is_removed(catalogue.columns, rows.clip(0), self.version)]
         details = yield from self._details(live, names := list(map(catalogue.subscription_id, live.tolist())))
         found = {
-            row: condition
+            row: condition or default
             for row, name, (_, condition) in zip(live.tolist(), names, details, strict=True)
-            if tenant_of(name) == tenant and (condition or not needs_clear_when)
+            if tenant_of(name) == tenant and (condition or default is not None)
         }
         waiting = iter(list(found))
         for texts in self.service.texts_of(catalogue, np.array(list(found), np.int32), True):
@@ -193,7 +193,16 @@ class PublishedConditions(msgspec.Struct):
         self.rows = {condition: row for row, condition in found.items()}
         return list(map(found.get, rows.tolist()))
 
-    def _last_rows(self, handles: U4) -> I4:
+    def may_match(self, rows: I4) -> Mask:
+        """See `Conditions`."""
+        columns, some = self.catalogue.columns, rows.clip(0)
+        found: Mask = self._is_visible(rows) & (
+            first_clauses(columns, some + 1) > first_clauses(columns, some)
+        )
+        return found
+
+    def last_rows(self, handles: U4) -> I4:
+        """See `Conditions`."""
         index = self.service.indexes.setdefault(self.catalogue, HandleRows())
         return index.last_rows(self.catalogue.columns.handle[: self.counts.rows], handles)
 

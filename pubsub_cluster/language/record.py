@@ -29,12 +29,13 @@ import orjson
 from pubsub_cluster.base.buffers import trimmed
 from pubsub_cluster.base.errors import CallerError, ExpressionError, WindowError
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN, Limits, check_expression_size, check_limit
-from pubsub_cluster.base.tenants import DEFAULT_TENANT, MARK, qualified
+from pubsub_cluster.base.tenants import DEFAULT_TENANT, MARK, check_label, qualified
 from pubsub_cluster.language.dialects import EXPRESSION_KEYS, wrap_expressions
 from pubsub_cluster.language.names import check_name
 from pubsub_cluster.language.timestamps import base_time, parse_timestamp, validity_us
 
 DEFAULT_OWNER = "default"
+QUEUES_MAX = 64  # of one subscription
 IN_CLEAR_WHEN = "in `clear_when`: "  # begins its errors and warnings
 State: TypeAlias = Literal["active", "paused", "pending", "expired"]
 
@@ -54,6 +55,8 @@ class SubscriptionRecord(msgspec.Struct, gc=False):
     enabled : bool
     clear_when : bytes or None
         An expression, encoded as JSON.
+    queue : tuple of str
+        The only queues that take its matches, sorted. If it is empty, all do that accept the owner.
     """
 
     id: str | None = None
@@ -63,6 +66,7 @@ class SubscriptionRecord(msgspec.Struct, gc=False):
     metadata: bytes | None = None
     enabled: bool = True
     clear_when: bytes | None = None
+    queue: tuple[str, ...] = ()
 
 
 OPTIONAL_KEYS: tuple[str, ...] = SubscriptionRecord.__struct_fields__
@@ -70,7 +74,7 @@ NAME_KEYS, WINDOW_KEYS = ("id", "owner"), ("valid_from", "valid_until")
 WIRE_KEYS = frozenset({"expr", *OPTIONAL_KEYS})
 ITEM_KEYS = WIRE_KEYS | {"dialect"}
 CHANGEABLE_KEYS = WIRE_KEYS.difference(NAME_KEYS)
-DEFAULTS = {name: getattr(SubscriptionRecord(), name) for name in OPTIONAL_KEYS if name in CHANGEABLE_KEYS}
+DEFAULTS = {name: None for name in OPTIONAL_KEYS if name in CHANGEABLE_KEYS} | {"enabled": True}
 """What a replacement gives to the fields that it omits."""
 
 _UNCONVERTED_KEYS = frozenset({"expr", *NAME_KEYS})
@@ -206,7 +210,21 @@ def record_of(item: Any, limits: Limits) -> SubscriptionRecord:
     if "clear_when" in body and (condition := body["clear_when"]) is not None:
         record.clear_when = _encoded_condition(condition)
         check_expression_size(len(record.clear_when), limits)
+    if "queue" in body and body["queue"] is not None:
+        record.queue = _queue_names(body["queue"])
     return record
+
+
+def _queue_names(given: Any) -> tuple[str, ...]:
+    names = given if isinstance(given, list | tuple) else [given]
+    if len(names) > QUEUES_MAX:
+        raise ExpressionError("`queue` names too many queues", seen=len(names), limit=QUEUES_MAX)
+    try:
+        return tuple(sorted({check_label(name, "queue") for name in names}))
+    except CallerError as error:
+        raise ExpressionError(
+            "`queue` must be a queue's name, or a list of names", seen=error.seen, limit=error.limit
+        ) from None
 
 
 def _size_of(expression: Any) -> int:

@@ -38,6 +38,7 @@ class ChangeItem(msgspec.Struct, forbid_unknown_fields=True, gc=False):
     enabled: Any = msgspec.UNSET
     if_revision: Any = msgspec.UNSET
     clear_when: msgspec.Raw | msgspec.UnsetType = msgspec.UNSET
+    queue: Any = msgspec.UNSET
     join: Any = msgspec.UNSET
 
     def body(self) -> dict[str, Any]:
@@ -60,6 +61,8 @@ class ChangeItem(msgspec.Struct, forbid_unknown_fields=True, gc=False):
             body["if_revision"] = self.if_revision
         if self.clear_when is not msgspec.UNSET:
             body["clear_when"] = None if self.clear_when == _NULL else self.clear_when
+        if self.queue is not msgspec.UNSET:
+            body["queue"] = self.queue
         if self.join is not msgspec.UNSET:
             body["join"] = self.join
         return body

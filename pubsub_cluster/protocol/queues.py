@@ -23,6 +23,7 @@ import re
 import secrets
 import zoneinfo
 from datetime import timedelta
+from itertools import product
 from typing import Annotated, Any, Literal, TypeAlias
 from urllib.parse import urlsplit
 
@@ -118,6 +119,20 @@ class QueueSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     event_time: bool = False
     silence_s: Annotated[float, Meta(ge=SILENCE_S_MIN, le=KEY_TTL_S_MAX)] | None = None
     outage_s: Annotated[float, Meta(gt=0, le=KEY_TTL_S_MAX)] | None = None
+    notify_new: bool = False
+    watch: _KeyPart | Annotated[tuple[_KeyPart, ...], Meta(min_length=1, max_length=KEY_PARTS_MAX)] | None = (
+        None
+    )
+
+    @property
+    def watched(self) -> tuple[str, ...]:
+        """The attributes in `watch`."""
+        return (self.watch,) if isinstance(self.watch, str) else self.watch or ()
+
+    @property
+    def remembers_while_room(self) -> bool:
+        """Whether only a lack of space makes it forget a key."""
+        return self.notify_once and not self.notify_new and self.key_ttl_s is None
 
     @property
     def holds(self) -> bool:
@@ -128,7 +143,9 @@ class QueueSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     @property
     def ttl_s(self) -> int:
         """How long a key without events is remembered. Only an explicit `key_ttl_s` ends an open alarm."""
-        return math.ceil(self.key_ttl_s or KEY_TTL_S_DEFAULT)
+        return math.ceil(
+            self.key_ttl_s or (KEY_TTL_S_MAX if self.remembers_while_room else KEY_TTL_S_DEFAULT)
+        )
 
     @property
     def subject(self) -> tuple[object, ...]:
@@ -312,16 +329,18 @@ def _check_silence(settings: QueueSettings) -> None:
         ("event_time", settings.event_time, "Remove it: a silent key has no event to tell the time."),
         ("repeat", settings.repeat, "Remove it: a reminder takes a match, which ends the silence."),
         ("notify_once", settings.notify_once, "Remove it: each silence is reported once."),
+        ("notify_new", settings.notify_new, "Remove it: each silence is reported once."),
+        ("watch", settings.watch is not None, "Remove it: a silent key has no values."),
     ):
         if is_given and settings.silence_s is not None:
             raise CallerError(f"a queue cannot have both `silence_s` and `{name}`", remedy=remedy)
 
 
 def _check_alerts(settings: QueueSettings) -> None:
-    for name in ("repeat", "notify_cleared"):
-        if settings.notify_once and getattr(settings, name):
+    for once, name in product(("notify_once", "notify_new"), ("repeat", "notify_cleared")):
+        if getattr(settings, once) and getattr(settings, name):
             raise CallerError(
-                f"you cannot set both `notify_once` and `{name}`",
+                f"you cannot set both `{once}` and `{name}`",
                 remedy=f"`{name}` sends further messages about a key. Give each its own queue or stream.",
             )
     if settings.repeat and not settings.cooldown_s:
@@ -333,6 +352,8 @@ def _check_alerts(settings: QueueSettings) -> None:
         "hold_s": settings.hold_s is not None,
         "order_by": settings.order_by is not None,
         "notify_once": settings.notify_once,
+        "notify_new": settings.notify_new,
+        "watch": settings.watch is not None,
         "silence_s": settings.silence_s is not None,
     }
     for name, is_given in given.items():

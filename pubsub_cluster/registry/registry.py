@@ -454,7 +454,7 @@ class Registry:
         if self._held is not None and not has_updates:  # only the changes of one set are held
             self.details.follow_new_members(changes)
         elif has_updates or any(
-            [one.metadata or one.member or one.clear_when or not one.enabled for one in changes]
+            [one.metadata or one.member or one.clear_when or one.queue or not one.enabled for one in changes]
         ):
             self.details.follow(changes)
 

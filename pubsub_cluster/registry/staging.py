@@ -162,7 +162,7 @@ def _change_of(
 ) -> Change:
     return Change(
         version, operation, handle, name, record.owner, expression, record.valid_from, record.valid_until,
-        record.metadata, record.enabled, member, record.clear_when,
+        record.metadata, record.enabled, member, record.clear_when, record.queue,
     )  # fmt: skip
 
 
@@ -177,12 +177,13 @@ class LiveSubscription(NamedTuple):
     enabled: bool
     member: tuple[str, int] | None
     clear_when: bytes | None
+    queue: tuple[str, ...]
 
     def described(self) -> dict[str, Any]:
         """Return the fields that `describe` always reports, with the metadata still encoded."""
         fields = self._asdict()
         del fields["member"], fields["clear_when"]
-        return fields | {"set": self.member and self.member[0]}
+        return fields | {"queue": list(self.queue) or None, "set": self.member and self.member[0]}
 
 
 class Compiled(NamedTuple):
@@ -243,6 +244,8 @@ class Staging:
         called if the change's row then cannot be written.
     has_set : callable
         Returns whether a set, by its qualified name, has applied members.
+    check_queues, carry_over : callable
+        A cluster sets these to the methods of `Addressing`. An engine has no queues.
     leftovers : list
         The lists and dictionaries that a large set has left, which the coordinator frees in slices.
     """
@@ -269,6 +272,10 @@ class Staging:
         self.conditions = ClearConditions(self.linter)
         self.guard: Guard | None = None
         self.has_set: Callable[[str], bool] = lambda _: False
+        self.check_queues: Callable[[str, tuple[str, ...]], None] = lambda *_: None
+        self.carry_over: Callable[[Change, Form, LiveSubscription, Change | None], Change] = (
+            lambda change, *_: change
+        )
         self.pace = UNHURRIED
         self.general_count = 0
         self._budget = QuickBudget(limits)
@@ -475,7 +482,7 @@ class Staging:
         for number, item in enumerate(typed):
             has_only_names = (
                 item.valid_from is item.valid_until is item.metadata is unset
-                and item.enabled is item.if_revision is item.clear_when is item.join is unset
+                and item.enabled is item.if_revision is item.clear_when is item.queue is item.join is unset
             )
             form, owner = forms[number], item.owner
             if has_only_names and owner is unset and ids[number] and form is not None:
@@ -501,6 +508,8 @@ class Staging:
     def _plain_record(self, item: ChangeItem) -> SubscriptionRecord:
         """Validate an item; raises `NotQuick` if its condition needs `subscribe`."""
         record = record_of(item.body(), self.limits)
+        if record.queue:
+            self.check_queues(record.owner, record.queue)
         if record.clear_when is not None:
             self.conditions.check(record.clear_when, self._quick_condition, record.owner)
         return record
@@ -603,6 +612,8 @@ class Staging:
             member = _member_of((body := dict(body)).pop("join"))
         record = record_of(body, limits)
         name = self._new_id(record.id, handle, record.owner)
+        if record.queue:
+            self.check_queues(record.owner, record.queue)
         form, expression = compiled or self.compile(body)
         if compiled is None and record.clear_when is not None:
             self.check_condition(name, record.clear_when, record.owner)
@@ -680,6 +691,10 @@ class Staging:
             record.metadata = live.metadata
         if "clear_when" not in body:
             record.clear_when = live.clear_when
+        if "queue" not in body:
+            record.queue = live.queue
+        elif record.queue:
+            self.check_queues(record.owner, record.queue)
         if "expr" not in body and not CHANGEABLE_KEYS.isdisjoint(body):
             body = {}
             form, expression = compiled or self._compile_stored(self._expression(name))
@@ -694,7 +709,8 @@ class Staging:
                 raise DuplicateIdError("this id belongs to another set", seen=live.member[0], remedy=remedy)
         if member is None and live.member is not None:
             member = live.member[0], EDITED
-        return _change_of(self.next_version, UPDATE, live.handle, name, expression, record, member), form
+        change = _change_of(self.next_version, UPDATE, live.handle, name, expression, record, member)
+        return self.carry_over(change, form, live, self._overlay.get(name)), form
 
     def unsubscribe(self, item: Any) -> tuple[Change, Answer]:
         """Stage the removal of a live subscription, given its id, or ``id`` and ``if_revision``."""

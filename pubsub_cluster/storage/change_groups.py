@@ -60,6 +60,12 @@ class Change(msgspec.Struct, array_like=True, frozen=True, gc=False):
         The name of its set, and the digest that it was applied with; `EDITED` after any other update.
     clear_when : bytes or None
         Encoded like `expression`. Only keyed queues use it, so it is not in the catalogue.
+    queue : tuple of str
+        The queues that it names.
+    since : int
+        The version that last created, edited, resumed or renewed it; 0 for this one. See ``notify_new``.
+    checksum : int
+        By which stored alerts know its rule, if that has only been respelt; 0 for that of `expression`.
     """
 
     version: int
@@ -74,6 +80,9 @@ class Change(msgspec.Struct, array_like=True, frozen=True, gc=False):
     enabled: bool = True
     member: tuple[str, int] | None = None
     clear_when: bytes | None = None
+    queue: tuple[str, ...] = ()
+    since: int = 0
+    checksum: int = 0
 
 
 def recovery_condition(expression: bytes | None, clear_when: bytes | None) -> bytes:

@@ -1,12 +1,13 @@
-"""Keeps what a subscription has besides its catalogue row: metadata, a pause, a set and ``clear_when``.
+"""Keeps what a subscription has besides its row: metadata, a pause, a set, ``clear_when`` and queues.
 
-The change log is the source of these four details. Snapshots and layout folders store a copy of them, so that
+The change log is the source of these details. Snapshots and layout folders store a copy of them, so that
 a start need not read the whole log.
 """
 
 from __future__ import annotations
 
 import sys
+from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from functools import reduce
@@ -26,8 +27,8 @@ from pubsub_cluster.storage.packed_file import PackedFile, PackedWriter
 SHARED_MAX, SHARED_SIZE_BYTES_MAX = 16_384, 4 << 20
 """The latest distinct conditions, which a new one is compared with. An older one is stored again."""
 
-OwnDetails: TypeAlias = tuple[bytes | None, bool, tuple[str, int] | None, bytes | None]
-"""``metadata``, ``enabled``, ``member`` and ``clear_when`` of one subscription, as in `Change`."""
+OwnDetails: TypeAlias = tuple[bytes | None, bool, tuple[str, int] | None, bytes | None, tuple[str, ...]]
+"""``metadata``, ``enabled``, ``member``, ``clear_when`` and ``queue`` of one subscription, as in `Change`."""
 
 
 class _StoredMembers(msgspec.Struct):
@@ -76,6 +77,10 @@ class Details:
         The name of each member's set, without the tenant.
     clear_when : SplitDict of bytes
         As in `Change`. Equal conditions share one object; see `SHARED_MAX`.
+    queues : SplitDict of tuple of str
+        As `Change.queue`. Equal names share one object.
+    queue_counts : dict of str to Counter of str
+        How many subscriptions name each queue, for each tenant that has had any since the start.
     on_pause : callable or None
         Called with each change that adds to `paused`, or takes from it.
     """
@@ -86,6 +91,9 @@ class Details:
         self.sets: dict[str, Members] = {}
         self.set_of: SplitDict[str] = SplitDict()
         self.clear_when: SplitDict[bytes] = SplitDict()
+        self.queues: SplitDict[tuple[str, ...]] = SplitDict()
+        self.queue_counts: dict[str, Counter[str]] = {}
+        self._queue_lists: dict[tuple[str, ...], tuple[str, ...]] = {}
         self.on_pause: Callable[[Change], None] | None = None
         self._conditions: dict[bytes, bytes] = {}
         self._conditions_size_bytes = 0
@@ -110,6 +118,8 @@ class Details:
                 clear_when[name] = self._shared(change.clear_when)
             elif any(clear_when.parts):
                 clear_when.part_of(name).pop(name, None)
+            if change.queue or self.queue_counts:
+                self.name_queues(name, change.queue)
             if self.sets and name in set_of:
                 self._leave(name)
             if change.member is not None:
@@ -134,6 +144,22 @@ class Details:
         self.clear_when.add_new(
             (one.subscription_id, self._shared(one.clear_when)) for one in changes if one.clear_when
         )
+        for one in changes:
+            if one.queue:
+                self.name_queues(one.subscription_id, one.queue)
+
+    def name_queues(self, name: str, queues: tuple[str, ...]) -> None:
+        """Replace the queues that a subscription names."""
+        part, tenant = self.queues.part_of(name), tenant_of(name)
+        for queue in part.pop(name, ()):
+            self.queue_counts[tenant][queue] -= 1
+        if queues:
+            if len(self._queue_lists) >= SHARED_MAX:
+                self._queue_lists = {}
+            self.queues[name] = self._queue_lists.setdefault(queues, queues)
+            counts = self.queue_counts.get(tenant) or self.queue_counts.setdefault(tenant, Counter())
+            for queue in queues:
+                counts[queue] += 1
 
     @property
     def has_had_conditions(self) -> bool:
@@ -169,14 +195,16 @@ class Details:
         if self.sets and (set_name := self.set_of.part_of(name).get(name)) is not None:
             key, short_name = _set_and_id(name, set_name)
             member = set_name, self.sets[key].digests[short_name]
-        condition = self.clear_when.part_of(name).get(name)
-        return self.metadata.part_of(name).get(name), name not in self.paused, member, condition
+        condition, queues = self.clear_when.part_of(name).get(name), self.queues.part_of(name).get(name, ())
+        return self.metadata.part_of(name).get(name), name not in self.paused, member, condition, queues
 
     def add(self, other: Details) -> None:
         """Add a copy of the details of other subscriptions."""
         self.metadata.add_new(other.metadata.pairs())
         self.paused.add_new(other.paused.pairs())
         self.clear_when.add_new(other.clear_when.pairs())
+        for pair in other.queues.pairs():
+            self.name_queues(*pair)
         for key, members in other.sets.items():
             self._add_members(key, members)
 
@@ -205,6 +233,7 @@ class Details:
         for name, value in (
             ("metadata", self.metadata.joined()),
             ("paused", list(self.paused)),
+            ("queues", self.queues.joined()),
             ("clear_when", self.ids_by_condition()),
             (
                 "sets",
@@ -233,4 +262,8 @@ class Details:
             for condition, names in stored.items():
                 current = with_old_defaults(condition) if is_old else condition
                 details.clear_when.add_new(zip(names, repeat(details._shared(current))))
+        if "queues" in file.names():
+            named = msgspec.msgpack.decode(file.column("queues").data, type=dict[str, tuple[str, ...]])
+            for pair in named.items():
+                details.name_queues(*pair)
         return details

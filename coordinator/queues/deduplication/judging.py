@@ -151,7 +151,7 @@ class Judge(NamedTuple):
         handles, rule_idx = np.unique(
             np.array([handle_of(one.history.rule) for one in questions], np.uint32), return_inverse=True
         )
-        conditions = yield from self.endings.conditions.recoveries(handles, needs_clear_when)
+        conditions = yield from self.endings.conditions.recoveries(handles, None if needs_clear_when else b"")
         tests = []
         for question, at in zip(questions, rule_idx.tolist(), strict=True):
             if (condition := conditions[at]) is None:

@@ -11,6 +11,7 @@ from typing import Protocol
 
 import numpy as np
 
+from pubsub_cluster.alerts.columns import Mask
 from pubsub_cluster.alerts.history import Question
 from pubsub_cluster.base.arrays import I4, I8, U4
 from pubsub_cluster.coordinator.steps import Steps
@@ -40,8 +41,17 @@ class Conditions(Protocol):
         `known_rows` saves a search. It has a row that each handle has had, or `NO_ROW`.
         """
 
-    def recoveries(self, handles: U4, needs_clear_when: bool) -> Steps[list[bytes | None]]:
-        """Return the `recovery_condition` of each handle; None if it is removed, or lacks what is needed."""
+    def last_rows(self, handles: U4) -> I4:
+        """Return the row of each handle, whether it can match or not; `NO_ROW` if it is long removed."""
+
+    def may_match(self, rows: I4) -> Mask:
+        """Return False for the rows that are paused, removed or outside their validity."""
+
+    def recoveries(self, handles: U4, default: bytes | None) -> Steps[list[bytes | None]]:
+        """Return the `recovery_condition` of each handle; None if it is removed.
+
+        `default` stands in for a missing `clear_when`. If it is empty, gaps apply. None gives None.
+        """
 
     def first_satisfying(self, conditions: Sequence[bytes], events: I8, start: I8, stop: I8) -> Steps[I8]:
         """Return where in its slice of `events` each condition first holds, as an index; or `NEVER`."""
