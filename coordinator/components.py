@@ -78,6 +78,7 @@ from pubsub_cluster.coordinator.storage.admin_log import AdminLog
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE
 from pubsub_cluster.coordinator.storage.schema_store import with_stored_schema
 from pubsub_cluster.coordinator.storage.summary_reader import SummaryReader
+from pubsub_cluster.coordinator.subscriptions.addressing import Addressing
 from pubsub_cluster.coordinator.subscriptions.compiler import Compiler
 from pubsub_cluster.coordinator.subscriptions.engine_support import limits_of, reader_of
 from pubsub_cluster.coordinator.subscriptions.rule_facts import RuleFacts
@@ -308,6 +309,7 @@ class Components:
             accounts=WebhookAccounts(self.access.accounts, self.durable, self.webhook_feed),
             limits=config.limits,
             reply=self.commands.send,
+            addressing=Addressing(self.registry, self.summaries, self.durable.outbox.queues),
             check_webhook=AddressPolicy(config.webhook_allow).check,
         )
         self.webhooks = WebhookProcess(config, self.backend, lambda: self.webhook_feed.has_webhooks)
@@ -485,6 +487,7 @@ class Components:
         return {
             "notifications_dropped": self.delivery.dropped,
             "notifications_missed": self.delivery.missed,
+            "matches_unrouted": self.batches.unrouted_count,
             "durable_dropped": self.durable.outbox.dropped.total(),
             "queue_refused": self.durable.recorder.refused.total(),
             "not_remembered": sum(one["not_remembered"] for one in self.durable.alert_state.totals.values()),

@@ -15,6 +15,7 @@ from pubsub_cluster.coordinator.queues.deduplication.expiry import RemovedTest
 from pubsub_cluster.coordinator.storage.summary_reader import SummaryReader
 from pubsub_cluster.coordinator.subscriptions.rule_texts import compacted
 from pubsub_cluster.registry.registry import Registry
+from pubsub_cluster.registry.row_summaries import RowSummaries
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.shm.catalogue.rows import is_removed
 from pubsub_cluster.system.memory import untouched_zeros
@@ -31,7 +32,19 @@ class SubscriptionIdentities:
     ) -> None:
         self._registry, self._reader, self._present = registry, reader, present
         # Those of an earlier epoch stay while a batch is bound to it.
-        self._checksums: weakref.WeakKeyDictionary[CatalogueReader, U4] = weakref.WeakKeyDictionary()
+        self._summaries = weakref.WeakKeyDictionary[CatalogueReader, RowSummaries]()
+
+    def summaries(self, catalogue: CatalogueReader) -> RowSummaries:
+        """Return those of a catalogue's rows; raises as `identities` does, which fills them in."""
+        if (found := self._summaries.get(catalogue)) is None:
+            if catalogue is not self._present():
+                raise compacted()
+            found = self._summaries[catalogue] = self._registry.summaries()
+        return found
+
+    def named(self, tenant: str, catalogue: CatalogueReader) -> RowSummaries | None:
+        """Return `summaries`, unless no subscription of a tenant has named a queue since the start."""
+        return self.summaries(catalogue) if tenant in self._registry.details.queue_counts else None
 
     def identities(self, catalogue: CatalogueReader, rows: I4) -> U8:
         """Return a number for each row that stays the same until its expression is edited.
@@ -43,11 +56,7 @@ class SubscriptionIdentities:
         """
         if not len(rows):
             return np.zeros(0, np.uint64)
-        is_present = catalogue is self._present()
-        if (checksums := self._checksums.get(catalogue)) is None:
-            if not is_present:
-                raise compacted()
-            checksums = self._checksums[catalogue] = self._registry.summaries().checksum
+        is_present, checksums = catalogue is self._present(), self.summaries(catalogue).checksum
         if np.count_nonzero(found := checksums.take(rows)) < len(rows):
             if is_present:
                 self._learn(rows[found == 0], checksums)
@@ -61,7 +70,8 @@ class SubscriptionIdentities:
         with contextlib.suppress(StoreError):  # the background check reports damage
             self._reader.read(rows, skip_damaged=True)
         rows = rows[(checksums[rows] == 0) & (self._registry.catalogue.columns.removed_version[rows] == 0)]
-        checksums[rows] = self._registry.row_versions.versions_of(rows) % _LOW_HALF + 1
+        versions = self._registry.summaries().since[rows] = self._registry.row_versions.versions_of(rows)
+        checksums[rows] = versions % _LOW_HALF + 1
 
     def removed(self) -> Generator[None, None, RemovedTest]:
         """Return, after some steps, a test for the handles that had been removed before the first."""

@@ -95,7 +95,7 @@ class BatchService:
         self._config = config
         self._slab = slab
         self._delivery, self._durable = delivery, durable
-        self._groups, self._clear_when = groups, clear_when
+        self._groups, self._clear_when, self.unrouted_count = groups, clear_when, 0
         self.clock = clock
         self.open: dict[int, OpenBatch] = {}
 
@@ -164,9 +164,10 @@ class BatchService:
         if self.clock.is_injected:
             yield from self._durable.follow_injected(batch.now_us)
         if self._durable.active:  # first, because a refused batch must notify nobody
-            record = yield from self._durable.recorder.keep(
-                self._matched(batch, [publication], merged, [span])
-            )
+            matched = self._matched(batch, [publication], merged, [span])
+            unrouted_count = self._unrouted_count(matched, [publication])
+            record = yield from self._durable.recorder.keep(matched)
+            self.unrouted_count += unrouted_count
         if self._delivery.unmatched:
             self._notify_unmatched(publication, merged, list(batch.refused_between(*span)))
         if not self._delivery.active:
@@ -192,15 +193,23 @@ class BatchService:
         merged = batch.matches(spans[0][0], spans[-1][1])
         if self.clock.is_injected:
             yield from self._durable.follow_injected(batch.now_us)
-        record = yield from self._durable.recorder.keep_group(self._matched(batch, group, merged, spans))
+        unrouted_count = self._unrouted_count(matched := self._matched(batch, group, merged, spans), group)
+        record = yield from self._durable.recorder.keep_group(matched)
         if isinstance(record, Unfit):
             return record
+        self.unrouted_count += unrouted_count
         for publication, span in zip(group, spans, strict=True):
             if self._delivery.unmatched:
                 self._notify_unmatched(publication, batch.matches(*span), list(batch.refused_between(*span)))
             if self._delivery.active:
                 self._notify_live(batch, publication, batch.matches(*span))
         return record
+
+    def _unrouted_count(self, matched: Matched, group: Sequence[Publication]) -> int:
+        """Return how many matches reach nobody. Listeners and the publisher count as somebody."""
+        if self._delivery.active or any(one.answer is Answer.HANDLES for one in group):
+            return 0
+        return self._durable.recorder.intake.unrouted_count(matched)
 
     def flush(self) -> None:
         """Send the multicast records that `notify` has collected."""

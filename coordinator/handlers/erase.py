@@ -28,6 +28,11 @@ class EraseHandler:
     receivers: ReceiverHandler
     schedule: ScrubSchedule
 
+    def announce(self, owner: str) -> None:
+        """Keep the removal of a qualified owner's subscriptions from clearing their alarms, until `start`."""
+        if self.durable.sweep is not None:
+            self.durable.sweep.erased.add(owner)
+
     def start(
         self, identity: bytes, request: str, scope: Scope, owner: str, after: Place | None, digest: str
     ) -> None:
@@ -36,6 +41,9 @@ class EraseHandler:
 
         def steps() -> Steps[None]:
             if (result := durable.earlier_result(digest)) is None:
+                if after is None and durable.sweep is not None:  # it deletes the owner's open alarms
+                    yield from durable.sweep.sweep(scope.tenant)
+                    durable.sweep.erased.discard(owner)
                 erased = yield from erase(
                     durable, self.queues.feed, owner, after, partial(self._leave, owner, scope)
                 )

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Iterable, Sequence
 from datetime import datetime
-from itertools import chain, islice
+from itertools import chain, compress, islice
 from zoneinfo import ZoneInfo
 
 import numpy as np
@@ -17,7 +17,8 @@ from pubsub_cluster.base.tenants import Scope, unqualified
 from pubsub_cluster.coordinator.handlers.queues import is_visible
 from pubsub_cluster.coordinator.queues.backlog.digest_times import next_local_time
 from pubsub_cluster.coordinator.queues.backlog.queues import Queue, Queues
-from pubsub_cluster.coordinator.queues.consuming.searches import digest_due_s
+from pubsub_cluster.coordinator.queues.consuming.gathering import Gathering
+from pubsub_cluster.coordinator.queues.consuming.searches import Search, digest_due_s
 from pubsub_cluster.coordinator.queues.deduplication.rehearsal import Subject, Verdict, rehearse
 from pubsub_cluster.coordinator.queues.routing.endings import NO_ROW
 from pubsub_cluster.coordinator.queues.routing.intake import Matched
@@ -26,6 +27,7 @@ from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.batch import Buffer, Payload, check_payload, decode_payload
 from pubsub_cluster.protocol.batch.payload import payload_from_documents
+from pubsub_cluster.protocol.queues import RECEIVE_MAX, Waiting
 from pubsub_cluster.protocol.replies import Explained, QueueOutcome
 
 TAKING_MAX, NOT_TAKING_MAX = 100, 10
@@ -33,7 +35,10 @@ SEARCHED_MAX = 10_000  # for the latter, among a tenant's queues and receivers
 NO_QUEUES: Explained = {"queues": None, "queues_omitted": 0}
 _DATES_US = range(-(10**16), 10**17)  # within what `datetime` can hold
 _TEXTS = {
-    ("not_taken", None): "not taken: the queue is for other owners",
+    ("not_taken", None): "not taken: the queue is for other owners, or the subscription names another",
+    ("paused", None): "nothing, as the subscription is paused or outside its validity",
+    ("not_new", None): "not new: the key is older than the subscription, or its owner has heard of it",
+    ("waiting", "delivery"): "waiting to be delivered, from {} on",
     ("no_match", None): "nothing, as there is no match",
     ("no_key", None): "ignored: the event lacks the queue's key",
     ("late", None): "late: its key has had a newer event",
@@ -81,7 +86,9 @@ def explain(
     rows, _ = yield from matched.endings.conditions.of(catalogue.columns.handle[[row]].astype(np.uint32))
     is_active = rows.item() != NO_ROW
     subject = Subject(row, is_active, holds and is_active)
-    taking, others, count = _listed(queues, scope, owner)
+    named = durable.recorder.intake.named(scope.tenant, catalogue)
+    names = named.queue_lists[named.queues[row]] if named else ()
+    taking, others, count = _listed(queues, scope, owner, names)
     if not (taking or others):
         return NO_QUEUES
     verdicts = {one.number: Verdict("not_taken") for one in others}
@@ -92,24 +99,68 @@ def explain(
     outcomes = []
     for queue in (*taking, *others):
         if queue in queues:  # unless it was deleted meanwhile
-            verdict = yield from _with_digest(durable, queue, owner, verdicts[queue.number], now)
+            verdict = verdicts[queue.number]
+            if verdict.outcome == "no_match" and holds:
+                verdict = Verdict("paused")
+            elif verdict.outcome in ("new", "already_reported", "cooldown") and queue.defined.settings.key:
+                verdict = yield from _with_delivery(durable, queue, matched, row, verdict, now)
+            verdict = yield from _with_digest(durable, queue, owner, verdict, now)
             outcomes.append(_outcome(queue, verdict))
     return {"queues": outcomes, "queues_omitted": count - len(taking) - len(others)}
 
 
-def _listed(queues: Queues, scope: Scope, owner: str) -> tuple[list[Queue], list[Queue], int]:
-    """Return some of the scope's queues that take an owner, some that do not, and the number of all."""
+def _listed(
+    queues: Queues, scope: Scope, owner: str, names: Sequence[str]
+) -> tuple[list[Queue], list[Queue], int]:
+    """Return some of the scope's queues that take a subscription, some that do not, and the number of all."""
 
     def first(found: Iterable[Queue], count: int) -> list[Queue]:
         chosen = islice((one for one in found if is_visible(one, scope)), count)
         return sorted(chosen, key=lambda one: one.name)
 
+    def named(found: Iterable[Queue]) -> Iterable[Queue]:
+        return (one for one in found if not names or one.name in names)
+
     if scope.owner is not None:  # it must not learn whether other queues take its owner
-        return first(queues.taking(owner), TAKING_MAX), [], queues.count_of_owner(owner, is_named=True)
-    taking = first(chain(queues.taking(owner), queues.taking_all(scope.tenant)), TAKING_MAX)
+        return first(named(queues.taking(owner)), TAKING_MAX), [], queues.count_of_owner(owner, is_named=True)
+    taking = first(named(chain(queues.taking(owner), queues.taking_all(scope.tenant))), TAKING_MAX)
     rest = (one for one in islice(queues.of_tenant(scope.tenant), SEARCHED_MAX) if one not in taking)
     others = first(rest, NOT_TAKING_MAX) if len(taking) < TAKING_MAX else []
     return taking, others, queues.named_count_of(scope.tenant)
+
+
+def _with_delivery(
+    durable: DurableService, queue: Queue, matched: Matched, row: int, verdict: Verdict, now: Now
+) -> Steps[Verdict]:
+    """Say so if the key's earlier notification has not been delivered, and how its attempts went."""
+    settings, columns, leases = (
+        queue.defined.settings,
+        matched.catalogue.columns,
+        durable.consumers.of(queue).leases,
+    )
+    if verdict.outcome == "new" and not settings.is_digest:
+        return verdict
+    assert durable.rules is not None and settings.key is not None
+    owner = unqualified(matched.catalogue.owner_name(columns.owner.item(row)))
+    yield from (
+        search := Search(leases, durable.cache, "waiting", Waiting(max=RECEIVE_MAX, owner=owner))
+    ).run()
+    listing = Gathering(leases, None, search.listed, needs_rows=True)
+    yield from listing.read(durable.cache, None)
+    if not (events := listing.events_of(columns.handle.item(row))):
+        return verdict
+    keys = durable.rules.keys(list(events.values()), settings.key)[: len(events)]
+    found = list(compress(events, keys == (yield from matched.keys_of(settings.key))))
+    if not found or (share := queue.deliverable(found[-1])) is None:
+        return verdict
+    attempts, error = queue.state(found[-1]), (share.errors or {}).get(found[-1])
+    if verdict.outcome == "new" and not attempts:
+        return verdict
+    left_s = max((leases.lanes.due_s_of(owner, search.listed) or 0.0) - time.monotonic(), 0.0)
+    detail = f"; attempts so far: {attempts}" + (f"; last error: {error!r}" if error else "")
+    if queue.defined.suspension:
+        detail += "; the queue is suspended"
+    return Verdict("waiting", now.at_us + round(left_s * 1e6), "delivery", detail)
 
 
 def _with_digest(
@@ -134,12 +185,12 @@ def _with_digest(
 
 
 def _outcome(queue: Queue, verdict: Verdict) -> QueueOutcome:
-    outcome, until_us, waits_for = verdict
+    outcome, until_us, waits_for, detail = verdict
     shown = "an unknown time"  # an injected clock has none before the first publication
     if until_us is not None and until_us in _DATES_US:
         local = datetime.fromtimestamp(until_us // 10**6, ZoneInfo(queue.defined.settings.time_zone))
         shown = f"{local:%a %Y-%m-%d %H:%M:%S %Z}"
     else:
         until_us = None
-    text = _TEXTS[outcome, waits_for].format(shown)
+    text = _TEXTS[outcome, waits_for].format(shown) + detail
     return {"name": queue.name, "outcome": outcome, "waits_for": waits_for, "until": until_us, "text": text}

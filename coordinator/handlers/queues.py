@@ -55,6 +55,7 @@ from pubsub_cluster.coordinator.queues.service import DurableService, task_queue
 from pubsub_cluster.coordinator.queues.store.command_log import digest_of
 from pubsub_cluster.coordinator.runner import TaskQueue
 from pubsub_cluster.coordinator.steps import Steps, awaited, guarded
+from pubsub_cluster.coordinator.subscriptions.addressing import Addressing
 from pubsub_cluster.coordinator.transport.command_replies import KEPT_S
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
 from pubsub_cluster.language.names import check_name
@@ -91,6 +92,7 @@ class QueueHandler:
     durable: DurableService
     feed: WebhookFeed
     accounts: WebhookAccounts
+    addressing: Addressing
     limits: Limits
     reply: Callable[[bytes, Sequence[Buffer]], None]
     check_webhook: Callable[[Webhook], None]  # raises `CallerError`
@@ -471,8 +473,10 @@ class QueueHandler:
 
     def _redefine(self, queue: Queue, definition: Definition, action: str, respond: Respond) -> None:
         before = queue.defined
+        self.addressing.check_change(queue, definition.settings)
 
         def done(error: StoreError | None) -> None:
+            self.addressing.coming.pop(queue, None)
             if error is not None:
                 respond({}, error)
                 return
@@ -495,6 +499,7 @@ class QueueHandler:
             respond(result | {"created": False} if action == "put" else result, None)
 
         self.durable.redefine(queue, definition, done, answer)
+        self.addressing.coming[queue] = definition.settings
 
     def _changed(self, queue: Queue, known_secret: str | None) -> dict[str, Any]:
         """Return the description of a changed queue, with its secret if that is new."""
@@ -504,12 +509,16 @@ class QueueHandler:
         return result if secret in (None, known_secret) else result | {"secret": secret}
 
     def _delete(self, queue: Queue, digest: str, respond: Respond) -> None:
+        self.addressing.check_change(queue, None)
+
         def done(error: StoreError | None) -> None:
+            self.addressing.coming.pop(queue, None)
             if error is None:
                 self.feed.touch(queue)
             respond({"deleted": True}, error)
 
         self.durable.delete(queue, done, Command(digest, {"deleted": True}))
+        self.addressing.coming[queue] = None
 
 
 def _check_credentials(definition: Definition, name: object) -> None:

@@ -108,17 +108,25 @@ class Forget(Request[replies.Forgotten], frozen=True):
 
 @Declaration(Op.ERASE, rules.SUBSCRIBER, Effect.COMMAND)  # not logged: that would keep the name
 class Erase(Request[replies.Erased], frozen=True):
-    """Removes an owner's notifications, receivers and queues."""
+    """Removes an owner's notifications, receivers and queues.
+
+    With `announce` it only says that an erasure follows, so that removing the subscriptions sends nothing.
+    """
 
     owner: object
     after: object = None
+    announce: bool = False
 
-    def handle(self, call: Call) -> None:
+    def handle(self, call: Call) -> replies.Erased | None:
         owner, after = _owner(self.owner, call), self.after
+        if self.announce:
+            call.parts.erasing.announce(owner)
+            return {"notifications": 0, "queues_kept": [], "next": None}
         if after is not None and not (isinstance(after, list) and list(map(type, after)) == [int] * 3):
             raise ProtocolError("`after` must be the `next` of an earlier reply", seen=after)
         digest = digest_of(call.who.account, owner, call.message.header)
         call.parts.erasing.start(call.identity, call.message.request, call.who.scope, owner, after, digest)
+        return None
 
 
 def _is_set(flag: str, value: object, call: Call) -> bool:

@@ -25,7 +25,7 @@ from pubsub_cluster.coordinator.events.clear_when import (
 )
 from pubsub_cluster.coordinator.events.event_keys import BatchKeys
 from pubsub_cluster.coordinator.listeners.notifications import Merged
-from pubsub_cluster.coordinator.queues.deduplication.retest import Named, StoredMatch
+from pubsub_cluster.coordinator.queues.deduplication.retest import Named, Removed, StoredMatch
 from pubsub_cluster.coordinator.queues.routing.endings import Endings
 from pubsub_cluster.coordinator.queues.routing.intake import Matched
 from pubsub_cluster.coordinator.resources import Resources
@@ -36,6 +36,7 @@ from pubsub_cluster.protocol.batch.stored_events import payload_of_stored, store
 from pubsub_cluster.protocol.queues import Key
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.catalogue.handle_rows import HandleRows
+from pubsub_cluster.storage.change_groups import UNSUBSCRIBE, Change
 from pubsub_cluster.workers.messages import CONDITION_FIELD, ClearTests
 
 _TAGGED_INFINITY = b'"$float"'  # a stored event with one is not the event that was matched
@@ -113,6 +114,39 @@ class RuleFacts:
                 found[row] = unqualified(name), unqualified(catalogue.owner_name(columns.owner.item(row)))
         return list(map(found.get, rows))
 
+    @property
+    def replaced_count(self) -> int:
+        """See `Rules`."""
+        return self._registry.removed_count
+
+    def find_removed(self, tenant: str, handles: U4, removed: Removed) -> Steps[None]:
+        """See `Rules`. After a restart or a compaction of the catalogue, only the log has them."""
+        catalogue, handles = self._resources.catalogue_reader, np.unique(handles)
+        columns, index = catalogue.columns, self._workers.indexes.setdefault(catalogue, HandleRows())
+        rows = index.last_rows(columns.handle[: self._registry.catalogue.counts().rows], handles)
+        found = [
+            Change(
+                0,
+                UNSUBSCRIBE,
+                columns.handle.item(row),
+                catalogue.subscription_id(row),
+                catalogue.owner_name(columns.owner.item(row)),
+                None,
+                None,
+                None,
+            )
+            for row in rows[rows >= 0].tolist()
+        ]
+        while True:
+            own = (one for one in found if one.operation == UNSUBSCRIBE and tenant_of(one.owner) == tenant)
+            removed.by_handle.update((one.handle % 2**32, one) for one in own)
+            if removed.by_handle.keys() >= set(handles.tolist()):
+                return
+            yield None
+            found, removed.following = self._texts.store.changes_from(removed.following, STEP_MATCHES)
+            if not found:
+                return
+
     def any_changed(self, tenant: str, named: Iterable[Named], versions: set[int]) -> Steps[bool]:
         """Return whether any of some subscriptions is gone, or has been edited after any of the versions."""
         if versions <= {self._registry.version}:
@@ -184,7 +218,7 @@ class RuleFacts:
         is_live = (rows >= 0) & (registry.catalogue.columns.handle[rows] == np.array(handles, np.uint64))
         is_edited = is_live.copy()
         is_edited[is_live] = registry.row_versions.versions_of(rows[is_live]) > np.array(versions)[is_live]
-        is_paused = is_edited & np.array([name in registry.details.paused for name in names])
+        is_paused = is_live & np.array([name in registry.details.paused for name in names])
         return rows, ~is_live | is_paused, is_edited & ~is_paused
 
     def _tests_of(self, matches: Iterator[StoredMatch], rows: I4) -> Steps[list[_Test]]:
@@ -226,7 +260,7 @@ class RuleFacts:
 
 
 def _warn(tenant: str, cause: str) -> None:
-    log.warning("a digest in the tenant %s keeps matches from before an edit: %s", tenant, cause)
+    log.warning("a queue in the tenant %s keeps matches from before an edit: %s", tenant, cause)
 
 
 def _has_expression(expression: bytes, test: _Test) -> bool:

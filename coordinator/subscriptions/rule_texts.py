@@ -36,7 +36,7 @@ class RuleTextCache:
     """Texts by version. Those of edited and removed subscriptions leave as others are read."""
 
     def __init__(self, resources: Resources, registry: Registry, store: ChangeLog) -> None:
-        self._resources, self._registry, self._store = resources, registry, store
+        self._resources, self._registry, self.store = resources, registry, store
         self._texts: OrderedDict[int, _Entry] = OrderedDict()
         self._size_bytes = 0
         # Those of an earlier epoch stay while a batch is bound to it, so that a large batch outlasts a
@@ -73,7 +73,7 @@ class RuleTextCache:
                 yield None
             size_bytes += READ_SIZE_BYTES
             count = len(texts)
-            for change in self._store.changes_near(some):
+            for change in self.store.changes_near(some):
                 size_bytes += _size(read := (change.metadata, change.expression))
                 if change.expression is not None:
                     self._put(change.version, (*read, change.subscription_id))
@@ -95,7 +95,7 @@ class RuleTextCache:
                 if found:
                     yield None
                 found |= {
-                    one.version: one for one in self._store.changes_near([version]) if one.version in wanted
+                    one.version: one for one in self.store.changes_near([version]) if one.version in wanted
                 }
                 if version not in found:
                     raise compacted()

@@ -153,6 +153,7 @@ class SetChange:
             record = record_of(body, self._registry.limits)
             name = qualified(self._tenant, item.id)
             found = staging.findings_of(name, *compiled, record.valid_from, record.valid_until)
+            staging.check_queues(qualified(self._tenant, record.owner), record.queue)
             if record.clear_when is not None:
                 owner = qualified(self._tenant, record.owner)
                 found = [*found, *staging.check_condition(name, record.clear_when, owner, compiled.form)]

@@ -109,14 +109,19 @@ class Alerts(NamedTuple):
         """Return which alerts wait for a timer."""
         return self.alarm >= Alarm.HELD.value
 
+    def is_parked(self) -> Mask:
+        """Return which alerts wait for their subscriptions to be resumed."""
+        found: Mask = self.alarm == Alarm.PARKED.value
+        return found
+
     def is_pending(self) -> Mask:
         """Return which alerts wait for a timer, or for a later match."""
-        found: Mask = self.has_timer() | (self.alarm == Alarm.LASTING.value)
+        found: Mask = self.has_timer() | (self.alarm == Alarm.LASTING.value) | self.is_parked()
         return found
 
     def has_event(self) -> Mask:
         """Return which alerts have a whole event as their note."""
-        found: Mask = self.has_timer() | (self.alarm == Alarm.UPDATED.value)
+        found: Mask = self.has_timer() | (self.alarm == Alarm.UPDATED.value) | self.is_parked()
         return found
 
     def handles(self) -> U4:

@@ -18,14 +18,14 @@ from typing import NamedTuple
 import numpy as np
 from msgspec import Struct
 
-from pubsub_cluster.alerts.columns import NO_KEY, Alerts, Mask, handle_of, is_outdated, own_keys
+from pubsub_cluster.alerts.columns import NO_KEY, Alerts, Mask, handle_of, own_keys
 from pubsub_cluster.alerts.policies import Policies
-from pubsub_cluster.alerts.transitions import Alert, Happening, Now, Policy, Stored, load, minds_misses, step
+from pubsub_cluster.alerts.transitions import Alert, Happening, Now, Policy, Stored, load, minds_misses
 from pubsub_cluster.base.arrays import I8, U4, U8
 
 NEW = -1
 TESTED_PER_KEY_MAX = 1_000
-"""Paused rules have no index. If a key has more open alarms of them, any event counts as a recovery."""
+"""Paused rules have no index. If a key has more alerts of them, its events stay `UNTESTED`."""
 
 
 class Matches(NamedTuple):
@@ -57,13 +57,15 @@ class Batch(NamedTuple):
     notification_states : int64[known]
         The `NotificationState` of each.
     may_ignore : callable
-        Given the keys and rules of some alerts, returns whether any may outlast a miss.
+        Given the keys and rules of some alerts, returns which may outlast a miss, or whether all may.
     late : mapping of int to bool[events]
         By queue, the events that its `order_by` ignores.
     times_us : mapping of int to int64[events]
         By queue, when each event counts if the queue has `event_time`.
     places : mapping of int to int64[events]
         By queue, the order in which the events count, if its `order_by` has sorted them.
+    changes : mapping of int to bool[events]
+        By queue, the events that change a value in its `watch`.
     """
 
     keys: U8
@@ -72,10 +74,11 @@ class Batch(NamedTuple):
     notification_states: I8
     policies: Policies
     now: Now
-    may_ignore: Callable[[U8, U8], bool] = lambda *_: False
+    may_ignore: Callable[[U8, U8], Mask | bool] = lambda *_: False
     late: Mapping[int, Mask] = {}
     times_us: Mapping[int, I8] = {}
     places: Mapping[int, I8] = {}
+    changes: Mapping[int, Mask] = {}
 
     def alert_keys(self) -> U8:
         """Return the key under which each match's alert is stored."""
@@ -137,11 +140,6 @@ class Question(Struct, gc=False):
             self.history.happenings[self.place] = Happening.MISS_THAT_CLEARS
             self.history.events[self.place] = self.key_events[self.start + offset]
 
-    def answer_paused(self, has_recovered: bool) -> None:
-        """Say that the rule could not match, and whether any of the events would have ended its match."""
-        happening = Happening.RECOVERED_IN_PAUSE if has_recovered else Happening.PAUSED
-        self.history.happenings[self.place] = happening
-
     def answer_edited(self) -> None:
         """Add, after any other answer, that the expression has changed. A match would show that itself."""
         if not self.history.matches:
@@ -168,7 +166,9 @@ def histories_of(batch: Batch) -> tuple[list[History], list[Question]]:
                     [one for one in events if is_late is None or not is_late[one]], key=place_of
                 )
             events = counting[name]
-        _add_events(history, events, place_of, event_of_match, questions)
+        is_change = batch.changes.get(history.queue)
+        changes = [] if is_change is None else is_change[events].nonzero()[0].tolist()
+        _add_events(history, events, changes, place_of, event_of_match, questions)
     return histories, questions
 
 
@@ -211,12 +211,16 @@ def _alerts_of(batch: Batch) -> list[History]:
 def _add_events(
     history: History,
     events: list[int],
+    changes: list[int],
     place_of: Callable[[int], int] | None,
     event_of_match: list[int],
     questions: list[Question],
 ) -> None:
-    """Go through the events of an alert's key. There are none if its matches have no key."""
-    if len(history.matches) == len(events) > 2 and not history.policy.has_event_time:
+    """Go through the events of an alert's key. There are none if its matches have no key.
+
+    `changes` has the places among them of those that change a watched value.
+    """
+    if len(history.matches) == len(events) > 2 and not (history.policy.has_event_time or changes):
         # No time passes between them, so only the first can be news, and only the last is kept.
         history.matches, events = [history.matches[0], history.matches[-1]], [events[0], events[-1]]
     start = 0
@@ -224,7 +228,9 @@ def _add_events(
         event = event_of_match[match]
         stop = bisect_left(events, place_of(event) if place_of else event, start, key=place_of)
         if start < stop:
-            _add_misses(history, events, start, stop, questions)
+            _add_misses(history, events, changes, start, stop, questions)
+        if changes and changes[bisect_left(changes, stop) % len(changes)] == stop:
+            history.add(Happening.CHANGE, event)
         if not start and history.rule != history.new_rule:
             history.add(Happening.EDIT, event)
         history.add(Happening.MATCH, event)
@@ -232,12 +238,16 @@ def _add_events(
             history.add(Happening.MISS, event)
         start = stop + 1
     if start < len(events):
-        _add_misses(history, events, start, len(events), questions)
+        _add_misses(history, events, changes, start, len(events), questions)
 
 
 def _add_misses(
-    history: History, events: list[int], start: int, stop: int, questions: list[Question]
+    history: History, events: list[int], changes: list[int], start: int, stop: int, questions: list[Question]
 ) -> None:
+    for change in changes[bisect_left(changes, start) : bisect_left(changes, stop)] if changes else ():
+        if start < change:
+            _add_misses(history, events, [], start, change, questions)
+        history.add(Happening.CHANGE, events[start := change])
     if start or minds_misses(history.policy, history.alert):
         questions.append(Question(history, len(history.happenings), events, start, stop))
         history.add(Happening.MISS, events[start])
@@ -257,24 +267,12 @@ def add_expiries(histories: Sequence[History], keys: U8, follows_expiry: Mask) -
                 history.add(happening, event)
 
 
-def answer_paused(questions: Sequence[Question], now: Now) -> list[Question]:
-    """Answer questions about rules that could not match, and return those for which a recovery matters.
+def answer_paused(questions: Sequence[Question]) -> list[Question]:
+    """Mark questions about rules that could not match as untested, and return those that should be tested.
 
-    The caller should test these, and answer them again. Until then each has the answer that loses no report:
-    an open alarm has recovered, and a device that is watched for silence has not been retired.
+    Only the rule itself can tell whether such an event is a miss; see `recovery_condition`.
     """
-    alarms, devices = [], []
     for question in questions:
-        question.answer_paused(has_recovered=False)
-        policy, alert = question.history.policy, question.history.alert
-        if step(policy, alert, Happening.PAUSED, now) == step(
-            policy, alert, Happening.RECOVERED_IN_PAUSE, now
-        ):
-            continue
-        if policy.listens:
-            devices.append(question)
-        elif not is_outdated(question.history.rule):
-            question.answer_paused(has_recovered=True)
-            alarms.append(question)
-    counts = Counter(question.history.key for question in alarms)
-    return devices + [question for question in alarms if counts[question.history.key] <= TESTED_PER_KEY_MAX]
+        question.history.happenings[question.place] = Happening.UNTESTED
+    counts = Counter(question.history.key for question in questions)
+    return [one for one in questions if counts[one.history.key] <= TESTED_PER_KEY_MAX]

@@ -40,12 +40,13 @@ class Alarm(IntEnum):
     UPDATED = -1  # it has matched again while its notification was `HANDED_OUT`, and keeps that event
     LASTING = -2  # with `event_time`: pending until a match shows that `hold_s` is over
     RESTING = -3  # with `event_time`: normal, and perhaps still in a cooldown
+    PARKED = -4  # pending and due, but its subscription is paused or expired
 
 
 TIMED = (Alarm.HELD, Alarm.COOLING, Alarm.LISTENING)
 """A timer will report these."""
-PENDING = (*TIMED, Alarm.LASTING)
-KEEPS_EVENT = (*TIMED, Alarm.UPDATED)
+PENDING = (*TIMED, Alarm.LASTING, Alarm.PARKED)
+KEEPS_EVENT = (*TIMED, Alarm.UPDATED, Alarm.PARKED)
 
 
 class NotificationState(IntEnum):
@@ -71,8 +72,8 @@ class Happening(IntEnum):
     MISS_IN_BETWEEN = auto()  # it satisfies neither the rule nor `clear_when`, or has a gap
     MISS_AFTER_EDIT = auto()  # precedes one of those three if the expression has changed
     EDIT = auto()  # precedes the first match of a changed expression
-    PAUSED = auto()  # an event came while the rule was paused, expired or left out by the queue
-    RECOVERED_IN_PAUSE = auto()  # the same, and that event would have ended the match
+    UNTESTED = auto()  # an event came while the rule could not match, and may have ended the match
+    CHANGE = auto()  # precedes an event that changes a value in `watch`
     TIMER = auto()
     NO_ROOM = auto()  # the alert or its event cannot be stored
     EXPIRY = auto()  # in a backtest, which has no `load` between events: its key had none for `ttl_s`
@@ -102,6 +103,8 @@ class Policy(Struct, frozen=True, cache_hash=True):
     repeats: bool = False
     notifies_cleared: bool = False
     notifies_once: bool = False
+    notifies_new: bool = False  # and so once, too
+    watches: bool = False
     has_event_time: bool = False
     is_suspended: bool = False  # none of its timers runs out
 
@@ -119,7 +122,9 @@ class Policy(Struct, frozen=True, cache_hash=True):
             is_digest=settings.is_digest and not settings.notify_cleared,
             repeats=settings.repeat,
             notifies_cleared=settings.notify_cleared,
-            notifies_once=settings.notify_once,
+            notifies_once=settings.notify_once or settings.notify_new,
+            notifies_new=settings.notify_new,
+            watches=settings.watch is not None,
             has_event_time=settings.event_time,
             is_suspended=is_suspended,
         )
@@ -136,8 +141,8 @@ class Policy(Struct, frozen=True, cache_hash=True):
         return not (self.is_digest or self.listens)
 
     @property
-    def minds_pauses(self) -> bool:
-        """Whether `Happening.PAUSED` can have another effect than `Happening.MISS`."""
+    def has_alarms(self) -> bool:
+        """Whether an alert's end must be known for certain, because it has a message or retires a device."""
         return self.notifies_cleared or self.listens
 
 
@@ -190,6 +195,7 @@ class Alert(Struct, frozen=True, gc=False):
     notification: int = NotificationState.NONE
     has_new_notification: bool = False
     is_outdated: bool = False  # its next match counts as one after an edit
+    has_changed: bool = False  # it was reported, and this batch has changed a watched value since
 
 
 # ---- what happens ------------------------------------------------------------------------------
@@ -217,8 +223,15 @@ def step(
             return replace(alert, is_outdated=policy.listens and alert.alarm in PENDING), Action.NOTHING
         case Happening.EDIT:
             return _on_edit(policy, alert, now)
-        case Happening.PAUSED | Happening.RECOVERED_IN_PAUSE:
-            return _on_event_in_pause(policy, alert, happening is Happening.RECOVERED_IN_PAUSE)
+        case Happening.UNTESTED:
+            return _on_untested(policy, alert)
+        case Happening.CHANGE:
+            if not alert.is_reported or alert.notification == NotificationState.WAITING:
+                return alert, Action.NOTHING
+            # An open alarm is still owed its clearing.
+            alarm = alert.alarm if policy.notifies_cleared else Alarm.NONE
+            changed = replace(alert, alarm=alarm, is_reported=policy.notifies_cleared, has_changed=True)
+            return changed, Action.NOTHING
         case Happening.TIMER:
             return _report(policy, replace(alert, stored=BLANK), now.at_us)  # the key's lifetime begins again
         case Happening.NO_ROOM:  # an early report is better than none
@@ -232,7 +245,7 @@ def step(
 
 def _on_match(policy: Policy, alert: Alert, time_us: int) -> tuple[Alert, Action]:
     is_cooling = alert.told_us != 0
-    if alert.is_reported and policy.repeats and not is_cooling:
+    if alert.is_reported and (policy.repeats or alert.has_changed) and not is_cooling:
         return _report(policy, alert, time_us)
     may_replace = alert.is_reported or (is_cooling and not policy.holds)
     if alert.notification == NotificationState.WAITING and may_replace:
@@ -242,7 +255,7 @@ def _on_match(policy: Policy, alert: Alert, time_us: int) -> tuple[Alert, Action
     if alert.alarm in PENDING:
         return _report(policy, alert, time_us) if alert.is_due else _hold(policy, alert)
     alert = replace(alert, since_us=time_us)
-    if policy.holds and (policy.hold_us or is_cooling):
+    if policy.holds and ((policy.hold_us and not alert.has_changed) or is_cooling):
         return _hold(policy, alert)
     if is_cooling:
         return _suppress(policy, alert)
@@ -254,7 +267,7 @@ def _on_end(policy: Policy, alert: Alert) -> tuple[Alert, Action]:
         return Alert(alert.stored), Action.WITHDRAW  # the owner has heard nothing, so the cooldown ends too
     if alert.is_reported and policy.notifies_once:
         return replace(alert, alarm=Alarm.NONE), Action.NOTHING
-    normal = replace(alert, alarm=Alarm.NONE, is_reported=False, is_due=False)
+    normal = replace(alert, alarm=Alarm.NONE, is_reported=False, is_due=False, has_changed=False)
     return normal, Action.CLEAR if alert.is_reported and policy.notifies_cleared else Action.NOTHING
 
 
@@ -277,13 +290,12 @@ def _on_edit(policy: Policy, alert: Alert, now: Now) -> tuple[Alert, Action]:
     return Alert(), action
 
 
-def _on_event_in_pause(policy: Policy, alert: Alert, has_recovered: bool) -> tuple[Alert, Action]:
-    """That a paused rule has no match says nothing about the key, so its owner must not hear "cleared"."""
-    if policy.notifies_cleared and alert.alarm not in PENDING:
-        # After a recovery, the next failure must not count as a repeat.
-        return replace(alert, is_outdated=has_recovered and not policy.listens), Action.NOTHING
-    if policy.listens and not has_recovered:
+def _on_untested(policy: Policy, alert: Alert) -> tuple[Alert, Action]:
+    """Lose no report, and send no false clearing."""
+    if policy.listens:
         return alert, Action.NOTHING
+    if policy.notifies_cleared and alert.alarm not in PENDING:
+        return replace(alert, is_outdated=True), Action.NOTHING
     return _on_end(policy, alert)
 
 
@@ -357,7 +369,7 @@ def load(policy: Policy, stored: Stored, notification: int, now: Now) -> Alert:
     told_us = stored.told_us if is_cooling(policy, stored, now) else 0
     matches = is_matching(policy, stored, now) or (notification in IN_DIGEST and stored.seen_s > 0)
     if matches and stored.alarm in PENDING:
-        due = is_due(policy, stored, now)
+        due = is_due(policy, stored, now) or stored.alarm == Alarm.PARKED
         return Alert(stored, stored.alarm, stored.since_us, told_us, is_due=due, notification=notification)
     stays_open = stored.alarm == Alarm.OPEN and matches and policy.notifies_cleared
     stays_updated = stored.alarm == Alarm.UPDATED and notification != NotificationState.NONE
@@ -404,7 +416,7 @@ def is_legal(stored: Stored, has_notification: bool, has_note: bool) -> bool:
             return stored.since_us == 0 and not (is_blank and has_notification)
         case Alarm.OPEN:
             return stored.seen_s > 0
-        case Alarm.HELD | Alarm.COOLING | Alarm.LISTENING | Alarm.LASTING:
+        case Alarm.HELD | Alarm.COOLING | Alarm.LISTENING | Alarm.LASTING | Alarm.PARKED:
             has_begun = stored.seen_s > 0 and stored.since_us != UNKNOWN_TIME
             return has_begun and (stored.told_us != 0 or not has_notification)
         case Alarm.UPDATED:
@@ -427,7 +439,7 @@ def is_matching(policy: Policy, stored: Stored, now: Now) -> bool:
 
 def _last_seen_s(policy: Policy, stored: Stored) -> int:
     """With `notify_once`, a cooldown from before that setting proves a report."""
-    if stored.seen_s or not (policy.notifies_once and stored.told_us):
+    if stored.seen_s or policy.watches or not (policy.notifies_once and stored.told_us):
         return stored.seen_s
     return seconds_of((stored.since_us if stored.alarm == Alarm.RESTING else stored.told_us) + 1)
 

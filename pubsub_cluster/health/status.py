@@ -21,6 +21,7 @@ OVERDUE_S = 3_600.0
 INCIDENTS = {
     "notifications_dropped": "notifications dropped for slow listeners",
     "notifications_missed": "notifications that listeners have missed",
+    "matches_unrouted": "matches that no queue takes",
     "durable_dropped": "durable notifications dropped",
     "queue_refused": "publications refused by a full queue",
     "not_remembered": "matches that queues could not remember at remembered_max, and will repeat",
@@ -163,7 +164,7 @@ def _delivery_problems(status: dict[str, Any]) -> Iterator[str]:
     if count := totals.get("in_outage"):
         yield f"the feed of {_counted(count, 'queue')} is down, so no silence is counted: check the publisher"
     if count := totals.get("mostly_late"):
-        advice = "check the clocks, or set order_ttl_s"
+        advice = "check the clocks"
         yield f"most events of {_counted(count, 'queue')} are late or repeat their time: {advice}"
     if count := status.get("tenants_blocked"):
         yield f"{_counted(count, 'tenant')} cannot publish: the backlog has reached its quota"

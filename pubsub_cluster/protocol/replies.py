@@ -65,9 +65,9 @@ class Described(TypedDict):
 
 QueueOutcomeName: TypeAlias = Literal[
     "not_taken", "no_match", "no_key", "late", "new", "waiting", "already_reported", "cooldown",
-    "dead_letter", "cleared", "withdrawn",
+    "dead_letter", "cleared", "withdrawn", "paused", "not_new",
 ]  # fmt: skip
-WaitsFor: TypeAlias = Literal["digest", "hold", "cooldown", "silence"]
+WaitsFor: TypeAlias = Literal["digest", "hold", "cooldown", "silence", "delivery"]
 
 
 class QueueOutcome(TypedDict):

@@ -23,7 +23,7 @@ class RegistryCutover(CatalogueCutover):
     ) -> None:
         self._old_versions, self._old_summaries = row_versions, summaries
         self.row_versions = RowVersions()
-        self.summaries = summaries and RowSummaries(copy.store.capacity.rows)
+        self.summaries = summaries and RowSummaries(copy.store.capacity.rows, summaries)
         # The copy is in another order, so the old row of each new one must be found first.
         self._old_row: I4 = untouched_zeros(copy.counts.rows, np.int32)
         self._to_invert, self._to_take = range(len(copy.numbers.rows)), range(copy.counts.rows)

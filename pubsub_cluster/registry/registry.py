@@ -532,6 +532,8 @@ class Registry:
             while self._live.renumber_some(len(names)):
                 pass
         self.details = details
+        if self._summaries is not None and (named := details.queues.joined()):
+            self._summaries.put_queues(np.array(self.rows_of(list(named)), np.int32), list(named.values()))
         self.live_count = len(self._live)
         self.row_versions.extend(0, row_version)
 

@@ -42,6 +42,12 @@ class Conditions:
     def may_have_gaps(self, *_):
         return False
 
+    def last_rows(self, handles):
+        return handles.astype(np.int32) - 1
+
+    def may_match(self, rows):
+        return rows >= 0
+
     def of(self, handles, _=False):
         yield from ()
         rows = handles.astype(np.int32) - 1
@@ -64,7 +70,7 @@ class Conditions:
 class Site(Catalogue):
     """Publishes events that say which rows they match, and stands in for the subscriptions and the clock."""
 
-    is_injected = True
+    is_injected, replaced_count = True, 0
 
     def __init__(self, folder, quotas=None):
         super().__init__("default")
@@ -86,6 +92,12 @@ class Site(Catalogue):
 
     def identities(self, _, rows):
         return self.columns.handle[rows] << np.uint64(32)
+
+    def named(self, *_):
+        return None
+
+    def names(self, _, handles):
+        return [("id", "owner")] * len(handles)
 
     def removed(self):
         yield from ()

@@ -424,7 +424,7 @@ class Outbox:
     def set_states(self, queue: Queue, sequences: Sequence[int], state: int, error: str | None = None) -> int:
         """Give a state to those of some distinct, ascending notifications that are unsettled; count them.
 
-        `error` is for dead letters.
+        `error` is that of a failed attempt.
         """
         sequences = sequences[bisect_left(sequences, queue.head) : bisect_right(sequences, queue.kept)]
         total, changed, share_count = 0, self._progress.changed, len(queue.shares)

@@ -184,7 +184,7 @@ class Share:
     ) -> int:
         """Do `Outbox.set_states` for a slice of the sequences, but leave `open_count` as it is."""
         states, first, count = self.states or self.own_states(), self.first, stop - start
-        if self.offsets is None and error is None and not self.dead_count:
+        if self.offsets is None and error is None and not (self.dead_count or self.errors):
             at = sequences[start] - first
             if count > 1 and sequences[stop - 1] - first < at + count:
                 if b"\xff\xff" not in states[at : at + count].tobytes():  # none is `SETTLED`
@@ -198,7 +198,7 @@ class Share:
                 count -= 1
                 continue
             states[self.position(sequence)] = state
-            self.dead_count += (error is not None) - (before >= DEAD)
+            self.dead_count += (DEAD <= state < SETTLED) - (before >= DEAD)
             if error is not None:
                 self.errors = self.errors or {}
                 self.errors[sequence] = error

@@ -17,7 +17,7 @@ import numpy as np
 from pubsub_cluster.alerts.columns import NO_ALERTS, Alerts, Mask, counts_by_queue, joined
 from pubsub_cluster.alerts.decision import Decision
 from pubsub_cluster.alerts.packing import Packs, pack
-from pubsub_cluster.alerts.transitions import Now
+from pubsub_cluster.alerts.transitions import Now, seconds_of
 from pubsub_cluster.base.arrays import I4, I8, U4, U8
 from pubsub_cluster.base.grouping import distinct
 from pubsub_cluster.base.limits import INT64_MAX
@@ -28,6 +28,7 @@ from pubsub_cluster.coordinator.queues.backlog.stored import StoredShare
 from pubsub_cluster.coordinator.queues.deduplication.digested import StaleAlerts, Successors, digest_changes
 from pubsub_cluster.coordinator.queues.deduplication.held_back import find_held_back
 from pubsub_cluster.coordinator.queues.deduplication.judging import Judge
+from pubsub_cluster.coordinator.queues.deduplication.key_records import KeyRecords
 from pubsub_cluster.coordinator.queues.deduplication.known_rows import KnownRows
 from pubsub_cluster.coordinator.queues.deduplication.lateness import Lateness, find_lateness
 from pubsub_cluster.coordinator.queues.deduplication.newest import NewestRanks
@@ -41,10 +42,11 @@ from pubsub_cluster.coordinator.queues.deduplication.split_keys import JOINED_AL
 from pubsub_cluster.coordinator.queues.deduplication.table import AlertTable
 from pubsub_cluster.coordinator.queues.routing.intake import Matched, Reports
 from pubsub_cluster.coordinator.queues.routing.takers import Takers
-from pubsub_cluster.coordinator.queues.store.state.jobs import Update, Withdrawal
+from pubsub_cluster.coordinator.queues.store.state.jobs import Page, Update, Withdrawal
 from pubsub_cluster.coordinator.queues.store.state.reading import Restored
 from pubsub_cluster.coordinator.steps import Condition, Steps
 from pubsub_cluster.registry.clock import AHEAD_US_MAX, Clock
+from pubsub_cluster.registry.row_summaries import RowSummaries
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
 RECENT_MATCHES = 1_000
@@ -125,7 +127,9 @@ class AlertState:
         origins: Origins,
         newest: NewestRanks,
         running: RunningClock,
+        summaries_of: Callable[[CatalogueReader], RowSummaries],
     ) -> None:
+        self.summaries_of = summaries_of
         self._queues, self._leases_of, self.identities = queues, leases_of, identities
         self._size_max, self._clock, self.running = size_max, clock, running
         self.table, self.origins, self.newest = table, origins, newest
@@ -162,6 +166,10 @@ class AlertState:
     def is_empty(self) -> bool:
         """Whether no alert is stored, or being written."""
         return not (self.table.size or self._staged)
+
+    def is_above_share(self, queue: int) -> bool:
+        """Return whether the alerts are near their limit, and a queue has at least an equal share."""
+        return self.is_filling and self.table.counts[queue] * len(self.table.counts) >= self.table.size
 
     def has_orphans(self) -> bool:
         """Return whether there are alerts of a queue that is deleted, or no longer remembers."""
@@ -208,6 +216,9 @@ class AlertState:
         lateness = yield from find_lateness(
             matched, policies, self.newest, now.at_us, held_back, self.keys_by
         )
+        records = KeyRecords(matched, self.newest, lateness, seconds_of(now.at_us))
+        if news := (yield from records.news(policies)):
+            lateness = lateness._replace(ranks=b"".join([lateness.ranks, *records.entries]))
         tenant = tenant_of(matched.publisher)
         assert matched.endings is not None
         return Judge(
@@ -224,6 +235,8 @@ class AlertState:
             identities=identities,
             on_unheard=self.on_unheard,
             alarmed=[],
+            news=news,
+            since=lambda rows: self.summaries_of(matched.catalogue).since.take(rows),
         )
 
     def pending_bytes(self, tenant: str) -> int:
@@ -471,11 +484,19 @@ class AlertState:
         It must run in the tenant's delivery task queue.
         """
         yield self.staged_have_ended(queue.tenant)
-        stale = StaleAlerts(queue.number, sequences, handles)
         for source in self.policies.sources.get(queue.tenant, ()):
             if queue.number in source.queues:
-                trim = partial(self.table.trim, is_needed=stale.is_needed, revised=stale.revised)
+                trim = partial(self._trim_stale, queue, source.salted(keys), sequences, handles)
                 yield from self.table.visit(distinct(source.salted(keys)), trim)
+
+    def _trim_stale(
+        self, queue: Queue, keys: U8, sequences: Sequence[int], handles: Sequence[int], page: Page
+    ) -> Steps[None]:
+        if queue.is_keyed_digest:
+            stale = StaleAlerts(queue.number, sequences, handles)
+        else:
+            stale = StaleAlerts.by_row(queue.number, page, keys, handles)
+        return self.table.trim(page, stale.is_needed, stale.revised)
 
     def precede_backlog(self, queues: U4, sequences: I8) -> Mask:
         """Return which notifications are older than all unsettled ones, without looking at each."""

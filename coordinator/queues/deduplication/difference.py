@@ -274,7 +274,9 @@ def _without_ignored_events(
 def difference_of_large_batch(judge: Judge, alert_state: AlertState, matched: Matched) -> Steps[Difference]:
     """Compare the keys of a large batch's events with many matches, unless such events are too many."""
     counts, packs, keys = lengths_of(matched.matches.offsets), Packs(), NO_ALERTS.key
-    if not alert_state.is_empty and len(at := (counts >= LARGE_BATCH_MATCHES_MIN).nonzero()[0]):
+    if not (alert_state.is_empty or judge.needs_all) and len(
+        at := (counts >= LARGE_BATCH_MATCHES_MIN).nonzero()[0]
+    ):
         keys = yield from alert_state.keys_with_alerts(matched, judge.policies)
         wanted = distinct(keys.reshape(-1, len(counts))[:, at].ravel())
         wanted = wanted[wanted != NO_KEY]

@@ -17,7 +17,7 @@ from functools import partial
 
 import numpy as np
 
-from pubsub_cluster.alerts.columns import Alerts, Mask
+from pubsub_cluster.alerts.columns import Alerts, Mask, counts_by_queue
 from pubsub_cluster.alerts.transitions import IN_DIGEST, Alarm, matters, seconds_of
 from pubsub_cluster.base.arrays import U4
 from pubsub_cluster.base.errors import StoreError
@@ -27,6 +27,7 @@ from pubsub_cluster.coordinator.queues.deduplication.notes import decode_note
 from pubsub_cluster.coordinator.queues.store.state.jobs import Read
 from pubsub_cluster.coordinator.runner import Runner, TaskQueue
 from pubsub_cluster.coordinator.steps import Condition, Steps
+from pubsub_cluster.protocol.queues import KEY_TTL_S_DEFAULT
 
 INTERVAL_S, PAUSE_S = 600.0, 1.0  # between passes; the second if one is requested
 FULL_INTERVAL_S = 60.0
@@ -52,7 +53,9 @@ class Expiry:
         runner: Runner,
         removed: Callable[[], Steps[RemovedTest]],
         is_disk_full: Condition,
+        is_disk_filling: Condition,
     ) -> None:
+        self._is_disk_filling = is_disk_filling
         self._alert_state, self._runner = alert_state, runner
         self._removed, self._is_disk_full = removed, is_disk_full
         self._began: tuple[float, int] | None = None  # on the monotonic clock, and on that of the lifetimes
@@ -109,7 +112,7 @@ class Expiry:
 
     def _is_needed(self, is_removed: RemovedTest, alerts: Alerts) -> Mask:
         policies, now = self._alert_state.policies, self._alert_state.now()
-        is_needed = policies.select(matters, alerts, now)
+        is_needed = policies.select(matters, alerts, now) & ~self._give_way(alerts)
         # No event reaches the open alarms from before a change of the key, so they must expire after all.
         is_old = alerts.seen + policies.column("ttl_s")[policies.slots(alerts.queue)] < seconds_of(now.at_us)
         for at in np.flatnonzero(is_needed & is_old & (alerts.alarm == Alarm.OPEN)).tolist():
@@ -117,5 +120,25 @@ class Expiry:
             is_needed[at] = note is not None and note.key_changes == defined.key_changes
         linked = np.flatnonzero(~is_needed & (alerts.sequence > 0))
         is_needed[linked] = np.isin(self._alert_state.notification_states(alerts.take(linked)), IN_DIGEST)
-        # A digest does not need these alerts: it looks for removed subscriptions when it is leased.
-        return is_needed & ~is_removed(alerts.handles())
+        # A digest looks for removed subscriptions when it is leased. `sweep` clears their open alarms.
+        is_owed = (alerts.alarm == Alarm.OPEN) & policies.column("notifies_cleared")[
+            policies.slots(alerts.queue)
+        ]
+        is_needed &= is_owed | ~is_removed(alerts.handles())
+        return is_needed
+
+    def _give_way(self, alerts: Alerts) -> Mask:
+        """Return which reports of `notify_once` must make room. The rows come with the longest idle first.
+
+        A queue with a small share keeps its recent ones, so that others cannot make it repeat itself.
+        """
+        state, found = self._alert_state, np.zeros(alerts.size, np.bool_)
+        if state.is_filling or self._is_disk_filling():
+            is_idle = alerts.seen + KEY_TTL_S_DEFAULT < seconds_of(state.now().at_us)
+            for number, _ in counts_by_queue(alerts.queue):
+                if (
+                    defined := state.policies.definitions.get(number)
+                ) and defined.settings.remembers_while_room:
+                    found |= (alerts.queue == number) & (is_idle | state.is_above_share(number))
+        found &= alerts.alarm == Alarm.NONE
+        return found

@@ -7,7 +7,8 @@ pauses, for which it may wait for a worker. Afterwards it adds the events that p
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable
+from collections import defaultdict
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import NamedTuple
 
@@ -18,11 +19,14 @@ from pubsub_cluster.alerts.copying import Copies
 from pubsub_cluster.alerts.decision import NO_MATCH, Decision, decide, report_early
 from pubsub_cluster.alerts.history import Batch, Matches, Question, answer_paused, histories_of
 from pubsub_cluster.alerts.transitions import Alarm, Now
-from pubsub_cluster.base.arrays import I4, I8, U8
+from pubsub_cluster.base.arrays import I4, I8, U4, U8
 from pubsub_cluster.base.errors import LimitError, PubSubError
 from pubsub_cluster.base.grouping import distinct, is_among
+from pubsub_cluster.coordinator.queues.deduplication.key_records import News
 from pubsub_cluster.coordinator.queues.deduplication.lateness import Lateness
+from pubsub_cluster.coordinator.queues.deduplication.moves import Moves, find_moves
 from pubsub_cluster.coordinator.queues.deduplication.notes import NoteSource, add_notes
+from pubsub_cluster.coordinator.queues.deduplication.novelty import counting_matches
 from pubsub_cluster.coordinator.queues.deduplication.pending_room import PendingRoom
 from pubsub_cluster.coordinator.queues.deduplication.queue_policies import QueuePolicies
 from pubsub_cluster.coordinator.queues.routing.endings import NO_ROW, Endings
@@ -32,6 +36,26 @@ from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.language.gaps import DERIVED
 
 STEP_ALERTS = 2_048  # with more, other tenants get a turn between the stages
+ANY_EVENT = b'"TRUE"'
+
+
+class Screened(NamedTuple):
+    """A batch after `moves` and `novelty`. Of its `match_count` matches, those at `counted` are left."""
+
+    batch: Batch
+    match_count: int
+    moves: Moves | None
+    counted: I8 | None
+
+    def restore(self, decision: Decision) -> Decision:
+        """Return a decision about `batch` as one about what was given."""
+        if self.counted is not None:
+            is_notified, given = np.zeros(self.match_count, np.bool_), np.append(self.counted, NO_MATCH)
+            is_notified[self.counted] = decision.is_notified
+            decision = decision._replace(
+                is_notified=is_notified, digested=given[decision.digested], noted=given[decision.noted]
+            )
+        return decision if self.moves is None else self.moves.restore(decision)
 
 
 class Judge(NamedTuple):
@@ -53,9 +77,30 @@ class Judge(NamedTuple):
     identities: Callable[[I4], U8]  # returns `Alerts.rule` for catalogue rows
     on_unheard: Callable[[int, int], None]  # see `Silence.note_unheard`
     alarmed: list[U8]  # gathers the keys that are left with an alarm, for `Lateness.final_ranks`
+    news: Sequence[News]
+    since: Callable[[I4], I8]  # returns `Change.since` for catalogue rows whose `identities` are known
 
-    def prepare(self, known: Alerts, keys: U8, events: I8, matches: Matches) -> Copies:
-        """Return the input of `decide`; for the arguments, see `Batch`."""
+    @property
+    def minds_owners(self) -> bool:
+        """Whether one of an owner's alerts may keep another from beginning; see `novelty`."""
+        return self.tenant in self.policies.tenants_with_new
+
+    @property
+    def needs_all(self) -> bool:
+        """Whether the decision must see all alerts of its keys, even those that are at rest."""
+        return self.minds_owners or any(one.is_change.any() for one in self.news)
+
+    def owners_of(self, handles: U4) -> I4:
+        """Return the number of each handle's owner; -1 if it is long removed."""
+        rows = self.endings.conditions.last_rows(handles)
+        return np.where(rows == NO_ROW, rows, self.takers.catalogue.columns.owner.take(rows, mode="clip"))
+
+    def families(self, handles: U4) -> U4:
+        """Return a number that is equal for the subscriptions whose alerts must be decided together."""
+        return self.owners_of(handles).astype(np.uint32) if self.minds_owners else handles
+
+    def prepare(self, known: Alerts, keys: U8, events: I8, matches: Matches, rows: I4) -> Screened:
+        """Return the input of `decide`; see `Batch`. A move may change a match's queue, in place."""
         late: dict[int, Mask] = {}
         times_us: dict[int, I8] = {}
         for order, is_late in self.lateness.late:
@@ -63,19 +108,42 @@ class Judge(NamedTuple):
         for order, own_us in self.lateness.times:
             times_us |= dict.fromkeys(order.queues, own_us[events])
         places = {queue: own[events] for order, own in self.lateness.places for queue in order.queues}
-        states, may_ignore = self.notification_states(known), partial(self._may_ignore, keys, events)
-        return Copies(
-            Batch(keys, matches, known, states, self.policies, self.now, may_ignore, late, times_us, places)
+        changes: dict[int, Mask] = {}
+        for one in self.news:
+            changes |= dict.fromkeys(one.queues, one.is_change[events]) if one.is_change.any() else {}
+        states, may_ignore = self.notification_states(known), partial(self._may_ignore, known, keys, events)
+        batch = Batch(
+            keys, matches, known, states, self.policies, self.now, may_ignore, late, times_us, places, changes
         )
+        counts = None
+        if (moves := find_moves(batch, rows, self.takers, self.policies)) is not None:
+            batch, counts = moves.batch, moves.counts
+        if self.minds_owners and len(rows):
+            owners = self.takers.catalogue.columns.owner.take(rows)
+            are_news = counting_matches(batch, self.news, events, self.since(rows), owners, self.owners_of)
+            counts = are_news if counts is None else counts & are_news
+        if counts is None or counts.all():
+            return Screened(batch, len(rows), moves, None)
+        return Screened(batch._replace(matches=matches.take(counts)), len(rows), moves, counts.nonzero()[0])
 
-    def _may_ignore(self, keys: U8, events: I8, own_keys: U8, rules: U8) -> bool:
-        if (conditions := self.endings.conditions).exist:
+    def _may_ignore(self, known: Alerts, keys: U8, events: I8, own_keys: U8, rules: U8) -> Mask | bool:
+        conditions, handles = self.endings.conditions, (rules >> np.uint64(32)).astype(np.uint32)
+        own_events = distinct(events[is_among(keys, distinct(own_keys))])
+        if conditions.exist or conditions.may_have_gaps(distinct(handles), own_events):
             return True
-        handles = distinct(rules >> np.uint64(32)).astype(np.uint32)
-        return conditions.may_have_gaps(handles, distinct(events[is_among(keys, distinct(own_keys))]))
+        found: Mask = np.isin(handles, known.handles()[~self._are_active(known.handles(), known.queue)])
+        return found
 
-    def decide(self, copies: Copies, events: I8) -> Steps[tuple[Decision, Reports | None]]:
-        """Return the decision, and its clearings if it has any."""
+    def _are_active(self, handles: U4, queues: U4) -> Mask:
+        """Return for which alerts the lack of a match is a miss: their rules could have matched."""
+        is_active = self.endings.conditions.may_match(rows := self.endings.conditions.last_rows(handles))
+        is_active[is_active] = self.takers.takes(queues[is_active], rows[is_active])
+        return is_active
+
+    def decide(
+        self, screened: Screened, copies: Copies, events: I8
+    ) -> Steps[tuple[Decision, Reports | None]]:
+        """Return the decision, and its clearings if it has any. `copies` is of the screened batch."""
         histories, questions = histories_of(copies.models)
         pauses = [None] if len(histories) > STEP_ALERTS else []
         yield from pauses
@@ -90,10 +158,10 @@ class Judge(NamedTuple):
             known = copies.batch.known
             self.alarmed.append(np.delete(known.key * _is_alarm(known), decision.replaced))
             self.alarmed.append(decision.after.key[_is_alarm(decision.after)])
-        if not decision.cleared:
+        if not (decision := screened.restore(decision)).cleared:
             return decision, None
         handles, queues, cleared = np.array(sorted(decision.cleared)).T
-        rows, _ = yield from self.endings.conditions.of(handles.astype(np.uint32))
+        rows = self.endings.conditions.last_rows(handles.astype(np.uint32))
         places = self.lateness.places_of(queues, events[cleared])
         return decision, Reports(
             events[cleared], rows, queues.astype(np.uint32), np.ones(len(rows), np.bool_), places
@@ -109,7 +177,8 @@ class Judge(NamedTuple):
         if not (
             with_gaps
             or self.endings.conditions.exist
-            or any(one.history.policy.minds_pauses for one in questions)
+            or self.policies.any_listens
+            or not self._are_active(handles, queues).all()
         ):
             return
         rows, conditions = yield from self.endings.conditions.of(handles, with_gaps)
@@ -137,30 +206,29 @@ class Judge(NamedTuple):
 
     def _answer_paused(self, questions: list[Question], events: I8) -> Steps[None]:
         """A rule may have been paused because it is too slow, so its test must not get a batch refused."""
-        untested = answer_paused(questions, self.now)
-        if alarms := [one for one in untested if not one.history.policy.listens]:
-            with contextlib.suppress(PubSubError):
-                yield from self._test_recoveries(alarms, events, needs_clear_when=False)
-        if devices := [one for one in untested if one.history.policy.listens]:
-            for question in devices:
+        by_default = defaultdict[bytes | None, list[Question]](list)  # what stands in for a `clear_when`
+        for question in answer_paused(questions):
+            policy = question.history.policy
+            by_default[None if policy.listens else b"" if policy.minds_gaps else ANY_EVENT].append(question)
+        for question in questions:
+            if question.history.policy.listens:
                 self.on_unheard(question.history.queue, handle_of(question.history.rule))
-            with contextlib.suppress(LimitError):
-                yield from self._test_recoveries(devices, events, needs_clear_when=True)
+        for default, own in by_default.items():
+            with contextlib.suppress(LimitError if default is None else PubSubError):
+                yield from self._test_recoveries(own, events, default)
 
-    def _test_recoveries(self, questions: list[Question], events: I8, needs_clear_when: bool) -> Steps[None]:
+    def _test_recoveries(self, questions: list[Question], events: I8, default: bytes | None) -> Steps[None]:
         handles, rule_idx = np.unique(
             np.array([handle_of(one.history.rule) for one in questions], np.uint32), return_inverse=True
         )
-        conditions = yield from self.endings.conditions.recoveries(handles, None if needs_clear_when else b"")
+        conditions = yield from self.endings.conditions.recoveries(handles, default)
         tests = []
         for question, at in zip(questions, rule_idx.tolist(), strict=True):
-            if (condition := conditions[at]) is None:
-                question.answer_paused(has_recovered=False)
-            else:
+            if (condition := conditions[at]) is not None:
                 tests.append((question, condition))
         offsets = yield from self.endings.first_satisfying(tests, events)
         for (question, _), offset in zip(tests, offsets, strict=True):
-            question.answer_paused(has_recovered=offset >= 0)
+            question.answer_clear_when(offset)
 
     def _keep_events(self, decision: Decision, event_of_match: I8) -> None:
         """Add the notes. An alarm that there is no room to keep is reported at once, or it never would be."""

@@ -36,6 +36,7 @@ from pubsub_cluster.base.arrays import I8, U4, U8
 from pubsub_cluster.base.grouping import distinct, distinct_with_indices, mixed
 from pubsub_cluster.base.limits import INT64_MIN
 from pubsub_cluster.base.tenants import tenant_of
+from pubsub_cluster.coordinator.queues.deduplication.new_clocks import follow_clocks
 from pubsub_cluster.coordinator.queues.deduplication.newest import NewestRanks
 from pubsub_cluster.coordinator.queues.deduplication.order_health import (
     LATE_LEAD,
@@ -55,7 +56,7 @@ class Lateness(NamedTuple):
     Attributes
     ----------
     late : sequence of (Order, bool[events])
-        Each order that has late events, and which these are.
+        Each order with the queues for which it has late events, and which these are.
     ranks : bytes
         See `Update`.
     figures : sequence of (str, int, int)
@@ -66,6 +67,8 @@ class Lateness(NamedTuple):
         Each order for which the publication is not sorted, and the place of each event.
     lasting : sequence of (uint64[n], int64[n], int64[n])
         The `Alerts.key`, name and rank of each of `ranks` that an alarm would keep.
+    had_ranks : sequence of (Order, bool[events])
+        Which events' keys each order knew already.
     """
 
     late: Sequence[tuple[Order, Mask]] = ()
@@ -74,6 +77,7 @@ class Lateness(NamedTuple):
     times: Sequence[tuple[Order, I8]] = ()
     places: Sequence[tuple[Order, I8]] = ()
     lasting: Sequence[tuple[U8, I8, I8]] = ()
+    had_ranks: Sequence[tuple[Order, Mask]] = ()
 
     def final_ranks(self, alarmed: Sequence[U8]) -> bytes:
         """Return `ranks`, in which those of some keys do not expire. A key's next event replaces them."""
@@ -90,11 +94,11 @@ class Lateness(NamedTuple):
             found = np.where(np.isin(queue, order.queues), places[event], found)
         return found
 
-    def counts(self, salt: U8, event: I8) -> Mask:
-        """Return which matches count, given the `Order.salt` of each one's queue, and its event."""
+    def counts(self, queue: U4, event: I8) -> Mask:
+        """Return which matches count, given each one's queue and event."""
         counts = np.ones(len(event), np.bool_)
         for order, is_late in self.late:
-            counts &= (salt != order.salt) | ~is_late[event]
+            counts &= ~(is_late[event] & np.isin(queue, order.queues))
         return counts
 
 
@@ -112,6 +116,7 @@ def find_lateness(
     """
     late, ranks, figures = [], list[bytes](), list[tuple[str, int, int]]()
     times, places = list[tuple[Order, I8]](), list[tuple[Order, I8]]()
+    had_ranks = list[tuple[Order, Mask]]()
     lasting, tenant = list[tuple[U8, I8, I8]](), tenant_of(matched.publisher)
     for order in policies.orders.get(tenant, {}).values():
         assert matched.positions_of is not None
@@ -150,7 +155,15 @@ def find_lateness(
                 stored = yield from newest.find(old_names, seconds_of(now_us))
                 np.maximum.at(before, series[at], stored[name_idx])
         has_counted = np.zeros(len(names), np.bool_)
+        had_ranks.append((order, np.zeros(len(keys), np.bool_)))
+        had_ranks[-1][1][usable] = before[series] != NO_RANK
         is_late[usable], after = find_late(series, rank[usable], before)
+        if is_late[usable].any():
+            runs, is_restarted = yield from follow_clocks(newest, names, series, rank[usable], before, now_us)
+            ranks.append(runs)
+            if is_restarted.any():
+                is_late[usable[is_restarted]] = False
+                after[series[is_restarted]] = rank[usable[is_restarted]]
         has_counted[series[~is_late[usable]]] = True
         ttl_s = max(one.newest_ttl_s for one in settings)
         until_s = min(seconds_of(now_us) + ttl_s, SECONDS_MAX)
@@ -186,9 +199,14 @@ def find_lateness(
                 usable_count = timed_count
                 stuck_count += still_count * standstills.holds_back(queue, present_us)
             figures += _figures(queue, keyed_count, keyed_count - usable_count, late_count, stuck_count)
-        if late_count:
-            late.append((order, is_late))
-    return Lateness(late, b"".join(ranks), figures, times, places, lasting)
+        listening = [queue for queue in order.queues if policies.of(queue).listens]
+        if late_count and (others := [queue for queue in order.queues if queue not in listening]):
+            late.append((order._replace(queues=others), is_late))
+        if listening:  # only a newer event is a sign of life
+            is_old = is_late.copy()
+            is_old[usable] |= rank[usable] == before[series]
+            late += [(order._replace(queues=listening), is_old)] * bool(is_old.any())
+    return Lateness(late, b"".join(ranks), figures, times, places, lasting, had_ranks)
 
 
 def _figures(

@@ -14,9 +14,10 @@ from typing import NamedTuple
 import numpy as np
 
 from pubsub_cluster.alerts.columns import NO_ALERTS, NO_KEY, Alerts, joined, own_keys
+from pubsub_cluster.alerts.copying import Copies
 from pubsub_cluster.alerts.decision import NO_DECISION, Decision
 from pubsub_cluster.alerts.history import Matches
-from pubsub_cluster.alerts.packing import Packs
+from pubsub_cluster.alerts.packing import ALERT_SIZE_BYTES, Packs
 from pubsub_cluster.alerts.transitions import Now, is_due
 from pubsub_cluster.base.arrays import I4, I8, U4, U8
 from pubsub_cluster.base.grouping import distinct, is_among, lengths_of
@@ -93,7 +94,8 @@ def plan_publication(
     if alert_state.is_empty:
         if is_large_batch(takers, matched.matches.rows):
             return Unfit.LARGE_BATCH
-        has_order = tenant_of(matched.publisher) in alert_state.policies.orders
+        policies, tenant = alert_state.policies, tenant_of(matched.publisher)
+        has_order = tenant in policies.orders or tenant in policies.sharers
         if not (has_order or takers.counts(matched.matches.rows).any()):  # so no key needs to be read
             none = NO_ALERTS.queue
             return DeduplicationPlan(None, NO_DECISION, NO_ALERTS, NO_ALERTS.key, [], origins, none, none)
@@ -149,10 +151,11 @@ def _decide(judge: Judge, given: _Input, events: I8) -> Steps[tuple[Decision, Re
         return NO_DECISION, None
     if alerts.size > AT_ONCE_ALERTS_MAX:
         return Unfit.LARGE_BATCH
-    copies = judge.prepare(alerts, given.keys, events, matches)
+    screened = judge.prepare(alerts, given.keys, events, matches, given.routed.rows)
+    copies = Copies(screened.batch)
     if copies.models.known.size + len(copies.models.matches.event) // MATCHES_PER_MODEL > AT_ONCE_MODELS_MAX:
         return Unfit.LARGE_BATCH
-    return (yield from judge.decide(copies, events))
+    return (yield from judge.decide(screened, copies, events))
 
 
 def _build(judge: Judge, given: _Input, decision: Decision, cleared: Reports | None) -> DeduplicationPlan:
@@ -196,6 +199,9 @@ def _look_up(alert_state: AlertState, judge: Judge, matches: Merged, keys: U8) -
     found = yield from alert_state.table.find(distinct(keys[keys != NO_KEY]), AT_ONCE_ALERTS_MAX)
     if found is None:
         return Unfit.LARGE_BATCH
+    if judge.needs_all:
+        is_large = found.crowded.size_bytes > AT_ONCE_ALERTS_MAX * ALERT_SIZE_BYTES
+        return Unfit.LARGE_BATCH if is_large else _Known(found.whole(), Difference(matches))
     difference = yield from find_difference(judge, alert_state, matches, keys, found.crowded)
     return _Known(found.alerts, difference)
 
@@ -212,7 +218,7 @@ def _route(judge: Judge, matches: Merged) -> _Routed:
     slots, event = policies.slots(queue), np.arange(event_count).repeat(lengths_of(matches.offsets))[match]
     counts = slots < len(policies)
     if judge.lateness.late:
-        counts &= judge.lateness.counts(policies.order[slots], event)
+        counts &= judge.lateness.counts(queue, event)
     if not counts.all():
         match, queue, slots, event = match[counts], queue[counts], slots[counts], event[counts]
     if judge.lateness.places:
@@ -241,6 +247,4 @@ def _reports(judge: Judge, decision: Decision, routed: _Routed, cleared: Reports
     event, queue = routed.event[told], routed.matches.queue[told]
     places = judge.lateness.places_of(queue, event)
     reports = Reports(event, routed.rows[told], queue, np.zeros(len(told), np.bool_), places)
-    if cleared is None:
-        return reports
-    return Reports._make(np.append(getattr(reports, one), getattr(cleared, one)) for one in Reports._fields)
+    return reports if cleared is None else reports.joined(cleared)

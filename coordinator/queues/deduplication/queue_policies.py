@@ -46,10 +46,19 @@ class Order(NamedTuple):
     standstills: Standstills
 
 
+class Sharers(NamedTuple):
+    """The queues of one tenant that share their keys' records, by what they watch; see `key_records`."""
+
+    key: Key
+    salt: int
+    queues: dict[tuple[str, ...], list[int]]
+
+
 class QueuePolicies(Policies):
     """`sources` lists the keys of each tenant, and `source` has each slot's index in its tenant's list.
 
-    `orders` has those of each tenant by their salts, and `order` has each slot's salt, or 0.
+    `orders` has those of each tenant by their salts, and `order` has each slot's salt, or 0. `sharers` is
+    by tenant and salt too.
     """
 
     def __init__(self, queues: Iterable[Queue], totals: Totals) -> None:
@@ -62,6 +71,8 @@ class QueuePolicies(Policies):
         self.definitions = {queue.number: queue.defined for queue in ordered}
         self.listening_tenants = {one.tenant for one in ordered if one.defined.settings.silence_s}
         self.orders: dict[str, dict[int, Order]] = {}
+        self.sharers: dict[str, dict[int, Sharers]] = {}
+        self.tenants_with_new = {one.tenant for one in ordered if one.defined.settings.notify_new}
         self.order = np.zeros(len(ordered) + 1, np.uint64)
         split = {(one.tenant, one.defined.settings.key) for one in ordered if one.defined.has_split_keys}
         indexes: dict[tuple[str, Key | None, int], int] = {}
@@ -74,7 +85,14 @@ class QueuePolicies(Policies):
                 named = np.uint64(stable_hash(*name))
                 own.append(KeySource(name[1], named, np.uint64(mask), [], name[:2] in split))
             own[at].queues.append(queue.number)
-            if (settings := queue.defined.settings).key is not None and settings.order_by is not None:
+            settings = queue.defined.settings
+            if settings.key is not None and (settings.notify_new or settings.watch):
+                salt = stable_hash(totals.secret, queue.tenant, settings.key, settings.order_by)
+                sharers = self.sharers.setdefault(queue.tenant, {}).setdefault(
+                    salt, Sharers(settings.key, salt, {})
+                )
+                sharers.queues.setdefault(settings.watched, []).append(queue.number)
+            if settings.key is not None and settings.order_by is not None:
                 self.order[slot] = salt = stable_hash(totals.secret, queue.tenant, queue.defined.order_token)
                 is_marked = queue.defined.order_token.startswith(MARKED_ORDER)
                 order = Order(

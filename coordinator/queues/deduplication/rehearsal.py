@@ -12,6 +12,7 @@ from typing import NamedTuple
 import numpy as np
 
 from pubsub_cluster.alerts.columns import NO_ALERTS, NO_KEY, Alerts, joined, own_keys
+from pubsub_cluster.alerts.copying import Copies
 from pubsub_cluster.alerts.decision import NO_MATCH, report_due
 from pubsub_cluster.alerts.history import Matches
 from pubsub_cluster.alerts.packing import unpack
@@ -27,7 +28,7 @@ from pubsub_cluster.alerts.transitions import (
     is_due,
     load,
 )
-from pubsub_cluster.base.arrays import I8, U4, U8
+from pubsub_cluster.base.arrays import I4, I8, U4, U8
 from pubsub_cluster.base.grouping import distinct
 from pubsub_cluster.coordinator.queues.backlog.queues import Queue
 from pubsub_cluster.coordinator.queues.deduplication.alert_state import AlertState
@@ -48,6 +49,7 @@ class Verdict(NamedTuple):
     outcome: QueueOutcomeName
     until_us: int | None = None
     waits_for: WaitsFor | None = None
+    detail: str = ""
 
 
 class Subject(NamedTuple):
@@ -56,6 +58,11 @@ class Subject(NamedTuple):
     row: int
     is_active: bool
     is_match: bool
+
+    @property
+    def rows(self) -> I4:
+        """The row of each of its matches."""
+        return np.array([self.row] * self.is_match, np.int32)
 
 
 def rehearse(
@@ -77,21 +84,20 @@ def rehearse(
         keys = yield from alert_state.keys_by(source, matched)
         numbers = np.array([one for one in source.queues if one not in late], np.uint32)
         stored_under = own_keys(rule.repeat(len(numbers)), numbers) if keys[0] == NO_KEY else keys
-        known = yield from _alerts_of(alert_state, distinct(stored_under), rule)
+        known = yield from _alerts_of(alert_state, judge, distinct(stored_under), rule)
         for number in numbers[:, None]:
-            own = known.take(known.queue == number)
-            verdicts[number.item()] = yield from _decide(judge, subject, keys, rule, number, own)
+            verdicts[number.item()] = yield from _decide(judge, subject, keys, rule, number, known)
             yield None
     return verdicts
 
 
-def _alerts_of(alert_state: AlertState, keys: U8, rule: U8) -> Steps[Alerts]:
-    """Return one subscription's alerts of some keys, in steps: a key may have millions."""
-    found = [NO_ALERTS]
+def _alerts_of(alert_state: AlertState, judge: Judge, keys: U8, rule: U8) -> Steps[Alerts]:
+    """Return the alerts of one of `Judge.families`, in steps: a key may have millions."""
+    found, family = [NO_ALERTS], judge.families((rule >> np.uint64(32)).astype(np.uint32))
 
     def take(page: Page) -> Steps[None]:
         alerts = unpack(page.packs)
-        found.append(alerts.take(alerts.handles() == rule >> np.uint64(32)))
+        found.append(alerts.take(judge.families(alerts.handles()) == family))
         yield None
 
     yield from alert_state.table.visit(keys, take)
@@ -99,10 +105,18 @@ def _alerts_of(alert_state: AlertState, keys: U8, rule: U8) -> Steps[Alerts]:
 
 
 def _decide(judge: Judge, subject: Subject, keys: U8, rule: U8, queue: U4, known: Alerts) -> Steps[Verdict]:
+    matches = Matches(_ONLY_EVENT, rule, queue).take(np.array([subject.is_match]))
+    screened = judge.prepare(known, keys, _ONLY_EVENT, matches, subject.rows)
+    if screened.moves is not None and (matches.queue != queue).any():
+        return Verdict("already_reported", detail=", or waiting, in the queue from which it has moved")
+    if screened.counted is not None:
+        return Verdict("not_new")
+    known = screened.batch.known
+    known = known.take((known.queue == queue) & (known.handles() == rule >> np.uint64(32)))
     known, states = _after_timers(judge, known, subject.is_active)
     judge = judge._replace(notification_states=lambda _: states)
-    matches = Matches(_ONLY_EVENT, rule, queue).take(np.array([subject.is_match]))
-    decision, _ = yield from judge.decide(judge.prepare(known, keys, _ONLY_EVENT, matches), _ONLY_EVENT)
+    screened = judge.prepare(known, keys, _ONLY_EVENT, matches, subject.rows)
+    decision, _ = yield from judge.decide(screened, Copies(screened.batch), _ONLY_EVENT)
     if decision.is_notified.any():
         return Verdict("new")
     if decision.cleared:
@@ -120,10 +134,11 @@ def _decide(judge: Judge, subject: Subject, keys: U8, rule: U8, queue: U4, known
 
 def _after_timers(judge: Judge, known: Alerts, is_active: bool) -> tuple[Alerts, I8]:
     """Return the alerts and their `NotificationState`s once what is due is reported, which comes first."""
-    if not (known.size and (due := judge.policies.select(is_due, known, judge.now)).any()):
+    due = judge.policies.select(is_due, known, judge.now) | known.is_parked()
+    if not (is_active and due.any()):
         return known, judge.notification_states(known)
     pending = known.take(due)
-    decision = report_due(pending, np.full(pending.size, is_active), judge.policies, judge.now)
+    decision = report_due(pending, np.ones(pending.size, np.bool_), judge.policies, judge.now)
     states = np.where(decision.digested == NO_MATCH, NotificationState.NONE, NotificationState.WAITING)
     return decision.after, states
 

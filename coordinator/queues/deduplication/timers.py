@@ -175,8 +175,25 @@ class Timers:
         is_orphaned = alerts.has_timer() & ~policies.column("has_key")[policies.slots(alerts.queue)]
         is_due = policies.select(transitions.is_due, alerts, now) | is_orphaned
         due = (is_due if queue is None else is_due & (alerts.queue == queue.number)).nonzero()[0]
-        if not (count := len(due)) and queue is None:
+        if not len(due) and queue is None:
             return False
+        return (yield from self._report_some(tenant, page, alerts, due, now))
+
+    def wake(self, queue: Queue, page: Page) -> Steps[bool]:
+        """Do `_report` for a queue's parked alarms whose subscriptions are back, or gone."""
+        assert self.rules is not None
+        alerts, now = unpack(page.packs), self.alert_state.now()
+        at = (alerts.is_parked() & (alerts.queue == queue.number)).nonzero()[0]
+        if not len(at) or queue.defined.is_catching_up:
+            return False
+        endings, handles = self.rules.publication(queue.tenant, [], now.at_us).endings, alerts.handles()[at]
+        assert endings is not None
+        is_back = endings.conditions.may_match(endings.conditions.last_rows(handles))
+        at = at[is_back | [one is None for one in self.rules.names(queue.tenant, handles)]]
+        return bool(len(at)) and (yield from self._report_some(queue.tenant, page, alerts, at, now))
+
+    def _report_some(self, tenant: str, page: Page, alerts: Alerts, due: I8, now: Now) -> Steps[bool]:
+        count, policies = len(due), self.alert_state.policies
         alerts = alerts._replace(alarm=policies.apply(transitions.present_alarm, alerts, now).astype(np.int8))
         self._reporting[tenant] = object()
         try:
@@ -224,6 +241,12 @@ class Timers:
             postponed, rows[at[waits]] = postponed.take(waits), NO_ROW
             pending.since[at] = [own_notes[one].at_us for one in at.tolist()]
             yield from self.silence.store_outages()
+        if len(at := (is_current & (rows == NO_ROW) & (pending.alarm != Alarm.LISTENING)).nonzero()[0]):
+            parked = pending.take(
+                at[np.array(list(map(bool, self.rules.names(tenant, pending.handles()[at]))))]
+            )
+            parked.alarm[:] = Alarm.PARKED
+            postponed = joined([postponed, parked])
         yield from self._follow_edits(matched, pending, own_notes, rows)
         is_told, policies = rows != NO_ROW, self.alert_state.policies
         decision = report_due(pending, is_told, policies, now)
@@ -245,7 +268,8 @@ class Timers:
         for index, (number, note) in enumerate(zip(pending.queue.tolist(), notes, strict=True)):
             if number not in definitions or definitions[number].key_changes != note.key_changes:
                 is_current[index], rows[index] = False, NO_ROW
-        live = (rows != NO_ROW).nonzero()[0]
+        # Other timers fire where they began, even if their subscriptions have moved.
+        live = ((rows != NO_ROW) & (pending.alarm == Alarm.LISTENING)).nonzero()[0]
         takers = self.intake.takers(matched, filters=True)
         rows[live[~takers.takes(pending.queue[live], rows[live])]] = NO_ROW
         return is_current, rows

@@ -37,6 +37,7 @@ from pubsub_cluster.coordinator.queues.consuming.sender import DurableSender
 from pubsub_cluster.coordinator.queues.deduplication.alert_state import AlertState, Change, DeduplicationPlan
 from pubsub_cluster.coordinator.queues.deduplication.planning import Unfit, plan_publication
 from pubsub_cluster.coordinator.queues.deduplication.split_keys import JOINED_KEYS
+from pubsub_cluster.coordinator.queues.deduplication.sweep import Sweep
 from pubsub_cluster.coordinator.queues.deduplication.timers import Timers
 from pubsub_cluster.coordinator.queues.recording.large_batches.budget import Budget
 from pubsub_cluster.coordinator.queues.recording.large_batches.deduplication import LargeBatchDeduplication
@@ -96,6 +97,7 @@ class Recorder:
     alert_state: AlertState
     cache: ChunkCache
     timers: Timers
+    sweep: Sweep | None
     consumers: Consumers
     sender: DurableSender
     runner: Runner
@@ -207,6 +209,8 @@ class Recorder:
         """Decide and build a publication as a whole, which changes nothing."""
         alert_state, intake = self.alert_state, self.intake
         yield from self._join_split_keys(matched)
+        if self.sweep is not None:
+            yield from self.sweep.follow_injected(tenant_of(matched.publisher))
         yield from self.timers.follow_injected(matched)
         if is_large_batch(intake.takers(matched, filters=False), matched.matches.rows, PLACES_PER_MATCH):
             return Unfit.LARGE_BATCH

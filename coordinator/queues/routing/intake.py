@@ -20,6 +20,7 @@ from pubsub_cluster.alerts.ordering import Positions
 from pubsub_cluster.base.arrays import I4, I8, U4, U8
 from pubsub_cluster.base.errors import LimitError
 from pubsub_cluster.base.grouping import (
+    distinct,
     distinct_by_queue,
     is_uniform,
     lengths_of,
@@ -40,6 +41,7 @@ from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.protocol.batch.stored_events import SEPARATOR
 from pubsub_cluster.protocol.pushes import split_text
+from pubsub_cluster.registry.row_summaries import RowSummaries
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
 RECORD_SIZE_BYTES_MAX = 256 << 20  # an event for a million owners with UUID names and ids takes a third
@@ -137,6 +139,10 @@ class Reports(NamedTuple):
     is_cleared: npt.NDArray[np.bool_]
     place: I8
 
+    def joined(self, others: Reports) -> Reports:
+        """Return these reports, followed by others."""
+        return Reports._make(np.append(getattr(self, one), getattr(others, one)) for one in self._fields)
+
 
 class Routed(NamedTuple):
     """The notifications of a publication that some queue takes, and each queue's part.
@@ -161,20 +167,51 @@ class QueueIntake:
 
     def __init__(self, queues: Queues, rule_texts: RuleTexts) -> None:
         self._queues, self._rule_texts = queues, rule_texts
+        self.named: Callable[[str, CatalogueReader], RowSummaries | None] = lambda *_: None  # see `Takers`
         self._routes = Routes(queues, lambda owner: tuple(q for q in queues.taking(owner) if not q.filters))
         self._filtering = Routes(queues, lambda owner: tuple(q for q in queues.taking(owner) if q.filters))
 
     def takers(self, matched: Matched, filters: bool) -> Takers:
         """Return the publisher's queues that deduplicate or, without `filters`, the others."""
         queues, tenant = self._queues, tenant_of(matched.publisher)
-        count = queues.filtering_count(tenant)
+        count, named = queues.filtering_count(tenant), self.named(tenant, matched.catalogue)
         return Takers(
             count=count if filters else len(queues.of_tenant(tenant)) - count,
-            of_all=[queue.number for queue in queues.taking_all(tenant) if queue.filters == filters],
+            of_all=[]
+            if named
+            else [one.number for one in queues.taking_all(tenant) if one.filters == filters],
             routes=self._filtering if filters else self._routes,
             catalogue=matched.catalogue,
             owner_count=matched.owner_count,
+            tenant=tenant,
+            filters=filters,
+            named=named,
         )
+
+    def _with_own_rows(self, matched: Matched, plain: I8, reports: Reports | None) -> Reports | None:
+        """Return the matches `plain` as reports ahead of the others, if any of them names a queue.
+
+        One owner's subscriptions may then go to different queues, which so cannot share their rows.
+        """
+        named, rows = self.named(tenant_of(matched.publisher), matched.catalogue), matched.matches.rows
+        if named is None or not named.queues.take(rows[plain]).any():
+            return None
+        at, queue = self.takers(matched, filters=False).of(rows[plain])
+        is_open = np.isin(queue, [one for one in distinct(queue).tolist() if self._queues[one].is_open])
+        at, queue = plain[at[is_open]], queue[is_open]
+        event = matched.matches.events_of(at)
+        own = Reports(event, rows[at], queue, np.zeros(len(at), np.bool_), event)
+        return own if reports is None else own.joined(reports)
+
+    def unrouted_count(self, matched: Matched) -> int:
+        """Return how many matches no queue or receiver takes, if the publisher's tenant has named queues."""
+        tenant, rows = tenant_of(matched.publisher), matched.matches.rows[:AT_ONCE_MATCHES_MAX]
+        if self._queues.taking_all(tenant) or not self._queues.named_count_of(tenant):
+            return 0
+        counts = self.takers(matched, filters=True).counts(rows) + self.takers(matched, filters=False).counts(
+            rows
+        )
+        return len(rows) - int(np.count_nonzero(counts))
 
     def measure(self, matched: Matched, plain: I8, reports: Reports) -> tuple[int, dict[int, int]]:
         """Return a close lower bound of the bytes of some matches' rows, without building them.
@@ -182,6 +219,8 @@ class QueueIntake:
         Also return the notifications of each queue.
         """
         matches, catalogue, tenant = matched.matches, matched.catalogue, tenant_of(matched.publisher)
+        if (own := self._with_own_rows(matched, plain, reports)) is not None:
+            plain, reports = plain[:0], own
         plain = plain[self.takers(matched, filters=False).counts(matches.rows[plain]) > 0]
         size_bytes, skip_bytes = 0, len(prefix_of(tenant))
         for event, rows in (reports[:2], (matches.events_of(plain), matches.rows[plain])):
@@ -238,7 +277,9 @@ class QueueIntake:
         their texts is added to `text_bytes`, by owner.
         """
         matches, catalogue, tenant = matched.matches, matched.catalogue, tenant_of(matched.publisher)
-        queues = self._queues
+        queues, report_count = self._queues, 0 if reports is None else len(reports.row)
+        if (own := self._with_own_rows(matched, plain, reports)) is not None:
+            plain, reports = plain[:0], own
         plain_count = len(queues.of_tenant(tenant)) - queues.filtering_count(tenant)
         reports = reports if reports is not None and len(reports.row) else None
         if not (reports or (plain_count and len(plain))):
@@ -326,10 +367,10 @@ class QueueIntake:
             Chunk(
                 *origins[member.item(events.start)],
                 dict(zip(indices[events], texts[events], strict=True)),
-                *cut_rows(*built, own),
+                *cut_rows(*built, some),
                 version=matched.version,
             )
-            for events, own in _chunks(starts, counts, event_bytes, totals, sections)
+            for events, some in _chunks(starts, counts, event_bytes, totals, sections)
         ]
         if SEPARATOR in b"".join(texts):
             _set_cells_apart(chunks)
@@ -345,7 +386,7 @@ class QueueIntake:
         members = (
             _stored_members(matched.members, shares, member.repeat(counts), hashes) if matched.members else ()
         )
-        return Routed(chunks, shares, left_out, report_offsets[plain_size:], members)
+        return Routed(chunks, shares, left_out, report_offsets[len(report_offsets) - report_count :], members)
 
     def _selected(self, route: I4, sizes: I8, hashes: np.ndarray, size_bytes_max: int) -> list[StoredShare]:
         """Return the shares of the queues that select owners, given each notification's route."""

@@ -13,9 +13,11 @@ from collections.abc import Callable
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8, U4, expand_slices
+from pubsub_cluster.base.grouping import distinct_with_indices
 from pubsub_cluster.coordinator.listeners.owner_cache import OwnerCache
 from pubsub_cluster.coordinator.listeners.rows import owner_names
 from pubsub_cluster.coordinator.queues.backlog.queues import Queue, Queues
+from pubsub_cluster.registry.row_summaries import RowSummaries
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
 
@@ -44,6 +46,21 @@ class Routes:
             self._clear()
         return self._of_owner.numbers(owner, catalogue, owner_count)
 
+    def of_names(self, route: I4, named: RowSummaries, rows: I4, tenant: str, filters: bool) -> I4:
+        """Return the whole route of some rows, given that of their owners: only queues that they name."""
+        pairs, at = distinct_with_indices(route.astype(np.int64) << 32 | named.queues.take(rows))
+        for pair in pairs.tolist():
+            if (tenant, pair) not in self._of_names:
+                names, of_all = named.queue_lists[pair & 0xFFFFFFFF], self._queues.taking_all(tenant)
+                accepting = [*self[pair >> 32], *[one for one in of_all if one.filters == filters]]
+                self._of_names[tenant, pair] = self.number_of(
+                    tuple(
+                        one for one in accepting if not names or one.definition is None or one.name in names
+                    )
+                )
+        found: I4 = np.array([self._of_names[tenant, pair] for pair in pairs.tolist()], np.int32)[at]
+        return found
+
     def number_of(self, queues: tuple[Queue, ...]) -> int:
         """Return the route that has these queues."""
         number = self._numbers.setdefault(queues, len(self._routes))
@@ -68,6 +85,7 @@ class Routes:
 
     def _clear(self) -> None:
         self._of_owner.clear()
+        self._of_names: dict[tuple[str, int], int] = {}
         self._routes: list[tuple[Queue, ...]] = [()]
         self._numbers: dict[tuple[Queue, ...], int] = {(): 0}
         self._members, self._bounds = array("I"), array("q", (0, 0))

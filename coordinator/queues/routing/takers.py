@@ -1,8 +1,8 @@
 """Finds the queues that take each match of a publication.
 
 Some queues take the matches of every owner, and need no lookup. The other queues select owners, and `routes`
-finds them from the owner of each matched catalogue row. Queues that deduplicate are handled apart from the
-rest, because their matches must first be decided.
+finds them from the owner of each matched catalogue row, and from the queues that it names.
+Queues that deduplicate are handled apart from the rest, because their matches must first be decided.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from msgspec import Struct
 
 from pubsub_cluster.base.arrays import I4, I8, U4
 from pubsub_cluster.coordinator.queues.routing.routes import Routes
+from pubsub_cluster.registry.row_summaries import RowSummaries
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
 
@@ -25,6 +26,8 @@ class Takers(Struct):
         Of these queues.
     of_all : list of int
         The numbers of those that take every owner. `routes` finds the rest by the owner.
+    named : RowSummaries or None
+        Given if subscriptions of the tenant name queues. `routes` then finds all.
     """
 
     count: int
@@ -32,6 +35,9 @@ class Takers(Struct):
     routes: Routes
     catalogue: CatalogueReader
     owner_count: int
+    tenant: str
+    filters: bool
+    named: RowSummaries | None
 
     @property
     def common_count(self) -> int | None:
@@ -56,7 +62,7 @@ class Takers(Struct):
         return index[order], queue[order]
 
     def takes(self, queue: U4, rows: I4) -> npt.NDArray[np.bool_]:
-        """Return whether each of some queues takes the owner of its row."""
+        """Return whether each of some queues takes its row."""
         if not len(rows) or self.common_count is not None:
             return np.ones(len(rows), np.bool_)
         selected, selecting = self.routes.expand(self._routes_of(rows))
@@ -65,6 +71,11 @@ class Takers(Struct):
         return takes
 
     def _routes_of(self, rows: I4) -> I4:
-        return self.routes.of_owners(
+        route = self.routes.of_owners(
             self.catalogue.columns.owner.take(rows), self.catalogue, self.owner_count
+        )
+        return (
+            route
+            if self.named is None
+            else self.routes.of_names(route, self.named, rows, self.tenant, self.filters)
         )

@@ -363,6 +363,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         repeat the call. Returns the numbers of ``subscriptions`` and ``notifications``, and in
         ``queues_kept`` the names of any queues that still list the owner.
         """
+        await self._session.ask(Op.ERASE, {"owner": name_text(owner), "announce": True})
         removed, count, after = await self.unsubscribe_owner(owner), 0, None
         while True:
             found = (await self._session.ask(Op.ERASE, {"owner": name_text(owner), "after": after})).header

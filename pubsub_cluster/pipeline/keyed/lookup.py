@@ -127,7 +127,7 @@ class Lookup:
                 )
             elif with_gaps and (ending := self._ending(part, rules.row.item(rule))):
                 question.answer_clear_when(first_satisfying(question, ending))
-        for question in answer_paused(paused, now):
+        for question in answer_paused(paused):
             if (number := rules.recovery.item(rule := handle_of(question.history.rule))) >= 0:
                 recovery = self._directories[rules.part.item(rule)].condition(number)
-                question.answer_paused(has_recovered=first_satisfying(question, recovery) >= 0)
+                question.answer_clear_when(first_satisfying(question, recovery))

@@ -181,9 +181,9 @@ class Decider:
             if len(event) + len(known) < MATCHES_PER_DECODING * len(keys):
                 return True  # looking for gaps would take longer than deciding for each alert
             chosen, own = distinct(own_rules >> _HALF).astype(np.int64), np.isin(keys, own_keys).nonzero()[0]
-            return bool((rules.status[chosen] >= 0).any()) or lookup.may_have_gaps(
-                rules, chosen, values, own.tolist()
-            )
+            return bool(
+                ((rules.status[chosen] >= 0) | ~rules.is_active[chosen]).any()
+            ) or lookup.may_have_gaps(rules, chosen, values, own.tolist())
 
         batch = Batch(
             keys=keys,

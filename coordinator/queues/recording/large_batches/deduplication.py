@@ -18,6 +18,7 @@ from typing import NamedTuple
 import numpy as np
 
 from pubsub_cluster.alerts.columns import NO_ALERTS, NO_KEY, Alerts, Mask
+from pubsub_cluster.alerts.copying import Copies
 from pubsub_cluster.alerts.decision import Decision
 from pubsub_cluster.alerts.history import Matches
 from pubsub_cluster.alerts.packing import pack
@@ -178,7 +179,10 @@ class LargeBatchDeduplication:
         by_bucket = yield from sorted_into(
             buckets,
             len(matches.rows),
-            lambda match: buckets.of(key_idx[matches.events_of(match)], handles.take(matches.rows[match])),
+            lambda match: buckets.of(
+                key_idx[matches.events_of(match)],
+                self._judge.families(handles.take(matches.rows[match]).astype(np.uint32)),
+            ),
         )
         for bucket in buckets:
             if not bucket.part:
@@ -186,7 +190,9 @@ class LargeBatchDeduplication:
                 self._states.clear()
                 known = KnownAlerts(self._alert_state.table, self._budget, self._left_out)
                 own = distinct[bucket.items][stored[bucket.items] > 0]
-                yield from known.read(own, int(stored[bucket.items].sum()), bucket.part_count)
+                yield from known.read(
+                    own, int(stored[bucket.items].sum()), bucket.part_count, self._judge.families
+                )
             events = np.sort(by_key[bounds[bucket.items.start] : bounds[bucket.items.stop]])
             yield from self._decide_bucket(
                 bucket, known, source_idx, events, keys[events], by_bucket.of(bucket)
@@ -207,9 +213,7 @@ class LargeBatchDeduplication:
         slots = policies.slots(queue)
         is_own = (slots < len(policies)) & (policies.source[slots] == source_idx)
         if self._judge.lateness.late:
-            is_own &= self._judge.lateness.counts(
-                policies.order[slots], matched.matches.events_of(chosen)[at]
-            )
+            is_own &= self._judge.lateness.counts(queue, matched.matches.events_of(chosen)[at])
         at, queue = at[is_own], queue[is_own]
         if self._lateness.places:
             order = self._lateness.places_of(queue, matched.matches.events_of(chosen)[at]).argsort(
@@ -219,8 +223,8 @@ class LargeBatchDeduplication:
         event = events.searchsorted(matched.matches.events_of(chosen))[at]
         matches = Matches(event, alert_state.identities(matched.catalogue, rows[at]), queue)
         alerts = yield from known.of(bucket.part, keys, matches)
-        copies = self._judge.prepare(alerts, keys, events, matches)
-        decision, cleared = yield from self._judge.decide(copies, events)
+        screened = self._judge.prepare(alerts, keys, events, matches, rows[at])
+        decision, cleared = yield from self._judge.decide(screened, Copies(screened.batch), events)
         known.take(decision)
         is_kept = alert_state.within_limit(decision, self._added)
         without_key = queue[keys[event] == NO_KEY]

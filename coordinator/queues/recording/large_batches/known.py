@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 import numpy as np
 
@@ -10,7 +10,7 @@ from pubsub_cluster.alerts.columns import DTYPES, NO_ALERTS, NO_KEY, Alerts, joi
 from pubsub_cluster.alerts.decision import Decision
 from pubsub_cluster.alerts.history import Matches
 from pubsub_cluster.alerts.packing import unpack
-from pubsub_cluster.base.arrays import I8, U8
+from pubsub_cluster.base.arrays import I8, U4, U8
 from pubsub_cluster.base.grouping import distinct, is_among
 from pubsub_cluster.coordinator.queues.deduplication.table import AlertTable
 from pubsub_cluster.coordinator.queues.recording.large_batches import buckets
@@ -30,8 +30,8 @@ class KnownAlerts:
         self._parts: buckets.Sorted | None = None
         self._notes: dict[bytes, bytes] = {}
 
-    def read(self, keys: U8, count_max: int, part_count: int) -> Steps[None]:
-        """Read the alerts of some keys, and divide them by subscription as `Buckets` does."""
+    def read(self, keys: U8, count_max: int, part_count: int, families: Callable[[U4], U4]) -> Steps[None]:
+        """Read the alerts of some keys, and divide them by `Judge.families` as `Buckets` does."""
         self._budget.take(ALERT_SIZE_BYTES * count_max)
         self._keys, self._is_replaced = keys, np.zeros(count_max, np.bool_)
         room, size = Alerts.zeros(count_max), 0
@@ -52,7 +52,9 @@ class KnownAlerts:
             self._parts = yield from buckets.sorted_into(
                 buckets.Buckets(np.array([part_count * buckets.STEP_MATCHES])),
                 size,
-                lambda at: buckets.part_of(room.rule[at] >> np.uint64(32), part_count),
+                lambda at: buckets.part_of(
+                    families((room.rule[at] >> np.uint64(32)).astype(np.uint32)), part_count
+                ),
             )
 
     def of(self, part: int, keys: U8, matches: Matches) -> Steps[Alerts]:

@@ -1,0 +1,130 @@
+"""Knows when each key began and when its watched values changed, for `notify_new` and `watch`.
+
+A key's *record* is a few further entries beside its newest rank (`newest`), which the queues with the same
+`key` and `order_by` share. A *stamp* is the catalogue's version and the time of an event, in one integer.
+Records do not expire, because a key without one would be new again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+import numpy as np
+
+from pubsub_cluster.alerts.columns import NO_KEY, Mask
+from pubsub_cluster.alerts.ordering import NO_RANK
+from pubsub_cluster.alerts.transitions import SECONDS_MAX
+from pubsub_cluster.base.arrays import I8, U8
+from pubsub_cluster.base.grouping import distinct_with_indices, lengths_of, mixed, run_starts, with_end
+from pubsub_cluster.base.tenants import tenant_of
+from pubsub_cluster.coordinator.queues.deduplication.lateness import Lateness
+from pubsub_cluster.coordinator.queues.deduplication.newest import NewestRanks
+from pubsub_cluster.coordinator.queues.deduplication.queue_policies import QueuePolicies, Sharers
+from pubsub_cluster.coordinator.queues.routing.intake import Matched
+from pubsub_cluster.coordinator.queues.store.state.newest_rows import entries_of
+from pubsub_cluster.coordinator.queues.store.state.schema import stable_hash
+from pubsub_cluster.coordinator.steps import Steps
+
+_VERSIONS = 2**31  # a stamp's version wraps around, which takes far longer than a key is new
+
+
+class News(NamedTuple):
+    """What the records say about each event of a publication, to some queues that watch the same values.
+
+    Attributes
+    ----------
+    version, at_s : int64[events]
+        When its key began, or last changed. The time is 0 for a key that is older than its record.
+    is_change : bool[events]
+    change_count : int64[events]
+        Of its key in this publication, up to and including it.
+    """
+
+    queues: list[int]
+    version: I8
+    at_s: I8
+    is_change: Mask
+    change_count: I8
+
+
+class KeyRecords:
+    """Reads the records of one publication's keys. `entries` gathers what must be stored with it."""
+
+    def __init__(self, matched: Matched, newest: NewestRanks, lateness: Lateness, now_s: int) -> None:
+        self._matched, self._newest, self._lateness, self._now_s = matched, newest, lateness, now_s
+        self._stamp = matched.version % _VERSIONS << 32 | now_s
+        self.entries: list[bytes] = []
+
+    def news(self, policies: QueuePolicies) -> Steps[list[News]]:
+        """Return the news for the publisher's queues; raises `StoreError`."""
+        found = []
+        for sharers in policies.sharers.get(tenant_of(self._matched.publisher), {}).values():
+            found += yield from self._news_of(sharers)
+        return found
+
+    def _news_of(self, sharers: Sharers) -> Steps[list[News]]:
+        keys, lateness = (yield from self._matched.keys_of(sharers.key)), self._lateness
+        every = np.arange(len(keys))
+        queue = np.full(len(keys), next(iter(sharers.queues.values()))[0], np.uint32)
+        own = ((keys != NO_KEY) & lateness.counts(queue, every)).nonzero()[0]
+        own = own[np.lexsort((lateness.places_of(queue, every)[own], keys[own]))]  # by key, as they count
+        distinct, key_idx = distinct_with_indices(keys[own])
+        first = yield from self._newest.find(names := _names(sharers, distinct), self._now_s)
+        is_unknown = first == NO_RANK
+        first[is_unknown] = self._stamp
+        for order, had_rank in lateness.had_ranks:
+            if queue[:1].tolist() and queue.item(0) in order.queues:
+                first[key_idx[had_rank[own] & is_unknown[key_idx]]] = 0
+        self.entries.append(entries_of(names[is_unknown], first[is_unknown], SECONDS_MAX))
+        changes = {}
+        for attribute in {one for watched in sharers.queues for one in watched}:
+            values = (yield from self._matched.keys_of(attribute))[own].view(np.int64)
+            changes[attribute] = yield from self._changes(sharers, attribute, distinct, key_idx, values)
+        return [
+            self._combined(queues, len(keys), own, key_idx, first, [changes[one] for one in watched])
+            for watched, queues in sharers.queues.items()
+        ]
+
+    def _changes(
+        self, sharers: Sharers, attribute: str, keys: U8, key_idx: I8, values: I8
+    ) -> Steps[tuple[I8, Mask]]:
+        """Return the stamp of each key's last stored change, and which events change its value."""
+        value_names, stamp_names = (_names(sharers, keys, attribute, one) for one in ("value", "stamp"))
+        stored = yield from self._newest.find(np.append(value_names, stamp_names), self._now_s)
+        at = values.nonzero()[0]  # an event without the value leaves it as it is
+        starts, before = run_starts(key_idx[at]), np.roll(values[at], 1)
+        before[starts] = stored[key_idx[at[starts]]]
+        is_change = np.zeros(len(values), np.bool_)
+        is_change[at] = (before != values[at]) & (before != NO_RANK)
+        last = at[with_end(starts, len(at))[1:] - 1]
+        last, changed = last[values[last] != stored[key_idx[last]]], np.unique(key_idx[is_change])
+        self.entries.append(entries_of(value_names[key_idx[last]], values[last], SECONDS_MAX))
+        self.entries.append(entries_of(stamp_names[changed], np.full(len(changed), self._stamp), SECONDS_MAX))
+        return stored[len(keys) :].clip(0), is_change
+
+    def _combined(
+        self,
+        queues: list[int],
+        size: int,
+        own: I8,
+        key_idx: I8,
+        first: I8,
+        changes: Sequence[tuple[I8, Mask]],
+    ) -> News:
+        version, stamps = self._matched.version, np.array([first, *[one for one, _ in changes]])
+        versions = np.where(stamps, version - (version - (stamps >> 32)) % _VERSIONS, 0)
+        numbers = np.zeros((3, size), np.int64)
+        news = News(queues, numbers[0], numbers[1], np.zeros(size, np.bool_), numbers[2])
+        news.version[own], news.at_s[own] = versions.max(0)[key_idx], (stamps & SECONDS_MAX).max(0)[key_idx]
+        if changes and (is_change := np.any([one for _, one in changes], 0)).any():
+            starts, counts = run_starts(key_idx), is_change.cumsum()
+            earlier = (counts - is_change)[starts].repeat(lengths_of(with_end(starts, len(own))))
+            news.is_change[own], news.change_count[own] = is_change, counts - earlier
+            news.version[news.change_count > 0], news.at_s[news.change_count > 0] = version, self._now_s
+        return news
+
+
+def _names(sharers: Sharers, keys: U8, *part: str) -> I8:
+    salt = np.uint64(stable_hash(sharers.salt, *part) if part else sharers.salt)
+    return mixed(keys ^ salt).view(np.int64)
