@@ -34,8 +34,8 @@ from pubsub_cluster.coordinator.storage.sqlite_checks import (
 )
 from pubsub_cluster.storage.change_groups import NO_CHANGES
 
-STORE_FORMAT = "7"
-CHECKSUMMED_FORMATS = ("4", "5", "6", STORE_FORMAT)  # they have the same tables; only their groups differ
+STORE_FORMAT = "8"
+CHECKSUMMED_FORMATS = ("4", "5", "6", "7", STORE_FORMAT)  # the same tables; only their groups differ
 READABLE_FORMATS = ("1", "2", "3", *CHECKSUMMED_FORMATS)
 TABLES = {
     "meta": META_TABLE,

@@ -35,7 +35,7 @@ from pubsub_cluster.system.syncing import sync_file
 MAGIC = b"PSCPACK\n"
 END_MAGIC = b"PSCDONE\n"
 PACKED_FORMAT = 1
-CONTENT_VERSIONS = {"backup": 4, "snapshot": 7, "layout": 8, "changes": 4}
+CONTENT_VERSIONS = {"backup": 5, "snapshot": 7, "layout": 8, "changes": 5}
 """By kind; 1 where none is given. Raise one when older code would misread the contents, or when
 stored rules compile differently."""
 ALIGN_BYTES = 64

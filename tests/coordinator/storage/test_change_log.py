@@ -134,7 +134,7 @@ def test_an_older_log_opens_with_the_defaults_of_later_fields(
             )
         with contextlib.closing(ChangeLog(tmp_path, "full")) as store:
             assert list(store.replay()) == [change(1)]
-        assert connection.execute("SELECT value FROM meta WHERE key = 'format'").fetchone() == ("7",)
+        assert connection.execute("SELECT value FROM meta WHERE key = 'format'").fetchone() == ("8",)
 
 
 def test_log_in_the_previous_format_is_migrated(tmp_path: Path) -> None:
