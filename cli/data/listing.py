@@ -49,9 +49,9 @@ def list_(
 
     Lists all subscriptions, oldest first, or those with the given ids. With or without --json, each line is
     a JSON object that `load` accepts: id, owner, dialect, expr and clear_when (as written), valid_from and
-    valid_until (microseconds since the epoch), metadata, and enabled if it is false. A member of a set has
-    set and enabled. Unset fields are omitted. An unknown id is reported on standard error, with --json also
-    as an object with "id" and "error", and the exit code is 1.
+    valid_until (microseconds since the epoch), metadata, queue, and enabled if it is false. A member of a set
+    has set and enabled. Unset fields are omitted. An unknown id is reported on standard error, with --json
+    also as an object with "id" and "error", and the exit code is 1.
 
     A stored rule that would now be refused as a mistake is printed in a spelling that confirms its meaning,
     with a note on standard error.
@@ -116,7 +116,7 @@ def line_of(description: dict[str, Any]) -> dict[str, Any]:
     """Return the fields of an output line, omitting the handle and unset values."""
     line = {"id": description["id"], "owner": description["owner"]}
     line |= item_fields(description["expr"], description.get("clear_when"))
-    for key in "valid_from", "valid_until", "metadata":
+    for key in "valid_from", "valid_until", "metadata", "queue":
         if description[key] is not None:
             line[key] = description[key]
     if description["set"] is not None:  # all readers accept `set` if it comes with `enabled`

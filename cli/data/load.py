@@ -214,9 +214,9 @@ def load(
     Parquet table. It may also be inline JSON, or - for standard input.
 
     A subscription is either a bare expression, in text or JSON form, or an object or row with "expr" and
-    optionally "id", "owner", "metadata" (an object), "enabled", "clear_when", "valid_from" and "valid_until"
-    (a date, RFC 3339 or microseconds since the epoch). Lines that start with # are comments. Bad lines are
-    skipped and reported by number, and the exit code is then 1.
+    optionally "id", "owner", "metadata" (an object), "enabled", "clear_when", "queue" (a name or a list),
+    "valid_from" and "valid_until" (a date, RFC 3339 or microseconds since the epoch). Lines that start with #
+    are comments. Bad lines are skipped and reported by number, and the exit code is then 1.
 
     Lines that `list` printed for the members of a set make that set again, unless it exists.
 

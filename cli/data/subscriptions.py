@@ -38,6 +38,7 @@ if TYPE_CHECKING:
 @click.option("--valid-from", metavar="TIMESTAMP", help="Start of validity (inclusive).")
 @click.option("--valid-until", metavar="TIMESTAMP", help="End of validity (exclusive).")
 @click.option("--clear-when", metavar="EXPRESSION", help="For keyed queues: when a key is back to normal.")
+@click.option("--queue", "queues", metavar="NAME", multiple=True, help="Notify only this queue; repeatable.")
 @click.option("--set", "set_name", metavar="SET", help="Put it into this set (see `apply`).")
 @click.option("--paused", is_flag=True, help="Create it paused (see `resume`).")
 @click.option("--retained", type=click.IntRange(0, RETAINED_PER_REPLY_MAX), default=RETAINED_DEFAULT,
@@ -57,6 +58,7 @@ def subscribe(
     retained: int,
     as_json: bool,
     clear_when: str | None = None,
+    queues: tuple[str, ...] = (),
     set_name: str | None = None,
 ) -> None:
     """Add a subscription.
@@ -85,6 +87,7 @@ def subscribe(
             metadata=stored,
             enabled=not paused,
             clear_when=None if clear_when is None else _parse_condition(clear_when, dialect),
+            queue=queues or None,
             retained=retained,
         )
     _print_made("Subscribed", made, as_json)
@@ -100,6 +103,13 @@ def subscribe(
 @click.option("--valid-from", metavar="TIMESTAMP", help="Start of validity (inclusive); `none` clears it.")
 @click.option("--valid-until", metavar="TIMESTAMP", help="End of validity (exclusive); `none` clears it.")
 @click.option("--clear-when", metavar="EXPRESSION", help="When a key is back to normal; `none` removes it.")
+@click.option(
+    "--queue",
+    "queues",
+    metavar="NAME",
+    multiple=True,
+    help="Replaces its queues; repeatable. `none` removes them.",
+)
 @cluster_options
 @json_option
 def update(
@@ -112,8 +122,9 @@ def update(
     valid_until: str | None,
     as_json: bool,
     clear_when: str | None = None,
+    queues: tuple[str, ...] = (),
 ) -> None:
-    """Change the expressions, metadata or validity of a subscription.
+    """Change the expressions, metadata, validity or queues of a subscription.
 
     The update is atomic: each event sees either the old or the new version. The owner and the handle are
     unchanged, as is whatever you omit. EXPRESSION and timestamps are as for `subscribe`.
@@ -133,6 +144,8 @@ def update(
         given["metadata"] = None if metadata == "none" else _parse_metadata(metadata)
     if clear_when is not None:
         given["clear_when"] = None if clear_when == "none" else _parse_condition(clear_when, dialect)
+    if queues:
+        given["queue"] = None if queues == ("none",) else queues
     if expression is not None:
         given["expression"] = parse_expression(expression, dialect)
     elif (dialect and clear_when is None) or not given:

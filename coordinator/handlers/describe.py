@@ -135,6 +135,7 @@ def _description(change: Change) -> dict[str, Any]:
         "valid_until": None if change.valid_until == INT64_MAX else change.valid_until,
         "metadata": change.metadata and orjson.Fragment(change.metadata),
         "enabled": change.enabled,
+        "queue": list(change.queue) or None,
         "set": change.member and change.member[0],
         "revision": change.version,
         "expr": orjson.Fragment(change.expression),

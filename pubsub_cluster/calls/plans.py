@@ -5,9 +5,10 @@ The cluster stores a digest with each member, so an unchanged rule is neither se
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import reduce
 from hashlib import blake2s
@@ -18,10 +19,16 @@ import numpy as np
 import orjson
 
 from pubsub_cluster.base.buffers import trimmed
-from pubsub_cluster.base.errors import DuplicateIdError, ExpressionError, PubSubError, error_from_dict
+from pubsub_cluster.base.errors import (
+    CallerError,
+    DuplicateIdError,
+    ExpressionError,
+    PubSubError,
+    error_from_dict,
+)
 from pubsub_cluster.base.limits import INT64_MAX, check_limit
 from pubsub_cluster.calls.changes import encode_item, parts_of, with_wire_values
-from pubsub_cluster.language.record import name_text, without_reported
+from pubsub_cluster.language.record import name_text, queue_names, without_reported
 from pubsub_cluster.language.timestamps import base_time
 from pubsub_cluster.protocol.messages import SUBSCRIBE_ITEM_FIELDS, as_json
 from pubsub_cluster.protocol.sets import APPLY_SIZE_BYTES_MAX, DIGEST_BITS, REPORTED_MAX
@@ -87,6 +94,8 @@ class Definition:
         Both by id.
     errors : list of dict
         ``id`` and ``error`` of the rules that cannot be sent.
+    planned_queues : set of str
+        The queues that are added or changed first. A dry run omits them, since the cluster would refuse them.
     """
 
     def __init__(self, name: str, rules: Iterable[Mapping[str, Any]], owner: str | None) -> None:
@@ -94,6 +103,7 @@ class Definition:
             raise ExpressionError("expected many rules, not one", seen=rules, remedy="Put it in a list.")
         self.name = name
         self.errors: list[dict[str, Any]] = []
+        self.planned_queues: set[str] = set()
         self._anonymous: set[str] = set()
         self._owner = owner
         # Rules with built conditions are hashed as they are sent, so the order of their fields counts.
@@ -192,6 +202,20 @@ class Definition:
         rules = (self.rules[id] for id in ids if id in self._anonymous)
         return [rule | {"id": None} for rule in rules if rule.get("owner") is None]
 
+    def plan_queues(self, accepts: Mapping[str, Callable[[str], bool]], default_owner: str) -> None:
+        """Set `planned_queues`, and refuse each rule that names one which will not accept its owner."""
+        self.planned_queues = set(accepts)
+        for id, rule in self.rules.items():
+            if rule.get("queue") is None:
+                continue
+            owner = default_owner if rule.get("owner") is None else str(name_text(rule["owner"]))
+            with contextlib.suppress(ExpressionError):  # `buffers` reports it
+                for name in self.planned_queues.intersection(queue_names(rule["queue"])):
+                    if not accepts[name](owner):
+                        remedy = "Name another queue, or change its `owners` or `owner_prefix`."
+                        condition = f"the queue {name!r} does not accept this owner"
+                        self._refuse(id, CallerError(condition, seen=owner, remedy=remedy))
+
     def fields(self) -> dict[str, Any]:
         """Return the header fields that describe the set."""
         return {
@@ -205,9 +229,11 @@ class Definition:
         put = []
         for id in (*plan.changed, *plan.added):
             try:
-                item = self._sent.get(id)
+                item, rule = self._sent.get(id), self.rules[id]
+                if plan.dry_run and self.planned_queues and (named := queue_names(rule.get("queue"))):
+                    item, rule = None, rule | {"queue": sorted(set(named) - self.planned_queues)}
                 if item is None or len(item) > size_bytes_max:
-                    item = encode_item(self.rules[id], SUBSCRIBE_ITEM_FIELDS, size_bytes_max)
+                    item = encode_item(rule, SUBSCRIBE_ITEM_FIELDS, size_bytes_max)
                 put.append(b"[%d,%b]" % (self.digests[id], item))
             except PubSubError as error:
                 self._refuse(id, error)

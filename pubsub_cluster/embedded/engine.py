@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from pathlib import Path
 from typing import Any, Self
@@ -124,11 +124,12 @@ class Engine:
         metadata: Mapping[str, Any] | None = None,
         enabled: bool = True,
         clear_when: Any = None,
+        queue: str | Sequence[str] | None = None,
         replace: bool = False,
     ) -> Subscribed:
         """Make a subscription; return its id, handle, number of clauses and whether it can never match.
 
-        The arguments are those of `Client.subscribe`. `clear_when` is only stored: an engine has no queues.
+        The arguments are those of `Client.subscribe`. An engine only stores `clear_when` and `queue`.
 
         Raises
         ------
@@ -146,6 +147,8 @@ class Engine:
             item["enabled"] = enabled
         if clear_when is not None:
             item["clear_when"] = written_condition(clear_when, dialect)
+        if queue is not None:
+            item["queue"] = queue
         return self._change(Registry.subscribe_now, standard_item(item), flag("replace", replace))
 
     def subscribe_many(
@@ -162,7 +165,7 @@ class Engine:
         ----------
         items : iterable
             Each is an expression as for `subscribe`, or a mapping that has ``expr``, and may have ``id owner
-            valid_from valid_until metadata enabled clear_when dialect``.
+            valid_from valid_until metadata enabled clear_when queue dialect``.
         on_progress : callable, optional
             Called with the number of items done so far, once per 2,000.
         replace : bool
@@ -185,6 +188,7 @@ class Engine:
         metadata: Mapping[str, Any] | Keep | None = KEEP,
         enabled: bool | Keep = KEEP,
         clear_when: Any = KEEP,
+        queue: str | Sequence[str] | Keep | None = KEEP,
         **window: Validity | Keep | None,
     ) -> Subscribed:
         """Replace those fields of a subscription that are given; see `Client.update`."""
@@ -194,6 +198,7 @@ class Engine:
             "metadata": metadata,
             "enabled": enabled,
             "clear_when": KEEP if clear_when is KEEP else written_condition(clear_when, dialect),
+            "queue": queue,
             **window,
         }
         given = {name: value for name, value in item.items() if value is not KEEP}
@@ -479,7 +484,7 @@ class Engine:
             return map(Listed, ids, handles, map(decoded, table.sources.take(rows.tolist())))
 
     def describe(self, id: str, *, expression: bool = False) -> dict[str, Any]:
-        """Return ``id handle owner valid_from valid_until metadata enabled set``.
+        """Return ``id handle owner valid_from valid_until metadata enabled queue set``.
 
         `expression` adds ``expr``, and ``clear_when`` if there is one.
 

@@ -119,7 +119,7 @@ class SubscriptionTable:
             changes.append(change)
             if change.version > registry.version:
                 registry.apply(1)
-            elif change.metadata is not None or change.clear_when is not None or not change.enabled:
+            elif change.metadata or change.clear_when or change.queue or not change.enabled:
                 registry.details.follow(changes)  # only now, because going back to `mark` keeps details
             self._record(changes)
         except BaseException as error:

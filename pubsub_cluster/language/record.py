@@ -210,12 +210,15 @@ def record_of(item: Any, limits: Limits) -> SubscriptionRecord:
     if "clear_when" in body and (condition := body["clear_when"]) is not None:
         record.clear_when = _encoded_condition(condition)
         check_expression_size(len(record.clear_when), limits)
-    if "queue" in body and body["queue"] is not None:
-        record.queue = _queue_names(body["queue"])
+    if "queue" in body:
+        record.queue = queue_names(body["queue"])
     return record
 
 
-def _queue_names(given: Any) -> tuple[str, ...]:
+def queue_names(given: Any) -> tuple[str, ...]:
+    """Return the distinct names of a ``queue``, sorted; raises `ExpressionError`."""
+    if given is None:
+        return ()
     names = given if isinstance(given, list | tuple) else [given]
     if len(names) > QUEUES_MAX:
         raise ExpressionError("`queue` names too many queues", seen=len(names), limit=QUEUES_MAX)

@@ -18,6 +18,7 @@ from pubsub_cluster.pipeline.io.paths import local_path
 from pubsub_cluster.pipeline.storage.files import Location
 from pubsub_cluster.readers import BadLine, Note, ReadOptions, SubscriptionReader
 from pubsub_cluster.readers.rules.parameters import Parameters
+from pubsub_cluster.readers.rules.queue_column import cell_of_queue
 from pubsub_cluster.storage.change_groups import Change
 from pubsub_cluster.storage.packed_file import MAGIC
 
@@ -126,6 +127,7 @@ def rows_of_changes(changes: Iterable[Change]) -> list[dict[str, Any]]:
             "metadata": one.metadata and one.metadata.decode(),
             "enabled": one.enabled,
             "clear_when": one.clear_when and one.clear_when.decode(),
+            "queue": cell_of_queue(one.queue),
             "handle": one.handle,
         }
         for one in changes

@@ -52,6 +52,7 @@ from pubsub_cluster.readers.rules.other_files import (
     refuse_other_file,
 )
 from pubsub_cluster.readers.rules.parameters import Parameters
+from pubsub_cluster.readers.rules.queue_column import queue_of_cell
 from pubsub_cluster.readers.rules.standby import without_disabled_copies
 from pubsub_cluster.readers.rules.validity import advise_format, bound_of_cell, with_iso_bounds
 from pubsub_cluster.readers.source import LINE_SIZE_BYTES_MAX, Source, encode_record
@@ -367,6 +368,9 @@ def _row_item(line: bytes, dialect: str | None, is_workbook: bool, on_options: C
         elif key == "enabled":
             if (meant := is_enabled(value)) is not None:
                 item[key] = meant
+        elif key == "queue":
+            if names := queue_of_cell(value):
+                item[key] = names
         elif key in WINDOW_KEYS and isinstance(value, str) and value:
             item[key] = bound_of_cell(key, value, is_workbook)
         elif value != "":

@@ -145,7 +145,7 @@ def test_listing_returns_subscriptions_with_metadata() -> None:
     assert list(before) == [("x", 1, "a  =  1"), ("y", 2, {"attr": "b", "op": ">", "value": 2})]
     assert (len(engine), list(engine), "x" in engine, 1 in engine) == (2, ["x", "y"], True, False)
     known, unknown = engine.describe_many(["x", "z"], expressions=True)
-    kept = {"owner": "ann", "valid_from": 5, "valid_until": None, "metadata": {"level": 3}}
+    kept = {"owner": "ann", "valid_from": 5, "valid_until": None, "metadata": {"level": 3}, "queue": None}
     assert known == {"id": "x", "handle": 1, "expr": "a = 3", "enabled": True, "set": None, **kept}
     assert isinstance(unknown, errors.UnknownIdError)
     engine.update("x", "a = 3", metadata=None)

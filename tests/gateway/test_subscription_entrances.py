@@ -1,6 +1,7 @@
 """The same subscriptions through every entrance get the same verdict and are stored alike."""
 
 import asyncio
+import contextlib
 import json
 import uuid
 from datetime import UTC, date, datetime
@@ -11,9 +12,10 @@ import numpy as np
 import pytest
 
 from pubsub_cluster import AsyncClient, Engine, PubSubError, attr
+from pubsub_cluster.language.record import ITEM_KEYS
 from tests.support.commands import run
 from tests.support.gateways import tenant_client
-from tests.support.subscription_items import EVENT, INVALID, MATCHING, STORED, VALID, stored_fields
+from tests.support.subscription_items import EVENT, INVALID, MATCHING, QUEUES, STORED, VALID, stored_fields
 
 pytestmark = [
     pytest.mark.cluster,
@@ -22,7 +24,7 @@ pytestmark = [
 ]
 
 ITEMS = VALID | INVALID
-KEYWORDS = {"id", "dialect", "owner", "valid_from", "valid_until", "metadata", "enabled", "clear_when"}
+KEYWORDS = ITEM_KEYS - {"expr"}
 
 
 @pytest.fixture
@@ -33,7 +35,12 @@ def tenant():
 @pytest.fixture
 def client(served, tenant):
     with served.client(tenant=tenant) as client:
+        for name in QUEUES:
+            client.queue_put(name)
         yield client
+        for name in QUEUES:
+            with contextlib.suppress(PubSubError):  # a subscription still names it
+                client.queue_delete(name)
 
 
 @pytest.fixture
@@ -105,7 +112,7 @@ def test_python_values_are_converted_alike(target):
     for id, valid_from in ((np.int64(7), moment), (key, date(2020, 1, 1)), (np.str_("x"), np.int64(since))):
         fields = {"id": id, "owner": id, "valid_from": valid_from, "metadata": MappingProxyType({"a": 1})}
         expected = {"expr": "x = 1", "owner": str(id), "valid_from": since, "valid_until": None}
-        expected |= {"metadata": {"a": 1}, "enabled": True, "clear_when": None}
+        expected |= {"metadata": {"a": 1}, "enabled": True, "clear_when": None, "queue": None}
         for call in (subscribe_with_keywords, lambda target, item: target.subscribe_many([item])):
             call(target, {"expr": "x = 1", **fields})
             assert stored_in(target) == {str(id): expected}
@@ -315,7 +322,7 @@ def test_the_console_previews_saves_and_removes_clear_when(http, client):
 def test_replace_agrees_with_a_dictionary(target):
     rng, model = Random(8), {}
     choices = {"owner": "ab", "metadata": [{"a": 1}, {"b": 2}], "enabled": [False], "valid_from": [1, 2]}
-    choices["clear_when"] = ["x = 3", "x = 4"]
+    choices |= {"clear_when": ["x = 3", "x = 4"], "queue": [["mail"], list(QUEUES)]}
     for _ in range(25):
         items = [
             {"id": rng.choice("pqrstuvw"), "expr": rng.choice(("x = 1", "x = 2", "x ="))}
@@ -334,3 +341,66 @@ def test_replace_agrees_with_a_dictionary(target):
     made = [target.subscribe(f"y = {n}", id="one", replace=True) for n in (1, 2)]
     assert made[0].handle == made[1].handle
     assert target.describe("one", expression=True)["expr"] == "y = 2"
+
+
+def queues_in(target):
+    return {id: fields["queue"] for id, fields in stored_in(target).items()}
+
+
+def test_queue_is_updated_by_itself(target):
+    target.subscribe("x = 1", id="a", queue="mail")
+    target.update("a", "x = 2", enabled=False)
+    assert target.describe("a")["queue"] == ["mail"]
+    target.update("a", queue=QUEUES)
+    assert queues_in(target) == {"a": list(QUEUES)}
+    target.update("a", queue=None)
+    assert queues_in(target) == {"a": None}
+
+
+@pytest.mark.parametrize("count", [3, 1_200])
+def test_queue_survives_saving_an_engine(tmp_path, count, interpreted):
+    engine = Engine()
+    engine.subscribe_many({"id": n, "expr": f"x = {n}", "queue": QUEUES[: n % 3]} for n in range(count))
+    engine.save(tmp_path / "saved")
+    assert queues_in(Engine.load(tmp_path / "saved")) == queues_in(engine)
+    assert engine.describe(2)["queue"] == list(QUEUES)
+
+
+def test_queue_in_commands_and_files(served, tenant, client, tmp_path):
+    cluster, both = ("--data", served.data_dir, "--tenant", tenant), list(QUEUES)
+    run("subscribe", "x > 8", "--id", "a", "--queue", "mail", "--queue", "null", *cluster)
+    assert queues_in(client) == {"a": both}
+    run("update", "a", "--queue", "mail", *cluster)
+    assert queues_in(client) == {"a": ["mail"]}
+    run("update", "a", "--queue", "none", *cluster)
+    cells = {"b": "mail", "c": "mail, null", "d": '["mail","null"]', "e": "", "f": "NULL", "bad": "[mail"}
+    rows = "".join(f"{id};x > 8;{cell}\n" for id, cell in cells.items())
+    (tmp_path / "rules.csv").write_text("id;expr;Queue\n" + rows)
+    (tmp_path / "more.yaml").write_text("- {id: g, expr: x > 8, queue: [mail]}\n")
+    assert "column queue" in run("load", tmp_path, *cluster).stderr
+    named = {"b": ["mail"], "c": both, "d": both, "g": ["mail"]}
+    assert queues_in(client) == dict.fromkeys("aef") | named
+
+
+def test_queue_survives_http_and_the_console(http, client):
+    draft, path = {"id": "a", "text": "x = 1", "queue": "null, mail"}, "/v1/subscriptions/a"
+    http.post("/console/draft", json=draft).raise_for_status()
+    http.put(path, json=http.get(path).json()).raise_for_status()
+    http.patch(path, json={"expr": "x = 2"}).raise_for_status()
+    for edit in http.get("/console/draft?id=a").json() | {"text": "x = 3"}, {"id": "a", "text": "x = 4"}:
+        http.put("/console/draft", json=edit).raise_for_status()
+    assert http.get("/console/search").json()["items"][0]["queue"] == list(QUEUES)
+    assert http.patch(path, json={"queue": "mail"}).json()["queue"] == ["mail"]
+    http.put("/console/draft", json=draft | {"queue": " "}).raise_for_status()
+    assert queues_in(client) == {"a": None}
+
+
+def test_apply_takes_rules_that_name_its_own_queues(client):
+    rules, queues = [{"id": "a", "expr": "x = 1", "queue": ["own", "mail"]}], {"own": {"owners": ["ann"]}}
+    assert client.apply("s", rules, owner="ann", queues=queues, dry_run=True).added == ["a"]
+    with pytest.raises(PubSubError, match=r"nothing was applied.*does not accept"):
+        client.apply("s", rules, queues=queues)
+    assert len(client.queue_list()) == len(QUEUES)
+    client.apply("s", rules, owner="ann", queues=queues)
+    assert queues_in(client) == {"a": ["mail", "own"]}
+    assert not client.apply("s", rules, owner="ann", queues=queues)

@@ -176,6 +176,7 @@ def test_change_files_hold_the_input_rows(found: Any, size: int, tmp_path_factor
             "enabled": True,
             "member": None,
             "clear_when": None,
+            "queue": None,
         }
         for number, row in enumerate(by_id, start=1)
     ]

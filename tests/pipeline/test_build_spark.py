@@ -163,6 +163,7 @@ def test_build_accepts_the_same_lines_as_load() -> None:
         "metadata": '{"n":1}',
         "enabled": True,
         "clear_when": None,
+        "queue": None,
         "file": None,
     }
     named = [row_of_line(b"a = 1")["id"], row_of_line(b" a = 1\n")["id"], row_of_line(b"a = 2")["id"]]

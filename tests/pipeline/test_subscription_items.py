@@ -18,7 +18,7 @@ LINES = [json.dumps(item).encode() for item in ITEMS.values()]
 
 def fields_of(row):
     fields = {name: row[name] for name in ("valid_from", "valid_until", "enabled")}
-    fields["clear_when"] = json.loads(row["clear_when"] or "null")
+    fields |= {name: json.loads(row[name] or "null") for name in ("clear_when", "queue")}
     return fields | {"owner": row["owner"] or "default", "metadata": json.loads(row["metadata"] or "null")}
 
 
@@ -48,3 +48,9 @@ def test_build(tmp_path):
     written = [*writer.add(pa.RecordBatch.from_pylist(rows, pa.schema(COLUMNS))), *writer.finish()]
     assert [(one.kind, one.rows) for one in written] == [("fragment", len(VALID)), ("refused", len(INVALID))]
     assert set(pq.read_table(tmp_path / written[1].file)["file"].to_pylist()) == INVALID.keys()
+
+
+def test_prepare_takes_queues_as_text_or_as_a_list():
+    for cell in "b, a", '["a", "b"]', ["a", "b"]:
+        batch = pa.RecordBatch.from_pydict({"expr": ["x = 1"], "queue": [cell], FILE: ["f"], ROW: [1]})
+        assert SubscriptionPreparer(EMPTY_SCHEMA).rows(batch)["queue"].to_pylist() == ['["a","b"]']

@@ -309,6 +309,7 @@ def test_metadata_follows_a_subscription() -> None:
         "enabled": True,
         "revision": 2,
         "set": None,
+        "queue": None,
         "ok": True, "id": "a", "handle": 1, "owner": "default", "valid_from": None, "valid_until": None,
         "metadata": {"title": "T", "tags": ["x"]},
     }  # fmt: skip

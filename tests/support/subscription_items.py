@@ -1,9 +1,10 @@
 """Valid and invalid subscriptions, as JSON, for comparing the entrances. The id of most is their name."""
 
 EVENT = {"x": 1, "b": 2}
+QUEUES = "mail", "null"  # a cluster must have these
 YEAR_2020_US, YEAR_2099_US = 1_577_836_800 * 10**6, 4_070_908_800 * 10**6
 _DEFAULTS = {"expr": "x = 1", "owner": "default", "valid_from": None, "valid_until": None}
-_DEFAULTS |= {"metadata": None, "enabled": True, "clear_when": None}
+_DEFAULTS |= {"metadata": None, "enabled": True, "clear_when": None, "queue": None}
 _NATIVE = {"attr": "x", "op": "=", "value": 1}
 _SELECTOR = {"dialect": "sql", "filter": "b = 2"}
 _WITH_NULL = {"dialect": "eventbridge", "filter": {"b": [None]}}
@@ -46,6 +47,10 @@ _VALID = {
         {"expr": _SELECTOR, "clear_when": _WITH_NULL},
     ),
     "clear_when in no dialect": ({"expr": _SELECTOR, "clear_when": "x < 1"},) * 2,
+    "one queue": ({"queue": "mail"}, {"queue": ["mail"]}),
+    "several queues": ({"queue": ["null", "mail", "null"]}, {"queue": ["mail", "null"]}),
+    "a queue called null": ({"queue": "null"}, {"queue": ["null"]}),
+    "no queues": ({"queue": []}, {}),
 }
 _INVALID = {
     **{f"id {kind}": {"id": value} for kind, value in (("list", ["c"]), ("true", True), ("float", 1.5))},
@@ -78,6 +83,12 @@ _INVALID = {
     "clear_when false": {"clear_when": False},
     "clear_when list": {"clear_when": ["x < 1"]},
     "clear_when operator": {"clear_when": _NATIVE | {"op": "about"}},
+    "queue empty": {"queue": ""},
+    "queue number": {"queue": 7},
+    "queue false": {"queue": False},
+    "queue with a comma": {"queue": "mail,null"},
+    "queue nested": {"queue": [["mail"]]},
+    "queue many": {"queue": [f"q{number}" for number in range(65)]},
     "null expression": {"expr": None},
     "number expression": {"expr": 5},
     "list expression": {"expr": ["x = 1"]},

@@ -120,6 +120,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         metadata: Mapping[str, Any] | None = None,
         enabled: bool = True,
         clear_when: Any = None,
+        queue: str | Sequence[str] | None = None,
         retained: int = RETAINED_DEFAULT,
         replace: bool = False,
         set: str | None = None,
@@ -146,6 +147,9 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         clear_when : str, dict, Expression or Condition, optional
             For keyed queues: a key that has matched stays matching until one of its events satisfies this
             condition and does not match `expression`. The condition has no effect on which events match.
+        queue : str or sequence of str, optional
+            The only queues that take its matches. Each must exist and accept the owner. By default, all
+            queues that accept the owner take them.
         retained : int
             Maximum retained events to return in `Subscription.retained`; 0 skips the search.
         replace : bool
@@ -167,6 +171,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
             "valid_until": valid_until,
             "metadata": metadata,
             "clear_when": None if clear_when is None else in_dialect(clear_when, dialect),
+            "queue": queue,
         }
         item = {
             "expr": in_dialect(expression, dialect),
@@ -194,8 +199,8 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         ----------
         items : iterable
             Each is an expression as for `subscribe`, or a mapping with ``expr`` and optionally ``id``,
-            ``owner``, ``valid_from``, ``valid_until``, ``metadata``, ``enabled``, ``clear_when`` and
-            ``dialect``. They are read lazily, a few thousand at a time.
+            ``owner``, ``valid_from``, ``valid_until``, ``metadata``, ``enabled``, ``clear_when``,
+            ``queue`` and ``dialect``. They are read lazily, a few thousand at a time.
         on_progress : callable, optional
             Called with the number of items completed, about once per 2,000.
         retained : int
@@ -264,12 +269,13 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         metadata: Mapping[str, Any] | Keep | None = KEEP,
         enabled: bool | Keep = KEEP,
         clear_when: Any = KEEP,
+        queue: str | Sequence[str] | Keep | None = KEEP,
         if_revision: int | None = None,
     ) -> Subscription:
         """Atomically replace those fields of a subscription that are given.
 
-        None removes a validity bound, the metadata or `clear_when`. `dialect` is that of the new expressions.
-        ``enabled=False`` pauses the subscription, and True resumes it.
+        None removes a validity bound, the metadata, `clear_when` or `queue`. `dialect` is that of the new
+        expressions. ``enabled=False`` pauses the subscription, and True resumes it.
 
         Raises
         ------
@@ -287,6 +293,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
             "metadata": metadata,
             "enabled": enabled,
             "clear_when": clear_when,
+            "queue": queue,
             "if_revision": KEEP if if_revision is None else if_revision,
         }
         given = {k: v for k, v in item.items() if v is not KEEP}
@@ -420,10 +427,10 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
     async def describe_many(
         self, ids: Iterable[str], *, expressions: bool = False
     ) -> list[dict[str, Any] | PubSubError]:
-        """Return ``id handle owner valid_from valid_until metadata enabled set revision`` for each id.
+        """Return ``id handle owner valid_from valid_until metadata enabled queue set revision`` for each id.
 
-        `expressions` adds ``expr`` as it was submitted, and ``clear_when`` if there is one. An unknown id
-        gives an `UnknownIdError` in the list. Only committed changes are visible.
+        ``queue`` is a list or None. `expressions` adds ``expr`` as it was submitted, and ``clear_when`` if
+        there is one. An unknown id gives an `UnknownIdError` in the list. Only committed changes are visible.
         """
         return await self._catalogue.describe(ids, expressions)
 

@@ -138,6 +138,9 @@ class SetCalls(PreviewCalls, ConsumeCalls):
             for name, given in (queues or {}).items()
         }
         queue_changes = await self._queue_changes(queues)
+        if queue_changes:
+            accepts = {one["name"]: partial(_accepts, queues[one["name"]]) for one in queue_changes}
+            await self._compute(partial(definition.plan_queues, accepts, await self._default_owner()))
         warned: list[dict[str, Any]] = []
         if dry_run or queue_changes:
             plan = await self._apply_rules(definition, True, allow_empty or dry_run, adopt)
@@ -173,6 +176,9 @@ class SetCalls(PreviewCalls, ConsumeCalls):
     async def _digests(self, name: str) -> dict[str, int]:
         digests: dict[str, int] = (await self._session.ask(Op.SETS, {"name": name})).header["result"]
         return digests
+
+    async def _default_owner(self) -> str:
+        return (await self._session.ask(Op.WHOAMI, {})).header["result"]["owner"] or DEFAULT_OWNER
 
     async def _queue_changes(self, queues: Mapping[str, Mapping[str, Any]]) -> list[dict[str, str]]:
         changes = []
@@ -242,7 +248,7 @@ class SetCalls(PreviewCalls, ConsumeCalls):
         queues = await self.queue_list() if plan.removed or plan.changed else []
         if not (queues := [one for one in queues if one["remembered"]]):
             return []
-        default = (await self._session.ask(Op.WHOAMI, {})).header["result"]["owner"] or DEFAULT_OWNER
+        default = await self._default_owner()
         given = {id: definition.rules[id].get("owner") for id in plan.changed}
         owners = {id: str(default if owner is None else owner) for id, owner in given.items()}
         found = await self._abandoned_alarms(queues, set(plan.removed), owners)
@@ -283,7 +289,7 @@ class SetCalls(PreviewCalls, ConsumeCalls):
             for id, before in zip(ids, await self._catalogue.describe(ids, False), strict=True)
             if not isinstance(before, PubSubError) and owners.get(id) != before["owner"]
             for queue in watching
-            if _covers(queue, {"owners": [before["owner"]], "owner_prefix": None})
+            if _accepts(queue, before["owner"])
         ][:REPORTED_MAX]
 
     async def _with_effects(self, plan: Plan, definition: Definition) -> Plan:
@@ -311,6 +317,11 @@ def _wider_selection(old: Mapping[str, Any], new: Mapping[str, Any]) -> dict[str
         owners = sorted({*old["owners"], *new["owners"]})
         return {"owners": owners} if len(owners) <= OWNERS_MAX else None
     return None
+
+
+def _accepts(settings: Mapping[str, Any], owner: str) -> bool:
+    owners = settings.get("owners")
+    return owner in owners if owners else owner.startswith(settings.get("owner_prefix") or "")
 
 
 def _covers(outer: Mapping[str, Any], inner: Mapping[str, Any]) -> bool:

@@ -17,6 +17,10 @@ ClearWhen = Annotated[
     str | dict[str, Any] | None,
     Field(description="For keyed queues: when a key is back to normal. `dialect` applies to it too."),
 ]
+Queue = Annotated[
+    str | list[str] | None,
+    Field(description="The only queues that take its matches. Without it, all do that accept the owner."),
+]
 Time = Annotated[int | str | None, Field(description="RFC 3339, a date, or microseconds since the epoch.")]
 Name = Annotated[str, BeforeValidator(name_text)]
 """An id or an owner. It takes an integer too, but is documented as text: generated types must not widen."""
@@ -50,6 +54,7 @@ class SubscriptionItem(RequestBody):
     metadata: dict[str, Any] | None = None
     enabled: bool | None = Field(None, description="False pauses it.")
     clear_when: ClearWhen = None
+    queue: Queue = None
     ok: Annotated[bool | None, SkipValidation, _IGNORED] = None
     handle: Annotated[int | None, SkipValidation, _IGNORED] = None
     revision: Annotated[int | None, SkipValidation, _IGNORED] = None
@@ -69,6 +74,7 @@ class SubscriptionPatch(RequestBody):
     metadata: dict[str, Any] | None = None
     enabled: bool | None = Field(None, description="False pauses it, and true resumes it.")
     clear_when: ClearWhen = None
+    queue: Queue = None
 
 
 class Subscription(BaseModel):
@@ -86,6 +92,7 @@ class Subscription(BaseModel):
     valid_until_time: str | None = Field(description="The same instant in RFC 3339.")
     metadata: dict[str, Any] | None
     enabled: bool
+    queue: list[str] | None = Field(description="The only queues that take its matches, sorted.")
     state: State = Field(description="Only an `active` one matches; a `pending` one is not yet valid.")
     revision: int = Field(description="Grows with each change. In quotes, it is the ETag.")
     set: str | None = Field(description="The named set that it belongs to.")

@@ -50,6 +50,7 @@ from pubsub_cluster.language.record import (
     WINDOW_KEYS,
     State,
     name_text,
+    queue_names,
     standard_item,
     standard_update,
     state_of,
@@ -189,6 +190,8 @@ async def patch_subscription(
         )
         if isinstance(made, PubSubError):
             raise made
+        if "queue" in given:
+            fields["queue"] = list(queue_names(given["queue"])) or None
         patched = representation(found | fields | {"revision": made.revision})
         return _tagged(patched | {"warnings": findings_to_json(made.warnings)})
 

@@ -30,6 +30,7 @@ class Draft(RequestBody):
     settings: dict[str, Any] | None = None
     filter: str = ""
     clear_when: str | None = None
+    queue: str | None = None
     id: Name = ""
     owner: Name = ""
     valid_from: str | None = None
@@ -49,6 +50,7 @@ class Draft(RequestBody):
         metadata = (
             b"" if found["metadata"] is None else msgspec.json.format(msgspec.json.encode(found["metadata"]))
         )
+        fields["queue"] = ", ".join(found["queue"] or ())
         fields |= expression_text.editable_pair(found["expr"], found.get("clear_when"), limits)
         return cls(**fields, metadata=metadata.decode(), state=present_state(found))
 
@@ -86,6 +88,8 @@ class Draft(RequestBody):
         start, end = map(fields.get, WINDOW_KEYS)
         if start is not None and end is not None and end <= start:
             raise WindowError("`valid_until` must be later than `valid_from`")
+        if self.queue is not None:
+            fields["queue"] = self.queue.replace(",", " ").split() or None
         if self.metadata is not None:
             try:
                 fields["metadata"] = msgspec.json.decode(

@@ -84,7 +84,7 @@ def _rows(
     return [
         by_id[item["id"]]
         | summary(item["expr"], limits)
-        | {"state": present_state(item)}
+        | {"state": present_state(item), "queue": item["queue"]}
         | ({"clear_when": summary(item["clear_when"], limits)["text"]} if "clear_when" in item else {})
         for item in items
         if item["id"] in by_id

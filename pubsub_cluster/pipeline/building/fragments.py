@@ -29,6 +29,7 @@ from pubsub_cluster.language.subscription import PAUSED, ExpressionReader, Form
 from pubsub_cluster.pipeline.building.declared_columns import BARE_WORD, column_linter
 from pubsub_cluster.pipeline.directory import TOMBSTONE, name_of
 from pubsub_cluster.pipeline.io.search_cells import marked_cell, search_of_cell
+from pubsub_cluster.readers.rules.queue_column import queue_of_cell
 from pubsub_cluster.registry.clear_conditions import ClearConditions
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader, CatalogueWriter, NewRows
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue, pack_catalogue
@@ -55,6 +56,7 @@ COLUMNS = {
     "metadata": pa.string(),
     "enabled": pa.bool_(),
     "clear_when": pa.string(),
+    "queue": pa.string(),
     "handle": pa.int64(),
     "file": pa.string(),
     "error": pa.string(),
@@ -242,6 +244,7 @@ class FragmentWriter:
         metadata: str | None,
         enabled: bool | None,
         clear_when: str | None,
+        queue: str | None,
         handle: int | None,
     ) -> tuple[str, str, Form, int | None, int | None, bytes, int | None]:
         """Validate a row, keep its details and return the rest as it is stored; raises `CallerError`."""
@@ -251,6 +254,8 @@ class FragmentWriter:
         if (valid_from, valid_until, metadata, enabled) != (None, None, None, None):  # else it is quicker
             item |= {"valid_from": valid_from, "valid_until": valid_until, "enabled": enabled}
             item["metadata"] = None if metadata is None else _decoded(metadata)
+        if queue is not None:
+            item["queue"] = queue_of_cell(queue)
         record = record_of(standard_item(item), self._limits)
         if name == self._last_id:  # rows are sorted by id
             raise DuplicateIdError("a subscription with this id exists", seen=name, remedy="Use another id.")
@@ -282,6 +287,8 @@ class FragmentWriter:
             self._details.metadata[name] = record.metadata
         if record.clear_when is not None:
             self._details.clear_when[name] = record.clear_when
+        if record.queue:
+            self._details.name_queues(name, record.queue)
         if not record.enabled:
             self._details.paused[name] = None
             form = PAUSED
@@ -439,7 +446,7 @@ def changes_of(fragment: Fragment, handles: U8, first_version: int) -> Iterator[
         )
     }
     unbounded, metadata, paused = (None, None), fragment.details.metadata, fragment.details.paused
-    conditions = fragment.details.clear_when.joined()
+    conditions, queues = fragment.details.clear_when.joined(), fragment.details.queues.joined()
     for first in range(0, rows, GROUP_CHANGES):
         stop = min(first + GROUP_CHANGES, rows)
         names = _cut(columns.id_text, columns.id_start[first : stop + 1])
@@ -464,8 +471,11 @@ def changes_of(fragment: Fragment, handles: U8, first_version: int) -> Iterator[
                 until,
                 metadata.get(name),
                 name not in paused,
+                None,
+                conditions.get(name),
+                queues.get(name, ()),
             )
-            group.append(Change(first_version + row, SUBSCRIBE, *change, None, conditions.get(name)))
+            group.append(Change(first_version + row, SUBSCRIBE, *change))
         yield group
 
 

@@ -118,7 +118,7 @@ def build(
     subscriptions : DataFrame
         Columns ``id`` and ``expr`` (in JSON or text form); optional ``owner``, ``valid_from``,
         ``valid_until`` (timestamps, dates, text or microseconds), ``metadata`` (JSON, a struct or a map),
-        ``enabled``, ``clear_when``, ``dialect`` and ``handle`` (a number). Others are ignored.
+        ``enabled``, ``clear_when``, ``queue``, ``dialect`` and ``handle`` (a number). Others are ignored.
     root : path or URI
         The layout folder; created if missing. A plain path must be mounted on every host.
     schema : Schema

@@ -34,6 +34,7 @@ from pubsub_cluster.pipeline.io.records import (
     columns_of,
     with_integer_bounds,
     with_json_metadata,
+    with_json_queue,
     with_standard_names,
 )
 from pubsub_cluster.pipeline.io.rule_columns import lookalike_notes, marked_as_own, read_columns
@@ -236,7 +237,8 @@ def _report(note: Note, on_note: OnNote | None) -> None:
 
 def standard_table(table: DataFrame, dialect: str | None = None) -> DataFrame:
     """Convert the `read_columns` of a table to the forms that `COLUMNS` can hold."""
-    return with_integer_bounds(with_json_metadata(with_boolean_enabled(with_dialect(table, dialect))))
+    table = with_json_queue(with_json_metadata(table))
+    return with_integer_bounds(with_boolean_enabled(with_dialect(table, dialect)))
 
 
 def with_dialect(table: DataFrame, default: str | None = None) -> DataFrame:

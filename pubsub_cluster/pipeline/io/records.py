@@ -16,16 +16,18 @@ from pyspark.sql import types as T
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.record import WINDOW_KEYS, SubscriptionRecord, record_of, standard_item
+from pubsub_cluster.readers.rules.queue_column import cell_of_queue
 
 FIELD_COLUMNS = frozenset({*SubscriptionRecord.__struct_fields__, "expr", "dialect", "handle"})
 _REFUSAL_COLUMNS = ("error", "code")
 
 
 def columns_of(record: SubscriptionRecord) -> dict[str, Any]:
-    """Return the fields by name, with the metadata and ``clear_when`` as JSON text."""
+    """Return the fields by name, with the metadata, ``clear_when`` and ``queue`` as JSON text."""
     return msgspec.structs.asdict(record) | {
         "metadata": record.metadata and record.metadata.decode(),
         "clear_when": record.clear_when and record.clear_when.decode(),
+        "queue": cell_of_queue(record.queue),
     }
 
 
@@ -62,6 +64,13 @@ def with_json_metadata(table: DataFrame) -> DataFrame:
         table.schema["metadata"].dataType, T.StructType | T.MapType
     ):
         return table.withColumn("metadata", F.to_json("metadata", {"ignoreNullFields": "false"}))
+    return table
+
+
+def with_json_queue(table: DataFrame) -> DataFrame:
+    """Convert an array in the column ``queue`` to JSON text."""
+    if "queue" in table.columns and isinstance(table.schema["queue"].dataType, T.ArrayType):
+        return table.withColumn("queue", F.to_json("queue"))
     return table
 
 

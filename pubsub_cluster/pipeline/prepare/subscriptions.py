@@ -59,6 +59,7 @@ from pubsub_cluster.protocol.subscription_lines import read_item
 from pubsub_cluster.readers import BadLine, ReadOptions, SubscriptionReader
 from pubsub_cluster.readers.dates import DateReader
 from pubsub_cluster.readers.rules.parameters import Parameters
+from pubsub_cluster.readers.rules.queue_column import queue_of_cell
 from pubsub_cluster.readers.rules.validity import with_iso_bounds
 from pubsub_cluster.readers.truth_values import TRUTH_VALUES
 from pubsub_cluster.registry.clear_conditions import ClearConditions
@@ -71,7 +72,7 @@ PLACES = [(FILE, pa.string()), (ROW, pa.int64())]
 PREPARED = [
     ("id", pa.string()), ("owner", pa.string()), ("expr", pa.string()), ("valid_from", pa.int64()),
     ("valid_until", pa.int64()), ("metadata", pa.string()), ("enabled", pa.bool_()),
-    ("clear_when", pa.string()),
+    ("clear_when", pa.string()), ("queue", pa.string()),
 ]  # fmt: skip
 REFUSED = [("line", pa.string()), ("error", pa.string()), ("code", pa.string())]
 _WARNINGS = ("warnings", pa.string())  # JSON; only summarised, never written
@@ -269,6 +270,8 @@ class SubscriptionPreparer:
         for name in WINDOW_KEYS:
             if isinstance(item.get(name), str):
                 item[name] = self._dates.iso(item[name]) or item[name]
+        if "queue" in item:
+            item["queue"] = queue_of_cell(item["queue"])
         if "enabled" in item:
             item["enabled"] = TRUTH_VALUES.get(str(item["enabled"]).lower(), item["enabled"])
         if isinstance(item.get("metadata"), str):

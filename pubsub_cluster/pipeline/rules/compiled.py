@@ -108,4 +108,6 @@ def _as_described(change: Change, version: int, limits: Limits) -> Change:
         expression=expression,
         metadata=metadata,
         clear_when=clear_when,
+        since=0,  # this and the checksum belong to the cluster's log
+        checksum=0,
     )

@@ -256,8 +256,10 @@ def with_ids(rows: list[dict[str, Any]]) -> list[dict[str, Any]]:
     """Fill in the missing ids. A table has no order, so only the content gives a stable one."""
     for row in rows:
         if row["id"] is None:
-            # Earlier releases had no such column, and their ids must stay.
-            content = {name: cell for name, cell in row.items() if name != "clear_when" or cell}
+            # Earlier releases had no such columns, and their ids must stay.
+            content = {
+                name: cell for name, cell in row.items() if cell or name not in ("clear_when", "queue")
+            }
             row["id"] = hashlib.blake2b(msgspec.json.encode(content), digest_size=DIGEST_BYTES).hexdigest()
     return rows
 

@@ -41,7 +41,7 @@ const EXAMPLES = {
   sns: '{"delay": [{"numeric": [">", 60]}]}',
   search: 'road bike -kids "carbon frame"',
 };
-const LABELS = { clear_when: "Clear when", valid_from: "Valid from", valid_until: "Valid until" };
+const LABELS = { clear_when: "Clear when", queue: "Queues", valid_from: "Valid from", valid_until: "Valid until" };
 
 const STATES = {
   active: ["good", "Active"],
@@ -79,6 +79,7 @@ export function editor({ stored, identity, signal, onClose }) {
     placeholder: "Optional, in the same dialect",
     oninput: () => refresh(),
   });
+  const queues = element("input", { value: stored?.queue ?? "", placeholder: "All that accept the owner" });
   const time = (value) => element("input", { value: value ?? "", placeholder: "2030-01-31T12:00Z" });
   const [validFrom, validUntil] = [time(stored?.valid_from), time(stored?.valid_until)];
   const metadata = element("textarea", {
@@ -97,6 +98,7 @@ export function editor({ stored, identity, signal, onClose }) {
     text: areas.unfold(text.value),
     ...search.value(),
     clear_when: areas.unfold(clearWhen.value),
+    queue: queues.value,
     valid_from: validFrom.value,
     valid_until: validUntil.value,
     metadata: metadata.value,
@@ -159,6 +161,7 @@ export function editor({ stored, identity, signal, onClose }) {
     warnings,
     search.node,
     field("Clear when", clearWhen, "For keyed queues: when a key is back to normal."),
+    field("Queues", queues, "Separate several names with commas."),
     element("div.row", field("Valid from", validFrom), field("Valid until", validUntil)),
     field("Metadata", metadata),
     element("label.row", paused, "Paused"),

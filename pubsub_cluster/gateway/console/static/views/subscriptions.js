@@ -48,6 +48,7 @@ export function subscriptions({ identity, params, signal }) {
       (one) => [
         expressionSummary(one),
         one.clear_when && element("code.clamp", badge("neutral", "clear when"), " ", one.clear_when),
+        one.queue && element("code.clamp", badge("neutral", "queue"), " ", one.queue.join(", ")),
       ],
       "wide",
     ],
