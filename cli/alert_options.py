@@ -19,7 +19,7 @@ ALERT_OPTIONS = (
         "--key-ttl",
         "key_ttl_s",
         **SECONDS,
-        help="Forget unseen keys [default: 30 days, but not open alarms].",
+        help="Forget unseen keys [default: 30 days, but not open alarms, nor with --notify-once].",
     ),
     click.option(
         "--cooldown", "cooldown_s", **SECONDS, help="Notify once per subscription and key in this time."
@@ -30,6 +30,18 @@ ALERT_OPTIONS = (
     ),
     click.option("--order-by", metavar="ATTRIBUTE", help="Ignore events older than their key's newest."),
     click.option("--notify-once", is_flag=True, default=None, help="Report a key once, even across edits."),
+    click.option(
+        "--notify-new",
+        is_flag=True,
+        default=None,
+        help="Tell each owner once, and only of keys newer than the subscription. Not on Spark.",
+    ),
+    click.option(
+        "--watch",
+        metavar="ATTRIBUTE",
+        multiple=True,
+        help="When this changes, a key's next match counts as its first; repeatable. Not on Spark.",
+    ),
     click.option(
         "--hold", "hold_s", **SECONDS, help="Report a key once it has matched this long, after a cooldown."
     ),

@@ -127,6 +127,8 @@ def _settings(queue: dict[str, Any]) -> dict[str, Any]:
     if key := queue.get("key"):
         names = key if isinstance(key, str) else " + ".join(key)
         shown["key"] = f"{names}, forgotten after {_span(queue['key_ttl_s'] or KEY_TTL_S_DEFAULT)}"
+        if queue.get("notify_once") and not queue.get("notify_new") and queue["key_ttl_s"] is None:
+            shown["key"] = f"{names}, remembered while there is room"
         if queue.get("notify_cleared") and queue["key_ttl_s"] is None:
             shown["key"] += " unless an alarm is open"
     if queue.get("cooldown_s"):
@@ -148,6 +150,10 @@ def _settings(queue: dict[str, Any]) -> dict[str, Any]:
         shown["notifies"] = "when matched and when cleared"
     if queue.get("notify_once"):
         shown["notifies"] = "once for each key"
+    if queue.get("notify_new"):
+        shown["notifies"] = "each owner once, of new keys only"
+    if watch := queue.get("watch"):
+        shown["watches"] = watch if isinstance(watch, str) else ", ".join(watch)
     if hook := queue["webhook"]:
         unit = f"arrays of up to {hook['batch_max']:,} {hook['body']}s"
         shown["webhook"] = hook["url"]

@@ -63,6 +63,8 @@ def match(
     order_ttl_s: float | None = None,
     event_time: bool = False,
     hold_s: float | None = None,
+    notify_new: bool = False,
+    watch: str | Sequence[str] | None = None,
 ) -> DataFrame:
     """Return a row for each event of a DataFrame and each rule that it matches.
 
@@ -102,6 +104,8 @@ def match_events(
     order_ttl_s: float | None = None,
     event_time: bool = False,
     hold_s: float | None = None,
+    notify_new: bool = False,
+    watch: str | Sequence[str] | None = None,
 ) -> DataFrame:
     """Match the events of a DataFrame, and return rejected events and invalid rules as rows too.
 
@@ -151,6 +155,8 @@ def match_events(
         version will do unless a setting measures time.
     cooldown_s, repeat, notify_cleared, key_ttl_s, notify_once, order_ttl_s, event_time, hold_s
         With a `key`: as for `match_stream`, but all times are those of `order_by`.
+    notify_new, watch
+        Refused: only a cluster's queues have them.
 
     Returns
     -------
@@ -228,6 +234,8 @@ def match_files(
     order_ttl_s: float | None = None,
     event_time: bool = False,
     hold_s: float | None = None,
+    notify_new: bool = False,
+    watch: str | Sequence[str] | None = None,
 ) -> DataFrame:
     """Match the events in files or tables.
 
@@ -256,6 +264,8 @@ def match_files(
         As for `match_events`. Kept values of NDJSON and CSV files are text.
     key, order_by, cooldown_s, repeat, notify_cleared, key_ttl_s, notify_once, order_ttl_s, event_time, hold_s
         For a backtest, as for `match_events`.
+    notify_new, watch
+        Refused: only a cluster's queues have them.
 
     Returns
     -------

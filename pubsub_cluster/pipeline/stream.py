@@ -109,6 +109,8 @@ def match_stream(
     order_ttl_s: float | None = None,
     event_time: bool = False,
     hold_s: float | None = None,
+    notify_new: bool = False,
+    watch: str | Sequence[str] | None = None,
 ) -> StreamingQuery:
     """Start matching a stream of events, and follow the changes of the rules.
 
@@ -178,6 +180,8 @@ def match_stream(
         A time or version attribute. With a `key`, it is required unless the events come from Kafka.
     cooldown_s, repeat, notify_cleared, key_ttl_s, notify_once, order_ttl_s, event_time, hold_s
         With a `key`: as for `Client.queue_put`. `hold_s` needs `event_time`.
+    notify_new, watch
+        Refused: only a cluster's queues have them.
 
     Returns
     -------
@@ -225,6 +229,8 @@ def match_stream(
         order_ttl_s=order_ttl_s,
         event_time=event_time,
         hold_s=hold_s,
+        notify_new=notify_new,
+        watch=watch,
     ):
         _check_keyed(spark, output, has_order=order is not Order.NONE or order_by is not None)
         keyed = KeyedAlerts(settings, order, room_bytes)

@@ -4,11 +4,14 @@ import json
 
 import pyarrow as pa
 import pyarrow.parquet as pq
+import pytest
 
+from pubsub_cluster import CallerError
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.pipeline.building.fragments import COLUMNS, FragmentWriter
 from pubsub_cluster.pipeline.building.subscription_rows import row_of_line
 from pubsub_cluster.pipeline.io.positions import FILE, ROW
+from pubsub_cluster.pipeline.keyed.settings import backtest_settings, keyed_settings
 from pubsub_cluster.pipeline.prepare.subscriptions import SubscriptionPreparer
 from tests.support.subscription_items import INVALID, STORED, VALID
 
@@ -54,3 +57,11 @@ def test_prepare_takes_queues_as_text_or_as_a_list():
     for cell in "b, a", '["a", "b"]', ["a", "b"]:
         batch = pa.RecordBatch.from_pydict({"expr": ["x = 1"], "queue": [cell], FILE: ["f"], ROW: [1]})
         assert SubscriptionPreparer(EMPTY_SCHEMA).rows(batch)["queue"].to_pylist() == ['["a","b"]']
+
+
+@pytest.mark.parametrize("read", [keyed_settings, backtest_settings])
+@pytest.mark.parametrize(("name", "value"), [("notify_new", True), ("watch", "price")])
+def test_settings_that_need_a_cluster_are_refused(read, name, value):
+    assert read(key="id", order_by="v", notify_new=None, watch=())
+    with pytest.raises(CallerError, match=f"Spark does not support `{name}`"):
+        read(key="id", order_by="v", **{name: value})

@@ -73,6 +73,8 @@ class QueueCalls:
         event_time: bool | Keep | None = KEEP,
         silence_s: float | timedelta | Keep | None = KEEP,
         outage_s: float | timedelta | Keep | None = KEEP,
+        notify_new: bool | Keep | None = KEEP,
+        watch: str | Sequence[str] | Keep | None = KEEP,
     ) -> dict[str, Any]:
         """Create a queue, or change the settings that are given.
 
@@ -105,7 +107,7 @@ class QueueCalls:
             key starts to match, and its digests have each key once, with its latest event.
         key_ttl_s : float, optional
             Forget a key that has not been seen for this long. By default that is 30 days, but an open alarm
-            of a queue with `notify_cleared` is kept until it is cleared.
+            of a queue with `notify_cleared` is kept until it is cleared, and `notify_once` has no limit.
         cooldown_s : float, optional
             At most one notification per subscription in this time, and per key if there is one.
         digest_at, time_zone : str, optional
@@ -123,7 +125,7 @@ class QueueCalls:
             that is older than an earlier batch's changes nothing.
         notify_once : bool, optional
             With `key`, report a key once for each subscription, even if the subscription is edited or the key
-            stops matching and matches again. The key is forgotten once it has had no event for `key_ttl_s`.
+            stops matching and matches again. Without `key_ttl_s`, only a lack of space makes it forget a key.
         order_ttl_s : float, optional
             Keep a key's newest value of `order_by` this long, by default `key_ttl_s`. After that, a restarted
             clock or counter is followed.
@@ -135,6 +137,11 @@ class QueueCalls:
         outage_s : float, optional
             With a longer `silence_s`: once no key at all has matched for this long, the feed counts as down,
             and the time since its last match is no silence.
+        notify_new : bool, optional
+            With `key`, tell each owner once, and only of keys whose first event came after the subscription
+            was created, edited, resumed or renewed. A key stays new for `key_ttl_s`, by default 30 days.
+        watch : str or sequence of str, optional
+            With `key`, a change of one of these attributes makes the key's next match count as its first.
         """
         settings = {
             "owners": _listed(owners),
@@ -159,6 +166,8 @@ class QueueCalls:
             "event_time": event_time,
             "silence_s": silence_s,
             "outage_s": outage_s,
+            "notify_new": notify_new,
+            "watch": watch,
         }
         for field, value in settings.items():
             if isinstance(value, float) and not math.isfinite(value):  # null in JSON

@@ -124,6 +124,8 @@ class QueueSummary(Struct, kw_only=True):
     hold_s: float | None
     order_by: str | None
     notify_once: bool
+    notify_new: bool
+    watch: str | list[str] | None
     order_ttl_s: float | None
     event_time: bool
     silence_s: float | None

@@ -9,13 +9,13 @@ from pubsub_cluster.protocol.queues import QueueSettings, read_settings
 
 SETTING_NAMES = (
     "key", "order_by", "cooldown_s", "repeat", "notify_cleared", "key_ttl_s", "notify_once", "order_ttl_s",
-    "event_time", "hold_s",
+    "event_time", "hold_s", "notify_new", "watch",
 )  # fmt: skip
 
 
 def keyed_settings(**given: Any) -> QueueSettings | None:
     """Return None for a stream without a key; raises `CallerError`."""
-    settings = read_settings(given)
+    settings = _read(given)
     if settings.hold_s is not None and not settings.event_time:
         raise CallerError(
             "a stream has no timers, so `hold_s` needs `event_time`",
@@ -26,7 +26,7 @@ def keyed_settings(**given: Any) -> QueueSettings | None:
 
 def backtest_settings(**given: Any) -> QueueSettings | None:
     """Return None for a batch job without a key; raises `CallerError`."""
-    settings = _with_key(read_settings(given))
+    settings = _with_key(_read(given))
     if settings is not None and settings.order_by is None:
         raise CallerError(
             "a table's rows have no order, so a backtest needs `order_by`",
@@ -38,6 +38,15 @@ def backtest_settings(**given: Any) -> QueueSettings | None:
 def durations_of(settings: QueueSettings) -> list[str]:
     """Return the names of the settings that measure a time between events."""
     return [name for name in ("cooldown_s", "hold_s", "key_ttl_s") if getattr(settings, name)]
+
+
+def _read(given: dict[str, Any]) -> QueueSettings:
+    for name in ("notify_new", "watch"):
+        if given.pop(name, None):
+            raise CallerError(
+                f"Spark does not support `{name}`", remedy="Remove it, or use a cluster's queue."
+            )
+    return read_settings(given)
 
 
 def _with_key(settings: QueueSettings) -> QueueSettings | None:

@@ -216,3 +216,16 @@ def test_owner_is_erased_and_scrubbed(client, command):
     assert command("erase", "eve").stdout == "Erased 1 subscription and 1 notification of eve.\n"
     assert lines(command("erase", "eve", "--json"))[0]["subscriptions"] == 0
     assert "Scrubbed" in command("scrub").stdout
+
+
+def test_new_keys_and_watched_values_are_set_shown_and_reset(client, command, tmp_path):
+    shown = command("queue", "put", "q", "--key", "id", "--notify-new", "--watch", "a", "--watch", "b").stdout
+    assert "of new keys only" in shown and "a, b" in shown
+    shown = command("queue", "put", "q", "--reset", "notify-new", "--reset", "watch", "--notify-once").stdout
+    assert "while there is room" in shown and client.queue_get("q")["watch"] is None
+    (tmp_path / "rules.yaml").write_text(
+        "- {queue: own, key: id, notify_new: true, watch: price}\n- {id: a, expr: price < 9, queue: own}\n"
+    )
+    command("apply", str(tmp_path), "--name", "s")
+    assert [client.queue_get("own")[name] for name in ("notify_new", "watch")] == [True, "price"]
+    assert client.describe("a")["queue"] == ["own"]

@@ -200,10 +200,8 @@ function factsOf(queue) {
     Digests: queue.digest_at
       ? `${digestTime(queue.digest_at, "Daily ", "Every ")} ${queue.time_zone}`
       : queue.digest_s > 0 && `After ${duration(queue.digest_s)}`,
-    Key:
-      queue.key &&
-      `${keyParts(queue.key).map(shownName).join(" + ")}, forgotten after ${duration(queue.key_ttl_s ?? 30 * 86_400)}` +
-        (queue.notify_cleared && queue.key_ttl_s === null ? " unless an alarm is open" : ""),
+    Key: queue.key && `${keyParts(queue.key).map(shownName).join(" + ")}, ${keyLifetime(queue)}`,
+    Watches: queue.watch && keyParts(queue.watch).map(shownName).join(", "),
     Cooldown: queue.cooldown_s > 0 && duration(queue.cooldown_s) + (queue.repeat ? ", then repeat" : ""),
     "Reports silence after": queue.silence_s && duration(queue.silence_s),
     "Assumes an outage after": queue.outage_s && duration(queue.outage_s),
@@ -216,7 +214,10 @@ function factsOf(queue) {
       `${queue.order_by} (${integer(queue.late)} late, ${integer(queue.without_order)} without it)`,
     "Order kept for": queue.order_ttl_s && duration(queue.order_ttl_s),
     Clock: queue.event_time && "The events’ own",
-    Notifies: queue.notify_once ? "Once for a key" : queue.notify_cleared && "When matched and when cleared",
+    Notifies:
+      (queue.notify_new && "Each owner once, of new keys only") ||
+      (queue.notify_once && "Once for a key") ||
+      (queue.notify_cleared && "When matched and when cleared"),
     Filtered:
       (queue.key || queue.cooldown_s > 0) &&
       ["suppressed", "withdrawn", "without_key", "not_remembered"]
@@ -230,4 +231,10 @@ function factsOf(queue) {
       .join(", "),
     "Last error": queue.last_error && lastError(queue),
   };
+}
+
+function keyLifetime(queue) {
+  if (queue.key_ttl_s !== null) return `forgotten after ${duration(queue.key_ttl_s)}`;
+  if (queue.notify_once && !queue.notify_new) return "remembered while there is room";
+  return `forgotten after ${duration(30 * 86_400)}${queue.notify_cleared ? " unless an alarm is open" : ""}`;
 }

@@ -8,7 +8,7 @@ import { lossesOf } from "./queue-losses.js";
 
 const PLAIN = {
   owner_prefix: ["Or owners starting with", { placeholder: "Any" }],
-  key_ttl_s: ["Forget a key after (s)", { type: "number", step: "any", placeholder: "30 days" }],
+  key_ttl_s: ["Forget a key after (s)", { type: "number", step: "any", placeholder: "Default" }],
   cooldown_s: ["Cooldown (s)", { type: "number", step: "any", placeholder: "None" }],
   hold_s: ["Hold an alarm for (s)", { type: "number", step: "any", placeholder: "No timer" }],
   outage_s: ["Assume an outage after (s)", { type: "number", step: "any", placeholder: "Never" }],
@@ -24,6 +24,7 @@ const PLAIN = {
 const WHEN_FULL = { "": "Default", refuse: "Refuse publications", drop_oldest: "Drop the oldest" };
 const SWITCHES = {
   notify_once: "Notify once",
+  notify_new: "Notify of new keys only",
   notify_cleared: "Notify when cleared",
   repeat: "Repeat after each cooldown",
   event_time: "Use the events’ own time",
@@ -35,6 +36,7 @@ const LABELS = {
   ...SWITCHES,
   owners: "Owners",
   key: "Key",
+  watch: "Watch",
   on_full: "When full",
   "webhook.url": "Webhook URL",
 };
@@ -52,7 +54,9 @@ export function queueEditor({ stored, tag, identity, onClose }) {
   const lines = (value, placeholder) =>
     element("textarea", { value, placeholder, rows: 2, spellcheck: false });
   const owners = lines(stored?.owners?.map(shownName).join("\n") ?? "", "All, or one on each line");
-  const keyLines = lines(keyParts(stored?.key).map(shownName).join("\n"), "None, or one attribute on each line");
+  const [keyLines, watchLines] = [stored?.key, stored?.watch].map((names) =>
+    lines(keyParts(names).map(shownName).join("\n"), "None, or one attribute on each line"),
+  );
   const switches = Object.keys(SWITCHES).map((value) =>
     element("input", { type: "checkbox", value, checked: stored?.[value] ?? false }),
   );
@@ -74,7 +78,7 @@ export function queueEditor({ stored, tag, identity, onClose }) {
 
   // The form cannot show these whole: a name may contain a line break, and credentials are hidden.
   // So they are sent only if they were edited, and otherwise the cluster keeps them.
-  const initial = new Map([owners, keyLines, url, headers].map((input) => [input, input.value]));
+  const initial = new Map([owners, keyLines, watchLines, url, headers].map((input) => [input, input.value]));
   const ifEdited = (input, read) => (input.value === initial.get(input) ? undefined : read(input.value));
 
   function settings() {
@@ -82,6 +86,7 @@ export function queueEditor({ stored, tag, identity, onClose }) {
       ...Object.fromEntries(Object.entries(inputs).map(([key, input]) => [key, valueOf(input, stored?.[key])])),
       owners: ifEdited(owners, (text) => namesOf(text, stored?.owners)),
       key: ifEdited(keyLines, (text) => namesOf(text, keyParts(stored?.key))),
+      watch: ifEdited(watchLines, (text) => namesOf(text, keyParts(stored?.watch))),
       ...Object.fromEntries(switches.map((box) => [box.value, box.checked])),
       include: included.filter((box) => box.checked).map((box) => box.value),
       on_full: onFull.value || null,
@@ -125,7 +130,7 @@ export function queueEditor({ stored, tag, identity, onClose }) {
     element("div.fields", field("Name", name), field("Owners", owners), row("owner_prefix")),
     element("div.fields", field("Key", keyLines), row("key_ttl_s", "cooldown_s")),
     element("div.fields", row("hold_s", "silence_s", "outage_s")),
-    element("div.fields", row("order_by", "order_ttl_s")),
+    element("div.fields", row("order_by", "order_ttl_s"), field("Watch", watchLines)),
     element(
       "div.row",
       switches.map((box) => element("label.row.choice", box, SWITCHES[box.value])),
