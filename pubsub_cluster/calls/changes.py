@@ -301,6 +301,13 @@ def _with_wrapped_filter(item: Mapping[str, Any]) -> dict[str, Any]:
     return body
 
 
+def replacing_without_id() -> CallerError:
+    """Return the error of an item that would be added beside the one that it is meant to replace."""
+    return ExpressionError(
+        "`replace` needs an `id`", remedy="Give the id of the subscription to replace, or omit `replace`."
+    )
+
+
 def replacement(item: Mapping[str, Any], owner: str) -> dict[str, Any]:
     """Return the update that makes a subscription of `owner` equal to a new item.
 

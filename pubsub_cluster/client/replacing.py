@@ -13,7 +13,7 @@ from pubsub_cluster.base.errors import (
     PubSubError,
     UnknownIdError,
 )
-from pubsub_cluster.calls.changes import Subscription, replacement
+from pubsub_cluster.calls.changes import Subscription, replacement, replacing_without_id
 from pubsub_cluster.client.catalogue import CatalogueCalls
 from pubsub_cluster.language.record import name_text
 
@@ -37,7 +37,7 @@ async def create_or_replace(
     items : sequence of mapping
     retained : int
     replaceable : set of str, optional
-        The ids that may be replaced; by default, all.
+        The ids that may be replaced; by default all, and then each item needs one.
     check_revision : callable, optional
         Takes the revision that an item would replace, or None, and raises to prevent the change.
     """
@@ -48,7 +48,9 @@ async def create_or_replace(
         for at, id in enumerate(given)
         if isinstance(id, str) and (replaceable is None or id in replaceable)
     }
-    pending = list(range(len(items)))
+    if replaceable is None:
+        results = {at: (replacing_without_id(), False) for at, id in enumerate(given) if id is None}
+    pending = [at for at in range(len(items)) if at not in results]
     for _ in range(ATTEMPTS_MAX):
         named = [at for at in pending if at in ids]
         found = dict(zip(named, await catalogue.describe([ids[at] for at in named], False), strict=True))

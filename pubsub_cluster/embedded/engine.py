@@ -24,6 +24,7 @@ from pubsub_cluster.calls.changes import (
     Validity,
     expression_json,
     replacement,
+    replacing_without_id,
     subscription_from,
     subscriptions_from,
     whole_items,
@@ -245,6 +246,8 @@ class Engine:
     def _change(
         self, stage: Callable[[Registry, Any], Any], item: dict[str, Any], replace: bool = False
     ) -> Subscribed:
+        if replace and item["id"] is None:
+            raise replacing_without_id()
         with self._locks.state:
             if replace and self._has(item["id"]):
                 stage, item = Registry.stage_update, self._replacement(item)
@@ -265,6 +268,9 @@ class Engine:
         results: list[Subscription | PubSubError] = []
         for chunk in chunks_of(items, with_wire_values):  # iterator and callback run without the lock
             checked = change_items(chunk, fields)
+            for at, given in enumerate(chunk if replace else ()):
+                if given.get("id") is None:
+                    checked[at] = replacing_without_id()
             usable = [item for item in checked if not isinstance(item, PubSubError)]
             with self._locks.state:
                 answers = self._table.change_many(op, usable)

@@ -404,3 +404,19 @@ def test_apply_takes_rules_that_name_its_own_queues(client):
     client.apply("s", rules, owner="ann", queues=queues)
     assert queues_in(client) == {"a": ["mail", "own"]}
     assert not client.apply("s", rules, owner="ann", queues=queues)
+
+
+def test_replace_needs_an_id(target):
+    with pytest.raises(PubSubError, match="needs an `id`"):
+        target.subscribe("x = 1", owner="bob", replace=True)
+    items = ["x = 1", {"id": 0, "expr": "x = 1"}, {"id": None, "expr": "x = 1"}]
+    results = target.subscribe_many(items, replace=True, strict=False)
+    assert ["needs an `id`" in str(one) for one in results] == [True, False, True]
+    assert list(stored_in(target)) == ["0"]
+
+
+@pytest.mark.parametrize("headers", [{}, {"Idempotency-Key": "k"}])
+def test_replace_needs_an_id_over_http(http, client, headers):
+    items = [{"expr": "x = 1"}, {"id": "a", "expr": "x = 1"}]
+    [error] = http.post("/v1/subscriptions?replace=true", json=items, headers=headers).json()["errors"]
+    assert "needs an `id`" in error["detail"] and list(stored_in(client)) == ["a"]

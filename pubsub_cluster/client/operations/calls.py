@@ -153,8 +153,8 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         retained : int
             Maximum retained events to return in `Subscription.retained`; 0 skips the search.
         replace : bool
-            If the id exists, replace that subscription. It keeps its handle and owner, and omitted fields
-            return to their defaults. Naming another owner is a `DuplicateIdError`.
+            Needs an `id`. If that exists, replace its subscription, which keeps its handle and owner. Omitted
+            fields return to their defaults. Naming another owner is a `DuplicateIdError`.
         set : str, optional
             Put the subscription into this named set. A later `apply` of the set removes the subscription
             unless its rules include it.

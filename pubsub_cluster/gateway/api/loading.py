@@ -18,7 +18,7 @@ from pubsub_cluster.base.errors import (
     PubSubError,
     error_from_dict,
 )
-from pubsub_cluster.calls.changes import ITEMS_PER_REQUEST, Subscription
+from pubsub_cluster.calls.changes import ITEMS_PER_REQUEST, Subscription, replacing_without_id
 from pubsub_cluster.calls.plans import joining
 from pubsub_cluster.gateway.api.documents import subscriptions_of
 from pubsub_cluster.gateway.http.conditional import ConditionalClient
@@ -99,6 +99,9 @@ async def load_body(
             if item is None:
                 continue
             had_id[index] = item.get("id") is not None
+            if replace and not had_id[index]:
+                report.add(index, replacing_without_id())
+                continue
             if seed is not None and not had_id[index]:
                 item["id"] = "s-" + hashlib.sha256(f"{seed}/{index}/".encode() + document).hexdigest()[:24]
                 replaceable.add(item["id"])

@@ -117,7 +117,7 @@ async def load_subscriptions(
     caller: CurrentCaller,
     owner: Annotated[str, Query(description="For items without one.")] = "",
     dialect: Annotated[str, Query(description="For items without one.")] = "",
-    replace: Annotated[bool, Query(description="Replace subscriptions whose id exists.")] = False,
+    replace: Annotated[bool, Query(description="Replace those whose id exists; each needs an id.")] = False,
     idempotency_key: IdempotencyKey = "",
     set: Annotated[str | None, Query(description="Put them into this set.")] = None,
 ) -> Response:
