@@ -49,18 +49,6 @@ def test_check_compares_a_condition_with_the_events(tmp_path):
     assert "celcius" in found.output and "may_never_clear" in found.output
 
 
-def test_apply_names_the_open_alarms_that_it_leaves_uncleared(client):
-    rules = [{"id": name, "expr": "t > 8"} for name in ("edited", "moved", "removed")]
-    client.apply("s", rules, queues={"q": {"key": "room", "notify_cleared": True}})
-    client.publish([{"room": room, "t": 9} for room in (1, 2)])
-    for dry_run in (True, False):
-        plan = client.apply("s", [rules[0] | {"expr": "t > 7"}, rules[1] | {"owner": "bob"}], dry_run=dry_run)
-        assert [(one["id"], one["code"]) for one in plan.warnings] == [
-            ("moved", "open_alarms"),
-            ("removed", "open_alarms"),
-        ]
-
-
 @pytest.mark.parametrize("row", ["bike,english", '"{""text"": ""bike""}",'])
 def test_options_of_a_search_in_a_table_get_a_note_with_a_form_that_works(tmp_path, row):
     (path := tmp_path / "rules.csv").write_text(f"dialect,expr,stemmed\nsearch,{row}\n")

@@ -198,7 +198,7 @@ def test_an_edit_notices_a_dead_device_and_releases_an_excluded_one(fleet):
 def test_apply_warns_that_a_new_owner_forgets_the_watched_keys(fleet):
     for expr, owner, count in ("v > 1", "ann", 0), ("v > 2", "ann", 0), ("v > 2", "bob", 1):
         warnings = fleet.client.apply("s", [{"id": "r", "expr": expr, "owner": owner}]).warnings
-        assert [one["code"] for one in warnings] == ["open_alarms"] * count
+        assert [one["code"] for one in warnings] == ["unwatched_keys"] * count
         fleet.told(a=3)
 
 

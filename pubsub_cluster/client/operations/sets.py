@@ -31,7 +31,7 @@ from pubsub_cluster.protocol.queues import OWNERS_MAX, whole_settings
 from pubsub_cluster.protocol.sets import REPORTED_MAX
 
 ATTEMPTS_MAX = 5
-OPEN_ALARMS_CODE = "open_alarms"
+UNWATCHED_CODE = "unwatched_keys"
 WAIT_S_PER_CHANGE = 0.002
 """Added to the client's timeout, since one request carries all changes."""
 EFFECTS_MAX = 5_000
@@ -147,7 +147,7 @@ class SetCalls(PreviewCalls, ConsumeCalls):
             if dry_run:
                 return await self._with_effects(replace(plan, queues=queue_changes), definition)
             # A changed queue may no longer show what it had of the old rules.
-            warned = [one for one in plan.warnings if one["code"] == OPEN_ALARMS_CODE]
+            warned = [one for one in plan.warnings if one["code"] == UNWATCHED_CODE]
         narrowed = {}
         for change in queue_changes:  # before the rules, so that no match misses its queue
             settings = dict(queues[change["name"]])
@@ -220,14 +220,14 @@ class SetCalls(PreviewCalls, ConsumeCalls):
             raise refusal(definition.errors, len(definition.errors))
         if not buffers:
             return plan
-        abandoned = await self._alarm_warnings(plan, definition)  # afterwards, they are no longer listed
+        unwatched = await self._unwatched_keys(plan, definition)  # afterwards, the old owners are gone
         fields = {**definition.fields(), "dry_run": dry_run, "adopt": adopt}
         request = await self._session.send(Op.APPLY, fields, buffers)
         request.deadline_s += WAIT_S_PER_CHANGE * sum(map(len, (plan.added, plan.changed, plan.removed)))
         reply = (await self._session.wait(request)).header
         if reply["errors"]:
             raise refusal(reply["errors"], reply["error_count"])
-        return replace(plan, warnings=abandoned + reply["warnings"])
+        return replace(plan, warnings=unwatched + reply["warnings"])
 
     async def _check_owners(self, definition: Definition, plan: Plan) -> None:
         """Refuse a forgotten `owner`. The cluster cannot see it for rules whose ids come from their owner."""
@@ -243,37 +243,11 @@ class SetCalls(PreviewCalls, ConsumeCalls):
                         remedy="Name its owner, in the rule or with `owner`.",
                     )
 
-    async def _alarm_warnings(self, plan: Plan, definition: Definition) -> list[dict[str, Any]]:
-        """Warn of what queues forget of rules that are removed, or made anew for another owner."""
+    async def _unwatched_keys(self, plan: Plan, definition: Definition) -> list[dict[str, Any]]:
+        """Warn of the silence timers that end with a rule that is removed, or made anew for another owner."""
         queues = await self.queue_list() if plan.removed or plan.changed else []
-        if not (queues := [one for one in queues if one["remembered"]]):
-            return []
-        default = await self._default_owner()
-        given = {id: definition.rules[id].get("owner") for id in plan.changed}
-        owners = {id: str(default if owner is None else owner) for id, owner in given.items()}
-        found = await self._abandoned_alarms(queues, set(plan.removed), owners)
-        found += await self._unwatched_keys(queues, plan.removed, owners)
-        return [{"id": id, "code": OPEN_ALARMS_CODE, "message": message} for id, message in found]
-
-    async def _abandoned_alarms(
-        self, queues: list[dict[str, Any]], removed: set[str], owners: dict[str, str]
-    ) -> list[tuple[str, str]]:
-        counts = Counter[tuple[str, str]]()
-        for name in [one["name"] for one in queues if one.get("notify_cleared")]:
-            with contextlib.suppress(CallerError):  # the queue has changed meanwhile
-                async for alarm in self.queue_active(name):
-                    if alarm.id in removed or owners.get(alarm.id, alarm.owner) != alarm.owner:
-                        counts[alarm.id, name] += 1
-        message = "its open alarms in the queue {} ({:,}) will not be cleared. Close them at the receiver."
-        return [
-            (id, message.format(name, count)) for (id, name), count in sorted(counts.items())[:REPORTED_MAX]
-        ]
-
-    async def _unwatched_keys(
-        self, queues: list[dict[str, Any]], removed: Iterable[str], owners: dict[str, str]
-    ) -> list[tuple[str, str]]:
         watching = []
-        for name in [one["name"] for one in queues if one.get("silence_s")]:
+        for name in [one["name"] for one in queues if one["silence_s"] and one["remembered"]]:
             with contextlib.suppress(CallerError):  # deleted meanwhile
                 watching.append(await self.queue_get(name))  # the list of queues omits their owners
         if not watching:
@@ -283,9 +257,16 @@ class SetCalls(PreviewCalls, ConsumeCalls):
             "To edit such a rule, give it an id and keep that."
         )
         moved = "with its new owner, the queue {} watches each key only from its next match."
-        ids = [*removed, *owners]
+        default = await self._default_owner()
+        given = {id: definition.rules[id].get("owner") for id in plan.changed}
+        owners = {id: str(default if owner is None else owner) for id, owner in given.items()}
+        ids = [*plan.removed, *owners]
         return [
-            (id, (moved if id in owners else gone).format(queue["name"]))
+            {
+                "id": id,
+                "code": UNWATCHED_CODE,
+                "message": (moved if id in owners else gone).format(queue["name"]),
+            }
             for id, before in zip(ids, await self._catalogue.describe(ids, False), strict=True)
             if not isinstance(before, PubSubError) and owners.get(id) != before["owner"]
             for queue in watching

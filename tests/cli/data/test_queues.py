@@ -193,7 +193,7 @@ def test_open_alarms_are_listed(client, queue):
     assert not queue("active", "q", "--owner", "bob").stdout
 
 
-def test_apply_takes_timers_and_warns_of_a_removed_rules_alarms(client, command, tmp_path):
+def test_apply_takes_timers(client, command, tmp_path):
     (tmp_path / "rules.yaml").write_text(
         "- {queue: q, owners: [7], key: room, hold_s: 0, order_by: v, notify_cleared: true}\n"
         "- {id: cold, owner: 7, expr: celsius < 0}\n"
@@ -202,11 +202,6 @@ def test_apply_takes_timers_and_warns_of_a_removed_rules_alarms(client, command,
     command(*apply)
     assert [client.queue_get("q")[name] for name in ("owners", "hold_s", "order_by")] == [["7"], 0, "v"]
     assert "up to date" in command(*apply).stdout
-    command("subscribe", "celsius > 8", "--id", "warm", "--owner", "7", "--set", "rooms")
-    client.publish([{"room": 1, "celsius": 9, "v": 1}])
-    for done in command(*apply, "--dry-run"), command(*apply):
-        assert "- warm" in done.stdout
-        assert "Warning: warm: " in done.stderr and "[open_alarms]" in done.stderr
 
 
 def test_owner_is_erased_and_scrubbed(client, command):
