@@ -50,6 +50,7 @@ from pubsub_cluster.language.record import (
     WINDOW_KEYS,
     State,
     name_text,
+    queue_names,
     standard_item,
     standard_update,
     state_of,
@@ -116,7 +117,7 @@ async def load_subscriptions(
     caller: CurrentCaller,
     owner: Annotated[str, Query(description="For items without one.")] = "",
     dialect: Annotated[str, Query(description="For items without one.")] = "",
-    replace: Annotated[bool, Query(description="Replace subscriptions whose id exists.")] = False,
+    replace: Annotated[bool, Query(description="Replace those whose id exists; each needs an id.")] = False,
     idempotency_key: IdempotencyKey = "",
     set: Annotated[str | None, Query(description="Put them into this set.")] = None,
 ) -> Response:
@@ -189,6 +190,8 @@ async def patch_subscription(
         )
         if isinstance(made, PubSubError):
             raise made
+        if "queue" in given:
+            fields["queue"] = list(queue_names(given["queue"])) or None
         patched = representation(found | fields | {"revision": made.revision})
         return _tagged(patched | {"warnings": findings_to_json(made.warnings)})
 

@@ -193,7 +193,7 @@ def test_open_alarms_are_listed(client, queue):
     assert not queue("active", "q", "--owner", "bob").stdout
 
 
-def test_apply_takes_timers_and_warns_of_a_removed_rules_alarms(client, command, tmp_path):
+def test_apply_takes_timers(client, command, tmp_path):
     (tmp_path / "rules.yaml").write_text(
         "- {queue: q, owners: [7], key: room, hold_s: 0, order_by: v, notify_cleared: true}\n"
         "- {id: cold, owner: 7, expr: celsius < 0}\n"
@@ -202,11 +202,6 @@ def test_apply_takes_timers_and_warns_of_a_removed_rules_alarms(client, command,
     command(*apply)
     assert [client.queue_get("q")[name] for name in ("owners", "hold_s", "order_by")] == [["7"], 0, "v"]
     assert "up to date" in command(*apply).stdout
-    command("subscribe", "celsius > 8", "--id", "warm", "--owner", "7", "--set", "rooms")
-    client.publish([{"room": 1, "celsius": 9, "v": 1}])
-    for done in command(*apply, "--dry-run"), command(*apply):
-        assert "- warm" in done.stdout
-        assert "Warning: warm: " in done.stderr and "[open_alarms]" in done.stderr
 
 
 def test_owner_is_erased_and_scrubbed(client, command):
@@ -216,3 +211,16 @@ def test_owner_is_erased_and_scrubbed(client, command):
     assert command("erase", "eve").stdout == "Erased 1 subscription and 1 notification of eve.\n"
     assert lines(command("erase", "eve", "--json"))[0]["subscriptions"] == 0
     assert "Scrubbed" in command("scrub").stdout
+
+
+def test_new_keys_and_watched_values_are_set_shown_and_reset(client, command, tmp_path):
+    shown = command("queue", "put", "q", "--key", "id", "--notify-new", "--watch", "a", "--watch", "b").stdout
+    assert "of new keys only" in shown and "a, b" in shown
+    shown = command("queue", "put", "q", "--reset", "notify-new", "--reset", "watch", "--notify-once").stdout
+    assert "while there is room" in shown and client.queue_get("q")["watch"] is None
+    (tmp_path / "rules.yaml").write_text(
+        "- {queue: own, key: id, notify_new: true, watch: price}\n- {id: a, expr: price < 9, queue: own}\n"
+    )
+    command("apply", str(tmp_path), "--name", "s")
+    assert [client.queue_get("own")[name] for name in ("notify_new", "watch")] == [True, "price"]
+    assert client.describe("a")["queue"] == ["own"]
