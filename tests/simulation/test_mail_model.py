@@ -1,0 +1,147 @@
+"""Random histories give the same messages on the model of alerts and on the simulated cluster."""
+
+import random
+from collections import Counter
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from pubsub_cluster.alerts import copying, newcomers
+from pubsub_cluster.coordinator.queues.deduplication import planning, table
+from pubsub_cluster.coordinator.queues.recording.large_batches import buckets
+from tests.simulation.cluster import SimulatedCluster
+from tests.support.notification_model import Model
+
+pytestmark = pytest.mark.filterwarnings("ignore")
+STEPS = 120
+DAILY, WEEKLY = {"digest_at": "08:00"}, {"digest_at": "Mon 08:00"}
+# The queues among which subscriptions move, for each kind of application.
+SITES = {
+    "crossings": ({}, [{}, {"cooldown_s": 5_000}, DAILY]),
+    "once": ({"notify_once": True}, [{}, DAILY, WEEKLY]),
+    "new": ({"notify_new": True, "order_by": "t"}, [{}, DAILY, WEEKLY]),
+    "briefly new": ({"notify_new": True, "key_ttl_s": 200_000}, [{}, DAILY]),
+    "changes": ({"notify_once": True, "watch": "price"}, [{}, DAILY]),
+    "new changes": ({"notify_new": True, "watch": "price", "order_by": "t"}, [{}, DAILY]),
+    "alarms": ({"notify_cleared": True, "order_by": "t"}, [{}, {"hold_s": 5_000}, {"cooldown_s": 5_000}]),
+    "held": ({"hold_s": 5_000}, [{}, {"watch": "price"}]),
+}
+RULES = [
+    ("price < 50", "price<50.0"),
+    ("price < 80 AND kind = 'a'", "kind = 'a' AND price < 80"),
+    ("kind = 'b'", "(kind = 'b')"),
+    ("price < 30 OR sale < 30", "sale<30 OR price<30"),
+]
+OWNERS = {"s1": "ann", "s2": "ann", "s3": "ann", "s4": "bob"}
+
+
+class History:
+    def __init__(self, cluster, site, seed):
+        self.cluster, self.random, self.model = cluster, random.Random(f"{site} {seed}"), Model()
+        self.tenant = self.random.choice(["default", "acme"])
+        self.client, self.now = cluster.client(tenant=self.tenant), datetime(2040, 1, 2, tzinfo=UTC)
+        self.calls, self.count, self.received, self.rules = [], 0, 0, {}
+        common, variants = SITES[site]
+        self.queues = [f"q{at}" for at in range(len(variants))]
+        for name, own in zip(self.queues, variants, strict=True):
+            self.both("queue_put", name, key="id", **common, **own)
+        self.client.queue_put("q0", attempts_max=1_000)
+        self.both("publish", [], at=self.now)
+
+    def both(self, call, *arguments, **options):
+        self.calls.append((call, arguments, options))
+        for one in self.model, self.client:
+            getattr(one, call)(*arguments, **options)
+
+    def event(self, key):
+        self.count += 1
+        values = {"price": [20, 40, 70, 90], "kind": ["a", "b"], "sale": [20, 90]}
+        event = {name: self.random.choice(own) for name, own in values.items() if self.random.random() < 0.8}
+        return event | {"id": key, "n": self.count, "t": self.count - 20 * (self.random.random() < 0.1)}
+
+    def publish(self):
+        keys = range(self.count // 25, self.count // 25 + 3)
+        events = [self.event(key) for key in self.random.sample(keys, self.random.choice([1, 1, 3]))]
+        self.both("publish", events, at=self.now)
+
+    def save(self):
+        name = self.random.choice(list(OWNERS))
+        if name not in self.rules or self.random.random() < 0.3:
+            self.rules[name] = self.random.choice(RULES)
+        fields = {"queue": self.random.choice(self.queues), "enabled": self.random.random() < 0.8}
+        rule = self.random.choice(self.rules[name])
+        self.both("subscribe", rule, id=name, owner=OWNERS[name], replace=True, **fields)
+        self.wait(0)
+
+    def remove(self):
+        if self.rules:
+            del self.rules[name := self.random.choice(list(self.rules))]
+            self.both("unsubscribe", name)
+            self.wait(0)
+
+    def wait(self, hours=None):
+        self.now += timedelta(hours=self.random.choice([1, 2, 24, 72]) if hours is None else hours)
+        self.both("publish", [], at=self.now)
+
+    def restart(self):
+        self.calls.append("restart")
+        self.random.choice([self.cluster.stop, self.cluster.crash])()
+        self.cluster.start()
+        self.client = self.cluster.client(tenant=self.tenant)
+        self.wait(0)
+
+    def receive(self, has_failed=False):
+        for name in self.queues:
+            expected, found = [], []
+            while items := self.model.queue_receive(name):
+                expected += [
+                    (one.subscription.id, one.state, str(one.event["id"]), one.event.get("n"))
+                    for one in items
+                ]
+                self.model.queue_ack(name, items)
+            if has_failed:
+                self.client.queue_nack(name, self.client.queue_receive(name), delay_s=0, error="refused")
+            while items := self.client.queue_receive(name):
+                found += [
+                    (id, one.state or "matched", str(one.event["id"]), one.event.get("n"))
+                    for one in items
+                    for id in one.ids
+                ]
+                self.client.queue_ack(name, items)
+            self.calls.append(("receive", name))
+            extra, missing = Counter(found) - Counter(expected), Counter(expected) - Counter(found)
+            assert not (extra or missing), "\n".join(
+                map(str, [*self.calls, ("extra", *extra), ("missing", *missing)])
+            )
+            self.received += len(found)
+        self.cluster.advance(0.3)  # so that a crash repeats nothing
+
+    def play(self):
+        steps = {
+            self.publish: 12,
+            self.save: 6,
+            self.remove: 1,
+            self.wait: 4,
+            self.receive: 3,
+            self.restart: 0.2,
+        }
+        steps[lambda: self.receive(has_failed=True)] = 1
+        for step in self.random.choices(list(steps), list(steps.values()), k=STEPS):
+            step()
+        self.wait(24 * 7)
+        self.receive()
+
+
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("site", SITES)
+def test_the_cluster_sends_the_messages_of_the_model(site, seed):
+    with SimulatedCluster(seed=seed, has_tuner=False, injected_clock=True) as cluster:
+        if seed % 3 == 1:  # the shortcuts for many alerts
+            cluster.patch.setattr(copying, "COPIED_MIN", 1)
+            cluster.patch.setattr(newcomers, "NEWCOMERS_MIN", 2)
+            cluster.patch.setattr(table, "CROWDED_SIZE_BYTES", 1)
+        elif seed % 3 == 2:  # large batches
+            cluster.patch.setattr(planning, "AT_ONCE_ALERTS_MAX", 0)
+            cluster.patch.setattr(buckets, "STEP_MATCHES", 3)
+        (history := History(cluster, site, seed)).play()
+        assert history.received
