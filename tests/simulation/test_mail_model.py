@@ -82,6 +82,8 @@ class History:
     def wait(self, hours=None):
         self.now += timedelta(hours=self.random.choice([1, 2, 24, 72]) if hours is None else hours)
         self.both("publish", [], at=self.now)
+        if hours is None:  # the model dates an overdue digest otherwise, once its first entry is withdrawn
+            self.receive(has_failed=self.random.random() < 0.3)
 
     def restart(self):
         self.calls.append("restart")
@@ -122,10 +124,9 @@ class History:
             self.save: 6,
             self.remove: 1,
             self.wait: 4,
-            self.receive: 3,
+            self.receive: 1,
             self.restart: 0.2,
         }
-        steps[lambda: self.receive(has_failed=True)] = 1
         for step in self.random.choices(list(steps), list(steps.values()), k=STEPS):
             step()
         self.wait(24 * 7)

@@ -256,6 +256,8 @@ class Lanes:
         while lane.start < len(pending):
             if (share := self.queue.deliverable(sequence := pending[lane.start])) is not None:
                 _compact(lane)
+                if lane.since_s < share.since_s(sequence) - SAME_TIME_S and self._is_due(lane.since_s, now_s):
+                    self._renew_since(lane)  # what had that time may have been withdrawn
                 since_s, due_s = min(lane.since_s, share.since_s(sequence)), lane.due_s
                 if not lane.is_early:
                     due_s = max(due_s, self._clock.due_s(self.queue.defined.settings, since_s))
@@ -264,6 +266,13 @@ class Lanes:
             lane.start += 1
         if self._lanes.get(lane.owner) is lane:  # see `withdraw`
             del self._lanes[lane.owner]
+
+    def _is_due(self, since_s: float, now_s: float) -> bool:
+        return self._clock.due_s(self.queue.defined.settings, since_s) <= now_s
+
+    def _renew_since(self, lane: Lane) -> None:
+        waiting = [(self.queue.deliverable(one), one) for one in lane.pending[lane.start :]]
+        lane.since_s = min((share.since_s(one) for share, one in waiting if share), default=math.inf)
 
     def pop(self, lanes: deque[Lane]) -> None:
         """Remove the first of `ready` or `retries`. It must then be leased or scheduled."""
@@ -370,8 +379,7 @@ class Lanes:
     def _resume(self, lane: Lane, now_s: float) -> None:
         lane.is_early &= bool(lane.returned)
         if lane.since_s < math.inf and not lane.returned:  # this digest is over
-            waiting = [(self.queue.deliverable(one), one) for one in lane.pending[lane.start :]]
-            lane.since_s = min((share.since_s(one) for share, one in waiting if share), default=math.inf)
+            self._renew_since(lane)
         if lane.returned:
             returned, lane.returned = array("q", sorted(lane.returned)), None
             start = max(0, lane.start - len(returned))

@@ -14,11 +14,11 @@ from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.alerts.columns import Alerts, Mask, counts_by_queue, handle_of
+from pubsub_cluster.alerts.columns import Alerts, Mask, counts_by_queue, handle_of, hash_of
 from pubsub_cluster.alerts.copying import Copies
 from pubsub_cluster.alerts.decision import NO_MATCH, Decision, decide, report_early
 from pubsub_cluster.alerts.history import Batch, Matches, Question, answer_paused, histories_of
-from pubsub_cluster.alerts.transitions import Alarm, Now
+from pubsub_cluster.alerts.transitions import Alarm, NotificationState, Now
 from pubsub_cluster.base.arrays import I4, I8, U4, U8
 from pubsub_cluster.base.errors import LimitError, PubSubError
 from pubsub_cluster.base.grouping import distinct, is_among
@@ -148,7 +148,7 @@ class Judge(NamedTuple):
         pauses = [None] if len(histories) > STEP_ALERTS else []
         yield from pauses
         if questions:
-            yield from self._answer(questions, events)
+            yield from self._answer(questions, events, copies)
             yield from pauses
         decision = copies.expand(decide(copies.models, histories))
         yield from pauses
@@ -167,7 +167,7 @@ class Judge(NamedTuple):
             events[cleared], rows, queues.astype(np.uint32), np.ones(len(rows), np.bool_), places
         )
 
-    def _answer(self, questions: list[Question], events: I8) -> Steps[None]:
+    def _answer(self, questions: list[Question], events: I8, copies: Copies) -> Steps[None]:
         handles = np.array([handle_of(one.history.rule) for one in questions], np.uint32)
         queues = np.array([one.history.queue for one in questions], np.uint32)
         runs = {(id(one.key_events), one.start, one.stop): one for one in questions}.values()
@@ -200,9 +200,23 @@ class Judge(NamedTuple):
             if rule != questions[at].history.rule:
                 questions[at].answer_edited()
         if len(active) < len(questions):
-            yield from self._answer_paused(
-                [questions[at] for at in (~is_active).nonzero()[0].tolist()], events
-            )
+            paused = [questions[at] for at in (~is_active).nonzero()[0].tolist()]
+            yield from self._answer_paused(self._unshared(paused, copies), events)
+
+    def _unshared(self, questions: list[Question], copies: Copies) -> list[Question]:
+        """Leave out the paused alerts that share a digest's notification with an active one.
+
+        Their events count as misses. Otherwise they would keep that notification beside its successor.
+        """
+        known, conditions = copies.batch.known, self.endings.conditions
+        waiting = known.take(copies.batch.notification_states == NotificationState.WAITING)
+        is_on = conditions.may_match(conditions.last_rows(waiting.handles()))
+        names = hash_of(waiting.queue, waiting.sequence)
+        sharing = waiting.take(~is_on & np.isin(names, names[is_on]))
+        found = set(zip(sharing.key.tolist(), sharing.queue.tolist(), sharing.rule.tolist(), strict=True))
+        return [
+            one for one in questions if (one.history.key, one.history.queue, one.history.rule) not in found
+        ]
 
     def _answer_paused(self, questions: list[Question], events: I8) -> Steps[None]:
         """A rule may have been paused because it is too slow, so its test must not get a batch refused."""
