@@ -28,9 +28,9 @@ SITES = {
 }
 RULES = [
     ("price < 50", "price<50.0"),
-    ("price < 80 AND kind = 'a'", "kind = 'a' AND price < 80"),
+    ("price < 80 AND kind = 'a'", "price<80 and kind='a'"),
     ("kind = 'b'", "(kind = 'b')"),
-    ("price < 30 OR sale < 30", "sale<30 OR price<30"),
+    ("price < 30 OR sale < 30", "price<30 OR (sale<30)"),
 ]
 OWNERS = {"s1": "ann", "s2": "ann", "s3": "ann", "s4": "bob"}
 
