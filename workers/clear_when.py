@@ -12,7 +12,6 @@ from pubsub_cluster.base.deadline import Watch, check_deadline
 from pubsub_cluster.base.errors import LimitError
 from pubsub_cluster.base.limits import Limits, for_stored_rules
 from pubsub_cluster.language.documents import decode_json
-from pubsub_cluster.language.expression import And
 from pubsub_cluster.language.reference.naive import Test, compile_expression
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.batch.decode import exact_values
@@ -25,24 +24,24 @@ _STEP = "\ud800"  # followed by the condition's number; no pattern has a lone su
 
 
 def compile_condition(condition: bytes, schema: Schema, limits: Limits) -> Test:
-    """Return the test of a condition as it is stored, of an `encoded_ending` or of a `recovery_condition`."""
+    """Return the test of a condition as it is stored, of an ending or of a `recovery_condition`."""
     # Most workers never need the parsers.
-    from pubsub_cluster.language.compiler.normalise import normalise
-    from pubsub_cluster.language.gaps import DERIVED, decoded_ending, ending_of
+    from pubsub_cluster.language.gaps import DERIVED, WRITTEN, compile_remainder, decoded_ending
     from pubsub_cluster.language.syntax.json_form import expression_from_any
 
-    if condition.startswith(DERIVED):
-        return compile_expression(decoded_ending(condition))
-    expression, is_recovery, clear_when = condition.partition(RECOVERY_SEPARATOR)
+    if condition.startswith(DERIVED) and not condition.startswith(WRITTEN):
+        remainder = compile_remainder(decoded_ending(condition))
+        return lambda event: remainder(event) is False
+    expression, is_recovery, clear_when = condition.removeprefix(WRITTEN).partition(RECOVERY_SEPARATOR)
     tree = expression_from_any(decode_json(expression), limits := for_stored_rules(limits), schema)
     holds = compile_expression(tree, schema)
-    if not is_recovery:
-        return holds
     if clear_when:
         ends = compile_condition(clear_when, schema, limits)
-    else:
-        ends = compile_expression(ending_of(normalise(tree, schema, limits)) or And(()))
-    return lambda event: ends(event) and not holds(event)
+        return lambda event: ends(event) and not holds(event)
+    if not (is_recovery or condition.startswith(WRITTEN)):
+        return holds
+    remainder = compile_remainder(tree, schema)
+    return lambda event: remainder(event) is False and not holds(event)
 
 
 class ClearTester:

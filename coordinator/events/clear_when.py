@@ -28,7 +28,7 @@ from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
 from pubsub_cluster.coordinator.scheduling.worker_pool import Work
 from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.language.events import FlatEvent
-from pubsub_cluster.language.gaps import encoded_ending
+from pubsub_cluster.language.gaps import WRITTEN, encoded_ending, shared_ending
 from pubsub_cluster.protocol.batch.decode import exact_values
 from pubsub_cluster.protocol.batch.payload import Payload
 from pubsub_cluster.protocol.batch.slicing import take_payload
@@ -37,7 +37,7 @@ from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.buffers.results import matches_of
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.catalogue.handle_rows import HandleRows
-from pubsub_cluster.shm.catalogue.readings import Readings
+from pubsub_cluster.shm.catalogue.readings import Readings, are_plain
 from pubsub_cluster.shm.catalogue.rows import first_clauses, is_removed, is_visible
 from pubsub_cluster.storage.change_groups import RECOVERY_SEPARATOR, Change, recovery_condition
 from pubsub_cluster.system.memory import untouched_zeros
@@ -54,11 +54,12 @@ class RowConditions:
 
     Any change of a subscription gives it a new row, so an entry never becomes wrong. Rows with the same
     tenant and condition share a *number*, which is 0 until the row is looked up. With `with_gaps`, a rule
-    without a `clear_when` has its `encoded_ending`, which takes far longer to find.
+    without a `clear_when` has its ending, which takes far longer to find. With `is_shared`, that is its
+    `shared_ending` if it has one.
     """
 
-    def __init__(self, row_count: int, with_gaps: bool) -> None:
-        self.with_gaps = with_gaps
+    def __init__(self, row_count: int, with_gaps: bool, is_shared: bool) -> None:
+        self.with_gaps, self.is_shared = with_gaps, is_shared
         self.numbers = untouched_zeros(row_count, np.int32)
         self.entries: list[tuple[str | None, bytes | None]] = [(None, None)]  # no tenant if it is paused
         self._number_of: dict[tuple[str | None, bytes | None], int] = {}
@@ -88,13 +89,13 @@ class ClearWhenService:
         self.running: dict[int, bytes | PubSubError | None] = {}
         self.indexes: weakref.WeakKeyDictionary[CatalogueReader, HandleRows] = weakref.WeakKeyDictionary()
         self.readings = weakref.WeakKeyDictionary[CatalogueReader, Readings]()
-        self._known = weakref.WeakKeyDictionary[CatalogueReader, dict[bool, RowConditions]]()
+        self._known = weakref.WeakKeyDictionary[CatalogueReader, dict[tuple[bool, bool], RowConditions]]()
 
-    def known(self, catalogue: CatalogueReader, with_gaps: bool) -> RowConditions:
+    def known(self, catalogue: CatalogueReader, with_gaps: bool, is_shared: bool = False) -> RowConditions:
         """Return what earlier publications have found in a catalogue; the caller adds to it."""
-        found = (both := self._known.setdefault(catalogue, {})).get(with_gaps)
+        found = (kinds := self._known.setdefault(catalogue, {})).get(kind := (with_gaps, is_shared))
         if found is None or len(found.entries) > KNOWN_CONDITIONS_MAX:
-            found = both[with_gaps] = RowConditions(len(catalogue.columns.handle), with_gaps)
+            found = kinds[kind] = RowConditions(len(catalogue.columns.handle), *kind)
         return found
 
     def run(self, tests: ClearTests, publisher: str, now_us: int) -> Steps[I4]:
@@ -163,7 +164,7 @@ class PublishedConditions(msgspec.Struct):
 
     def most_common(self, handles: U4, known_rows: I4, with_gaps: bool) -> Steps[tuple[bytes | None, I4]]:
         """See `Conditions`."""
-        rows, known = known_rows.copy(), self.service.known(self.catalogue, with_gaps)
+        rows, known = known_rows.copy(), self.service.known(self.catalogue, with_gaps, is_shared=with_gaps)
         if len(unknown := ((rows == NO_ROW) | (rows >= self.counts.rows)).nonzero()[0]):
             rows[unknown] = self.last_rows(handles[unknown])
         numbers = yield from self._numbers(known, rows)
@@ -215,15 +216,37 @@ class PublishedConditions(msgspec.Struct):
             if first:
                 yield None
             offsets, text = self.catalogue.subscription_ids(some := new[first : first + step])
-            names, entries = split_text(offsets.tolist(), text), []
+            names = split_text(offsets.tolist(), text)
             details = yield from self._details(some, names)
-            for row, name, (is_enabled, condition) in zip(some.tolist(), names, details, strict=True):
-                if condition is None and known.with_gaps:
-                    condition = encoded_ending(self.catalogue.normal_form(row))
-                entries.append((tenant_of(name) if is_enabled else None, condition))
-            known.add(some, entries)
+            conditions = [condition for _, condition in details]
+            if known.with_gaps:
+                places = [at for at, detail in enumerate(details) if detail == (True, None)]
+                endings = yield from self._endings(some[places], known.is_shared)
+                for at, ending in zip(places, endings, strict=True):
+                    conditions[at] = ending
+            tenants = [
+                tenant_of(name) if is_enabled else None
+                for name, (is_enabled, _) in zip(names, details, strict=True)
+            ]
+            known.add(some, list(zip(tenants, conditions, strict=True)))
         numbers: I4 = known.numbers[rows] * is_visible
         return numbers
+
+    def _endings(self, rows: I4, is_shared: bool) -> Steps[list[bytes | None]]:
+        """Return the ending of each row. Only the log has that of a rule which is not plain."""
+        catalogue, derive = self.catalogue, shared_ending if is_shared else encoded_ending
+        found = [
+            derive(catalogue.normal_form(row)) if is_shared or is_plain else None
+            for row, is_plain in zip(rows.tolist(), are_plain(catalogue, rows).tolist(), strict=True)
+        ]
+        if places := [at for at, ending in enumerate(found) if ending is None]:
+            waiting = iter(places)
+            for texts in self.service.texts_of(catalogue, rows[places], True):
+                if texts is None:
+                    yield None
+                else:
+                    found[next(waiting)] = WRITTEN + (texts[1] or b"")
+        return found
 
     def _is_visible(self, rows: I4) -> Mask:
         moment = self.counts.windows, self.version, self.now_us

@@ -1,25 +1,33 @@
-"""Derives the ``clear_when`` of a rule that has none, so that a gap in the events ends no alert.
+"""Decides whether an event that does not match a rule ends its alerts, if the rule has no ``clear_when``.
 
-A *threshold* is an order comparison, an area or a circle. Its *reading* is the condition that an event has a
-usable value for it. An event without that has a *gap*, and ends an alert only if the rule fails whichever way
-the threshold would have gone. So ``kind = 'room' AND celsius > 8`` is ended by any number in ``celsius`` that
-does not match, and by any other ``kind``.
+A condition's *reading* is the test that an event has a value for it. For a *threshold*, which is an order
+comparison, an area or a circle, that value must be usable. An event without a reading has a *gap*. The
+*remainder* is the rule without the conditions that have one, and the alert ends if it is false.
 
-All expressions here are schema-free, over canonical values, as those of `denormalise`.
+The remainder depends on how a rule is grouped. With only ``c`` true and ``b`` false, that of
+``c AND (a OR b)`` is false, and that of its clauses true. So it is taken from the rule as written, unless the
+normal form is *plain*: one clause without negations or a check.
 """
 
 from __future__ import annotations
 
 import base64
 import math
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 
 import msgspec
 
 from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE
-from pubsub_cluster.language.checks.storage import expression_of_shape, has_check, shape_and_constants
+from pubsub_cluster.language.checks.domains import with_declared_strings
+from pubsub_cluster.language.checks.storage import (
+    expression_of_shape,
+    has_check,
+    names_read,
+    shape_and_constants,
+)
 from pubsub_cluster.language.compiler.denormalise import expression_of
+from pubsub_cluster.language.event_tree import element_values, members_at, tree_of
 from pubsub_cluster.language.expression import (
     ORDERS,
     And,
@@ -32,7 +40,6 @@ from pubsub_cluster.language.expression import (
     Not,
     Operator,
     Or,
-    Path,
     Presence,
     Quantified,
     Reading,
@@ -41,8 +48,8 @@ from pubsub_cluster.language.expression import (
     Term,
     full_name,
     paths_of,
+    predicates_of,
     references,
-    with_full_names,
 )
 from pubsub_cluster.language.geometry import coordinate_paths
 from pubsub_cluster.language.predicate import (
@@ -53,53 +60,140 @@ from pubsub_cluster.language.predicate import (
     PredicateKind,
     ValueKind,
 )
-from pubsub_cluster.language.readings import with_numbers_read
+from pubsub_cluster.language.readings import readings_tested, with_numbers_read
+from pubsub_cluster.language.reference.naive import Values, compile_expression
+from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 
-DERIVED = b"="  # begins an encoded ending; JSON never does
-_FALSE = Or(())
+type Remainder = Callable[[Values], bool | None]
+
+DERIVED = b"="  # begins an ending, which is a rule whose remainder is to be tested; JSON never does
+WRITTEN = DERIVED * 2  # begins one that is a rule as it is stored
 
 
-def ending_of(form: NormalForm) -> Expression | None:
-    """Return which of the events that do not match a rule end its alerts; None if all do."""
-    rule = _without(expression_of(form), {(TENANT_ATTRIBUTE, Operator.EQ)})  # events do not have it
+def compile_remainder(node: Expression, schema: Schema = EMPTY_SCHEMA, scope: str | None = None) -> Remainder:
+    """Return the truth of a rule's remainder as a function of an event; it gives None if nothing remains."""
+    match node:
+        # The parsers make this of ``NOT LIKE`` and its kin, so nobody has asked for the ``EXISTS``.
+        case And((Atom(name, Operator.EXISTS), Not(Atom() as atom))) if atom.attribute == name:
+            inner, holds = compile_remainder(atom, schema, scope), compile_expression(node, schema, scope)
+            return lambda values: None if inner(values) is None else holds(values)
+        case And(()) | Or(()):
+            return compile_expression(node)
+        case And(children) | Or(children):
+            parts = [compile_remainder(child, schema, scope) for child in children]
+            return lambda values: _joined((part(values) for part in parts), isinstance(node, And))
+        case Not(child):
+            inner = compile_remainder(child, schema, scope)
+            return lambda values: None if (truth := inner(values)) is None else not truth
+        case Quantified(path, condition, every):
+            inner = compile_remainder(condition, schema, full_name(path, scope))
+
+            def of_elements(values: Values) -> bool | None:
+                truth = _joined(map(inner, element_values(values, path, scope)), every)
+                return every if truth is None and _has_empty_list(node, values, scope) else truth
+
+            return of_elements
+    holds, has_reading = (
+        compile_expression(node, schema, scope),
+        compile_expression(_reading(node, schema, scope), scope=scope),
+    )
+    return lambda values: (
+        holds(values) if has_reading(values) or _has_empty_list(node, values, scope) else None
+    )
+
+
+def _joined(truths: Iterable[bool | None], every: bool) -> bool | None:
+    found = None
+    for truth in truths:
+        if truth is (not every):
+            return truth
+        found = found if truth is None else truth
+    return found
+
+
+def _has_empty_list(node: Atom | Computed, values: Values, scope: str | None) -> bool:
+    return any([] in members_at(tree_of(values), path, scope) for path in paths_of(node))
+
+
+# -- endings, which are schema-free and over canonical values, as the expressions of `denormalise` ----------
+
+
+def encoded_ending(form: NormalForm) -> bytes:
+    """Return the ending of a plain form, for events that do not match. For other forms it is approximate."""
+    rule = expression_of(form)
     if has_check(form):
         assert isinstance(rule, And)
-        indexed, check = rule.children
-        rule = And((_without(indexed, set(_implied(check, None))), check))
-    if not (readings := readings_of(rule)):
-        return None
-    # With one reading, the thresholds' constants do not matter, so many rules share the result.
-    return _any([And(readings), _fails(rule, readings[0] if len(readings) == 1 else None)])
+        indexed, check = (
+            rule.children
+        )  # a gap fails the atoms by which a check is indexed, which says nothing
+        return _encoded(And((_without(indexed, names_read(check)), check)))
+    atoms = [one for one, _ in predicates_of(rule) if paths_of(one) != ((TENANT_ATTRIBUTE,),)]
+    if len(failing := set(map(_failing, atoms))) == 1 and failing.isdisjoint(atoms):
+        rule = (
+            failing.pop()
+        )  # thresholds with one reading: any miss that has it ends them, so rules share this
+    return _encoded(rule)
 
 
-def encoded_ending(form: NormalForm) -> bytes | None:
-    """Return `ending_of` as a condition for a worker."""
-    if (ending := ending_of(form)) is None:
+def shared_ending(form: NormalForm) -> bytes | None:
+    """Return an ending that holds at least where the true one does, and has no constants of thresholds.
+
+    However a rule is grouped, its remainder is only false if one of its conditions remains and fails.
+    """
+
+    def conditions(node: Expression) -> list[Expression]:
+        if isinstance(node, And | Or):
+            return [one for child in node.children for one in conditions(child)]
+        if isinstance(node, Not) and isinstance(node.child, Or):  # one phrase in several attributes
+            return [Not(one) for one in node.child.children]
+        return [_failing(node)]
+
+    if has_check(form) or not form.predicates:
         return None
-    return DERIVED + base64.b64encode(msgspec.msgpack.encode(shape_and_constants(ending)))
+    return _encoded(And(tuple(dict.fromkeys(conditions(expression_of(form))))))
+
+
+def _failing(node: Expression) -> Expression:
+    """Replace a threshold on a constant, or its negation, with one that every usable value fails."""
+    atom = node.child if isinstance(node, Not) else node
+    if isinstance(atom, Atom) and isinstance(own := _reading(atom), Atom) and own.operator is Operator.GE:
+        return replace(own, operator=Operator.LT)
+    return node
+
+
+def _without(node: Expression, names: list[str | None]) -> Expression:
+    if isinstance(node, And | Or):
+        children = (_without(child, names) for child in node.children)
+        return type(node)(kept) if (kept := tuple(one for one in children if one != And(()))) else And(())
+    atom = node.child if isinstance(node, Not) else node
+    return And(()) if isinstance(atom, Atom) and atom.attribute in names else node
+
+
+def _encoded(rule: Expression) -> bytes:
+    return DERIVED + base64.b64encode(msgspec.msgpack.encode(shape_and_constants(rule)))
 
 
 def decoded_ending(condition: bytes) -> Expression:
-    """Undo `encoded_ending`."""
+    """Return the rule of an `encoded_ending` or a `shared_ending`."""
     shape, constants = msgspec.msgpack.decode(base64.b64decode(condition.removeprefix(DERIVED)))
     carrier = Predicate(PredicateKind.RANGE, None, constants=((ValueKind.TEXT, shape),))
     return expression_of_shape(carrier, iter(constants).__next__)
 
 
+# -- readings -----------------------------------------------------------------------------------------------
+
+
 def readings_of(node: Expression) -> tuple[Expression, ...]:
-    """Return the distinct readings of an expression."""
-    return tuple(dict.fromkeys([reading for _, reading in _thresholds(node)]))
-
-
-def _thresholds(node: Expression) -> Iterator[tuple[Atom | Computed, Expression]]:
-    """Yield each threshold with its reading."""
+    """Return the distinct readings of a schema-free expression. An event that has them all has no gap."""
     if isinstance(node, Not):
-        yield from _thresholds(node.child)
-    elif isinstance(node, And | Or):
-        for child in node.children:
-            yield from _thresholds(child)
-    elif (reading := _reading(node)) is not None:
-        yield node, reading
+        return readings_of(node.child)
+    if isinstance(node, And | Or):
+        return tuple(dict.fromkeys([one for child in node.children for one in readings_of(child)]))
+    if isinstance(node, Quantified):
+        return Is(node.path, Presence.NOT_NULL), Quantified(
+            node.path, And(readings_of(node.condition)), every=True
+        )
+    return () if (reading := _reading(node)) == And(()) else (reading,)
 
 
 def has_kind(name: str | None, kind: ValueKind | None) -> Atom:
@@ -108,29 +202,43 @@ def has_kind(name: str | None, kind: ValueKind | None) -> Atom:
     return Atom(name, Operator.GE, least, reading=READING_OF_KIND.get(kind, Reading.PLAIN))
 
 
-def _reading(node: Expression) -> Expression | None:
-    match node:
-        case Atom(_, operator, other=str()) | Comparison(operator, Reference(), Reference()) if (
-            operator in ORDERS
-        ):
-            return Or((replace(node, operator=Operator.LT), replace(node, operator=Operator.GE)))
-        case Atom(name, operator, value) if operator in ORDERS and value not in ("", -math.inf):
-            if isinstance(node.lo if value is None else value, str):
-                return has_kind(name, ValueKind.TEXT)
-            return has_kind(name, KIND_OF_READING.get(node.reading or Reading.NUMBER, ValueKind.NUMBER))
-        case Comparison(operator, _, right) if operator in ORDERS and right != -math.inf:
-            read = with_numbers_read(node)
+def _reading(node: Atom | Computed, schema: Schema = EMPTY_SCHEMA, scope: str | None = None) -> Expression:
+    """Return the reading of any predicate but `Quantified`. It needs no schema."""
+    match node if isinstance(node, Atom) else with_declared_strings(node, schema, scope):
+        case Is() | Atom(None) | Atom(_, Operator.EXISTS | Operator.NOT_EXISTS):
+            return And(())
+        case Atom(str(name), operator, other=str(other)) as atom if operator in ORDERS:
+            if schema.has_string(full_name((name,), scope), full_name((other,), scope)):
+                atom = replace(atom, reading=Reading.PLAIN)
+            return Or((replace(atom, operator=Operator.LT), replace(atom, operator=Operator.GE)))
+        case Atom(str(name), operator, value) as atom if operator in ORDERS:
+            (reading,) = readings_tested(atom)
+            if operator is Operator.GE and value in ("", -math.inf):  # it asks what kind of value there is
+                return And(()) if reading is Reading.NUMBER else Atom(name, Operator.EXISTS)
+            if atom.reading in (None, Reading.PLAIN) and schema.get(full_name((name,), scope)) is not None:
+                return Atom(name, Operator.EXISTS)  # an event with an unusable value is refused
+            is_text = reading is Reading.PLAIN and isinstance(atom.lo if value is None else value, str)
+            if is_text and atom.hi_open and not atom.lo_open:  # the normal form of ``PREFIX``
+                return Atom(name, Operator.EXISTS)
+            return has_kind(
+                name, ValueKind.TEXT if is_text else KIND_OF_READING.get(reading, ValueKind.NUMBER)
+            )
+        case Atom(name, other=other):
+            has_value = Atom(name, Operator.EXISTS)
+            return has_value if other is None else And((has_value, Atom(other, Operator.EXISTS)))
+        case Comparison(operator, Reference(), Reference()) as both if operator in ORDERS:
+            return Or((replace(both, operator=Operator.LT), replace(both, operator=Operator.GE)))
+        case Comparison(operator) as comparison if operator in ORDERS:
+            read = with_numbers_read(comparison)
             operands = dict.fromkeys(references(read.left, read.right))
             divisors = _divisors(read.left) + _divisors(read.right)
-            tests = [Comparison(Operator.GE, one, -math.inf, node.reading) for one in operands]
-            tests += [Comparison(Operator.NE, one, 0, node.reading) for one in divisors]
+            tests = [Comparison(Operator.GE, one, -math.inf, read.reading) for one in operands]
+            tests += [Comparison(Operator.NE, one, 0, read.reading) for one in divisors]
             return And(tuple(tests))
-        case Quantified(path, condition) if inner := readings_of(condition):
-            return And((*_is_there(node), Quantified(path, And(inner), every=True)))
     if isinstance(node, Spatial):
         points = [[Reference(path, as_number=True) for path in paths] for paths in coordinate_paths(node)]
         return Or(tuple(_is_position(*point) for point in points))
-    return None
+    return And(tuple(Is(path, Presence.NOT_NULL) for path in paths_of(node)))
 
 
 def _is_position(latitude: Reference, longitude: Reference) -> Expression:
@@ -143,69 +251,9 @@ def _is_position(latitude: Reference, longitude: Reference) -> Expression:
     return And((*bounds, Or((Comparison(Operator.NE, latitude, 0), Comparison(Operator.NE, longitude, 0)))))
 
 
-def _is_there(node: Quantified) -> tuple[Expression, ...]:
-    return Is(node.path, Presence.PRESENT), Not(Is(node.path, Presence.JSON_NULL))
-
-
 def _divisors(term: Term) -> list[Term]:
     """Return the divisors that depend on the event."""
     if not isinstance(term, Arithmetic):
         return []
     own = [term.right] if term.operator in "/%" and any(references(term.right)) else []
     return _divisors(term.left) + _divisors(term.right) + own
-
-
-def _fails(rule: Expression, lacking: Expression | None = None) -> Expression:
-    """Return the condition that a rule is false despite any gaps, for an event that lacks one reading."""
-    readings: dict[Path, dict[Expression, None]] = {}
-    for threshold, reading in _thresholds(rule):
-        for path in paths_of(threshold):
-            readings.setdefault(path, {})[reading] = None
-
-    def fails(node: Expression, negated: bool) -> Expression:
-        if isinstance(node, Not):
-            return fails(node.child, not negated)
-        if isinstance(node, And | Or):
-            children = [fails(child, negated) for child in node.children]
-            if isinstance(node, And) is not negated:
-                return _any(children)
-            return _FALSE if _FALSE in children else And(tuple(children))
-        if (own := _reading(node)) is not None and isinstance(node, Quantified):
-            inner = Quantified(node.path, _fails(node.condition), not node.every)
-            return node if negated else And((*_is_there(node), inner))
-        # Another test of a threshold's attribute, as in ``n > 8 AND n != 85``, has the same gaps.
-        needed = [own] if own else [one for path in paths_of(node) for one in readings.get(path, ())]
-        is_false = node if negated else Not(node)
-        if not needed:
-            return is_false
-        return _FALSE if set(needed) == {lacking} else And((_any(needed), is_false))
-
-    return fails(rule, False)
-
-
-def _any(children: list[Expression]) -> Expression:
-    return Or(tuple(one for one in children if one != _FALSE))
-
-
-def _implied(node: Expression, scope: str | None) -> Iterator[tuple[str | None, Operator]]:
-    """Yield the atoms by which a check's thresholds are indexed. A gap fails these, which says nothing."""
-    if isinstance(node, Not):
-        yield from _implied(node.child, scope)
-    elif isinstance(node, And | Or):
-        for child in node.children:
-            yield from _implied(child, scope)
-    elif isinstance(node, Quantified):
-        yield from _implied(node.condition, full_name(node.path, scope))
-    elif isinstance(node, Atom):
-        if scope is not None and _reading(node) is not None:
-            yield from ((with_full_names(node, scope).attribute, operator) for operator in Operator)
-    elif isinstance(node, Comparison | Spatial) and _reading(node) is not None:
-        yield from ((full_name(path, scope), Operator.EXISTS) for path in paths_of(node))
-        for paths in coordinate_paths(node):
-            yield from ((full_name(path, scope), Operator.BETWEEN) for path in paths)
-
-
-def _without(node: Expression, atoms: set[tuple[str | None, Operator]]) -> Expression:
-    if isinstance(node, And | Or):
-        return type(node)(tuple(_without(child, atoms) for child in node.children))
-    return And(()) if isinstance(node, Atom) and (node.attribute, node.operator) in atoms else node

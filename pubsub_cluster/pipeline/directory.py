@@ -16,6 +16,9 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import I4, I8, U1, U4, U8
+from pubsub_cluster.shm.catalogue.packed import PackedCatalogue
+from pubsub_cluster.shm.catalogue.reader import CatalogueReader
+from pubsub_cluster.shm.catalogue.readings import are_plain
 from pubsub_cluster.storage.change_groups import Change, checksummed_expressions, recovery_condition
 from pubsub_cluster.storage.layout_folder import PART_KIND
 from pubsub_cluster.storage.packed_file import opened
@@ -40,6 +43,7 @@ class Directory(NamedTuple):
         The number of its `clear_when`; or `UNCONDITIONAL`, `PAUSED` or `REMOVED`.
     recovery : int32[rows]
         If it is paused or has a validity, the number of its `recovery_condition`; otherwise `UNCONDITIONAL`.
+        So too if it has no `clear_when` and is not plain (`language.gaps`), except in older parts.
     """
 
     name: U8
@@ -69,10 +73,13 @@ def name_of(text: str) -> int:
     return int.from_bytes(hashlib.blake2b(text.encode(), digest_size=8).digest()) or 1
 
 
-def directory_columns(groups: Iterable[list[Change]], handles: U8) -> dict[str, npt.NDArray[Any]]:
-    """Return the columns to store, given the changes that make a part, and the handle of each of its rows."""
+def directory_columns(groups: Iterable[list[Change]], packed: PackedCatalogue) -> dict[str, npt.NDArray[Any]]:
+    """Return the columns to store, given the changes that make a part, and its catalogue."""
     given, names, checksums, owners, statuses = array("Q"), array("Q"), array("I"), array("I"), array("i")
     conditions, recoveries = dict[bytes, int](), array("i")
+    handles = packed.columns["handle"]
+    is_plain = are_plain(CatalogueReader.over(packed), np.arange(len(handles), dtype=np.int32))
+    not_plain = set(handles[~is_plain].tolist())
 
     def status_of(one: Change) -> int:
         if not one.enabled:
@@ -81,7 +88,8 @@ def directory_columns(groups: Iterable[list[Change]], handles: U8) -> dict[str, 
 
     def recovery_of(one: Change) -> int:
         is_always_active = one.enabled and one.valid_from is None and one.valid_until is None
-        if is_always_active or one.expression == TOMBSTONE:
+        needs_text = not is_always_active or (one.handle in not_plain and not one.clear_when)
+        if not needs_text or one.expression == TOMBSTONE:
             return UNCONDITIONAL
         return conditions.setdefault(recovery_condition(one.expression, one.clear_when), len(conditions))
 

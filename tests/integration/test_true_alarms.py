@@ -64,7 +64,7 @@ def site():
 # A rule, a match, events that change nothing, and events that end the match.
 GAPS = [
     ("t > 8", {"t": 9}, [{}, {"battery": 80}, {"t": None}, {"t": "N/A"}, {"t": True}], [{"t": 8}]),
-    ("t BETWEEN 1 AND 5", {"t": 2}, [{"t": []}], [{"t": 0}, {"t": 6}]),
+    ("t BETWEEN 1 AND 5", {"t": 2}, [{}], [{"t": 0}, {"t": 6}, {"t": []}]),
     ("NUMBER(t) > 8", {"t": "9"}, [{}, {"t": "N/A"}], [{"t": "7"}]),
     ("(old - t) / old >= 0.2", {"old": 9, "t": 1}, [{"t": 9}, {"old": 9}], [{"old": 9, "t": 9}]),
     ("t > top", {"t": 9, "top": 8}, [{"t": 1}], [{"t": 1, "top": 8}]),
@@ -88,14 +88,19 @@ GAPS = [
         [{"d": {"at": "2025-01-01"}}],
     ),
     ("t > 8 AND h > 80", {"t": 9, "h": 90}, [{"t": 9}, {"h": 90}], [{"t": 4}, {"t": 9, "h": 1}]),
-    ("t > 8 OR h > 80", {"t": 9}, [{"t": 4}], [{"t": 4, "h": 1}]),
-    ("s = 'live' AND t < 9", {"s": "live", "t": 1}, [{"s": "live"}], [{"s": "sold"}, {"t": 1}]),
+    ("t > 8 OR h > 80", {"t": 9}, [{}], [{"t": 4}, {"t": 4, "h": 1}]),
+    ("s = 'a' AND (t > 8 OR h > 80)", {"s": "a", "t": 9}, [{"s": "a"}, {"t": 9}], [{"s": "a", "h": 1}]),
+    ("state = 'smoke'", {"state": "smoke"}, [{"battery": 80}], [{"state": "clear"}]),
+    ("s != 'ok'", {"s": "bad"}, [{}, {"s": None}], [{"s": "ok"}, {"s": []}]),
+    ("t > 8 AND s NOT LIKE 'ok*'", {"t": 9, "s": "bad"}, [{}, {"t": 9}], [{"s": "ok"}, {"s": []}]),
+    ("a CONTAINS WORDS 'x' OR b CONTAINS WORDS 'x'", {"a": "x"}, [{}], [{"a": "y"}, {"b": "y"}]),
+    ("s = 'live' AND t < 9", {"s": "live", "t": 1}, [{"s": "live"}, {"t": 1}], [{"s": "sold"}, {"t": 9}]),
     ("t < 9 AND NOT gone = true", {"t": 1}, [{"gone": False}], [{"gone": True}]),
     (
         "ANY d (used > 90)",
         {"d": [{"used": 95}]},
-        [{}, {"d": [{"used": 1}, {"x": 1}]}],
-        [{"d": []}, {"d": [{"used": 1}]}],
+        [{}, {"d": [{"x": 1}]}],
+        [{"d": []}, {"d": [{"used": 1}]}, {"d": [{"used": 1}, {"used": None}]}],
     ),
     (
         IN_YARD,
@@ -104,23 +109,23 @@ GAPS = [
         [{"lat": 1, "lon": 0}],
     ),
     ("t NOT BETWEEN 2 AND 8", {"t": 9}, [{}, {"t": None}], [{"t": 5}]),
-    ("t > 8 AND t != 85", {"t": 9}, [{}, {"t": "N/A"}], [{"t": 85}]),
+    ("t > 8 AND t != 85", {"t": 9}, [{}], [{"t": 85}, {"t": "N/A"}]),
     (
         "t > 8 AND t NOT IN (85, 127) AND s = 'a'",
         {"t": 9, "s": "a"},
-        [{"s": "a"}],
-        [{"t": 127, "s": "a"}, {}],
+        [{"s": "a"}, {}],
+        [{"t": 127, "s": "a"}],
     ),
-    ("EXISTS t AND t > 8", {"t": 9}, [{}], [{"t": 1}]),
-    ("t IS NOT NULL AND t > 8", {"t": 9}, [{}, {"t": None}], [{"t": 1}]),
-    ("EXISTS NUMBER(t) AND NUMBER(t) > 8", {"t": "9"}, [{}, {"t": "N/A"}], [{"t": "1"}]),
+    ("EXISTS t AND t > 8", {"t": 9}, [], [{}, {"t": 1}]),
+    ("t IS NOT NULL AND t > 8", {"t": 9}, [], [{}, {"t": None}, {"t": 1}]),
+    ("EXISTS NUMBER(t) AND NUMBER(t) > 8", {"t": "9"}, [], [{}, {"t": "N/A"}, {"t": "1"}]),
     ("t > 8 AND t != 85 AND h > 1", {"t": 9, "h": 2}, [{"h": 2}], [{"t": 85}]),
     ("ANY d (t > 8 AND t != 85)", {"d": [{"t": 9}]}, [{}, {"d": [{"x": 1}]}], [{"d": [{"t": 85}]}]),
     ({"dialect": "sql", "filter": "NOT (t <= 8)"}, {"t": 9}, [{}], [{"t": 8}]),
     ({"dialect": "sql", "filter": "NOT (t + 1 <= 8)"}, {"t": 9}, [{}], [{"t": 7}]),
     ("t / h > 2", {"t": 9, "h": 1}, [{"t": 9, "h": 0}], [{"t": 0, "h": 1}]),
     ("t / (h - 1) > 2", {"t": 9, "h": 2}, [{"t": 9, "h": 1}], [{"t": 9, "h": 0}]),
-    ("t = 7", {"t": 7}, [], [{}]),
+    ("t = 7", {"t": 7}, [{}, {"t": None}], [{"t": 8}, {"t": "N/A"}]),
     ("EXISTS NUMBER(t)", {"t": 7}, [], [{"t": "N/A"}]),
     ("NOT t > 8", {}, [], [{"t": 9}]),
 ]
@@ -138,6 +143,43 @@ def test_only_an_event_that_decides_a_rule_ends_its_alarm(site):
             site.send(*gaps, end)
             assert [one.event for one in drain(site.client, "q")] == [{"k": 1} | end], rule
         site.client.unsubscribe("it")
+
+
+def test_a_battery_report_does_not_restart_the_wait_of_an_open_door(site):
+    site.client.queue_put("q", key="k", hold_s=300, notify_cleared=True)
+    site.client.subscribe("open = true")
+    site.send({"open": True})
+    site.send({"battery": 80}, after=MINUTE)
+    site.send(after=HOUR)
+    assert site.states() == ["matched"]
+
+
+@pytest.mark.parametrize("is_crowded", [False, True])
+def test_an_optional_value_keeps_no_alert_open(site, is_crowded):
+    site.cluster.patch.setattr(table, "CROWDED_SIZE_BYTES", 1 if is_crowded else 10**6)
+    site.client.queue_put("q", key="k", notify_cleared=True)
+    site.client.subscribe("k = 1 AND (price < 100 OR sale_price < 100)")
+    site.client.subscribe("ANY offers (price < 100)")
+    for price in 90, None, 120, 80:
+        site.send({"price": price, "offers": [{"price": price}, {"price": None}]})
+    assert [(one.state, len(one.ids)) for one in drain(site.client, "q")] == [
+        (one, 2) for one in (*ALARM, "matched")
+    ]
+
+
+def test_a_tick_without_a_price_is_one_test_for_all_alerts_of_a_crowded_key(site):
+    run, counts = ClearWhenService.run, []
+    site.cluster.patch.setattr(table, "CROWDED_SIZE_BYTES", 1)
+    site.cluster.patch.setattr(
+        ClearWhenService,
+        "run",
+        lambda self, tests, *rest: counts.append(len(tests.start)) or run(self, tests, *rest),
+    )
+    site.client.queue_put("q", key="k", notify_cleared=True)
+    site.client.subscribe_many([{"expr": f"k = 1 AND price < {n}"} for n in range(10, 60)])
+    for price in 5, None, 5:
+        site.send({"price": price})
+    assert (site.states(), counts) == (["matched"], [1])
 
 
 def test_events_without_a_gap_need_no_worker(site):

@@ -44,7 +44,7 @@ def write_folder(
         packed = pack_catalogue(CatalogueReader.of(writer).columns, writer.counts(), registry.version)
         layout = build_layout(CatalogueReader.over(packed), packed.counts, 1, None, 1)
         handles = packed.columns["handle"]
-        directory = directory_columns([changes], handles)
+        directory = directory_columns([changes], packed)
         facts.append(write_part(folder / f"part-{part:05d}.packed", packed, layout, directory))
         groups = [changes] if changes else []
         change_files.append(write_changes(folder / f"changes-{part:05d}.packed", groups, handles, Details()))

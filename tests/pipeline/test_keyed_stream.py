@@ -84,6 +84,21 @@ def test_a_gap_or_a_quiet_month_ends_no_alarm_and_a_key_may_change_its_type(spar
     assert [(int(row["event_id"]), row["state"]) for row in tasks.rows] == [(0, "matched"), (5, "cleared")]
 
 
+def test_a_gap_is_judged_by_the_rule_as_written(spark):
+    tasks = Tasks(spark, key="room", notify_cleared=True)
+    texts = {
+        "plain": "room = 1 AND celsius = 9",
+        "grouped": "room = 1 AND (celsius > 8 OR humidity > 80)",
+        "checked": "celsius * 2 > 16 AND celsius != 85",
+    }
+    rules = layers_of(
+        open_rules([{"id": name, "owner": name, "expr": one} for name, one in texts.items()], spark)
+    )
+    tasks.run(rules, readings(9, None, 9, None, 4), DAY_US)
+    told = sorted((int(row["event_id"]), row["state"]) for row in tasks.rows)
+    assert told == [(0, "matched")] * 3 + [(4, "cleared")] * 3
+
+
 def test_an_open_alarm_keeps_the_newest_value_of_its_key(spark):
     tasks = Tasks(spark, key="room", order_by="event_id", notify_cleared=True)
     rules = layers_of(open_rules([{"id": "warm", "owner": "duty", "expr": "celsius > 8"}], spark))

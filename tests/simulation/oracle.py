@@ -173,8 +173,9 @@ class Oracle(logging.Handler):
                 return test(values)
 
             test = atom_test(*arguments)
-            # The coordinator may look whether an event has a number, which no rule can make slow.
-            return test if arguments[0] == has_kind("v", ValueKind.NUMBER) else watched
+            # The coordinator may look whether an event has a value or a number, which no rule can make slow.
+            atom = arguments[0]
+            return test if atom.operator == "exists" or atom == has_kind("v", ValueKind.NUMBER) else watched
 
         self._cluster.patch.setattr(naive, "_atom_test", watched_atom_test)
 

@@ -174,7 +174,7 @@ def index_part(
         "build_ms": round((time.perf_counter() - begin_s) * 1_000),
         "build_cpu_ms": round((time.process_time() - cpu_begin_s) * 1_000),
     }
-    return write_part(path, packed, layout, directory_columns(groups, packed.columns["handle"])), summary
+    return write_part(path, packed, layout, directory_columns(groups, packed)), summary
 
 
 def make_changes(work: Path, placed: PlacedFragment, path: Path) -> ChangesInfo:

@@ -49,12 +49,15 @@ class Lookup:
         self.engine, self._at_us = engine, at_us
         self._directories: list[Directory] = [one.directory for one in engine.parts if one.directory]
         self._readings = [Readings() for _ in engine.parts]
-        self._ending = functools.lru_cache(CONDITIONS_KEPT)(
-            lambda part, row: encoded_ending(engine.parts[part].catalogue.normal_form(row))
-        )
+        self._ending = functools.lru_cache(CONDITIONS_KEPT)(self._find_ending)
         self._compiled = functools.lru_cache(CONDITIONS_KEPT)(
             lambda condition, part: compile_condition(condition, engine.parts[part].schema, limits)
         )
+
+    def _find_ending(self, part: int, row: int) -> bytes:
+        if (number := self._directories[part].recovery.item(row)) >= 0:
+            return self._directories[part].condition(number)
+        return encoded_ending(self.engine.parts[part].catalogue.normal_form(row))
 
     def names(self, part: I4, row: I4) -> U8:
         """Return the name of each row."""
@@ -93,7 +96,7 @@ class Lookup:
         return values
 
     def may_have_gaps(self, rules: Found, chosen: I8, values: Values, events: list[int]) -> bool:
-        """Return False if some events have a usable value for every threshold of the chosen rules."""
+        """Return False if some events have no gap for any of the chosen rules."""
         return any(
             readings.may_lack(part.catalogue, rules.row[own], map(functools.partial(values, number), events))
             for number, (part, readings) in enumerate(zip(self.engine.parts, self._readings, strict=True))
@@ -125,7 +128,8 @@ class Lookup:
                 question.answer_clear_when(
                     first_satisfying(question, self._directories[part].condition(number))
                 )
-            elif with_gaps and (ending := self._ending(part, rules.row.item(rule))):
+            elif with_gaps:
+                ending = self._ending(part, rules.row.item(rule))
                 question.answer_clear_when(first_satisfying(question, ending))
         for question in answer_paused(paused, now):
             if (number := rules.recovery.item(rule := handle_of(question.history.rule))) >= 0:

@@ -184,7 +184,7 @@ def _fill(copy: LayoutGeneration, source: Location) -> None:
         packed = layout_folder.recompile_part(copy, path)
         layout = build_layout(CatalogueReader.over(packed), packed.counts, copy.facts["version"], None, 1)
         groups = (group for file in changes for _, group in layout_folder.map_changes(file).groups)
-        layout_folder.write_part(path, packed, layout, directory_columns(groups, packed.columns["handle"]))
+        layout_folder.write_part(path, packed, layout, directory_columns(groups, packed))
         for file in changes:
             file.unlink()
 
