@@ -42,9 +42,11 @@ __all__ = [
 ]
 
 
-def __getattr__(name: str) -> Any:
-    if name == "AsyncClient":  # asyncio takes as long to import as all the rest
-        from pubsub_cluster.client.aio import AsyncClient
+if not TYPE_CHECKING:  # or a type checker would accept every misspelt name
 
-        return AsyncClient
-    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    def __getattr__(name: str) -> Any:
+        if name == "AsyncClient":  # asyncio takes as long to import as all the rest
+            from pubsub_cluster.client.aio import AsyncClient
+
+            return AsyncClient
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

@@ -35,7 +35,7 @@ from pubsub_cluster.calls.changes import (
 from pubsub_cluster.calls.reporting import report_findings
 from pubsub_cluster.client.session import Sender, Session, ask_in_order
 from pubsub_cluster.client.transport.connection import Request
-from pubsub_cluster.language.record import name_text
+from pubsub_cluster.language.record import Name, name_text
 from pubsub_cluster.protocol.messages import (
     DESCRIBED_AT_LEAST,
     DESCRIBED_IDS_MAX,
@@ -217,7 +217,7 @@ class CatalogueCalls:
         yield parts.take_results()
 
     async def remove(
-        self, ids: Iterable[str | dict[str, Any]], results: list[PubSubError | None] | None = None
+        self, ids: Iterable[Name | dict[str, Any]], results: list[PubSubError | None] | None = None
     ) -> list[PubSubError | None]:
         """Unsubscribe ids, or objects with ``id`` and ``if_revision``; return an error or None for each.
 
@@ -241,7 +241,7 @@ class CatalogueCalls:
                     )
         return results
 
-    async def describe(self, ids: Iterable[str], expressions: bool) -> list[dict[str, Any] | PubSubError]:
+    async def describe(self, ids: Iterable[Name], expressions: bool) -> list[dict[str, Any] | PubSubError]:
         """Return what the cluster knows of each subscription, in order."""
         wanted = _listed(ids)
         results: list[dict[str, Any] | PubSubError] = []
@@ -263,7 +263,7 @@ class CatalogueCalls:
             await self.remove([self.new_id("unused")])
             self._awaited_change_count = count
 
-    async def remove_listed(self, owner: str | None, expired: bool = False) -> int:
+    async def remove_listed(self, owner: Name | None, expired: bool = False) -> int:
         """Unsubscribe all that `pages` yields; return their number."""
         await self.await_given_up()
         removed_count, is_complete = 0, False
@@ -282,7 +282,7 @@ class CatalogueCalls:
                             raise error
         return removed_count
 
-    async def pages(self, owner: str | None, expired: bool = False) -> AsyncGenerator[list[dict[str, Any]]]:
+    async def pages(self, owner: Name | None, expired: bool = False) -> AsyncGenerator[list[dict[str, Any]]]:
         """Yield the items of all pages of the `list` request."""
         after: int | None = 0
         while after is not None:
@@ -290,7 +290,7 @@ class CatalogueCalls:
             yield items
 
     async def page(
-        self, after: int, limit: int, owner: str | None, expired: bool = False, described: bool = False
+        self, after: int, limit: int, owner: Name | None, expired: bool = False, described: bool = False
     ) -> tuple[list[dict[str, Any]], int | None]:
         """Return the items of one page, and where the next begins."""
         if limit < 1:

@@ -28,6 +28,7 @@ from pubsub_cluster.client.pending import Pending
 from pubsub_cluster.client.sending import OnSendError
 from pubsub_cluster.client.shared_session import SharedSession
 from pubsub_cluster.client.transport.credentials import Credentials, login_for
+from pubsub_cluster.language.record import Name
 from pubsub_cluster.protocol.messages import ALL_OWNERS, UNMATCHED, WINDOW_DEFAULT
 from pubsub_cluster.protocol.paths import with_environment
 
@@ -315,7 +316,7 @@ class Client:
     @overload
     def listen(
         self,
-        owner: str,
+        owner: Name,
         *,
         timeout_s: float | None = None,
         on_silence: Callable[[], None] | None = None,
@@ -327,7 +328,7 @@ class Client:
     @overload
     def listen(
         self,
-        owner: str,
+        owner: Name,
         *,
         timeout_s: float | None = None,
         on_silence: Callable[[], None] | None = None,
@@ -340,7 +341,7 @@ class Client:
 
     def listen(
         self,
-        owner: str,
+        owner: Name,
         *,
         timeout_s: float | None = None,
         on_silence: Callable[[], None] | None = None,
@@ -417,7 +418,7 @@ class Client:
     def _listen(
         self,
         kind: Callable[..., Listener],
-        owner: str,
+        owner: Name,
         timeout_s: float | None,
         callbacks: Iterable[Callable[..., Any] | None],
         durable: str | None,

@@ -20,7 +20,7 @@ from pubsub_cluster.client.blocking import run
 from pubsub_cluster.client.notifications import Notification, head_of, notifications_from_record
 from pubsub_cluster.client.transport.heartbeat import HeartbeatMonitor
 from pubsub_cluster.client.transport.ordering import ReorderBuffer
-from pubsub_cluster.language.record import name_text
+from pubsub_cluster.language.record import Name, name_text
 from pubsub_cluster.protocol.messages import ALL_OWNERS, UNMATCHED
 from pubsub_cluster.protocol.multicast import MulticastRecord
 
@@ -91,7 +91,7 @@ class BaseListener:
 
     def __init__(
         self,
-        owner: str,
+        owner: Name,
         timeout_s: float | None,
         watch: HeartbeatMonitor,
         wait: Callable[[BaseListener], Coroutine[Any, Any, None]],

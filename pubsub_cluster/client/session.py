@@ -46,6 +46,7 @@ from pubsub_cluster.client.transport.heartbeat import HEARTBEAT_S, HeartbeatMoni
 from pubsub_cluster.client.transport.multicast_reader import DELIVERY_MODES
 from pubsub_cluster.client.transport.send_order import Place
 from pubsub_cluster.client.transport.sockets import Transport
+from pubsub_cluster.language.record import Name, name_text
 from pubsub_cluster.protocol.messages import ACKNOWLEDGED_MAX, MISSED_MAX, UNMATCHED, Buffer, Message, Op
 from pubsub_cluster.protocol.paths import check_socket_access
 
@@ -403,7 +404,7 @@ class Session:
     async def listen(
         self,
         kind: Callable[..., _Listener],
-        owner: str,
+        owner: Name,
         timeout_s: float | None,
         on_silence: Callable[[], None] | None = None,
         on_return: Callable[[], None] | None = None,
@@ -412,7 +413,7 @@ class Session:
     ) -> _Listener:
         """Register a listener; a second one for the same owner and name takes the first one's place."""
         await self.hello()
-        key = (owner, durable)
+        key = (name_text(owner), durable)
         watch = HeartbeatMonitor(self.connection, key, self.timeout_s, on_silence, on_return)
         listener = kind(owner, timeout_s, watch, self._wait_for_notification, self._stop_listening)
         listener.on_notification, listener.guard, listener.unlocked = on_notification, self, self.unlocked

@@ -9,12 +9,12 @@ import orjson
 
 from pubsub_cluster.base.errors import CallerError, PubSubError
 from pubsub_cluster.embedded.table import SubscriptionTable
-from pubsub_cluster.language.record import name_text
+from pubsub_cluster.language.record import Name, name_text
 from pubsub_cluster.language.subscription import decoded
 
 
 def describe(
-    table: SubscriptionTable, ids: Sequence[str], expressions: bool
+    table: SubscriptionTable, ids: Sequence[Name], expressions: bool
 ) -> list[dict[str, Any] | PubSubError]:
     """Return the fields of each subscription, or its error. The caller holds the table's lock."""
     results: list[dict[str, Any] | PubSubError] = []

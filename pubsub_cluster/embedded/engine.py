@@ -52,7 +52,7 @@ from pubsub_cluster.embedded.matcher import Matcher
 from pubsub_cluster.embedded.results import Subscribed
 from pubsub_cluster.embedded.table import SubscriptionTable
 from pubsub_cluster.language.dialects import in_dialect
-from pubsub_cluster.language.record import CHANGEABLE_KEYS, name_text, standard_item, standard_update
+from pubsub_cluster.language.record import CHANGEABLE_KEYS, Name, name_text, standard_item, standard_update
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.subscription import decoded
 from pubsub_cluster.preview.report import Preview
@@ -118,8 +118,8 @@ class Engine:
         expression: Any,
         *,
         dialect: str | None = None,
-        id: str | None = None,
-        owner: str | None = None,
+        id: Name | None = None,
+        owner: Name | None = None,
         valid_from: Validity | None = None,
         valid_until: Validity | None = None,
         metadata: Mapping[str, Any] | None = None,
@@ -182,7 +182,7 @@ class Engine:
 
     def update(
         self,
-        id: str,
+        id: Name,
         expression: Any = KEEP,
         *,
         dialect: str | None = None,
@@ -215,12 +215,12 @@ class Engine:
         """Replace many subscriptions; items as in `subscribe_many`, with ``id`` and without ``owner``."""
         return self._change_many(Op.UPDATE, _UPDATE_FIELDS, items, on_progress, strict)
 
-    def unsubscribe(self, id: str) -> None:
+    def unsubscribe(self, id: Name) -> None:
         """Remove a subscription; raises `UnknownIdError`."""
         with self._locks.state:
             self._table.change(Registry.stage_unsubscribe, name_text(id))
 
-    def unsubscribe_many(self, ids: Iterable[str], *, strict: bool = True) -> list[PubSubError | None]:
+    def unsubscribe_many(self, ids: Iterable[Name], *, strict: bool = True) -> list[PubSubError | None]:
         """Remove many subscriptions; see `Client.unsubscribe_many`."""
         results: list[PubSubError | None] = []
         for chunk in chunks_of(ids):
@@ -398,7 +398,7 @@ class Engine:
             expression_json(in_dialect(expression, dialect)), payloads, schema, limits, examples, time_limit_s
         )
 
-    def explain(self, id: str, event: Event, *, at: int | datetime | None = None) -> Explanation:
+    def explain(self, id: Name, event: Event, *, at: int | datetime | None = None) -> Explanation:
         """Return why a subscription matches an event or does not, now or at the time `at`.
 
         Raises
@@ -489,7 +489,7 @@ class Engine:
             ids, handles = table.ids[rows].tolist(), table.reader.columns.handle[rows].tolist()
             return map(Listed, ids, handles, map(decoded, table.sources.take(rows.tolist())))
 
-    def describe(self, id: str, *, expression: bool = False) -> dict[str, Any]:
+    def describe(self, id: Name, *, expression: bool = False) -> dict[str, Any]:
         """Return ``id handle owner valid_from valid_until metadata enabled queue set``.
 
         `expression` adds ``expr``, and ``clear_when`` if there is one.
@@ -504,12 +504,12 @@ class Engine:
         return found
 
     def describe_many(
-        self, ids: Iterable[str], *, expressions: bool = False
+        self, ids: Iterable[Name], *, expressions: bool = False
     ) -> list[dict[str, Any] | PubSubError]:
         """Return what `describe` returns or raises, for each id."""
         return [found for chunk in chunks_of(ids) for found in self._described(chunk, expressions)]
 
-    def _described(self, ids: list[str], expressions: bool) -> list[dict[str, Any] | PubSubError]:
+    def _described(self, ids: list[Name], expressions: bool) -> list[dict[str, Any] | PubSubError]:
         with self._locks.state:
             return describe(self._table, ids, expressions)
 

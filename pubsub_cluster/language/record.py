@@ -37,6 +37,8 @@ from pubsub_cluster.language.timestamps import base_time, parse_timestamp, valid
 DEFAULT_OWNER = "default"
 QUEUES_MAX = 64  # of one subscription
 IN_CLEAR_WHEN = "in `clear_when`: "  # begins its errors and warnings
+Name: TypeAlias = str | int | UUID
+"""An id or an owner as a caller may give it; see `name_text`."""
 State: TypeAlias = Literal["active", "paused", "pending", "expired"]
 
 

@@ -47,9 +47,11 @@ _MODULE_OF = {
 __all__ = list(_MODULE_OF)
 
 
-def __getattr__(name: str) -> Any:
-    """Import on first use, because parts of this package work without pyspark."""
-    if name not in _MODULE_OF:
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    require_cluster_support("matching on Spark")
-    return getattr(importlib.import_module(f"{__name__}.{_MODULE_OF[name]}"), name)
+if not TYPE_CHECKING:  # or a type checker would accept every misspelt name
+
+    def __getattr__(name: str) -> Any:
+        """Import on first use, because parts of this package work without pyspark."""
+        if name not in _MODULE_OF:
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        require_cluster_support("matching on Spark")
+        return getattr(importlib.import_module(f"{__name__}.{_MODULE_OF[name]}"), name)

@@ -56,6 +56,11 @@ ACTIONS = (
 READING_ACTIONS = ("get", "list", "check", "dead", "waiting", "watch", "active")
 Key: TypeAlias = str | tuple[str, ...]
 _KeyPart = Annotated[str, Meta(min_length=1, max_length=1_024)]
+_EXPECTED = re.compile(r"Expected `([^`]+)`(?:( of length)? ([<>]=?) (\S+)|, got `\w+`) - at `(.+)`")
+_WORDS = {
+    "str": "text", "int": "a whole number", "float": "a number", "bool": "true or false", "array": "a list",
+    "object": "an object", ">=": "of at least", "<=": "of at most", ">": "above", "<": "below",
+}  # fmt: skip
 
 
 class Webhook(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -251,11 +256,26 @@ def read_fields[Fields: msgspec.Struct](given: Any, kind: type[Fields], what: st
     try:
         return msgspec.convert(given, kind)
     except msgspec.ValidationError as error:
-        fields = ", ".join(kind.__struct_fields__)
         reason = str(error).replace("`$.", "`")
         # A mistyped line may hold a webhook's URL.
         reason = re.sub(r"(unknown field `[\w-]*)[^\w`-][^`]*", r"\1…", reason)
-        raise CallerError(f"invalid {what}", seen=reason, remedy=f"The fields are: {fields}.") from None
+        if found := _EXPECTED.fullmatch(reason):
+            raise CallerError(f"invalid {what}: {_in_words(*found.groups())}") from None
+        remedy = "" if "enum value" in reason else f"The fields are: {', '.join(kind.__struct_fields__)}."
+        raise CallerError(f"invalid {what}", seen=reason, remedy=remedy) from None
+
+
+def _in_words(types: str, of_length: str | None, relation: str | None, bound: str | None, field: str) -> str:
+    """Reword the decoder's complaint about a field, with a time in its unit."""
+    needed = " or ".join(_WORDS.get(one, one) for one in types.split(" | ") if one != "null")
+    if relation is not None and bound is not None:
+        value, unit = float(bound), ""
+        if field.endswith("_s") and value:
+            value, unit = (value / 86_400, " days") if value > 86_400 else (value, " s")
+        needed += f" {_WORDS[relation]} {value:,.15g}{unit}"
+        if of_length:
+            needed += " in length"
+    return f"`{field}` needs {needed}"
 
 
 def with_seconds(settings: dict[str, Any]) -> dict[str, Any]:

@@ -236,7 +236,7 @@ def test_invalid_requests_name_the_mistake(http: httpx.Client) -> None:
         ("PUT", QUEUE, '{"name": null}', 422, "`name`"),
         ("PUT", QUEUE, "[]", 422, "object"),
         ("PUT", QUEUE, "{", 400, "not JSON"),
-        ("POST", f"{QUEUE}/receive", '{"wait_s": 61}', 422, "<= 60"),
+        ("POST", f"{QUEUE}/receive", '{"wait_s": 61}', 422, "at most 60 s"),
         ("POST", f"{QUEUE}/receive", '{"wait": 1}', 422, "wait_s"),
         ("POST", f"{QUEUE}/receive?wait_s=1", "", 422, "query parameters"),
         ("POST", f"{QUEUE}/ack", "", 422, "`receipts`"),

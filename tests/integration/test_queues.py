@@ -191,12 +191,15 @@ def test_roles_and_owners_limit_access(client, cluster, tenant):
 @pytest.mark.parametrize(
     ("settings", "message"),
     [
-        ({"owners": 1.5}, "Expected `array"),
-        ({"owners": []}, "length >= 1"),
+        ({"owners": 1.5}, "`owners` needs a list"),
+        ({"owners": []}, "`owners` needs a list of at least 1 in length"),
         ({"owners": [""]}, "owner"),
         ({"owners": ["a"], "owner_prefix": "b"}, "both"),
         ({"include": ["rule"]}, "include"),
         ({"digest_s": -1}, "digest_s"),
+        ({"digest_s": 35 * 86_400}, "`digest_s` needs a number of at most 31 days"),
+        ({"attempts_max": 0}, "`attempts_max` needs a whole number of at least 1"),
+        ({"key": {"id"}}, "`key` cannot have this value"),
         ({"digest_s": math.inf}, "digest_s"),
         ({"on_full": "wait"}, "on_full"),
     ],

@@ -65,7 +65,7 @@ from pubsub_cluster.client.session import Session, ask_in_order
 from pubsub_cluster.client.transport.connection import Request
 from pubsub_cluster.client.transport.send_order import Place
 from pubsub_cluster.language.dialects import in_dialect
-from pubsub_cluster.language.record import name_text, state_of
+from pubsub_cluster.language.record import Name, name_text, state_of
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.timestamps import at_us, validity_us
 from pubsub_cluster.protocol.messages import RETAINED_DEFAULT, Message, Op
@@ -113,8 +113,8 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         expression: Any,
         *,
         dialect: str | None = None,
-        id: str | None = None,
-        owner: str | None = None,
+        id: Name | None = None,
+        owner: Name | None = None,
         valid_from: Validity | None = None,
         valid_until: Validity | None = None,
         metadata: Mapping[str, Any] | None = None,
@@ -260,7 +260,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
 
     async def update(
         self,
-        id: str,
+        id: Name,
         expression: Any = KEEP,
         *,
         dialect: str | None = None,
@@ -312,7 +312,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         """
         return report_refused_items(await _collected(self._catalogue.update(items), on_progress), strict)
 
-    async def unsubscribe(self, id: str, *, if_revision: int | None = None) -> None:
+    async def unsubscribe(self, id: Name, *, if_revision: int | None = None) -> None:
         """Remove a subscription; no later batch sees it.
 
         Raises
@@ -328,7 +328,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         if error is not None:
             raise error
 
-    async def unsubscribe_many(self, ids: Iterable[str], *, strict: bool = True) -> list[PubSubError | None]:
+    async def unsubscribe_many(self, ids: Iterable[Name], *, strict: bool = True) -> list[PubSubError | None]:
         """Remove many subscriptions; the result has an error or None for each id.
 
         `strict` is as for `subscribe_many`, but an unknown id raises nothing.
@@ -341,7 +341,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
             raise
         return report_refused_items(results, strict, is_removal=True)
 
-    async def unsubscribe_owner(self, owner: str, *, discard: bool = False) -> int:
+    async def unsubscribe_owner(self, owner: Name, *, discard: bool = False) -> int:
         """Remove all subscriptions of an owner, a page at a time; return their number.
 
         With `discard`, also delete the owner's waiting notifications in all queues that the caller may use,
@@ -363,7 +363,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
                     is_forgetting |= remembers
         return count
 
-    async def erase_owner(self, owner: str) -> dict[str, Any]:
+    async def erase_owner(self, owner: Name) -> dict[str, Any]:
         """Remove an owner's subscriptions, notifications, dead letters, alert state, receivers and queues.
 
         The erased data leaves the files on disk within a week, or when you call `scrub`. After an error,
@@ -377,14 +377,14 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
             if (after := found["next"]) is None:
                 return {"subscriptions": removed, "notifications": count, "queues_kept": found["queues_kept"]}
 
-    async def unsubscribe_expired(self, *, owner: str | None = None) -> int:
+    async def unsubscribe_expired(self, *, owner: Name | None = None) -> int:
         """Remove all expired subscriptions, or one owner's, a page at a time; return their number.
 
         A subscription that is renewed during the call stays.
         """
         return await self._catalogue.remove_listed(owner, expired=True)
 
-    async def describe(self, id: str, *, expression: bool = False) -> dict[str, Any]:
+    async def describe(self, id: Name, *, expression: bool = False) -> dict[str, Any]:
         """Return the fields of one subscription as `describe_many` does; `expression` adds its expressions.
 
         Raises
@@ -396,7 +396,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
             raise found
         return {name: value for name, value in found.items() if name != "ok"}
 
-    async def explain(self, id: str, event: Any, *, at: int | datetime | None = None) -> Explanation:
+    async def explain(self, id: Name, event: Any, *, at: int | datetime | None = None) -> Explanation:
         """Return why a subscription matches an event or does not. The event is not published.
 
         The client evaluates the expression itself, and judges the validity window by its own clock or at the
@@ -421,11 +421,11 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
             )
         )
         in_window = state_of(True, found["valid_from"], found["valid_until"], int(now_us)) == "active"
-        queues = await self.explain_queues(id, event, holds=tree.holds, at=at_us(at))
+        queues = await self.explain_queues(name_text(id), event, holds=tree.holds, at=at_us(at))
         return Explanation(name_text(id), in_window, tree, found["enabled"], queues)
 
     async def describe_many(
-        self, ids: Iterable[str], *, expressions: bool = False
+        self, ids: Iterable[Name], *, expressions: bool = False
     ) -> list[dict[str, Any] | PubSubError]:
         """Return ``id handle owner valid_from valid_until metadata enabled queue set revision`` for each id.
 
@@ -435,7 +435,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         return await self._catalogue.describe(ids, expressions)
 
     async def subscriptions(
-        self, *, owner: str | None = None, expired: bool = False
+        self, *, owner: Name | None = None, expired: bool = False
     ) -> AsyncGenerator[Listed]:
         """Yield all subscriptions, or those of one owner, oldest first, fetching one page at a time.
 
@@ -449,7 +449,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
                     yield listed
 
     async def subscription_page(
-        self, after: int = 0, limit: int = 1_000, *, owner: str | None = None, expired: bool = False
+        self, after: int = 0, limit: int = 1_000, *, owner: Name | None = None, expired: bool = False
     ) -> tuple[list[Listed], int | None]:
         """Return one page of `subscriptions`, and the `after` of the next page; None after the last.
 
@@ -459,7 +459,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         return _listed(items), following
 
     async def description_page(
-        self, after: int = 0, limit: int = 1_000, *, owner: str | None = None, expired: bool = False
+        self, after: int = 0, limit: int = 1_000, *, owner: Name | None = None, expired: bool = False
     ) -> tuple[list[dict[str, Any]], int | None]:
         """Do what `subscription_page` does, with the items that `describe_many` gives with `expressions`."""
         return await self._catalogue.page(after, limit, owner, expired, described=True)
@@ -683,7 +683,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         """Acknowledge durable notifications without their listener; `receiver` is its ``receipts.number``."""
         await self._session.ask(Op.ACKNOWLEDGE, {"number": receiver, "sequence": sequence})
 
-    async def forget(self, owner: str, durable: str) -> bool:
+    async def forget(self, owner: Name, durable: str) -> bool:
         """Remove a durable receiver and its stored notifications; return whether it existed."""
         reply = await self._session.ask(Op.FORGET, {"owner": name_text(owner), "durable": durable})
         return reply.header.get("forgotten") is True

@@ -13,20 +13,22 @@ import math
 import time
 from collections import OrderedDict
 from collections.abc import AsyncGenerator, Iterable, Mapping, Sequence
-from datetime import timedelta
+from datetime import time as TimeOfDay
+from datetime import timedelta, tzinfo
 from functools import cached_property, partial
-from typing import Any, Literal, TypeAlias
+from typing import TYPE_CHECKING, Any, Literal, TypeAlias
+from zoneinfo import ZoneInfo
 
 import msgspec
 
-from pubsub_cluster.base.errors import BusyError, CallerError, UnknownQueueError
+from pubsub_cluster.base.errors import BusyError, CallerError, ProtocolError, UnknownQueueError
 from pubsub_cluster.base.user_warnings import PubSubWarning, warn
 from pubsub_cluster.calls.changes import KEEP, Keep
 from pubsub_cluster.client.queue_items import Alarm, QueueItem, QueueItems, items_of
 from pubsub_cluster.client.session import Session
 from pubsub_cluster.client.transport.connection import SILENCE_S, Request
-from pubsub_cluster.language.record import name_text
-from pubsub_cluster.protocol.messages import Op
+from pubsub_cluster.language.record import Name, name_text
+from pubsub_cluster.protocol.messages import Op, as_json
 from pubsub_cluster.protocol.queues import (
     CATCHING_UP,
     LEASE_S_DEFAULT,
@@ -35,9 +37,14 @@ from pubsub_cluster.protocol.queues import (
     with_seconds,
 )
 
+if TYPE_CHECKING:
+    from pubsub_cluster.language.syntax.python_form import NamedAttribute
+
 POLL_S_MAX = 0.75 * SILENCE_S  # a longer wait would look like a lost request
 ALARMS_PER_PAGE = 2_000
 HANDED_BACK_MAX = 100_000  # receipts; several times what one receive returns
+Included: TypeAlias = Literal["metadata", "expr"]
+type AttributeName = str | NamedAttribute
 Receipts: TypeAlias = QueueItem | str | Iterable[QueueItem | str]
 
 
@@ -51,36 +58,37 @@ class QueueCalls:
         self,
         name: str,
         *,
-        owners: str | Iterable[str] | Keep | None = KEEP,
+        owners: Name | Iterable[Name] | Keep | None = KEEP,
         owner_prefix: str | Keep | None = KEEP,
-        include: Iterable[Literal["metadata", "expr"]] | Keep | None = KEEP,
+        include: Included | Iterable[Included] | Keep | None = KEEP,
         attempts_max: int | Keep | None = KEEP,
         on_full: Literal["refuse", "drop_oldest"] | Keep | None = KEEP,
         backlog_max: int | Keep | None = KEEP,
         digest_s: float | timedelta | Keep | None = KEEP,
         webhook: Mapping[str, Any] | Keep | None = KEEP,
-        key: str | Sequence[str] | Keep | None = KEEP,
+        key: AttributeName | Sequence[AttributeName] | Keep | None = KEEP,
         key_ttl_s: float | timedelta | Keep | None = KEEP,
         cooldown_s: float | timedelta | Keep | None = KEEP,
-        digest_at: str | Keep | None = KEEP,
-        time_zone: str | Keep | None = KEEP,
+        digest_at: str | TimeOfDay | Keep | None = KEEP,
+        time_zone: str | ZoneInfo | Keep | None = KEEP,
         notify_cleared: bool | Keep | None = KEEP,
         repeat: bool | Keep | None = KEEP,
         hold_s: float | timedelta | Keep | None = KEEP,
-        order_by: str | Keep | None = KEEP,
+        order_by: AttributeName | Keep | None = KEEP,
         notify_once: bool | Keep | None = KEEP,
         order_ttl_s: float | timedelta | Keep | None = KEEP,
         event_time: bool | Keep | None = KEEP,
         silence_s: float | timedelta | Keep | None = KEEP,
         outage_s: float | timedelta | Keep | None = KEEP,
         notify_new: bool | Keep | None = KEEP,
-        watch: str | Sequence[str] | Keep | None = KEEP,
+        watch: AttributeName | Sequence[AttributeName] | Keep | None = KEEP,
     ) -> dict[str, Any]:
         """Create a queue, or change the settings that are given.
 
         An omitted setting keeps its value, and None resets it to its default. Returns the queue's
         description with ``created``, and with the ``secret`` of a new webhook, which cannot be shown again.
-        Each time is in seconds, or a `timedelta`. `owners` may be a single name.
+        Each time is in seconds, or a `timedelta`. `owners` and `include` may be a single name. An attribute
+        may be given as ``attr(name)``, `digest_at` as a `time`, and `time_zone` as a `ZoneInfo`.
 
         Parameters
         ----------
@@ -169,9 +177,6 @@ class QueueCalls:
             "notify_new": notify_new,
             "watch": watch,
         }
-        for field, value in settings.items():
-            if isinstance(value, float) and not math.isfinite(value):  # null in JSON
-                raise CallerError(f"`{field}` must be finite", seen=str(value))
         given = {field: value for field, value in settings.items() if value is not KEEP}
         return await self._queue_request("put", name, settings=given)
 
@@ -295,7 +300,7 @@ class QueueCalls:
         self,
         name: str,
         *,
-        owner: str | None = None,
+        owner: Name | None = None,
         after: int = 0,
         max: int = RECEIVE_DEFAULT,
         raw: bool = False,
@@ -318,7 +323,7 @@ class QueueCalls:
                 return items
             after = reply.header["next"]
 
-    async def queue_active(self, name: str, owner: str | None = None) -> AsyncGenerator[Alarm]:
+    async def queue_active(self, name: str, owner: Name | None = None) -> AsyncGenerator[Alarm]:
         """Yield the open alarms of a queue with `notify_cleared`, or one owner's, fetching a page at a time.
 
         They come in no particular order. An alarm that is open throughout the iteration is yielded exactly
@@ -333,7 +338,7 @@ class QueueCalls:
                 return
 
     async def queue_active_page(
-        self, name: str, owner: str | None = None, *, after: str | None = None, max: int = RECEIVE_DEFAULT
+        self, name: str, owner: Name | None = None, *, after: str | None = None, max: int = RECEIVE_DEFAULT
     ) -> tuple[list[Alarm], str | None]:
         """Return one page of `queue_active`, and the `after` of the next page; None after the last.
 
@@ -349,7 +354,7 @@ class QueueCalls:
             listed = [one.sequence if isinstance(one, QueueItem) else one for one in listed]
         return await self._change_waiting("skip", name, sequences=listed)
 
-    async def queue_discard(self, name: str, *, owner: str | None = None, all_owners: bool = False) -> int:
+    async def queue_discard(self, name: str, *, owner: Name | None = None, all_owners: bool = False) -> int:
         """Delete the waiting notifications of one `owner`, or of `all_owners`; return how many.
 
         Dead letters stay, and so do the queue's settings and secret.
@@ -486,9 +491,29 @@ def wire_settings(given: Mapping[str, Any]) -> dict[str, Any]:
         settings["owners"] = list(map(name_text, owners))
     elif isinstance(owners, set | frozenset):  # their order differs between processes, and would be a change
         settings["owners"] = sorted(map(name_text, owners), key=str)
-    elif type(owners) in (str, int):
-        settings["owners"] = [name_text(owners)]
+    elif isinstance(owner := name_text(owners), str):
+        settings["owners"] = [owner]
+    if isinstance(settings.get("include"), str):
+        settings["include"] = [settings["include"]]
+    if isinstance(settings.get("time_zone"), tzinfo):
+        settings["time_zone"] = str(settings["time_zone"])
+    for field in settings.keys() & {"key", "order_by", "watch"}:
+        settings[field] = _attribute_names(settings[field])
+    for field, value in settings.items():
+        if isinstance(value, float) and not math.isfinite(value):  # null in JSON
+            raise CallerError(f"`{field}` must be finite", seen=str(value))
+        try:
+            as_json(value)
+        except ProtocolError as error:
+            raise CallerError(f"`{field}` cannot have this value", seen=error.seen) from None
     return settings
+
+
+def _attribute_names(given: Any) -> Any:
+    """Replace each ``attr(name)`` with its name, without importing the builders."""
+    if isinstance(given, list | tuple):
+        return list(map(_attribute_names, given))
+    return getattr(given, "_name", None) or given
 
 
 def _listed(values: Any) -> Any:

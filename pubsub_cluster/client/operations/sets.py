@@ -25,7 +25,7 @@ from pubsub_cluster.client.catalogue import CatalogueCalls
 from pubsub_cluster.client.operations.consuming import ConsumeCalls
 from pubsub_cluster.client.operations.preview import PreviewCalls
 from pubsub_cluster.client.operations.queues import wire_settings
-from pubsub_cluster.language.record import DEFAULT_OWNER
+from pubsub_cluster.language.record import DEFAULT_OWNER, Name, name_text
 from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.protocol.queues import OWNERS_MAX, whole_settings
 from pubsub_cluster.protocol.sets import REPORTED_MAX
@@ -48,7 +48,7 @@ class SetCalls(PreviewCalls, ConsumeCalls):
         name: str,
         rules: Iterable[Mapping[str, Any]],
         *,
-        owner: str | None = None,
+        owner: Name | None = None,
         queues: Mapping[str, Mapping[str, Any]] | None = None,
         dry_run: bool = False,
         allow_empty: bool = False,
@@ -84,14 +84,15 @@ class SetCalls(PreviewCalls, ConsumeCalls):
             ``error`` of the refused rules.
         """
         dry_run, allow_empty = flag("dry_run", dry_run), flag("allow_empty", allow_empty)
+        default = name_text(owner)
         if isinstance(rules, FileItems) and rules.omissions.is_started:
             raise CallerError(
                 f"{NOTHING_APPLIED}some of the rules have already been read, and would be removed",
                 remedy="Call `read_subscriptions` again.",
             )
-        definition = await self._compute(partial(Definition, check_label(name, "set"), rules, owner))
+        definition = await self._compute(partial(Definition, check_label(name, "set"), rules, default))
         if isinstance(rules, FileItems):
-            await self._check_omissions(definition, rules.omissions, owner, allow_empty or dry_run)
+            await self._check_omissions(definition, rules.omissions, default, allow_empty or dry_run)
         return await self._apply(definition, queues, dry_run, allow_empty, flag("adopt", adopt))
 
     async def _check_omissions(

@@ -55,7 +55,7 @@ def pickled(value):
 @pytest.mark.parametrize("duplicate", [pickled, copy.copy, copy.deepcopy])
 def test_a_copy_of_each_public_builder_makes_the_same_rules(duplicate):
     public = [getattr(python_form, name) for name in pubsub_cluster.__all__ if hasattr(python_form, name)]
-    own = [one for one in public if one.__module__ == python_form.__name__]
+    own = [one for one in public if one.__module__ == python_form.__name__ and one is not Condition]
     builders = [called(one) if callable(one) else one for one in own]
     builders += [made for one in builders for made in made_from(copy.copy(one))]
     assert set(map(type, builders)) == CLASSES

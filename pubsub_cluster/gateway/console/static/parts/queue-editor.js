@@ -41,7 +41,6 @@ const LABELS = {
   "webhook.url": "Webhook URL",
 };
 const VALID_NAME = /^[A-Za-z0-9][\w.@-]{0,63}$/;
-const OUT_OF_RANGE = /^Expected `(int|float)[^`]*`( [<>]=? \S+)?.* - at (`\w+`)$/;
 // The sentences of a remedy that tell a program which fields to send.
 const FOR_PROGRAMS = /The fields are: [^.]*\.|The queue keeps its other settings.*|, or reset them: .*(?=\.$)/g;
 
@@ -163,12 +162,6 @@ function inPageWords(error, stored) {
     return stored
       ? problem("this queue has changed since you opened it", "Nothing was saved. Cancel, and edit it again.")
       : problem("a queue with this name exists", "Choose another name, or open that queue to change it.");
-  const [, type, bound, setting] = OUT_OF_RANGE.exec(error.seen) ?? [];
-  if (setting) {
-    const range = bound?.replace(">=", "of at least").replace("<=", "of at most").replace(">", "above") ?? "";
-    const needed = `${type === "int" ? "a whole number" : "a number"}${range}`;
-    return withLabels(problem(`${setting} needs ${needed}`), LABELS);
-  }
   error.remedy = error.remedy?.replace(FOR_PROGRAMS, "");
   return withLabels(error, LABELS);
 }
