@@ -1208,6 +1208,7 @@ export interface components {
             /** @description Matches beyond `remembered_max`, which will repeat. */
             not_remembered: number;
             notify_cleared: boolean;
+            notify_new: boolean;
             notify_once: boolean;
             oldest_age_s: number | null;
             /** @enum {unknown} */
@@ -1236,6 +1237,7 @@ export interface components {
             suspended: string | null;
             tenant: string;
             time_zone: string;
+            watch: string | string[] | null;
             webhook: components["schemas"]["ShownWebhook"] | null;
             /** @description Notifications that left a digest as out of date. */
             withdrawn: number;
@@ -1409,6 +1411,11 @@ export interface components {
             } | null;
             /** Owner */
             owner: string;
+            /**
+             * Queue
+             * @description The only queues that take its matches, sorted.
+             */
+            queue: string[] | null;
             /**
              * Revision
              * @description Grows with each change. In quotes, it is the ETag.
@@ -1656,6 +1663,7 @@ export interface components {
             /** @description Matches beyond `remembered_max`, which will repeat. */
             not_remembered: number;
             notify_cleared: boolean;
+            notify_new: boolean;
             notify_once: boolean;
             oldest_age_s: number | null;
             /** @enum {unknown} */
@@ -1684,6 +1692,7 @@ export interface components {
             suspended: string | null;
             tenant: string;
             time_zone: string;
+            watch: string | string[] | null;
             webhook: components["schemas"]["ShownWebhook"] | null;
             /** @description Notifications that left a digest as out of date. */
             withdrawn: number;
@@ -1756,7 +1765,7 @@ export interface components {
              * Outcome
              * @enum {string}
              */
-            outcome: "not_taken" | "no_match" | "no_key" | "late" | "new" | "waiting" | "already_reported" | "cooldown" | "dead_letter" | "cleared" | "withdrawn";
+            outcome: "not_taken" | "no_match" | "no_key" | "late" | "new" | "waiting" | "already_reported" | "cooldown" | "dead_letter" | "cleared" | "withdrawn" | "paused" | "not_new";
             /**
              * Text
              * @description The same in words, with the time in the queue's time zone.
@@ -1773,7 +1782,7 @@ export interface components {
              */
             until_time: string | null;
             /** Waits For */
-            waits_for: ("digest" | "hold" | "cooldown" | "silence") | null;
+            waits_for: ("digest" | "hold" | "cooldown" | "silence" | "delivery") | null;
         };
         /**
          * QueueSettings
@@ -1803,6 +1812,8 @@ export interface components {
             /** @default false */
             notify_cleared?: boolean;
             /** @default false */
+            notify_new?: boolean;
+            /** @default false */
             notify_once?: boolean;
             /**
              * @default refuse
@@ -1825,6 +1836,8 @@ export interface components {
             silence_s?: number | null;
             /** @default UTC */
             time_zone?: string;
+            /** @default null */
+            watch?: string | string[] | null;
             /** @default null */
             webhook?: components["schemas"]["Webhook"] | null;
         };
@@ -2068,6 +2081,7 @@ export interface components {
             key?: string | string[] | null;
             key_ttl_s?: number | null;
             notify_cleared?: boolean | null;
+            notify_new?: boolean | null;
             notify_once?: boolean | null;
             on_full?: ("drop_oldest" | "refuse") | null;
             order_by?: string | null;
@@ -2078,6 +2092,7 @@ export interface components {
             repeat?: boolean | null;
             silence_s?: number | null;
             time_zone?: string | null;
+            watch?: string | string[] | null;
             webhook?: components["schemas"]["WebhookChange"] | null;
         };
         /**
@@ -2176,6 +2191,7 @@ export interface components {
             /** @description Matches beyond `remembered_max`, which will repeat. */
             not_remembered: number;
             notify_cleared: boolean;
+            notify_new: boolean;
             notify_once: boolean;
             oldest_age_s: number | null;
             /** @enum {unknown} */
@@ -2209,6 +2225,7 @@ export interface components {
             suspended: string | null;
             tenant: string;
             time_zone: string;
+            watch: string | string[] | null;
             webhook: components["schemas"]["ShownWebhook"] | null;
             /** @description Notifications that left a digest as out of date. */
             withdrawn: number;
@@ -2254,6 +2271,11 @@ export interface components {
             } | null;
             /** Owner */
             owner: string;
+            /**
+             * Queue
+             * @description The only queues that take its matches, sorted.
+             */
+            queue: string[] | null;
             /**
              * Revision
              * @description Grows with each change. In quotes, it is the ETag.
@@ -2343,6 +2365,11 @@ export interface components {
              */
             owner?: string | number | null;
             /**
+             * Queue
+             * @description The only queues that take its matches. Without it, all do that accept the owner.
+             */
+            queue?: string | string[] | null;
+            /**
              * Revision
              * @description Ignored, so that the result of a GET can be sent back.
              */
@@ -2425,6 +2452,11 @@ export interface components {
             metadata?: {
                 [key: string]: unknown;
             } | null;
+            /**
+             * Queue
+             * @description The only queues that take its matches. Without it, all do that accept the owner.
+             */
+            queue?: string | string[] | null;
             /**
              * Valid From
              * @description RFC 3339, a date, or microseconds since the epoch.
@@ -4330,7 +4362,7 @@ export interface operations {
                 dialect?: string;
                 /** @description For items without one. */
                 owner?: string;
-                /** @description Replace subscriptions whose id exists. */
+                /** @description Replace those whose id exists; each needs an id. */
                 replace?: boolean;
                 /** @description Put them into this set. */
                 set?: string | null;
