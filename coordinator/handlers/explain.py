@@ -28,7 +28,7 @@ from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.batch import Buffer, Payload, check_payload, decode_payload
 from pubsub_cluster.protocol.batch.payload import payload_from_documents
 from pubsub_cluster.protocol.queues import RECEIVE_MAX, Waiting
-from pubsub_cluster.protocol.replies import Explained, QueueOutcome
+from pubsub_cluster.protocol.replies import Explained, QueueOutcome, WaitsFor
 
 TAKING_MAX, NOT_TAKING_MAX = 100, 10
 SEARCHED_MAX = 10_000  # for the latter, among a tenant's queues and receivers
@@ -160,7 +160,10 @@ def _with_delivery(
     detail = f"; attempts so far: {attempts}" + (f"; last error: {error!r}" if error else "")
     if queue.defined.suspension:
         detail += "; the queue is suspended"
-    return Verdict("waiting", now.at_us + round(left_s * 1e6), "delivery", detail)
+    if verdict.outcome == "cooldown":
+        return verdict._replace(detail=f"; the last notification is not delivered yet{detail}")
+    waits_for: WaitsFor = "digest" if verdict.outcome == "new" else "delivery"
+    return Verdict("waiting", now.at_us + round(left_s * 1e6), waits_for, detail)
 
 
 def _with_digest(

@@ -115,11 +115,11 @@ class Erase(Request[replies.Erased], frozen=True):
 
     owner: object
     after: object = None
-    announce: bool = False
+    announce: object = False
 
     def handle(self, call: Call) -> replies.Erased | None:
         owner, after = _owner(self.owner, call), self.after
-        if self.announce:
+        if self.announce is True:
             call.parts.erasing.announce(owner)
             return {"notifications": 0, "queues_kept": [], "next": None}
         if after is not None and not (isinstance(after, list) and list(map(type, after)) == [int] * 3):

@@ -284,7 +284,9 @@ def _on_edit(policy: Policy, alert: Alert, now: Now) -> tuple[Alert, Action]:
     if policy.listens:
         return Alert(), _on_end(policy, alert)[1]
     action = Action.WITHDRAW if alert.notification == NotificationState.WAITING else Action.NOTHING
-    if alert.is_reported and policy.holds:  # if it were held again, it might never be cleared
+    if (
+        alert.is_reported or alert.has_changed
+    ) and policy.holds:  # if it were held again, it might never be cleared
         since_us = UNKNOWN_TIME if policy.has_event_time else now.at_us
         return Alert(alarm=Alarm.HELD, since_us=since_us, is_due=True), action
     return Alert(), action

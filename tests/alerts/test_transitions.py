@@ -25,16 +25,16 @@ CLEARED = {"notify_cleared": True}
     [
         (
             {},
-            "match:report miss_in_between match miss match:report edit match:report paused match:report",
+            "match:report miss_in_between match miss match:report edit match:report untested match:report",
         ),
         ({"cooldown_s": 4}, "match:report miss match miss match:report"),
         ({"cooldown_s": 2, "repeat": True}, "match:report match match:report"),
-        ({"notify_once": True}, "match:report miss match edit match paused match"),
+        ({"notify_once": True}, "match:report miss match edit match untested match"),
         (
             {"digest_s": 9, "cooldown_s": 9},
             "match:report match:replace miss:withdraw match:report edit:withdraw",
         ),
-        (CLEARED, "match:report paused recovered_in_pause miss_that_clears:clear miss"),
+        (CLEARED, "match:report untested miss_that_clears:clear miss"),
         (CLEARED | {"hold_s": 9}, "match miss match timer:report match miss:clear match no_room:report"),
         (
             CLEARED | {"silence_s": 9},

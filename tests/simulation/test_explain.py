@@ -22,6 +22,8 @@ KINDS = [
     {"key": "id", "cooldown_s": 70},
     {"key": "id", "cooldown_s": 70, "repeat": True},
     {"key": "id", "notify_once": True},
+    {"key": "id", "notify_new": True},
+    {"key": "id", "watch": "n"},
     {"key": "id", "notify_cleared": True},
     {"key": "id", "hold_s": 25},
     {"key": "id", "hold_s": 0, "cooldown_s": 70, "notify_cleared": True},
@@ -113,9 +115,12 @@ class Run:
                 assert (said.outcome == "not_taken") == (owner not in settings.get("owners", [owner]))
                 if said.outcome == "not_taken":
                     continue
-                assert (said.outcome == "late") == (after["late"] > figures["late"]), context
+                if said.outcome != "late" or "silence_s" not in settings:  # that ignores equal times too
+                    assert (said.outcome == "late") == (after["late"] > figures["late"]), context
                 if said.outcome not in ("late", "cleared"):
-                    assert (said.outcome in ("no_match", "withdrawn")) == (id not in matched), context
+                    assert (said.outcome in ("no_match", "withdrawn", "paused")) == (id not in matched), (
+                        context
+                    )
                 gone = earlier.keys() - now.keys() - leased[name]  # a consumer keeps what it has leased
                 is_gone = any(earlier[at].owner == owner for at in gone)
                 assert not is_gone or said.outcome in ("withdrawn", "waiting"), context

@@ -13,6 +13,7 @@ import random
 import shutil
 import time
 from collections import Counter
+from types import SimpleNamespace
 from typing import NamedTuple
 
 import pytest
@@ -58,6 +59,7 @@ class Service(OutboxDriver):
         super().__init__(data_dir)
         feed = WebhookFeed(self.service.outbox.queues, self.commands.send)
         self.handler = QueueHandler(
+            addressing=SimpleNamespace(check_change=lambda *_: None, coming={}),
             durable=self.service,
             feed=feed,
             accounts=WebhookAccounts(Accounts(data_dir), self.service, feed),
