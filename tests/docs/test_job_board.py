@@ -64,7 +64,7 @@ def test_every_due_mail_arrives_through_an_outage_a_restart_and_a_killed_mailer(
         site.post("/jobs/2/close")
         site.post("/jobs/new", title="Python 2")
         cluster.start()
-        wait_until(lambda: any(one.event["id"] == 4 for one in client.queue_waiting("instant")), "the relay")
+        wait_until(lambda: any(one.event["job"] == 4 for one in client.queue_waiting("instant")), "the relay")
 
         # The server is back, and the mailer dies before it learns that its first mail has arrived.
         inboxes.may_answer.clear()
@@ -82,7 +82,7 @@ def test_every_due_mail_arrives_through_an_outage_a_restart_and_a_killed_mailer(
         due = Counter((user, title) for user in users for title in ("Python 1", "Python 2"))
         assert inboxes.titles == due + unconfirmed and len({user for user, _ in unconfirmed}) == 1
         dead = client.queue_dead_letters("instant")
-        assert {one.owner for one in dead} == {"instant/nobody@example.com"} and "550" in dead[0].error
+        assert {one.owner for one in dead} == {"nobody@example.com"} and "550" in dead[0].error
         assert relay.poll() is None
         for one in mailers:
             one.terminate()

@@ -2,7 +2,6 @@
 
 from django.db import models
 from django.urls import reverse
-from django.utils import timezone
 
 
 class Submitted(models.Model):
@@ -19,7 +18,6 @@ class Job(Submitted):
     text = models.TextField(max_length=10_000, blank=True)
     salary = models.PositiveIntegerField(null=True, blank=True)
     is_open = models.BooleanField(default=True)
-    listed = models.DateTimeField(default=timezone.now)
 
     def get_absolute_url(self) -> str:
         return reverse("job", args=[self.pk])
@@ -31,7 +29,6 @@ class Search(Submitted):
     salary_min = models.PositiveIntegerField("lowest salary", null=True, blank=True)
     rate = models.CharField(choices={one: one for one in ("instant", "daily", "weekly")}, default="instant")
     is_paused = models.BooleanField(default=False)
-    saved = models.DateTimeField(default=timezone.now)
 
 
 class Change(models.Model):
@@ -40,15 +37,3 @@ class Change(models.Model):
     model = models.CharField()
     row = models.BigIntegerField()
     refusal = models.TextField(default="")  # why the cluster has refused the job
-
-
-class Mailed(models.Model):
-    """An address has heard of a job through whichever search, or a mailer is about to send it."""
-
-    email = models.EmailField()  # in lower case
-    job = models.ForeignKey(Job, models.CASCADE)
-    claimed_by = models.CharField(default="")  # the owner whose mail is being sent; empty once it is sent
-    claimed_at = models.DateTimeField(default=timezone.now)
-
-    class Meta:
-        constraints = (models.UniqueConstraint(fields=["email", "job"], name="mailed_once"),)

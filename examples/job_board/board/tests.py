@@ -8,14 +8,14 @@ from unittest.mock import patch
 import pytest
 from django.core.management import call_command
 from django.db import OperationalError
-from django.db.models import QuerySet
 
 from board import alerts
 from board.forms import JobForm
 from board.management.commands import relay
-from board.models import Change, Job, Mailed, Search
+from board.models import Change, Job, Search
 
-DAY = timedelta(days=1)
+SECOND, DAY = timedelta(seconds=1), timedelta(days=1)
+ANN = "ann@example.com"
 
 
 @pytest.fixture
@@ -34,8 +34,13 @@ def mails_after(db, pubsub_client, pubsub_clock, mailoutbox):
     return mails_after
 
 
-def save_search(words="python", rate="daily", email="ann@example.com"):
+def save_search(words="python", rate="daily", email=ANN):
     return Search.objects.create(email=email, words=words, rate=rate)
+
+
+def edit(row, **fields):
+    vars(row).update(fields)
+    row.save()
 
 
 def test_the_forms_lead_to_a_mail_with_the_new_jobs_that_fit(client, mails_after):
@@ -44,7 +49,7 @@ def test_the_forms_lead_to_a_mail_with_the_new_jobs_that_fit(client, mails_after
     client.post("/searches/new", search)
     for title, salary in ("Python developer", 60), ("Senior Python developer", 90), ("Python intern", 20):
         client.post("/jobs/new", {"title": title, "salary": salary})
-    assert mails_after(7 * DAY) == [("ann@example.com", ["Python developer"])]
+    assert mails_after(7 * DAY) == [(ANN, ["Python developer"])]
     assert mails_after(7 * DAY) == []
 
 
@@ -67,33 +72,23 @@ def test_an_edited_job_is_mailed_with_a_link_to_its_page(client, mails_after, ma
     search, job = save_search("cook"), Job.objects.create(title="Developer")
     client.post(f"/searches/{search.pk}/edit", {"email": search.email, "words": "python", "rate": "daily"})
     client.post(f"/jobs/{job.pk}/edit", {"title": "Python developer"})
-    assert mails_after(DAY) == [("ann@example.com", ["Python developer"])]
+    assert mails_after(DAY) == [(ANN, ["Python developer"])]
     assert "Python developer" in client.get(mailoutbox[0].body.splitlines()[1]).text
 
 
-def test_an_address_gets_a_job_once_while_two_mailers_run(pubsub_client, pubsub_clock, mails_after):
-    def send_while_the_weekly_mailer_runs(*_):
-        with patch.object(alerts, "send_mail") as second_mail:
-            pubsub_client.queue_consume("weekly", alerts.mail, wait_s=0)
-        sent.append(second_mail.call_count)
-
-    save_search("pilot", "daily", "Bob@example.com"), save_search("cargo", "weekly", "bob@example.com")
+def test_an_address_gets_one_mail_however_it_is_spelled(mails_after):
+    save_search("pilot", email="Bob@example.com"), save_search("cargo", email="bob@example.com")
     Job.objects.create(title="Pilot cargo"), Job.objects.create(title="Cargo clerk")
-    alerts.relay(pubsub_client)
-    pubsub_clock.advance(7 * DAY)
-    sent = []
-    with patch.object(alerts, "send_mail", send_while_the_weekly_mailer_runs):
-        pubsub_client.queue_consume("daily", alerts.mail, wait_s=0)
-    assert sent == [0]
-    assert mails_after(timedelta(minutes=1)) == [("bob@example.com", ["Cargo clerk"])]
+    assert mails_after(DAY) == [("bob@example.com", ["Pilot cargo", "Cargo clerk"])]
 
 
-def test_the_claim_of_a_dead_mailer_expires(mails_after):
-    save_search()
+def test_a_closed_job_matches_no_empty_search(pubsub_client, mails_after):
+    save_search("")
     job = Job.objects.create(title="Python")
-    claimed = {"claimed_by": "weekly/ann@example.com", "claimed_at": job.listed - alerts.CLAIM_TIME_MAX}
-    Mailed.objects.create(email="ann@example.com", job=job, **claimed)
-    assert mails_after(DAY) == [("ann@example.com", ["Python"])]
+    alerts.relay(pubsub_client)
+    edit(job, is_open=False)
+    alerts.relay(pubsub_client)
+    assert not pubsub_client.queue_waiting("daily")
 
 
 @pytest.mark.parametrize("rate", ["instant", "daily"])
@@ -104,7 +99,7 @@ def test_a_closed_or_deleted_job_is_not_mailed(client, pubsub_client, mails_afte
     client.post(f"/jobs/{closed.pk}/close")
     deleted.delete()
     Job.objects.filter(pk=in_bulk.pk).update(is_open=False)
-    assert mails_after(DAY) == [("ann@example.com", ["Python 3"])]
+    assert mails_after(DAY) == [(ANN, ["Python 3"])]
 
 
 @pytest.mark.parametrize("button", ["pause", "delete"])
@@ -124,7 +119,7 @@ def test_a_replayed_dead_letter_has_no_job_that_was_closed_meanwhile(client, pub
             mails_after(DAY)
     client.post(f"/jobs/{closed.pk}/close")
     pubsub_client.queue_replay("daily")
-    assert mails_after(DAY) == [("ann@example.com", ["Python 1"])]
+    assert mails_after(DAY) == [(ANN, ["Python 1"])]
 
 
 @pytest.mark.parametrize("text_bytes", [2 << 20, 5 << 20])  # too long for a string, and for a batch
@@ -132,23 +127,93 @@ def test_a_refused_job_is_set_aside_until_it_is_repaired(mails_after, text_bytes
     save_search()
     bad = Job.objects.create(title="Python bad", text="x" * text_bytes)
     Job.objects.create(title="Python good")
-    assert mails_after(DAY) == [("ann@example.com", ["Python good"])]
+    assert mails_after(DAY) == [(ANN, ["Python good"])]
     assert [change.row for change in Change.objects.exclude(refusal="")] == [bad.pk]
     bad.text = ""
     bad.save()
-    assert mails_after(DAY) == [("ann@example.com", ["Python bad"])]
+    assert mails_after(DAY) == [(ANN, ["Python bad"])]
     assert not Change.objects.exists()
 
 
-def test_a_search_that_changes_its_rate_keeps_its_waiting_jobs(mails_after):
-    search = save_search(rate="weekly")
-    Job.objects.create(title="Python 1")
-    assert mails_after(timedelta(seconds=1)) == []
-    search.rate = "instant"
-    search.save()
+def test_a_waiting_job_goes_out_at_the_old_rate_and_later_ones_at_the_new(mails_after):
+    search, job = save_search(rate="weekly"), Job.objects.create(title="Python 1")
+    assert mails_after(SECOND) == []
+    edit(search, rate="instant")
     Job.objects.create(title="Python 2")
-    assert mails_after(timedelta(seconds=1)) == [("ann@example.com", ["Python 1", "Python 2"])]
+    assert mails_after(SECOND) == [(ANN, ["Python 2"])]
+    assert mails_after(7 * DAY) == [(ANN, ["Python 1"])]
+    edit(job, text="Now remote.")
     assert mails_after(7 * DAY) == []
+
+
+def test_a_waiting_job_outlasts_a_change_of_rate_during_a_pause(mails_after):
+    search = save_search(rate="weekly")
+    Job.objects.create(title="Python")
+    for change in {"is_paused": True}, {"rate": "daily"}, {"is_paused": False}:
+        assert mails_after(SECOND) == []
+        edit(search, **change)
+    assert mails_after(7 * DAY) == [(ANN, ["Python"])]
+    assert mails_after(7 * DAY) == []
+
+
+def test_a_job_that_is_edited_into_range_after_weeks_outlasts_a_change_of_rate(mails_after):
+    search, job = save_search(rate="weekly"), Job.objects.create(title="Developer")
+    assert mails_after(15 * DAY) == []
+    edit(job, title="Python developer")
+    assert mails_after(SECOND) == []
+    edit(search, rate="daily")
+    assert mails_after(7 * DAY) == [(ANN, ["Python developer"])]
+    assert mails_after(7 * DAY) == []
+
+
+def test_a_change_of_rate_takes_no_job_from_a_paused_search_of_another_user(mails_after):
+    anns, bobs = save_search(rate="weekly"), save_search(rate="weekly", email="bob@example.com")
+    Job.objects.create(title="Python")
+    for search, change in (
+        (bobs, {"is_paused": True}),
+        (anns, {"rate": "daily"}),
+        (bobs, {"is_paused": False}),
+    ):
+        assert mails_after(SECOND) == []
+        edit(search, **change)
+    assert mails_after(7 * DAY) == [(ANN, ["Python"]), ("bob@example.com", ["Python"])]
+
+
+def test_a_change_of_rate_gives_others_no_job_from_a_pause_or_from_before_an_edit(mails_after):
+    anns, bobs = save_search(rate="weekly"), save_search(email="bob@example.com")
+    evas = save_search("cook", email="eva@example.com")
+    edit(bobs, is_paused=True)
+    job = Job.objects.create(title="Python")
+    for row, change in (
+        (bobs, {"is_paused": False}),
+        (evas, {"words": "python"}),
+        (anns, {"rate": "daily"}),
+        (job, {"text": "Now remote."}),
+    ):
+        assert mails_after(SECOND) == []
+        edit(row, **change)
+    assert mails_after(7 * DAY) == [(ANN, ["Python"])]
+
+
+def test_a_waiting_job_outlasts_its_edit_during_a_pause(mails_after):
+    search, job = save_search(), Job.objects.create(title="Python develper")
+    for row, change in (
+        (search, {"is_paused": True}),
+        (job, {"title": "Python developer"}),
+        (search, {"is_paused": False}),
+    ):
+        assert mails_after(SECOND) == []
+        edit(row, **change)
+    assert mails_after(DAY) == [(ANN, ["Python developer"])]
+
+
+def test_a_search_with_another_address_starts_afresh(mails_after):
+    search = save_search()
+    Job.objects.create(title="Python 1")
+    assert mails_after(SECOND) == []
+    edit(search, email="bob@example.com")
+    Job.objects.create(title="Python 2")
+    assert mails_after(DAY) == [("bob@example.com", ["Python 2"])]
 
 
 def test_a_job_is_mailed_once_although_a_second_search_finds_it_later(mails_after):
@@ -173,16 +238,8 @@ def test_only_an_unknown_address_is_not_tried_again(mails_after, reply, is_retri
     save_search(rate="instant")
     Job.objects.create(title="Python")
     with patch.object(alerts, "send_mail", side_effect=SMTPRecipientsRefused({"ann": reply})):
-        assert mails_after(timedelta(seconds=1)) == []
-    assert mails_after(timedelta(minutes=1)) == [("ann@example.com", ["Python"])] * is_retried
-
-
-def test_a_mail_that_cannot_be_recorded_is_not_sent_again(mails_after):
-    save_search()
-    Job.objects.create(title="Python")
-    with patch.object(QuerySet, "update", side_effect=OperationalError("database is locked")):
-        assert len(mails_after(DAY)) == 1
-    assert mails_after(DAY) == []
+        assert mails_after(SECOND) == []
+    assert mails_after(timedelta(minutes=1)) == [(ANN, ["Python"])] * is_retried
 
 
 def test_the_relay_outlasts_a_database_error(transactional_db, pubsub_client):
