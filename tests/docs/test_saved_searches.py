@@ -14,7 +14,6 @@ from types import SimpleNamespace
 import pytest
 
 from pubsub_cluster import Cluster, ExpressionError
-from tests.docs.search_recipes import RECIPES
 from tests.simulation.cluster import SimulatedCluster
 from tests.support.queue_items import drain
 from tests.support.shared_data import SHARED, needs_data
@@ -35,36 +34,96 @@ def db():
         yield db
 
 
-def test_the_guide_mails_new_listings_once_across_a_change_of_rate(db, capsys, monkeypatch):
-    def offer(id, listed):
-        db.execute(
-            "INSERT INTO listings VALUES (?, ?, 'live', 500, ?, 1, 0, 0)", (id, f"Road bike {id}", listed)
-        )
-        guide["relay"]()
+class Guide:
+    """The guide's site, launched on a cluster with the stock that `db` has."""
 
-    opening, *steps = blocks_of("saved-searches")
+    def __init__(self, db, cluster):
+        self.db, self.cluster, self.sent = db, cluster, []
+        _, *self.steps, self._send, recovery = blocks_of("saved-searches")
+        self.names = {"client": cluster.client(), "db": db, "send_mail": self._note}
+        exec(recovery, self.names)
+
+    def _note(self, user, items):
+        self.sent += [(user, item.event["listing"]) for item in items]
+
+    def run(self, steps):
+        exec("".join(self.steps[steps]), self.names)
+
+    def offer(self, id, price=500):
+        self.db.execute(
+            """INSERT INTO listings VALUES (?, 'Road bike', 'live', ?, 1, 0, 0)
+            ON CONFLICT DO UPDATE SET price = excluded.price, version = version + 1""",
+            (id, price),
+        )
+
+    def mails(self, after_s=86_400):
+        self.names["relay"]()
+        self.cluster.advance(after_s)
+        self.sent = []
+        exec(self._send, self.names)
+        return sorted(self.sent)
+
+
+@pytest.fixture
+def guide(db):
+    db.row_factory = sqlite3.Row
+    db.execute("CREATE TABLE listings (id PRIMARY KEY, title, status, price, version, relayed, refused)")
+    with SimulatedCluster(has_tuner=False) as cluster:
+        guide = Guide(db, cluster)
+        guide.offer("stock")
+        guide.run(slice(None))
+        yield guide
+
+
+def test_the_guides_first_program_prints_what_it_says(capsys, monkeypatch):
     monkeypatch.setattr("pubsub_cluster.Cluster", lambda: SimulatedCluster(has_tuner=False))
-    exec(opening, {})
-    db.row_factory, saved = sqlite3.Row, 1_750_000_000
-    db.execute("CREATE TABLE listings (id, title, status, price, listed, version, relayed, refused)")
-    with SimulatedCluster(has_tuner=False) as cluster, cluster.client() as client:
-        exec("".join(steps), guide := {"client": client, "db": db})
-        guide["subscribe"]("ida", "all", {}, 0)
-        guide["erase"]("ida")
-        exec(RECIPES[-1], guide)
-        guide["subscribe"]("eva", "all", {}, [(0, "daily"), (saved, "instant")])
-        offer("old", saved - 1)
-        offer("waiting", saved)
-        guide["subscribe"]("ann", "bike", {"q": '"ROAD"'}, [(saved, "daily"), (saved + 60, "instant")])
-        offer("new", saved + 60)
-        guide["erase"]("eva")
-        for _ in range(2):
-            cluster.advance(86_400)
-            guide["send_mails"]("instant")
-            guide["send_mails"]("daily")
-            db.execute("UPDATE listings SET version = version + 1")
-            guide["relay"]()
-    assert capsys.readouterr().out == "ann ['Road bike']\nann ['Road bike new']\nann ['Road bike waiting']\n"
+    exec(blocks_of("saved-searches")[0], {})
+    assert capsys.readouterr().out == "ann ['Road bike']\n"
+
+
+def test_a_launch_mails_no_stock_even_after_an_edit(guide):
+    assert guide.mails() == []
+    guide.offer("stock", 400)
+    guide.offer("new")
+    assert guide.mails() == [("ann", "new")]
+
+
+def test_the_guide_mails_new_listings_once_across_a_change_of_rate(guide):
+    guide.offer("waiting")
+    guide.names["relay"]()
+    guide.names["subscribe"]("search-1", "ann", {"q": '"ROAD"'}, "instant")
+    guide.offer("new")
+    assert guide.mails() == [("ann", "new"), ("ann", "waiting")]
+    guide.db.execute("UPDATE listings SET version = version + 1")
+    assert guide.mails() == []
+
+
+def test_after_a_restore_the_stock_is_published_and_its_mail_discarded(guide, tmp_data_dir):
+    guide.offer("mailed")
+    assert guide.mails() == [("ann", "mailed")]
+    guide.names["client"].backup(tmp_data_dir / "rules.packed", full=False)
+    with SimulatedCluster(has_tuner=False) as cluster:
+        cluster.client().restore(tmp_data_dir / "rules.packed")
+        restored = Guide(guide.db, cluster)
+        restored.run(slice(1, -1))  # only the functions
+        restored.names["republish"]()
+        assert restored.mails() == []
+        for id in "stock", "mailed", "new":
+            restored.offer(id, 400)
+        assert restored.mails() == [("ann", "new")]
+
+
+def test_a_watched_lowest_price_mails_only_the_cuts(guide):
+    client, versions = guide.names["client"], iter(range(2, 99))
+
+    def mailed(price, lowest):
+        row = {"listing": "stock", "title": "Road bike", "status": "live", "version": next(versions)}
+        client.publish(row | {"price": price, "lowest": lowest})
+        return len(guide.mails())
+
+    client.queue_put("daily", watch="lowest")
+    prices = (500, 500), (450, 450), (480, 450), (460, 450), (400, 400)
+    assert [mailed(*one) for one in prices] == [0, 1, 0, 0, 1]
 
 
 @pytest.mark.parametrize("text_bytes", [2 << 20, 5 << 20])  # too long for a string, and for a batch
@@ -72,14 +131,14 @@ def test_the_guide_mails_new_listings_once_across_a_change_of_rate(db, capsys, m
 def test_a_relay_sets_a_refused_row_aside_until_its_next_edit(db, caplog, is_guide, text_bytes):
     def save(id, text):
         if not is_guide:
-            return site.save_listing(db, 0, id, {"status": "live", "text": text})
+            return site.save_listing(db, id, {"status": "live", "text": text})
         edit = "ON CONFLICT DO UPDATE SET text = excluded.text, version = version + 1"
         return db.execute(f"INSERT INTO listings VALUES (?, ?, 1, 0, 0) {edit}", (id, text))
 
     def relayed():
         guide["relay"]() if is_guide else site.relay(db, client)
         marked = [row[0] for row in db.execute("SELECT id FROM listings WHERE relayed = version ORDER BY id")]
-        return [one.event["id"] for one in drain(client, "q")], marked
+        return [one.event["listing"] for one in drain(client, "q")], marked
 
     db.row_factory = sqlite3.Row
     db.executescript(
@@ -89,7 +148,7 @@ def test_a_relay_sets_a_refused_row_aside_until_its_next_edit(db, caplog, is_gui
         [block] = (one for one in blocks_of("saved-searches") if "def relay" in one)
         exec(block, guide := {"client": client, "db": db})
         client.queue_put("q")
-        client.subscribe("id > 0", owner="ann")
+        client.subscribe("listing > 0", owner="ann")
         for id, text in (1, ""), (2, "x" * text_bytes), (3, ""):
             save(id, text)
         assert relayed() == ([1, 3], [1, 3])
@@ -98,105 +157,72 @@ def test_a_relay_sets_a_refused_row_aside_until_its_next_edit(db, caplog, is_gui
         assert relayed() == ([2], [1, 2, 3])
 
 
-def test_the_relay_of_price_cuts_sets_the_refused_row_aside(db):
-    db.row_factory = sqlite3.Row
-    db.execute("CREATE TABLE listings (id, text, cuts, version, relayed, refused)")
-    rows = [(1, "", 2), (2, "x" * (2 << 20), 0), (3, "", 1), (4, "", 0)]
-    db.executemany("INSERT INTO listings VALUES (?, ?, ?, 1, 0, 0)", rows)
-    [relay] = (one for one in blocks_of("saved-searches") if "def relay" in one)
-    [recipe] = (one for one in RECIPES if "def events_of" in one)
-    with SimulatedCluster(has_tuner=False) as cluster, cluster.client() as client:
-        exec(
-            recipe + relay.replace("map(dict, rows)", "events_of(rows)"),
-            guide := {"client": client, "db": db},
-        )
-        client.subscribe("id > 0")
-        guide["relay"]()
-    assert [row["id"] for row in db.execute("SELECT id FROM listings WHERE refused")] == [2]
-
-
-def test_the_recipes_hold_and_only_a_price_cut_is_mailed_again():
-    def mailed(*rows):
-        for price, cuts in rows:
-            client.publish(
-                recipes["events_of"]([{"id": 7, "price": price, "cuts": cuts, "version": next(versions)}])
-            )
-        cluster.advance(2)
-        return [one.event["price"] for one in drain(client, "q")]
-
-    exec("".join(RECIPES[:-1]), recipes := {})
-    versions = iter(range(99))
-    with SimulatedCluster(has_tuner=False) as cluster, cluster.client() as client:
-        client.queue_put("q", key=["id", "cuts"], notify_once=True, order_by="version", digest_s=1)
-        client.subscribe("price < 100", owner="ann")
-        assert mailed((90, 0), (80, 2)) == [80]
-        assert mailed((85, 2)) == []
-        assert mailed((70, 3)) == [70]
-        assert mailed((60, 4), (None, 5)) == []
+def launch(db, client):
+    """Launch the example, with daily mails that are due whenever they are asked for."""
+    site.launch(db, client)
+    client.queue_put("daily", digest_at=None, digest_s=1e-6)
 
 
 class ToldPairs:
-    """What a site would write in SQL. Each user has one search."""
+    """What a site would write in SQL. Each user has one search, and `now` counts the relay's runs."""
 
-    FITS = """SELECT user, id, price, listed FROM offers JOIN forms USING (category)
-        WHERE status = 'live' AND price <= price_max AND listed >= saved"""
+    FITS = """SELECT user, id, price, rate, listed >= since AS is_new FROM offers JOIN forms USING (category)
+        WHERE status = 'live' AND price <= price_max"""
 
     def __init__(self, db):
-        self._db = db
+        self._db, self._now, self._forms = db, 0, {}
         db.executescript(site.TABLES)
         db.executescript("""
             CREATE TABLE offers (id PRIMARY KEY, category, price, status, listed, is_changed);
-            CREATE TABLE forms (user PRIMARY KEY, category, price_max, paused, saved);
-            CREATE TABLE rates (user, since, rate, UNIQUE (user, since));
-            CREATE TABLE waiting (user, id, rate);
+            CREATE TABLE forms (user PRIMARY KEY, category, price_max, rate, paused, since);
+            CREATE TABLE waiting (user, id, rate, PRIMARY KEY (user, id));
             CREATE TABLE told (user, id, PRIMARY KEY (user, id));""")
 
-    def save_listing(self, now, id, **fields):
-        site.save_listing(self._db, now, id, fields)
+    def save_listing(self, id, **fields):
+        site.save_listing(self._db, id, fields)
         self._db.execute(
             """REPLACE INTO offers VALUES (:id, :category, :price, :status,
             coalesce((SELECT listed FROM offers WHERE id = :id), iif(:status = 'live', :now, NULL)), 1)""",
-            fields | {"id": id, "now": now},
+            fields | {"id": id, "now": self._now},
         )
 
-    def save_search(self, now, user, category, price_max, rate, paused=False):
-        form = {
-            "categories": [category],
-            "price_max": price_max,
-            "instant": rate == "instant",
-            "paused": paused,
-        }
-        site.save_search(self._db, now, user, "s", form)
-        saved = self._db.execute("SELECT saved FROM forms WHERE user = ?", (user,)).fetchone()
-        self._db.execute(
-            "REPLACE INTO forms VALUES (?, ?, ?, ?, ?)",
-            (user, category, price_max, paused, *(saved or [now])),
-        )
-        self._db.execute("INSERT INTO rates VALUES (?, ?, ?)", (user, now + 60 if saved else now, rate))
+    def save_search(self, user, category, price_max, rate, paused=False):
+        form = {"categories": [category], "price_max": price_max, "rate": rate, "paused": paused}
+        site.save_search(self._db, user, "s", form)
+        self._forms[user] = user, category, price_max, rate, paused, self._now
 
     def leave(self, user):
         site.leave(self._db, user)
+        self._forms.pop(user, None)
         self._db.execute("DELETE FROM forms WHERE user = ?", (user,))
 
     def relay(self, client):
         site.relay(self._db, client)
+        self._db.executemany(
+            """INSERT INTO forms VALUES (?, ?, ?, ?, ?, ?) ON CONFLICT DO UPDATE SET
+            since = iif(paused OR price_max != excluded.price_max, excluded.since, since),
+            price_max = excluded.price_max, rate = excluded.rate, paused = excluded.paused""",
+            self._forms.values(),
+        )
         self._db.executescript(f"""
-            DELETE FROM waiting WHERE id IN (SELECT id FROM offers WHERE is_changed);
-            INSERT INTO waiting SELECT user, id,
-                (SELECT rate FROM rates WHERE user = f.user AND since <= listed ORDER BY since DESC)
-            FROM ({self.FITS} AND is_changed AND NOT paused) f
-            WHERE NOT EXISTS (SELECT * FROM told WHERE user = f.user AND id = f.id);
+            DELETE FROM waiting WHERE id IN (SELECT id FROM offers WHERE is_changed)
+                AND (user, id) NOT IN (SELECT user, id FROM ({self.FITS} AND is_changed));
+            INSERT OR IGNORE INTO waiting
+            SELECT user, id, rate FROM ({self.FITS} AND is_changed AND NOT paused) f
+            WHERE is_new AND NOT EXISTS (SELECT * FROM told WHERE user = f.user AND id = f.id);
             UPDATE offers SET is_changed = 0;""")
+        self._now, self._forms = self._now + 1, {}
         return self.check_mails(client, "instant")
 
     def check_mails(self, client, rate):
+        def send(_, user, listings):
+            sent.extend((user, one["listing"], one["price"]) for one in listings)
+
         sent = []
         time.sleep(INSTANT_S)
-        site.send_mails(
-            client, rate, lambda _, user, own: sent.extend((user, one["id"], one["price"]) for one in own)
-        )
+        site.send_mails(client, rate, send)
         fitting = f"{self.FITS} AND NOT paused"
-        due = f"SELECT user, id, price FROM waiting JOIN ({fitting}) USING (user, id) WHERE rate = ?"
+        due = f"SELECT user, id, price FROM waiting w JOIN ({fitting}) USING (user, id) WHERE w.rate = ?"
         assert sorted(sent) == sorted(self._db.execute(due, (rate,)))
         self._db.executemany("INSERT INTO told VALUES (?, ?)", [one[:2] for one in sent])
         self._db.execute("DELETE FROM waiting WHERE rate = ?", (rate,))
@@ -208,15 +234,15 @@ class ToldPairs:
 def test_the_site_equals_a_table_of_told_pairs_with_edits_outages_and_leavers(db, seed):
     draw, both, users, count = random.Random(seed), ToldPairs(db), ["a", "b", "c"], 0
     with SimulatedCluster(has_tuner=False) as cluster, cluster.client() as client:
-        site.create_queues(client, digest_s=1e-6)
+        launch(db, client)
         for step in range(200):
-            now, choice = 30 * step, draw.random()
+            choice = draw.random()
             if choice < 0.75:
                 fields = {"price": draw.randrange(9), "status": draw.choice(["live", "live", "sold"])}
-                both.save_listing(now, step // 10 + draw.randrange(5), category="c", **fields)
+                both.save_listing(step // 10 + draw.randrange(5), category="c", **fields)
             elif choice < 0.97:
                 form = "c", draw.randrange(1, 9), draw.choice(site.RATES), draw.random() < 0.15
-                both.save_search(now, draw.choice(users), *form)
+                both.save_search(draw.choice(users), *form)
             elif choice < 0.98:
                 both.leave(users.pop(0))
                 users.append(f"u{step}")
@@ -234,18 +260,18 @@ def test_the_site_equals_a_table_of_told_pairs_with_edits_outages_and_leavers(db
 def test_an_invalid_form_is_not_saved(db):
     db.executescript(site.TABLES)
     with pytest.raises(ExpressionError, match="too few distinct"):
-        site.save_search(db, 0, "ann", "s", {"area": {"type": "Polygon", "coordinates": [[[0, 0], [1, 1]]]}})
+        site.save_search(db, "ann", "s", {"area": {"type": "Polygon", "coordinates": [[[0, 0], [1, 1]]]}})
     assert not db.execute("SELECT * FROM searches").fetchall()
 
 
 def test_a_refused_search_holds_up_nobody_else(db, caplog):
     both = ToldPairs(db)
-    site.save_search(db, 0, "ann", "x" * 2_000, {})
-    both.save_search(0, "bob", "c", 0, "instant")
-    for price in 0, 1:
-        both.save_listing(1, price, category="c", price=price, status="live")
+    site.save_search(db, "ann", "x" * 2_000, {})
+    both.save_search("bob", "c", 0, "instant")
     with SimulatedCluster(has_tuner=False) as cluster, cluster.client() as client:
-        site.create_queues(client, digest_s=1)
+        launch(db, client)
+        for price in 0, 1:
+            both.save_listing(price, category="c", price=price, status="live")
         assert both.relay(client) == 1 and "is refused" in caplog.text
 
 
@@ -253,9 +279,9 @@ def test_a_refused_search_holds_up_nobody_else(db, caplog):
 @pytest.mark.cluster
 @needs_data(QUARTERS)
 def test_a_year_of_real_edits_equals_a_table_of_told_pairs(db):
-    def save(now, n):
+    def save(n):
         category, price, _ = forms[n]
-        both.save_search(now, f"u{n}", category, price * draw.uniform(0.8, 1.3), draw.choice(site.RATES))
+        both.save_search(f"u{n}", category, price * draw.uniform(0.8, 1.3), draw.choice(site.RATES))
 
     quarters = [
         {id: (f"{district}/{category}", price, title) for id, district, category, price, title in rows}
@@ -264,48 +290,47 @@ def test_a_year_of_real_edits_equals_a_table_of_told_pairs(db):
     draw, both, before, count = random.Random(1), ToldPairs(db), {}, 0
     forms = draw.choices([one for one in quarters[0].values() if one[1]], k=1_000)
     with Cluster() as cluster, cluster.client() as client:
-        site.create_queues(client, digest_s=1e-6)
+        launch(db, client)
         for at, listings in enumerate(quarters):
             for id, (category, price, _) in (before | listings).items():
                 if listings.get(id) != before.get(id):
                     status = "live" if id in listings else "gone"
-                    both.save_listing(1_000 * at, id, category=category, price=price, status=status)
+                    both.save_listing(id, category=category, price=price, status=status)
             count += both.relay(client)
             for n in draw.sample(range(len(forms)), 300 if at else len(forms)):
-                save(1_000 * at + 1, n)
+                save(n)
             count += both.relay(client) + both.check_mails(client, "daily")
             before = listings
     assert count > 30_000
 
 
 def test_the_site_loses_no_search_listing_or_erasure_in_a_move_to_a_backup(db, tmp_data_dir):
-    def save(now, user, listing):
-        site.save_search(db, now, user, "bike", {"q": "bike", "instant": True})
-        site.save_listing(db, now, listing, {"title": "bike", "status": "live"})
+    def save(user, listing):
+        site.save_search(db, user, "bike", {"q": "bike", "rate": "instant"})
+        site.save_listing(db, listing, {"title": "bike", "status": "live"})
         site.relay(db, client)
 
     db.executescript(site.TABLES)
     with SimulatedCluster(has_tuner=False) as cluster, cluster.client() as client:
-        site.create_queues(client, digest_s=1)
-        save(1, "ann", "mailed")
+        launch(db, client)
+        save("ann", "mailed")
         cluster.advance(2)
         assert len(drain(client, "instant")) == 1
-        save(2, "eva", "waiting")
-        began = time.time()
+        save("eva", "waiting")
         client.backup(tmp_data_dir / "full", full=True)
         site.leave(db, "eva")
-        save(3, "bob", "later")
+        save("bob", "later")
     with SimulatedCluster(tmp_data_dir / "full", has_tuner=False) as cluster, cluster.client() as client:
-        site.rewind(db, began)
+        site.rewind(db)
         site.relay(db, client)
         client.queue_resume_all()
         cluster.advance(2)
-        told = sorted((one.owner, one.event["id"]) for one in drain(client, "instant"))
-    assert told == [("instant/ann", "later"), ("instant/ann", "waiting"), ("instant/bob", "later")]
+        told = sorted((one.owner, one.event["listing"]) for one in drain(client, "instant"))
+    assert told == [("ann", "later"), ("ann", "waiting"), ("bob", "later")]
 
 
 @pytest.fixture
-def shop():
+def shop(db):
     """The example's queues, and a function that returns the mails after a day."""
 
     def mails(rate, send=lambda user: None):
@@ -315,12 +340,13 @@ def shop():
         return sorted(sent)
 
     with SimulatedCluster(has_tuner=False) as cluster, cluster.client() as client:
-        site.create_queues(client, digest_at="08:00")
+        db.executescript(site.TABLES)
+        site.launch(db, client)
         yield client, mails
 
 
 def bike(id, version=1, status="live"):
-    return {"id": id, "version": version, "status": status, "title": f"bike b{id}", "listed": 1}
+    return {"listing": id, "version": version, "status": status, "title": f"bike b{id}"}
 
 
 def test_one_bad_address_holds_up_no_other_mail(shop):
@@ -330,7 +356,7 @@ def test_one_bad_address_holds_up_no_other_mail(shop):
 
     client, mails = shop
     for user in "0123":
-        site.subscribe(client, user, "s", {"q": "bike"}, [(0, "daily")])
+        site.subscribe(client, user, "s", {"q": "bike"})
     client.publish(bike(1))
     assert mails("daily", send) == [("0", 1), ("2", 1), ("3", 1)]
     assert mails("daily") == [("1", 1)]
@@ -340,21 +366,21 @@ def test_one_bad_address_holds_up_no_other_mail(shop):
 def test_a_waiting_mail_has_no_sold_listing_and_no_removed_or_paused_search(shop, rate):
     client, mails = shop
     for n, user in enumerate(["sold", "removed", "paused", "resumed", "plain"]):
-        site.subscribe(client, user, "s", {"q": f"b{n}"}, [(0, rate)])
+        site.subscribe(client, user, "s", {"q": f"b{n}", "rate": rate})
         client.publish(bike(n))
     client.publish(bike(0, version=2, status="sold"))
-    client.unsubscribe("removed/s/0")
+    client.unsubscribe("removed/s")
     for user, n, paused in ("paused", 2, True), ("resumed", 3, True), ("resumed", 3, False):
-        site.subscribe(client, user, "s", {"q": f"b{n}", "paused": paused}, [(0, rate)])
+        site.subscribe(client, user, "s", {"q": f"b{n}", "paused": paused, "rate": rate})
     assert mails(rate) == [("plain", 1), ("resumed", 1)]
 
 
 def test_a_repeat_after_an_edit_has_the_same_search_and_key(shop):
     client, _ = shop
-    site.subscribe(client, "ann", "s", {"q": "bike"}, [(0, "instant")])
+    site.subscribe(client, "ann", "s", {"q": "bike", "rate": "instant"})
     client.publish(bike(1))
     [first] = client.queue_receive("instant", wait_s=2, lease_s=1)
     time.sleep(2 * INSTANT_S)
     client.publish(bike(1, version=2))
     [second] = client.queue_receive("instant", wait_s=2)
-    assert (second.ids, second.event["id"]) == (first.ids, 1) and second.batch_id != first.batch_id
+    assert (second.ids, second.event["listing"]) == (first.ids, 1) and second.batch_id != first.batch_id
