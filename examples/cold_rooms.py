@@ -4,13 +4,12 @@ import random
 from collections.abc import Callable, Iterator
 from datetime import UTC, datetime
 from functools import partial
-from typing import Any
 
-from pubsub_cluster import Client, Cluster, attr
+from pubsub_cluster import Client, Cluster, QueueItem, attr
 
 MIDNIGHT_S, HOUR_S = 1_750_032_000, 3_600
 READING = attr("celsius")
-IS_PLAUSIBLE = READING.between(-55, 84)  # a faulty probe sends -127 or 85
+IS_VALID = READING.between(-55, 84)  # a faulty probe sends -127 or 85
 TEXTS = {
     "warm": {
         "matched": "Room {room} is too warm at {at}",
@@ -23,30 +22,29 @@ TEXTS = {
 
 def create_queues(client: Client) -> None:
     """Report half an hour of warmth by the readings' clock, and three hours of silence by the cluster's."""
-    clock: dict[str, Any] = {"order_by": "time", "event_time": True, "order_ttl_s": 6 * HOUR_S}
-    client.queue_put("warm", key="room", owners=["duty"], hold_s=1_800, notify_cleared=True, **clock)
+    client.queue_put("warm", key="room", order_by="time", event_time=True, hold_s=1_800, notify_cleared=True)
 
     # If all uploads stop, `outage_s` holds back the rooms' alarms, and "feed" sends one for the whole site.
-    silence: dict[str, Any] = {"owners": ["repairs"], "silence_s": 3 * HOUR_S, "notify_cleared": True}
-    client.queue_put("silent", key="room", outage_s=1.5 * HOUR_S, **silence)
-    client.queue_put("feed", key="site", **silence)
-    client.subscribe(IS_PLAUSIBLE, clear_when="retired = true", id="alive", owner="repairs", replace=True)
+    client.queue_put("silent", key="room", silence_s=3 * HOUR_S, outage_s=1.5 * HOUR_S, notify_cleared=True)
+    client.queue_put("feed", key="site", silence_s=3 * HOUR_S, notify_cleared=True)
+    client.subscribe(IS_VALID, clear_when="retired = true", id="live", queue=["silent", "feed"], replace=True)
 
 
 def set_limit(client: Client, celsius: float) -> None:
     """Create or edit the rule. Its alarm ends two degrees below the limit, and not by an error code."""
-    is_warm, is_cold = IS_PLAUSIBLE & (celsius < READING), IS_PLAUSIBLE & (celsius - 2 > READING)
-    client.subscribe(is_warm, clear_when=is_cold, id="warm", owner="duty", replace=True)
+    is_warm, is_cold = IS_VALID & (celsius < READING), IS_VALID & (celsius - 2 > READING)
+    client.subscribe(is_warm, clear_when=is_cold, id="warm", queue="warm", replace=True)
 
 
 def send_messages(client: Client, send: Callable[[str], None]) -> None:
     """Send what waits. If `send` raises, that message comes again later, before the following ones."""
 
-    def tell(texts: dict[str, str], owner: str, items: list[Any]) -> None:
+    def tell(texts: dict[str, str], owner: str, items: list[QueueItem]) -> None:
         [item] = items
+        if "celsius" not in item.event:  # the room is retired, or the rule is removed
+            return send(f"No longer watched: {item.event}")
         at = datetime.fromtimestamp(item.event["time"], UTC)
-        text = "Room {room} is retired" if item.event.get("retired") else texts[item.state]
-        send(text.format(room=item.event["room"], at=f"{at:%H:%M}"))
+        send(texts[str(item.state)].format(room=item.event["room"], at=f"{at:%H:%M}"))
 
     for queue, texts in TEXTS.items():  # one at a time, so that a failure repeats no earlier message
         client.queue_consume(queue, partial(tell, texts), wait_s=0, max=1)

@@ -42,11 +42,11 @@ class Services(BaseHTTPRequestHandler):
 
 
 def route(client: Client, base_url: str) -> None:
-    """Give each target a queue, and each rule a subscription that its target owns."""
+    """Give each target a queue, and each rule a subscription that names its target's queue."""
     for name, (pattern, target) in RULES.items():
         webhook = {"url": f"{base_url}/{target}", "body": "event"}
-        client.queue_put(target, owners=[target], webhook=webhook, attempts_max=2)
-        client.subscribe(pattern, dialect="eventbridge", id=name, owner=target)
+        client.queue_put(target, webhook=webhook, attempts_max=2)
+        client.subscribe(pattern, dialect="eventbridge", id=name, queue=target)
 
 
 def wait_until(is_done: Callable[[], bool]) -> None:

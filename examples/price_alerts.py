@@ -10,18 +10,18 @@ from typing import Any
 from pubsub_cluster import Client, Cluster, attr
 
 
-def create_queue(client: Client, **delivery: Any) -> None:
+def create_queue(client: Client, webhook: dict[str, str] | None = None) -> None:
     """Report a crossing at most hourly, by the ticks' own times."""
-    hourly: dict[str, Any] = {"cooldown_s": 3_600, "order_by": "time", "event_time": True, **delivery}
-    client.queue_put("prices", key="symbol", owner_prefix="prices/", **hourly)
+    client.queue_put(
+        "prices", key="symbol", order_by="time", event_time=True, cooldown_s=3_600, webhook=webhook
+    )
 
 
 def save_alert(client: Client, user: str, symbol: str, side: str, price: float) -> None:
     """Create or edit an alert. `side` is "above" or "below", and a user's id has no slash."""
     quote = attr("price")
     rule = (attr("symbol") == symbol) & {"above": quote > price, "below": quote < price}[side]
-    id, owner = f"{user}/{side}/{symbol}", f"prices/{user}"
-    client.subscribe(rule, id=id, owner=owner, replace=True)
+    client.subscribe(rule, id=f"{user}/{side}/{symbol}", owner=user, queue="prices", replace=True)
 
 
 def ticks() -> list[dict[str, Any]]:
@@ -37,8 +37,7 @@ class Hook(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         """Tell one user."""
         alert = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
-        user = alert["owner"].removeprefix("prices/")
-        print("To {user}: {symbol} is at {price}".format(user=user, **alert["event"]))
+        print("To {user}: {symbol} is at {price}".format(user=alert["owner"], **alert["event"]))
         self.send_response(204)
         self.end_headers()
 

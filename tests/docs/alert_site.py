@@ -22,11 +22,6 @@ ROWS = {
 }
 
 
-def owner_of(source):
-    row = ROWS[source]
-    return row["owners"][0] if "owners" in row else row.get("owner_prefix", "") + "ann"
-
-
 def code_under(name, heading):
     return re.search(rf"# {heading}\n.*?```python\n(.*?)```", guide(name), re.DOTALL)[1]
 
@@ -43,9 +38,9 @@ class Site:
         self.wait(0)
 
     def create(self, source, rule=None, clear_when=None):
-        self.client.queue_put(source.split()[-1], **ROWS[source])
+        self.client.queue_put(queue := source.split()[-1], **ROWS[source])
         if rule is not None:
-            self.client.subscribe(rule, clear_when=clear_when, owner=owner_of(source), id=source)
+            self.client.subscribe(rule, clear_when=clear_when, id=source, queue=queue)
 
     def wait(self, seconds):
         self.now += seconds

@@ -20,7 +20,7 @@ HOURS, CRASH_HOUR, MOVE_HOUR = 24, 8, 16
 
 class PlainPrices:
     def __init__(self):
-        self.alerts, self.newest, self.told = {}, {}, []
+        self.alerts, self.newest, self.waiting, self.told = {}, {}, [], []
 
     def save_alert(self, user, symbol, side, price):
         self.alerts[user] = SimpleNamespace(symbol=symbol, side=side, price=price, is_told=False, told_at=0)
@@ -34,11 +34,20 @@ class PlainPrices:
             for user, alert in self.alerts.items():
                 if alert.symbol != symbol:
                     continue
-                if not (price > alert.price if alert.side == "above" else price < alert.price):
+                if not self.matches(user, price):
                     alert.is_told = False
                 elif not alert.is_told and at >= alert.told_at + 3_600:
                     alert.is_told, alert.told_at = True, at
-                    self.told.append((f"prices/{user}", at, price))
+                    self.waiting.append((user, at, price))
+
+    def matches(self, user, price):
+        alert = self.alerts[user]
+        return price > alert.price if alert.side == "above" else price < alert.price
+
+    def hand_out(self):
+        """A message is left out if its price does not satisfy the threshold of this moment."""
+        self.told += [(user, at, price) for user, at, price in self.waiting if self.matches(user, price)]
+        self.waiting = []
 
 
 class PlainRooms:
@@ -134,6 +143,7 @@ def test_price_alerts_on_a_generated_history(seed, tmp_data_dir):
             ]
             plain.publish(publish_untidily(client, ticks, hour, draw))
             if hour % 3 == 2:
+                plain.hand_out()
                 told += [
                     (one.owner, one.event["time"], one.event["price"]) for one in drain(client, "prices")
                 ]

@@ -4,7 +4,7 @@ import pytest
 
 from pubsub_cluster import attr
 from pubsub_cluster.health.status import health
-from tests.docs.alert_site import DAY, HOUR, MINUTE, ROWS, WINTER, code_under, example, new_site, owner_of
+from tests.docs.alert_site import DAY, HOUR, MINUTE, ROWS, WINTER, code_under, example, new_site
 from tests.support.queue_items import drain
 
 ALARM, WARM_HOUR = ["matched", "cleared"], [4, *[12] * 10, 4]
@@ -45,7 +45,6 @@ def test_a_rare_price_is_reported_once(site):
 
 
 def test_a_van_leaves_its_geofence_only_with_a_position(site):
-    site.create("geofences")
     exec(code_under("alerts", "Geofences"), {"client": site.client, "attr": attr})
     site.send({"lat": "52.55", "lon": "13.4"})
     site.send(
@@ -57,13 +56,13 @@ def test_a_van_leaves_its_geofence_only_with_a_position(site):
     assert site.states("geofences") == ["cleared"]
 
 
-@pytest.mark.parametrize(("pause", "times"), [(HOUR + 5, 1), (5 * HOUR, 1), (7 * HOUR, 2)])
-def test_an_overlapping_upload_repeats_an_alarm_only_after_six_hours(site, pause, times):
+@pytest.mark.parametrize("pause", [HOUR + 5, 7 * HOUR, 20 * DAY])
+def test_an_overlapping_upload_repeats_no_alarm(site, pause):
     site.create("periodic sensors", "celsius > 8")
     site.send(*(first := readings(site, WARM_HOUR)))
     site.wait(pause)
     site.send(*first, *readings(site, [4] * 11))
-    assert site.states("sensors") == ALARM * times
+    assert site.states("sensors") == ALARM
 
 
 @pytest.mark.parametrize("source", ["heartbeats", "periodic sensors", "only changes"])
@@ -95,7 +94,26 @@ def test_no_row_takes_the_rules_of_another(site):
         site.send({"celsius": 9}, after=5 * MINUTE)
     site.wait(DAY)
     for source in ROWS:
-        assert {one.owner for one in drain(site.client, source.split()[-1])} == {owner_of(source)}
+        assert {one.ids for one in drain(site.client, source.split()[-1])} == {(source,)}
+
+
+def test_a_battery_report_does_not_shut_a_door(site):
+    site.create("only changes", "open = true")
+    site.send({"open": True})
+    site.send({"battery": 80}, after=MINUTE)
+    site.wait(HOUR)
+    assert site.states("changes") == ["matched"]
+
+
+def test_a_removed_rule_ends_the_alarm_of_a_cold_room(site):
+    rooms, told = example("cold_rooms"), []
+    rooms.create_queues(site.client)
+    rooms.set_limit(site.client, 8)
+    site.send(*(one | {"room": 1} for one in readings(site, [12] * 8)))
+    site.client.unsubscribe("warm")
+    site.cluster.advance(10)
+    rooms.send_messages(site.client, told.append)
+    assert "too warm" in told[0] and told[1:] == ["No longer watched: {'room': 1}"]
 
 
 def test_times_can_be_decimal_text(site):

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.docs.alert_site import ROWS, owner_of
+from tests.docs.alert_site import ROWS
 from tests.simulation.cluster import SimulatedCluster
 from tests.support.queue_items import drain
 
@@ -16,7 +16,10 @@ HISTORIES = {
     "periodic sensors": {
         60: ({0: 9, 20: 10, 30: 11, 40: 4, 60: 12}, [11, -4]),
         120: ({70: 4, 120: 4}, []),
-        490: ({-DAY: 13, 30 - DAY: 14}, [14]),
+        180: ({-DAY: 13}, []),
+        210: ({30 - DAY: 13}, []),
+        240: ({60 - DAY: 13}, []),
+        270: ({90 - DAY: 14}, [14]),
     },
     "only changes": {
         0: ({0: 9}, []),
@@ -30,6 +33,7 @@ HISTORIES = {
     "heartbeats": {
         0: ({0: 9}, []),
         14: ({14: 10}, []),
+        20: ({14: 10}, []),
         28: ({28: 1}, []),
         29: ({}, [10]),
         90: ({90: 11}, [-11]),
@@ -44,7 +48,7 @@ def test_the_settings_send_the_right_messages(source):
     with SimulatedCluster(has_tuner=False, workers=1, injected_clock=True) as cluster:
         client = cluster.client()
         client.queue_put("q", **settings)
-        client.subscribe("v > 8", owner=owner_of(source))
+        client.subscribe("v > 8", queue="q")
         for minute, (values, expected) in HISTORIES[source].items():
             events = [
                 {settings["key"]: 1, "version": own, "time": MIDNIGHT_S + 60 * own, "v": v}
@@ -62,8 +66,8 @@ def test_no_outage_reports_a_healthy_device_of_a_fleet(outage_steps):
     with SimulatedCluster(has_tuner=False, workers=1, injected_clock=True) as cluster:
         client = cluster.client()
         client.queue_put("q", **ROWS["fleets"])
-        client.subscribe("v > 8", owner=owner_of("fleets"))
+        client.subscribe("v > 8", queue="q")
         for step in range(30 + outage_steps):
-            event = {} if 10 <= step < 10 + outage_steps else {"device": step % 10, "v": 9}
+            event = {} if 10 <= step < 10 + outage_steps else {"device": step % 10, "time": step, "v": 9}
             client.publish([event], at=(MIDNIGHT_S + 30 * step) * 10**6)
         assert not drain(client, "q")
