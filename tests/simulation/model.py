@@ -89,14 +89,15 @@ class KeyedModel:
     def outcomes(self, alerts, rule, events, now):
         """Return all that the events of one key in one batch may do to an alert."""
         return {
-            self._run(alert, rule, events, now, is_cooling)
+            self._run(alert, rule, events, now, is_cooling, lets_go)
             for alert in alerts
+            for lets_go in {False, alert.waits and not rule.is_enabled}  # if it shares its notification
             for is_cooling in self._may_be_cooling(alert.told, now)
         }
 
     def ends(self, rule, event):
         """Return whether an event that does not match ends an alert."""
-        return event["v"] < rule.clears_below if rule.is_enabled else not self._notifies
+        return event["v"] <= rule.above and event["v"] < rule.clears_below
 
     def may_be_blank(self, alert, now):
         """Return whether an alert may have nothing to remember, so that its next match is reported."""
@@ -112,7 +113,7 @@ class KeyedModel:
         is_steady = told.steps_before == now.steps_after
         return [True] if is_steady and now.high_s < told.low_s + self._cooldown_s else [False, True]
 
-    def _run(self, alert, rule, events, now, is_cooling):
+    def _run(self, alert, rule, events, now, is_cooling, lets_go):
         (expression, state, told, waits), messages, actions = alert, [], []
         for event in events:
             if rule.matches(event):
@@ -120,11 +121,9 @@ class KeyedModel:
                     expression, state, told, is_cooling = rule.expression, "normal", None, False
                     waits = False
                 column = MATCH_IN_COOLDOWN if is_cooling else MATCH
-            elif self.ends(rule, event):
+            elif lets_go or self.ends(rule, event):
                 column = END
             else:
-                if state == "reported" and event["v"] <= rule.above and event["v"] < rule.clears_below:
-                    expression = b"recovered during a pause"
                 continue
             row = "waiting" if waits and (state == "reported" or is_cooling) else state
             for action in ACTIONS[row][column]:

@@ -19,7 +19,7 @@ class QueueLedger:
         self.model = KeyedModel(**settings) if "key" in settings else None
         self.replaces = self.model is not None and self.model.replaces
         self.is_digest = "digest_s" in settings or "digest_at" in settings
-        self._is_retested = self.is_digest and not settings.get("notify_cleared")
+        self._is_retested = (self.is_digest or "key" in settings) and not settings.get("notify_cleared")
         self.drops = settings.get("on_full") == "drop_oldest"
         self.stored = {}  # by sequence
         self._history, self.deliveries = history, Deliveries(self, history)
@@ -27,6 +27,7 @@ class QueueLedger:
         self._unaccounted = {}  # notifications that may still be owed, by sequence
         self._receiving = []  # for each open receive, the version of the rules as it began
         self._latest = {}  # notifications, by key and handle
+        self._of_key = defaultdict(list)  # all of them, outside a digest
         self._once_kept = set()  # the numbers of events, each with a handle
         self._tested_versions = set()  # of the rules, while a receive was open
 
@@ -75,6 +76,8 @@ class QueueLedger:
     def _possible(self, key, attempt):
         """Return the states that a batch may have found. In a digest, they depend on the notification."""
         alerts, handle = self.model.alerts[key], key[1]
+        if self._may_be_reset(key):
+            return alerts | {Alert()}
         if not self.replaces or (latest := self._latest.get(key)) is None or handle in latest.let_go:
             return alerts
         found = {one._replace(waits=True) for one in alerts if self._may_wait(latest, attempt)}
@@ -86,6 +89,10 @@ class QueueLedger:
             return alerts
         # A digest that leaves it out settles it, and forgets the alert.
         return found | alerts | {Alert()} if self._was_edited(latest, handle) else found
+
+    def _may_be_reset(self, key):
+        """Outside a digest, any notification that a receive leaves out resets its key's alert."""
+        return self._is_retested and any(self._is_stale(one, key[1]) for one in self._of_key[key])
 
     def _may_wait(self, notification, attempt):
         """No lease begins between a decision and its commit, so one that runs now is older than both."""
@@ -170,6 +177,8 @@ class QueueLedger:
         for one in notifications:
             require(one.sequence not in self.stored, "sequences are unique", self, one)
             self.stored[one.sequence] = self._unaccounted[one.sequence] = one
+            for handle in () if self.is_digest else one.handles:
+                self._of_key[one.event["room"], handle].append(one)
             for handle in one.handles if self.replaces else ():
                 if earlier := self._latest.get(key := (one.event["room"], handle)):
                     earlier.let_go.add(handle)
@@ -196,7 +205,7 @@ class QueueLedger:
 
     def certain_count(self):
         """Return how many notifications the queue holds at least."""
-        if self.is_digest:
+        if self.is_digest or self._is_retested:
             return 0
         return sum(not (one.received or one.is_deleted or one.may_be_dropped) for one in self.stored.values())
 
@@ -209,7 +218,7 @@ class QueueLedger:
                 may_be_forgotten = (
                     self.replaces and key in self._latest and self._was_edited(self._latest[key], handle)
                 )
-                least += all(are_needed) and not may_be_forgotten
+                least += all(are_needed) and not (may_be_forgotten or self._may_be_reset(key))
                 most += any(are_needed)
         return least, most
 
@@ -218,7 +227,7 @@ class QueueLedger:
         one = self.stored.get(item.sequence)
         require(one is not None, "only committed notifications are shown", self, item)
         is_same = (item.owner, item.event, item.state == "cleared") == (one.owner, one.event, one.is_cleared)
-        may_lack = self.is_digest
+        may_lack = self._is_retested
         has_rules = set(item.handles) <= set(one.handles) if may_lack else item.handles == one.handles
         require(is_same and has_rules, "notifications arrive as stored", self, item, one)
         if item.expr is not None:
@@ -299,8 +308,8 @@ class QueueLedger:
         return not (one.is_deleted or all(self._is_left_out(one, handle) for handle in owed))
 
     def _is_left_out(self, one, handle):
-        """Return whether a receive may have taken a removed, paused or edited rule out of a digest."""
-        if not self.is_digest:
+        """Return whether a receive may have taken a removed, paused or edited rule out of a notification."""
+        if not self._is_retested:
             return False
         is_removed = None in self._catalogue.since(one.version, handle)
-        return is_removed or (self._is_retested and self._is_stale(one, handle))
+        return is_removed or self._is_stale(one, handle)

@@ -54,7 +54,7 @@ class DeduplicationModel:
     def key_of(self, event):
         return tuple(event.get(name) for name in self.names)
 
-    def take(self, event, rules, now_s, ends=lambda rule: True, paused=()):
+    def take(self, event, rules, now_s, ends=lambda rule: True):
         """`rules` has the version of each matched one's expression."""
         if None in (key := self.key_of(event)):
             self.queued += [(event["n"], rule) for rule in rules]
@@ -69,11 +69,7 @@ class DeduplicationModel:
                 alert.state = "normal"
             if rule in rules:
                 column = MATCH_IN_COOLDOWN if now_s < alert.told_s + self.cooldown_s else MATCH
-            elif rule in paused and self.notifies:
-                if alert.state == "reported" and ends(rule):
-                    alert.version = "recovered"
-                continue
-            elif rule in paused or ends(rule):
+            elif ends(rule):
                 column = END
             else:
                 continue

@@ -27,12 +27,12 @@ class Conditions(Protocol):
         """Whether any subscription may have a `clear_when`."""
 
     def may_have_gaps(self, handles: U4, events: I8) -> bool:
-        """Return False if some events have a usable value for every threshold of some handles."""
+        """Return False if some events have a usable value for every condition of some handles."""
 
     def of(self, handles: U4, with_gaps: bool = False) -> Steps[tuple[I4, list[bytes | None]]]:
         """Return the row and the `clear_when` of each handle; `NO_ROW` and None if it could not match.
 
-        With `with_gaps`, a rule that has none gets its `encoded_ending`.
+        With `with_gaps`, a rule that has none gets the condition that `language.gaps` derives.
         """
 
     def most_common(self, handles: U4, known_rows: I4, with_gaps: bool) -> Steps[tuple[bytes | None, I4]]:
