@@ -5,7 +5,7 @@ coordinator and Spark streams can make the same decision while each stores the s
 
 Start with `transitions`, which has the whole rule for one alert. `history` lists what a batch does to each
 alert, and `decision` applies the rule. Before a decision, `attributes` and `keys` read values from the
-events, and `ordering` finds the events that came late.
+events, and `ordering` and `new_clocks` find the events that came late.
 
 The other modules change no result. `columns` and `packing` hold many alerts compactly, `copying` and
 `newcomers` decide equal alerts only once, and `at_rest` finds the alerts that a batch cannot change.

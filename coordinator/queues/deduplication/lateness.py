@@ -18,6 +18,7 @@ from typing import NamedTuple
 import numpy as np
 
 from pubsub_cluster.alerts.columns import NO_KEY, Mask
+from pubsub_cluster.alerts.new_clocks import behind_of, follow_runs
 from pubsub_cluster.alerts.ordering import (
     NO_RANK,
     NO_SCALE,
@@ -36,7 +37,6 @@ from pubsub_cluster.base.arrays import I8, U4, U8
 from pubsub_cluster.base.grouping import distinct, distinct_with_indices, mixed
 from pubsub_cluster.base.limits import INT64_MIN
 from pubsub_cluster.base.tenants import tenant_of
-from pubsub_cluster.coordinator.queues.deduplication.new_clocks import follow_clocks
 from pubsub_cluster.coordinator.queues.deduplication.newest import NewestRanks
 from pubsub_cluster.coordinator.queues.deduplication.order_health import (
     LATE_LEAD,
@@ -48,6 +48,7 @@ from pubsub_cluster.coordinator.queues.deduplication.split_keys import spelt_key
 from pubsub_cluster.coordinator.queues.routing.intake import Matched
 from pubsub_cluster.coordinator.queues.store.state.newest_rows import entries_of
 from pubsub_cluster.coordinator.steps import Steps
+from pubsub_cluster.protocol.queues import KEY_TTL_S_DEFAULT
 
 
 class Lateness(NamedTuple):
@@ -159,7 +160,7 @@ def find_lateness(
         had_ranks[-1][1][usable] = before[series] != NO_RANK
         is_late[usable], after = find_late(series, rank[usable], before)
         if is_late[usable].any():
-            runs, is_restarted = yield from follow_clocks(newest, names, series, rank[usable], before, now_us)
+            runs, is_restarted = yield from _follow_runs(newest, names, series, rank[usable], before, now_us)
             ranks.append(runs)
             if is_restarted.any():
                 is_late[usable[is_restarted]] = False
@@ -207,6 +208,19 @@ def find_lateness(
             is_old[usable] |= rank[usable] == before[series]
             late += [(order._replace(queues=listening), is_old)] * bool(is_old.any())
     return Lateness(late, b"".join(ranks), figures, times, places, lasting, had_ranks)
+
+
+def _follow_runs(
+    newest: NewestRanks, names: I8, series: I8, rank: I8, before: I8, now_us: int
+) -> Steps[tuple[bytes, Mask]]:
+    """Return the entries of the runs that late events change, and which events come from a new clock."""
+    behind, now_s = behind_of(series, rank, before), seconds_of(now_us)
+    own = mixed(mixed(names[behind].view(np.uint64)) + before[behind].view(np.uint64))
+    names = np.array([own, mixed(own)]).view(np.int64)
+    stored = (yield from newest.find(names.ravel(), now_s)).reshape(2, -1)
+    runs, is_restarted = follow_runs(series, rank, behind, stored, now_s)
+    is_changed, until_s = (runs != stored).any(0), min(now_s + int(KEY_TTL_S_DEFAULT), SECONDS_MAX)
+    return entries_of(names[:, is_changed].ravel(), runs[:, is_changed].ravel(), until_s), is_restarted
 
 
 def _figures(

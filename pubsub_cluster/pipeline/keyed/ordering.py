@@ -13,6 +13,7 @@ import numpy as np
 import pyarrow as pa
 
 from pubsub_cluster.alerts.columns import NO_KEY
+from pubsub_cluster.alerts.new_clocks import behind_of, follow_runs
 from pubsub_cluster.alerts.ordering import (
     NO_RANK,
     NO_SCALE,
@@ -82,9 +83,21 @@ def in_order(
     before[names.searchsorted(known[is_known])] = newest["told"][is_known]
     renewed = seen[first]
     is_late[usable], renewed["told"] = find_late(series, rank[usable], before)
+    # A run is a further record, whose checksum no `order_by` has.
+    runs = renewed[behind := behind_of(series, rank[usable], before)]
+    runs["checksum"] = mixed(names[behind] + before[behind].view(np.uint64)) >> np.uint64(32)
+    run_names, stored_runs = _series(runs), np.full((2, len(behind)), NO_RANK)
+    _, at, stored_at = np.intersect1d(run_names, known, return_indices=True)
+    stored_runs[:, at] = newest["told"][stored_at], newest["since"][stored_at]
+    (runs["told"], runs["since"]), is_restarted = follow_runs(
+        series, rank[usable], behind, stored_runs, now_s
+    )
+    is_late[usable[is_restarted]] = False
+    renewed["told"][series[is_restarted]] = rank[usable[is_restarted]]
     counted = np.unique(series[~is_late[usable]])
     figures["late"] += int(is_late.sum())
-    return order[~is_late[order]], newest[~np.isin(known, names[counted])], renewed[counted]
+    is_replaced = np.isin(known, np.append(names[counted], run_names))
+    return order[~is_late[order]], newest[~is_replaced], np.concatenate([renewed[counted], runs])
 
 
 def _series(newest: Records) -> U8:
