@@ -188,12 +188,17 @@ def _with_digest(
 
 
 def _outcome(queue: Queue, verdict: Verdict) -> QueueOutcome:
-    outcome, until_us, waits_for, detail = verdict
-    shown = "an unknown time"  # an injected clock has none before the first publication
-    if until_us is not None and until_us in _DATES_US:
-        local = datetime.fromtimestamp(until_us // 10**6, ZoneInfo(queue.defined.settings.time_zone))
-        shown = f"{local:%a %Y-%m-%d %H:%M:%S %Z}"
-    else:
-        until_us = None
-    text = _TEXTS[outcome, waits_for].format(shown) + detail
+    outcome, until_us, waits_for, detail, found_us = verdict
+
+    def shown(time_us: int) -> str:
+        local = datetime.fromtimestamp(time_us // 10**6, ZoneInfo(queue.defined.settings.time_zone))
+        return f"{local:%a %Y-%m-%d %H:%M:%S %Z}"
+
+    if until_us is not None and until_us not in _DATES_US:
+        until_us = None  # an injected clock has no time before the first publication
+    text = (
+        _TEXTS[outcome, waits_for].format("an unknown time" if until_us is None else shown(until_us)) + detail
+    )
+    if found_us is not None and found_us in _DATES_US:
+        text += f", as found at {shown(found_us)}"
     return {"name": queue.name, "outcome": outcome, "waits_for": waits_for, "until": until_us, "text": text}

@@ -53,9 +53,9 @@ def at_rest(
     asked about one such alert of each kind. For each queue with `event_time`, `spans_us` has the earliest and
     the latest time of the events.
     """
-    has_seen, has_told = alerts.seen != 0, alerts.told != 0
+    has_seen, slots = alerts.seen != 0, policies.slots(alerts.queue)
+    has_told = (alerts.told != 0) & ~(has_seen & policies.column("notifies_once")[slots])  # that time stays
     if_matched, if_unmatched = _by_kind(alerts, policies, has_seen, has_told)
-    slots = policies.slots(alerts.queue)
     cooldown_us = policies.column("cooldown_us")[slots]
     keeps_cooldown = is_running(alerts.told, cooldown_us, now)
     in_event_time = has_told & policies.column("has_event_time")[slots]

@@ -166,6 +166,7 @@ class Stored(Struct, frozen=True, gc=False):
         If the alert is pending or reported, the time of its key's latest event, rounded up; otherwise 0.
     told_us : int
         When its cooldown began, or 0. With `event_time`, this is the time of the event.
+        With `notify_once` it stays while the alert is reported, to tell support when that was.
     alarm : int
         A value of `Alarm`.
     since_us : int
@@ -191,6 +192,7 @@ class Alert(Struct, frozen=True, gc=False):
     since_us: int = 0
     told_us: int = 0  # 0 unless it is in a cooldown
     is_reported: bool = False
+    reported_us: int = 0  # when that was, if it is known
     is_due: bool = False  # it is pending, and need not wait any longer
     notification: int = NotificationState.NONE
     has_new_notification: bool = False
@@ -309,6 +311,7 @@ def _report(policy: Policy, alert: Alert, time_us: int) -> tuple[Alert, Action]:
         since_us=alert.since_us,
         told_us=time_us if policy.cooldown_us else 0,
         is_reported=True,
+        reported_us=time_us,
         notification=NotificationState.WAITING if policy.is_digest else NotificationState.NONE,
         has_new_notification=True,
     )
@@ -377,7 +380,15 @@ def load(policy: Policy, stored: Stored, notification: int, now: Now) -> Alert:
     stays_updated = stored.alarm == Alarm.UPDATED and notification != NotificationState.NONE
     alarm = stored.alarm if stays_open or stays_updated else Alarm.NONE
     since_us = stored.since_us if stays_open else UNKNOWN_TIME
-    return Alert(stored, alarm, since_us, told_us, is_reported=matches, notification=notification)
+    return Alert(
+        stored,
+        alarm,
+        since_us,
+        told_us,
+        is_reported=matches,
+        reported_us=stored.told_us,
+        notification=notification,
+    )
 
 
 def store(policy: Policy, alert: Alert, now: Now) -> Stored:
@@ -388,7 +399,8 @@ def store(policy: Policy, alert: Alert, now: Now) -> Stored:
         if not is_recent(seen_s, now):
             slack_s = min(policy.ttl_s // TTL_SLACK_RATIO, TTL_SLACK_S_MAX)
             seen_s = min(seconds_of(now.at_us) + slack_s, SECONDS_MAX)
-        return Stored(seen_s, alert.told_us, alert.alarm, alert.since_us if alert.alarm else 0)
+        told_us = alert.reported_us if alert.is_reported and policy.notifies_once else alert.told_us
+        return Stored(seen_s, told_us, alert.alarm, alert.since_us if alert.alarm else 0)
     if alert.alarm == Alarm.UPDATED and keeps_notification(alert):
         return Stored(0, before.told_us, Alarm.UPDATED, UNKNOWN_TIME)
     if alert.told_us and policy.has_event_time:  # only the cluster's time can expire such a cooldown

@@ -277,7 +277,10 @@ def test_explain_tells_delivered_mail_from_waiting_mail(site, client):
     assert [one.error for one in site.client.queue_waiting("q")] == ["451 greylisted"]
     site.cluster.advance(61)
     assert site.received("q")
-    assert site.client.explain("s", event).queues["q"].outcome == "already_reported"
+    site.wait(DAY)
+    site.client.publish(event)
+    said = site.client.explain("s", event).queues["q"]
+    assert said.text == "already reported, as found at Mon 2040-01-02 00:00:00 UTC"
     site.client.update("s", enabled=False)
     assert site.client.explain("s", event).queues["q"].outcome == "paused"
 

@@ -50,6 +50,7 @@ class Verdict(NamedTuple):
     until_us: int | None = None
     waits_for: WaitsFor | None = None
     detail: str = ""
+    found_us: int | None = None  # when the earlier notification was queued
 
 
 class Subject(NamedTuple):
@@ -155,7 +156,7 @@ def _of_match(policy: Policy, before: Alert, after: Stored, now: Now) -> Verdict
     if before.notification == NotificationState.DEAD:
         return Verdict("dead_letter")
     if before.is_reported and not policy.repeats:
-        return Verdict("already_reported")
+        return Verdict("already_reported", found_us=before.reported_us or None)
     return Verdict("cooldown", cools_until_us)
 
 
