@@ -218,6 +218,11 @@ def install(
             f"Queues with a key or a cooldown ({filtering:,}) do not know what they have told before, so "
             "each key that matches is reported once more."
         )
+    if new := sum(bool(one.definition and one.definition.settings.notify_new) for one in added):
+        warnings.append(
+            f"Queues with `notify_new` ({new:,}) take every key for new. If you publish old events again, "
+            "discard the notifications that follow."
+        )
     if silent := sum(bool(one.definition and one.definition.settings.silence_s) for one in added):
         warnings.append(
             f"Queues with `silence_s` ({silent:,}) watch a key only from its next match, so look for "
