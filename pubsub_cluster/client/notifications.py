@@ -15,6 +15,7 @@ from pubsub_cluster.base.errors import CallerError, ProtocolError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.base.tenants import DEFAULT_TENANT, qualified
 from pubsub_cluster.language.names import check_name
+from pubsub_cluster.language.record import name_text
 from pubsub_cluster.protocol.messages import ALL_OWNERS, UNMATCHED, Message
 from pubsub_cluster.protocol.multicast import Entries, MulticastRecord
 from pubsub_cluster.protocol.pushes import DurablePush, Push, columns_of, decode_durable_push, decode_push
@@ -25,7 +26,8 @@ ListenKey: TypeAlias = tuple[str, str | None]
 
 
 def check_owner(owner: object) -> None:
-    """Raise `CallerError` unless `owner` is a non-empty Unicode string. The cluster checks its length."""
+    """Raise `CallerError` unless `owner` is a valid name. The cluster checks its length."""
+    owner = name_text(owner)
     check_name(owner, what="owner", limits=_ANY_SIZE, error=CallerError)
     qualified(DEFAULT_TENANT, owner)  # refuses reserved names, such as `ALL_OWNERS`
 

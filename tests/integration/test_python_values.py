@@ -53,6 +53,9 @@ def test_calls_take_integer_names(client):
     rule = attr("a") > 1
     assert isinstance(rule, Condition)
     client.subscribe(rule, id=7, owner=42)
+    with client.listen(42, timeout_s=5) as listener:
+        client.publish({"a": 2})
+        assert next(listener).owner == "42"
     client.update(7, enabled=False)
     assert client.describe(7)["id"] == next(client.subscriptions(owner=42)).id == "7"
     assert not client.explain(7, {"a": 2})
